@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use rustix::process::{Pid, Signal, kill_process};
-use tenure_core::{Acquire, Answer, Command, Granted, Life, Refusal, Renew, SubmitError, Target};
+use tenure_core::{
+    Acquire, Answer, Command, Granted, Life, Refusal, Renew, SessionHandle, SubmitError, Target,
+};
 use tenure_database::{Database, Moment, Outcome, Reply, Runtime, SystemRuntime};
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 
 use super::servers::*;
 use super::test_over;
@@ -35,13 +37,16 @@ async fn suspended_process() {
     let (Ok(url), Ok(own)) = (std::env::var(URL), std::env::var(OWN)) else { return };
     let store = tenure_store::open(&url.parse().unwrap()).await.unwrap();
     let coordinator = fast_coordinator(&store, 1).await;
-    let session = open(&coordinator, SHORT).await;
-    take(&coordinator, in_session(acquire(&format!("{own}-a"), Duration::ZERO), session)).await;
-    let own_time =
-        Acquire { life: Life::Own(SHORT), ..acquire(&format!("{own}-b"), Duration::ZERO) };
-    let held = take(&coordinator, own_time).await;
-    let (_, waits) =
-        queue(&coordinator, in_session(acquire(&format!("{own}-c"), LONG), session)).await;
+    let (session, held, waits) = expect_soon(async {
+        loop {
+            match hold_and_wait(&coordinator, &own).await {
+                Some(ready) => return ready,
+                // Until the locks of this attempt have expired.
+                None => tokio::time::sleep(SHORT * 2).await,
+            }
+        }
+    })
+    .await;
     println!("\n{MARK}holds");
     tokio::join!(
         report("a", async || keep_alive(&coordinator, session).await),
@@ -51,10 +56,31 @@ async fn suspended_process() {
     println!("{MARK}all");
 }
 
+/// Acquires `a` in a session and `b` with its own TTL, and waits for `c`. `None`: a TTL has passed meanwhile. On a busy
+/// machine one login to PostgreSQL takes that long without optimisation, and the pool connects when it needs to.
+async fn hold_and_wait(
+    coordinator: &Database,
+    own: &str,
+) -> Option<(SessionHandle, Granted, Outcome)> {
+    let session = open(coordinator, SHORT).await;
+    let submit = async |lock: &str, wait, life| {
+        let asked = Acquire { life, ..acquire(&format!("{own}-{lock}"), wait) };
+        coordinator.submit(Command::Acquire(Box::new(asked))).await.ok()
+    };
+    let hold = async |lock: &str, life| match submit(lock, Duration::ZERO, life).await?.answer {
+        Answer::Granted(granted) => Some(*granted),
+        _ => None,
+    };
+    hold("a", Life::Session(session)).await?;
+    let held = hold("b", Life::Own(SHORT)).await?;
+    let waits = submit("c", LONG, Life::Session(session)).await?.outcome?;
+    Some((session, held, waits))
+}
+
 /// Until when the client may consider its lock valid; `None`: it is lost. An error: unknown.
 type Validity = Result<Option<Moment>, SubmitError>;
 
-async fn keep_alive(coordinator: &Database, session: tenure_core::SessionHandle) -> Validity {
+async fn keep_alive(coordinator: &Database, session: SessionHandle) -> Validity {
     let sent = SystemRuntime::new().now();
     match coordinator.submit(Command::KeepAlive { session }).await?.answer {
         Answer::KeptAlive(kept) => Ok(Some(sent + kept.ttl)),
@@ -144,7 +170,9 @@ impl Drop for Helper {
 async fn suspended_process_confirms_no_lock_that_has_ended(server: Server) {
     let coordinator = fast_coordinator(&server.store().await, 1).await;
     let url = server.url(server.port());
-    let paused = (0..PROCESSES).map(|number| suspend_one(&coordinator, &url, number));
+    // One process starts after the other: the logins of all at once take longer than the store's timeout.
+    let starting = Mutex::new(());
+    let paused = (0..PROCESSES).map(|number| suspend_one(&coordinator, &url, &starting, number));
     join_all(paused).await;
 }
 
@@ -157,13 +185,15 @@ async fn get(coordinator: &Database, asked: Acquire) {
     }
 }
 
-async fn suspend_one(coordinator: &Database, url: &str, number: u32) {
+async fn suspend_one(coordinator: &Database, url: &str, starting: &Mutex<()>, number: u32) {
     let own = format!("p{number}");
     let lock = |what: &str| format!("{own}-{what}");
     let lasting = |what| Acquire { life: Life::Own(LONG), ..acquire(&lock(what), LONG) };
+    let turn = starting.lock().await;
     let waited_for = take(coordinator, lasting("c")).await;
     let mut helper = Helper::start(url, &own);
     while helper.line().await != "holds" {}
+    drop(turn);
     tokio::time::sleep(Duration::from_millis(300) + Duration::from_micros(3_700) * number).await;
     helper.signal(Signal::STOP);
     let paused_at = tokio::time::Instant::now();
