@@ -118,7 +118,9 @@ impl FromStr for Lease {
 
     fn from_str(text: &str) -> Result<Self, NotALease> {
         let bytes: [u8; 32] = text.as_bytes().try_into().map_err(|_| NotALease)?;
-        if bytes.iter().all(u8::is_ascii_alphanumeric) { Ok(Lease(bytes)) } else { Err(NotALease) }
+        // Counted, because the processor cannot predict branches on random characters.
+        let valid = bytes.iter().filter(|byte| byte.is_ascii_alphanumeric()).count();
+        if valid == bytes.len() { Ok(Lease(bytes)) } else { Err(NotALease) }
     }
 }
 

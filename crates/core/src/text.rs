@@ -2,6 +2,7 @@
 
 use std::borrow::Borrow;
 use std::fmt;
+use std::io::Write;
 
 use arcstr::ArcStr;
 use serde::{Deserialize, Serialize};
@@ -60,7 +61,8 @@ fn is_not_word_character(c: char) -> bool {
 type Rule = fn(&str) -> Result<(), BadText>;
 
 fn clean(text: &str) -> Result<(), BadText> {
-    without(text, is_forbidden)
+    let is_printable_ascii = text.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+    if is_printable_ascii { Ok(()) } else { without(text, is_forbidden) }
 }
 
 /// A text that can be a segment of a URL path.
@@ -239,10 +241,21 @@ macro_rules! new_names {
 
 new_names!(LockName, Topic);
 
+/// Formats a generated name on the stack. `format!` would allocate up to three times for each.
+fn formatted(text: fmt::Arguments<'_>) -> ArcStr {
+    /// A prefix, two numbers of 20 digits and a hash of 22 letters.
+    const GENERATED_BYTES_MAX: usize = 96;
+    let mut buffer = [0; GENERATED_BYTES_MAX];
+    let mut unused = &mut buffer[..];
+    unused.write_fmt(text).expect("generated names are short");
+    let bytes = GENERATED_BYTES_MAX - unused.len();
+    ArcStr::from(std::str::from_utf8(&buffer[..bytes]).expect("formatted text is UTF-8"))
+}
+
 impl Owner {
     /// An owner that the machine generated.
-    pub(crate) fn generated(text: String) -> Self {
-        Owner(ArcStr::from(text))
+    pub(crate) fn generated(text: fmt::Arguments<'_>) -> Self {
+        Owner(formatted(text))
     }
 }
 
@@ -281,8 +294,8 @@ impl Prefix {
 
 impl RequestId {
     /// A request id that the machine generated.
-    pub(crate) fn generated(text: String) -> Self {
-        RequestId(ArcStr::from(text))
+    pub(crate) fn generated(text: fmt::Arguments<'_>) -> Self {
+        RequestId(formatted(text))
     }
 
     /// The number in an id of the form `seq-<number>`.

@@ -161,7 +161,7 @@ impl Machine {
     fn upgrade_request(&self, id: TicketId, upgrade_id: TicketId) -> RequestId {
         let lease = self.ticket(id).lease.hash();
         let secret = RequestKey::of(&[b"upgrade", &lease, &upgrade_id.0.to_le_bytes()]);
-        RequestId::generated(format!(
+        RequestId::generated(format_args!(
             "{GENERATED_ID_PREFIX}{}.{}-{}",
             id.0,
             upgrade_id.0,

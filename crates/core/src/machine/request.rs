@@ -198,7 +198,7 @@ impl Machine {
             return text;
         }
         let secret = RequestKey::of(&[b"request", &ticket.lease.hash(), &id.0.to_le_bytes()]);
-        RequestId::generated(format!("{GENERATED_ID_PREFIX}{}-{}", id.0, secret.letters()))
+        RequestId::generated(format_args!("{GENERATED_ID_PREFIX}{}-{}", id.0, secret.letters()))
     }
 }
 

@@ -10,6 +10,8 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::Bound;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use serde::de::{MapAccess, Visitor};
 use serde::ser::SerializeMap;
@@ -27,11 +29,31 @@ pub(crate) struct PackedMap<K, V> {
     /// its own keys. Stored apart from the runs, because a search reads many of them.
     floors: Vec<K>,
     len: usize,
+    last_search: SearchHint,
+}
+
+/// Where the last search ended, because one command looks its lock and its ticket up many times. The key there is
+/// compared before each use, so the hint may be outdated, or mixed from two readers.
+#[derive(Debug, Default)]
+struct SearchHint {
+    run: AtomicUsize,
+    place: AtomicUsize,
+}
+
+impl Clone for SearchHint {
+    fn clone(&self) -> Self {
+        SearchHint::default()
+    }
 }
 
 impl<K, V> Default for PackedMap<K, V> {
     fn default() -> Self {
-        PackedMap { runs: vec![Vec::new()], floors: Vec::new(), len: 0 }
+        PackedMap {
+            runs: vec![Vec::new()],
+            floors: Vec::new(),
+            len: 0,
+            last_search: SearchHint::default(),
+        }
     }
 }
 
@@ -51,17 +73,16 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let run = &self.runs[self.run_of(key)];
-        place(run, key).ok().map(|place| &run[place].1)
+        let (run, place) = self.find(key);
+        Some(&self.runs[run][place.ok()?].1)
     }
 
     pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
     {
-        let run = self.run_of(key);
-        let run = &mut self.runs[run];
-        place(run, key).ok().map(|place| &mut run[place].1)
+        let (run, place) = self.find(key);
+        Some(&mut self.runs[run][place.ok()?].1)
     }
 
     pub(crate) fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
@@ -76,8 +97,8 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
     where
         V: Default,
     {
-        let run = self.run_of(key);
-        let (run, place) = match place(&self.runs[run], key) {
+        let (run, place) = self.find(key);
+        let (run, place) = match place {
             Ok(place) => (run, place),
             Err(place) => self.put(run, place, (key.clone(), V::default())),
         };
@@ -85,8 +106,8 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
     }
 
     pub(crate) fn insert(&mut self, key: K, value: V) {
-        let run = self.run_of(&key);
-        match place(&self.runs[run], &key) {
+        let (run, place) = self.find(&key);
+        match place {
             Ok(place) => self.runs[run][place].1 = value,
             Err(place) => {
                 self.put(run, place, (key, value));
@@ -98,10 +119,9 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let at = self.run_of(key);
+        let (at, place) = self.find(key);
         let run = &mut self.runs[at];
-        let place = place(run, key).ok()?;
-        let (_, value) = run.remove(place);
+        let (_, value) = run.remove(place.ok()?);
         self.len -= 1;
         if run.len() + 2 * Self::CAPACITY_STEP <= run.capacity() {
             run.shrink_to(run.len() + Self::CAPACITY_STEP);
@@ -146,6 +166,24 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
         };
         let rest = self.runs[first + 1..].iter().flatten();
         self.runs[first][skipped..].iter().chain(rest).map(|(key, value)| (key, value))
+    }
+
+    /// The run of a key, and its place there or where it would be inserted.
+    fn find<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
+    where
+        K: Borrow<Q>,
+    {
+        let hint = &self.last_search;
+        let (run, at) = (hint.run.load(Relaxed), hint.place.load(Relaxed));
+        let hinted = self.runs.get(run).and_then(|run| run.get(at));
+        if hinted.is_some_and(|(hinted, _)| hinted.borrow() == key) {
+            return (run, Ok(at));
+        }
+        let run = self.run_of(key);
+        let found @ (Ok(at) | Err(at)) = place(&self.runs[run], key);
+        hint.run.store(run, Relaxed);
+        hint.place.store(at, Relaxed);
+        (run, found)
     }
 
     /// The only run that can contain the key.

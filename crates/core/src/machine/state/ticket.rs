@@ -227,8 +227,10 @@ impl Ticket {
     pub(crate) fn display_owner(&self, id: TicketId) -> Owner {
         match (&self.owner, self.session()) {
             (OwnerName::Named(owner), _) => owner.clone(),
-            (OwnerName::Session, Some(session)) => Owner::generated(session.to_string()),
-            (OwnerName::Session | OwnerName::Fresh, _) => Owner::generated(format!("o-{}", id.0)),
+            (OwnerName::Session, Some(session)) => Owner::generated(format_args!("{session}")),
+            (OwnerName::Session | OwnerName::Fresh, _) => {
+                Owner::generated(format_args!("o-{}", id.0))
+            }
         }
     }
 }
