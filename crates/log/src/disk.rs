@@ -11,7 +11,9 @@ use rustix::fs::{FlockOperation, flock, statvfs};
 use crate::error::OpenError;
 
 const LOCK_FILE: &str = "log.lock";
-const ZEROS_BYTES: usize = 1 << 20;
+/// Zeros that are written at once. Linux caches a file in folios as large as its first writes, and on ext4 each later
+/// write and sync visits all blocks of its folio.
+const ZEROS_BYTES: usize = 16 * 1024;
 /// How long to wait for the lock of a process, or of another node in this process, that is about to end.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(500);
 const LOCK_RETRY: Duration = Duration::from_millis(10);
@@ -130,7 +132,7 @@ impl Disk for Directory {
         let mut offset = 0;
         while offset < bytes {
             let chunk = (bytes - offset).min(ZEROS_BYTES as u64);
-            file.write_all_at(&zeros[..usize::try_from(chunk).expect("at most 1 MiB")], offset)?;
+            file.write_all_at(&zeros[..usize::try_from(chunk).expect("at most 16 KiB")], offset)?;
             offset += chunk;
         }
         file.sync_all()?;

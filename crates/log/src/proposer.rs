@@ -115,6 +115,7 @@ impl Proposer {
         while !self.stopping.load(Ordering::Acquire) {
             let due = self.next_tick(first_tick);
             self.wait_for_work(due).await;
+            self.monitor.queue.collect_keep_alives(|| self.state_machine.session_count()).await;
             if self.stopping.load(Ordering::Acquire) {
                 break;
             }

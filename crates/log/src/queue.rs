@@ -1,18 +1,21 @@
 //! The queue between callers and the proposer, and the callers that wait for replies.
 
+mod wakeup;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::{Acquire, Command, Detach, Put, TicketId, WriteRow, limits};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 use crate::forwarded_batches::{ForwardedBatches, Unsettled};
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::outcome::Reply;
-use crate::runtime::Instant;
+use crate::runtime::{Instant, timeout};
 use crate::wal::record::BatchId;
 use tenure_core::{SubmitError, Unready};
+use wakeup::Wakeup;
 
 /// Commands that can wait for the proposer. Beyond this they are rejected as [`Unready::Overloaded`].
 pub(crate) const QUEUED_COMMANDS_MAX: usize = 100_000;
@@ -29,6 +32,10 @@ const TICKETS_PER_COMMAND_MAX: usize = 4_096;
 /// Approximate bytes of one submission. It is never split, and its entry must fit into a segment even if each command
 /// is several times larger than estimated.
 pub(crate) const SUBMISSION_BYTES_MAX: usize = 2 << 20;
+/// From this many sessions on, keep-alives wait for each other. Those of fewer sessions rarely meet.
+const COLLECTING_SESSIONS_MIN: usize = 1_000;
+/// How long they wait: a tenth of the shortest TTL.
+const KEEP_ALIVE_DELAY_MAX: Duration = Duration::from_millis(10);
 
 type Sender<T> = oneshot::Sender<Result<T, SubmitError>>;
 type Receiver<T> = oneshot::Receiver<Result<T, SubmitError>>;
@@ -114,7 +121,7 @@ pub(crate) struct DrainedBatch {
 #[derive(Default)]
 pub(crate) struct CommandQueue {
     inner: Mutex<QueueState>,
-    notify: Notify,
+    wakeup: Wakeup,
     // Replaces `in_flight` in a cluster.
     forwarded: Mutex<ForwardedBatches>,
 }
@@ -128,6 +135,9 @@ struct QueueState {
     detached: usize,
     disconnects: VecDeque<Disconnect>,
     in_flight: Option<InFlight>,
+    // Whether the proposer waits for more keep-alives, which then do not wake it.
+    collects_keep_alives: bool,
+    is_in_cluster: bool,
     closed: bool,
 }
 
@@ -171,7 +181,7 @@ impl CommandQueue {
         inner.detached += 1;
         inner.queue.push_back(Submission::One(command, None));
         drop(inner);
-        self.notify.notify_one();
+        self.wakeup.send();
     }
 
     /// Records that a connection stopped waiting. There are never more of these than there were waiting connections.
@@ -180,18 +190,36 @@ impl CommandQueue {
         if !inner.closed {
             inner.disconnects.push_back(disconnect);
             drop(inner);
-            self.notify.notify_one();
+            self.wakeup.send();
         }
     }
 
     /// Wakes the proposer.
     pub(crate) fn wake(&self) {
-        self.notify.notify_one();
+        self.wakeup.send();
     }
 
     /// Resolves once the proposer was woken, also if that was before the call.
     pub(crate) async fn woken(&self) {
-        self.notify.notified().await;
+        self.wakeup.received().await;
+    }
+
+    /// If there are many `sessions` and only keep-alives are queued, waits a moment for more of them, so that an idle node
+    /// does not sync for each. Any other command ends the wait. Must run to its end.
+    pub(crate) async fn collect_keep_alives(&self, sessions: impl FnOnce() -> usize) {
+        let has_only_keep_alives = self.inner.lock().has_only_keep_alives();
+        if !has_only_keep_alives || sessions() < COLLECTING_SESSIONS_MIN {
+            return;
+        }
+        self.inner.lock().collects_keep_alives = true;
+        let other_command = async {
+            while self.inner.lock().has_only_keep_alives() {
+                self.woken().await;
+            }
+        };
+        // In both cases the queue is drained next.
+        let _ = timeout(KEEP_ALIVE_DELAY_MAX, other_command).await;
+        self.inner.lock().collects_keep_alives = false;
     }
 
     /// Whether there is nothing to propose.
@@ -289,6 +317,7 @@ impl CommandQueue {
 
     /// Starts forwarding commands to the leader. `incarnation` identifies this start of a cluster node.
     pub(crate) fn begin_incarnation(&self, node: u64, incarnation: u64) {
+        self.inner.lock().is_in_cluster = true;
         *self.forwarded.lock() = ForwardedBatches::new(node, incarnation);
     }
 
@@ -348,14 +377,28 @@ impl CommandQueue {
         }
         inner.awaited += count;
         inner.awaited_bytes += bytes;
+        let is_collected = inner.collects_keep_alives && submission.is_keep_alive();
+        let is_in_cluster = inner.is_in_cluster;
         inner.queue.push_back(submission);
         drop(inner);
-        self.notify.notify_one();
+        match (is_collected, is_in_cluster) {
+            (true, _) => {}
+            (false, true) => self.wakeup.send_after_ready_tasks(),
+            // On a single node an entry is so cheap that an early sync gains more than a larger batch.
+            (false, false) => self.wakeup.send(),
+        }
         Ok(())
     }
 }
 
 impl QueueState {
+    /// Whether there are keep-alives, not enough to fill an entry, and nothing else.
+    fn has_only_keep_alives(&self) -> bool {
+        (1..BATCH_BYTES_MAX).contains(&self.awaited_bytes)
+            && self.disconnects.is_empty()
+            && self.queue.iter().all(Submission::is_keep_alive)
+    }
+
     fn subtract(&mut self, submission: &Submission, bytes: usize) {
         if let Submission::One(_, None) = submission {
             self.detached -= 1;
@@ -367,6 +410,10 @@ impl QueueState {
 }
 
 impl Submission {
+    fn is_keep_alive(&self) -> bool {
+        matches!(self, Submission::One(Command::KeepAlive { .. }, _))
+    }
+
     fn commands(&self) -> &[Command] {
         match self {
             Submission::One(command, _) => std::slice::from_ref(command),
@@ -481,6 +528,34 @@ mod tests {
         let mut batch = DrainedBatch::default();
         queue.take(&mut batch, nothing);
         batch
+    }
+
+    fn enqueue_keep_alive(queue: &CommandQueue) {
+        let session = format!("s-1.{}", "a".repeat(32)).parse().unwrap();
+        drop(queue.enqueue(Command::KeepAlive { session }).unwrap());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn keep_alives_of_many_sessions_wait_for_each_other() {
+        let (queue, began) = (CommandQueue::default(), tokio::time::Instant::now());
+        enqueue_keep_alive(&queue);
+        queue.collect_keep_alives(|| COLLECTING_SESSIONS_MIN - 1).await;
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        let collecting = queue.collect_keep_alives(|| COLLECTING_SESSIONS_MIN);
+        tokio::join!(biased; collecting, async { enqueue_keep_alive(&queue) });
+        assert!(began.elapsed() >= KEEP_ALIVE_DELAY_MAX);
+        assert_eq!(drained(&queue).commands.len(), 2);
+        enqueue_keep_alive(&queue);
+        assert_eq!(timeout(Duration::from_secs(1), queue.woken()).await, Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn another_command_does_not_wait_for_keep_alives() {
+        let (queue, began) = (CommandQueue::default(), tokio::time::Instant::now());
+        enqueue_keep_alive(&queue);
+        let collecting = queue.collect_keep_alives(|| COLLECTING_SESSIONS_MIN);
+        tokio::join!(biased; collecting, async { drop(queue.enqueue(Command::Tick).unwrap()) });
+        assert_eq!(began.elapsed(), Duration::ZERO);
     }
 
     #[test]

@@ -37,6 +37,7 @@ async fn forward_batches(context: &ClusterContext, stopping: &AtomicBool) {
     let mut stuck: Option<Instant> = None;
     loop {
         if !context.queue().is_empty() {
+            context.queue().collect_keep_alives(|| context.state_machine.session_count()).await;
             if let Ok(leadership) = timeout(STOP_CHECK_INTERVAL, reachable_leader(context)).await {
                 stuck = None;
                 forward_next(context, leadership).await;

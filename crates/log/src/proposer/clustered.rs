@@ -11,11 +11,13 @@ use crate::clock::LogClock;
 use crate::cluster::context::ClusterContext;
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::proposal::Proposal;
-use crate::runtime::{Instant, sleep, sleep_until};
+use crate::runtime::{Instant, after_ready_tasks, sleep, sleep_until};
 use crate::wal::record::Origin;
 
 /// How often an idle node checks whether the log needs a snapshot.
 const COMPACTION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The longest time in a simulation until the batches that have arrived are read.
+const SIMULATED_READ_DELAY_MAX: Duration = Duration::from_micros(100);
 
 impl Proposer {
     /// Proposes entries whenever this node leads, until openraft ends.
@@ -67,6 +69,8 @@ impl Proposer {
             let ticks = context.inbox.is_open() && !has_bug(InjectedBug::NeverTicks);
             let due = self.next_tick(None).filter(|_| ticks);
             wait_for_batches(context, due).await;
+            // Batches that have arrived during the last sync are read first, and share this entry.
+            after_ready_tasks(SIMULATED_READ_DELAY_MAX).await;
             let batches = context.inbox.take();
             let ids = batches.iter().map(|batch| batch.id).collect();
             let mut commands: Vec<_> =

@@ -91,6 +91,11 @@ impl StateMachine {
         self.state.read().applied.map_or(0, |applied| applied.leader_id.term)
     }
 
+    /// The number of live sessions.
+    pub(crate) fn session_count(&self) -> usize {
+        self.state.read().machine.session_count()
+    }
+
     /// The timestamp of the last batch in the log, applied or not.
     pub(crate) fn last_stamp(&self) -> Time {
         let logged = self.files().map(|files| files.log.last_stamp());
