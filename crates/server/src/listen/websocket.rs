@@ -80,8 +80,8 @@ async fn serve_requests(
             true => Poll::Ready(()),
             false => Poll::Pending,
         });
+        // In random order: a stream that always has more must not keep requests, such as keep-alives, from being read.
         tokio::select! {
-            biased;
             Some(progress) = requests.in_progress.next() => {
                 let responses = requests.collect(progress);
                 if socket.send(Message::text(responses)).await.is_err() {

@@ -122,6 +122,33 @@ async fn a_stream_comes_in_parts_between_other_responses() {
 }
 
 #[tokio::test]
+async fn a_request_is_answered_while_a_stream_has_more_than_the_client_reads() {
+    // Together they are several times as large as the buffers of a connection.
+    const ROWS: u64 = 100;
+    let server = Server::memory().await;
+    let mut socket = Socket::open(&server).await;
+    let value = "x".repeat(300_000);
+    for id in 1..=ROWS {
+        let (path, headers) =
+            (format!("/v1/tables/t/rows/key-{id}"), json!({"if-none-match": "*"}));
+        let row =
+            json!({"id": id, "method": "PUT", "path": path, "headers": headers, "body": value});
+        socket.send(json!([row])).await;
+        assert_eq!(socket.answer(id).await["status"], 201);
+    }
+    let (stream, request, headers) = (ROWS + 1, ROWS + 2, json!({"accept": "text/event-stream"}));
+    let path = "/v1/changes?kind=row&after=0";
+    socket.send(json!([{"id": stream, "path": path, "headers": headers}])).await;
+    assert_eq!(socket.answer(stream).await["open"], true);
+    socket.send(json!([acquire(request, "a", json!({}))])).await;
+    assert_eq!(socket.answer(request).await["status"], 200);
+    let last = format!("key-{ROWS}");
+    let has_last = |part: &Value| part["data"].as_str().is_some_and(|data| data.contains(&last));
+    assert!(!socket.received.iter().any(has_last), "the response waited for the whole stream");
+    socket.receive(has_last).await;
+}
+
+#[tokio::test]
 async fn the_header_fields_of_a_row_arrive_with_all_characters() {
     let server = Server::memory().await;
     let mut socket = Socket::open(&server).await;
