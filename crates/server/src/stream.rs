@@ -4,7 +4,7 @@ pub(crate) mod texts;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use axum::body::Body;
 use axum::response::Response;
@@ -135,6 +135,14 @@ pub(crate) async fn ended(app: App, caller: Arc<Identity>) -> EndReason {
     }
 }
 
+/// When a stream that stays silent from now on gets a comment. It is rounded down to a tenth of a second, so that the
+/// server wakes up once for many streams.
+fn next_keep_alive() -> Instant {
+    const TENTH_NANOS: u32 = 100_000_000;
+    let wall = UNIX_EPOCH.elapsed().unwrap_or_default();
+    Instant::now() + KEEP_ALIVE - Duration::new(0, wall.subsec_nanos() % TENTH_NANOS)
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StreamState {
     New,
@@ -170,7 +178,7 @@ impl<S: EventSource> Reader<S> {
         while self.events.bytes.is_empty() {
             self.wait().await;
         }
-        self.silence.as_mut().reset(Instant::now() + KEEP_ALIVE);
+        self.silence.as_mut().reset(next_keep_alive());
         Some(self.events.take())
     }
 
