@@ -25,6 +25,11 @@ impl<T> WeakList<T> {
         all.push(Arc::downgrade(one));
     }
 
+    /// Removes all members and returns them.
+    pub(crate) fn take(&self) -> Vec<Arc<T>> {
+        self.0.lock().drain(..).filter_map(|one| one.upgrade()).collect()
+    }
+
     pub(crate) fn all(&self) -> Vec<Arc<T>> {
         self.0.lock().iter().filter_map(Weak::upgrade).collect()
     }

@@ -1,8 +1,8 @@
 //! What this program knows about one of its sessions: how long it is certainly valid, and its grants.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -15,6 +15,7 @@ use crate::clock::{Moment, sleep_until};
 use crate::error::{LossReason, SessionEnd};
 use crate::grant_record::{GrantRecord, Recall};
 use crate::promise::Promise;
+use crate::weak_list::WeakList;
 
 /// Losses that are remembered for grants whose answers are still on their way.
 const RECENT_LOSSES_MAX: usize = 256;
@@ -24,7 +25,6 @@ pub(crate) struct SessionState {
     pub(crate) handle: SessionHandle,
     pub(crate) ttl: Duration,
     next_request: AtomicU64,
-    next_grant: AtomicU64,
     inner: Mutex<Inner>,
     /// Notified when the promise changes or the session ends.
     changed: watch::Sender<()>,
@@ -33,7 +33,7 @@ pub(crate) struct SessionState {
 struct Inner {
     promise: Promise,
     ended: Option<SessionEnd>,
-    grants: HashMap<u64, Weak<GrantRecord>>,
+    grants: WeakList<GrantRecord>,
     recent_losses: VecDeque<LostEvent>,
 }
 
@@ -43,14 +43,13 @@ impl SessionState {
         let inner = Inner {
             promise: Promise::of(sent, Duration::ZERO, opened.valid_for.get()),
             ended: None,
-            grants: HashMap::new(),
+            grants: WeakList::default(),
             recent_losses: VecDeque::new(),
         };
         SessionState {
             handle: opened.session,
             ttl: opened.ttl.get(),
             next_request: AtomicU64::new(1),
-            next_grant: AtomicU64::new(1),
             inner: Mutex::new(inner),
             changed: watch::channel(()).0,
         }
@@ -74,9 +73,8 @@ impl SessionState {
 
     /// Adds a new grant. `promise` comes from the answer that granted it.
     pub(crate) fn add(&self, grant: &Arc<GrantRecord>, promise: Promise) {
-        let number = self.next_grant.fetch_add(1, Ordering::Relaxed);
         self.extend(promise, Moment::now());
-        let mut inner = self.inner.lock();
+        let inner = self.inner.lock();
         // The event of its loss may have arrived before the answer.
         let lost = inner.recent_losses.iter().find(|lost| grant.has(&lost.name, lost.token));
         if let Some(lost) = lost {
@@ -85,8 +83,7 @@ impl SessionState {
         if let Some(end) = &inner.ended {
             grant.lose(end.into());
         }
-        inner.grants.retain(|_, grant| grant.strong_count() > 0);
-        inner.grants.insert(number, Arc::downgrade(grant));
+        inner.grants.add(grant);
         drop(inner);
         self.changed.send_replace(());
     }
@@ -109,8 +106,8 @@ impl SessionState {
     }
 
     fn lose_all(&self, reason: &LossReason) {
-        let grants: Vec<_> = self.inner.lock().grants.drain().collect();
-        for grant in grants.iter().filter_map(|(_, grant)| grant.upgrade()) {
+        let grants = self.inner.lock().grants.take();
+        for grant in grants {
             grant.lose(reason.clone());
         }
     }
@@ -127,7 +124,7 @@ impl SessionState {
         if inner.recent_losses.contains(&lost) {
             return;
         }
-        for grant in inner.grants.values().filter_map(Weak::upgrade) {
+        for grant in inner.grants.all() {
             if grant.has(&lost.name, lost.token) {
                 grant.lose((&lost).into());
             }
@@ -139,7 +136,7 @@ impl SessionState {
     }
 
     pub(crate) fn record_recall(&self, recalled: &RecalledEvent) {
-        let grants: Vec<_> = self.inner.lock().grants.values().filter_map(Weak::upgrade).collect();
+        let grants = self.inner.lock().grants.all();
         for grant in grants.iter().filter(|grant| grant.has(&recalled.name, recalled.token)) {
             let by = recalled.by.as_ref().map(|by| by.to_string());
             let (within, reason) = (recalled.within.get(), recalled.reason.to_string());
