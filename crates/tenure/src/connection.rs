@@ -75,7 +75,8 @@ impl Connection {
             return Ok(session.clone());
         }
         let ttl = self.transport.options.session_ttl;
-        let session = self.open_session_for(ttl, began, wait).await?;
+        // Boxed, so that requests in an open session do not carry the memory of this future.
+        let session = Box::pin(self.open_session_for(ttl, began, wait)).await?;
         *current = Some(session.clone());
         Ok(session)
     }

@@ -13,6 +13,7 @@ mod network;
 mod outages;
 mod proxy;
 mod scripted;
+mod shared_connection;
 mod threads;
 mod works;
 mod world;

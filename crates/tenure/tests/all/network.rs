@@ -339,65 +339,6 @@ async fn two_processes_cannot_open_one_directory() {
 }
 
 #[tokio::test]
-async fn waiters_share_a_connection_and_all_get_the_lock() {
-    let server = Server::start("memory");
-    let (one, two) = (server.client().await, server.client().await);
-    let mut changes = watch(&two, "a").await;
-    let holder = two.lock("a").acquire().await.unwrap();
-    let waiting: Vec<_> = (0..400)
-        .map(|_| {
-            let one = one.clone();
-            tokio::spawn(async move { one.lock("a").shared().acquire().await.unwrap() })
-        })
-        .collect();
-    for _ in 0..400 {
-        until(&mut changes, ActionName::Queued).await;
-    }
-    // Waiting requests do not delay other calls.
-    one.lock("b").acquire().await.unwrap().release().await.unwrap();
-    holder.release().await.unwrap();
-    let grants = soon(futures::future::try_join_all(waiting)).await.unwrap();
-    assert_eq!(one.why("a").await.unwrap().holders.len(), 400);
-    let connections = server.proxy.connections();
-    // Those that two programs make before their shared connections are open, and a feed.
-    assert!(connections <= 12, "{connections}");
-    drop(grants);
-}
-
-#[tokio::test]
-async fn a_server_without_websockets_serves_calls_waits_and_events() {
-    let server = Server::start("memory");
-    server.proxy.refuse_websockets();
-    let (one, two) = (server.client().await, server.client().await);
-    let holder = one.lock("a").acquire().await.unwrap();
-    let waiting = tokio::spawn(async move { two.lock("a").acquire().await.unwrap() });
-    let direct = server.direct_client().await;
-    direct.admin().recall("a", Duration::from_secs(5), "please", None).await.unwrap();
-    assert_eq!(soon(holder.recalled()).await.reason, "please");
-    holder.release().await.unwrap();
-    soon(waiting).await.unwrap().release().await.unwrap();
-    let requests = (0..50).map(|lock| one.lock(&*format!("b/{lock}")).acquire());
-    futures::future::try_join_all(requests).await.unwrap();
-    let connections = server.proxy.connections();
-    assert!(
-        connections > 12,
-        "{connections}: calls at the same time have connections of their own"
-    );
-}
-
-#[tokio::test]
-async fn a_row_has_its_topic_on_every_connection() {
-    let server = Server::start("memory");
-    let table = server.client().await.table::<u64>("t").topic("größe");
-    table.create("a", &7).await.unwrap();
-    // The first calls have connections of their own, the later ones share one.
-    for _ in 0..5 {
-        let row = table.get("a").await.unwrap().unwrap();
-        assert_eq!(row.topic.unwrap().as_str(), "größe");
-    }
-}
-
-#[tokio::test]
 async fn requests_that_need_a_session_fail_together_when_the_server_is_gone() {
     let mut server = Server::start("memory");
     let retry_max = Duration::from_millis(300);

@@ -17,6 +17,13 @@ pub(crate) struct Proxy {
     runtime: Option<Runtime>,
 }
 
+/// One direction of a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Direction {
+    Requests,
+    Responses,
+}
+
 struct Plan {
     server: Mutex<Option<SocketAddr>>,
     /// Answers to this many requests with this text are lost.
@@ -27,6 +34,8 @@ struct Plan {
     slow: Mutex<Duration>,
     /// Whether WebSockets are refused, as by a server of an earlier version.
     refuses_websockets: AtomicBool,
+    /// The bytes that pass before their connection is cut.
+    cut_after: Mutex<Option<(Direction, usize)>>,
     /// Connections so far.
     accepted: AtomicUsize,
     /// Changes with each cut, which ends the open connections.
@@ -49,6 +58,7 @@ impl Proxy {
             instead: Mutex::default(),
             slow: Mutex::default(),
             refuses_websockets: AtomicBool::new(false),
+            cut_after: Mutex::default(),
             accepted: AtomicUsize::new(0),
             cuts: watch::channel(0).0,
         });
@@ -84,6 +94,16 @@ impl Proxy {
     /// Refuses WebSockets from now on, as a server of an earlier version does.
     pub(crate) fn refuse_websockets(&self) {
         self.plan.refuses_websockets.store(true, Ordering::Relaxed);
+    }
+
+    /// Cuts one connection after so many more bytes.
+    pub(crate) fn cut_after(&self, direction: Direction, bytes: usize) {
+        *self.plan.cut_after.lock().unwrap() = Some((direction, bytes));
+    }
+
+    /// Whether the cut of [`Proxy::cut_after`] has happened.
+    pub(crate) fn has_cut(&self) -> bool {
+        self.plan.cut_after.lock().unwrap().is_none()
     }
 
     /// How many connections there have been.
@@ -148,6 +168,9 @@ async fn carry(mut client: TcpStream, server: SocketAddr, plan: &Plan) -> std::i
                     client.write_all(refusal).await?;
                     continue;
                 }
+                if let Some(last) = plan.before_cut(Direction::Requests, bytes) {
+                    return server.write_all(last).await;
+                }
                 server.write_all(bytes).await?;
             }
             read = server.read(&mut answer) => {
@@ -157,6 +180,9 @@ async fn carry(mut client: TcpStream, server: SocketAddr, plan: &Plan) -> std::i
                 }
                 let slow = *plan.slow.lock().unwrap();
                 tokio::time::sleep(slow).await;
+                if let Some(last) = plan.before_cut(Direction::Responses, bytes) {
+                    return client.write_all(last).await;
+                }
                 client.write_all(bytes).await?;
             }
         }
@@ -186,6 +212,14 @@ fn text_of(mut bytes: &[u8]) -> String {
 }
 
 impl Plan {
+    /// Counts these bytes. If the connection is cut within them, returns those that pass.
+    fn before_cut<'a>(&self, direction: Direction, bytes: &'a [u8]) -> Option<&'a [u8]> {
+        let mut cut_after = self.cut_after.lock().unwrap();
+        let (_, left) = cut_after.filter(|(planned, _)| *planned == direction)?;
+        *cut_after = (left > bytes.len()).then(|| (direction, left - bytes.len()));
+        bytes.get(..left)
+    }
+
     fn is_lost(&self, request: &str) -> bool {
         let mut lost = self.lost.lock().unwrap();
         let is_lost = lost.1 > 0 && request.contains(&lost.0);

@@ -2,6 +2,7 @@
 //! responses. One system call carries many of them, and a waiting call costs the server no connection.
 
 mod messages;
+mod unread_parts;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -23,10 +24,9 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use super::access::Clients;
 use super::{ANSWER_BYTES_MAX, ANSWER_MAX, HttpAnswer, HttpCall, PING_EVERY, failure};
 use crate::backend::failure::Failure;
-use messages::{ResponseEvent, push_cancel, push_request, read_events};
+use messages::{ResponseEvent, read_events};
+use unread_parts::{PartReceiver, PartSender};
 
-/// Requests that are sent in one message.
-const REQUESTS_IN_MESSAGE_MAX: usize = 1024;
 /// What is read with one system call.
 const READ_BYTES: usize = 16 * 1024;
 /// The connection is closed if the server sends nothing for this long, not even the response to a ping.
@@ -66,19 +66,19 @@ pub(super) enum NotOpened {
 pub(super) struct Parts {
     connection: Arc<SharedConnection>,
     id: u64,
-    received: mpsc::UnboundedReceiver<Vec<u8>>,
+    received: PartReceiver,
 }
 
 impl Parts {
     /// The next part; `None` at the end of the stream or of the connection.
     pub(super) async fn next(&mut self) -> Option<Vec<u8>> {
-        self.received.recv().await
+        self.received.next().await
     }
 }
 
 impl Drop for Parts {
     fn drop(&mut self) {
-        self.connection.cancel(self.id);
+        self.connection.pending.lock().cancel(self.id);
     }
 }
 
@@ -97,11 +97,29 @@ struct Outgoing {
 }
 
 /// The requests without a response.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Pending {
+    /// For cancelling streams. It does not keep the connection open.
+    outgoing: mpsc::WeakUnboundedSender<Outgoing>,
     latest: u64,
     waiting: HashMap<u64, Waiting>,
     is_closed: bool,
+}
+
+impl Pending {
+    fn new(outgoing: mpsc::WeakUnboundedSender<Outgoing>) -> Self {
+        Pending { outgoing, latest: 0, waiting: HashMap::new(), is_closed: false }
+    }
+
+    /// Forgets a request, and notifies the server.
+    fn cancel(&mut self, id: u64) {
+        if self.waiting.remove(&id).is_some()
+            && let Some(outgoing) = self.outgoing.upgrade()
+        {
+            // The end of the connection cancels it, too.
+            let _ = outgoing.send(Outgoing { id, text: messages::cancel(id) });
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -109,7 +127,7 @@ enum Waiting {
     /// For the response.
     Answer(oneshot::Sender<Result<Received, Failure>>),
     /// For the next parts of a stream.
-    Parts(mpsc::UnboundedSender<Vec<u8>>),
+    Parts(PartSender),
 }
 
 #[derive(Debug)]
@@ -117,7 +135,7 @@ struct Received {
     id: u64,
     answer: Answer,
     /// The parts of the body, if it is a stream.
-    parts: Option<mpsc::UnboundedReceiver<Vec<u8>>>,
+    parts: Option<PartReceiver>,
 }
 
 /// A request that is cancelled if its caller stops waiting.
@@ -130,7 +148,7 @@ struct SentRequest<'a> {
 impl Drop for SentRequest<'_> {
     fn drop(&mut self) {
         if !self.is_answered {
-            self.connection.cancel(self.id);
+            self.connection.pending.lock().cancel(self.id);
         }
     }
 }
@@ -167,7 +185,7 @@ impl SharedConnection {
             .max_frame_size(Some(ANSWER_BYTES_MAX));
         let socket = WebSocketStream::from_raw_socket(stream, Role::Client, Some(config)).await;
         let (outgoing, to_send) = mpsc::unbounded_channel();
-        let pending = Arc::new(Mutex::new(Pending::default()));
+        let pending = Arc::new(Mutex::new(Pending::new(outgoing.downgrade())));
         tokio::spawn(run(socket, to_send, pending.clone()));
         Ok(SharedConnection { outgoing, pending })
     }
@@ -204,8 +222,7 @@ impl SharedConnection {
             pending.waiting.insert(id, Waiting::Answer(sender));
             id
         };
-        let mut text = String::new();
-        push_request(&mut text, id, call);
+        let text = messages::request(id, call);
         let mut sent = SentRequest { connection: self, id, is_answered: false };
         // If the connection has just ended, its task fails the request.
         let _ = self.outgoing.send(Outgoing { id, text });
@@ -219,14 +236,6 @@ impl SharedConnection {
                 self.pending.lock().is_closed = true;
                 Err(lost(&format!("no response within {} s", within.as_secs())))
             }
-        }
-    }
-
-    fn cancel(&self, id: u64) {
-        if self.pending.lock().waiting.remove(&id).is_some() {
-            let mut text = String::new();
-            push_cancel(&mut text, id);
-            let _ = self.outgoing.send(Outgoing { id, text });
         }
     }
 }
@@ -280,16 +289,19 @@ async fn send(
     to_send: &mut mpsc::UnboundedReceiver<Outgoing>,
     received_at: &Mutex<Instant>,
 ) -> String {
-    let mut requests = Vec::new();
     let mut checks = tokio::time::interval_at(Instant::now() + PING_EVERY, PING_EVERY);
     loop {
         let message = tokio::select! {
             biased;
-            count = to_send.recv_many(&mut requests, REQUESTS_IN_MESSAGE_MAX) => {
-                if count == 0 {
+            first = to_send.recv() => {
+                let Some(first) = first else {
                     return "the connection is not used any more".to_owned();
-                }
-                Message::text(messages::list(requests.drain(..).map(|request| request.text)))
+                };
+                // The runtime prefers this task to calls that other threads have started. Without this, each of them
+                // would get a message of its own.
+                tokio::task::yield_now().await;
+                let requests = std::iter::once(first).chain(std::iter::from_fn(|| to_send.try_recv().ok()));
+                Message::text(messages::list(requests.map(|request| request.text)))
             }
             _ = checks.tick() => {
                 let silent_for = received_at.lock().elapsed();
@@ -343,16 +355,17 @@ fn deliver(message: &str, pending: &Mutex<Pending>, last: &mut Option<u64>) -> R
             ResponseEvent::Answer { id, answer, is_open } => {
                 let Some(Waiting::Answer(sender)) = pending.waiting.remove(&id) else { continue };
                 let parts = is_open.then(|| {
-                    let (parts, receiver) = mpsc::unbounded_channel();
+                    let (parts, receiver) = unread_parts::channel();
                     pending.waiting.insert(id, Waiting::Parts(parts));
                     receiver
                 });
                 let _ = sender.send(Ok(Received { id, answer, parts }));
             }
             ResponseEvent::Part { id, data } => {
-                if let Some(Waiting::Parts(parts)) = pending.waiting.get(&id) {
-                    // The reader may just have stopped.
-                    let _ = parts.send(data);
+                if let Some(Waiting::Parts(parts)) = pending.waiting.get(&id)
+                    && parts.send(data).is_err()
+                {
+                    pending.cancel(id);
                 }
             }
             ResponseEvent::End { id } => drop(pending.waiting.remove(&id)),
@@ -363,4 +376,30 @@ fn deliver(message: &str, pending: &Mutex<Pending>, last: &mut Option<u64>) -> R
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_stream_that_is_not_read_is_cancelled() {
+        let (outgoing, mut to_send) = mpsc::unbounded_channel();
+        let pending = Mutex::new(Pending::new(outgoing.downgrade()));
+        let (sender, mut parts) = unread_parts::channel();
+        pending.lock().waiting.insert(1, Waiting::Parts(sender));
+        let message = format!(r#"[{{"id":1,"data":"{}"}}]"#, "x".repeat(1 << 20));
+        for _ in 0..12 {
+            deliver(&message, &pending, &mut None).unwrap();
+            assert!(parts.next().await.is_some());
+        }
+        for _ in 0..12 {
+            deliver(&message, &pending, &mut None).unwrap();
+        }
+        assert_eq!(to_send.try_recv().unwrap().text, messages::cancel(1));
+        for _ in 0..9 {
+            assert!(parts.next().await.is_some());
+        }
+        assert!(parts.next().await.is_none());
+    }
 }

@@ -11,6 +11,11 @@ use serde_json::value::RawValue;
 use super::super::HttpCall;
 use super::Answer;
 
+/// A message gets no more requests beyond this length. With the longest request it is far below the server's limit.
+const REQUESTS_BYTES_MAX: usize = 256 * 1024;
+/// Bytes of a usual request without its path and body.
+const REQUEST_FIELDS_BYTES: usize = 64;
+
 /// What the server sends.
 #[derive(Debug)]
 pub(super) enum ResponseEvent {
@@ -74,36 +79,42 @@ impl From<RawResponse<'_>> for ResponseEvent {
     }
 }
 
-/// A message with these parts.
+/// A message with as many of these parts as fit, at least one. The others are not taken.
 pub(super) fn list(parts: impl Iterator<Item = String>) -> String {
     let mut message = String::new();
     for part in parts {
         message.push(if message.is_empty() { '[' } else { ',' });
         message.push_str(&part);
+        if message.len() > REQUESTS_BYTES_MAX {
+            break;
+        }
     }
     message.push(']');
     message
 }
 
-/// Writes a request.
-pub(super) fn push_request(text: &mut String, id: u64, call: &HttpCall) {
+/// The text of a request.
+pub(super) fn request(id: u64, call: &HttpCall) -> String {
+    let body_bytes = call.body.as_ref().map_or(0, Vec::len);
+    let mut text = String::with_capacity(REQUEST_FIELDS_BYTES + call.path.len() + body_bytes);
     let path = serde_json::Value::from(call.path.as_str());
-    push(text, format_args!(r#"{{"id":{id},"method":"{}","path":{path}"#, call.method));
+    push(&mut text, format_args!(r#"{{"id":{id},"method":"{}","path":{path}"#, call.method));
     if !call.headers.is_empty() {
         let fields = call.headers.iter().map(|(name, value)| (*name, value.as_str()));
         let fields = serde_json::to_string(&fields.collect::<BTreeMap<_, _>>());
-        push(text, format_args!(r#","headers":{}"#, fields.expect("texts are JSON")));
+        push(&mut text, format_args!(r#","headers":{}"#, fields.expect("texts are JSON")));
     }
     if let Some(body) = &call.body {
         text.push_str(r#","body":"#);
         text.push_str(std::str::from_utf8(body).expect("bodies are JSON"));
     }
     text.push('}');
+    text
 }
 
-/// Writes that the caller does not wait any more.
-pub(super) fn push_cancel(text: &mut String, id: u64) {
-    push(text, format_args!(r#"{{"id":{id},"cancel":true}}"#));
+/// The text that cancels a request.
+pub(super) fn cancel(id: u64) -> String {
+    format!(r#"{{"id":{id},"cancel":true}}"#)
 }
 
 fn push(text: &mut String, more: std::fmt::Arguments<'_>) {
@@ -116,13 +127,18 @@ mod tests {
 
     #[test]
     fn a_request_has_what_the_call_has() {
-        let mut texts = [String::new(), String::new(), String::new()];
-        push_request(&mut texts[0], 1, &HttpCall::get("/v1"));
         let put = HttpCall::put("/v1/tables/t/rows/%22", Some(b"{\"a\": 1}".to_vec()));
-        push_request(&mut texts[1], 2, &put.header("If-Match", "\"7\""));
-        push_cancel(&mut texts[2], 1);
+        let put = put.header("If-Match", "\"7\"");
+        let texts = [request(1, &HttpCall::get("/v1")), request(2, &put), cancel(1)];
         let expected = r#"[{"id":1,"method":"GET","path":"/v1"},{"id":2,"method":"PUT","path":"/v1/tables/t/rows/%22","headers":{"If-Match":"\"7\""},"body":{"a": 1}},{"id":1,"cancel":true}]"#;
         assert_eq!(list(texts.into_iter()), expected);
+    }
+
+    #[test]
+    fn large_requests_are_sent_in_several_messages() {
+        let mut rows = std::iter::repeat_n("7".repeat(900_000), 40);
+        assert_eq!(list(&mut rows).len(), 900_002);
+        assert_eq!(rows.count(), 39);
     }
 
     #[test]
