@@ -30,33 +30,34 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
 /// Runs a benchmark that starts Tenure and the servers for comparison itself.
 fn run_with_peers(root: &Path, program: &str, peers: &[&str], arguments: &[&str]) -> Outcome {
     servers::install_named(peers)?;
-    run_command(cargo(root, &["build", "--locked", "--release", "--bin", "tenure"]))?;
-    let build = ["build", "--locked", "--release", "-p", "tenure-bench", "--features", "peers"];
-    run_command(cargo(root, &build))?;
-    let mut benchmark = Command::new(program_path("release", program));
+    let mut benchmark = build(root, program)?;
     benchmark.arg(program_path("release", "tenure")).args(arguments).current_dir(root);
     run_command(benchmark)
 }
 
 fn measure_databases(root: &Path, arguments: &[&str]) -> Outcome {
     servers::install_named(&LOCK_DATABASES)?;
-    build_database_benchmarks(root)?;
-    let benchmark = Command::new(program_path("release", "tenure-databases"));
+    let benchmark = build(root, "tenure-databases")?;
     run_with_databases(&LOCK_DATABASES, root, benchmark, arguments)
 }
 
 fn measure_tables(root: &Path, arguments: &[&str]) -> Outcome {
     servers::install_named(&TABLE_DATABASES)?;
-    run_command(cargo(root, &["build", "--locked", "--release", "--bin", "tenure"]))?;
-    build_database_benchmarks(root)?;
-    let mut benchmark = Command::new(program_path("release", "tenure-tables"));
+    let mut benchmark = build(root, "tenure-tables")?;
     benchmark.arg(program_path("release", "tenure"));
     run_with_databases(&TABLE_DATABASES, root, benchmark, arguments)
 }
 
-fn build_database_benchmarks(root: &Path) -> Outcome {
-    let build = ["build", "--locked", "--release", "-p", "tenure-bench", "--features", "databases"];
-    run_command(cargo(root, &build))
+/// Builds `tenure` and a benchmark, and returns the command for the benchmark. All have the same features, so that the
+/// dependencies are compiled once.
+fn build(root: &Path, benchmark: &str) -> Result<Command, String> {
+    let mut build = cargo(root, &["build", "--locked", "--release"]);
+    build.args(["-p", "tenure-cli", "-p", "tenure-bench", "--features", "tenure-bench/databases"]);
+    // As in the programs of the library's users. The server does not use it.
+    build.args(["--config", "profile.release.package.tenure.opt-level=3"]);
+    build.args(["--bin", "tenure", "--bin", benchmark]);
+    run_command(build)?;
+    Ok(Command::new(program_path("release", benchmark)))
 }
 
 /// Starts these databases, runs a benchmark with their URLs, and stops them.

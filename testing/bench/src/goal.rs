@@ -2,9 +2,6 @@
 
 use std::fmt;
 
-/// The head of the table of goals.
-pub(crate) const HEAD: &str = "| goal | wanted | measured | |";
-
 /// A figure that is wanted, beside the one that was measured. Prints as a row of a Markdown table.
 pub(crate) struct Goal {
     subject: String,
@@ -45,7 +42,7 @@ impl fmt::Display for Goal {
 
 /// A table of goals.
 pub(crate) fn goals_table(f: &mut fmt::Formatter<'_>, goals: &[Goal]) -> fmt::Result {
-    writeln!(f, "{HEAD}")?;
+    writeln!(f, "| goal | wanted | measured | |")?;
     writeln!(f, "| --- | ---: | ---: | --- |")?;
     goals.iter().try_for_each(|goal| write!(f, "{goal}"))
 }

@@ -17,6 +17,8 @@ mod goal;
 mod hand_over;
 mod http;
 #[cfg(feature = "peers")]
+pub mod idle_programs;
+#[cfg(feature = "peers")]
 mod library;
 mod listeners;
 mod options;

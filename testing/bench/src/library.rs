@@ -61,6 +61,6 @@ impl Client for Task {
     }
 }
 
-fn failed(doing: &str, error: &dyn std::error::Error) -> BenchError {
+pub(crate) fn failed(doing: &str, error: &dyn std::error::Error) -> BenchError {
     BenchError::answer(doing, error.to_string())
 }

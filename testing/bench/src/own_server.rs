@@ -10,7 +10,7 @@ use crate::{BenchError, Options};
 /// The server must allow ten thousand connections from one address.
 const CONFIG: &str = "[limits]\nconnections = 19000\nconnections_per_address = 19000\n";
 /// The API key of the server, which only lives for minutes on the loopback interface.
-const KEY: &str = "bench-0123456789abcdef0123456789abcdef";
+pub(crate) const KEY: &str = "bench-0123456789abcdef0123456789abcdef";
 
 /// Starts the program, and returns how to reach it. `durability` is `disk` or `memory`, as in the configuration.
 pub(crate) async fn start(

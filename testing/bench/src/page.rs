@@ -1,12 +1,11 @@
 //! The page that shows the figures.
 
-use crate::{BenchError, goal};
+use crate::BenchError;
 
 /// Where the figures stand, each table between two marks with its name.
 const PAGE: &str = "docs/performance.md";
 
-/// Puts figures between the marks of this name, in the page below the current directory. Goals are left out, because
-/// they are for contributors.
+/// Puts figures between the marks of this name, in the page below the current directory.
 ///
 /// # Errors
 /// When the page cannot be read or written, or lacks the marks.
@@ -21,13 +20,7 @@ fn filled(page: &str, name: &str, text: &str) -> Option<String> {
     let (begin, end) = (format!("<!-- {name}: begin -->\n"), format!("<!-- {name}: end -->\n"));
     let (before, rest) = page.split_once(&begin)?;
     let (_, after) = rest.split_once(&end)?;
-    Some(format!("{before}{begin}{}\n{end}{after}", without_goals(text)))
-}
-
-/// The text before the table of goals, without line breaks at its end.
-fn without_goals(text: &str) -> &str {
-    let figures = text.split_once(goal::HEAD).map_or(text, |(figures, _)| figures);
-    figures.trim_end()
+    Some(format!("{before}{begin}{}\n{end}{after}", text.trim_end()))
 }
 
 #[cfg(test)]
@@ -39,13 +32,6 @@ mod tests {
     #[test]
     fn only_what_stands_between_the_marks_is_replaced() {
         let filled = filled(PAGE, "one", "new\n").unwrap();
-        assert_eq!(filled, "a\n<!-- one: begin -->\nnew\n<!-- one: end -->\nb\n");
-    }
-
-    #[test]
-    fn goals_are_not_on_the_page() {
-        let text = format!("new\n\n{}\n| --- |\n", goal::HEAD);
-        let filled = filled(PAGE, "one", &text).unwrap();
         assert_eq!(filled, "a\n<!-- one: begin -->\nnew\n<!-- one: end -->\nb\n");
     }
 

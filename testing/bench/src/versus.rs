@@ -16,7 +16,7 @@ use crate::peers::etcd_server;
 use crate::peers::launch::{Launched, place};
 use crate::peers::redis::Redis;
 use crate::tenure::Tenure;
-use crate::{BenchError, Report, held, on_own_thread, own_server, setting, waiting};
+use crate::{BenchError, Report, held, idle_programs, on_own_thread, own_server, setting, waiting};
 
 /// Tasks of the program that uses the library.
 const TASKS: usize = 64;
@@ -45,6 +45,8 @@ pub struct Comparison {
     pub tenure: Report,
     /// 64 tasks of one program, on one connection to our server.
     pub(crate) program: Cycles,
+    /// The share of a processor that our server uses for programs that only keep their sessions alive.
+    pub(crate) idle_share: f64,
     pub(crate) etcd: Figures,
     pub(crate) redis: Figures,
 }
@@ -74,7 +76,10 @@ pub fn run(plan: &Match) -> Result<Comparison, BenchError> {
         let library = Library::connect(&options).await?;
         let (floor, runs, program) = take_turns(plan, &tenure, &library, &etcd, &redis).await?;
         let beside = listeners::run(&tenure, plan.period).await?;
-        drop(ours);
+        drop((library, ours));
+        let (ours, options) = own_server::start(&plan.program, &plan.disk, "disk").await?;
+        eprintln!("{} idle programs", idle_programs::PROGRAMS);
+        let idle_share = idle_programs::measure(&options.url, ours.process())?;
         let [own, etcd, redis] = runs.map(Runs::median);
         let hand_over = own.hand_over.expect("our server has a queue");
         let url = "Tenure".to_owned();
@@ -88,7 +93,7 @@ pub fn run(plan: &Match) -> Result<Comparison, BenchError> {
             held,
             waiting,
         };
-        Ok(Comparison { setting, tenure, program, etcd, redis })
+        Ok(Comparison { setting, tenure, program, idle_share, etcd, redis })
     })
 }
 

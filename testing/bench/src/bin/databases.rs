@@ -22,7 +22,7 @@ fn main() -> ExitCode {
 fn measure() -> Result<(), Box<dyn std::error::Error>> {
     let mut plan = Plan {
         urls: Vec::new(),
-        rounds: 3,
+        rounds: 5,
         period: Duration::from_secs(2),
         sessions: 1_000,
         locks_each: 100,

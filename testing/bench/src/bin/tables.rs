@@ -29,7 +29,7 @@ fn measure() -> Result<(), Box<dyn std::error::Error>> {
         program: program.into(),
         disk: DISK.into(),
         urls: Vec::new(),
-        rounds: 3,
+        rounds: 5,
         period: Duration::from_secs(2),
         subscribers: 1_000,
     };

@@ -5,14 +5,20 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use tenure_bench::page;
 use tenure_bench::versus::{self, Match};
+use tenure_bench::{idle_programs, page};
 
 /// All servers write below this folder; it is on the disk of the working tree.
 const DISK: &str = "target/bench";
 
 fn main() -> ExitCode {
-    match measure() {
+    let done = match &std::env::args().collect::<Vec<_>>()[1..] {
+        [first, url] if first == idle_programs::ARGUMENT => {
+            idle_programs::run(url).map_err(Box::from)
+        }
+        _ => measure(),
+    };
+    match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("tenure-versus: {error}");

@@ -8,8 +8,8 @@ use crate::cycles::Cycles;
 use crate::goal::{Goal, goals_table, grouped};
 
 /// The goals of the project.
-const ETCD_TIMES: f64 = 2.0;
-const HAND_OVER_SHARE_MAX: f64 = 1.0;
+const ETCD_TIMES: f64 = 5.0;
+const HAND_OVER_SHARE_MAX: f64 = 1.0 / 3.0;
 const MEMORY_TIMES_MAX: f64 = 1.3;
 /// Two elections of two seconds, and one more second.
 const FAIL_OVER_SECONDS_MAX: f64 = 5.0;

@@ -5,6 +5,7 @@ use std::fmt;
 use super::{Comparison, Figures};
 use crate::cycles::Cycles;
 use crate::goal::{Goal, goals_table, grouped};
+use crate::idle_programs::PROGRAMS;
 
 /// The goals of the project.
 const ETCD_TIMES: f64 = 8.0;
@@ -12,6 +13,7 @@ const REDIS_TIMES: f64 = 1.0;
 const PROGRAM_REDIS_TIMES: f64 = 2.0;
 const ONE_CLIENT_REDIS_TIMES: f64 = 0.9;
 const ONE_CLIENT_TIMES_MAX: f64 = 1.3;
+const IDLE_SHARE_MAX: f64 = 0.1;
 const HAND_OVER_SHARE_MAX: f64 = 1.0 / 3.0;
 const HELD_BYTES_MAX: f64 = 400.0;
 const CROWD_RELEASE_MS_MAX: f64 = 10.0;
@@ -141,7 +143,14 @@ impl Comparison {
         ]
         .into_iter()
         .flatten()
+        .chain([self.idle_goal()])
         .collect()
+    }
+
+    fn idle_goal(&self) -> Goal {
+        let subject =
+            format!("processors for {} programs with a session each", grouped(PROGRAMS.into()));
+        Goal::at_most(subject, self.idle_share, IDLE_SHARE_MAX)
     }
 }
 
