@@ -78,7 +78,7 @@ async fn a_reader_that_falls_behind_gets_every_change() {
     let table = tenure.table::<String>("t");
     for row in 0..ROWS {
         let value = "x".repeat(if row < 300 { 1 } else { 100_000 });
-        table.create(&*row.to_string(), &value).await.unwrap();
+        table.create(&row.to_string(), &value).await.unwrap();
     }
     for row in 0..ROWS {
         let event = soon(changes.next()).await.unwrap().unwrap();
