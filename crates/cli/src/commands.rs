@@ -16,6 +16,7 @@ pub(crate) mod health;
 mod keys;
 mod lock;
 mod ls;
+mod man_pages;
 mod once;
 mod publish;
 mod recall;
@@ -101,6 +102,7 @@ enum Command {
     Vet(vet::VetArgs),
     Bench(bench::BenchArgs),
     Completions(completions::CompletionsArgs),
+    ManPages(man_pages::ManPagesArgs),
     Version(version::VersionArgs),
 }
 
@@ -126,6 +128,13 @@ fn report_parse_error(error: &clap::Error) -> ExitCode {
     }
     if error.kind() == ErrorKind::InvalidSubcommand && !build_info::HAS_ALL_DATABASES {
         output::print_message(build_info::MISSING_COMMANDS_HINT);
+    }
+    // Arguments of a container replace its default command, which is `serve`.
+    let first = std::env::args_os().nth(1).unwrap_or_default();
+    if error.kind() == ErrorKind::UnknownArgument
+        && let Some(flag) = serve::flag_in(&first.to_string_lossy())
+    {
+        output::print_message(&format!("to run a server, put the command first: serve {flag}"));
     }
     if is_requested { ExitCode::SUCCESS } else { ExitCode::from(64) }
 }
@@ -166,6 +175,7 @@ fn run_command(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Vet(arguments) => vet::run(arguments, global),
         Command::Bench(arguments) => bench::run(arguments, global),
         Command::Completions(arguments) => completions::run(arguments),
+        Command::ManPages(arguments) => man_pages::run(&arguments),
         Command::Version(_) => version::run(global),
     }
 }

@@ -13,6 +13,7 @@ use crate::arguments::Global;
 use crate::connect_errors;
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Output};
+use crate::service_key;
 use crate::supervised_command::Signals;
 
 /// Default of `--connect-timeout`.
@@ -57,7 +58,7 @@ impl Connection {
             }
             None => None,
         };
-        let given = Settings {
+        let mut given = Settings {
             url: global.url.clone(),
             api_key,
             ca: global.ca.clone(),
@@ -65,8 +66,12 @@ impl Connection {
             key: global.key.clone(),
             connect_timeout: global.connect_timeout,
         };
-        let settings =
+        let mut settings =
             config::of_process(given.clone()).map_err(|error| Failure::usage(error.to_string()))?;
+        if let Some(key) = service_key::find(&settings) {
+            given.api_key = Some(key.clone());
+            settings.api_key = Some(key);
+        }
         let out = Output::new(global.json, global.quiet, global.verbose);
         let reachability = Reachability::default();
         Ok(Connection { given, settings, reachability, session_ttl: None, out })

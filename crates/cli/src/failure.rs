@@ -140,7 +140,10 @@ impl From<Refusal> for Failure {
         match refusal.code {
             Code::Unauthenticated => Failure::new(
                 Exit::Refused,
-                format!("{detail} (set TENURE_API_KEY, --api-key-file or client.toml)"),
+                format!(
+                    "{detail} (set TENURE_API_KEY, --api-key-file or client.toml{})",
+                    crate::service_key::hint()
+                ),
             ),
             Code::Forbidden => Failure::new(
                 Exit::Refused,

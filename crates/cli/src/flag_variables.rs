@@ -16,14 +16,18 @@ type Ignored = BTreeSet<OsString>;
 
 /// Parses the command line and the variables of this process.
 pub(crate) fn parse<Line: Parser>() -> Result<Line, clap::Error> {
-    let words: Vec<OsString> = std::env::args_os().collect();
+    parse_words(&std::env::args_os().collect::<Vec<_>>())
+}
+
+/// Parses a command line with the variables of this process.
+pub(crate) fn parse_words<Line: Parser>(words: &[OsString]) -> Result<Line, clap::Error> {
     let mut ignored = Ignored::new();
     loop {
-        let error = match read::<Line>(&words, &ignored) {
+        let error = match read::<Line>(words, &ignored) {
             Ok(line) => return Ok(line),
             Err(error) => error,
         };
-        let causes = causes::<Line>(&words, &ignored, &error);
+        let causes = causes::<Line>(words, &ignored, &error);
         match &causes[..] {
             // The conflicting flag is on the command line, so it wins.
             [(_, variable)] if error.kind() == ErrorKind::ArgumentConflict => {

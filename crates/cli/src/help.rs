@@ -29,6 +29,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "vet",
             "bench",
             "completions",
+            "man-pages",
             "version",
         ],
     ),
@@ -36,6 +37,9 @@ const GROUPS: [(&str, &[&str]); 4] = [
 
 /// Heading of the flags that locate the server.
 const CONNECTION: &str = "Connection";
+
+/// Last line of the help of each command.
+pub(crate) const CONNECTION_HINT: &str = "Connection flags: tenure --help";
 
 /// Template of `tenure --help`: commands in groups, then the common flags.
 pub(crate) const TEMPLATE: &str =
@@ -58,7 +62,7 @@ pub(crate) fn hide_connection(command: Command) -> Command {
     let missing = global.get_arguments().filter(|flag| is_connection_flag(flag) && !has(flag));
     let hidden: Vec<_> = missing.map(|flag| flag.clone().hide(true)).collect();
     let examples = command.get_after_help().map(|own| format!("{}\n\n", own.ansi()));
-    let after = examples.unwrap_or_default() + "Connection flags: tenure --help";
+    let after = examples.unwrap_or_default() + CONNECTION_HINT;
     command.args(hidden).after_help(after).mut_subcommands(hide_connection)
 }
 
@@ -79,7 +83,7 @@ pub(crate) fn groups(commands: &Command) -> String {
 }
 
 /// The part of a description before its details.
-fn summary(about: &str) -> &str {
+pub(crate) fn summary(about: &str) -> &str {
     let ends = [" (", ": ", "; "].into_iter().filter_map(|end| about.find(end));
     &about[..ends.min().unwrap_or(about.len())]
 }

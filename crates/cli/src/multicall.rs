@@ -25,6 +25,10 @@ pub(crate) fn run() -> Option<ExitCode> {
         lock_completion::NAME => Some(lock_completion::print_names(arguments)),
         // DoubleDutch's arguments are not flags: `tenure doubledutch 8000 n NAME`.
         "doubledutch" => Some(crate::commands::doubledutch::run(arguments.collect())),
+        // The container image passes them on without the name of the command.
+        word if crate::commands::doubledutch::is_first_argument(word) => {
+            Some(crate::commands::doubledutch::run(std::env::args_os().skip(1).collect()))
+        }
         _ => None,
     }
 }

@@ -23,6 +23,11 @@ pub(crate) fn run(words: Vec<OsString>) -> ExitCode {
     tenure_server::doubledutch::run(words)
 }
 
+/// Whether DoubleDutch's command line can begin with this word. No other command does.
+pub(crate) fn is_first_argument(word: &str) -> bool {
+    word.starts_with(|first: char| first.is_ascii_digit()) || word == "--no-status-tokens"
+}
+
 /// Reached only if flags stand before the name of the command.
 pub(crate) fn explain(arguments: &DoubledutchArgs) -> Result<(), Failure> {
     let words: Vec<_> = arguments.words.iter().map(|word| word.to_string_lossy()).collect();

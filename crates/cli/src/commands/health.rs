@@ -1,5 +1,6 @@
 //! `tenure health`: health checks for containers, supervisors and load balancers.
 
+mod first_process;
 mod probe;
 
 use std::ffi::OsString;
@@ -8,7 +9,6 @@ use std::process::ExitCode;
 use clap::Args;
 use tenure::config::{DEFAULT_URL, shown};
 use tenure::{Error, Tenure};
-use tenure_server::doubledutch::CommandLine;
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -30,7 +30,7 @@ pub(super) use probe::NotReady;
 ///
 /// On this machine the check needs no API key and ignores the certificate, which may be self-signed or for another
 /// name. Servers elsewhere are contacted as by every other command. Of several servers, one that is ready is enough. In
-/// a container whose first process is `server PORT …`, that server is checked.
+/// a container whose first process is a server, that server is checked.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Examples:\n  tenure health\n  tenure health --alive --url http://127.0.0.1:7420"
@@ -48,7 +48,7 @@ pub(crate) struct HealthArgs {
 pub(crate) fn run(arguments: HealthArgs, global: &Global) -> Result<(), Failure> {
     let connection = Connection::new(global)?;
     let url = connection.settings().url.clone().unwrap_or_else(|| DEFAULT_URL.to_owned());
-    let url = if url == DEFAULT_URL { first_process().unwrap_or(url) } else { url };
+    let url = if url == DEFAULT_URL { first_process::url().unwrap_or(url) } else { url };
     connection.run(async |connection| {
         let (state, answer) = match arguments.alive {
             true => ("alive", is_alive(&url).await),
@@ -132,7 +132,7 @@ async fn first_success(mut checks: JoinSet<Result<(), NotReady>>) -> Result<(), 
 pub(crate) fn as_curl(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let mut words = arguments.filter_map(|word| word.into_string().ok());
     let named = words.find(|word| word.starts_with("http://") || word.starts_with("https://"));
-    let url = first_process().or(named).unwrap_or_else(|| DEFAULT_URL.to_owned());
+    let url = first_process::url().or(named).unwrap_or_else(|| DEFAULT_URL.to_owned());
     let runtime = Builder::new_current_thread().enable_all().build();
     let answer = runtime.map(|runtime| runtime.block_on(is_alive(&url)));
     match answer {
@@ -164,47 +164,5 @@ fn report(
         None => out.line(&format!("{} is {state}", clean(url))),
         Some(_) if out.quiet => Err(Failure::silent(Exit::No)),
         Some(why) => Err(Failure::new(Exit::No, format!("{url} is not {state}: {why}"))),
-    }
-}
-
-/// The address of the server that is the first process, as in its container image.
-fn first_process() -> Option<String> {
-    let line = std::fs::read("/proc/1/cmdline").ok()?;
-    let line = String::from_utf8(line).ok()?;
-    let words: Vec<String> = line.split_terminator('\0').map(str::to_owned).collect();
-    address_of(&words)
-}
-
-fn address_of(words: &[String]) -> Option<String> {
-    // With `init: true` the first process is one that starts the server: `/sbin/docker-init -- /server 8000`.
-    let started = words.iter().position(|word| word == "--");
-    let (program, words) = words[started.map_or(0, |dashes| dashes + 1)..].split_first()?;
-    let words = match (program.rsplit('/').next()?, words.split_first()) {
-        ("server", _) => words,
-        (_, Some((first, rest))) if first == "doubledutch" => rest,
-        _ => return None,
-    };
-    let line = CommandLine::parse(words).ok()?;
-    let scheme = if line.plain { "http" } else { "https" };
-    Some(format!("{scheme}://127.0.0.1:{}", line.port))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn address(line: &str) -> Option<String> {
-        let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
-        address_of(&words)
-    }
-
-    #[test]
-    fn server_address_is_read_from_its_command_line() {
-        assert_eq!(address("/server 8000").as_deref(), Some("https://127.0.0.1:8000"));
-        assert_eq!(address("/tenure doubledutch 80 h 0").as_deref(), Some("http://127.0.0.1:80"));
-        let below_init = address("/sbin/docker-init -- /server 8000");
-        assert_eq!(below_init.as_deref(), Some("https://127.0.0.1:8000"));
-        assert_eq!(address("/sbin/init splash"), None);
-        assert_eq!(address("/server"), None);
     }
 }

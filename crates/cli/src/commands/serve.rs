@@ -118,7 +118,7 @@ pub(crate) fn run(arguments: ServeArgs, global: &Global) -> Result<(), Failure> 
     if arguments.api_key.is_some() && !global.quiet {
         eprintln!("tenure: --api-key is visible in `ps`: use --api-key-file or TENURE_API_KEY");
     }
-    let config = Config::load(&overrides(arguments, global)).map_err(refused)?;
+    let config = load_config(arguments, global)?;
     let has_password = config.store.as_ref().is_some_and(|url| url.password.is_some());
     if store_on_the_line && has_password && !global.quiet {
         eprintln!(
@@ -149,6 +149,19 @@ pub(crate) fn run(arguments: ServeArgs, global: &Global) -> Result<(), Failure> 
         0 => Ok(()),
         code => Err(Failure::silent(Exit::Given(code))),
     }
+}
+
+/// The configuration from these flags, the environment and the file.
+pub(super) fn load_config(arguments: ServeArgs, global: &Global) -> Result<Config, Failure> {
+    Config::load(&overrides(arguments, global)).map_err(refused)
+}
+
+/// The flag of this command that a word names, without its value.
+pub(super) fn flag_in(word: &str) -> Option<&str> {
+    let flag = word.split('=').next()?;
+    let name = flag.strip_prefix("--")?;
+    let serve = ServeArgs::augment_args(clap::Command::new("serve"));
+    serve.get_arguments().any(|arg| arg.get_long() == Some(name)).then_some(flag)
 }
 
 /// Threads that serve connections: one for each processor, except the one that the log's own thread needs. On two

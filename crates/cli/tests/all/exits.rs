@@ -235,6 +235,38 @@ fn program_named_server_runs_doubledutch() {
 }
 
 #[test]
+fn port_in_place_of_a_command_runs_doubledutch() {
+    let server = Server::start();
+    for line in ["8000 x 1", "--no-status-tokens 8000 x 1"] {
+        let done = run(server.program(TENURE).args(line.split(' ')));
+        assert_eq!(done.code, 64);
+        assert!(done.stderr.contains("n, p, t, h, a, c, k"), "{}", done.stderr);
+    }
+}
+
+#[test]
+fn flag_of_serve_in_place_of_a_command_suggests_serve() {
+    let server = Server::start();
+    let done = run(&mut server.tenure(["--api-key=hidden"]));
+    assert_eq!(done.code, 64);
+    assert!(done.stderr.ends_with("first: serve --api-key\n"), "{}", done.stderr);
+    assert!(!run(&mut server.tenure(["--nonsense"])).stderr.contains("first: serve"));
+}
+
+#[test]
+fn man_pages_are_written_for_every_command() {
+    let server = Server::start();
+    server.stdout_of(&["man-pages", "man/man1"]);
+    let page = |name| std::fs::read_to_string(server.file("man/man1").join(name)).unwrap();
+    assert!(page("tenure.1").contains(r"tenure\-hand\-over"));
+    assert!(page("tenure-table-put.1").contains(r"\-\-if\-revision"));
+    assert!(!server.file("man/man1/tenure-help.1").exists());
+    let into_a_file = run(&mut server.tenure(["man-pages", "man/man1/tenure.1"]));
+    assert_eq!(into_a_file.code, 74);
+    assert!(into_a_file.stderr.contains("man/man1/tenure.1"), "{}", into_a_file.stderr);
+}
+
+#[test]
 fn empty_variable_counts_as_unset() {
     let server = Server::start();
     let names = [

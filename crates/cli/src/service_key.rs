@@ -1,0 +1,29 @@
+//! The API key that the system service creates at its first start. Only root and the service can read it.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use tenure::config::{self, ApiKey, Settings};
+
+/// In the data directory that the packages configure.
+const FILE: &str = "/var/lib/tenure/api-key";
+
+/// The key, for a client that has no credentials. It is sent to the default address only, because any user can listen
+/// on another port.
+pub(crate) fn find(settings: &Settings) -> Option<ApiKey> {
+    let has_credentials = settings.api_key.is_some() || settings.cert.is_some();
+    if has_credentials || settings.url.as_deref() != Some(config::DEFAULT_URL) {
+        return None;
+    }
+    config::read_key_file(Path::new(FILE)).ok()
+}
+
+/// The end of the advice about a rejected key. Empty, unless there is a service whose key this user cannot read.
+pub(crate) fn hint() -> &'static str {
+    match std::fs::metadata(FILE) {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            "; for the service on this machine use sudo, or create a key: sudo tenure keys add NAME --role lock"
+        }
+        _ => "",
+    }
+}
