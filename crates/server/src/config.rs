@@ -85,6 +85,8 @@ pub struct Settings {
     pub durability: Durability,
     /// Web origins whose scripts may read responses.
     pub cors_origins: Vec<String>,
+    /// Whether browsers get the dashboard at `/`.
+    pub dashboard: bool,
     /// The three DoubleDutch routes.
     pub doubledutch: DoubleDutch,
     /// Waits and requests that take longer are logged.

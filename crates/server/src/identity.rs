@@ -14,7 +14,7 @@ pub struct Peer {
     pub certificate: Option<KeyName>,
     /// Whether it connected to `admin_listen`.
     pub admin: bool,
-    /// Whether operator routes, `/metrics` and `/ui` are served to it: there is no `admin_listen`, or it connected there.
+    /// Whether operator routes, `/metrics` and the dashboard are served to it: there is no `admin_listen`, or it connected there.
     pub operators_welcome: bool,
     /// Whether the connection is encrypted.
     pub tls: bool,

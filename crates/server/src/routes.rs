@@ -5,6 +5,7 @@ mod call;
 mod changes;
 mod cluster;
 mod consumers;
+mod dashboard;
 mod keys;
 mod locks;
 mod messages;
@@ -114,5 +115,6 @@ routes! {
     "/healthz" { GET service::health }
     "/readyz" { GET service::ready }
     "/openapi.json" { GET service::open_api }
+    "/dashboard/{file}" { GET dashboard::dashboard_file }
     "/" { GET service::welcome }
 }

@@ -298,6 +298,7 @@ fn used(config: &Config, span: fn(Duration) -> String) -> Vec<(&'static str, Val
         ("server.idle_timeout", seconds(connections.idle_timeout)),
         ("server.drain", seconds(settings.drain)),
         ("server.cors_origins", json!(settings.cors_origins)),
+        ("server.dashboard", json!(settings.dashboard)),
         ("tls.cert", tls(|files| Some(&files.cert))),
         ("tls.key", tls(|files| Some(&files.key))),
         ("tls.client_ca", tls(|files| files.client_ca.as_ref())),

@@ -31,9 +31,7 @@ pub(super) struct ServerSection {
     pub(super) name: Option<String>,
     pub(super) insecure: Option<bool>,
     pub(super) cors_origins: Option<Vec<String>>,
-    // This version has no dashboard, and clients do not need it.
-    #[serde(rename = "dashboard")]
-    _dashboard: Option<bool>,
+    pub(super) dashboard: Option<bool>,
     pub(super) hold: Option<Span>,
     pub(super) idle_timeout: Option<Span>,
     pub(super) header_timeout: Option<Span>,

@@ -522,6 +522,7 @@ fn settings(
         sessions_max: file.limits.sessions.unwrap_or(100_000),
         durability,
         cors_origins: cors_origins(file)?,
+        dashboard: file.server.dashboard.unwrap_or(true),
         doubledutch: DoubleDutch {
             enabled: flags.doubledutch.or(file.doubledutch.enabled).unwrap_or(false),
             status_tokens: flags.status_tokens.or(file.doubledutch.status_tokens).unwrap_or(true),

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::response::Response;
+use http::{HeaderValue, header};
 use tenure_api::{DrainAnswer, DrainRequest, Info, InfoKey, Problem, RoleName, Stats, Welcome};
 use tenure_core::{Role, Unready, limits};
 use tenure_service::{HOLD_MAX, duration_within};
 
 use super::call::Call;
-use super::{cluster, reply};
+use super::{cluster, dashboard, reply};
 use crate::body::BODY_BYTES_MAX;
 use crate::config::Settings;
 use crate::error::Error;
@@ -32,19 +33,22 @@ const FEATURES: &[&str] = &[
     "text",
 ];
 
-/// What this server is, and where its interface is described.
+/// What this server is, and where its interface is described. A browser gets the dashboard.
 #[utoipa::path(
     get, path = "/", tag = "service", security(()),
     responses((status = 200, body = Welcome), (status = "default", body = Problem))
 )]
 pub(super) async fn welcome(call: Call) -> Result<Response, Error> {
-    call.ok(&Welcome {
+    let welcome = Welcome {
         name: "Tenure".to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         api: "/v1".to_owned(),
         openapi: "/openapi.json".to_owned(),
         docs: "docs/http-api.md".to_owned(),
-    })
+    };
+    let mut response = dashboard::page(&call).map_or_else(|| call.ok(&welcome), Ok)?;
+    response.headers_mut().insert(header::VARY, HeaderValue::from_static("accept"));
+    Ok(response)
 }
 
 /// The key of this request, and what this server can do.

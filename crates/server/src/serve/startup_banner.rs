@@ -51,6 +51,9 @@ fn text(config: &Config, service: &Service) -> String {
         };
     }
     if !config.settings.doubledutch.enabled {
+        if let Some(address) = dashboard_address(config, service) {
+            text += &format!("dashboard at {scheme}://{address}/\n");
+        }
         let variables = client_environment(config, service, scheme);
         text += &format!(
             "try it, in any terminal:\n  export {}\n  tenure lock demo -- echo \"only one of us at a time\"\n",
@@ -58,6 +61,17 @@ fn text(config: &Config, service: &Service) -> String {
         );
     }
     text
+}
+
+/// The address at which a browser gets the dashboard.
+fn dashboard_address(config: &Config, service: &Service) -> Option<String> {
+    let has_admin_address = config.admin_listen.is_some();
+    let address = service
+        .listeners()
+        .iter()
+        .find_map(|listener| listener.address.filter(|_| listener.admin == has_admin_address))
+        .filter(|_| config.settings.dashboard)?;
+    Some(certified_address(connectable_address(address), &service.certified_names()))
 }
 
 /// The database and its warnings.

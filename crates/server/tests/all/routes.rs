@@ -3,6 +3,7 @@
 mod backup;
 mod changes;
 mod consumers;
+mod dashboard;
 mod hostile;
 mod keys;
 mod locks;

@@ -62,6 +62,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("/healthz", "/healthz", "GET, HEAD, OPTIONS"),
     ("/readyz", "/readyz", "GET, HEAD, OPTIONS"),
     ("/openapi.json", "/openapi.json", "GET, HEAD, OPTIONS"),
+    ("/dashboard/{file}", "/dashboard/main.js", "GET, HEAD, OPTIONS"),
     ("/", "/", "GET, HEAD, OPTIONS"),
 ];
 

@@ -1,0 +1,94 @@
+// What an operator can do. An action keeps the token that was shown when its dialog opened.
+
+import { ignore, lockPath, PAGE_MAX, post } from "./api.js";
+import { actionButton } from "./dialog.js";
+import { element } from "./dom.js";
+import { formatClient, formatCount } from "./format.js";
+
+/** @import { Action, ActionResult } from "./dialog.js" */
+/** @import { Holder, Info, Lock, Session } from "./types.js" */
+
+/** @param {Info} info */
+export function isOperator(info) {
+  return info.key.roles.includes("operator");
+}
+
+/** @param {Lock} lock @param {Holder} holder */
+export function holderActions(lock, holder) {
+  return [actionButton(recall(lock, holder)), " ", actionButton(breakGrant(lock, holder))];
+}
+
+/** @param {Session} session */
+export function sessionActions({ id, note, grants, waits, rows }) {
+  const held = `${grants.length >= PAGE_MAX ? "at least " : ""}${formatCount(grants.length, "lock")}`;
+  return actionButton({
+    verb: "End session",
+    title: `End session ${id}?`,
+    subject: note ? `${note} (${id})` : id,
+    effect: `The session loses all that it has, now ${held}, ${formatCount(waits.length, "wait")} and ${formatCount(rows, "ephemeral row")}. Its client can keep writing until it notices, except where its tokens are checked.`,
+    isDestructive: true,
+    async run({ reason }) {
+      /** @type {{ released: number } | undefined} */
+      const ended = await post(`v1/sessions/${id}/end`, { reason }).catch(ignore(404, 410));
+      if (!ended) return ["warning", `Nothing was changed: session ${id} had already ended.`];
+      return ["good", `Session ${id} has ended: ${formatCount(ended.released, "lock")} released.`];
+    },
+  });
+}
+
+/** @param {Lock} lock @param {Holder} holder @returns {Action} */
+function recall({ name }, holder) {
+  return {
+    verb: "Recall",
+    title: `Recall ${name}?`,
+    subject: describeGrant(holder),
+    effect: "The server asks this holder to release the lock. The holder decides: the grant does not end by itself.",
+    isDestructive: false,
+    fields: element(
+      "label",
+      {},
+      "Release within (such as 30s or 5m)",
+      element("input", { name: "within", value: "30s", required: "" }),
+    ),
+    async run({ reason, within }) {
+      const request = { token: holder.token, reason, within: shortenUnit(within) };
+      /** @type {{ asked: number }} */
+      const { asked } = await post(`${lockPath(name)}/recall`, request);
+      return asked > 0 ? ["good", `The holder was asked to release ${name}.`] : tooLate(name, holder);
+    },
+  };
+}
+
+/** @param {Lock} lock @param {Holder} holder @returns {Action} */
+function breakGrant({ name }, holder) {
+  return {
+    verb: "Break",
+    title: `Break ${name}?`,
+    subject: describeGrant(holder),
+    effect:
+      "This holder loses the lock at once, and any others from the same request. It can keep writing until it notices, except where its token is checked. A later holder is not affected.",
+    isDestructive: true,
+    async run({ reason }) {
+      /** @type {{ next_granted: boolean } | undefined} */
+      const broken = await post(`${lockPath(name)}/break`, { token: holder.token, reason }).catch(ignore(409));
+      if (!broken) return tooLate(name, holder);
+      return ["good", `The grant was broken.${broken.next_granted ? ` The next waiter now holds ${name}.` : ""}`];
+    },
+  };
+}
+
+/** Changes "5 min" or "2 hours" to what the server reads: "5m", "2h". @param {string} duration */
+function shortenUnit(duration) {
+  const unit = /\s*(s|secs?|seconds?|m|mins?|minutes?|h|hours?|d|days?)$/;
+  return duration.toLowerCase().replace(unit, (word) => word.trim().charAt(0));
+}
+
+/** @param {Holder} holder */
+function describeGrant(holder) {
+  return `${formatClient(holder)} (token\u00a0${holder.token})`;
+}
+
+/** @param {string} name @param {Holder} holder @returns {ActionResult} */
+function tooLate(name, holder) {
+  return ["warning", `Nothing was changed: the grant of ${name} with token ${holder.token} had already ended.`];
+}

@@ -1,0 +1,142 @@
+// Types for the type checker; the server does not serve this file.
+// Responses have the fields of `crates/api` that the page reads. Durations are seconds.
+
+export interface Client {
+  owner: string;
+  session?: string | null;
+  note: string | null;
+}
+
+export interface Claim extends Client {
+  mode?: "exclusive" | "shared";
+  weight?: number;
+}
+
+export interface Holder extends Claim {
+  token: number;
+  key: string;
+  held_for: number;
+  expires_in: number;
+  recall?: { within: number; reason: string; by?: string };
+}
+
+export interface Waiter extends Claim {
+  position: number;
+  waited: number;
+  wait_left: number;
+  absent?: boolean;
+  expected_in?: number | null;
+}
+
+export interface PastGrant extends Client {
+  token: number | null;
+  waited: number;
+  held: number;
+  ended: string;
+  ended_ago: number;
+  at: string;
+  by?: string;
+  why?: string;
+}
+
+export interface Lock {
+  name: string;
+  kind: "plain" | "semaphore";
+  permits: number;
+  latest_token: number | null;
+  opens_in: number;
+  holders: Holder[];
+  queue_length: number;
+  queue: Waiter[];
+  history: PastGrant[];
+}
+
+export interface Session {
+  id: string;
+  note: string | null;
+  key: string;
+  ttl: number;
+  idle_for: number;
+  expires_in: number;
+  grants: { name: string; token: number }[];
+  waits: string[];
+  rows: number;
+}
+
+export interface LockChange extends Partial<Client> {
+  kind: "lock";
+  name: string;
+  action: string;
+  token?: number | null;
+  by?: string | null;
+  reason?: string;
+  waited?: number;
+  held?: number;
+}
+
+export type Change =
+  | LockChange
+  | { kind: "row"; table: string; key: string; action: string; revision: number }
+  | { kind: "resource"; resource: string; id: string; action: string; revision: number };
+
+export interface Info {
+  key: { name: string; roles: string[]; prefixes: string[] };
+  name: string;
+  version: string;
+  node: number;
+  store?: string | null;
+  durability: string;
+  capabilities: Record<string, boolean>;
+  warnings?: string[];
+}
+
+export interface Stats {
+  locks: { held: number; waited: number };
+  waiters: number;
+  sessions: number;
+  rows: number;
+  rates: { grants: number; releases: number; expiries: number };
+  oldest_wait: number;
+}
+
+export interface Member {
+  id: number;
+  peer: string | null;
+  role: string;
+  lag: number | null;
+  last_seen: number | null;
+}
+
+export interface Cluster {
+  cluster: string | null;
+  leader: number | null;
+  term: number;
+  changing?: boolean;
+  members: Member[];
+}
+
+export interface ServerStatus {
+  info: Info;
+  /** Absent if there is no cluster, or the key may not read it. */
+  cluster?: Cluster;
+  /** Why the server cannot serve requests. */
+  unready?: string;
+}
+
+/** Content of an element. Strings become text; `false`, `null` and `undefined` are left out. */
+export type Content = Node | string | false | null | undefined | Content[];
+
+export interface ViewContext extends ServerStatus {
+  query: URLSearchParams;
+  /** Aborted when the view is no longer updated. */
+  signal: AbortSignal;
+}
+
+export interface View {
+  /** The entry of the navigation that it belongs to. */
+  section: string;
+  title(query: URLSearchParams): string;
+  /** Form fields, named like parameters of the query. */
+  filters?(query: URLSearchParams): Content;
+  load(context: ViewContext): Promise<Content>;
+}
