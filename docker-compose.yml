@@ -1,4 +1,4 @@
-# docker compose up --build
+# Replaces a DoubleDutch server: docker compose up --build. For `tenure serve` see docs/install.md.
 services:
   dd_server:
     build: .

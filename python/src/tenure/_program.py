@@ -202,8 +202,9 @@ def find_program(url: str) -> str:
         return os.path.abspath(found)
     text = f"{redacted(url)} needs the program tenure, which "
     text += f"is not at TENURE_BIN={named}" if named else "is not in PATH"
-    # Its package is not published, so only a checkout can install it.
-    text += ": install it with `cargo install --locked --git URL tenure-cli`, or set TENURE_BIN to its path"
+    # Its package is not published, so the message names none for pip.
+    text += ": install it with `cargo install --locked --git URL tenure-cli` or from a wheel (docs/install.md)"
+    text += ", or set TENURE_BIN to its path"
     raise UnavailableError(text, is_final=True)
 
 

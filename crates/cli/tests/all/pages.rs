@@ -445,8 +445,6 @@ fn the_readme_works_as_printed() {
 #[test]
 fn the_tutorial_works_as_printed() {
     let left_out = [
-        ("sudo ", "it changes the machine"),
-        ("docker ", "an engine for images"),
         ("[dependencies]", "a build"),
         ("pip ", "the Python package has tests of its own"),
         ("import tenure", "the Python package has tests of its own"),

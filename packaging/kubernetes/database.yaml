@@ -1,0 +1,90 @@
+# Several servers over one database. Set the image and create the secrets first: see docs/install.md.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: tenure
+spec:
+  replicas: 2
+  strategy:
+    rollingUpdate: { maxUnavailable: 0, maxSurge: 1 }
+  selector:
+    matchLabels: { app.kubernetes.io/name: tenure }
+  template:
+    metadata:
+      labels: { app.kubernetes.io/name: tenure }
+    spec:
+      automountServiceAccountToken: false
+      # Otherwise each service named tenure-… would set TENURE_… variables.
+      enableServiceLinks: false
+      # 5 s of preStop, up to 30 s in which holders can renew, and time to close connections.
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        seccompProfile: { type: RuntimeDefault }
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app.kubernetes.io/name: tenure }
+      containers:
+        - name: tenure
+          image: registry.example.org/tenure:0.1.0
+          args:
+            - serve
+            - --listen=0.0.0.0:7420
+            - --tls-cert=/secrets/tls/tls.crt
+            - --tls-key=/secrets/tls/tls.key
+            - --api-key-file=/secrets/tenure/api-key
+          env:
+            - name: TENURE_STORE
+              valueFrom:
+                secretKeyRef: { name: tenure-database, key: url }
+          ports:
+            - { name: https, containerPort: 7420 }
+          livenessProbe:
+            httpGet: { scheme: HTTPS, port: https, path: /healthz }
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet: { scheme: HTTPS, port: https, path: /readyz }
+            periodSeconds: 2
+            timeoutSeconds: 5
+          lifecycle:
+            # The service still sends new connections for a moment.
+            preStop:
+              sleep: { seconds: 5 }
+          resources:
+            requests: { cpu: 250m, memory: 256Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: secrets, mountPath: /secrets/tenure, readOnly: true }
+            - { name: tls, mountPath: /secrets/tls, readOnly: true }
+      volumes:
+        - name: secrets
+          secret: { secretName: tenure }
+        - name: tls
+          secret: { secretName: tenure-tls }
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: tenure
+spec:
+  selector: { app.kubernetes.io/name: tenure }
+  ports:
+    - { name: https, port: 7420, targetPort: https }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: tenure
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app.kubernetes.io/name: tenure }
