@@ -5,6 +5,7 @@ mod ci;
 mod clusters;
 mod dashboard;
 mod demo;
+mod packages;
 mod python;
 mod scratch;
 mod servers;
@@ -21,9 +22,10 @@ usage: cargo xtask COMMAND
 
   demo [--listen ADDRESS]   build a small program, start a server and take a lock; the server runs until Ctrl-C
   test                      run the unit tests, in seconds
-  ci                        run all checks: format, clippy, tidy, tests, documentation, Python package, dashboard
+  ci                        run all checks: format, clippy, tidy, tests, documentation, Python package, dashboard, packages
   python                    check the Python package: format, linter, types, and tests with the built program
   dashboard [--screenshots] check the dashboard: format, linter, types, and tests in Chromium; or take screenshots of it
+  packages [PROGRAM]        make all packages from this program or the debug one, try them, and print their sizes
   tidy                      check the house rules that the compiler and clippy do not know
   alone                     build each backend without the others, after changes of features and before a release
   servers up [NAME...]      install and start each database, or only these, on free ports, and print the URLs
@@ -53,6 +55,7 @@ fn main() -> ExitCode {
         ["test"] => ci::run_unit_tests(&root()),
         ["python"] => python::check(&root()),
         ["dashboard", rest @ ..] => dashboard::run(&root(), rest),
+        ["packages", rest @ ..] => packages::run(&root(), rest),
         ["tidy"] => tidy::run(&root()),
         ["alone"] => ci::check_backends_alone(&root()),
         ["servers", rest @ ..] => servers::run(&root(), rest),

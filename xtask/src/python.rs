@@ -9,7 +9,7 @@ use crate::Outcome;
 use crate::step::{program_path, run_command};
 
 /// Older versions do not install dependency groups.
-const PIP: &str = "pip>=25.1";
+pub(crate) const PIP: &str = "pip>=25.1";
 
 /// Checks format, linter, types and tests. The tests start `tenure` from the debug profile, which must have been built.
 ///
@@ -34,7 +34,7 @@ pub(crate) fn check(root: &Path) -> Outcome {
 }
 
 /// Creates a virtual environment. Installs the module for it if necessary, because Debian has that in a separate package.
-fn create_environment(environment: &Path) -> Outcome {
+pub(crate) fn create_environment(environment: &Path) -> Outcome {
     let mut import = Command::new("python3");
     import.args(["-c", "import ensurepip, venv"]).stderr(Stdio::null());
     if !import.status().is_ok_and(|status| status.success()) {

@@ -1,0 +1,23 @@
+"""What the tests try: the packages, and the examples of the installation page."""
+
+import os
+import re
+from pathlib import Path
+
+if "PACKAGES" not in os.environ:
+    raise SystemExit("these tests need packages: run `cargo xtask packages`")
+
+ROOT = Path(__file__).parents[2]
+PACKAGES = Path(os.environ["PACKAGES"])
+DEBIAN = Path(os.environ["DEBIAN"])
+
+
+def package(pattern: str) -> Path:
+    [path] = PACKAGES.glob(pattern)
+    return path
+
+
+def examples(heading: str) -> list[str]:
+    """The shell blocks of a section."""
+    section = (ROOT / "docs/install.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)

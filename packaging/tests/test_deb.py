@@ -1,0 +1,86 @@
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from commands import attempt, run, wait_until
+from inputs import examples, package
+from machine import boot
+
+INSTALL, REMOVE = examples("Debian package")
+
+
+def test_first_lock_is_granted_within_a_minute(debian: Path, record_property: Callable[[str, str], None]) -> None:
+    with boot(debian) as machine:
+        started = time.monotonic()
+        assert machine.run(INSTALL).endswith("only one at a time")
+        seconds = time.monotonic() - started
+        record_property("from dpkg -i to the first lock", f"{seconds:.1f} s")
+        assert seconds < 60
+        assert machine.run(f"stat --format=%U /proc/{machine.server_process()}") == "tenure"
+        assert machine.run("sudo dpkg --verify tenure; systemd-analyze verify --man=no tenure.service 2>&1") == ""
+        assert "_tenure" in machine.run("source /usr/share/bash-completion/completions/tenure; complete -p tenure")
+
+
+def test_first_key_is_only_for_root_and_the_default_address(debian: Path) -> None:
+    with boot(debian) as machine:
+        machine.run(INSTALL)
+        assert "sudo tenure keys add NAME --role lock" in machine.run("! tenure lock demo -- true 2>&1")
+        machine.run("TENURE_API_KEY=$(sudo tenure keys add mine --role lock) tenure lock demo -- true")
+
+        wait_until("the journal has the log", lambda: "key_made" in machine.run("sudo journalctl -u tenure"))
+        assert machine.run("sudo cat /var/lib/tenure/api-key") not in machine.run("sudo journalctl")
+
+        machine.run("sudo sed -i s/:7420/:7430/ /etc/tenure/tenure.toml; sudo systemctl restart tenure")
+        assert machine.run("sudo tenure ls --url http://127.0.0.1:7430 || echo $?") == "77"
+
+
+def test_service_keeps_locks_through_reload_crash_and_reboot(debian: Path) -> None:
+    # Installed while systemd does not run, as in the image of a machine.
+    run("cp", package("*.deb"), debian / "tenure.deb")
+    run("chroot", debian, "dpkg", "-i", "/tenure.deb")
+    with boot(debian) as machine:
+        machine.run("sudo tenure acquire kept --ttl 1h; sudo systemctl reload tenure")
+        wait_until("it has reloaded", lambda: '"reloaded"' in machine.run("sudo journalctl -u tenure"))
+        crashed = machine.server_process()
+        machine.run(f"sudo sh -c 'kill -KILL {crashed}'")
+        wait_until("it runs again", lambda: machine.server_process() != crashed and machine.state() == "active")
+    with boot(debian) as machine:
+        machine.run("sudo tenure who -q kept")
+
+
+def test_upgrade_and_removal_keep_the_data(debian: Path, tmp_path: Path) -> None:
+    run("dpkg-deb", "--raw-extract", package("*.deb"), tmp_path / "newer")
+    run("sed", "-i", "s/^Version: .*/&+1/", tmp_path / "newer/DEBIAN/control")
+    run("dpkg-deb", "-Znone", "--build", tmp_path / "newer", debian / "newer.deb")
+    settings, upgrade = debian / "etc/tenure/tenure.toml", "sudo dpkg -i /newer.deb"
+    with boot(debian) as machine:
+        machine.run(INSTALL + "sudo tenure acquire kept --ttl 1h")
+        settings.write_text(settings.read_text() + "# changed")
+        token, old = machine.next_token(), machine.server_process()
+        machine.run(upgrade)
+        assert machine.server_process() not in {0, old}
+
+        machine.run(REMOVE)
+        assert machine.state() == "inactive"
+        machine.run(upgrade)
+        assert machine.state() == "active"
+        assert settings.read_text().endswith("# changed")
+
+        machine.run(f"sudo systemctl disable --now tenure; {upgrade}")
+        assert machine.state() == "inactive", "the operator has disabled it"
+
+        assert "/var/lib/tenure was kept" in machine.run("sudo dpkg --purge tenure")
+        assert machine.run("sudo find /etc /usr -name '*tenure*'") == ""
+        machine.run(f"{upgrade}; sudo tenure who -q kept")
+        assert machine.next_token() > token
+
+
+def test_manual_pages_and_licenses_are_complete(tmp_path: Path) -> None:
+    run("dpkg-deb", "--extract", package("*.deb"), tmp_path)
+    pages = {page.name: attempt("man", "--warnings", "-l", page) for page in tmp_path.glob("usr/share/man/man1/*")}
+    assert {name: page.stderr for name, page in pages.items() if page.stderr or page.returncode} == {}
+    assert "--url" in pages["tenure.1.gz"].stdout
+    assert "tenure serve --listen 0.0.0.0:7420" in pages["tenure-serve.1.gz"].stdout
+    licenses = (tmp_path / "usr/share/doc/tenure/LICENSE-THIRD-PARTY").read_text()
+    assert "Tokio Contributors" in licenses
+    assert "proptest" not in licenses

@@ -1,0 +1,89 @@
+"""Sends each query of the board to a Prometheus that reads `/metrics` of real servers."""
+
+import contextlib
+import json
+import math
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode
+
+import pytest
+
+from commands import running, wait_until
+from containers import Engine
+from inputs import ROOT
+from network import get
+from workload import Workload
+
+BOARD = json.loads((ROOT / "docs/grafana.json").read_text())
+PANELS = {panel["title"]: panel for panel in BOARD["panels"]}
+PROMETHEUS = "127.0.0.1:9090"
+
+
+@pytest.mark.usefixtures("postgres")
+@pytest.mark.parametrize(("manifest", "exception"), [("cluster.yaml", "Only for"), ("database.yaml", "Empty for")])
+def test_each_query_has_results(engine: Engine, secrets: Path, manifest: str, exception: str) -> None:
+    workload = Workload(manifest, engine, secrets)
+    with prometheus(workload, secrets, engine.directory):
+        expected = {title for title, panel in PANELS.items() if exception not in panel["description"]}
+
+        def has_expected_panels() -> bool:
+            workload.run_client("lock", "short", "--", "tenure", "version")
+            filled = {title for title, panel in PANELS.items() if all(map(has_results, panel["targets"]))}
+            print("panels that differ:", filled ^ expected)
+            return filled == expected
+
+        wait_until("each panel has results, unless its description says otherwise", has_expected_panels)
+
+        [variable] = (one for one in BOARD["templating"]["list"] if one["type"] == "query")
+        [(metric, label)] = re.findall(r"label_values\((\w+), (\w+)\)", variable["query"])
+        assert {series["metric"][label] for series in query(metric)} == {"tenure"}
+
+        workload.run_client("acquire", "a", "b", "--ttl=1h")
+        workload.start_client("acquire", "a", "--wait=1h")
+        wait_until("each server reports the waiter", lambda: query("min(tenure_waiters) == 1"))
+        # Each server reports all locks, so a sum would be too high.
+        assert shown("Waiting requests") == 1
+        wait_until("two locks are held", lambda: shown("Held locks") == 2)
+        wait_until("all servers are counted", lambda: shown("Ready servers") == len(workload.pods))
+        workload.kill_pods()
+        wait_until("no server is counted", lambda: shown("Ready servers") == 0)
+
+
+def has_results(target: dict[str, str]) -> bool:
+    """Whether a series has a number, and the labels that the legend names."""
+    labels = set(re.findall(r"{{(\w+)}}", target["legendFormat"]))
+    return any(math.isfinite(float(one["value"][1])) and labels <= set(one["metric"]) for one in query(target["expr"]))
+
+
+def shown(title: str) -> float:
+    [series] = query(PANELS[title]["targets"][0]["expr"])
+    return float(series["value"][1])
+
+
+def query(expression: str) -> list[dict[str, Any]]:
+    expression = expression.replace("$job", "tenure").replace("$__rate_interval", "5m")
+    status, body = get(f"http://{PROMETHEUS}/api/v1/query?{urlencode({'query': expression})}")
+    assert status == 200, f"{expression}: {body}"
+    return list(json.loads(body)["data"]["result"])
+
+
+@contextlib.contextmanager
+def prometheus(workload: Workload, secrets: Path, directory: Path) -> Iterator[None]:
+    job = {
+        "job_name": "tenure",
+        "scrape_interval": "2s",
+        "scheme": "https",
+        "tls_config": {"ca_file": f"{secrets}/tenure-tls/tls.crt", "server_name": "tenure"},
+        "authorization": {"credentials": workload.run_client("keys", "add", "prometheus", "--role=read", "-q").strip()},
+        "static_configs": [{"targets": [f"{pod.address}:7420" for pod in workload.pods.values()]}],
+    }
+    settings = directory / "prometheus.yml"
+    settings.write_text(json.dumps({"scrape_configs": [job], "rule_files": [f"{ROOT}/docs/alerts.yml"]}))
+    options = [f"--config.file={settings}", f"--storage.tsdb.path={directory}/series", "--log.level=warn"]
+    with running("prometheus", f"--web.listen-address={PROMETHEUS}", *options):
+        wait_until("Prometheus is ready", lambda: get(f"http://{PROMETHEUS}/-/ready")[0] == 200)
+        wait_until("it has read the metrics", lambda: query("tenure_ready"))
+        yield
