@@ -11,8 +11,8 @@ from pathlib import Path
 
 from commands import run, running, wait_until
 
-# The address of the tests themselves, from a range for documentation.
-HOST = "192.0.2.1"
+# The address of the tests themselves, from the range for test networks.
+HOST = "198.18.0.1"
 DOMAIN = "default.svc.cluster.local"
 RESOLV_CONF = f"nameserver {HOST}\nsearch {DOMAIN} svc.cluster.local cluster.local\noptions ndots:5\n"
 _HOSTS = Path("/run/hosts")
@@ -27,10 +27,10 @@ class Network:
     def add_namespace(self) -> str:
         """Returns its address, which is also its name."""
         number = next(self._numbers)
-        address, link = f"192.0.2.{number}", f"veth{number}"
+        address, link = f"198.18.{number // 256}.{number % 256}", f"veth{number}"
         run("ip", "netns", "add", address)
         run("ip", "link", "add", link, "up", "master", "bridge0", "type", "veth", "peer", "eth0", "netns", address)
-        run("ip", "-n", address, "address", "add", f"{address}/24", "dev", "eth0")
+        run("ip", "-n", address, "address", "add", f"{address}/16", "dev", "eth0")
         for device in ("lo", "eth0"):
             run("ip", "-n", address, "link", "set", device, "up")
         return address
@@ -46,7 +46,7 @@ def create_network() -> Iterator[Network]:
     run("ip", "link", "set", "lo", "up")
     # Without an address of its own, a bridge changes it when a link is added.
     run("ip", "link", "add", "bridge0", "address", "02:00:00:00:00:01", "up", "type", "bridge")
-    run("ip", "address", "add", f"{HOST}/24", "dev", "bridge0")
+    run("ip", "address", "add", f"{HOST}/16", "dev", "bridge0")
     _HOSTS.touch()
     options = ["--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--local=/#/", f"--addn-hosts={_HOSTS}"]
     with running("dnsmasq", "--keep-in-foreground", "--pid-file=/run/dnsmasq.pid", *options) as name_server:
