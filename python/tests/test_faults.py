@@ -208,8 +208,10 @@ def test_interrupted_wait_leaves_the_queue(run: Callable[..., Script], locks: te
     with locks.lock("a"):
         waiter = run(
             """
-            import sys, tenure
+            import signal, sys, tenure
 
+            # A shell starts background jobs with SIGINT ignored, and Python keeps that.
+            signal.signal(signal.SIGINT, signal.default_int_handler)
             locks = tenure.Tenure()
             try:
                 locks.lock("a").acquire()
