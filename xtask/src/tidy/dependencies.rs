@@ -4,10 +4,11 @@ use super::Finding;
 use super::tree::Tree;
 
 /// The crates of the workspace, and those on which each may depend.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 16] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
     ("tenure-core", &[]),
     ("tenure-store", &[]),
     ("tenure-test-databases", &[]),
+    ("tenure-stand-ins", &["tenure-store"]),
     ("tenure-log", &["tenure-core"]),
     ("tenure-database", &["tenure-core", "tenure-store"]),
     ("tenure-api", &["tenure-core"]),
