@@ -29,6 +29,8 @@ mod sql;
 mod sql_database;
 #[cfg(feature = "sqlite")]
 mod sqlite;
+#[cfg(feature = "cassandra")]
+mod tls_config;
 #[cfg(any(feature = "etcd", feature = "nats", feature = "zookeeper"))]
 #[cfg_attr(
     not(all(feature = "etcd", feature = "nats")),

@@ -4,11 +4,6 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::ClientConfig;
-use rustls::RootCertStore;
-use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use scylla::client::PoolSize;
 use scylla::client::execution_profile::ExecutionProfile;
 use scylla::client::session::Session;
@@ -17,8 +12,8 @@ use scylla::policies::retry::FallthroughRetryPolicy;
 use scylla::statement::{Consistency, SerialConsistency};
 
 use super::error::of_session;
-use crate::drivers::options::{self, Tls};
-use crate::{BadUrl, OpenError, StoreUrl};
+use crate::drivers::{options, tls_config};
+use crate::{OpenError, StoreUrl};
 
 /// The default port of the protocol.
 const PORT: u16 = 9042;
@@ -43,7 +38,7 @@ pub(super) async fn connect(url: &StoreUrl, timeout: Duration) -> Result<Session
         builder = builder.user(user, url.password.as_deref().unwrap_or_default());
     }
     if let Some(tls) = options::tls(url)? {
-        builder = builder.tls_context(Some(Arc::new(trust(&tls)?)));
+        builder = builder.tls_context(Some(Arc::new(tls_config::client_config(&tls)?)));
     }
     builder.build().await.map_err(|error| of_session(url, &error))
 }
@@ -58,42 +53,4 @@ fn profile(timeout: Duration) -> ExecutionProfile {
         .speculative_execution_policy(None)
         .request_timeout(Some(timeout))
         .build()
-}
-
-fn trust(tls: &Tls) -> Result<ClientConfig, BadUrl> {
-    let mut roots = RootCertStore::empty();
-    match &tls.authority {
-        Some(pem) => {
-            for certificate in certificates(pem, "the option `ca`")? {
-                roots.add(certificate).map_err(|error| wrong("the option `ca`", error))?;
-            }
-        }
-        None => {
-            let trusted = rustls_native_certs::load_native_certs().certs;
-            roots.add_parsable_certificates(trusted);
-        }
-    }
-    let provider = Arc::new(aws_lc_rs::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| wrong("the option `tls`", error))?
-        .with_root_certificates(roots);
-    let Some((certificate, key)) = &tls.identity else { return Ok(config.with_no_client_auth()) };
-    let chain = certificates(certificate, "the option `cert`")?;
-    let key =
-        PrivateKeyDer::from_pem_slice(key).map_err(|error| wrong("the option `key`", error))?;
-    config.with_client_auth_cert(chain, key).map_err(|error| wrong("the option `cert`", error))
-}
-
-fn certificates(pem: &[u8], part: &'static str) -> Result<Vec<CertificateDer<'static>>, BadUrl> {
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    match certificates {
-        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-        Ok(_) => Err(wrong(part, "it contains no certificate")),
-        Err(error) => Err(wrong(part, error)),
-    }
-}
-
-fn wrong(part: &'static str, why: impl std::fmt::Display) -> BadUrl {
-    BadUrl::Part { part, why: format!("names a file that cannot be used: {why}") }
 }
