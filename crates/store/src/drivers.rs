@@ -21,7 +21,9 @@ mod options;
 mod postgres;
 #[cfg(feature = "redis")]
 mod redis;
-#[cfg(any(feature = "etcd", feature = "zookeeper"))]
+#[cfg(feature = "rethinkdb")]
+mod rethinkdb;
+#[cfg(any(feature = "etcd", feature = "rethinkdb", feature = "zookeeper"))]
 mod single_flight;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod sql;
@@ -29,7 +31,7 @@ mod sql;
 mod sql_database;
 #[cfg(feature = "sqlite")]
 mod sqlite;
-#[cfg(feature = "cassandra")]
+#[cfg(any(feature = "cassandra", feature = "rethinkdb"))]
 mod tls_config;
 #[cfg(any(feature = "etcd", feature = "nats", feature = "zookeeper"))]
 #[cfg_attr(
@@ -85,6 +87,7 @@ drivers! {
     "nats" => nats,
     "postgres" => postgres,
     "redis" => redis,
+    "rethinkdb" => rethinkdb,
     "sqlite" => sqlite,
     "zookeeper" => zookeeper,
 }

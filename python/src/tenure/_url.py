@@ -11,7 +11,20 @@ from tenure._settings import SettingsError
 
 SERVERS_MAX = 32
 # What the program `tenure` opens itself, in a child process.
-_OF_PROGRAM = ("memory", "file", "cassandra", "etcd", "mysql", "nats", "postgres", "redis", "sqlite", "zookeeper")
+_OF_PROGRAM = (
+    "memory",
+    "file",
+    "cassandra",
+    "etcd",
+    "mysql",
+    "nats",
+    "postgres",
+    "ramcloud",
+    "redis",
+    "rethinkdb",
+    "sqlite",
+    "zookeeper",
+)
 
 
 # Returns the path of a Unix socket, once a program listens there. Its argument is a path where none does any more.

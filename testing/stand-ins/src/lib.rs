@@ -1,6 +1,8 @@
 //! Stand-ins for databases that no package registry has. Each answers only the requests that its driver sends, and
 //! keeps its data in memory.
 
+pub mod rethinkdb;
+
 /// The result of sending the requests of a driver to both a real server and a stand-in.
 #[derive(Debug, Default)]
 pub struct Comparison {

@@ -21,6 +21,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 /// A shared value. One attempt at a time creates it.
 pub(super) struct SingleFlight<T, E> {
     latest: Mutex<Option<Attempt<T, E>>>,
+    delay_max: Duration,
 }
 
 /// The latest attempt to create the value.
@@ -46,7 +47,13 @@ where
     E: Clone + Send + Sync + 'static,
 {
     pub(super) fn new() -> Self {
-        SingleFlight { latest: Mutex::new(None) }
+        SingleFlight { latest: Mutex::new(None), delay_max: RETRY_DELAY_MAX }
+    }
+
+    /// Lowers the longest delay, for a value that costs the server little.
+    #[cfg(feature = "rethinkdb")]
+    pub(super) fn with_delay_max(self, delay_max: Duration) -> Self {
+        SingleFlight { delay_max, ..self }
     }
 
     /// Returns the value and its number. If there is none, this starts `make`, or waits for the present attempt,
@@ -96,6 +103,7 @@ where
             Some((ended.elapsed(), latest.quick_retries))
         });
         let (quick_retries, pause) = retry_delay(ended);
+        let pause = pause.min(self.delay_max);
         let (sender, outcome) = watch::channel(None);
         let making = make();
         tokio::spawn(async move {

@@ -19,6 +19,8 @@ mod operations;
 mod postgres;
 #[cfg(feature = "redis")]
 mod redis;
+#[cfg(feature = "rethinkdb")]
+mod rethinkdb;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod sql;
 #[cfg(feature = "sqlite")]
@@ -63,6 +65,8 @@ test_driver!(redis_single, crate::redis::single_fixture());
 test_driver!(redis_sentinel, crate::redis::sentinel_fixture());
 #[cfg(feature = "redis")]
 test_driver!(redis_cluster, crate::redis::cluster_fixture());
+#[cfg(feature = "rethinkdb")]
+test_driver!(rethinkdb_table, crate::rethinkdb::fixture());
 #[cfg(feature = "mysql")]
 test_driver!(mysql_mariadb, crate::mariadb::fixture());
 #[cfg(feature = "postgres")]

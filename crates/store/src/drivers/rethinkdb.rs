@@ -1,0 +1,121 @@
+//! RethinkDB: a document for each key, which one `replace` compares and writes.
+//!
+//! A deleted key remains as a tombstone with its revision, until [`cleanup`] has raised the floor of the table above
+//! it. The server keeps no history of changes, so each process keeps its own ([`feed`]).
+
+mod cleanup;
+mod client;
+mod confirmation;
+mod connection;
+mod document;
+mod error;
+mod feed;
+mod history;
+mod login;
+mod queries;
+mod rows;
+mod setup;
+mod topics;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+
+use self::client::Client;
+use self::error::QueryError;
+use self::feed::Feed;
+use crate::limits::check_size;
+use crate::{
+    Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
+    MESSAGE_BYTES_MAX, OpenError, Page, Prefix, Store, StoreError, StoreUrl, Survives, Topic,
+    WatchError, Written,
+};
+
+/// The default port for clients.
+const PORT: u16 = 28015;
+
+/// Facts about the driver.
+pub(super) const INFO: DriverInfo = DriverInfo {
+    driver: "rethinkdb",
+    database: "RethinkDB",
+    examples: &["rethinkdb://user:password@host1,host2:28015/database"],
+    port: Some(PORT),
+    options: &["timeout", "tls", "ca", "cert", "key"],
+    oldest: "2.3",
+    tested: "by hand: commit 8de19b35 (after 2.4.4), one server and three; in CI: only a stand-in",
+    native_publish: false,
+    total_order: false,
+    refused: "RethinkDB before 2.3; a table with `durability: soft`, `write_acks: single` or \
+        another primary key than `id`; a table with other documents, or of another version",
+    efficiency_only: "never. An emergency repair can lose writes, which clients cannot see",
+    ..DriverInfo::DEFAULTS
+};
+
+/// A store in a RethinkDB table.
+pub(super) struct RethinkDb {
+    client: Arc<Client>,
+    feed: Feed,
+    survives: Survives,
+}
+
+/// Connects, creates the database and the table if they are missing, and checks the table.
+pub(super) async fn open(url: &StoreUrl) -> Result<RethinkDb, OpenError> {
+    let client = Arc::new(Client::new(url)?);
+    let survives = setup::prepare_table(&client).await.map_err(|error| error.of_opening(url))?;
+    tokio::spawn(cleanup::run(Arc::downgrade(&client)));
+    Ok(RethinkDb { feed: Feed::new(client.clone()), client, survives })
+}
+
+#[async_trait]
+impl Store for RethinkDb {
+    fn capabilities(&self) -> Capabilities {
+        Capabilities {
+            driver: INFO.driver,
+            native_watch: INFO.native_watch,
+            native_publish: INFO.native_publish,
+            total_order: INFO.total_order,
+            reads: INFO.reads,
+            survives: self.survives,
+            value_bytes_max: INFO.value_bytes_max,
+            warnings: Vec::new(),
+        }
+    }
+
+    async fn get(&self, key: &Key) -> Result<Found, StoreError> {
+        rows::read(&self.client, key).await
+    }
+
+    async fn write_if(
+        &self,
+        key: &Key,
+        value: Option<Bytes>,
+        expected: Expected,
+    ) -> Result<Written, StoreError> {
+        check_size(value.as_ref(), INFO.value_bytes_max)?;
+        rows::write(&self.client, key, value, expected).await
+    }
+
+    async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
+        let cursor = self.feed.cursor().await.map_err(QueryError::of_read)?;
+        rows::list(&self.client, prefix, &page, cursor).await.map_err(QueryError::of_read)
+    }
+
+    fn watch(
+        &self,
+        prefix: Prefix,
+        from: Cursor,
+    ) -> BoxStream<'static, Result<Change, WatchError>> {
+        self.feed.watch(prefix, &from)
+    }
+
+    async fn publish(&self, topic: &Topic, message: Bytes) -> Result<(), StoreError> {
+        check_size(Some(&message), MESSAGE_BYTES_MAX)?;
+        topics::publish(&self.client, topic, message).await.map_err(QueryError::of_write)
+    }
+
+    fn subscribe(&self, topics: Vec<Topic>) -> BoxStream<'static, Event> {
+        topics::subscribe(self.client.clone(), topics)
+    }
+}

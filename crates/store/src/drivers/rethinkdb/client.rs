@@ -1,0 +1,197 @@
+//! Runs queries with time limits at one server of the URL, and moves to the next after a failure. Any server forwards
+//! a query to the primary replica. No query is sent twice.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use rustls::pki_types::ServerName;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsConnector;
+
+use super::connection::{Connection, Query, Socket, Transport};
+use super::error::QueryError;
+use super::queries::Queries;
+use super::{PORT, login};
+use crate::drivers::single_flight::SingleFlight;
+use crate::drivers::{options, tls_config};
+use crate::{BadUrl, StoreUrl};
+
+/// Interval between checks of the connection while a changefeed is silent.
+const PING_INTERVAL: Duration = Duration::from_secs(2);
+/// Short, because the client does most of the work of a login.
+const RECONNECT_DELAY_MAX: Duration = Duration::from_millis(200);
+
+pub(super) struct Client {
+    pub(super) queries: Queries,
+    pub(super) timeout: Duration,
+    servers: Arc<Servers>,
+    connection: SingleFlight<Arc<Connection>, QueryError>,
+}
+
+/// The results of a query, which are read in batches.
+pub(super) struct Results {
+    client: Arc<Client>,
+    connection: Arc<Connection>,
+    connection_number: u64,
+    query: Query,
+}
+
+impl Client {
+    pub(super) fn new(url: &StoreUrl) -> Result<Self, BadUrl> {
+        if url.hosts.is_empty() {
+            let why = "is missing: write rethinkdb://HOST/DATABASE".into();
+            return Err(BadUrl::Part { part: "the host", why });
+        }
+        let tls = options::tls(url)?.as_ref().map(tls_config::client_config).transpose()?;
+        let tls = tls.map(|config| TlsConnector::from(Arc::new(config)));
+        Ok(Client {
+            queries: Queries::new(&url.path)?,
+            timeout: options::timeout(url)?,
+            servers: Arc::new(Servers { url: url.clone(), tls, next: AtomicUsize::new(0) }),
+            connection: SingleFlight::new().with_delay_max(RECONNECT_DELAY_MAX),
+        })
+    }
+
+    /// Runs a query that has one result.
+    pub(super) async fn run<T: DeserializeOwned>(
+        self: &Arc<Self>,
+        term: &Value,
+    ) -> Result<T, QueryError> {
+        let result = self.start(term, &json!({})).await?.next_batch().await?.pop();
+        result.ok_or_else(|| QueryError::Unknown("the response has no result".into()))
+    }
+
+    /// Runs a write, and returns whether it has changed a document.
+    pub(super) async fn write(self: &Arc<Self>, term: &Value) -> Result<bool, QueryError> {
+        let counts: Value = self.run(term).await?;
+        if counts["errors"] != 0 {
+            return Err(QueryError::Unknown(format!(
+                "the write failed: {}",
+                counts["first_error"]
+            )));
+        }
+        Ok(["inserted", "replaced", "deleted"].iter().any(|kind| counts[kind].as_u64() > Some(0)))
+    }
+
+    /// Starts a changefeed, and returns when it reports all later writes.
+    pub(super) async fn start_changefeed(
+        self: &Arc<Self>,
+        term: &Value,
+    ) -> Result<Results, QueryError> {
+        let mut changefeed = self.start(term, &json!({})).await?;
+        // The server responds at once. Writes in this batch were executed before now.
+        changefeed.next_batch::<Value>().await?;
+        Ok(changefeed)
+    }
+
+    /// Connects if necessary. The query is sent when its first results are read.
+    pub(super) async fn start(
+        self: &Arc<Self>,
+        term: &Value,
+        options: &Value,
+    ) -> Result<Results, QueryError> {
+        let connect = || self.servers.clone().connect(self.timeout);
+        let (mut connection_number, mut connection) = self.connection.get(connect).await?;
+        if connection.is_closed() {
+            self.connection.invalidate(connection_number);
+            (connection_number, connection) = self.connection.get(connect).await?;
+        }
+        let query = connection.query(term, options);
+        Ok(Results { client: self.clone(), connection, connection_number, query })
+    }
+
+    /// Applies the time limit, and leaves a server that does not respond or has lost contact with the others.
+    async fn supervise<T>(
+        &self,
+        connection_number: u64,
+        response: impl Future<Output = Result<T, QueryError>>,
+    ) -> Result<T, QueryError> {
+        let Ok(response) = timeout(self.timeout, response).await else {
+            self.connection.invalidate(connection_number);
+            return Err(QueryError::Unknown(format!("no response within {:?}", self.timeout)));
+        };
+        let lacks_primary = |error: &QueryError| error.is_failure_with("primary replica");
+        if self.servers.url.hosts.len() > 1 && response.as_ref().is_err_and(lacks_primary) {
+            self.connection.invalidate(connection_number);
+        }
+        response
+    }
+}
+
+impl Results {
+    pub(super) fn is_complete(&self) -> bool {
+        self.query.is_complete()
+    }
+
+    /// The next results, within the time limit of a request.
+    pub(super) async fn next_batch<T: DeserializeOwned>(&mut self) -> Result<Vec<T>, QueryError> {
+        self.client.supervise(self.connection_number, self.query.next_batch()).await
+    }
+
+    /// Waits for the next results as long as the server responds to other queries.
+    pub(super) async fn wait_for_batch<T: DeserializeOwned>(
+        &mut self,
+    ) -> Result<Vec<T>, QueryError> {
+        let pings = async {
+            loop {
+                sleep(PING_INTERVAL).await;
+                let mut ping = self.connection.query(&json!(true), &json!({}));
+                self.client.supervise(self.connection_number, ping.next_batch::<bool>()).await?;
+            }
+        };
+        tokio::select! {
+            batch = self.query.next_batch() => batch,
+            failure = pings => failure,
+        }
+    }
+}
+
+/// What is needed to connect.
+struct Servers {
+    url: StoreUrl,
+    tls: Option<TlsConnector>,
+    /// Counts attempts, so that each goes to the next host.
+    next: AtomicUsize,
+}
+
+impl Servers {
+    /// Tries each server once, with an equal part of the time.
+    async fn connect(self: Arc<Self>, time_limit: Duration) -> Result<Arc<Connection>, QueryError> {
+        let hosts = &self.url.hosts;
+        let each = time_limit.div_f64(hosts.len() as f64);
+        let mut failures = Vec::new();
+        for _ in hosts {
+            let (host, port) = &hosts[self.next.fetch_add(1, Ordering::Relaxed) % hosts.len()];
+            let port = port.unwrap_or(PORT);
+            match timeout(each, self.connect_to(host, port)).await {
+                Ok(Err(QueryError::NotSent(why))) => failures.push(format!("{host}:{port}: {why}")),
+                Err(_) => failures.push(format!(
+                    "{host}:{port}: no handshake within {each:.1?}: check the port and the option `tls`"
+                )),
+                Ok(connection) => return connection.map(Arc::new),
+            }
+        }
+        Err(QueryError::NotSent(failures.join("; ")))
+    }
+
+    async fn connect_to(&self, host: &str, port: u16) -> Result<Connection, QueryError> {
+        let transport = self.open_transport(host, port).await;
+        let transport = transport.map_err(|error| QueryError::NotSent(error.to_string()))?;
+        let mut socket = Socket::new(transport);
+        let user = self.url.user.as_deref().filter(|user| !user.is_empty()).unwrap_or("admin");
+        login::log_in(&mut socket, user, self.url.password.as_deref().unwrap_or_default()).await?;
+        Ok(Connection::new(socket))
+    }
+
+    async fn open_transport(&self, host: &str, port: u16) -> std::io::Result<Box<dyn Transport>> {
+        let tcp = TcpStream::connect((host, port)).await?;
+        tcp.set_nodelay(true)?;
+        let Some(tls) = &self.tls else { return Ok(Box::new(tcp)) };
+        let name = ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?;
+        Ok(Box::new(tls.connect(name, tcp).await?))
+    }
+}

@@ -1,0 +1,71 @@
+//! Errors of queries, and what they mean for a read, a write and the opening of a store.
+
+use crate::{OpenError, StoreError, StoreUrl};
+
+/// Values of `Response.ErrorType` in the protocol.
+const OP_FAILED: u64 = 4_100_000;
+const PERMISSION_ERROR: u64 = 6_000_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum QueryError {
+    /// The query was not sent.
+    #[error("{0}")]
+    NotSent(String),
+    /// The server rejects the user or the password.
+    #[error("{0}")]
+    Login(String),
+    /// The server has not executed the query: the table is missing, or has no primary replica.
+    #[error("{0}")]
+    Failed(String),
+    /// A permission is missing, or the server or its data is unsuitable.
+    #[error("{0}")]
+    Refused(String),
+    /// The query may have been executed.
+    #[error("{0}")]
+    Unknown(String),
+}
+
+impl QueryError {
+    /// Classifies an error response by its type.
+    pub(super) fn from_response(error_type: Option<u64>, message: String) -> Self {
+        match error_type {
+            Some(OP_FAILED) => QueryError::Failed(message),
+            Some(PERMISSION_ERROR) => QueryError::Refused(message),
+            _ => QueryError::Unknown(message),
+        }
+    }
+
+    /// Whether the query failed with this text. The protocol has no codes for the causes.
+    pub(super) fn is_failure_with(&self, text: &str) -> bool {
+        matches!(self, QueryError::Failed(why) if why.contains(text))
+    }
+
+    pub(super) fn of_read(self) -> StoreError {
+        match self {
+            QueryError::Login(why) | QueryError::Refused(why) => StoreError::Refused(why),
+            other => StoreError::Unavailable(other.to_string()),
+        }
+    }
+
+    pub(super) fn of_write(self) -> StoreError {
+        match self {
+            QueryError::Unknown(why) => StoreError::Unknown(why),
+            other => other.of_read(),
+        }
+    }
+
+    pub(super) fn of_opening(self, url: &StoreUrl) -> OpenError {
+        let url = url.to_string();
+        match self {
+            QueryError::Login(why) => OpenError::Credentials { url, why },
+            QueryError::Refused(why) => OpenError::Unfit { url, why },
+            other => OpenError::Unavailable { url, why: other.to_string() },
+        }
+    }
+}
+
+impl From<serde_json::Error> for QueryError {
+    fn from(error: serde_json::Error) -> Self {
+        QueryError::Unknown(format!("unexpected response: {error}"))
+    }
+}
