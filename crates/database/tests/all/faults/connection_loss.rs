@@ -115,7 +115,8 @@ async fn requests_are_answered_while_a_write_is_unsettled(server: Server) {
     make_known(&wired, "a").await;
     let session = open(&wired, LONG).await;
     proxy.hold_answers_to("locks/a");
-    let first = submit(&wired, &lasting("a", Duration::ZERO));
+    // Without a request id no client could return for the grant, and the coordinator would release it.
+    let first = submit(&wired, &named(lasting("a", Duration::ZERO), "request-1"));
     wait_until(async || holder(&direct, "a").await.is_some()).await;
     let keep_alive = {
         let wired = wired.clone();
