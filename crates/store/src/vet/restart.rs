@@ -57,6 +57,10 @@ pub(super) async fn check(
 /// Checks the next number that a watch reports.
 fn expect_next(value: &[u8], last: u64) -> Result<u64, Violation> {
     let log: Option<u64> = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
+    // A watch may repeat what the list contained.
+    if (log, last) == (Some(0), 0) {
+        return Ok(0);
+    }
     ensure!(log == Some(last + 1), "after {last}, the watch reports {log:?}");
     Ok(last + 1)
 }
@@ -109,4 +113,18 @@ async fn increment(
         Err(StoreError::Refused(why)) => return Err(Violation(format!("refused: {why}"))),
     }
     Ok(Availability::Yes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::expect_next;
+
+    #[test]
+    fn a_watch_may_repeat_only_the_listed_value() {
+        assert_eq!(expect_next(b"0", 0).ok(), Some(0));
+        assert_eq!(expect_next(b"1", 0).ok(), Some(1));
+        for (value, last) in [(b"2", 0), (b"1", 1), (b"0", 1)] {
+            assert!(expect_next(value, last).is_err(), "{value:?} after {last}");
+        }
+    }
 }
