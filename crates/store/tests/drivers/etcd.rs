@@ -452,3 +452,30 @@ async fn a_subscriber_is_notified_of_a_disconnect() {
     });
     assert_eq!(sent.await, Some(Event::Message { topic, message }));
 }
+
+#[tokio::test]
+async fn a_subscriber_at_a_lagging_member_gets_no_earlier_messages() {
+    let etcd = Etcd::start(3).unwrap();
+    let leader = etcd.leader().unwrap();
+    let (leader, follower) = (&etcd.members[leader], &etcd.members[(leader + 1) % 3]);
+    let publisher = open(&format!("etcd://127.0.0.1:{}", leader.port)).await;
+    let subscriber = open(&format!("etcd://127.0.0.1:{}", follower.port)).await;
+    let topic = Topic::new("t").unwrap();
+    follower.server.pause().unwrap();
+    for _ in 0..100 {
+        publisher.publish(&topic, vec![0; 30_000].into()).await.unwrap();
+    }
+    follower.server.resume().unwrap();
+    let mut events = subscriber.subscribe(vec![topic.clone()]);
+    assert_eq!(in_time(events.next()).await, Some(Event::Listening));
+    let first = in_time(async {
+        // The resumed member can start an election.
+        while publisher.publish(&topic, Bytes::new()).await.is_err() {}
+        loop {
+            if let Event::Message { message, .. } = events.next().await.unwrap() {
+                return message;
+            }
+        }
+    });
+    assert_eq!(first.await.len(), 0);
+}

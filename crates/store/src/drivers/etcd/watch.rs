@@ -143,12 +143,17 @@ impl EtcdWatch {
             tokio::time::sleep(jittered(RETRY)).await;
         }
         self.is_first = false;
+        if self.position.is_none() {
+            // The present revision of a member that lags behind would let earlier writes through.
+            self.position = self.inner.now().await.ok();
+        }
+        let Some(position) = self.position else { return };
         let create = WatchCreateRequest {
             key: self.first.clone(),
             range_end: self.end.clone(),
             // Starts at the last revision read and skips its writes, instead of starting at the next one: if the next
             // one is the revision of a deletion and of a compaction, etcd before 3.4.36 and 3.5.18 reports neither.
-            start_revision: self.position.map_or(0, |position| position.revision),
+            start_revision: position.revision,
             progress_notify: true,
         };
         let create = WatchRequest { op: Some(WatchOp::Create(create)) };
