@@ -19,6 +19,8 @@ mod nats;
 mod options;
 #[cfg(feature = "postgres")]
 mod postgres;
+#[cfg(feature = "ramcloud")]
+mod ramcloud;
 #[cfg(feature = "redis")]
 mod redis;
 #[cfg(feature = "rethinkdb")]
@@ -86,6 +88,7 @@ drivers! {
     "mysql" => mysql,
     "nats" => nats,
     "postgres" => postgres,
+    "ramcloud" => ramcloud,
     "redis" => redis,
     "rethinkdb" => rethinkdb,
     "sqlite" => sqlite,

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use tenure_stand_ins::{Comparison, rethinkdb};
+use tenure_stand_ins::{Comparison, ramcloud, rethinkdb};
 use tenure_store::StoreUrl;
 
 const USAGE: &str = "usage: cargo run -p tenure-stand-ins -- rethinkdb://HOST | ramcloud://HOST";
@@ -26,6 +26,7 @@ async fn compare() -> Result<Comparison, String> {
     let url = std::env::args().nth(1).filter(|url| !url.starts_with('-')).ok_or(USAGE)?;
     let url = url.parse::<StoreUrl>().map_err(|error| error.to_string())?;
     match url.driver.as_str() {
+        "ramcloud" => ramcloud::compare(&url).await,
         "rethinkdb" => rethinkdb::compare(&url).await,
         _ => Err(USAGE.to_owned()),
     }

@@ -17,6 +17,8 @@ mod nats;
 mod operations;
 #[cfg(feature = "postgres")]
 mod postgres;
+#[cfg(feature = "ramcloud")]
+mod ramcloud;
 #[cfg(feature = "redis")]
 mod redis;
 #[cfg(feature = "rethinkdb")]
@@ -71,6 +73,8 @@ test_driver!(rethinkdb_table, crate::rethinkdb::fixture());
 test_driver!(mysql_mariadb, crate::mariadb::fixture());
 #[cfg(feature = "postgres")]
 test_driver!(postgres_single, crate::postgres::fixture());
+#[cfg(feature = "ramcloud")]
+test_driver!(ramcloud_table, crate::ramcloud::fixture());
 #[cfg(feature = "sqlite")]
 test_driver!(sqlite_file, crate::sqlite::fixture());
 #[cfg(feature = "nats")]
