@@ -188,6 +188,9 @@ impl From<ConnectError> for Failure {
             | ConnectError::Unreachable(_)
             | ConnectError::Unfit(_) => Failure::new(Exit::Unavailable, error.to_string()),
             ConnectError::Credentials(_) => Failure::new(Exit::Refused, error.to_string()),
+            ConnectError::NotBuiltIn(feature) => Failure::usage(format!(
+                "{error} (to get it: cargo install --locked --path crates/cli --features {feature})"
+            )),
             ConnectError::Damaged(_) => Failure::new(Exit::NotUnderstood, error.to_string()),
             other => Failure::usage(other.to_string()),
         }

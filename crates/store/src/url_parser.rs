@@ -6,11 +6,15 @@ use std::str::FromStr;
 
 use percent_encoding::percent_decode_str;
 
-use crate::{BadUrl, DRIVERS, StoreUrl, find_driver};
+use crate::{BadUrl, DATABASE_DRIVERS, DRIVERS, StoreUrl, find_driver};
 
 impl fmt::Display for BadUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            BadUrl::Driver { driver } if DATABASE_DRIVERS.contains(&driver.as_str()) => write!(
+                f,
+                "this program has no driver `{driver}`: build it with `--features {driver}`"
+            ),
             BadUrl::Driver { driver } => {
                 write!(f, "this program has no driver `{driver}`: use {}", suggestion(driver))
             }
@@ -157,6 +161,12 @@ mod tests {
             let said = format!("{driver}://host").parse::<StoreUrl>().unwrap_err().to_string();
             assert!(said.contains(instead), "{said}");
         }
+    }
+
+    #[test]
+    fn a_driver_that_is_not_built_in_names_its_feature() {
+        let said = BadUrl::Driver { driver: "ramcloud".into() }.to_string();
+        assert!(said.ends_with("build it with `--features ramcloud`"), "{said}");
     }
 
     #[test]
