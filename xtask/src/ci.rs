@@ -12,6 +12,9 @@ use crate::{Outcome, dashboard, packages, python, servers, suite, tidy};
 /// most dependencies. SQLite represents all databases.
 const LIBRARY_FEATURES: [&str; 3] = ["log,file", "remote,http", "sqlite"];
 
+/// Drivers whose databases cannot be installed.
+const DRIVERS_WITH_STAND_INS: [&str; 2] = ["ramcloud", "rethinkdb"];
+
 /// Features for the simulation, which the released program must not have.
 const TEST_FEATURES: [&str; 2] = ["simulated", "injected-bugs"];
 
@@ -66,7 +69,8 @@ fn check_no_test_features(root: &Path) -> Outcome {
 /// again, and few changes touch a feature.
 pub(crate) fn check_backends_alone(root: &Path) -> Outcome {
     LIBRARY_FEATURES.iter().try_for_each(|features| check_alone(root, "tenure", features))?;
-    DATABASES.iter().try_for_each(|database| check_alone(root, "tenure-store", database.name))
+    let mut drivers = DATABASES.iter().map(|database| database.name).chain(DRIVERS_WITH_STAND_INS);
+    drivers.try_for_each(|driver| check_alone(root, "tenure-store", driver))
 }
 
 /// Checks that a package and the guards build with only these features. Cargo enables each feature in the packages that

@@ -39,6 +39,14 @@ struct RamCloudState {
     delayed: Option<Bytes>,
 }
 
+/// The URL for tests that can run on a real cluster: `TENURE_RAMCLOUD_URL`, or else that of a new stand-in.
+pub async fn test_url() -> io::Result<String> {
+    match std::env::var("TENURE_RAMCLOUD_URL") {
+        Ok(url) if !url.is_empty() => Ok(url),
+        _ => Ok(RamCloud::start().await?.url()),
+    }
+}
+
 impl RamCloud {
     /// Starts a stand-in without tables.
     pub async fn start() -> io::Result<Self> {

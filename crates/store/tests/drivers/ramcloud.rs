@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use tenure_stand_ins::ramcloud::{RamCloud, RequestFault, compare};
+use tenure_stand_ins::ramcloud::{RamCloud, RequestFault, compare, test_url};
 use tenure_store::conformance::Fixture;
 use tenure_store::vet::{self, Fault, Options, Proxy, Subject, Verdict};
 use tenure_store::{
@@ -25,10 +25,7 @@ const FAULTS: [RequestFault; 3] =
 const WRITE_REQUESTS: usize = 5;
 
 pub(crate) async fn fixture() -> Fixture {
-    let url = match std::env::var("TENURE_RAMCLOUD_URL") {
-        Ok(url) => url,
-        Err(_) => start().await.url(),
-    };
+    let url = test_url().await.unwrap();
     let (store, other) = tokio::join!(open(&url), open(&url));
     crate::fixture(store, other)
 }

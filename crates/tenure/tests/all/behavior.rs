@@ -29,7 +29,7 @@ macro_rules! behaviors {
     };
 }
 
-behaviors!(everywhere on embedded, server, server_over_a_store, sqlite, etcd: {
+behaviors!(everywhere on embedded, server, server_over_a_store, sqlite, etcd, rethinkdb, ramcloud: {
     acquire::a_lock_has_one_holder_and_rising_tokens,
     acquire::a_failed_try_returns_the_holder,
     acquire::a_timeout_returns_the_holder,
@@ -96,7 +96,7 @@ behaviors!(paused_engines on server, server_over_a_store, sqlite, postgres: {
     resources::a_program_that_was_paused_past_its_ttl_has_lost_its_work,
 });
 
-behaviors!(in_order on embedded, server, server_over_a_store, sqlite, etcd, postgres, redis: {
+behaviors!(in_order on embedded, server, server_over_a_store, sqlite, etcd, postgres, redis, rethinkdb, ramcloud: {
     changes::changes_contain_the_previous_value_if_requested,
     changes::a_row_that_changes_its_topic_is_deleted_from_the_old_one,
     changes::a_consumer_continues_at_its_last_commit,

@@ -13,6 +13,7 @@ use tenure_test_databases::etcd::Etcd;
 use tenure_test_databases::nats::Nats;
 use tenure_test_databases::postgres::Postgres;
 use tenure_test_databases::redis::{Cluster, Redis};
+use tokio::runtime::Runtime;
 
 use crate::proxy::Proxy;
 
@@ -115,6 +116,26 @@ impl World {
     pub(crate) async fn nats() -> Self {
         static NATS: LazyLock<Nats> = LazyLock::new(|| Nats::start().unwrap());
         Self::in_part_of(&nats_url(&NATS)).await
+    }
+
+    pub(crate) async fn rethinkdb() -> Self {
+        Self::in_stand_in(tenure_stand_ins::rethinkdb::test_url()).await
+    }
+
+    pub(crate) async fn ramcloud() -> Self {
+        Self::in_stand_in(tenure_stand_ins::ramcloud::test_url()).await
+    }
+
+    /// Stand-ins have their own runtime, because a test may block its own. The URL may be that of a real server.
+    async fn in_stand_in(
+        url: impl Future<Output = std::io::Result<String>> + Send + 'static,
+    ) -> Self {
+        static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
+        static PATHS: AtomicU64 = AtomicU64::new(0);
+        let path =
+            format!("world_{}_{}", std::process::id(), PATHS.fetch_add(1, Ordering::Relaxed));
+        let url = RUNTIME.spawn(url).await.unwrap().unwrap();
+        Self::in_database(Database::at(format!("{url}/{path}"))).await
     }
 
     /// A prefix of its own in a database that other tests use, too.
