@@ -24,8 +24,8 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 
 use self::client::Client;
-use self::error::QueryError;
-use self::feed::Feed;
+use self::error::ReqlError;
+use self::feed::SharedChangefeed;
 use crate::limits::check_size;
 use crate::{
     Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
@@ -56,7 +56,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
 /// A store in a RethinkDB table.
 pub(super) struct RethinkDb {
     client: Arc<Client>,
-    feed: Feed,
+    feed: SharedChangefeed,
     survives: Survives,
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn open(url: &StoreUrl) -> Result<RethinkDb, OpenError> {
     let client = Arc::new(Client::new(url)?);
     let survives = setup::prepare_table(&client).await.map_err(|error| error.of_opening(url))?;
     tokio::spawn(cleanup::run(Arc::downgrade(&client)));
-    Ok(RethinkDb { feed: Feed::new(client.clone()), client, survives })
+    Ok(RethinkDb { feed: SharedChangefeed::new(client.clone()), client, survives })
 }
 
 #[async_trait]
@@ -98,8 +98,8 @@ impl Store for RethinkDb {
     }
 
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
-        let cursor = self.feed.cursor().await.map_err(QueryError::of_read)?;
-        rows::list(&self.client, prefix, &page, cursor).await.map_err(QueryError::of_read)
+        let cursor = self.feed.cursor().await.map_err(ReqlError::of_read)?;
+        rows::list(&self.client, prefix, &page, cursor).await.map_err(ReqlError::of_read)
     }
 
     fn watch(
@@ -112,7 +112,7 @@ impl Store for RethinkDb {
 
     async fn publish(&self, topic: &Topic, message: Bytes) -> Result<(), StoreError> {
         check_size(Some(&message), MESSAGE_BYTES_MAX)?;
-        topics::publish(&self.client, topic, message).await.map_err(QueryError::of_write)
+        topics::publish(&self.client, topic, message).await.map_err(ReqlError::of_write)
     }
 
     fn subscribe(&self, topics: Vec<Topic>) -> BoxStream<'static, Event> {

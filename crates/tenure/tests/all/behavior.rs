@@ -60,7 +60,6 @@ behaviors!(everywhere on embedded, server, server_over_a_store, sqlite, etcd, re
     owners::an_owner_acquires_a_lock_again_only_if_reentrant,
     owners::tasks_without_an_owner_exclude_each_other,
     views::a_new_note_is_seen_by_others,
-    views::the_feed_continues_from_a_cursor,
     views::the_next_page_of_locks_continues_the_first,
     views::followers_see_each_new_leader,
     views::a_task_runs_once_per_interval,
@@ -69,7 +68,6 @@ behaviors!(everywhere on embedded, server, server_over_a_store, sqlite, etcd, re
     tables::a_stale_writer_changes_nothing,
     tables::concurrent_updates_are_not_lost,
     tables::a_bound_row_is_deleted_with_its_session,
-    tables::changes_continue_a_list_of_rows,
     tables::a_value_is_read_as_it_was_written,
     tables::an_id_is_returned_once,
     messages::messages_reach_all_subscribers_in_order,
@@ -99,10 +97,20 @@ behaviors!(paused_engines on server, server_over_a_store, sqlite, postgres: {
 behaviors!(in_order on embedded, server, server_over_a_store, sqlite, etcd, postgres, redis, rethinkdb, ramcloud: {
     changes::changes_contain_the_previous_value_if_requested,
     changes::a_row_that_changes_its_topic_is_deleted_from_the_old_one,
-    changes::a_consumer_continues_at_its_last_commit,
-    changes::a_replaced_consumer_gets_an_error,
     changes::a_dispatcher_misses_nothing_over_restarts,
     changes::a_copy_follows_concurrent_writers,
+});
+
+behaviors!(shared_cursors on embedded, server, server_over_a_store, sqlite, etcd, postgres, redis, ramcloud: {
+    views::the_feed_continues_from_a_cursor,
+    tables::changes_continue_a_list_of_rows,
+    changes::a_consumer_continues_at_its_last_commit,
+    changes::a_replaced_consumer_gets_an_error,
+});
+
+// RethinkDB stores no changes, so a cursor is valid only in the process that issued it.
+behaviors!(local_cursors on rethinkdb: {
+    changes::a_consumer_in_another_process_continues_after_a_resync,
 });
 
 behaviors!(over_a_log on embedded, server: {

@@ -8,8 +8,8 @@ use futures::future::try_join_all;
 use serde_json::json;
 
 use super::client::Client;
-use super::document::{Document, FLOOR_ID, Version};
-use super::error::QueryError;
+use super::document::{Document, DocumentVersion, FLOOR_ID};
+use super::error::ReqlError;
 use crate::drivers::options::jittered;
 
 /// The time between finding a tombstone and removing it. As long as it exists, it rejects late creations.
@@ -30,22 +30,22 @@ pub(super) async fn run(client: Weak<Client>) {
         };
         match round.await {
             Ok(found) => tombstones = found,
-            Err(error) => tracing::debug!(%error, "tombstones were not removed"),
+            Err(error) => tracing::warn!(event = "tombstones_not_removed", why = %error),
         }
     }
 }
 
-async fn find(client: &Arc<Client>) -> Result<Vec<Version>, QueryError> {
+async fn find(client: &Arc<Client>) -> Result<Vec<DocumentVersion>, ReqlError> {
     let mut results = client.start(&client.queries.tombstones(), &json!({})).await?;
     let mut tombstones = Vec::new();
     while !results.is_complete() && tombstones.len() < TOMBSTONES_MAX {
         // The server scans the table, which can take longer than a request may.
-        tombstones.extend(results.wait_for_batch::<Version>().await?);
+        tombstones.extend(results.wait_for_batch::<DocumentVersion>().await?);
     }
     Ok(tombstones)
 }
 
-async fn remove(client: &Arc<Client>, tombstones: &[Version]) -> Result<(), QueryError> {
+async fn remove(client: &Arc<Client>, tombstones: &[DocumentVersion]) -> Result<(), ReqlError> {
     let Some(highest) = tombstones.iter().map(|tombstone| tombstone.revision).max() else {
         return Ok(());
     };

@@ -12,8 +12,8 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
-use super::connection::{Connection, Query, Socket, Transport};
-use super::error::QueryError;
+use super::connection::{Query, ReqlConnection, Socket, Transport};
+use super::error::ReqlError;
 use super::queries::Queries;
 use super::{PORT, login};
 use crate::drivers::single_flight::SingleFlight;
@@ -29,13 +29,13 @@ pub(super) struct Client {
     pub(super) queries: Queries,
     pub(super) timeout: Duration,
     servers: Arc<Servers>,
-    connection: SingleFlight<Arc<Connection>, QueryError>,
+    connection: SingleFlight<Arc<ReqlConnection>, ReqlError>,
 }
 
 /// The results of a query, which are read in batches.
 pub(super) struct Results {
     client: Arc<Client>,
-    connection: Arc<Connection>,
+    connection: Arc<ReqlConnection>,
     connection_number: u64,
     query: Query,
 }
@@ -60,19 +60,16 @@ impl Client {
     pub(super) async fn run<T: DeserializeOwned>(
         self: &Arc<Self>,
         term: &Value,
-    ) -> Result<T, QueryError> {
+    ) -> Result<T, ReqlError> {
         let result = self.start(term, &json!({})).await?.next_batch().await?.pop();
-        result.ok_or_else(|| QueryError::Unknown("the response has no result".into()))
+        result.ok_or_else(|| ReqlError::Unknown("the response has no result".into()))
     }
 
     /// Runs a write, and returns whether it has changed a document.
-    pub(super) async fn write(self: &Arc<Self>, term: &Value) -> Result<bool, QueryError> {
+    pub(super) async fn write(self: &Arc<Self>, term: &Value) -> Result<bool, ReqlError> {
         let counts: Value = self.run(term).await?;
         if counts["errors"] != 0 {
-            return Err(QueryError::Unknown(format!(
-                "the write failed: {}",
-                counts["first_error"]
-            )));
+            return Err(ReqlError::Unknown(format!("the write failed: {}", counts["first_error"])));
         }
         Ok(["inserted", "replaced", "deleted"].iter().any(|kind| counts[kind].as_u64() > Some(0)))
     }
@@ -81,7 +78,7 @@ impl Client {
     pub(super) async fn start_changefeed(
         self: &Arc<Self>,
         term: &Value,
-    ) -> Result<Results, QueryError> {
+    ) -> Result<Results, ReqlError> {
         let mut changefeed = self.start(term, &json!({})).await?;
         // The server responds at once. Writes in this batch were executed before now.
         changefeed.next_batch::<Value>().await?;
@@ -93,7 +90,7 @@ impl Client {
         self: &Arc<Self>,
         term: &Value,
         options: &Value,
-    ) -> Result<Results, QueryError> {
+    ) -> Result<Results, ReqlError> {
         let connect = || self.servers.clone().connect(self.timeout);
         let (mut connection_number, mut connection) = self.connection.get(connect).await?;
         if connection.is_closed() {
@@ -108,13 +105,13 @@ impl Client {
     async fn supervise<T>(
         &self,
         connection_number: u64,
-        response: impl Future<Output = Result<T, QueryError>>,
-    ) -> Result<T, QueryError> {
+        response: impl Future<Output = Result<T, ReqlError>>,
+    ) -> Result<T, ReqlError> {
         let Ok(response) = timeout(self.timeout, response).await else {
             self.connection.invalidate(connection_number);
-            return Err(QueryError::Unknown(format!("no response within {:?}", self.timeout)));
+            return Err(ReqlError::Unknown(format!("no response within {:?}", self.timeout)));
         };
-        let lacks_primary = |error: &QueryError| error.is_failure_with("primary replica");
+        let lacks_primary = |error: &ReqlError| error.is_failure_with("primary replica");
         if self.servers.url.hosts.len() > 1 && response.as_ref().is_err_and(lacks_primary) {
             self.connection.invalidate(connection_number);
         }
@@ -128,14 +125,14 @@ impl Results {
     }
 
     /// The next results, within the time limit of a request.
-    pub(super) async fn next_batch<T: DeserializeOwned>(&mut self) -> Result<Vec<T>, QueryError> {
+    pub(super) async fn next_batch<T: DeserializeOwned>(&mut self) -> Result<Vec<T>, ReqlError> {
         self.client.supervise(self.connection_number, self.query.next_batch()).await
     }
 
     /// Waits for the next results as long as the server responds to other queries.
     pub(super) async fn wait_for_batch<T: DeserializeOwned>(
         &mut self,
-    ) -> Result<Vec<T>, QueryError> {
+    ) -> Result<Vec<T>, ReqlError> {
         let pings = async {
             loop {
                 sleep(PING_INTERVAL).await;
@@ -160,7 +157,10 @@ struct Servers {
 
 impl Servers {
     /// Tries each server once, with an equal part of the time.
-    async fn connect(self: Arc<Self>, time_limit: Duration) -> Result<Arc<Connection>, QueryError> {
+    async fn connect(
+        self: Arc<Self>,
+        time_limit: Duration,
+    ) -> Result<Arc<ReqlConnection>, ReqlError> {
         let hosts = &self.url.hosts;
         let each = time_limit.div_f64(hosts.len() as f64);
         let mut failures = Vec::new();
@@ -168,23 +168,23 @@ impl Servers {
             let (host, port) = &hosts[self.next.fetch_add(1, Ordering::Relaxed) % hosts.len()];
             let port = port.unwrap_or(PORT);
             match timeout(each, self.connect_to(host, port)).await {
-                Ok(Err(QueryError::NotSent(why))) => failures.push(format!("{host}:{port}: {why}")),
+                Ok(Err(ReqlError::NotSent(why))) => failures.push(format!("{host}:{port}: {why}")),
                 Err(_) => failures.push(format!(
                     "{host}:{port}: no handshake within {each:.1?}: check the port and the option `tls`"
                 )),
                 Ok(connection) => return connection.map(Arc::new),
             }
         }
-        Err(QueryError::NotSent(failures.join("; ")))
+        Err(ReqlError::NotSent(failures.join("; ")))
     }
 
-    async fn connect_to(&self, host: &str, port: u16) -> Result<Connection, QueryError> {
+    async fn connect_to(&self, host: &str, port: u16) -> Result<ReqlConnection, ReqlError> {
         let transport = self.open_transport(host, port).await;
-        let transport = transport.map_err(|error| QueryError::NotSent(error.to_string()))?;
+        let transport = transport.map_err(|error| ReqlError::NotSent(error.to_string()))?;
         let mut socket = Socket::new(transport);
         let user = self.url.user.as_deref().filter(|user| !user.is_empty()).unwrap_or("admin");
         login::log_in(&mut socket, user, self.url.password.as_deref().unwrap_or_default()).await?;
-        Ok(Connection::new(socket))
+        Ok(ReqlConnection::new(socket))
     }
 
     async fn open_transport(&self, host: &str, port: u16) -> std::io::Result<Box<dyn Transport>> {

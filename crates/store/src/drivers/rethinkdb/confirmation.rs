@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use super::document::{ReportedWrite, Version};
+use super::document::{DocumentVersion, ReportedWrite};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Confirmation {
@@ -17,9 +17,13 @@ pub(super) enum Confirmation {
 }
 
 /// Checks the first `count` of the reported writes with a majority read of their documents.
-pub(super) fn confirm(reported: &[ReportedWrite], count: usize, read: &[Version]) -> Confirmation {
+pub(super) fn confirm(
+    reported: &[ReportedWrite],
+    count: usize,
+    read: &[DocumentVersion],
+) -> Confirmation {
     // For each document: the version that was read, and the last reported write on the way to it.
-    let mut chains: HashMap<&str, (&Version, Option<&str>)> =
+    let mut chains: HashMap<&str, (&DocumentVersion, Option<&str>)> =
         read.iter().map(|version| (version.id.as_str(), (version, None))).collect();
     for (index, ReportedWrite { old, new }) in reported.iter().enumerate() {
         let Some((committed, last)) = chains.get_mut(new.id.as_str()) else {
@@ -49,15 +53,15 @@ mod tests {
     use super::*;
 
     /// `a2` is revision 2 of the document `a`, and `a2x` another write with that revision.
-    fn version(text: &str) -> Version {
+    fn version(text: &str) -> DocumentVersion {
         let revision = text[1..2].parse().unwrap();
-        Version { id: text[..1].to_owned(), revision, write_id: text.to_owned() }
+        DocumentVersion { id: text[..1].to_owned(), revision, write_id: text.to_owned() }
     }
 
     /// `a1>a2` replaces `a1` by `a2`.
     fn write(text: &str) -> ReportedWrite {
         let (old, new) = text.split_once('>').unwrap();
-        let Version { id, revision, write_id } = version(new);
+        let DocumentVersion { id, revision, write_id } = version(new);
         let new = Document { write_id, ..Document::new(id, "", revision, None).unwrap() };
         ReportedWrite { old: (!old.is_empty()).then(|| version(old)), new }
     }

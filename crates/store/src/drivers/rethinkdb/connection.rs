@@ -16,7 +16,7 @@ use tokio::io::{
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use super::error::QueryError;
+use super::error::ReqlError;
 
 /// Values of `Query.QueryType` in the protocol.
 const START: u8 = 1;
@@ -41,14 +41,14 @@ pub(super) type Socket = BufStream<Box<dyn Transport>>;
 type Waiting = Mutex<Option<HashMap<u64, oneshot::Sender<Vec<u8>>>>>;
 
 /// A connection after the login. Dropping it closes it.
-pub(super) struct Connection {
+pub(super) struct ReqlConnection {
     requests: mpsc::UnboundedSender<(u64, String)>,
     waiting: Arc<Waiting>,
     next_token: AtomicU64,
     task: JoinHandle<()>,
 }
 
-impl Connection {
+impl ReqlConnection {
     pub(super) fn new(socket: Socket) -> Self {
         let (requests, unsent) = mpsc::unbounded_channel();
         let waiting = Arc::new(Mutex::new(Some(HashMap::new())));
@@ -61,7 +61,7 @@ impl Connection {
             }
             of_task.lock().take();
         });
-        Connection { requests, waiting, next_token: AtomicU64::new(0), task }
+        ReqlConnection { requests, waiting, next_token: AtomicU64::new(0), task }
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -75,17 +75,17 @@ impl Connection {
         Query { connection: self.clone(), token, start, is_complete: false }
     }
 
-    async fn exchange(&self, token: u64, request: String) -> Result<Response, QueryError> {
-        let closed = || QueryError::NotSent("the connection is closed".into());
+    async fn exchange(&self, token: u64, request: String) -> Result<Response, ReqlError> {
+        let closed = || ReqlError::NotSent("the connection is closed".into());
         let (sender, response) = oneshot::channel();
         self.waiting.lock().as_mut().ok_or_else(closed)?.insert(token, sender);
         self.requests.send((token, request)).map_err(|_| closed())?;
-        let lost = |_| QueryError::Unknown("the connection ended before the response".into());
+        let lost = |_| ReqlError::Unknown("the connection ended before the response".into());
         Ok(serde_json::from_slice(&response.await.map_err(lost)?)?)
     }
 }
 
-impl Drop for Connection {
+impl Drop for ReqlConnection {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -93,7 +93,7 @@ impl Drop for Connection {
 
 /// A query whose results arrive in batches. Dropping it frees its cursor at the server.
 pub(super) struct Query {
-    connection: Arc<Connection>,
+    connection: Arc<ReqlConnection>,
     token: u64,
     start: Option<String>,
     is_complete: bool,
@@ -115,7 +115,7 @@ impl Query {
     }
 
     /// Waits for the next results, without a time limit. After a cancelled call, the query must be dropped.
-    pub(super) async fn next_batch<T: DeserializeOwned>(&mut self) -> Result<Vec<T>, QueryError> {
+    pub(super) async fn next_batch<T: DeserializeOwned>(&mut self) -> Result<Vec<T>, ReqlError> {
         let request = self.start.take().unwrap_or_else(|| json!([CONTINUE]).to_string());
         let response = self.connection.exchange(self.token, request).await?;
         self.is_complete = response.response_type != SUCCESS_PARTIAL;
@@ -123,7 +123,7 @@ impl Query {
             return Ok(serde_json::from_value(response.results)?);
         }
         let message = response.results[0].as_str().unwrap_or("an error without a message");
-        Err(QueryError::from_response(response.error_type, message.to_owned()))
+        Err(ReqlError::from_response(response.error_type, message.to_owned()))
     }
 }
 

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 
-use super::error::QueryError;
+use super::error::ReqlError;
 use crate::{Key, Revision, Topic, Versioned};
 
 pub(super) const FORMAT_ID: &str = "format";
@@ -41,7 +41,7 @@ pub(super) struct Document {
 
 /// The fields of a document that identify its last write.
 #[derive(Clone, Debug, Deserialize)]
-pub(super) struct Version {
+pub(super) struct DocumentVersion {
     pub(super) id: String,
     pub(super) revision: u64,
     pub(super) write_id: String,
@@ -50,7 +50,7 @@ pub(super) struct Version {
 /// An item of a changefeed.
 #[derive(Debug, Deserialize)]
 pub(super) struct FeedItem {
-    old_val: Option<Version>,
+    old_val: Option<DocumentVersion>,
     new_val: Option<Document>,
     /// The server has dropped items because the client read too slowly.
     error: Option<String>,
@@ -59,7 +59,7 @@ pub(super) struct FeedItem {
 /// A write that a changefeed has reported.
 #[derive(Debug)]
 pub(super) struct ReportedWrite {
-    pub(super) old: Option<Version>,
+    pub(super) old: Option<DocumentVersion>,
     pub(super) new: Document,
 }
 
@@ -70,14 +70,14 @@ impl Document {
         name: &str,
         revision: u64,
         value: Option<Bytes>,
-    ) -> Result<Self, QueryError> {
+    ) -> Result<Self, ReqlError> {
         let (deleted, value) = (value.is_none(), value.unwrap_or_default());
         Ok(Document { id, name: name.to_owned(), revision, write_id: random_id()?, deleted, value })
     }
 
-    pub(super) fn key(&self) -> Result<Key, QueryError> {
+    pub(super) fn key(&self) -> Result<Key, ReqlError> {
         let invalid = |error| format!("the document {:?} has an invalid name: {error}", self.id);
-        Key::new(&self.name).map_err(|error| QueryError::Refused(invalid(error)))
+        Key::new(&self.name).map_err(|error| ReqlError::Refused(invalid(error)))
     }
 
     pub(super) fn versioned(self) -> Versioned {
@@ -86,9 +86,9 @@ impl Document {
 }
 
 /// The writes in a batch of a changefeed, without removals of tombstones. Fails if items were dropped.
-pub(super) fn reported_writes(batch: Vec<FeedItem>) -> Result<Vec<ReportedWrite>, QueryError> {
+pub(super) fn reported_writes(batch: Vec<FeedItem>) -> Result<Vec<ReportedWrite>, ReqlError> {
     let convert = |item: FeedItem| match item.error {
-        Some(why) => Some(Err(QueryError::Failed(why))),
+        Some(why) => Some(Err(ReqlError::Failed(why))),
         None => Some(Ok(ReportedWrite { old: item.old_val, new: item.new_val? })),
     };
     batch.into_iter().filter_map(convert).collect()
@@ -123,10 +123,10 @@ pub(super) fn topic_id(topic: &Topic) -> String {
 }
 
 /// 16 random characters that are valid in names of tables.
-pub(super) fn random_id() -> Result<String, QueryError> {
+pub(super) fn random_id() -> Result<String, ReqlError> {
     let mut random = [0; 8];
     getrandom::fill(&mut random)
-        .map_err(|error| QueryError::NotSent(format!("no random numbers: {error}")))?;
+        .map_err(|error| ReqlError::NotSent(format!("no random numbers: {error}")))?;
     Ok(format!("{:016x}", u64::from_le_bytes(random)))
 }
 

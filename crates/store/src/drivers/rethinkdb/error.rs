@@ -7,7 +7,7 @@ const OP_FAILED: u64 = 4_100_000;
 const PERMISSION_ERROR: u64 = 6_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum QueryError {
+pub(super) enum ReqlError {
     /// The query was not sent.
     #[error("{0}")]
     NotSent(String),
@@ -25,31 +25,31 @@ pub(super) enum QueryError {
     Unknown(String),
 }
 
-impl QueryError {
+impl ReqlError {
     /// Classifies an error response by its type.
     pub(super) fn from_response(error_type: Option<u64>, message: String) -> Self {
         match error_type {
-            Some(OP_FAILED) => QueryError::Failed(message),
-            Some(PERMISSION_ERROR) => QueryError::Refused(message),
-            _ => QueryError::Unknown(message),
+            Some(OP_FAILED) => ReqlError::Failed(message),
+            Some(PERMISSION_ERROR) => ReqlError::Refused(message),
+            _ => ReqlError::Unknown(message),
         }
     }
 
     /// Whether the query failed with this text. The protocol has no codes for the causes.
     pub(super) fn is_failure_with(&self, text: &str) -> bool {
-        matches!(self, QueryError::Failed(why) if why.contains(text))
+        matches!(self, ReqlError::Failed(why) if why.contains(text))
     }
 
     pub(super) fn of_read(self) -> StoreError {
         match self {
-            QueryError::Login(why) | QueryError::Refused(why) => StoreError::Refused(why),
+            ReqlError::Login(why) | ReqlError::Refused(why) => StoreError::Refused(why),
             other => StoreError::Unavailable(other.to_string()),
         }
     }
 
     pub(super) fn of_write(self) -> StoreError {
         match self {
-            QueryError::Unknown(why) => StoreError::Unknown(why),
+            ReqlError::Unknown(why) => StoreError::Unknown(why),
             other => other.of_read(),
         }
     }
@@ -57,15 +57,15 @@ impl QueryError {
     pub(super) fn of_opening(self, url: &StoreUrl) -> OpenError {
         let url = url.to_string();
         match self {
-            QueryError::Login(why) => OpenError::Credentials { url, why },
-            QueryError::Refused(why) => OpenError::Unfit { url, why },
+            ReqlError::Login(why) => OpenError::Credentials { url, why },
+            ReqlError::Refused(why) => OpenError::Unfit { url, why },
             other => OpenError::Unavailable { url, why: other.to_string() },
         }
     }
 }
 
-impl From<serde_json::Error> for QueryError {
+impl From<serde_json::Error> for ReqlError {
     fn from(error: serde_json::Error) -> Self {
-        QueryError::Unknown(format!("unexpected response: {error}"))
+        ReqlError::Unknown(format!("unexpected response: {error}"))
     }
 }

@@ -15,8 +15,8 @@ use tokio::time::timeout;
 
 use super::client::{Client, Results};
 use super::confirmation::{Confirmation, confirm};
-use super::document::{ReportedWrite, Version, random_id, reported_writes};
-use super::error::QueryError;
+use super::document::{DocumentVersion, ReportedWrite, random_id, reported_writes};
+use super::error::ReqlError;
 use super::history::History;
 use crate::{Change, Cursor, Prefix, WatchError};
 
@@ -26,25 +26,25 @@ const CONFIRMED_AT_ONCE_MAX: usize = 10_000;
 /// returns, so the second read does not.
 const READS_MAX: usize = 2;
 
-pub(super) struct Feed {
+pub(super) struct SharedChangefeed {
     client: Arc<Client>,
     /// The history of the latest changefeed. Its sender is dropped when the changefeed ends.
     history: Mutex<Option<watch::Receiver<History>>>,
 }
 
-impl Feed {
+impl SharedChangefeed {
     pub(super) fn new(client: Arc<Client>) -> Self {
-        Feed { client, history: Mutex::new(None) }
+        SharedChangefeed { client, history: Mutex::new(None) }
     }
 
     /// A cursor after which every write follows that a later read lacks. Starts a changefeed if none is running.
-    pub(super) async fn cursor(&self) -> Result<Cursor, QueryError> {
+    pub(super) async fn cursor(&self) -> Result<Cursor, ReqlError> {
         let is_running = |history: &watch::Receiver<History>| history.has_changed().is_ok();
         let running = self.history.lock().clone().filter(is_running);
         if let Some(history) = running {
             return Ok(history.borrow().cursor());
         }
-        let started = FeedReader::spawn(self.client.clone()).await?;
+        let started = ChangefeedReader::spawn(self.client.clone()).await?;
         // If a concurrent call was faster, its changefeed stays.
         let mut history = self.history.lock();
         history.take_if(|history| !is_running(history));
@@ -74,36 +74,36 @@ impl Feed {
 }
 
 /// Copies the writes of a changefeed into a history.
-struct FeedReader {
+struct ChangefeedReader {
     client: Arc<Client>,
     changefeed: Results,
     unconfirmed: Vec<ReportedWrite>,
 }
 
-impl FeedReader {
+impl ChangefeedReader {
     /// Starts a changefeed, and reads it until it fails or its history has no receiver.
-    async fn spawn(client: Arc<Client>) -> Result<watch::Receiver<History>, QueryError> {
+    async fn spawn(client: Arc<Client>) -> Result<watch::Receiver<History>, ReqlError> {
         let changefeed = client.start_changefeed(&client.queries.row_changes()).await?;
         // Otherwise a write that is under way could be too early for the changefeed and too late for a list.
         client.run::<serde_json::Value>(&client.queries.sync()).await?;
         let (history, receiver) = watch::channel(History::new(random_id()?));
-        let reader = FeedReader { client, changefeed, unconfirmed: Vec::new() };
+        let reader = ChangefeedReader { client, changefeed, unconfirmed: Vec::new() };
         tokio::spawn(async move {
             tokio::select! {
-                Err(error) = reader.run(&history) => tracing::debug!(%error, "the changefeed ended"),
+                Err(error) = reader.run(&history) => tracing::info!(event = "changefeed_ended", why = %error),
                 () = history.closed() => {}
             }
         });
         Ok(receiver)
     }
 
-    async fn run(mut self, history: &watch::Sender<History>) -> Result<Infallible, QueryError> {
+    async fn run(mut self, history: &watch::Sender<History>) -> Result<Infallible, ReqlError> {
         loop {
             while self.unconfirmed.is_empty() {
                 self.read_changefeed().await?;
             }
             let count = self.unconfirmed.len().min(CONFIRMED_AT_ONCE_MAX);
-            let late = |_| QueryError::Failed("writes were not confirmed in time".into());
+            let late = |_| ReqlError::Failed("writes were not confirmed in time".into());
             timeout(self.client.timeout, self.await_commit(count)).await.map_err(late)??;
             for write in self.unconfirmed.drain(..count) {
                 let key = write.new.key()?;
@@ -113,7 +113,7 @@ impl FeedReader {
     }
 
     /// Returns when the first `count` writes are known to be committed.
-    async fn await_commit(&mut self, count: usize) -> Result<(), QueryError> {
+    async fn await_commit(&mut self, count: usize) -> Result<(), ReqlError> {
         for _ in 0..READS_MAX {
             let read = self.read_versions(count).await?;
             loop {
@@ -124,21 +124,21 @@ impl FeedReader {
                 }
             }
         }
-        Err(QueryError::Failed("a reported write was not committed".into()))
+        Err(ReqlError::Failed("a reported write was not committed".into()))
     }
 
-    async fn read_changefeed(&mut self) -> Result<(), QueryError> {
+    async fn read_changefeed(&mut self) -> Result<(), ReqlError> {
         self.unconfirmed.extend(reported_writes(self.changefeed.wait_for_batch().await?)?);
         Ok(())
     }
 
-    async fn read_versions(&self, count: usize) -> Result<Vec<Version>, QueryError> {
+    async fn read_versions(&self, count: usize) -> Result<Vec<DocumentVersion>, ReqlError> {
         let ids: BTreeSet<String> =
             self.unconfirmed[..count].iter().map(|write| write.new.id.clone()).collect();
         let mut results = self.client.start(&self.client.queries.versions(ids), &json!({})).await?;
         let mut versions = Vec::new();
         while !results.is_complete() {
-            versions.extend(results.next_batch::<Version>().await?);
+            versions.extend(results.next_batch::<DocumentVersion>().await?);
         }
         Ok(versions)
     }

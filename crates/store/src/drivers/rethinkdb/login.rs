@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 
 use super::connection::Socket;
 use super::document::random_id;
-use super::error::QueryError;
+use super::error::ReqlError;
 
 const V1_0: u32 = 0x34c2_bdc3;
 const MESSAGE_BYTES_MAX: u64 = 4096;
@@ -24,7 +24,7 @@ pub(super) async fn log_in(
     socket: &mut Socket,
     user: &str,
     password: &str,
-) -> Result<(), QueryError> {
+) -> Result<(), ReqlError> {
     exchange(socket, &V1_0.to_le_bytes()).await?;
     let nonce = random_id()?;
     let first = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
@@ -35,39 +35,39 @@ pub(super) async fn log_in(
     });
     let challenge = exchange(socket, format!("{request}\0").as_bytes()).await?;
     let proof = Proof::new(password, &nonce, &first, &challenge)
-        .ok_or_else(|| QueryError::Login("the server sent an invalid challenge".into()))?;
+        .ok_or_else(|| ReqlError::Login("the server sent an invalid challenge".into()))?;
     let request = json!({ "authentication": proof.request });
     if exchange(socket, format!("{request}\0").as_bytes()).await? != proof.expected_response {
-        return Err(QueryError::Login("the server does not know the password".into()));
+        return Err(ReqlError::Login("the server does not know the password".into()));
     }
     Ok(())
 }
 
 /// Sends a message, and returns the SCRAM text of the response.
-async fn exchange(socket: &mut Socket, request: &[u8]) -> Result<String, QueryError> {
+async fn exchange(socket: &mut Socket, request: &[u8]) -> Result<String, ReqlError> {
     let mut response = Vec::new();
     let transfer = async {
         socket.write_all(request).await?;
         socket.flush().await?;
         socket.take(MESSAGE_BYTES_MAX).read_until(0, &mut response).await
     };
-    transfer.await.map_err(|error| QueryError::NotSent(error.to_string()))?;
+    transfer.await.map_err(|error| ReqlError::NotSent(error.to_string()))?;
     parse_response(&response)
 }
 
-fn parse_response(response: &[u8]) -> Result<String, QueryError> {
+fn parse_response(response: &[u8]) -> Result<String, ReqlError> {
     if response.starts_with(b"ERROR: Received an unsupported protocol version") {
-        return Err(QueryError::Refused("RethinkDB 2.3 or newer is required".into()));
+        return Err(ReqlError::Refused("RethinkDB 2.3 or newer is required".into()));
     }
     let json = response.strip_suffix(b"\0").and_then(|json| serde_json::from_slice(json).ok());
     let response: Value = json.ok_or_else(|| {
-        QueryError::NotSent("no RethinkDB handshake: check the port and the option `tls`".into())
+        ReqlError::NotSent("no RethinkDB handshake: check the port and the option `tls`".into())
     })?;
     let text = |field: &str| response[field].as_str().unwrap_or_default().to_owned();
     match response["error_code"].as_u64() {
         _ if response["success"] == true => Ok(text("authentication")),
-        Some(code) if LOGIN_ERRORS.contains(&code) => Err(QueryError::Login(text("error"))),
-        _ => Err(QueryError::NotSent(text("error"))),
+        Some(code) if LOGIN_ERRORS.contains(&code) => Err(ReqlError::Login(text("error"))),
+        _ => Err(ReqlError::NotSent(text("error"))),
     }
 }
 

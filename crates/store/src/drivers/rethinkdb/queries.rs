@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use serde_json::{Value, json};
 
-use super::document::{Document, FLOOR_ID, FORMAT_ID, Version, row_ids};
+use super::document::{Document, DocumentVersion, FLOOR_ID, FORMAT_ID, row_ids};
 use crate::BadUrl;
 
 /// The name of the table, and the default name of the database.
@@ -74,7 +74,7 @@ impl Queries {
     }
 
     /// Removes a document if it still has this version.
-    pub(super) fn remove(&self, version: &Version) -> Value {
+    pub(super) fn remove(&self, version: &DocumentVersion) -> Value {
         let matches = json!([EQ, [field("write_id"), version.write_id]]);
         self.replace_if(&version.id, json!([DEFAULT, [matches, false]]), Value::Null)
     }

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::client::Client;
 use super::document::{Document, head, row_id, row_ids};
-use super::error::QueryError;
+use super::error::ReqlError;
 use crate::{
     Cursor, Expected, Found, Key, Listed, PAGE_ROWS_MAX, Page, Prefix, Revision, StoreError,
     Written,
@@ -19,7 +19,7 @@ const BATCH_ROWS_MIN: usize = 100;
 
 pub(super) async fn read(client: &Arc<Client>, key: &Key) -> Result<Found, StoreError> {
     let query = client.queries.read_or_floor(&row_id(key.as_str()));
-    Ok(match client.run::<Option<Document>>(&query).await.map_err(QueryError::of_read)? {
+    Ok(match client.run::<Option<Document>>(&query).await.map_err(ReqlError::of_read)? {
         Some(row) if !row.deleted => Found::Row(row.versioned()),
         tombstone => Found::Absent { floor: tombstone.map_or(0, |tombstone| tombstone.revision) },
     })
@@ -39,12 +39,12 @@ pub(super) async fn write(
         },
     };
     let new = Document::new(row_id(key.as_str()), key.as_str(), revision, value)
-        .map_err(QueryError::of_write)?;
+        .map_err(ReqlError::of_write)?;
     let query = match expected {
         Expected::Revision(_) => client.queries.replace_row(&new),
         Expected::Absent => client.queries.replace_absent(&new),
     };
-    let is_written = client.write(&query).await.map_err(QueryError::of_write)?;
+    let is_written = client.write(&query).await.map_err(ReqlError::of_write)?;
     Ok(if is_written { Written::At(Revision::new(revision)) } else { Written::Conflict })
 }
 
@@ -54,7 +54,7 @@ pub(super) async fn list(
     prefix: &Prefix,
     page: &Page,
     cursor: Cursor,
-) -> Result<Listed, QueryError> {
+) -> Result<Listed, ReqlError> {
     let limit = page.limit.clamp(1, PAGE_ROWS_MAX);
     let after = page.after.as_ref().map_or("", Key::as_str);
     // The page, the row before it and the row after it.

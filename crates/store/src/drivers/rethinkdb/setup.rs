@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::client::Client;
 use super::document::random_id;
-use super::error::QueryError;
+use super::error::ReqlError;
 use super::queries::TABLE_NAME;
 use crate::Survives;
 
@@ -22,12 +22,12 @@ const CREATION_TIMEOUTS: u32 = 6;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns what writes to the table survive. Waits for a table that elects its primary replica.
-pub(super) async fn prepare_table(client: &Arc<Client>) -> Result<Survives, QueryError> {
+pub(super) async fn prepare_table(client: &Arc<Client>) -> Result<Survives, ReqlError> {
     create_table(client).await?;
     let deadline = Instant::now() + client.timeout;
     loop {
         match check_table(client).await {
-            Err(QueryError::Failed(_)) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            Err(ReqlError::Failed(_)) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
             checked => return checked,
         }
     }
@@ -37,7 +37,7 @@ pub(super) async fn prepare_table(client: &Arc<Client>) -> Result<Survives, Quer
 ///
 /// Concurrent `table_create` queries all succeed, and make their name ambiguous. So each process creates a candidate
 /// with a random name. It drops it if it sees a smaller name, and renames it if it sees no other.
-async fn create_table(client: &Arc<Client>) -> Result<(), QueryError> {
+async fn create_table(client: &Arc<Client>) -> Result<(), ReqlError> {
     let own = format!("{CANDIDATE_PREFIX}{}", random_id()?);
     let deadline = Instant::now() + client.timeout * CREATION_TIMEOUTS;
     loop {
@@ -55,7 +55,7 @@ async fn create_table(client: &Arc<Client>) -> Result<(), QueryError> {
                 change_schema(client, &client.queries.drop_table(&own)).await?;
             }
             (false, rival) if is_late => {
-                return Err(QueryError::Refused(format!(
+                return Err(ReqlError::Refused(format!(
                     "the creation of the table was interrupted: drop the empty table `{}`",
                     rival.unwrap_or(&own)
                 )));
@@ -67,7 +67,7 @@ async fn create_table(client: &Arc<Client>) -> Result<(), QueryError> {
 }
 
 /// Creates the database if it is missing.
-async fn table_names(client: &Arc<Client>) -> Result<Vec<String>, QueryError> {
+async fn table_names(client: &Arc<Client>) -> Result<Vec<String>, ReqlError> {
     match client.run(&client.queries.table_names()).await {
         Err(error) if error.is_failure_with("does not exist") => {}
         names => return names,
@@ -78,7 +78,7 @@ async fn table_names(client: &Arc<Client>) -> Result<Vec<String>, QueryError> {
     }
 }
 
-async fn create_candidate(client: &Arc<Client>, name: &str) -> Result<(), QueryError> {
+async fn create_candidate(client: &Arc<Client>, name: &str) -> Result<(), ReqlError> {
     match change_schema(client, &client.queries.create_table(name, FAILOVER_REPLICAS)).await {
         Err(error) if error.is_failure_with("more replicas of the data than there are servers") => {
             change_schema(client, &client.queries.create_table(name, 1)).await
@@ -88,14 +88,14 @@ async fn create_candidate(client: &Arc<Client>, name: &str) -> Result<(), QueryE
 }
 
 /// Runs a query that can take longer than a request may.
-async fn change_schema(client: &Arc<Client>, query: &Value) -> Result<(), QueryError> {
+async fn change_schema(client: &Arc<Client>, query: &Value) -> Result<(), ReqlError> {
     let mut results = client.start(query, &json!({})).await?;
     let limit = client.timeout * CREATION_TIMEOUTS;
-    let late = |_| QueryError::Unknown(format!("the table was not created within {limit:?}"));
+    let late = |_| ReqlError::Unknown(format!("the table was not created within {limit:?}"));
     tokio::time::timeout(limit, results.wait_for_batch::<Value>()).await.map_err(late)?.map(drop)
 }
 
-async fn check_table(client: &Arc<Client>) -> Result<Survives, QueryError> {
+async fn check_table(client: &Arc<Client>) -> Result<Survives, ReqlError> {
     let queries = &client.queries;
     let survives = check_config(&client.run(&queries.table_config()).await?)?;
     if client.run(&queries.is_table_empty()).await? {
@@ -106,15 +106,15 @@ async fn check_table(client: &Arc<Client>) -> Result<Survives, QueryError> {
         Some(other) => format!("has the format {other}, and this program knows {FORMAT_VERSION}"),
         None => "contains documents of another program: use another database".to_owned(),
     };
-    Err(QueryError::Refused(format!("the table `{TABLE_NAME}` {why}")))
+    Err(ReqlError::Refused(format!("the table `{TABLE_NAME}` {why}")))
 }
 
-fn check_config(config: &Value) -> Result<Survives, QueryError> {
+fn check_config(config: &Value) -> Result<Survives, ReqlError> {
     for (setting, needed) in
         [("durability", "hard"), ("write_acks", "majority"), ("primary_key", "id")]
     {
         if config[setting] != needed {
-            return Err(QueryError::Refused(format!(
+            return Err(ReqlError::Refused(format!(
                 "the table `{TABLE_NAME}` has `{setting}: {}`, and needs \"{needed}\"",
                 config[setting]
             )));

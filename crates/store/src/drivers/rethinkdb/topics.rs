@@ -10,7 +10,7 @@ use futures::stream::{self, BoxStream};
 
 use super::client::{Client, Results};
 use super::document::{Document, ReportedWrite, reported_writes, topic_id};
-use super::error::QueryError;
+use super::error::ReqlError;
 use crate::drivers::options::jittered;
 use crate::{Event, Topic};
 
@@ -21,13 +21,13 @@ pub(super) async fn publish(
     client: &Arc<Client>,
     topic: &Topic,
     message: Bytes,
-) -> Result<(), QueryError> {
+) -> Result<(), ReqlError> {
     let document = Document::new(topic_id(topic), topic.as_str(), 0, Some(message))?;
     client.write(&client.queries.publish(&document)).await.map(drop)
 }
 
 pub(super) fn subscribe(client: Arc<Client>, topics: Vec<Topic>) -> BoxStream<'static, Event> {
-    let subscription = Subscription { client, topics, changefeed: None, unread: VecDeque::new() };
+    let subscription = TopicReader { client, topics, changefeed: None, unread: VecDeque::new() };
     let events = stream::unfold(subscription, |mut subscription| async {
         loop {
             match subscription.next().await {
@@ -40,15 +40,15 @@ pub(super) fn subscribe(client: Arc<Client>, topics: Vec<Topic>) -> BoxStream<'s
     events.boxed()
 }
 
-struct Subscription {
+struct TopicReader {
     client: Arc<Client>,
     topics: Vec<Topic>,
     changefeed: Option<Results>,
     unread: VecDeque<ReportedWrite>,
 }
 
-impl Subscription {
-    async fn next(&mut self) -> Result<Event, QueryError> {
+impl TopicReader {
+    async fn next(&mut self) -> Result<Event, ReqlError> {
         let Some(changefeed) = &mut self.changefeed else {
             let ids: BTreeSet<String> = self.topics.iter().map(topic_id).collect();
             let query = self.client.queries.changes_of(ids);

@@ -98,6 +98,17 @@ pub(crate) async fn a_consumer_continues_at_its_last_commit(world: World) {
     assert_eq!(tables.len(), 1, "positions are not stored in a table of the user");
 }
 
+pub(crate) async fn a_consumer_in_another_process_continues_after_a_resync(world: World) {
+    let table = world.tenure.table::<u64>("t");
+    consumer(table.changes()).await.close().await.unwrap();
+    table.create("a", &1).await.unwrap();
+    let mut moved = consumer(world.another().await.table::<u64>("t").changes()).await;
+    let first = soon(moved.next()).await;
+    assert!(matches!(first, Some(Ok(Event::Resync { .. }))), "{first:?}");
+    table.set("a", &2).await.unwrap();
+    assert_eq!(value_of(&change_of(moved.next()).await), 2);
+}
+
 pub(crate) async fn a_replaced_consumer_gets_an_error(world: World) {
     let table = world.tenure.table::<u64>("t");
     let mut old = consumer(table.changes()).await;
