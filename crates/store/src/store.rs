@@ -96,7 +96,8 @@ pub struct Versioned {
 pub enum Found {
     /// The key has a value.
     Row(Versioned),
-    /// The key is absent. Its earlier revisions are at most `floor`; the next one is higher.
+    /// The key is absent. Its earlier revisions are at most `floor`; a creation that starts
+    /// later gets a higher one.
     Absent {
         /// The highest possible revision so far.
         floor: u64,

@@ -7,6 +7,7 @@ mod cleanup;
 mod client;
 mod confirmation;
 mod connection;
+mod creation;
 mod document;
 mod error;
 mod feed;
@@ -44,12 +45,12 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     port: Some(PORT),
     options: &["timeout", "tls", "ca", "cert", "key"],
     oldest: "2.3",
-    tested: "by hand: commit 8de19b35 (after 2.4.4), one server and three; in CI: only a stand-in",
+    tested: "outside of CI: commit 8de19b35 (after 2.4.4), one server and three; in CI: only a stand-in",
     native_publish: false,
     total_order: false,
     refused: "RethinkDB before 2.3; a table with `durability: soft`, `write_acks: single` or \
         another primary key than `id`; a table with other documents, or of another version",
-    efficiency_only: "never. An emergency repair can lose writes, which clients cannot see",
+    efficiency_only: "never. The settings are checked only at the start, so do not change them later. An emergency repair can lose writes",
     ..DriverInfo::DEFAULTS
 };
 

@@ -84,10 +84,10 @@ async fn concurrent_processes_create_one_table() {
 }
 
 #[tokio::test]
-async fn the_table_of_an_interrupted_creation_is_named() {
+async fn an_interrupted_creation_of_the_table_does_not_block_the_next() {
     let (server, _store) = start().await;
     server.configure("name", "tenure_new_1");
-    assert_refused(&format!("{}?timeout=2", server.url()), "`tenure_new_1`").await;
+    create(&*open(&server.url()).await, "k").await;
 }
 
 #[tokio::test]
@@ -194,7 +194,7 @@ async fn the_password_and_the_certificate_are_checked() {
     create(&*open(&url("p%40ß", &own.options())).await, "k").await;
     let rejected = open_error(&url("wrong", &own.options())).await;
     assert!(matches!(rejected, OpenError::Credentials { .. }), "{rejected}");
-    for (options, words) in [(other.options().as_str(), "certificate"), ("timeout=2", "`tls`")] {
+    for (options, words) in [(other.options().as_str(), "issued by `ca`"), ("timeout=2", "`tls`")] {
         let error = open_error(&url("p%40ß", options)).await.to_string();
         assert!(error.contains(words), "{error}");
     }

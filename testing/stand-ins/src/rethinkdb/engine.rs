@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use super::table::{Selection, Table, counts};
+use super::table::{Selection, Table};
 use super::wire::{ATOM, Failure, NON_EXISTENCE, OP_FAILED, QUERY_LOGIC};
 
 const VAR: u64 = 10;
@@ -16,7 +16,6 @@ const GET_FIELD: u64 = 31;
 const PLUCK: u64 = 33;
 const FILTER: u64 = 39;
 const ORDER_BY: u64 = 41;
-const UPDATE: u64 = 53;
 const REPLACE: u64 = 55;
 const DB_CREATE: u64 = 57;
 const TABLE_CREATE: u64 = 60;
@@ -140,7 +139,9 @@ impl Engine {
             (TABLE_LIST, [database]) => {
                 let database = self.database(database)?;
                 let tables = self.tables.iter().filter(|table| table.config["db"] == *database);
-                tables.map(|table| table.config["name"].clone()).collect()
+                let mut names: Vec<_> = tables.map(|table| table.config["name"].as_str()).collect();
+                names.sort_unstable();
+                json!(names)
             }
             // It accepts a name twice, as the real server does for concurrent queries.
             (TABLE_CREATE, [database, name]) => {
@@ -157,10 +158,6 @@ impl Engine {
                 json!({ "tables_dropped": 1 })
             }
             (CONFIG, [table]) => self.table(table)?.config.clone(),
-            (UPDATE, [config, new]) if config[0] == CONFIG => {
-                self.table(&config[1][0])?.config["name"] = new["name"].clone();
-                counts("replaced")
-            }
             _ => return Err(unsupported(term)),
         })
     }

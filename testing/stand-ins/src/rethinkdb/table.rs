@@ -113,7 +113,7 @@ impl Table {
 }
 
 /// The result of a write of one document.
-pub(super) fn counts(outcome: &str) -> Value {
+fn counts(outcome: &str) -> Value {
     let outcomes = ["deleted", "errors", "inserted", "replaced", "skipped", "unchanged"];
     outcomes.into_iter().map(|name| (name, u8::from(name == outcome))).collect()
 }

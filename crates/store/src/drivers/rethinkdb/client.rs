@@ -22,6 +22,8 @@ use crate::{BadUrl, StoreUrl};
 
 /// Interval between checks of the connection while a changefeed is silent.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
+/// A server that expects TLS stays silent. The error must come before callers give up.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// Short, because the client does most of the work of a login.
 const RECONNECT_DELAY_MAX: Duration = Duration::from_millis(200);
 
@@ -162,7 +164,7 @@ impl Servers {
         time_limit: Duration,
     ) -> Result<Arc<ReqlConnection>, ReqlError> {
         let hosts = &self.url.hosts;
-        let each = time_limit.div_f64(hosts.len() as f64);
+        let each = time_limit.div_f64(hosts.len() as f64).min(HANDSHAKE_MAX);
         let mut failures = Vec::new();
         for _ in hosts {
             let (host, port) = &hosts[self.next.fetch_add(1, Ordering::Relaxed) % hosts.len()];
@@ -180,7 +182,7 @@ impl Servers {
 
     async fn connect_to(&self, host: &str, port: u16) -> Result<ReqlConnection, ReqlError> {
         let transport = self.open_transport(host, port).await;
-        let transport = transport.map_err(|error| ReqlError::NotSent(error.to_string()))?;
+        let transport = transport.map_err(ReqlError::from_handshake)?;
         let mut socket = Socket::new(transport);
         let user = self.url.user.as_deref().filter(|user| !user.is_empty()).unwrap_or("admin");
         login::log_in(&mut socket, user, self.url.password.as_deref().unwrap_or_default()).await?;

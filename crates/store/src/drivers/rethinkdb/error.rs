@@ -35,6 +35,19 @@ impl ReqlError {
         }
     }
 
+    /// Names the option that an error of TLS points to.
+    pub(super) fn from_handshake(error: std::io::Error) -> Self {
+        let hint = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(rustls::Error::InvalidMessage(_)) => ": the server may not use TLS",
+            Some(rustls::Error::AlertReceived(_)) => ": check the options `cert` and `key`",
+            Some(rustls::Error::InvalidCertificate(_)) => {
+                ": it must be issued by `ca`, name the host as a subjectAltName, and have CA:FALSE"
+            }
+            _ => "",
+        };
+        ReqlError::NotSent(format!("{error}{hint}"))
+    }
+
     /// Whether the query failed with this text. The protocol has no codes for the causes.
     pub(super) fn is_failure_with(&self, text: &str) -> bool {
         matches!(self, ReqlError::Failed(why) if why.contains(text))

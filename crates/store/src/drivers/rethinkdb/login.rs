@@ -51,7 +51,7 @@ async fn exchange(socket: &mut Socket, request: &[u8]) -> Result<String, ReqlErr
         socket.flush().await?;
         socket.take(MESSAGE_BYTES_MAX).read_until(0, &mut response).await
     };
-    transfer.await.map_err(|error| ReqlError::NotSent(error.to_string()))?;
+    transfer.await.map_err(ReqlError::from_handshake)?;
     parse_response(&response)
 }
 

@@ -22,7 +22,6 @@ const GET_FIELD: u8 = 31;
 const PLUCK: u8 = 33;
 const FILTER: u8 = 39;
 const ORDER_BY: u8 = 41;
-const UPDATE: u8 = 53;
 const REPLACE: u8 = 55;
 const DB_CREATE: u8 = 57;
 const TABLE_CREATE: u8 = 60;
@@ -48,9 +47,14 @@ impl Queries {
     /// `path` is that of the URL.
     pub(super) fn new(path: &str) -> Result<Self, BadUrl> {
         let name = path.trim_end_matches('/');
+        let invalid = |why: &str| Err(BadUrl::Part { part: "the path", why: why.into() });
         if !name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-')) {
-            let why = "may contain only letters, digits, `_` and `-`".into();
-            return Err(BadUrl::Part { part: "the name of the database", why });
+            return invalid(
+                "may have only letters, digits, `_` and `-`; in a password, write `/` as %2F",
+            );
+        }
+        if name == "rethinkdb" {
+            return invalid("names the system database: use another one");
         }
         Ok(Queries { database: if name.is_empty() { TABLE_NAME } else { name }.to_owned() })
     }
@@ -81,7 +85,7 @@ impl Queries {
 
     /// Messages need not survive a crash, so they do not wait for the disk.
     pub(super) fn publish(&self, message: &Document) -> Value {
-        let document = json!([GET, [self.table(TABLE_NAME), message.id]]);
+        let document = json!([GET, [self.table(), message.id]]);
         json!([REPLACE, [document, message], { "durability": "soft" }])
     }
 
@@ -101,16 +105,16 @@ impl Queries {
     }
 
     pub(super) fn row_changes(&self) -> Value {
-        json!([CHANGES, [between(self.table(TABLE_NAME), row_ids("", ""))]])
+        json!([CHANGES, [between(self.table(), row_ids("", ""))]])
     }
 
     pub(super) fn changes_of(&self, ids: impl IntoIterator<Item = String>) -> Value {
-        json!([CHANGES, [get_all(self.table(TABLE_NAME), ids)]])
+        json!([CHANGES, [get_all(self.table(), ids)]])
     }
 
     /// Waits until all earlier writes are committed.
     pub(super) fn sync(&self) -> Value {
-        json!([SYNC, [self.table(TABLE_NAME)]])
+        json!([SYNC, [self.table()]])
     }
 
     pub(super) fn create_database(&self) -> Value {
@@ -129,13 +133,8 @@ impl Queries {
         json!([TABLE_DROP, [[DB, [self.database]], name]])
     }
 
-    /// Renames a table to [`TABLE_NAME`].
-    pub(super) fn rename_table(&self, name: &str) -> Value {
-        json!([UPDATE, [[CONFIG, [self.table(name)]], { "name": TABLE_NAME }]])
-    }
-
     pub(super) fn table_config(&self) -> Value {
-        json!([CONFIG, [self.table(TABLE_NAME)]])
+        json!([CONFIG, [self.table()]])
     }
 
     pub(super) fn is_table_empty(&self) -> Value {
@@ -154,11 +153,11 @@ impl Queries {
 
     fn replace_if(&self, id: &str, condition: Value, new: Value) -> Value {
         let function = json!([FUNC, [[MAKE_ARRAY, [1]], [BRANCH, [condition, new, present()]]]]);
-        json!([REPLACE, [[GET, [self.table(TABLE_NAME), id]], function], { "durability": "hard" }])
+        json!([REPLACE, [[GET, [self.table(), id]], function], { "durability": "hard" }])
     }
 
-    fn table(&self, name: &str) -> Value {
-        json!([TABLE, [[DB, [self.database]], name]])
+    fn table(&self) -> Value {
+        json!([TABLE, [[DB, [self.database]], TABLE_NAME]])
     }
 
     /// The table for reads. Other modes return stale values, and writes that are not committed.
