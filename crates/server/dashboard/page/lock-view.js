@@ -90,7 +90,7 @@ function holderItems(lock, link) {
     "li",
     { class: isRoot ? "root" : undefined, "data-key": `${holder.token} ${lock.name}` },
     [lockLink(lock.name), " is held by ", element("strong", {}, clientName(holder))],
-    [` for ${formatDuration(holder.held_for)} `, isRoot && badge("warning", "root")],
+    [` for ${formatDuration(holder.held_for)} `, isRoot && badge("warning", "chain root")],
     details(
       ...waits.map(
         (wait) => `${wait.isOtherTask ? "Another task in its session" : "This holder"} waits for ${wait.lock.name}`,
