@@ -186,32 +186,33 @@ def test_member_joins_again_after_its_session_has_ended(coordinate: Coordinate) 
 
 def test_group_is_not_deleted_while_a_member_joins(coordinate: Coordinate) -> None:
     member, other = coordinate(b"a"), coordinate(b"b")
-    is_over = threading.Event()
-    joined = deleted = 0
+    member.create_group(b"group").get()
+    with _before("delete", lambda: member.join_group(b"group").get()), pytest.raises(coordination.GroupNotEmpty):
+        other.delete_group(b"group").get()
+    assert member.get_members(b"group").get() == {b"a"}
 
-    def delete() -> None:
-        nonlocal deleted
-        while not is_over.is_set():
-            with contextlib.suppress(coordination.GroupNotCreated, coordination.GroupNotEmpty):
-                other.delete_group(b"group").get()
-                deleted += 1
 
-    deleting = threading.Thread(target=delete)
-    deleting.start()
-    try:
-        for _ in range(100):
-            with contextlib.suppress(coordination.GroupAlreadyExist):
-                member.create_group(b"group").get()
-            with contextlib.suppress(coordination.GroupNotCreated):
-                member.join_group(b"group").get()
-                joined += 1
-                assert member.get_members(b"group").get() == {b"a"}
-                member.leave_group(b"group").get()
-    finally:
-        is_over.set()
-        deleting.join()
-    assert joined
-    assert deleted
+def test_member_does_not_join_a_group_that_is_deleted_meanwhile(coordinate: Coordinate) -> None:
+    member, other = coordinate(b"a"), coordinate(b"b")
+    member.create_group(b"group").get()
+    with _before("create", lambda: other.delete_group(b"group").get()), pytest.raises(coordination.GroupNotCreated):
+        member.join_group(b"group").get()
+    member.create_group(b"group").get()
+    assert member.get_members(b"group").get() == set()
+
+
+@contextlib.contextmanager
+def _before(method: str, action: Callable[[], object]) -> Iterator[None]:
+    """Runs the action just before the next call of this method of any table."""
+    with pytest.MonkeyPatch.context() as patch:
+
+        def call(table: tenure.Table, *arguments: object, **options: object) -> object:
+            patch.undo()
+            action()
+            return getattr(table, method)(*arguments, **options)
+
+        patch.setattr(tenure.Table, method, call)
+        yield
 
 
 @pytest.mark.parametrize(
