@@ -1,5 +1,7 @@
 //! A network between client and server that fails on demand. Its address stays the same when the server changes.
 
+mod open_requests;
+
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -9,6 +11,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
+
+use open_requests::OpenRequests;
 
 /// A running proxy.
 pub(crate) struct Proxy {
@@ -146,7 +150,7 @@ async fn accept(listener: std::net::TcpListener, plan: Arc<Plan>) {
 async fn carry(mut client: TcpStream, server: SocketAddr, plan: &Plan) -> std::io::Result<()> {
     let mut server = TcpStream::connect(server).await?;
     let (mut request, mut answer) = ([0; 16 * 1024], [0; 16 * 1024]);
-    let mut last_request = String::new();
+    let mut open = OpenRequests::default();
     let instead = plan.instead.lock().unwrap().clone();
     if let Some(instead) = instead {
         let _head = client.read(&mut request).await?;
@@ -160,14 +164,14 @@ async fn carry(mut client: TcpStream, server: SocketAddr, plan: &Plan) -> std::i
                 if bytes.is_empty() {
                     return Ok(());
                 }
-                last_request = text_of(bytes);
                 let is_refused = plan.refuses_websockets.load(Ordering::Relaxed)
-                    && last_request.starts_with("GET /v1/websocket ");
+                    && bytes.starts_with(b"GET /v1/websocket ");
                 if is_refused {
                     let refusal = b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n";
                     client.write_all(refusal).await?;
                     continue;
                 }
+                open.add(bytes);
                 if let Some(last) = plan.before_cut(Direction::Requests, bytes) {
                     return server.write_all(last).await;
                 }
@@ -175,7 +179,8 @@ async fn carry(mut client: TcpStream, server: SocketAddr, plan: &Plan) -> std::i
             }
             read = server.read(&mut answer) => {
                 let bytes = &answer[..read?];
-                if bytes.is_empty() || plan.is_lost(&last_request) {
+                let is_lost = open.take_answered(bytes).iter().any(|request| plan.is_lost(request));
+                if bytes.is_empty() || is_lost {
                     return Ok(());
                 }
                 let slow = *plan.slow.lock().unwrap();
@@ -187,28 +192,6 @@ async fn carry(mut client: TcpStream, server: SocketAddr, plan: &Plan) -> std::i
             }
         }
     }
-}
-
-/// The text of requests: of HTTP as it is, of a WebSocket's messages without their masks and as in HTTP.
-fn text_of(mut bytes: &[u8]) -> String {
-    const TEXT_MESSAGE: u8 = 0x81;
-    let mut text = String::new();
-    while let [TEXT_MESSAGE, length, rest @ ..] = bytes
-        && length & 0x80 != 0
-    {
-        let (length, rest) = match (length & 0x7f, rest) {
-            (126, [high, low, rest @ ..]) => (usize::from(u16::from_be_bytes([*high, *low])), rest),
-            (length, rest) => (usize::from(length), rest),
-        };
-        let Some((mask, rest)) = rest.split_at_checked(4) else { break };
-        let (payload, after) = rest.split_at(length.min(rest.len()));
-        let message = payload.iter().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask);
-        text += &String::from_utf8_lossy(&message.collect::<Vec<u8>>())
-            .replace("\"method\":\"", "")
-            .replace("\",\"path\":\"", " ");
-        bytes = after;
-    }
-    text + &String::from_utf8_lossy(bytes)
 }
 
 impl Plan {
