@@ -205,6 +205,14 @@ impl StoreState {
         Ok(())
     }
 
+    /// A single node has no peers, and reads no entry again that it has applied. It frees each entry at once, while its
+    /// memory is still in the processor's cache.
+    fn trim_cache(&mut self) {
+        let is_read_again = self.member.is_some() || self.wal.is_none();
+        let bytes_max = if is_read_again { CACHE_BYTES_MAX } else { 0 };
+        self.cache.trim(bytes_max, self.durable.committed.map(|id| id.index));
+    }
+
     /// Whether this node is the leader of a cluster.
     fn leads(&self) -> bool {
         let vote = self.durable.vote.filter(|vote| vote.committed);
@@ -273,8 +281,8 @@ impl Cache {
     }
 
     // Entries that are not committed stay: a log in memory has no other copy.
-    fn trim(&mut self, committed: Option<u64>) {
-        while self.bytes > CACHE_BYTES_MAX && self.first() < committed {
+    fn trim(&mut self, bytes_max: usize, committed: Option<u64>) {
+        while self.bytes > bytes_max && self.first() < committed {
             self.pop_front();
         }
     }
@@ -427,8 +435,7 @@ impl RaftLogStorage<Types> for LogStore {
         }
         let is_sent_first = inner.leads();
         let written = if is_sent_first { Ok(()) } else { inner.write_pending() };
-        let committed = inner.durable.committed.map(|id| id.index);
-        inner.cache.trim(committed);
+        inner.trim_cache();
         drop(inner);
         if is_sent_first {
             self.write_soon();

@@ -129,6 +129,26 @@ async fn leader_of_a_cluster_writes_its_entries_before_they_are_committed() {
 }
 
 #[tokio::test]
+async fn only_a_cluster_node_keeps_committed_entries_in_memory() {
+    for is_in_cluster in [false, true] {
+        let (mut store, _) = Builder { durability: Durability::Disk }.parts();
+        if is_in_cluster {
+            store.join_cluster(1);
+        }
+        let proposals = [0; 3].map(|_| Arc::new(Proposal::new(Batch::at(Time::ZERO, Vec::new()))));
+        for (index, proposal) in (0..).zip(&proposals) {
+            let log_id = LogId::new(CommittedLeaderId::new(3, 1), index);
+            let payload = EntryPayload::Normal(proposal.clone());
+            store.blocking_append([Entry { log_id, payload }]).await.unwrap();
+            store.save_committed(Some(log_id)).await.unwrap();
+        }
+        let is_kept = proposals.each_ref().map(|proposal| Arc::strong_count(proposal) > 1);
+        assert_eq!(is_kept, [is_in_cluster, true, true]);
+        assert_eq!(store.try_get_log_entries(0..3).await.unwrap().len(), 3);
+    }
+}
+
+#[tokio::test]
 async fn last_timestamp_is_read_from_the_log_after_restart_and_truncation() {
     let (disk, dir) = (FaultDisk::default(), Path::new("log"));
     IdentityFile::create(&disk, Identity { log: 5, node: 1 }).unwrap();
