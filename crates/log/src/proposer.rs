@@ -3,6 +3,7 @@
 //! waits for no other.
 
 mod clustered;
+mod idle_polling;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +22,8 @@ use crate::queue::{
 };
 use crate::raft::state_machine::StateMachine;
 use crate::raft::types::Raft;
-use crate::runtime::{Instant, sleep, sleep_until, wall_time};
+use crate::runtime::{Instant, poll_until, sleep, sleep_until, wall_time};
+use idle_polling::{IdlePolling, POLL_MAX};
 use tenure_core::SubmitError;
 
 /// Pause before another attempt to become the leader.
@@ -49,6 +51,7 @@ pub(crate) struct Proposer {
     // The newest snapshot that openraft knew of when the current one was requested.
     snapshot_requested: Option<Option<LogId<u64>>>,
     full_disk_snapshot_at: Option<Instant>,
+    idle_polling: IdlePolling,
 }
 
 /// openraft has ended: nothing can be proposed any more.
@@ -79,6 +82,7 @@ impl Proposer {
             term: None,
             snapshot_requested: None,
             full_disk_snapshot_at: None,
+            idle_polling: IdlePolling::default(),
         }
     }
 
@@ -127,6 +131,7 @@ impl Proposer {
                     batch.responders.push(Responder::Detached);
                 }
             }
+            self.idle_polling.record_batch(batch.commands.len());
             self.propose(batch).await?;
             self.compact_log().await?;
         }
@@ -155,7 +160,16 @@ impl Proposer {
         Some(first.map_or(due, |first| due.min(first)))
     }
 
-    async fn wait_for_work(&self, due: Option<Instant>) {
+    async fn wait_for_work(&mut self, due: Option<Instant>) {
+        let began = Instant::now();
+        if self.idle_polling.is_worthwhile() {
+            poll_until(POLL_MAX, || !self.monitor.queue.is_empty()).await;
+        }
+        self.sleep_until_work(due).await;
+        self.idle_polling.record_wait(began.elapsed());
+    }
+
+    async fn sleep_until_work(&self, due: Option<Instant>) {
         if !self.monitor.queue.is_empty() {
             return;
         }

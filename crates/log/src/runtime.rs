@@ -10,6 +10,8 @@ mod tasks;
 use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::sync::LazyLock;
+use std::thread::available_parallelism;
 use std::time::{Duration, SystemTime};
 
 use futures::future::{BoxFuture, Either, select};
@@ -123,6 +125,21 @@ pub(crate) async fn after_ready_tasks(simulated_max: Duration) {
         return sleep(Duration::from_micros(random() % micros)).await;
     }
     tokio::task::yield_now().await;
+}
+
+/// Checks a condition that another thread makes true, without sleeping, at most for `span`. Other tasks and threads that
+/// are ready run first. Returns at once if that thread cannot run at the same time.
+pub(crate) async fn poll_until(span: Duration, is_done: impl Fn() -> bool) {
+    static HAS_SEVERAL_PROCESSORS: LazyLock<bool> =
+        LazyLock::new(|| available_parallelism().is_ok_and(|count| count.get() > 1));
+    if is_simulated() || !*HAS_SEVERAL_PROCESSORS {
+        return;
+    }
+    let began = Instant::now();
+    while !is_done() && began.elapsed() < span {
+        tokio::task::yield_now().await;
+        std::thread::yield_now();
+    }
 }
 
 /// The time limit was reached.
