@@ -112,7 +112,7 @@ async fn measure(
         hand_overs.push(hand_over::run(&tenure, options.period).await?);
     }
     progress("cycles beside listeners");
-    let beside = listeners::run(&tenure, options.period).await?;
+    let beside = listeners::run(&tenure, options.period, options.rounds).await?;
     progress("waiters on one lock");
     let waiting = waiting(&tenure, options).await?;
     Ok(Report {

@@ -7,6 +7,7 @@ use serde::Serialize;
 use crate::cycles;
 use crate::error::BenchError;
 use crate::http::{Connection, Server, text_field};
+use crate::spread::median;
 use crate::tenure::Tenure;
 
 /// Sessions, each with an open stream of its events.
@@ -19,21 +20,28 @@ const CLIENTS: usize = 64;
 pub struct Beside {
     /// Streams that are open.
     pub streams: usize,
-    /// Cycles a second just before the streams were opened.
+    /// Cycles a second without the streams.
     pub alone: f64,
     /// Cycles a second beside them.
     pub per_second: f64,
 }
 
-/// Runs cycles without the streams, then beside them. Call it inside a `LocalSet`.
-pub(crate) async fn run(tenure: &Tenure, period: Duration) -> Result<Beside, BenchError> {
-    let alone = cycles::run(tenure, CLIENTS, period).await?.per_second;
-    let mut streams = Vec::with_capacity(STREAMS);
-    for _ in 0..STREAMS {
-        streams.push(listen(&tenure.server).await?);
+/// Runs cycles without the streams and beside them, in turns, and returns the medians. Call it inside a `LocalSet`.
+pub(crate) async fn run(
+    tenure: &Tenure,
+    period: Duration,
+    rounds: usize,
+) -> Result<Beside, BenchError> {
+    let (mut alone, mut beside) = (Vec::new(), Vec::new());
+    for _ in 0..rounds {
+        alone.push(cycles::run(tenure, CLIENTS, period).await?.per_second);
+        let mut streams = Vec::with_capacity(STREAMS);
+        for _ in 0..STREAMS {
+            streams.push(listen(&tenure.server).await?);
+        }
+        beside.push(cycles::run(tenure, CLIENTS, period).await?.per_second);
     }
-    let per_second = cycles::run(tenure, CLIENTS, period).await?.per_second;
-    Ok(Beside { streams: streams.len(), alone, per_second })
+    Ok(Beside { streams: STREAMS, alone: median(alone), per_second: median(beside) })
 }
 
 /// Opens a session and the stream of its events. The session expires by itself.

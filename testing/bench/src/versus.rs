@@ -75,7 +75,7 @@ pub fn run(plan: &Match) -> Result<Comparison, BenchError> {
         let (_redis_server, redis) = start_redis(&plan.disk).await?;
         let library = Library::connect(&options).await?;
         let (floor, runs, program) = take_turns(plan, &tenure, &library, &etcd, &redis).await?;
-        let beside = listeners::run(&tenure, plan.period).await?;
+        let beside = listeners::run(&tenure, plan.period, plan.rounds).await?;
         drop((library, ours));
         let (ours, options) = own_server::start(&plan.program, &plan.disk, "disk").await?;
         eprintln!("{} idle programs", idle_programs::PROGRAMS);
