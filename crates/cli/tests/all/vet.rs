@@ -185,15 +185,15 @@ fn missing_restart_is_reported_as_not_tried() {
 fn restart_result_is_reported() {
     let redis = Redis::start(&[]).unwrap();
     let url = format!("redis://127.0.0.1:{}", redis.port);
-    let arguments = [&url, "--json", "--faults", "none", "--watch-restart", "20s"];
+    let arguments = [&url, "--faults", "none", "--watch-restart", "20s"];
     let mut process = Process::start(&mut tenure(&arguments));
     process.wait_for_error("restart the database now");
     redis.server.kill().unwrap();
     redis.start_again().unwrap();
     let done = process.end_within(RUN_MAX);
     assert_eq!(done.code, 0, "{}{}", done.stdout, done.stderr);
-    let name = "acknowledged_writes_survive_a_restart";
-    assert_eq!(verdicts(&report(&done), "faults"), [(name, "holds")]);
+    let line = "holds     acknowledged writes survive a restart";
+    assert!(done.stdout.contains(line), "{}", done.stdout);
 }
 
 #[test]

@@ -138,8 +138,11 @@ impl<'a> JsonLatency<'a> {
 pub(super) fn show(report: &Report, out: &Output) -> Result<(), Failure> {
     out.cells(&[Cell::new(format!("{}:", report.url), Style::Strong), headline(report)])?;
     labels(report, out)?;
-    findings("checks", &report.promises, out)?;
-    findings("faults", &report.faults, out)?;
+    show_total("checks", &report.promises, out)?;
+    let is_notable = |finding: &&Finding| out.verbose || finding.verdict != Verdict::Holds;
+    show_findings(report.promises.iter().filter(is_notable), out)?;
+    show_total("faults", &report.faults, out)?;
+    show_findings(&report.faults, out)?;
     latencies(report, out)?;
     if let Some(why) = &report.left_behind {
         let left = format!("rows may be left under {} ({why}): delete them", report.prefix);
@@ -203,16 +206,18 @@ fn labels(report: &Report, out: &Output) -> Result<(), Failure> {
     Ok(())
 }
 
-fn findings(what: &str, findings: &[Finding], out: &Output) -> Result<(), Failure> {
+fn show_total(what: &str, findings: &[Finding], out: &Output) -> Result<(), Failure> {
     let held = findings.iter().filter(|finding| finding.verdict == Verdict::Holds).count();
     let heading = format!("{held} of {} passed", findings.len());
-    out.cells(&[Cell::new(format!("{what:<9}"), Style::Faint), heading.into()])?;
+    out.cells(&[Cell::new(format!("{what:<9}"), Style::Faint), heading.into()])
+}
+
+fn show_findings<'a>(
+    findings: impl IntoIterator<Item = &'a Finding>,
+    out: &Output,
+) -> Result<(), Failure> {
     let mut last_reason = None;
     for finding in findings {
-        let is_shown = finding.verdict != Verdict::Holds || finding.fault.is_some() || out.verbose;
-        if !is_shown {
-            continue;
-        }
         show_finding(finding, out)?;
         // The same reason is printed once.
         let why = why(&finding.verdict);
