@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tenure::config::{self, Settings};
 use tenure::{Connect, Reachability, Tenure};
+use tenure_core::Note;
 use tokio::runtime::Builder;
 
 use crate::arguments::Global;
@@ -46,6 +47,7 @@ pub(crate) struct Connection {
     settings: Settings,
     reachability: Reachability,
     session_ttl: Option<Duration>,
+    session_note: Option<Note>,
     out: Output,
 }
 
@@ -74,12 +76,17 @@ impl Connection {
         }
         let out = Output::new(global.json, global.quiet, global.verbose);
         let reachability = Reachability::default();
-        Ok(Connection { given, settings, reachability, session_ttl: None, out })
+        Ok(Connection { given, settings, reachability, session_ttl: None, session_note: None, out })
     }
 
     /// With this session TTL.
     pub(crate) fn session_ttl(self, ttl: Duration) -> Self {
         Connection { session_ttl: Some(ttl), ..self }
+    }
+
+    /// With this note for its session, in place of one that names `tenure`.
+    pub(crate) fn session_note(self, note: Note) -> Self {
+        Connection { session_note: Some(note), ..self }
     }
 
     /// The settings from all sources.
@@ -164,6 +171,9 @@ impl Connection {
             .reachability(&self.reachability);
         if let Some(ttl) = self.session_ttl {
             connect = connect.session_ttl(ttl);
+        }
+        if let Some(note) = &self.session_note {
+            connect = connect.note(note.clone());
         }
         connect
     }

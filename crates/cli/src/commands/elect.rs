@@ -51,6 +51,7 @@ pub(crate) fn run(arguments: ElectArgs, global: &Global) -> Result<(), Failure> 
     if arguments.listen {
         return connection.run(async |connection| follow(connection, arguments.name.get()).await);
     }
+    let connection = connection.session_note(acquire::note_for(&arguments.command[0]));
     connection.run(async |connection| lead(connection, arguments).await)
 }
 

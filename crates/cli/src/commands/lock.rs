@@ -88,8 +88,9 @@ pub(crate) fn run(arguments: LockArgs, global: &Global) -> Result<(), Failure> {
             "--grace must be at most half of --ttl, or there is no time to renew the lock",
         ));
     }
-    let note = arguments.note.unwrap_or_else(|| acquire::note_for(&task.command[0]));
-    let connection = Connection::new(global)?.session_ttl(arguments.ttl);
+    let process = acquire::note_for(&task.command[0]);
+    let note = arguments.note.unwrap_or_else(|| process.clone());
+    let connection = Connection::new(global)?.session_ttl(arguments.ttl).session_note(process);
     let options = AcquireOptions {
         mode: arguments.mode,
         wait: arguments.waiting.limit(),

@@ -62,9 +62,10 @@ pub(crate) struct OnceArgs {
 
 /// Runs the command; this process exits with its status.
 pub(crate) fn run(arguments: OnceArgs, global: &Global) -> Result<(), Failure> {
+    let process = acquire::note_for(&arguments.command[0]);
     let options = AcquireOptions {
         wait: WaitLimit::None,
-        note: arguments.note.unwrap_or_else(|| acquire::note_for(&arguments.command[0])),
+        note: arguments.note.unwrap_or_else(|| process.clone()),
         at_least: Some(arguments.every.mul_f64(MIN_INTERVAL_FACTOR)),
         conflict: Exit::Given(arguments.conflict),
         ..AcquireOptions::default()
@@ -77,7 +78,7 @@ pub(crate) fn run(arguments: OnceArgs, global: &Global) -> Result<(), Failure> {
         on_recall: None,
         at_most: arguments.at_most,
     };
-    let connection = Connection::new(global)?.session_ttl(TTL);
+    let connection = Connection::new(global)?.session_ttl(TTL).session_note(process);
     if !connection.uses_server() {
         // Without a server nothing measures the time between two runs, and the second one would never be due.
         return Err(Failure::usage(

@@ -66,6 +66,7 @@ fn session_can_be_shown_and_ended() {
     let mut holder = Process::start(&mut holder);
     assert_eq!(holder.line(), "held");
     let sessions = server.json(&["sessions", "ls"]);
+    assert!(sessions[0]["note"].as_str().unwrap().ends_with(" sh"), "{sessions}");
     let id = sessions[0]["id"].as_str().unwrap().to_owned();
     let shown = server.stdout_of(&["sessions", "show", &id]);
     assert!(shown.contains("holds deploy token"), "{shown}");
