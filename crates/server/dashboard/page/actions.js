@@ -8,6 +8,9 @@ import { formatClient, formatCount } from "./format.js";
 /** @import { Action, ActionResult } from "./dialog.js" */
 /** @import { Holder, Info, Lock, Session } from "./types.js" */
 
+/** Locks that the dialog for a session names. */
+const NAMES_SHOWN_MAX = 3;
+
 /** @param {Info} info */
 export function isOperator(info) {
   return info.key.roles.includes("operator");
@@ -21,11 +24,13 @@ export function holderActions(lock, holder) {
 /** @param {Session} session */
 export function sessionActions({ id, note, grants, waits, rows }) {
   const held = `${grants.length >= PAGE_MAX ? "at least " : ""}${formatCount(grants.length, "lock")}`;
+  const names = grants.slice(0, NAMES_SHOWN_MAX).map((grant) => grant.name);
+  const list = names.length > 0 ? ` (${names.join(", ")}${grants.length > names.length ? ", …" : ""})` : "";
   return actionButton({
     verb: "End session",
     title: `End session ${id}?`,
     subject: note ? `${note} (${id})` : id,
-    effect: `The session loses all that it has, now ${held}, ${formatCount(waits.length, "wait")} and ${formatCount(rows, "ephemeral row")}. Its client can keep writing until it notices, except where its tokens are checked.`,
+    effect: `The session loses all that it has, now ${held}${list}, ${formatCount(waits.length, "wait")} and ${formatCount(rows, "ephemeral row")}. Its client can keep writing until it notices, except where its tokens are checked.`,
     isDestructive: true,
     async run({ reason }) {
       /** @type {{ released: number } | undefined} */

@@ -34,7 +34,6 @@ export const lockView = {
     const chain = await findWaitChain(lock);
     const hasChain = lock.queue_length > 0 || chain.holders.some(({ waits }) => waits.length > 0);
     const scope = details(
-      ["A ", element("code", {}, "tenure lock"), " inside another one has its own session, and is not followed"],
       info.key.prefixes.length > 0 && "Waits for locks outside the prefixes of this key are not shown",
     );
     return [
@@ -96,11 +95,18 @@ function holderItems(lock, link) {
         (wait) => `${wait.isOtherTask ? "Another task in its session" : "This holder"} waits for ${wait.lock.name}`,
       ),
       isRoot && "No wait of this holder was found",
+      isRoot && holder.session && nestedCommandHint(),
       !link.isComplete && "The search ends here: there are too many locks to read",
     ),
     branches.length > 1 && branches.map((items) => element("ol", {}, items)),
   );
   return [item, branches.length === 1 && branches];
+}
+
+/** @returns {Content} */
+function nestedCommandHint() {
+  const sessions = element("a", { href: "#sessions" }, "sessions");
+  return ["a ", element("code", {}, "tenure lock"), " that it has started may still wait: see the ", sessions];
 }
 
 /** @param {Lock} lock */

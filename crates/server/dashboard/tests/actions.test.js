@@ -41,6 +41,7 @@ test("ending a session releases its locks only", async (t) => {
   await server.acquire("b", await server.openSession("stuck"));
   const page = await openDashboard(t, `${server.url}/#sessions`);
   await press(page, "End session: stuck");
+  await expectAll(page.getByRole("dialog"), /now 1 lock \(b\), 0 waits/);
   await confirm(page, "host died");
   await expectText(page, "1 lock released");
   await expectAll(rows(page, "Sessions"), /healthy/);
