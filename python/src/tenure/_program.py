@@ -154,7 +154,8 @@ class _Child:
             # It could not do that itself if it was killed.
             with contextlib.suppress(OSError):
                 os.unlink(self.path)
-            if not self._is_ending and not self.has_failed():
+            # A request can find that it was killed, and replace it, before this thread does.
+            if (status < 0 or not self._is_ending) and not self.has_failed():
                 log.warning("the program tenure has ended with status %d: locks may be lost", status)
 
     def _wait_until_it_serves(self) -> None:
