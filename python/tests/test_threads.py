@@ -4,7 +4,7 @@ import threading
 from collections.abc import Callable
 
 import pytest
-from conftest import KEY, SOON, Script
+from conftest import KEY, SOON, Script, eventually
 
 import tenure
 
@@ -86,6 +86,5 @@ def test_threads_end_with_their_client(url: str, is_closed: bool) -> None:
         locks.close()
     # Nothing refers to it any more, which has to be enough.
     del locks
-    for thread in ours:
-        thread.join(SOON)
-        assert not thread.is_alive()
+    # Not `join`, which rejects a thread that is still starting.
+    eventually(lambda: ours.isdisjoint(threading.enumerate()))
