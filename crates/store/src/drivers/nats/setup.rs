@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_nats::jetstream::context::{CreateStreamErrorKind, GetStreamErrorKind};
 use async_nats::jetstream::stream::{
@@ -29,6 +30,9 @@ const HISTORY_PER_KEY: i64 = 64;
 const VERSION: &str = "tenure 1 ";
 /// Part of the largest message that is reserved for headers.
 const HEADERS_BYTES: usize = 4_096;
+/// How often, and after which delay, a stream that is still being created is read again.
+const CREATION_READS_MAX: usize = 100;
+const CREATION_READ_DELAY: Duration = Duration::from_millis(20);
 
 /// Opens the bucket of `nats://host:4222/bucket`.
 pub(crate) async fn open(url: &StoreUrl) -> Result<Nats, OpenError> {
@@ -48,7 +52,12 @@ pub(crate) async fn open(url: &StoreUrl) -> Result<Nats, OpenError> {
     check_config(&info.config).map_err(at)?;
     let stream = connection.streams.get_stream_no_info(subjects.stream()).await;
     let stream = stream.map_err(|error| at(BucketError::Unfit(error.to_string())))?;
-    let created = info.created.unix_timestamp_nanos();
+    let read_again = || async {
+        let info = find_stream(&connection, &subjects).await?;
+        Ok(info.map(|info| info.created.unix_timestamp_nanos()))
+    };
+    let reported = info.created.unix_timestamp_nanos();
+    let created = creation_time(reported, read_again).await.map_err(at)?;
     check_meta(&connection, &stream, &subjects, created).await.map_err(at)?;
     let room = connection.client.max_payload().saturating_sub(HEADERS_BYTES);
     let loses = server_versions::version_warning(&members);
@@ -229,6 +238,21 @@ async fn create_stream(
     }
 }
 
+/// When the stream was created, in nanoseconds since 1970. While another process creates it, the server reports the year 1.
+async fn creation_time<F: Future<Output = Result<Option<i128>, BucketError>>>(
+    mut reported: i128,
+    read_again: impl Fn() -> F,
+) -> Result<i128, BucketError> {
+    for _ in 0..CREATION_READS_MAX {
+        if reported >= 0 {
+            return Ok(reported);
+        }
+        tokio::time::sleep(CREATION_READ_DELAY).await;
+        reported = read_again().await?.unwrap_or(reported);
+    }
+    Err(unavailable("the stream is still being created").into())
+}
+
 fn too_few(replicas: usize, said: &jetstream::Error) -> String {
     format!(
         "the cluster does not have {replicas} servers with room for a copy of the bucket: start \
@@ -402,5 +426,14 @@ mod tests {
             };
             assert!(why.contains(word), "{why}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_stream_that_is_being_created_is_read_again() {
+        const YEAR_1: i128 = -62_135_596_800_000_000_000;
+        let later = Mutex::new(vec![7, YEAR_1]);
+        let read_again = || std::future::ready(Ok(later.lock().pop()));
+        assert_eq!(creation_time(5, read_again).await.ok(), Some(5));
+        assert_eq!(creation_time(YEAR_1, read_again).await.ok(), Some(7));
     }
 }
