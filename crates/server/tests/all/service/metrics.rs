@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::eventually;
 use crate::fixture::Server;
 
 /// The names that operators' dashboards and alerts rely on.
@@ -125,10 +126,12 @@ async fn the_hold_time_is_counted_at_every_end_of_a_grant() {
 async fn a_single_node_has_one_election_and_no_lag() {
     let server = Server::disk().await;
     server.post("/v1/locks/a/acquire", json!({})).await;
+    // A tick may just be on its way to the disk.
+    let lag = || async { value(&metrics(&server).await, "tenure_raft_commit_lag{peer=\"1\"}") };
+    eventually("no lag", || async { lag().await == 0.0 }).await;
     let metrics = metrics(&server).await;
     let of = |name: &str| value(&metrics, name);
     assert_eq!(of("tenure_elections_total"), 1.0);
-    assert_eq!(of("tenure_raft_commit_lag{peer=\"1\"}"), 0.0);
     assert!(of("tenure_clock_stall_seconds") < 60.0);
     assert_eq!(of("tenure_feed_lag_seconds"), 0.0, "there are no subscribers");
 }
