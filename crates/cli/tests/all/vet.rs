@@ -181,17 +181,30 @@ fn missing_restart_is_reported_as_not_tried() {
     assert_eq!(verdicts(&json, "faults"), [(name, "not_tried")]);
 }
 
-#[test]
-fn restart_result_is_reported() {
+/// Runs the checks with these flags, and restarts the database when the program asks for it.
+fn vet_with_restart(flags: &[&str]) -> Done {
     let redis = Redis::start(&[]).unwrap();
     let url = format!("redis://127.0.0.1:{}", redis.port);
     let arguments = [&url, "--faults", "none", "--watch-restart", "20s"];
-    let mut process = Process::start(&mut tenure(&arguments));
+    let mut process = Process::start(tenure(&arguments).args(flags));
     process.wait_for_error("restart the database now");
     redis.server.kill().unwrap();
     redis.start_again().unwrap();
     let done = process.end_within(RUN_MAX);
     assert_eq!(done.code, 0, "{}{}", done.stdout, done.stderr);
+    done
+}
+
+#[test]
+fn restart_result_is_reported() {
+    let done = vet_with_restart(&["--json"]);
+    let name = "acknowledged_writes_survive_a_restart";
+    assert_eq!(verdicts(&report(&done), "faults"), [(name, "holds")]);
+}
+
+#[test]
+fn text_report_lists_a_restart_that_passed() {
+    let done = vet_with_restart(&[]);
     let line = "holds     acknowledged writes survive a restart";
     assert!(done.stdout.contains(line), "{}", done.stdout);
 }
