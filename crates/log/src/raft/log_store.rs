@@ -205,7 +205,7 @@ impl StoreState {
         Ok(())
     }
 
-    /// A single node has no peers, and reads no entry again that it has applied. It frees each entry at once, while its
+    /// A single node has no peers, and reads no entry again that it has applied. It frees entries early, while their
     /// memory is still in the processor's cache.
     fn trim_cache(&mut self) {
         let is_read_again = self.member.is_some() || self.wal.is_none();
