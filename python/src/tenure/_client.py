@@ -17,7 +17,7 @@ from urllib.parse import quote
 
 from tenure import _settings, _transport, _url
 from tenure._http import Request, Response
-from tenure._io import BlockingIo, forget_streams, run
+from tenure._io import BlockingIo, forget_streams, result, run
 from tenure._program import Program
 from tenure._session import CLOSE_MAX, Keeper, Session
 from tenure._settings import Settings
@@ -99,7 +99,7 @@ class Client:
         transport = self.transport()
         assert self._keeper
         session = self._keeper.session()
-        return session if isinstance(session, Session) else await transport.io.result(session)
+        return session if isinstance(session, Session) else await result(transport.io, session)
 
     async def call(
         self,

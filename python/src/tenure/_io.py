@@ -9,15 +9,14 @@ import contextlib
 import selectors
 import socket
 import ssl
-import threading
 import time
-from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
-from concurrent.futures import Future
+from functools import partial
 from typing import Any, Protocol, TypeVar
 from weakref import WeakSet
 
 from tenure._http import Stream
+from tenure._sync import Latch
 
 T = TypeVar("T")
 
@@ -30,8 +29,8 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
     try:
         coroutine.send(None)
     except StopIteration as end:
-        result: T = end.value
-        return result
+        value: T = end.value
+        return value
     coroutine.close()
     raise RuntimeError("a blocking call has suspended")
 
@@ -51,8 +50,14 @@ class Io(Protocol):
     async def sleep(self, seconds: float) -> None:
         """Waits."""
 
-    async def result(self, future: Future[T], timeout: float | None = None) -> T:
-        """Waits for what another thread does. Raises `TimeoutError`; the other thread goes on."""
+    async def wait(self, latch: Latch[Any], seconds: float | None = None) -> bool:
+        """Waits for what another thread does, at most so many seconds. Returns whether it is done."""
+
+
+async def result(io: Io, latch: Latch[T]) -> T:
+    """Waits for a latch without limit. Returns its value or raises its error."""
+    await io.wait(latch)
+    return latch.result()
 
 
 # All of this process, also those that another thread is opening.
@@ -130,8 +135,8 @@ class BlockingIo:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
-    async def result(self, future: Future[T], timeout: float | None = None) -> T:
-        return future.result(timeout)
+    async def wait(self, latch: Latch[Any], seconds: float | None = None) -> bool:
+        return latch.is_done() or latch.wait(seconds)
 
 
 def _connect(new: socket.socket, address: Any, timeout: float) -> BlockingStream:
@@ -284,9 +289,26 @@ class LoopIo:
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def result(self, future: Future[T], timeout: float | None = None) -> T:
-        # Shielded, because others may wait for the same.
-        return await _within(timeout, asyncio.shield(asyncio.wrap_future(future)))
+    async def wait(self, latch: Latch[Any], seconds: float | None = None) -> bool:
+        if latch.is_done():
+            return True
+        loop, is_over = asyncio.get_running_loop(), asyncio.Event()
+        notify = partial(call_soon, loop, is_over.set)
+        timer = None if seconds is None else loop.call_later(seconds, is_over.set)
+        try:
+            latch.listen(notify)
+            await is_over.wait()
+        finally:
+            latch.unlisten(notify)
+            if timer:
+                timer.cancel()
+        return latch.is_done()
+
+
+def call_soon(loop: asyncio.AbstractEventLoop, function: Callable[[], object]) -> None:
+    """Calls a function in an event loop, from any thread. Does nothing if the loop is closed."""
+    with contextlib.suppress(RuntimeError):
+        loop.call_soon_threadsafe(function)
 
 
 async def _within(timeout: float | None, work: Awaitable[T]) -> T:
@@ -324,34 +346,3 @@ def _is_readable(connected: socket.socket, seconds: float) -> bool:
             # It was closed, as the next call reports.
             return True
         return bool(selector.select(seconds))
-
-
-class Turns:
-    """Lets a limited number of calls go on at once, first come, first served."""
-
-    def __init__(self, count: int) -> None:
-        self._free = count
-        self._waiting: deque[Future[None]] = deque()
-        self._lock = threading.Lock()
-
-    def take(self) -> Future[None] | None:
-        """`None`: it is this call's turn. Otherwise it is when the future is done."""
-        with self._lock:
-            if self._free:
-                self._free -= 1
-                return None
-            turn: Future[None] = Future()
-            self._waiting.append(turn)
-            return turn
-
-    def end(self, turn: Future[None] | None) -> None:
-        """Ends a turn, also one that has not come yet."""
-        with self._lock:
-            if turn is not None and turn in self._waiting:
-                self._waiting.remove(turn)
-                return
-            following = self._waiting.popleft() if self._waiting else None
-            if following is None:
-                self._free += 1
-        if following is not None:
-            following.set_result(None)

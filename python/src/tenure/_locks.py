@@ -3,7 +3,6 @@
 Each request has one id. It is repeated under it until it is answered, and given up by it if the caller stops waiting.
 """
 
-import contextlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
@@ -135,7 +134,7 @@ class _Pending:
         self._transport = client.transport()
         self._hold = HOLD_MAX if wait is None else min(wait, HOLD_MAX)
         # Without a turn the answers come at once, and the place in the queue is kept.
-        self._turn = self._transport.holds.take() if self._hold else None
+        self._turn = self._transport.holds.take(self) if self._hold else None
         self._state = Waiting(now(), wait, self._transport.retry)
         self._is_settled = False
 
@@ -155,7 +154,7 @@ class _Pending:
                 await self._pause(pause)
         finally:
             if self._hold:
-                self._transport.holds.end(self._turn)
+                self._transport.holds.end(self)
             if not self._is_settled:
                 self._give_up()
 
@@ -163,7 +162,7 @@ class _Pending:
         transport = self._transport
         if not self._hold:
             answer = await transport.send(Request("POST", self._path, f"{{{self._fields}}}".encode()))
-        elif self._turn is None or self._turn.done():
+        elif self._turn is None or self._turn.is_done():
             data = f'{{{self._fields},"hold":{self._hold}}}'.encode()
             answer = await transport.send_now(Request("POST", self._path, data), self._hold + ANSWER_MAX)
         else:
@@ -195,9 +194,8 @@ class _Pending:
         raise error
 
     async def _pause(self, seconds: float) -> None:
-        if self._turn and not self._turn.done():
-            with contextlib.suppress(TimeoutError):
-                await self._transport.io.result(self._turn, seconds)
+        if self._turn and not self._turn.is_done():
+            await self._transport.io.wait(self._turn, seconds)
         elif seconds:
             await self._transport.io.sleep(seconds)
 

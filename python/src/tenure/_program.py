@@ -13,9 +13,9 @@ import sysconfig
 import tempfile
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from concurrent.futures import Future
 
 from tenure._settings import Settings, SettingsError
+from tenure._sync import Latch
 from tenure._url import Server, redacted
 from tenure.errors import TenureError, UnavailableError
 
@@ -50,7 +50,7 @@ class Program:
         """Its key."""
         return Settings(api_key=self._key)
 
-    def find_socket(self, unused: str | None) -> Future[str]:
+    def find_socket(self, unused: str | None) -> Latch[str]:
         """The path of its socket, once it listens there. `unused`: a path where it does not listen any more."""
         with self._lock:
             if self._is_closed:
@@ -87,7 +87,7 @@ class _Child:
 
     def __init__(self, url: str, key: str, directory: str | None) -> None:
         self.path = _new_socket_path()
-        self.socket: Future[str] = Future()
+        self.socket: Latch[str] = Latch()
         """Its path, once the program listens there."""
         self._url = url
         self._is_ours, self._is_ending = True, False
@@ -115,14 +115,14 @@ class _Child:
 
     def has_failed(self) -> bool:
         """Whether it has ended before it served."""
-        return self.socket.done() and self.socket.exception() is not None
+        return self.socket.has_failed()
 
     def is_inherited(self) -> bool:
         """Takes it over in a forked process. False: it is of no use there, because it was still starting."""
         self._is_ours, self._thread = False, None
         # Only its parent can wait for it. This prevents a warning.
         self._process.returncode = 0
-        if self.socket.done():
+        if self.socket.is_done():
             return True
         self.end(0.0)
         return False
@@ -143,7 +143,7 @@ class _Child:
             self._thread.start()
 
     def _watch(self) -> None:
-        if not self.socket.done():
+        if not self.socket.is_done():
             self._wait_until_it_serves()
         with self._messages, self._messages.makefile(errors="replace") as lines:
             for line in lines:
@@ -163,15 +163,15 @@ class _Child:
         with contextlib.suppress(OSError), self._output.makefile(errors="replace") as lines:
             for line in lines:
                 if " serving at " in line:
-                    self.socket.set_result(self.path)
+                    self.socket.set(self.path)
                     return
             self._messages.settimeout(START_MAX)
             with self._messages.makefile(errors="replace") as messages:
                 said = [line.strip() for line in messages]
-            self.socket.set_exception(_start_error(self._url, self._process.wait(), said))
+            self.socket.fail(_start_error(self._url, self._process.wait(), said))
             return
         self._process.kill()
-        self.socket.set_exception(UnavailableError(f"{redacted(self._url)} was not opened within {START_MAX:g} s"))
+        self.socket.fail(UnavailableError(f"{redacted(self._url)} was not opened within {START_MAX:g} s"))
 
 
 def _level(line: str) -> int:

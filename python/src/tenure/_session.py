@@ -6,7 +6,6 @@ import threading
 import time
 from collections import deque
 from collections.abc import Mapping
-from concurrent.futures import Future
 from typing import Any
 
 from tenure import _retry
@@ -14,6 +13,7 @@ from tenure._clock import now
 from tenure._grant import HeldGrant, Recall, Validity, log, valid_until
 from tenure._http import Request
 from tenure._io import run
+from tenure._sync import Latch
 from tenure._transport import ANSWER_MAX, Transport, encode
 from tenure.errors import OutcomeUnknownError, RequestError, TenureError, UnavailableError
 
@@ -141,13 +141,13 @@ class Keeper:
 
     def __init__(self, transport: Transport, ttl: float, note: str) -> None:
         self._transport, self._ttl, self._note = transport, ttl, note
-        self._opening: Future[Session] | None = None
+        self._opening: Latch[Session] | None = None
         self._session: Session | None = None
         self._is_closed = False
         self._thread: threading.Thread | None = None
         self._lock = threading.Lock()
 
-    def session(self) -> Session | Future[Session]:
+    def session(self) -> Session | Latch[Session]:
         """The session, or the one that is being opened."""
         session = self._session
         if session and session.end is None:
@@ -158,7 +158,7 @@ class Keeper:
             if self._session and self._session.end is None:
                 return self._session
             if self._opening is None:
-                opening: Future[Session] = Future()
+                opening: Latch[Session] = Latch()
                 self._thread = threading.Thread(target=self._run, args=(opening,), name="tenure", daemon=True)
                 # It fails if there are too many threads, or while Python stops.
                 self._thread.start()
@@ -189,7 +189,7 @@ class Keeper:
         self._opening = self._session = self._thread = None
         self._lock = threading.Lock()
 
-    def _run(self, opening: Future[Session]) -> None:
+    def _run(self, opening: Latch[Session]) -> None:
         """The life of one session, in a thread of its own."""
         sent = now()
         try:
@@ -199,11 +199,11 @@ class Keeper:
         except BaseException as error:
             with self._lock:
                 self._opening = None
-            opening.set_exception(error)
+            opening.fail(error)
             return
         with self._lock:
             self._session, self._opening = session, None
-        opening.set_result(session)
+        opening.set(session)
         threading.Thread(target=self._listen, args=(session,), name="tenure-events", daemon=True).start()
         self._keep(session)
 

@@ -12,9 +12,10 @@ from weakref import WeakKeyDictionary, finalize
 from tenure import _retry
 from tenure._clock import now
 from tenure._http import Body, Request, Response, Stream, read_head, read_response
-from tenure._io import BlockingIo, Io, LoopIo, Turns
+from tenure._io import BlockingIo, Io, LoopIo, result
 from tenure._problems import error_of
 from tenure._settings import Settings
+from tenure._sync import Turns
 from tenure._url import FindSocket, Server
 from tenure.errors import OutcomeUnknownError, RequestError, TenureError, UnavailableError
 
@@ -128,13 +129,16 @@ class Transport:
     async def send(self, request: Request, turns: Turns | None = None) -> Response:
         """Sends a request once. Waits while too many are in progress."""
         turns = turns or self._calls
-        turn = turns.take()
+        turn = object()
         try:
-            if turn:
-                await self.io.result(turn)
-            return await self.send_now(request)
-        finally:
+            if admitted := turns.take(turn):
+                await self.io.wait(admitted)
+            response = await self.send_now(request)
             turns.end(turn)
+            return response
+        except BaseException:
+            turns.end(turn)
+            raise
 
     async def send_now(self, request: Request, timeout: float = ANSWER_MAX) -> Response:
         """Sends a request to the server that answered last, and to the next one if it was not executed there."""
@@ -234,12 +238,12 @@ class Transport:
             raise
 
     async def _connect_to_program(self, find_socket: FindSocket) -> Stream:
-        path = await self.io.result(find_socket(None))
+        path = await result(self.io, find_socket(None))
         try:
             return await self.io.connect_unix(path, ANSWER_MAX)
         except (ConnectionRefusedError, FileNotFoundError):
             # It has ended, and is started again.
-            path = await self.io.result(find_socket(path))
+            path = await result(self.io, find_socket(path))
             return await self.io.connect_unix(path, ANSWER_MAX)
 
     async def _connect_to_proxy(self, server: Server, proxy: str) -> Stream:

@@ -2,12 +2,12 @@
 
 import re
 from collections.abc import Callable
-from concurrent.futures import Future
 from dataclasses import dataclass, field
 from functools import cached_property
 from urllib.parse import unquote_to_bytes, urlsplit
 
 from tenure._settings import SettingsError
+from tenure._sync import Latch
 
 SERVERS_MAX = 32
 # What the program `tenure` opens itself, in a child process.
@@ -28,7 +28,7 @@ _OF_PROGRAM = (
 
 
 # Returns the path of a Unix socket, once a program listens there. Its argument is a path where none does any more.
-FindSocket = Callable[[str | None], Future[str]]
+FindSocket = Callable[[str | None], Latch[str]]
 
 
 @dataclass(frozen=True, eq=False)
