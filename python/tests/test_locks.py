@@ -194,7 +194,7 @@ def test_error_of_the_work_is_raised_and_not_the_loss(locks: tenure.Tenure) -> N
     ("wrong", "error"),
     [
         (lambda locks: locks.lock(), TypeError),
-        (lambda locks: locks.lock(7), TypeError),
+        (lambda locks: locks.lock(7.5), TypeError),
         (lambda locks: locks.lock("a", ""), ValueError),
         (lambda locks: locks.lock("a", "a"), ValueError),
         (lambda locks: locks.lock("a", wait=-1), ValueError),

@@ -19,7 +19,7 @@ HOLD = """
 
     locks = tenure.Tenure()
     with locks.lock("a") as grant:
-        print(locks._client._program._child._process.pid, flush=True)
+        print(locks._client.program._child._process.pid, flush=True)
         {then}
         sys.stdin.readline()
 """
@@ -40,7 +40,7 @@ def sqlite(tmp_path: Path) -> str:
 
 def child(locks: tenure.Tenure) -> int:
     """The process of the program `tenure`."""
-    program = locks._client._program
+    program = locks._client.program
     assert program
     assert program._child
     return program._child._process.pid
@@ -90,7 +90,7 @@ def test_forked_processes_use_the_same_program(run: Callable[..., Script]) -> No
 
         locks = tenure.Tenure()
         with locks.lock("a"):
-            print(locks._client._program._child._process.pid, flush=True)
+            print(locks._client.program._child._process.pid, flush=True)
             if not os.fork():
                 print(os.getpid(), locks.lock("a").try_acquire(), flush=True)
                 sys.stdin.readline()
@@ -223,7 +223,7 @@ def test_waiting_program_is_seen_by_others(run: Callable[..., Script], sqlite: s
 def test_nobody_else_can_reach_the_socket(sqlite: str) -> None:
     with tenure.Tenure(sqlite) as locks:
         locks.why("a")
-        program = locks._client._program
+        program = locks._client.program
         assert program
         assert program._child
         assert os.stat(os.path.dirname(program._child.path)).st_mode & 0o077 == 0

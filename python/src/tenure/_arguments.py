@@ -84,6 +84,11 @@ def wait(value: object, argument: str = "wait") -> float | None:
     return None if number == math.inf else number
 
 
+def time_left(value: object) -> float | None:
+    """As `wait`, for calls that take a negative number as 0."""
+    return 0.0 if isinstance(value, int | float) and value < 0 else wait(value)
+
+
 def ttl(value: object, argument: str) -> float:
     """How long something lasts without a renewal."""
     return seconds(value, argument, TTL_MIN)

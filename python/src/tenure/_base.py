@@ -1,126 +1,323 @@
 """What the classes for threads and those for asyncio have in common."""
 
-import math
+import logging
+import sys
 import warnings
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable, Coroutine, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar
 
+from tenure import _arguments, _locks, _scope
+from tenure._arguments import Duration
+from tenure._callbacks import Callback
 from tenure._client import NOTHING, Client
-from tenure._grant import HeldGrant, Recall
-from tenure._locks import Wanted
+from tenure._clock import now
 from tenure._resources import Begun, Op
 from tenure._settings import is_header
-from tenure.errors import LockLostError
+from tenure._ticket import Entry, Recall
+from tenure._wanted import Wanted
+from tenure._with import Block
+from tenure.errors import LockHeldError, LockLostError, RequestError
+
+log = logging.getLogger("tenure")
 
 
 class GrantBase:
     """A lock that this program holds, or several that were requested together."""
 
-    def __init__(self, held: HeldGrant) -> None:
-        self._held = held
+    def __init__(self, entry: Entry) -> None:
+        self._entry = entry
 
     def __repr__(self) -> str:
         # Without the lease, which must not get into a log.
         return f"<Grant {self.name} token={self.token}>"
 
-    def __del__(self) -> None:
-        if self._held.valid_for():
-            text = f"the lock {self.name} stays held until this program ends: nothing can release its grant any more"
-            warnings.warn(text, ResourceWarning, stacklevel=2, source=self)
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a grant belongs to one process: send the result of hand_over(), and call resume() with it")
+
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        entry = getattr(self, "_entry", None)
+        if is_finalizing() or not entry or not entry.is_open() or (entry.block and entry.block.is_statement):
+            return
+        if not entry.valid_for():
+            entry.abandon()
+            return
+        # It is not released, because the caller may rely on the lock, as in `if lock.try_acquire(): work()`.
+        text = f"the lock {self.name} stays held until the client closes: keep its grant and release it, or use `with`"
+        log.warning("%s", text)
+        warnings.warn(text, ResourceWarning, stacklevel=2)
 
     @property
     def name(self) -> str:
         """The lock; of several the first."""
-        return self._held.name
+        return self._entry.ticket.name
 
     @property
     def token(self) -> int:
         """The fencing token of the (first) lock. Send it with every write, and reject lower ones there."""
-        return next(iter(self._held.tokens.values()))
+        return next(iter(self._entry.ticket.tokens.values()))
 
     @property
     def tokens(self) -> Mapping[str, int]:
         """The token of each lock."""
-        return {self._held.client.short(name): token for name, token in self._held.tokens.items()}
+        ticket = self._entry.ticket
+        return {ticket.client.short(name): token for name, token in ticket.tokens.items()}
 
     @property
     def valid_for(self) -> float:
         """How many seconds the lock is certainly ours, even if no server can be reached any more. 0: it is lost."""
-        return self._held.valid_for()
+        return self._entry.valid_for()
 
     @property
     def recalled(self) -> Recall | None:
         """Set when an operator asks for the lock: release it soon."""
-        return self._held.recall
+        return self._entry.ticket.recall
 
     def check(self) -> None:
         """Raises `LockLostError` if the lock is not held any more. Call it between two steps of long work."""
-        if loss := self._held.loss():
+        if loss := self._entry.loss():
             raise loss
 
     def on_lost(self, act: Callable[[LockLostError], object]) -> None:
-        """Calls `act` once, as soon as the lock is lost, on a thread of this library. It must not block."""
-        self._held.on_lost(act)
+        """Calls `act` once, as soon as the lock is lost: on another thread, or in this event loop if it is `async`."""
+        self._entry.on_lost(Callback(act, "on_lost"))
 
     def on_recalled(self, act: Callable[[Recall], object]) -> None:
-        """Calls `act` when an operator asks for the lock, on a thread of this library. It must not block."""
-        self._held.on_recalled(act)
+        """Calls `act` when an operator asks for the lock, as `on_lost` does."""
+        self._entry.on_recalled(Callback(act, "on_recalled"))
+
+    async def _wait_lost(self, timeout: Duration | None) -> LockLostError | None:
+        entry, seconds = self._entry, _arguments.wait(timeout, "timeout")
+        if entry.valid_for():
+            await entry.ticket.client.transport().io.wait(entry.is_over, seconds)
+        return entry.loss()
 
 
-def wanted(
-    names: tuple[str, ...],
-    wait: float | None,
-    shared: bool = False,
-    permits: int | None = None,
-    weight: int = 1,
-    at_least: float = 0.0,
-    note: str | None = None,
-) -> Wanted:
-    """A request for locks. Mistakes are reported here, where the caller made them."""
-    if not names:
-        raise TypeError("lock() needs at least one name")
-    for name in names:
-        if not isinstance(name, str):
-            raise TypeError(f"the name of a lock is a text, not {type(name).__name__}")
-    if "" in names:
-        raise ValueError("the name of a lock is empty")
-    if len(set(names)) < len(names):
-        raise ValueError("a lock is named twice")
-    if wait is not None and not wait >= 0:
-        raise ValueError("wait is a number of seconds, or None to wait without limit")
-    if not isinstance(weight, int) or not isinstance(permits, int | None):
-        raise TypeError("permits and weight are whole numbers")
-    if not 0 <= at_least < math.inf:
-        raise ValueError("at_least is a number of seconds")
-    if shared and permits is not None:
-        raise ValueError("a semaphore (permits) cannot be shared")
-    return Wanted(names, wait, shared, permits, weight, at_least, note)
+G = TypeVar("G", bound=GrantBase)
 
 
-def once(name: str, every: float) -> Wanted:
-    """The lock of a job that runs once per interval. The next run is possible after nine tenths of it, so that the
-    jitter of a timer does not skip one."""
-    return wanted((name,), 0.0, at_least=0.9 * every)
+class OpenGrants(Generic[G]):
+    """The grants that a lock object keeps for its callers, until their blocks end or they call `release`."""
+
+    def __init__(self, grant_class: type[G]) -> None:
+        self._grant_class = grant_class
+        self._grants: dict[object, G] = {}
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # A copy of a lock holds nothing.
+        return OpenGrants, (self._grant_class,)
+
+    async def acquire(self, client: Client, wanted: Wanted, block: Block | None = None) -> G:
+        """Acquires a lock and keeps its grant."""
+        entry = Entry(_scope.current(), block)
+        try:
+            if block:
+                block.watch(partial(self.abandon, entry))
+            await _locks.acquire(client, wanted, entry)
+            grant = self._grants[block or entry] = self._grant_class(entry)
+            return grant
+        except BaseException:
+            self.abandon(entry)
+            raise
+
+    def tie(self, grant: G, block: Block) -> None:
+        """Makes a grant that was acquired without a block that of the block that begins."""
+        entry = grant._entry
+        block.watch(partial(self.abandon, entry))
+        entry.block, self._grants[block] = block, grant
+        del self._grants[entry]
+
+    def all(self) -> list[G]:
+        """All of them, the oldest first."""
+        return list(self._grants.values())
+
+    def own(self) -> G | None:
+        """The last one that this thread or task has acquired."""
+        return next((grant for grant in reversed(self.all()) if grant._entry.is_of_caller()), None)
+
+    def pop(self, block: Block | None = None) -> G | None:
+        """Takes out the grant of a block. If the block is unknown: that of the caller, or else the oldest."""
+        if grant := self._grants.pop(block, None):
+            return grant
+        # A known block without a grant has called `release`, and perhaps `acquire` after it.
+        while grant := self.own() or (None if block and block.has_begun else next(iter(self.all()), None)):
+            if self.remove(grant):
+                return grant
+        return None
+
+    def remove(self, grant: G) -> bool:
+        """Takes out a grant. False: another thread was faster."""
+        entry = grant._entry
+        return (self._grants.pop(entry.block, None) or self._grants.pop(entry, None)) is not None
+
+    def abandon(self, entry: Entry) -> None:
+        """Takes out a grant in any state, and leaves its release to the session."""
+        entry.abandon()
+        self._grants.pop(entry.block, None)
+        self._grants.pop(entry, None)
 
 
-async def publish(client: Client, topic: str, value: Any) -> None:
+class LockBase(Generic[G]):
+    """A request for locks that any number of callers can make."""
+
+    _grant_class: type[G]
+
+    def __init__(self, client: Client, wanted: Wanted) -> None:
+        self._client, self._wanted = client, wanted
+        self._open = OpenGrants(self._grant_class)
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._wanted.label()}>"
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> NoReturn:
+            advice = ": call it on the grant that acquire() returns, or use locks.mutex()" if name == "release" else ""
+            raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}{advice}")
+
+    async def _acquire(self, wanted: Wanted) -> G:
+        """A grant that the caller keeps."""
+        entry = Entry(_scope.current())
+        try:
+            await _locks.acquire(self._client, wanted, entry)
+            return self._grant_class(entry)
+        except BaseException:
+            entry.abandon()
+            raise
+
+    async def _try_acquire(self) -> G | None:
+        try:
+            return await self._acquire(self._wanted.waiting(0.0))
+        except LockHeldError:
+            return None
+
+    def _enter(self, block: Block) -> Coroutine[Any, Any, G]:
+        return self._open.acquire(self._client, self._wanted, block)
+
+    async def _enter_or_skip(self, block: Block) -> G | None:
+        """Waits only if the caller has said for how long."""
+        self._wanted = self._wanted.waiting(self._wanted.wait or 0.0)
+        try:
+            return await self._enter(block)
+        except RequestError as error:
+            if error.code not in ("held", "timed_out", "already_held"):
+                raise
+            log.info("the call is skipped: %s", error)
+            return None
+
+    def _leave(self, block: Block | None) -> G | None:
+        """The grant that ends."""
+        grant = self._open.pop(block)
+        if grant is None and not (block and block.has_begun):
+            raise RuntimeError(f"the lock {self._wanted.label()} was not acquired through this object")
+        return grant
+
+
+class MutexBase(LockBase[G]):
+    """A lock that keeps its grants itself."""
+
+    @property
+    def grant(self) -> G:
+        """The grant of the caller, with the fencing token. Raises `RuntimeError` if the mutex is not acquired."""
+        if grant := self._open.own() or next(reversed(self._open.all()), None):
+            return grant
+        raise RuntimeError(f"the lock {self._wanted.label()} was not acquired through this object")
+
+    async def _acquire_and_keep(
+        self, blocking: bool | None, timeout: Duration | None, blocking_timeout: Duration | None
+    ) -> bool:
+        wait = self._wanted.wait
+        if timeout not in (-1, None):
+            if not blocking and blocking is not None:
+                raise _arguments.invalid("timeout cannot be combined with blocking=False")
+            wait = _arguments.wait(timeout, "timeout")
+        elif blocking_timeout is not None:
+            wait = _arguments.wait(blocking_timeout, "blocking_timeout")
+        wanted = self._wanted.waiting(wait if blocking or blocking is None else 0.0)
+        try:
+            await self._open.acquire(self._client, wanted)
+        except LockHeldError:
+            return False
+        return True
+
+    def _to_release(self) -> G:
+        if self._wanted.reentrant and not self._open.own():
+            raise RuntimeError(f"the reentrant lock {self._wanted.label()} was not acquired by the caller")
+        grant = self._leave(None)
+        assert grant
+        return grant
+
+    def _is_owned_by_caller(self) -> bool:
+        grant = self._open.own()
+        return bool(grant and grant.valid_for)
+
+    def _extend(self, additional_time: Duration | None, replace_ttl: bool) -> bool:
+        seconds = self._wanted.at_most
+        if additional_time is not None:
+            seconds = _arguments.seconds(additional_time, "additional_time")
+        self.grant.check()
+        ticket = self.grant._entry.ticket
+        if self._wanted.at_most and seconds is not None:
+            ticket.deadline = (now() if replace_ttl else ticket.deadline) + seconds
+            ticket.session.timer_wakeup.set()
+        return True
+
+
+def begin_block(entry: Entry, block: Block) -> None:
+    """Ties an entry that exists to the block that begins. Raises `LockLostError` instead if it is not held."""
+    if entry.block is None:
+        block.watch(entry.abandon)
+        entry.block = block
+    if loss := entry.loss():
+        entry.abandon()
+        raise loss
+
+
+async def end_block(entry: Entry, has_ended_now: bool) -> LockLostError | None:
+    """Releases an entry after `Entry.end`. Returns the loss if the lock was lost before."""
+    try:
+        loss = await _locks.give_back(entry) if has_ended_now else None
+        if entry.block:
+            entry.block.end()
+        return loss
+    except BaseException:
+        entry.abandon()
+        raise
+
+
+async def resume(client: Client, handle: str) -> Entry:
+    """Takes over a lock that another process has handed over."""
+    entry = Entry(_scope.current())
+    try:
+        await _locks.resume(client, handle, entry)
+        return entry
+    except BaseException:
+        entry.abandon()
+        raise
+
+
+async def publish(client: Client, topic: object, value: Any) -> None:
     """Sends a message. Without an answer it is not sent again, because it would arrive twice."""
-    client.transport()
-    await client.call("POST", f"/v1/topics/{client.quote(client.prefix + topic)}", value, is_repeatable=False)
+    name = _arguments.name(topic, "topic")
+    await client.call("POST", f"/v1/topics/{client.quote(client.prefix + name)}", value, is_repeatable=False)
 
 
 async def call(client: Client, method: str, path: str, body: Any, headers: Mapping[str, str]) -> Any:
     """Calls a route. Names of headers have underscores in Python."""
-    named = {name.replace("_", "-"): value for name, value in headers.items()}
+    named = {name.replace("_", "-"): _arguments.string(value, name) for name, value in headers.items()}
     for name, value in named.items():
         if not is_header(name, value):
             raise ValueError(f"the header {name} cannot be sent")
-    if not path.startswith("/") or not path.isascii() or not path.isprintable() or " " in path:
+    if (
+        not _arguments.string(path, "path").startswith("/")
+        or not (path.isascii() and path.isprintable())
+        or " " in path
+    ):
         raise ValueError("the path must begin with a slash and be percent-encoded")
-    method = method.upper()
+    method = _arguments.string(method, "method").upper()
     if method not in ("DELETE", "GET", "POST", "PUT"):
         raise ValueError("the method must be GET, POST, PUT or DELETE")
-    is_repeatable = method == "GET" or "Idempotency-Key" in named or "request_id" in (body or {})
+    is_repeatable = method == "GET" or "Idempotency-Key" in named or (isinstance(body, dict) and "request_id" in body)
     answer = await client.call(method, path, NOTHING if body is None else body, named, is_repeatable)
     return answer.json() if answer.body else None
 
@@ -132,7 +329,10 @@ class OperationBase:
         self._begun = begun
 
     def __repr__(self) -> str:
-        return f"<Operation {self.op} {self._begun.held.name} token={self.token}>"
+        return f"<Operation {self.op} {self._begun.entry.ticket.name} token={self.token}>"
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("an operation belongs to one process: send its id, token and value instead")
 
     @property
     def id(self) -> str:
@@ -163,9 +363,9 @@ class OperationBase:
     @property
     def valid_for(self) -> float:
         """How many seconds no other program can work on it."""
-        return self._begun.held.valid_for()
+        return self._begun.entry.valid_for()
 
     def check(self) -> None:
         """Raises `LockLostError` if another program may work on it by now."""
-        if loss := self._begun.held.loss():
+        if loss := self._begun.entry.loss():
             raise loss

@@ -1,6 +1,5 @@
-"""What all objects of one client share: connections, the session, and the place of its names."""
+"""What all objects of one client share: its settings, and in each process its connections and its session."""
 
-import atexit
 import contextlib
 import getpass
 import itertools
@@ -11,95 +10,192 @@ import ssl
 import sys
 import threading
 import weakref
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import Any, TypeVar
 from urllib.parse import quote
 
-from tenure import _settings, _transport, _url
+from tenure import _arguments, _exit, _process, _settings, _transport, _url
+from tenure._clock import now
+from tenure._exit import CLOSE_MAX
 from tenure._http import Request, Response
-from tenure._io import BlockingIo, forget_streams, result, run
+from tenure._io import BlockingIo, result, run
+from tenure._keeper import Keeper
 from tenure._program import Program
-from tenure._session import CLOSE_MAX, Keeper, Session
+from tenure._session import Session
 from tenure._settings import Settings
+from tenure._sync import Latch
+from tenure._ticket import Cause, Ticket
 from tenure._transport import LoopTransports, Transport, encode
-from tenure.errors import TenureError
+from tenure.errors import RequestError, TenureError
+
+T = TypeVar("T")
 
 # How long unreachable servers are tried, unless the caller or the settings say something else.
 RETRY_DEFAULT = 10.0
+# How often a call begins anew because its session has ended.
+NEW_SESSIONS_MAX = 3
 
 # No body, which is something else than `null`.
 NOTHING = object()
 
-_open_clients: "weakref.WeakSet[Client]" = weakref.WeakSet()
+
+@dataclass(frozen=True)
+class Options:
+    """The arguments of `Tenure`."""
+
+    given: Settings
+    tls: ssl.SSLContext | None = field(repr=False)
+    session_ttl: float
+    note: str | None
+    is_async: bool
+
+    @classmethod
+    def checked(
+        cls, url: object, api_key: object, tls: object, session_ttl: object, note: object, retry: object, is_async: bool
+    ) -> "Options":
+        """Raises an error that names a wrong argument."""
+        if not isinstance(tls, ssl.SSLContext | None):
+            raise TypeError(f"tls must be an ssl.SSLContext, not {type(tls).__name__}: a file belongs in TENURE_CA")
+        given = Settings(
+            url=None if url is None else _arguments.string(url, "url"),
+            # Often the text of a file, with its line end.
+            api_key=None if api_key is None else _settings.key_in(_arguments.string(api_key, "api_key"), "api_key"),
+            connect_timeout=None if retry is None else _arguments.seconds(retry, "retry", most=float("inf")),
+        )
+        checked_note = None if note is None else _arguments.line(note, "note")
+        return cls(given, tls, _arguments.ttl(session_ttl, "session_ttl"), checked_note, is_async)
+
+
+class ProcessState:
+    """The part of a client that belongs to one process. Creating it reads the settings and starts nothing."""
+
+    def __init__(self, options: Options, programs: dict[str, Program]) -> None:
+        find: Callable[[], Settings] = partial(_settings.find, options.given)
+        settings = find()
+        url = settings.url or _settings.DEFAULT_URL
+        self.target = target = _url.parse(url)
+        servers, self.program = target.servers, None
+        if target.database:
+            # Started before a fork it serves the children, too.
+            self.program = program = programs.setdefault(target.database, Program(target.database))
+            find, servers = program.settings, (program.server,)
+        retry = RETRY_DEFAULT if settings.connect_timeout is None else settings.connect_timeout
+        self.transport = _transport.blocking(servers, find, options.tls, retry)
+        self.loops = LoopTransports(self.transport) if options.is_async else None
+        self.note = _default_note() if options.note is None else options.note
+        self.keeper = Keeper(self.transport.over(BlockingIo()), url, options.session_ttl, self.note)
+        self.owner_prefix, self.owners = secrets.token_hex(4), itertools.count(1)
+        self.before_close: dict[object, Callable[[], Coroutine[None, None, None]]] = {}
+        """What has to be stored before the client closes."""
+        _exit.register(self)
+
+    def store(self) -> None:
+        """Stores the positions of consumers."""
+        for store in list(self.before_close.values()):
+            with contextlib.suppress(TenureError):
+                run(store())
+
+    def close(self) -> Latch[None]:
+        """Gives everything back, without blocking. The latch is done when the server has answered."""
+        is_closed: Latch[None] = Latch()
+
+        def close_connections() -> None:
+            self.transport.close()
+            if self.loops:
+                self.loops.close()
+            if self.program:
+                self.program.close().listen(partial(is_closed.set, None))
+            else:
+                is_closed.set(None)
+
+        self.keeper.close().listen(close_connections)
+        return is_closed
+
+    def close_at_exit(self) -> Callable[[float], object]:
+        """See `_exit.Closable`."""
+        others = sys._current_frames().keys() - {threading.get_ident()}
+
+        def is_in_use(ticket: Ticket) -> bool:
+            return any(entry.scope.runner[0] in others for entry in list(ticket.entries))
+
+        self.store()
+        self.keeper.prepare_exit(is_in_use)
+        return self.close().wait
 
 
 class Client:
     """One client. It connects when it is first used, so it can be made while a module is imported."""
 
-    def __init__(
-        self,
-        url: str | None,
-        api_key: str | None,
-        tls: ssl.SSLContext | None,
-        session_ttl: float,
-        note: str | None,
-        retry: float | None,
-        is_async: bool,
-    ) -> None:
-        # Often the text of a file, with its line end.
-        api_key = None if api_key is None else _settings.key_in(api_key, "api_key")
-        self._given = Settings(url=url, api_key=api_key, connect_timeout=retry)
-        self._tls, self._session_ttl, self._note, self.is_async = tls, session_ttl, note, is_async
-        self._program: Program | None = None
-        self._begin()
-        _open_clients.add(self)
+    def __init__(self, options: Options) -> None:
+        self._options, self.is_async = options, options.is_async
+        self._states = _process.PerProcess(partial(ProcessState, options, {}))
+        self.state = self._states.get
+        """The state of this process."""
+        # Also if nothing refers to it any more. At the end of the program `_exit` closes it.
+        weakref.finalize(self, _close_in_background, self._states).atexit = False
 
-    def _begin(self) -> None:
-        self._lock = threading.Lock()
-        self._default_note: str | None = None
-        self._transport: Transport | None = None
-        self._loops: LoopTransports | None = None
-        self._keeper: Keeper | None = None
-        self._owners = itertools.count(1)
-        self._owner_prefix = secrets.token_hex(4)
-        self.before_close: dict[object, Callable[[], Coroutine[None, None, None]]] = {}
-        """What has to be stored before the client closes."""
+    def __reduce__(self) -> tuple[Any, ...]:
+        options, state = self._options, self.state()
+        if options.tls:
+            raise TypeError("a client with tls= cannot be pickled: set TENURE_CA, TENURE_CERT and TENURE_KEY instead")
+        if state.program and str(state.target.database).startswith(("memory:", "file:")):
+            # Only one program can have these locks, so the copy connects to ours.
+            path = run(result(BlockingIo(), state.program.find_socket(None)))
+            url, key = f"unix:{path}?prefix={self.quote(self.prefix)}", state.program.settings().api_key
+            options = replace(options, given=replace(options.given, url=url, api_key=key))
+        return Client, (options,)
 
-    def _open(self) -> Transport:
-        """Reads the settings and starts what keeps the session."""
-        with self._lock:
-            if self._transport:
-                return self._transport
-            settings = _settings.find(self._given)
-            target = _url.parse(settings.url or _settings.DEFAULT_URL)
-            retry = RETRY_DEFAULT if settings.connect_timeout is None else settings.connect_timeout
-            # Without `self`: the threads that keep the session would keep the client, too.
-            find: Callable[[], Settings] = partial(_settings.find, self._given)
-            servers = target.servers
-            if target.database:
-                # Started before a fork it serves the children, too.
-                self._program = program = self._program or Program(target.database)
-                find, servers = program.settings, (program.server,)
-            self.prefix = target.prefix
-            _close_at_end_of_child()
-            transport = _transport.blocking(servers, find, self._tls, retry)
-            self._keeper = Keeper(transport.over(BlockingIo()), self._session_ttl, self.note())
-            self._loops = LoopTransports(transport) if self.is_async else None
-            self._transport = transport
-            weakref.finalize(self, _close, 0.0, self._keeper, self._program, transport, self._loops).atexit = False
-            return transport
+    @property
+    def prefix(self) -> str:
+        """What the URL puts before every name."""
+        return self.state().target.prefix
+
+    @property
+    def program(self) -> Program | None:
+        """The program `tenure` that it starts for a database."""
+        return self.state().program
 
     def transport(self) -> Transport:
         """The connections of this thread or event loop."""
-        transport = self._transport or self._open()
-        return self._loops.current() if self._loops else transport
+        state = self.state()
+        return state.loops.current() if state.loops else state.transport
 
     async def session(self) -> Session:
-        """The session that everything here depends on."""
-        transport = self.transport()
-        assert self._keeper
-        session = self._keeper.session()
-        return session if isinstance(session, Session) else await result(transport.io, session)
+        """The session that everything here depends on. After a pause, the server is asked whether it still has it."""
+        keeper = self.state().keeper
+        for _ in range(NEW_SESSIONS_MAX):
+            opening = keeper.session()
+            session = opening.result() if opening.is_done() else await result(self.transport().io, opening)
+            if session.is_valid() or await self.confirm(session):
+                break
+        return session
+
+    async def confirm(self, session: Session) -> bool:
+        """Renews a session now. False: it has ended."""
+        sent = now()
+        try:
+            answer = await self.transport().call(session.keep_alive_request())
+        except RequestError as error:
+            if error.code != "session_ended":
+                raise
+            session.finish(Cause.of(error.fields))
+        else:
+            session.record_keep_alive(answer.json(), sent)
+        return not session.end.is_done()
+
+    async def in_session(self, call: Callable[[Session], Awaitable[T]]) -> T:
+        """Makes a call in the session, and in a new one if the server says that it has ended."""
+        for _ in range(NEW_SESSIONS_MAX):
+            session = await self.session()
+            try:
+                return await call(session)
+            except RequestError as error:
+                if error.code != "session_ended":
+                    raise
+                session.finish(Cause.of(error.fields))
+        return await call(await self.session())
 
     async def call(
         self,
@@ -115,34 +211,11 @@ class Client:
 
     async def call_at_end(self, method: str, path: str, body: object, headers: Mapping[str, str]) -> Response:
         """Sends a request once, while the client closes. Needs no event loop, also with asyncio."""
-        assert self._transport
-        transport = self._transport.over(BlockingIo(), CLOSE_MAX)
+        transport = self.state().transport.over(BlockingIo(), CLOSE_MAX)
         try:
             return await transport.send_now(Request(method, path, encode(body), headers), CLOSE_MAX)
         finally:
             transport.close()
-
-    def new_owner(self) -> str:
-        """An owner that excludes all others."""
-        return f"{self._owner_prefix}-{next(self._owners)}"
-
-    def owner_of(self, task: int) -> str:
-        """The owner that stands for a thread or a task, so that the server sees who waits for whom."""
-        return f"{self._owner_prefix}-t{task:x}"
-
-    def note(self) -> str:
-        """What others see who wait for its locks."""
-        if self._note is not None:
-            return self._note
-        if self._default_note is None:
-            try:
-                user = getpass.getuser()
-            except (OSError, KeyError):
-                user = str(os.getuid())
-            program = os.path.basename(sys.argv[0] if sys.argv else "") or "python"
-            text = f"{user}@{socket.gethostname()}:{os.getpid()} {program}"
-            self._default_note = "".join(filter(str.isprintable, text))[:200]
-        return self._default_note
 
     def short(self, name: str) -> str:
         """A name as the caller knows it."""
@@ -159,51 +232,16 @@ class Client:
         found = [f"{name}={quote(str(value), safe='')}" for name, value in fields.items() if value is not None]
         return "?" + "&".join(found) if found else ""
 
-    def close(self, timeout: float = CLOSE_MAX) -> None:
+    def close(self) -> None:
         """Gives everything back. Waits a moment for the server."""
-        for store in list(self.before_close.values()):
-            with contextlib.suppress(TenureError):
-                run(store())
-        with self._lock:
-            open_parts = self._keeper, self._program, self._transport, self._loops
-        _close(timeout, *open_parts)
-
-    def forked(self) -> None:
-        """Leaves connections and locks to the process that this one was forked from."""
-        keeper = self._keeper
-        self._begin()
-        if keeper:
-            keeper.forget()
-        if self._program:
-            self._program.forked()
-
-    def forked_another(self) -> None:
-        """Records that there is another process with this client."""
-        if self._program:
-            self._program.forked_another()
-
-    def silence(self) -> None:
-        """Removes the callbacks of all grants."""
-        if self._keeper:
-            self._keeper.silence()
+        if state := self._states.existing():
+            state.store()
+            state.close().wait(CLOSE_MAX)
 
 
-def _close(
-    timeout: float,
-    keeper: Keeper | None,
-    program: Program | None,
-    transport: Transport | None,
-    loops: LoopTransports | None,
-) -> None:
-    """Closes the parts of a client, which may be gone itself."""
-    if keeper:
-        keeper.close(timeout)
-    if program:
-        program.close(timeout)
-    if transport:
-        transport.close()
-    if loops:
-        loops.close()
+def _close_in_background(states: "_process.PerProcess[ProcessState]") -> None:
+    if state := states.existing():
+        state.close()
 
 
 def new_request_id() -> str:
@@ -211,42 +249,11 @@ def new_request_id() -> str:
     return secrets.token_hex(16)
 
 
-def _close_all() -> None:
-    clients = list(_open_clients)
-    for client in clients:
-        # The program gives its locks back, so it has not lost them.
-        client.silence()
-        client.close(0.0)
-    # All of them end meanwhile, so this takes no longer than for one.
-    for client in clients:
-        client.close()
-
-
-def _close_at_end_of_child() -> None:
-    """Registers the clean-up in a child of `multiprocessing`. Forked ones do not run what `atexit` has."""
-    multiprocessing = sys.modules.get("multiprocessing")
-    if multiprocessing and multiprocessing.parent_process():
-        # The last of all, so that the results are on their way before others can get the locks.
-        multiprocessing.util.Finalize(None, _end_child, exitpriority=-1000)
-
-
-def _end_child() -> None:
-    # Other threads may still work under their locks. `multiprocessing` waits for them in the same way, but later.
-    threading._shutdown()  # type: ignore[attr-defined]
-    _close_all()
-
-
-def _forked() -> None:
-    forget_streams()
-    for client in list(_open_clients):
-        client.forked()
-
-
-def _forked_another() -> None:
-    for client in list(_open_clients):
-        client.forked_another()
-
-
-atexit.register(_close_all)
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forked, after_in_parent=_forked_another)
+def _default_note() -> str:
+    """What others see who wait for the locks of this process."""
+    try:
+        user = getpass.getuser()
+    except (OSError, KeyError, ImportError):
+        user = str(os.getuid()) if hasattr(os, "getuid") else "unknown"
+    program = os.path.basename(sys.argv[0] if sys.argv else "") or "python"
+    return "".join(filter(str.isprintable, f"{user}@{socket.gethostname()}:{os.getpid()} {program}"))[:200]

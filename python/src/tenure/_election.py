@@ -1,11 +1,21 @@
 """Leader elections: the holder of a lock is the leader, and its note is the value that it announces."""
 
-from collections.abc import AsyncIterator, Mapping
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
+from tenure import _arguments, _retry, _wanted
 from tenure._client import Client
+from tenure._clock import now
+from tenure._locks import view
 from tenure._streams import ChangeStream
+from tenure._wanted import Wanted
+from tenure.errors import LockLostError, OutcomeUnknownError, RequestError, TenureError, UnavailableError
+
+T = TypeVar("T")
+
+log = logging.getLogger("tenure")
 
 
 @dataclass(frozen=True)
@@ -18,12 +28,35 @@ class Leader:
     """Its fencing token, higher than those of all earlier leaders."""
 
 
-async def view(client: Client, name: str) -> dict[str, Any]:
-    """Holders, queue and history of a lock."""
-    client.transport()
-    answer = await client.call("GET", f"/v1/locks/{client.quote(client.prefix + name)}")
-    found: dict[str, Any] = answer.json()
-    return found
+def candidacy(name: str, value: object, wait: object) -> Wanted:
+    """The request of a candidate."""
+    return _wanted.checked((name,), wait=wait, note=None if value is None else _arguments.line(value, "value"))
+
+
+async def lead(client: Client, name: str, term: Callable[[], Awaitable[T]]) -> T | None:
+    """Repeats a campaign with its term of office until one ends in order. `None`: the client was closed."""
+    failures = 0
+    while not client.state().keeper.is_closed:
+        began = now()
+        try:
+            return await term()
+        except TenureError as error:
+            if client.state().keeper.is_closed:
+                break
+            if not _is_temporary(error):
+                raise
+            failures = failures + 1 if now() - began < _retry.DELAY_MAX else 1
+            log.log(logging.WARNING if failures == 1 else logging.INFO, "campaigning again for %s: %s", name, error)
+        await client.transport().io.sleep(_retry.delay(failures, 0.0, _retry.dice()))
+    return None
+
+
+def _is_temporary(error: TenureError) -> bool:
+    if isinstance(error, RequestError):
+        return error.code in ("session_ended", "request_finished", "limit")
+    if isinstance(error, LockLostError):
+        return error.reason != "forked"
+    return isinstance(error, OutcomeUnknownError) or (isinstance(error, UnavailableError) and not error.is_final)
 
 
 async def leader(client: Client, name: str) -> Leader | None:

@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from uuid import uuid4
 
 from tenure._clock import now
-from tenure._grant import log
 from tenure._row_table import columns_of
 from tenure._sql import Connect, Database, Part, Value
+from tenure._ticket import log
 from tenure.errors import OutcomeUnknownError, UnavailableError
 
 # How long a dead engine stays in the registry, in seconds. Its rows were recovered long before.

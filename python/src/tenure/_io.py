@@ -6,6 +6,7 @@ Everything else in this package is written once, as `async def`. With `BlockingI
 
 import asyncio
 import contextlib
+import os
 import selectors
 import socket
 import ssl
@@ -346,3 +347,7 @@ def _is_readable(connected: socket.socket, seconds: float) -> bool:
             # It was closed, as the next call reports.
             return True
         return bool(selector.select(seconds))
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=forget_streams)

@@ -1,162 +1,218 @@
 """Acquires and releases locks.
 
-Each request has one id. It is repeated under it until it is answered, and given up by it if the caller stops waiting.
+Each request has one ID. It is repeated under it until it is answered, and cancelled by it if the caller stops waiting.
 """
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Mapping
 from typing import Any
 
-from tenure import _problems, _retry
-from tenure._client import Client, new_request_id
+from tenure import _arguments, _keeper, _problems, _retry
+from tenure._client import NEW_SESSIONS_MAX, Client, new_request_id
 from tenure._clock import now
-from tenure._election import view
-from tenure._grant import HeldGrant, read_handle, valid_until, write_handle
 from tenure._http import Request
-from tenure._retry import Waiting
+from tenure._retry import HELD_MIN, Waiting
 from tenure._session import Session
+from tenure._sync import Latch
+from tenure._ticket import Cause, Entry, Ticket, read_handle, valid_until, write_handle
 from tenure._transport import ANSWER_MAX, quoted
+from tenure._wanted import Wanted
 from tenure.errors import LockHeldError, LockLostError, OutcomeUnknownError, RequestError, TenureError, UnavailableError
 
 # The longest wait that a server accepts. The library waits longer by asking again.
 WAIT_MAX = 86400.0
 # How long the server may keep one request without an answer.
 HOLD_MAX = 25.0
-# An answer "still waiting" that takes less long was not held back by the server.
-HELD_MIN = 0.5
-# The delay before the next request after such an answer. A server that has not heard of a waiter for two seconds may
-# grant the lock to the next one.
+# The delay before the next request after an answer "still waiting" that was not held back. A server that has not heard
+# of a waiter for two seconds may grant the lock to the next one.
 POLL_DELAY = 1.0
 # The delay before a lock is requested again that the server still has to take back.
 RELEASE_DELAY = 0.05
-# How often a request begins anew under another id because the old one has ended.
-NEW_IDS_MAX = 3
 # Answers after which nothing is left of a request at the server.
 _SETTLED = ("timed_out", "request_finished", "session_ended")
+# Answers that a grant of this program can cause.
+_BLOCKED = ("held", "already_held", "deadlock", "capacity_mismatch")
 
 
-@dataclass(frozen=True)
-class Wanted:
-    """What is asked for."""
+async def acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
+    """Waits until the entry has a valid grant. Raises `LockHeldError` when the wait is over.
 
-    names: tuple[str, ...]
-    wait: float | None = None
-    """The longest time to wait, in seconds; `None`: without limit."""
-    shared: bool = False
-    permits: int | None = None
-    """The size of a semaphore."""
-    weight: int = 1
-    at_least: float = 0.0
-    note: str | None = None
-
-    def label(self) -> str:
-        """The locks, for messages."""
-        return ", ".join(self.names)
-
-    def fields(self, client: Client) -> str:
-        """The fields of the request that do not depend on the session, as JSON without braces."""
-        kind = ',"mode":"shared"' if self.shared else ""
-        if self.permits is not None:
-            kind = f',"permits":{self.permits},"weight":{self.weight}'
-        locks = [f'"name":{quoted(client.prefix + name)}{kind}' for name in self.names]
-        fields = locks[0] if len(locks) == 1 else f'"locks":[{{{"},{".join(locks)}}}]'
-        if self.at_least:
-            fields += f',"at_least":{self.at_least}'
-        return f'{fields},"note":{quoted(client.note() if self.note is None else self.note)}'
+    After any exception the caller abandons the entry.
+    """
+    if not (wanted.reentrant and _reenter(client, wanted, entry)):
+        await _acquire(client, wanted, entry)
+    if entry.block or wanted.reentrant:
+        entry.scope.add(entry)
 
 
-def at_once(wanted: Wanted) -> Wanted:
-    """The same without waiting."""
-    return replace(wanted, wait=0.0)
+def _reenter(client: Client, wanted: Wanted, entry: Entry) -> bool:
+    """Adds the entry to a grant that the caller is nested in. False: there is none."""
+    for outer in reversed(list(entry.scope.entries)):
+        ticket = outer.ticket
+        if ticket.client is not client or not (ticket.wanted and ticket.wanted.covers(wanted)):
+            continue
+        if not entry.scope.encloses(outer):
+            continue
+        if loss := outer.loss():
+            if loss.reason == "forked":
+                continue
+            raise loss
+        entry.ticket = ticket
+        ticket.entries[entry] = None
+        # The outer one can end on another thread.
+        if outer.is_open():
+            return True
+        _detach(entry)
+    return False
 
 
-async def acquire(client: Client, wanted: Wanted, owner: str) -> HeldGrant:
-    """Waits for the locks and keeps them. Raises `LockHeldError` when the wait is over."""
-    began, new_ids = now(), 0
-    client.transport()
-    fields, names = wanted.fields(client), [client.prefix + name for name in wanted.names]
+async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
+    state = client.state()
+    names = [state.target.prefix + name for name in wanted.names]
+    if state.target.prefix:
+        for name in names:
+            _arguments.name(name, "the name of a lock, with the prefix of the URL,")
+    owner = _owner(client, entry)
+    fields = f'{wanted.fields(names, state.note)},"owner":"{owner}"'
+    waiting, restarts = Waiting(now(), wanted.wait, state.transport.retry), 0
     while True:
-        session = await client.session()
-        left = None if wanted.wait is None else max(wanted.wait - (now() - began), 0.0)
-        wait = WAIT_MAX if left is None else min(left, WAIT_MAX)
-        # What this program has given back while no server could be reached.
-        is_releasing = bool(session.releases)
-        session_fields = f'"session":{quoted(session.secret)},"owner":"{owner}","wait":{wait}'
+        ticket = Ticket(client, await _session(client, waiting), names, entry)
+        ticket.wanted, ticket.owner, began = wanted, owner, ticket.since
         try:
-            pending = _Pending(client, session, names, "/v1/acquire", f"{fields},{session_fields}", left)
-            return await pending.answer()
-        except LockHeldError as error:
-            # The longest wait of a server is over, and the caller waits longer.
-            if error.code == "timed_out" and (left is None or left > WAIT_MAX):
-                continue
-            waited = now() - began
-            raise _problems.held(wanted.label(), error.fields, waited, session.id, client.note()) from None
+            await _request(ticket, fields, waiting)
+            if ticket.valid_for():
+                return
+            # The process was paused, or an operator was faster than the answer.
+            failure: TenureError = UnavailableError(f"each grant of {wanted.label()} was over when it arrived")
         except RequestError as error:
-            if error.code in ("already_held", "deadlock") and is_releasing:
-                await client.transport().io.sleep(RELEASE_DELAY)
-                continue
-            if error.code == "already_held":
-                name = session.name_of(error.fields.get("token"))
-                name = client.short(name) if name else wanted.label()
-                raise _problems.already_held(name, client.is_async, error) from None
-            if error.code == "capacity_mismatch":
-                text = f"{wanted.label()} is in use with another kind or number of permits"
-                raise RequestError(text, code=error.code, fields=error.fields) from None
-            if not _begins_anew(session, error) or new_ids == NEW_IDS_MAX:
+            if not _begins_anew(ticket.session, error, waiting):
+                raise _explained(ticket, wanted, error, now() - waiting.began) from None
+            failure = error
+        _detach(entry)
+        restarts = restarts + 1 if now() - began < HELD_MIN or waiting.left(now()) == 0 else 0
+        if restarts > NEW_SESSIONS_MAX:
+            raise failure
+
+
+def _owner(client: Client, entry: Entry) -> str:
+    """Nested blocks have one owner, so that the server sees who waits for whom. Others exclude each other."""
+    state = client.state()
+    if entry.block:
+        thread, task = entry.scope.runner
+        if task and not client.is_async:
+            # A wait would block the event loop, and so all other tasks of the thread.
+            return f"{state.owner_prefix}-t{thread:x}"
+        if entry.scope.entries and (outer := entry.scope.innermost()):
+            return outer.ticket.owner
+    return f"{state.owner_prefix}-{next(state.owners)}"
+
+
+def _detach(entry: Entry) -> None:
+    """Gives up the ticket of an entry that gets another one."""
+    ticket = entry.ticket
+    ticket.entries.pop(entry, None)
+    if not ticket.is_needed():
+        ticket.session.release_later(ticket)
+
+
+async def _session(client: Client, waiting: Waiting) -> Session:
+    """The session. A call that has waited in the queue also waits for a new one."""
+    while True:
+        try:
+            return await client.session()
+        except (UnavailableError, OutcomeUnknownError) as error:
+            if not waiting.was_queued:
+                raise _unavailable(error) from None
+            pause = _after_failure(waiting, error, False)
+        await client.transport().io.sleep(pause)
+
+
+async def _request(ticket: Ticket, fields: str, waiting: Waiting) -> None:
+    """Requests the locks, again while only a release that is still on its way may be the obstacle."""
+    while True:
+        left = waiting.left(now())
+        wait = WAIT_MAX if left is None else min(left, WAIT_MAX)
+        is_releasing = ticket.session.is_releasing_for(ticket)
+        try:
+            return await _Pending(ticket, "/v1/acquire", f'{fields},"wait":{wait}', wait, waiting).answer()
+        except RequestError as error:
+            if not (is_releasing and error.code in _BLOCKED and waiting.is_in_time(now() + RELEASE_DELAY)):
+                _forget_if_settled(ticket, error)
                 raise
-            new_ids += 1
+        await ticket.client.transport().io.sleep(RELEASE_DELAY)
 
 
-def _begins_anew(session: Session, error: RequestError) -> bool:
-    """Whether the request can be made again, because only its session or its id has ended."""
-    reason, by, why = (error.fields.get(name) for name in ("reason", "by", "why"))
+def _forget_if_settled(ticket: Ticket, error: RequestError) -> None:
+    """A rejected request needs no cancellation, unless an attempt without an answer may still arrive."""
+    if error.code in _SETTLED or not ticket.may_exist:
+        ticket.session.forget(ticket)
+
+
+def _begins_anew(session: Session, error: RequestError, waiting: Waiting) -> bool:
+    """Whether the request can be made again, because only its session, its ID or the server's longest wait is over."""
+    if error.code == "timed_out":
+        left = waiting.left(now())
+        return left is None or left > POLL_DELAY
     if error.code == "session_ended":
-        session.finish(reason or "unknown", by, why)
-        return by is None
-    return error.code == "request_finished" and by is None
+        session.finish(Cause.of(error.fields))
+    return error.code in ("session_ended", "request_finished") and error.fields.get("by") is None
+
+
+def _explained(ticket: Ticket, wanted: Wanted, error: RequestError, waited: float) -> RequestError:
+    """A rejection in the terms of the caller."""
+    client, session = ticket.client, ticket.session
+    if client.state().keeper.is_closed:
+        raise _keeper.closed()
+    if isinstance(error, LockHeldError):
+        return _problems.held(wanted.label(), error.fields, waited, session.id, client.state().note)
+    if error.code == "already_held":
+        name = session.name_of(error.fields.get("token"))
+        name = client.short(name) if name else wanted.label()
+        return _problems.already_held(name, client.is_async, wanted.reentrant, error)
+    if error.code == "capacity_mismatch":
+        text = f"{wanted.label()} is in use with another kind or number of permits"
+        return RequestError(text, code=error.code, fields=error.fields)
+    return error
 
 
 class _Pending:
-    """A request under one id, until it is answered."""
+    """A request under one ID, until it is answered."""
 
-    def __init__(
-        self,
-        client: Client,
-        session: Session,
-        names: Sequence[str],
-        path: str,
-        fields: str,
-        wait: float | None,
-    ) -> None:
-        self._client, self._session, self._names, self._path = client, session, names, path
-        self._id = session.next_request_id()
-        self._fields = f'{fields},"request_id":"{self._id}"'
-        self._transport = client.transport()
-        self._hold = HOLD_MAX if wait is None else min(wait, HOLD_MAX)
-        # Without a turn the answers come at once, and the place in the queue is kept.
-        self._turn = self._transport.holds.take(self) if self._hold else None
-        self._state = Waiting(now(), wait, self._transport.retry)
-        self._is_settled = False
+    def __init__(self, ticket: Ticket, path: str, fields: str, wait: float, waiting: Waiting) -> None:
+        self._ticket, self._path, self._waiting = ticket, path, waiting
+        self._fields = f'{fields},"session":{quoted(ticket.session.secret)},"request_id":"{ticket.request_id}"'
+        self._transport = ticket.client.transport()
+        self._hold = min(wait, HOLD_MAX)
+        self._turn: Latch[None] | None = None
 
-    async def answer(self) -> HeldGrant:
-        """Sends it until it is answered. If the caller stops waiting, it is given up."""
+    async def answer(self) -> None:
+        """Sends it until it is granted or rejected. The grant may be over by then."""
+        holds = self._transport.holds
         try:
-            while True:
-                sent = now()
-                try:
-                    grant = _granted(self._client, self._session, await self._send(), sent)
-                    self._is_settled = True
-                    return grant
-                except (UnavailableError, OutcomeUnknownError) as error:
-                    pause = self._after_failure(error, now() - sent)
-                except RequestError as error:
-                    pause = self._after_answer(error, now() - sent)
-                await self._pause(pause)
-        finally:
-            if self._hold:
-                self._transport.holds.end(self)
-            if not self._is_settled:
-                self._give_up()
+            # Without a turn the answers come at once, and the place in the queue is kept.
+            self._turn = holds.take(self) if self._hold else None
+            await self._repeat()
+            holds.end(self)
+        except BaseException:
+            holds.end(self)
+            raise
+
+    async def _repeat(self) -> None:
+        ticket = self._ticket
+        while True:
+            sent = now()
+            try:
+                return await self._record(await self._send(), sent)
+            except (UnavailableError, OutcomeUnknownError) as error:
+                ticket.may_exist |= may_be_queued(error, now() - sent)
+                if ticket.client.state().keeper.is_closed:
+                    raise _keeper.closed() from None
+                pause = self._after_failure(error)
+            except RequestError as error:
+                pause = self._after_answer(error, now() - sent)
+            if self._turn and not self._turn.is_done():
+                await self._transport.io.wait(self._turn, pause)
+            elif pause:
+                await self._transport.io.sleep(pause)
 
     async def _send(self) -> Any:
         transport = self._transport
@@ -170,87 +226,93 @@ class _Pending:
             answer = await transport.send(Request("POST", self._path, data), transport.polls)
         return answer.json()
 
-    def _after_failure(self, error: UnavailableError | OutcomeUnknownError, took: float) -> float:
-        """The delay after an attempt without an answer. Raises the error if there will be none in time."""
-        state = self._state
-        state.is_uncertain |= isinstance(error, OutcomeUnknownError)
-        pause = state.next_delay(now(), took, error.retry_after, _retry.dice())
-        if pause is not None and not (isinstance(error, UnavailableError) and error.is_final):
-            return pause
-        self._is_settled = not (state.was_queued or state.is_uncertain)
-        if state.is_uncertain and isinstance(error, UnavailableError):
-            raise OutcomeUnknownError(str(error)) from error
-        raise error
+    async def _record(self, answer: Mapping[str, Any], sent: float) -> None:
+        ticket = self._ticket
+        ticket.may_exist = True
+        ticket.session.extend(valid_until(sent, answer["valid_for"], answer["since_request"]))
+        if not ticket.session.is_valid():
+            await ticket.client.confirm(ticket.session)
+        ticket.grant(_tokens(answer), answer["lease"], ticket.wanted.at_most if ticket.wanted else None)
+
+    def _after_failure(self, error: UnavailableError | OutcomeUnknownError) -> float:
+        try:
+            return _after_failure(self._waiting, error, self._ticket.may_exist)
+        except UnavailableError:
+            if not self._ticket.may_exist:
+                self._ticket.session.forget(self._ticket)
+            raise
 
     def _after_answer(self, error: RequestError, took: float) -> float:
         """The delay after an answer that is not the last one. Raises the error if it is."""
-        state = self._state
         if error.code == "waiting":
-            state.queued()
+            self._ticket.may_exist = True
+            self._waiting.queued()
             return 0.0 if took >= HELD_MIN else POLL_DELAY * (0.75 + _retry.dice() / 2)
-        if error.code == "limit" and state.was_queued:
+        if error.code == "limit" and self._ticket.may_exist and self._waiting.is_in_time(now() + POLL_DELAY):
             return POLL_DELAY
-        self._is_settled = error.code in _SETTLED or not (state.was_queued or state.is_uncertain)
         raise error
 
-    async def _pause(self, seconds: float) -> None:
-        if self._turn and not self._turn.is_done():
-            await self._transport.io.wait(self._turn, seconds)
-        elif seconds:
-            await self._transport.io.sleep(seconds)
 
-    def _give_up(self) -> None:
-        """The server may grant the lock later, and the client would not know of it: so it cancels the request."""
-        session = self._session
-        session.release_later({"names": self._names, "request_id": self._id, "session": session.secret})
+def may_be_queued(error: UnavailableError | OutcomeUnknownError, took: float) -> bool:
+    """Whether a request that has failed after so many seconds may have a place in the queue."""
+    return isinstance(error, OutcomeUnknownError) or took >= HELD_MIN
 
 
-def _granted(client: Client, session: Session, answer: Mapping[str, Any], sent: float) -> HeldGrant:
-    locks: Sequence[Mapping[str, Any]] = answer.get("locks") or [answer]
-    tokens = {str(lock["name"]): int(lock["token"]) for lock in locks}
-    session.extend(valid_until(sent, answer["valid_for"], answer["since_request"]))
-    grant = HeldGrant(client, session, tokens, answer["lease"])
-    session.add(grant)
-    return grant
+def _after_failure(waiting: Waiting, error: UnavailableError | OutcomeUnknownError, is_queued: bool) -> float:
+    """The delay after an attempt without an answer. Raises `UnavailableError` if there will be none in time."""
+    pause = waiting.next_delay(now(), is_queued, error.retry_after, _retry.dice())
+    if pause is None or (isinstance(error, UnavailableError) and error.is_final):
+        raise _unavailable(error) from None
+    return pause
 
 
-async def release(grant: HeldGrant) -> bool:
-    """Gives locks back. False: they were lost before. If no server can be reached now, a thread tries on."""
-    loss = grant.loss()
-    return grant.end() and await _give_back(grant, loss) is None
+def _unavailable(error: UnavailableError | OutcomeUnknownError) -> UnavailableError:
+    """The session cancels a request without an answer, so the caller has no state to check."""
+    return error if isinstance(error, UnavailableError) else UnavailableError(str(error), retry_after=error.retry_after)
 
 
-async def end_work(grant: HeldGrant) -> LockLostError | None:
-    """Gives locks back at the end of `with`. Returns the loss if they were lost during the work."""
-    loss = grant.loss()
-    return await _give_back(grant, loss) if grant.end() else None
+def _tokens(answer: Mapping[str, Any]) -> dict[str, int]:
+    return {str(lock["name"]): int(lock["token"]) for lock in answer.get("locks") or [answer]}
 
 
-async def _give_back(grant: HeldGrant, loss: LockLostError | None) -> LockLostError | None:
-    """Returns the loss that is known, or that the server reports now."""
-    session = grant.session
-    session.remove(grant)
-    if loss:
-        if loss.reason == "unreachable":
-            # The server may still keep them for us.
-            session.release_later({"lease": grant.lease})
-        return loss
-    is_answered = False
+async def release(entry: Entry) -> bool:
+    """Gives locks back. False: they were lost or given back before. If no server can be reached, a thread tries on."""
     try:
-        data = f'{{"lease":{quoted(grant.lease)}}}'.encode()
-        await grant.client.transport().send(Request("POST", "/v1/release", data))
-        is_answered = True
-    except RequestError as error:
-        is_answered = True
-        if found := _loss(grant.name, error):
-            return found
+        was_held = entry.end() and await give_back(entry) is None
+        if entry.block:
+            entry.block.end()
+        return was_held
+    except BaseException:
+        entry.abandon()
         raise
+
+
+async def give_back(entry: Entry) -> LockLostError | None:
+    """Releases the ticket of an entry that has just ended, unless others need it. Returns the loss, if any."""
+    ticket, loss = entry.ticket, entry.loss_before_end()
+    if ticket.entries:
+        return loss
+    try:
+        if not loss:
+            data = f'{{"lease":{quoted(ticket.lease)}}}'.encode()
+            await ticket.client.transport().send(Request("POST", "/v1/release", data))
+            ticket.session.forget(ticket)
+    except RequestError as error:
+        loss = _loss(ticket.name, error)
+        if not loss and error.code != "limit":
+            raise
     except (UnavailableError, OutcomeUnknownError):
         pass
     finally:
-        if not is_answered:
-            session.release_later({"lease": grant.lease})
-    return None
+        ticket.session.release_later(ticket)
+    return loss
+
+
+async def view(client: Client, name: str) -> dict[str, Any]:
+    """Holders, queue and history of a lock."""
+    answer = await client.call("GET", f"/v1/locks/{client.quote(client.prefix + name)}")
+    found: dict[str, Any] = answer.json()
+    return found
 
 
 async def is_held(client: Client, wanted: Wanted) -> bool:
@@ -261,54 +323,65 @@ async def is_held(client: Client, wanted: Wanted) -> bool:
     return False
 
 
-async def set_note(grant: HeldGrant, note: str) -> None:
+async def set_note(entry: Entry, note: object) -> None:
     """Changes the text that others see."""
-    await _call_about(grant, "/v1/renew", {"lease": grant.lease, "note": note})
+    await _call_about(entry, "/v1/renew", {"lease": entry.ticket.lease, "note": _arguments.line(note, "note")})
 
 
-async def hand_over(grant: HeldGrant, good_for: float) -> str:
+async def hand_over(entry: Entry, good_for: object) -> str:
     """Passes the locks to another process, which has so many seconds to take them over."""
-    name = next(iter(grant.tokens))
-    # Repeated under the same id, it is the same request.
-    body = {"lease": grant.lease, "ttl": good_for, "request_id": new_request_id()}
-    grant.is_handed_over = True
-    answer = await _call_about(grant, f"/v1/locks/{grant.client.quote(name)}/hand_over", body)
-    grant.end("handed_over")
-    grant.session.remove(grant)
-    tokens = {str(lock["name"]): int(lock["token"]) for lock in answer.get("locks") or [answer]}
-    return write_handle(
-        grant.name, {grant.client.short(name): token for name, token in tokens.items()}, answer["lease"]
-    )
+    ticket, client = entry.ticket, entry.ticket.client
+    # Repeated under the same ID, it is the same request.
+    body = {"lease": ticket.lease, "ttl": _arguments.ttl(good_for, "good_for"), "request_id": new_request_id()}
+    ticket.is_handed_over = True
+    answer = await _call_about(entry, f"/v1/locks/{client.quote(next(iter(ticket.tokens)))}/hand_over", body)
+    ticket.end("handed_over")
+    tokens = {client.short(name): token for name, token in _tokens(answer).items()}
+    return write_handle(ticket.name, tokens, answer["lease"])
 
 
-async def resume(client: Client, handle: str) -> HeldGrant:
-    """Takes over what another process has handed over."""
-    short, _, lease = read_handle(handle)
-    session = await client.session()
-    name = client.prefix + short
-    fields = f'"lease":{quoted(lease)},"session":{quoted(session.secret)}'
-    path = f"/v1/locks/{client.quote(name)}/hand_over"
+async def resume(client: Client, handle: str, entry: Entry) -> None:
+    """Takes over what another process has handed over. After any exception the caller abandons the entry."""
+    short, tokens, lease = read_handle(handle)
+    names = [client.prefix + name for name in dict.fromkeys([short, *tokens])]
+    path, waiting = f"/v1/locks/{client.quote(names[0])}/hand_over", Waiting(now(), 0.0, client.transport().retry)
+
+    async def take_over(session: Session) -> None:
+        ticket = Ticket(client, session, names, entry)
+        try:
+            await _Pending(ticket, path, f'"lease":{quoted(lease)}', 0.0, waiting).answer()
+        except RequestError as error:
+            _forget_if_settled(ticket, error)
+            raise
+
     try:
-        return await _Pending(client, session, [name], path, fields, 0.0).answer()
+        await client.in_session(take_over)
     except RequestError as error:
         raise _loss(short, error) or error from None
+    except UnavailableError as error:
+        if waiting.was_queued:
+            # The cancellation releases the lock if it was taken over.
+            raise OutcomeUnknownError(str(error)) from None
+        raise
+    if loss := entry.loss():
+        raise loss
 
 
-async def _call_about(grant: HeldGrant, path: str, body: dict[str, Any]) -> Any:
-    if loss := grant.loss():
+async def _call_about(entry: Entry, path: str, body: dict[str, Any]) -> Any:
+    if loss := entry.loss():
         raise loss
     try:
-        return (await grant.client.call("POST", path, body)).json()
+        return (await entry.ticket.client.call("POST", path, body)).json()
     except RequestError as error:
-        if loss := _loss(grant.name, error):
-            grant.lose(loss.reason, loss.by, loss.why)
+        if loss := _loss(entry.ticket.name, error):
+            entry.ticket.lose(Cause(loss.reason, loss.by, loss.why))
             raise loss from None
         raise
 
 
-def _loss(name: str, error: TenureError) -> LockLostError | None:
+def _loss(name: str, error: RequestError) -> LockLostError | None:
     """The loss that a rejection means, if it means one."""
-    if not isinstance(error, RequestError) or error.code not in ("lost", "session_ended"):
+    if error.code not in ("lost", "session_ended"):
         return None
     reason = error.fields.get("reason", "unknown") if error.code == "lost" else "session_ended"
     return _problems.lost(name, reason, error.fields.get("by"), error.fields.get("why"))

@@ -24,6 +24,7 @@ _REASONS = {
     "session_ended": "its session has ended",
     "handed_over": "it was handed over to another process",
     "forked": "it belongs to the process that this one was forked from",
+    "held_too_long": "it was held for longer than at_most",
     "closed": "the client was closed",
     "unknown": "the server does not know it any more",
 }
@@ -72,9 +73,10 @@ def lost(name: str, reason: str, by: str | None = None, why: str | None = None) 
     return LockLostError(f"the lock {name} is lost: {text}", reason=reason, by=by, why=why)
 
 
-def already_held(name: str, is_async: bool, error: RequestError) -> RequestError:
+def already_held(name: str, is_async: bool, is_reentrant: bool, error: RequestError) -> RequestError:
     """The error for a second `with` inside the first one."""
-    text = f"this {'task' if is_async else 'thread'} holds {name} already: locks are not reentrant"
+    advice = "the outer grant does not cover this request" if is_reentrant else "reentrant=True shares the outer grant"
+    text = f"this {'task' if is_async else 'thread'} holds {name} already: {advice}"
     return RequestError(text, code=error.code, fields=error.fields)
 
 
@@ -97,6 +99,8 @@ def held(names: str, problem: Mapping[str, Any], waited: float, session: str, no
             text += f" and {len(holders) - 1} more"
     else:
         text = f"{names} cannot be acquired now"
+        if retry_after := _seconds(problem.get("retry_after")):
+            text += f", try again in {retry_after:.1f} s"
     if waited >= 0.1:
         text += f"; waited {waited:.0f} s" if waited >= 10 else f"; waited {waited:.1f} s"
     return LockHeldError(text, code=str(problem.get("code")), fields=problem)

@@ -21,8 +21,8 @@ _by_id: dict[int, Process] = {}
 
 def current() -> Process:
     """This process."""
-    id = os.getpid()
-    return _by_id.get(id) or _by_id.setdefault(id, Process())
+    pid = os.getpid()
+    return _by_id.get(pid) or _by_id.setdefault(pid, Process())
 
 
 class PerProcess(Generic[T]):

@@ -15,7 +15,7 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 
 from tenure._settings import Settings, SettingsError
-from tenure._sync import Latch
+from tenure._sync import Latch, start_thread
 from tenure._url import Server, redacted
 from tenure.errors import TenureError, UnavailableError
 
@@ -74,12 +74,10 @@ class Program:
         """Records that other processes may use it."""
         self._has_forks = True
 
-    def close(self, timeout: float) -> None:
-        """Lets it end, and waits for that at most `timeout` seconds."""
-        with self._lock:
-            child, self._child, self._is_closed = self._child, None, True
-        if child:
-            child.end(0.0 if self._has_forks else timeout)
+    def close(self) -> Latch[None]:
+        """Lets it end. The latch is done when there is nothing more to wait for."""
+        child, self._child, self._is_closed = self._child, None, True
+        return start_thread("tenure-program", lambda: child.end(0.0 if self._has_forks else 2.0) if child else None)
 
 
 class _Child:

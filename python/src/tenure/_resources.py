@@ -1,30 +1,31 @@
 """Resources: objects in other systems, which one program at a time creates, changes or deletes."""
 
+import logging
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from tenure import _problems, _retry
+from tenure import _arguments, _problems, _retry, _scope
+from tenure._arguments import Name
 from tenure._client import Client, new_request_id
 from tenure._clock import now
-from tenure._grant import HeldGrant
 from tenure._http import Request
-from tenure._locks import HELD_MIN, HOLD_MAX, POLL_DELAY
-from tenure._retry import Waiting
+from tenure._locks import HOLD_MAX, POLL_DELAY, WAIT_MAX, may_be_queued
+from tenure._retry import HELD_MIN, Waiting
 from tenure._session import Session
 from tenure._table import PAGE_ROWS
+from tenure._ticket import Cause, Entry, Ticket
 from tenure._transport import ANSWER_MAX, encode
 from tenure.errors import ConflictError, LockHeldError, OutcomeUnknownError, RequestError, TenureError, UnavailableError
 
 Op = Literal["create", "update", "delete"]
 
-SESSIONS_MAX = 3
+log = logging.getLogger("tenure")
+
 REASON_MAX = 250
 
 
 def _path(client: Client, kind: str) -> str:
-    # Opened first, because only then the prefix of the URL is known.
-    client.transport()
     return f"/v1/resources/{client.quote(client.prefix + kind)}"
 
 
@@ -45,16 +46,17 @@ class Resource:
 class ResourcesBase:
     """The resources of one kind; see `Tenure.resources`."""
 
-    def __init__(self, client: Client, kind: str) -> None:
-        self._client, self.kind = client, kind
+    def __init__(self, client: Client, kind: Name) -> None:
+        self._client, self.kind = client, _arguments.name(kind, "kind")
 
     def _path(self, rest: str) -> str:
         return _path(self._client, self.kind) + rest
 
-    async def get(self, id: str) -> Resource | None:
+    async def get(self, id: Name) -> Resource | None:
         """The resource, or `None`."""
+        path = self._path("/" + self._client.quote(_arguments.name(id, "id")))
         try:
-            return _read((await self._client.call("GET", self._path(f"/{self._client.quote(id)}"))).json())
+            return _read((await self._client.call("GET", path)).json())
         except RequestError as error:
             if error.code == "not_found":
                 return None
@@ -73,53 +75,54 @@ class ResourcesBase:
                 return
 
 
-async def begin(client: Client, kind: str, op: Op, id: str, value: Any, wait: float) -> "Begun":
+async def begin(client: Client, kind: str, op: Op, id: Name, value: Any, wait: object) -> "Begun":
     """Begins an operation. Waits while another program works on the resource."""
-    began, sessions = now(), 0
-    while True:
-        session = await client.session()
-        path = f"{_path(client, kind)}/{client.quote(id)}"
-        body = {"op": op, "session": session.secret, "note": client.note(), "request_id": new_request_id()}
+    name = _arguments.name(id, "id")
+    waiting = Waiting(now(), _arguments.time_left(wait), client.transport().retry)
+    path = f"{_path(client, kind)}/{client.quote(name)}"
+
+    async def begin_in(session: Session) -> Begun:
+        body = {"op": op, "session": session.secret, "note": client.state().note, "request_id": new_request_id()}
         if value is not None:
             body["value"] = value
-        try:
-            view = await _begin(client, f"{path}/begin", body, began + wait)
-            return Begun(client, session, kind, path, view)
-        except ConflictError as error:
-            raise _problems.conflict("resource", f"{kind}/{id}", error) from None
-        except RequestError as error:
-            if error.code in ("owned", "timed_out"):
-                owner = error.fields.get("owner")
-                text = f"{kind}/{id}: the session {owner} works on it"
-                raise LockHeldError(text, code=error.code, fields=error.fields) from None
-            if error.code != "session_ended" or sessions == SESSIONS_MAX:
-                raise
-            session.finish(str(error.fields.get("reason")))
-            sessions += 1
+        return await _record(client, session, kind, await _begin(client, f"{path}/begin", body, waiting))
+
+    try:
+        begun = await client.in_session(begin_in)
+    except ConflictError as error:
+        raise _problems.conflict("resource", f"{kind}/{name}", error) from None
+    except RequestError as error:
+        if error.code not in ("owned", "timed_out"):
+            raise
+        text = f"{kind}/{name}: the session {error.fields.get('owner')} works on it"
+        raise LockHeldError(text, code=error.code, fields=error.fields) from None
+    if loss := begun.entry.loss():
+        raise loss
+    return begun
 
 
-async def _begin(client: Client, path: str, body: dict[str, Any], until: float) -> Mapping[str, Any]:
+async def _begin(client: Client, path: str, body: dict[str, Any], waiting: Waiting) -> Mapping[str, Any]:
     """Sends one request until it is answered. The same id is the same request."""
     transport = client.transport()
-    state = Waiting(now(), max(until - now(), 0.0), transport.retry)
     while True:
         sent = now()
-        left = max(until - sent, 0.0)
-        hold = min(left, HOLD_MAX)
+        left = waiting.left(sent)
+        wait = WAIT_MAX if left is None else min(left, WAIT_MAX)
+        hold = min(wait, HOLD_MAX)
         pause: float | None
         try:
-            data = encode({**body, "wait": left, "hold": hold})
+            data = encode({**body, "wait": wait, "hold": hold})
             answer = await transport.send_now(Request("POST", path, data), hold + ANSWER_MAX)
             view: Mapping[str, Any] = answer.json()
             return view
         except (UnavailableError, OutcomeUnknownError) as error:
-            pause = state.next_delay(now(), now() - sent, error.retry_after, _retry.dice())
-            if pause is None:
+            pause = waiting.next_delay(now(), may_be_queued(error, now() - sent), error.retry_after, _retry.dice())
+            if pause is None or getattr(error, "is_final", False):
                 raise
         except RequestError as error:
             if error.code != "waiting":
                 raise
-            state.queued()
+            waiting.queued()
             pause = 0.0 if now() - sent >= HELD_MIN else POLL_DELAY
         if pause:
             await transport.io.sleep(pause)
@@ -128,41 +131,63 @@ async def _begin(client: Client, path: str, body: dict[str, Any], until: float) 
 async def claim(client: Client, kind: str) -> AsyncIterator["Begun"]:
     """Takes over operations whose programs are gone, one after the other. Each gets a new token."""
     after = None
-    while True:
-        session = await client.session()
-        path = _path(client, kind)
+
+    async def claim_in(session: Session) -> tuple[list[Begun], str | None]:
         body = {"session": session.secret, "limit": 1, "after": after, "request_id": new_request_id()}
-        page = (await client.call("POST", f"{path}/claim", body)).json()
-        for view in page["resources"]:
-            yield Begun(client, session, kind, f"{path}/{client.quote(view['id'])}", view)
-        after = page.get("next")
+        page = (await client.call("POST", f"{_path(client, kind)}/claim", body)).json()
+        return [await _record(client, session, kind, view) for view in page["resources"]], page.get("next")
+
+    while True:
+        claimed, after = await client.in_session(claim_in)
+        for begun in claimed:
+            # Otherwise its session has ended, and the next claim finds it.
+            if begun.entry.valid_for():
+                yield begun
         if after is None:
             return
 
 
+@dataclass(frozen=True)
 class Begun:
     """An operation of this program."""
 
-    def __init__(self, client: Client, session: Session, kind: str, path: str, view: Mapping[str, Any]) -> None:
-        self.path, self.view = path, view
-        # Valid as long as the session, as a lock is. No lock has a name with this letter.
-        self.held = HeldGrant(client, session, {f"\0{kind}/{view['id']}": view["token"]}, "")
-        session.add(self.held)
+    path: str
+    view: Mapping[str, Any]
+    entry: Entry
+
+
+async def _record(client: Client, session: Session, kind: str, view: Mapping[str, Any]) -> Begun:
+    """An operation is valid as long as its session, as a lock is."""
+    path, entry = f"{_path(client, kind)}/{client.quote(view['id'])}", Entry(_scope.current())
+    # No lock has a name with this letter.
+    name = f"\0{kind}/{view['id']}"
+    try:
+        ticket = Ticket(client, session, [name], entry)
+        body = {"session": session.secret, "token": view["token"], "reason": "the program has given it up"}
+        ticket.undo = f"{path}/fail", body
+        if not session.is_valid():
+            await client.confirm(session)
+        ticket.grant({name: view["token"]}, "")
+        return Begun(path, view, entry)
+    except BaseException:
+        entry.abandon()
+        raise
 
 
 async def settle(begun: Begun, how: Literal["commit", "fail"], fields: Mapping[str, Any]) -> int:
     """Ends an operation, and returns the new revision of the resource."""
-    held = begun.held
-    body = {"session": held.session.secret, "token": begun.view["token"], **fields}
+    ticket = begun.entry.ticket
+    if (loss := begun.entry.loss()) and loss.reason == "forked":
+        raise loss
+    body = {"session": ticket.session.secret, "token": begun.view["token"], **fields}
     try:
-        answer = await held.client.call("POST", f"{begun.path}/{how}", body)
+        answer = await ticket.client.call("POST", f"{begun.path}/{how}", body)
     except RequestError as error:
         if error.code in ("lost", "session_ended"):
-            held.lose(str(error.fields.get("reason", "unknown")))
-            raise held.loss() or error from None
+            ticket.lose(Cause.of(error.fields))
+            raise begun.entry.loss() or error from None
         raise
-    held.end()
-    held.session.remove(held)
+    ticket.end("released")
     return int(answer.json()["revision"])
 
 
@@ -173,17 +198,27 @@ def reason(error: BaseException) -> str:
 
 
 async def finish(begun: Begun, error: BaseException | None) -> None:
-    """Ends an operation as the end of `with` does, unless the caller has."""
-    if begun.held.is_over:
-        return
-    if error is None:
-        await settle(begun, "commit", {})
-        return
+    """Ends an operation as the end of `with` does, unless the caller has. If that fails, a thread tries on."""
+    entry = begun.entry
+    how: Literal["commit", "fail"] = "commit" if error is None else "fail"
+    fields = {} if error is None else {"reason": reason(error)}
     try:
-        await settle(begun, "fail", {"reason": reason(error)})
+        if entry.is_open():
+            await settle(begun, how, fields)
     except TenureError as failure:
+        if isinstance(failure, UnavailableError | OutcomeUnknownError):
+            body = {"session": entry.ticket.session.secret, "token": begun.view["token"], **fields}
+            entry.ticket.undo = f"{begun.path}/{how}", body
+        if error is None:
+            raise
         # The error of the caller says more.
-        error.add_note(f"the operation was not recorded as failed: {failure}")
+        text = f"the operation was not recorded as failed: {failure}"
+        if hasattr(error, "add_note"):
+            error.add_note(text)
+        else:
+            log.warning("%s", text)
+    finally:
+        entry.abandon()
 
 
 def _read(view: Mapping[str, Any]) -> Resource:

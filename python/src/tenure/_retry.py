@@ -2,14 +2,16 @@
 
 import random
 
-# Not the generator of the module `random`, which a program may have seeded to get the same numbers again.
-dice = random.Random().random
+# Without state, which a program could seed and a forked process would share with its parent.
+dice = random.SystemRandom().random
 
 # Shortest delay, after the first failure, and the longest one unless the server asks for more.
 DELAY_MIN = 0.05
 DELAY_MAX = 2.0
 # Longest delay that a server can ask for.
 RETRY_AFTER_MAX = 30.0
+# An attempt that takes less long was not held back by the server.
+HELD_MIN = 0.5
 
 
 def delay(failures: int, retry_after: float, dice: float) -> float:
@@ -24,36 +26,31 @@ def delay(failures: int, retry_after: float, dice: float) -> float:
 
 
 class Waiting:
-    """How a request that may wait in a queue is repeated until its answer comes."""
+    """How a call that may wait in a queue is repeated until its answer comes."""
 
     def __init__(self, began: float, wait: float | None, retry: float) -> None:
-        self._began = began
-        # When the servers were last there.
-        self._away_since = began
-        self._wait = wait
-        self._retry = retry
+        self.began = began
+        self._wait, self._retry = wait, retry
         self._failures = 0
         self.was_queued = False
-        """Whether the request has a place in the queue, which it may keep."""
-        self.is_uncertain = False
-        """Whether an attempt without an answer may have been executed."""
+        """Whether it may have had a place in the queue. Without a limit it then waits through any outage."""
+
+    def left(self, now: float) -> float | None:
+        """What is left of the wait."""
+        return None if self._wait is None else max(self._wait - (now - self.began), 0.0)
+
+    def is_in_time(self, at: float) -> bool:
+        """Whether another attempt can be made then. After the wait there is time to get the answer that it is over."""
+        return at < self.began + (self._wait or 0.0) + self._retry or (self._wait is None and self.was_queued)
 
     def queued(self) -> None:
         """Records the answer that the request is in the queue."""
         self.was_queued = True
         self._failures = 0
 
-    def next_delay(self, now: float, took: float, retry_after: float, dice: float) -> float | None:
-        """The delay after an attempt that failed and `took` so long. `None`: it is too late for another one."""
-        if self._failures == 0 and took >= 0.5:
-            self._away_since = now
+    def next_delay(self, now: float, may_be_queued: bool, retry_after: float, dice: float) -> float | None:
+        """The delay after an attempt that failed. `None`: it is too late for another one."""
+        self.was_queued |= may_be_queued
         self._failures += 1
         pause = delay(self._failures, retry_after, dice)
-        if self._wait is not None:
-            # Some time on top, to get the answer that the wait is over.
-            until = self._began + self._wait + self._retry
-        elif self.was_queued:
-            return pause
-        else:
-            until = self._away_since + self._retry
-        return pause if now + pause < until else None
+        return pause if self.is_in_time(now + pause) else None

@@ -1,13 +1,12 @@
 """Streams of changes and of messages. A lost connection is made again."""
 
-import contextlib
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
-from tenure import _retry
+from tenure import _arguments, _process, _retry
 from tenure._client import Client, new_request_id
 from tenure._clock import now
 from tenure._http import Quiet, Response
@@ -96,8 +95,7 @@ class EventStream(Generic[T]):
         """The next event; `None` if the connection has ended. Raises `Quiet`."""
         event, events = None, self._events
         if events:
-            with contextlib.suppress(OSError):
-                event = await events.next(self._quiet_until())
+            event = await events.next(self._quiet_until())
             if event is None or event.name == "end":
                 events.close()
                 self._events = None
@@ -152,15 +150,14 @@ class EventStream(Generic[T]):
 class ChangeStream(EventStream[Change]):
     """Changes in the order in which they were committed; see `Tenure.changes`."""
 
-    def __init__(
-        self, client: Client, after: str | None, filters: Mapping[str, str | None], consumer: str | None
-    ) -> None:
+    def __init__(self, client: Client, after: str | None, filters: Mapping[str, object], consumer: object) -> None:
         super().__init__(client)
-        self._after, self._filters = after, filters
-        self._consumer = Consumer(client, consumer) if consumer else None
+        self._after = after
+        self._filters = {name: _arguments.prefix(value, name) for name, value in filters.items() if value is not None}
+        self._consumer = None if consumer in (None, "") else Consumer(client, _arguments.name(consumer, "consumer"))
 
     def _path(self) -> str:
-        filters = dict(self._filters)
+        filters: dict[str, str | None] = dict(self._filters)
         if table := filters.get("table"):
             filters["table"] = self._client.prefix + table
         elif self._client.prefix:
@@ -210,6 +207,11 @@ class ChangeStream(EventStream[Change]):
                 await super().open()
 
     async def next(self) -> Change | None:
+        if self._consumer and self._consumer.process is not _process.current():
+            # A forked process is another program, which takes over at the stored position.
+            self._consumer = Consumer(self._client, self._consumer.name)
+            self._pending.clear()
+            self._disconnect()
         if self._consumer:
             await self._consumer.commit()
         change = await super().next()
@@ -226,7 +228,7 @@ class ChangeStream(EventStream[Change]):
 
     async def close(self) -> None:
         await super().close()
-        if self._consumer:
+        if self._consumer and self._consumer.process is _process.current():
             await self._consumer.store()
 
 
@@ -234,7 +236,7 @@ class Consumer:
     """The position of a reader, stored at the server. A later program with the same name continues from there."""
 
     def __init__(self, client: Client, name: str) -> None:
-        self._client, self._name = client, name
+        self._client, self.name, self.process = client, name, _process.current()
         self._revision: int | None = None
         self._stored_at = 0.0
         self._done: str | None = None
@@ -247,9 +249,7 @@ class Consumer:
 
     async def begin(self, new: str | None) -> str | None:
         """The position to continue from. Writing it makes an earlier program with this name fail."""
-        # Opened first, because only then the prefix of the URL is known.
-        self._client.transport()
-        self._path = f"/v1/consumers/{self._client.quote(self._client.prefix + self._name)}"
+        self._path = f"/v1/consumers/{self._client.quote(self._client.prefix + self.name)}"
         for _ in range(STARTS_MAX):
             try:
                 found = (await self._client.call("GET", self._path)).json()
@@ -266,7 +266,7 @@ class Consumer:
                 continue
             self.has_begun = True
             return cursor
-        raise UnavailableError(f"other programs keep starting as the consumer {self._name}")
+        raise UnavailableError(f"other programs keep starting as the consumer {self.name}")
 
     async def _present(self) -> str:
         """The present position, which every list returns."""
@@ -284,7 +284,7 @@ class Consumer:
         """The caller is done with what it got last. Stored once a second at most."""
         if self._returned is not None:
             self._done, self._returned = self._returned, None
-            self._client.before_close[self] = lambda: self._store(self._client.call_at_end)
+            self._client.state().before_close[self] = lambda: self._store(self._client.call_at_end)
         if now() - self._stored_at >= STORE_INTERVAL:
             try:
                 await self.store()
@@ -312,12 +312,12 @@ class Consumer:
                 cursor, headers = write
                 answer = await call("PUT", self._path, {"cursor": cursor}, headers)
                 self._revision, self._stored_at, self._unanswered = int(answer.json()["revision"]), now(), None
-            self._client.before_close.pop(self, None)
+            self._client.state().before_close.pop(self, None)
         except ConflictError as error:
             self._done = self._unanswered = None
             if not self.has_begun:
                 raise
-            text = f"another program continues as the consumer {self._name}"
+            text = f"another program continues as the consumer {self.name}"
             raise ConflictError(text, code=error.code, fields=error.fields) from None
         finally:
             self._writing.release()
@@ -333,9 +333,9 @@ class Consumer:
 class MessageStream(EventStream[Message]):
     """Messages to some topics; see `Tenure.subscribe`."""
 
-    def __init__(self, client: Client, topics: tuple[str, ...]) -> None:
+    def __init__(self, client: Client, topics: tuple[object, ...]) -> None:
         super().__init__(client)
-        self._topics = topics
+        self._topics = [_arguments.name(topic, "topic") for topic in topics]
 
     def _path(self) -> str:
         prefix, quote = self._client.prefix, self._client.quote

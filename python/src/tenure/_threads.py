@@ -1,22 +1,26 @@
 """The client for threads: the same as for asyncio, with calls that block."""
 
-import functools
-import ssl
-import threading
-from collections.abc import AsyncIterator, Callable, Iterator
-from types import TracebackType
-from typing import Any, Generic, ParamSpec, Self, TypeVar
+from __future__ import annotations
 
-from tenure import _base, _election, _locks, _resources
-from tenure._client import Client
+import ssl
+from collections.abc import AsyncIterator, Callable, Iterator
+from functools import partial
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
+
+from tenure import _arguments, _base, _decorators, _election, _locks, _resources, _wanted, _with
+from tenure._arguments import Duration, Name
+from tenure._client import Client, Options
 from tenure._election import Leader
 from tenure._io import run
-from tenure._locks import Wanted
 from tenure._resources import Resource
 from tenure._streams import Change, ChangeStream, EventStream, Message, MessageStream
 from tenure._table import Row
 from tenure._table import Table as AsyncTable
-from tenure.errors import LockHeldError, TenureError
+from tenure._with import Block, exit_method
+from tenure.errors import LockLostError, TenureError
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -39,89 +43,145 @@ class Grant(_base.GrantBase):
     """A lock that this program holds. `with` releases it."""
 
     def __enter__(self) -> Self:
+        _base.begin_block(self._entry, _with.begin(self))
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
-        loss = run(_locks.end_work(self._held))
+    @exit_method
+    def __exit__(self, _: Block, kind: type[BaseException] | None, error: BaseException | None, trace: object) -> None:
+        self._leave(error)
+
+    def _leave(self, error: BaseException | None) -> None:
+        loss = run(_base.end_block(self._entry, self._entry.end()))
         if loss and error is None:
             raise loss
 
     def release(self) -> bool:
         """Gives it back. False: it was lost before, or given back. If no server can be reached, a thread tries on."""
-        return run(_locks.release(self._held))
+        return run(_locks.release(self._entry))
+
+    def wait_lost(self, timeout: Duration | None = None) -> LockLostError | None:
+        """Waits until the lock is lost or released, and returns why. `None`: it is still held after `timeout`."""
+        return run(self._wait_lost(timeout))
 
     def set_note(self, note: str) -> None:
         """Changes the text that others see."""
-        run(_locks.set_note(self._held, note))
+        run(_locks.set_note(self._entry, note))
 
-    def hand_over(self, good_for: float = 60.0) -> str:
-        """Passes it to another process, which calls `resume` with this text within `good_for` seconds. The text is as
-        secret as a key."""
-        return run(_locks.hand_over(self._held, good_for))
+    def hand_over(self, good_for: Duration = 60.0) -> str:
+        """Passes it to another process, which calls `resume` with this text within `good_for`. The text is as secret as
+        a key."""
+        return run(_locks.hand_over(self._entry, good_for))
 
 
-class Lock:
-    """A request for locks; see `Tenure.lock`. Threads can share it: each `with` gets a grant of its own."""
+class _Manager(_base.LockBase[Grant]):
+    """The end of `with` for all kinds of locks."""
 
-    def __init__(self, client: Client, wanted: Wanted) -> None:
-        self._client, self._wanted = client, wanted
-        self._entered: dict[int, list[Grant]] = {}
+    _grant_class = Grant
 
-    def __repr__(self) -> str:
-        return f"<Lock {self._wanted.label()}>"
-
-    def acquire(self) -> Grant:
-        """Waits for the lock. Raises `LockHeldError` when the wait is over. To release it, use the grant."""
-        return Grant(run(_locks.acquire(self._client, self._wanted, self._client.new_owner())))
-
-    def try_acquire(self) -> Grant | None:
-        """Takes the lock if it is free."""
-        try:
-            return Grant(run(_locks.acquire(self._client, _locks.at_once(self._wanted), self._client.new_owner())))
-        except LockHeldError:
-            return None
+    @exit_method
+    def __exit__(
+        self, block: Block, kind: type[BaseException] | None, error: BaseException | None, trace: object
+    ) -> None:
+        if grant := self._leave(block):
+            grant._leave(error)
 
     def locked(self) -> bool:
         """Whether anybody holds the lock, or one of several."""
         return run(_locks.is_held(self._client, self._wanted))
 
-    def __enter__(self) -> Grant:
-        # What a thread requests while it holds other locks may close a cycle, which the server finds by the owner.
-        thread = threading.get_ident()
-        grant = Grant(run(_locks.acquire(self._client, self._wanted, self._client.owner_of(thread))))
-        self._entered.setdefault(thread, []).append(grant)
-        return grant
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        thread = threading.get_ident()
-        entered = self._entered[thread]
-        grant = entered.pop()
-        if not entered:
-            del self._entered[thread]
-        grant.__exit__(kind, error, trace)
+class Lock(_Manager):
+    """A request for locks; see `Tenure.lock`. Threads can share it: each `with` gets a grant of its own."""
+
+    def acquire(self) -> Grant:
+        """Waits for the lock. Raises `LockHeldError` when the wait is over. To release it, use the grant."""
+        return run(self._acquire(self._wanted))
+
+    def try_acquire(self) -> Grant | None:
+        """Takes the lock if it is free."""
+        return run(self._try_acquire())
+
+    def __enter__(self) -> Grant:
+        return run(self._enter(_with.begin(self)))
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
-        """Runs each call of a function under the lock."""
+        """Runs each call of a function under the lock, a generator until its end. Names can have the function's
+        parameters as fields, such as `invoice/{invoice_id}`."""
+        return _decorators.for_threads(function, self._wanted, partial(Lock, self._client))
 
-        @functools.wraps(function)
-        def locked(*arguments: P.args, **named: P.kwargs) -> T:
-            with self:
-                return function(*arguments, **named)
+    def skip_if_held(self, function: Callable[P, T]) -> Callable[P, T | None]:
+        """A decorator like the lock itself, but the call returns `None` if the lock is held. It waits only with
+        `wait`."""
+        return _decorators.for_threads(function, self._wanted, partial(_Attempt, self._client))
 
-        return locked
+
+class _Attempt(_Manager):
+    """A lock whose block gets no grant if it is held."""
+
+    def __enter__(self) -> Grant | None:
+        return run(self._enter_or_skip(_with.begin(self)))
+
+
+class Mutex(_Manager, _base.MutexBase[Grant]):
+    """A lock with the methods of `threading.Lock` and of redis-py's lock; see `Tenure.mutex`."""
+
+    def __enter__(self) -> Self:
+        run(self._enter(_with.begin(self)))
+        return self
+
+    def acquire(
+        self,
+        blocking: bool | None = True,
+        timeout: Duration | None = -1,
+        *,
+        blocking_timeout: Duration | None = None,
+        sleep: float | None = None,  # noqa: ARG002
+    ) -> bool:
+        """Waits for the lock. False: it is still held after `timeout` or `blocking_timeout`, or else after the `wait`
+        of the mutex. `sleep` has no effect, because waiters do not poll."""
+        return run(self._acquire_and_keep(blocking, timeout, blocking_timeout))
+
+    def release(self) -> None:
+        """Gives it back. Raises `LockLostError` if it was lost, and `RuntimeError` if it was not acquired."""
+        self._to_release()._leave(None)
+
+    def owned(self) -> bool:
+        """Whether this thread holds it."""
+        return self._is_owned_by_caller()
+
+    def extend(self, additional_time: Duration, replace_ttl: bool = False) -> bool:
+        """Adds to the time that `at_most` has left, or replaces it. Raises `LockLostError` if it is lost."""
+        return self._extend(additional_time, replace_ttl)
+
+    def reacquire(self) -> bool:
+        """Lets `at_most` begin again. Raises `LockLostError` if it is lost."""
+        return self._extend(None, True)
 
 
 class Election:
     """An election; see `Tenure.election`."""
 
-    def __init__(self, client: Client, name: str) -> None:
-        self._client, self.name = client, name
+    def __init__(self, client: Client, name: Name) -> None:
+        self._client, self.name = client, _arguments.name(name, "the name of an election")
 
-    def campaign(self, value: str, wait: float | None = None) -> Lock:
+    def campaign(self, value: str, wait: Duration | None = None) -> Lock:
         """The lock whose holder is the leader. It announces `value`, for example its address."""
-        return Lock(self._client, _base.wanted((self.name,), wait, note=value))
+        return Lock(self._client, _election.candidacy(self.name, value, wait))
+
+    def lead(self, value: str, work: Callable[[Grant], T]) -> T | None:
+        """Calls `work` with the grant each time this program is elected. Campaigns again after a loss or an outage.
+
+        Returns the result when `work` returns while it is still the leader, and `None` when the client is closed.
+        """
+        lock = self.campaign(value)
+        _decorators.check_for_threads(work)
+
+        async def term() -> T:
+            with lock as grant:
+                result: T = _decorators.complete(work, work(grant))
+                return result
+
+        return run(_election.lead(self._client, self.name, term))
 
     def leader(self) -> Leader | None:
         """The leader now."""
@@ -135,39 +195,40 @@ class Election:
 class Table:
     """A table; see `Tenure.table`. It exists from its first row on."""
 
-    def __init__(self, client: Client, name: str) -> None:
-        self._table, self.name = AsyncTable(client, name), name
+    def __init__(self, client: Client, name: Name) -> None:
+        self._table = AsyncTable(client, name)
+        self.name = self._table.name
 
-    def get(self, key: str) -> Row | None:
+    def get(self, key: Name) -> Row | None:
         """The row, or `None`."""
         return run(self._table.get(key))
 
-    def rows(self, prefix: str = "", topic: str | None = None) -> Iterator[Row]:
+    def rows(self, prefix: Name = "", topic: str | None = None) -> Iterator[Row]:
         """All rows in order of their keys; only those whose keys begin with `prefix`, and those of a topic."""
         return _each(self._table.rows(prefix, topic))
 
-    def create(self, key: str, value: Any, topic: str | None = None, ephemeral: bool = False) -> int:
+    def create(self, key: Name, value: Any, topic: str | None = None, ephemeral: bool = False) -> int:
         """Writes a new row and returns its revision. Raises `ConflictError` if it exists.
 
         `ephemeral`: it is deleted when this program ends. `topic`: readers can select rows by it.
         """
         return run(self._table.create(key, value, topic, ephemeral))
 
-    def set(self, key: str, value: Any, revision: int | None = None, topic: str | None = None) -> int:
+    def set(self, key: Name, value: Any, revision: int | None = None, topic: str | None = None) -> int:
         """Replaces a row and returns its new revision. Raises `ConflictError` if it does not exist, or has another
         revision than `revision`."""
         return run(self._table.set(key, value, revision, topic))
 
-    def put(self, key: str, value: Any, topic: str | None = None) -> int:
+    def put(self, key: Name, value: Any, topic: str | None = None) -> int:
         """Writes a row, whether it exists or not. What others have written meanwhile is lost: prefer `update`."""
         return run(self._table.put(key, value, topic))
 
-    def update(self, key: str, change: Callable[[Any], Any]) -> Row:
+    def update(self, key: Name, change: Callable[[Any], Any]) -> Row:
         """Replaces the value of a row by `change(value)`, again if another program was faster. A row that does not
         exist has the value `None`, and is created."""
         return run(self._table.update(key, change))
 
-    def delete(self, key: str, revision: int | None = None) -> None:
+    def delete(self, key: Name, revision: int | None = None) -> None:
         """Deletes a row. Raises `ConflictError` if it does not exist, or has another revision than `revision`."""
         run(self._table.delete(key, revision))
 
@@ -180,9 +241,11 @@ class Operation(_base.OperationBase):
     """An operation on a resource. The end of `with` commits it; an exception ends it as failed, with its text."""
 
     def __enter__(self) -> Self:
+        _base.begin_block(self._begun.entry, _with.begin(self))
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
+    @exit_method
+    def __exit__(self, _: Block, kind: type[BaseException] | None, error: BaseException | None, trace: object) -> None:
         run(_resources.finish(self._begun, error))
 
     def commit(self, value: Any = None) -> int:
@@ -197,18 +260,19 @@ class Operation(_base.OperationBase):
 class Resources:
     """The resources of one kind; see `Tenure.resources`."""
 
-    def __init__(self, client: Client, kind: str) -> None:
-        self._resources, self._client, self.kind = _resources.ResourcesBase(client, kind), client, kind
+    def __init__(self, client: Client, kind: Name) -> None:
+        self._resources = _resources.ResourcesBase(client, kind)
+        self._client, self.kind = client, self._resources.kind
 
-    def create(self, id: str, value: Any, wait: float = 0.0) -> Operation:
-        """Begins to create a resource. While another program works on it, waits so many seconds."""
+    def create(self, id: Name, value: Any, wait: Duration | None = 0.0) -> Operation:
+        """Begins to create a resource. While another program works on it, waits for so long."""
         return Operation(run(_resources.begin(self._client, self.kind, "create", id, value, wait)))
 
-    def update(self, id: str, value: Any, wait: float = 0.0) -> Operation:
+    def update(self, id: Name, value: Any, wait: Duration | None = 0.0) -> Operation:
         """Begins to change a resource."""
         return Operation(run(_resources.begin(self._client, self.kind, "update", id, value, wait)))
 
-    def delete(self, id: str, wait: float = 0.0) -> Operation:
+    def delete(self, id: Name, wait: Duration | None = 0.0) -> Operation:
         """Begins to delete a resource."""
         return Operation(run(_resources.begin(self._client, self.kind, "delete", id, None, wait)))
 
@@ -217,7 +281,7 @@ class Resources:
         for begun in _each(_resources.claim(self._client, self.kind)):
             yield Operation(begun)
 
-    def get(self, id: str) -> Resource | None:
+    def get(self, id: Name) -> Resource | None:
         """The resource, or `None`."""
         return run(self._resources.get(id))
 
@@ -266,8 +330,10 @@ class Tenure:
     connects when it is first used.
 
     `url`: one server or several with commas, or a database. Without it, `TENURE_URL`, `client.toml` and the server of
-    this machine are tried, as by the command `tenure`. Locks live as long as the program, and `session_ttl` seconds
-    longer if it dies. While no server can be reached, requests are repeated for `retry` seconds (10).
+    this machine are tried, as by the command `tenure`. Locks live as long as the program, and `session_ttl` longer
+    if it dies. While no server can be reached, requests are repeated for `retry` (10 s).
+
+    Durations are seconds, a `timedelta`, or a string such as `"5s"`.
     """
 
     def __init__(
@@ -276,11 +342,11 @@ class Tenure:
         *,
         api_key: str | None = None,
         tls: ssl.SSLContext | None = None,
-        session_ttl: float = 30.0,
+        session_ttl: Duration = 30.0,
         note: str | None = None,
-        retry: float | None = None,
+        retry: Duration | None = None,
     ) -> None:
-        self._client = Client(url, api_key, tls, session_ttl, note, retry, is_async=False)
+        self._client = Client(Options.checked(url, api_key, tls, session_ttl, note, retry, is_async=False))
 
     def __enter__(self) -> Self:
         return self
@@ -290,58 +356,62 @@ class Tenure:
 
     def lock(
         self,
-        *names: str,
-        wait: float | None = None,
+        *names: Name,
+        wait: Duration | None = None,
         shared: bool = False,
         permits: int | None = None,
         weight: int = 1,
-        at_least: float = 0.0,
+        at_least: Duration = 0.0,
+        at_most: Duration | None = None,
+        reentrant: bool = False,
         note: str | None = None,
     ) -> Lock:
-        """A lock, or several of which all are acquired or none. `with` acquires and releases it. It is not
-        reentrant.
+        """A lock, or several of which all are acquired or none. `with` acquires and releases it.
 
-        `wait`: the longest time in seconds, `None` without limit. If no server responds, the call takes up to `retry`
-        seconds longer. `shared`: together with other shared holders.
-        `permits`: the size of a semaphore, of which `weight` are taken. `at_least`: no other client gets it for so
-        many seconds, even if it is released earlier. `note`: what others see.
+        `wait`: the longest time, `None` without limit. If no server responds, the call takes up to `retry` longer.
+        `shared`: together with other shared holders. `permits`: the size of a semaphore, of which `weight` are taken.
+        `at_least`: no other client gets it for so long, even if it is released earlier. `at_most`: it is lost after so
+        long, even if the work goes on. `reentrant`: inside a block that holds it, it shares that grant. `note`: what
+        others see.
         """
-        return Lock(self._client, _base.wanted(names, wait, shared, permits, weight, at_least, note))
+        kind = {"shared": shared, "permits": permits, "weight": weight, "reentrant": reentrant}
+        return Lock(
+            self._client, _wanted.checked(names, wait=wait, at_least=at_least, at_most=at_most, note=note, **kind)
+        )
 
-    def once(self, name: str, *, every: float) -> Callable[[Callable[P, T]], Callable[P, T | None]]:
-        """A decorator: of all programs, one runs the function once per `every` seconds. The others get `None`.
+    def mutex(
+        self,
+        name: Name,
+        *,
+        wait: Duration | None = None,
+        at_most: Duration | None = None,
+        reentrant: bool = False,
+        note: str | None = None,
+    ) -> Mutex:
+        """The same lock for code that calls `acquire` and `release` on one object. The arguments are as for `lock`."""
+        return Mutex(self._client, _wanted.checked((name,), wait=wait, at_most=at_most, reentrant=reentrant, note=note))
+
+    def once(self, name: Name, *, every: Duration) -> Callable[[Callable[P, T]], Callable[P, T | None]]:
+        """A decorator: of all programs, one runs the function once per `every`. The others get `None`.
 
         The next run can begin after 90 % of `every`, because cron may start early. A run that fails or dies counts:
         `tenure break NAME --any --reason TEXT` permits another one.
         """
-        lock = Lock(self._client, _base.once(name, every))
+        return Lock(self._client, _wanted.once(name, every)).skip_if_held
 
-        def decorate(function: Callable[P, T]) -> Callable[P, T | None]:
-            @functools.wraps(function)
-            def run_once(*arguments: P.args, **named: P.kwargs) -> T | None:
-                grant = lock.try_acquire()
-                if grant is None:
-                    return None
-                with grant:
-                    return function(*arguments, **named)
-
-            return run_once
-
-        return decorate
-
-    def election(self, name: str) -> Election:
+    def election(self, name: Name) -> Election:
         """An election: one program at a time is the leader."""
         return Election(self._client, name)
 
     def resume(self, handle: str) -> Grant:
         """Takes over a lock that another process has handed over."""
-        return Grant(run(_locks.resume(self._client, handle)))
+        return Grant(run(_base.resume(self._client, handle)))
 
-    def table(self, name: str) -> Table:
+    def table(self, name: Name) -> Table:
         """A table of JSON."""
         return Table(self._client, name)
 
-    def resources(self, kind: str) -> Resources:
+    def resources(self, kind: Name) -> Resources:
         """Objects of another system, such as networks, that one program at a time works on."""
         return Resources(self._client, kind)
 
@@ -363,17 +433,17 @@ class Tenure:
         filters = {"kind": kind, "table": table, "topic": topic, "prefix": prefix}
         return Events(ChangeStream(self._client, after, filters, consumer))
 
-    def publish(self, topic: str, value: Any) -> None:
+    def publish(self, topic: Name, value: Any) -> None:
         """Sends a message to all who listen to the topic now."""
         run(_base.publish(self._client, topic, value))
 
-    def subscribe(self, *topics: str) -> Events[Message]:
+    def subscribe(self, *topics: Name) -> Events[Message]:
         """Messages to these topics from now on."""
         return Events(MessageStream(self._client, topics))
 
-    def why(self, name: str) -> dict[str, Any]:
+    def why(self, name: Name) -> dict[str, Any]:
         """Who holds a lock, who waits for it, and who had it before."""
-        return run(_election.view(self._client, name))
+        return run(_locks.view(self._client, _arguments.name(name, "name")))
 
     def call(self, method: str, path: str, body: Any = None, **headers: str) -> Any:
         """Calls any route of the HTTP API, such as `/v1/stats`, and returns its JSON."""

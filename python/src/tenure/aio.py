@@ -3,24 +3,32 @@
 A lock that is lost cancels the work in `async with`, which then raises `LockLostError`.
 """
 
+from __future__ import annotations
+
 import asyncio
 import contextlib
-import functools
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable
-from types import TracebackType
-from typing import Any, Generic, ParamSpec, Self, TypeVar
+import sys
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine
+from functools import partial
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
-from tenure import _base, _election, _locks, _resources
-from tenure._client import Client
+from tenure import _arguments, _base, _decorators, _election, _locks, _resources, _wanted, _with
+from tenure._arguments import Duration, Name
+from tenure._client import Client, Options
 from tenure._election import Leader
-from tenure._grant import HeldGrant
-from tenure._locks import Wanted
+from tenure._io import LoopIo, call_soon, result
 from tenure._streams import Change, ChangeStream, EventStream, Message, MessageStream
+from tenure._sync import start_thread
 from tenure._table import Table
-from tenure.errors import LockHeldError, LockLostError, TenureError
+from tenure._ticket import Entry
+from tenure._with import Block, exit_method
+from tenure.errors import LockLostError, TenureError
 
-__all__ = ["Election", "Events", "Grant", "Lock", "Operation", "Resources", "Table", "Tenure"]
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+__all__ = ["Election", "Events", "Grant", "Lock", "Mutex", "Operation", "Resources", "Table", "Tenure"]
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -29,128 +37,213 @@ T = TypeVar("T")
 class Grant(_base.GrantBase):
     """A lock that this program holds. `async with` releases it."""
 
-    def __init__(self, held: HeldGrant) -> None:
-        super().__init__(held)
-        self._work: _Work | None = None
+    _work: _Work | None = None
 
     async def __aenter__(self) -> Self:
-        self._work = _Work(self._held)
+        _base.begin_block(self._entry, _with.begin(self))
+        return self._begin_work()
+
+    @exit_method
+    def __aexit__(
+        self, _: Block, kind: type[BaseException] | None, error: BaseException | None, trace: object
+    ) -> Coroutine[Any, Any, None]:
+        return self._leave(error)
+
+    def _begin_work(self) -> Self:
+        self._work = self._work or _Work(self._entry)
         return self
 
-    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
-        assert self._work
-        was_cancelled = self._work.end(error)
-        loss = await _locks.end_work(self._held)
-        if loss and (was_cancelled or error is None):
-            raise loss from error
+    def _leave(self, error: BaseException | None) -> Coroutine[Any, Any, None]:
+        """Ends the entry at once, so that the session releases it even if the result is never awaited."""
+        was_cancelled = self._work is not None and self._work.end(error)
+        has_ended_now = self._entry.end()
+        if block := self._entry.block:
+            block.end()
+
+        async def release() -> None:
+            loss = await _base.end_block(self._entry, has_ended_now)
+            if loss and (was_cancelled or error is None):
+                raise loss from error
+
+        return release()
 
     async def release(self) -> bool:
         """Gives it back. False: it was lost before, or given back. If no server can be reached, a thread tries on."""
-        return await _locks.release(self._held)
+        return await _locks.release(self._entry)
+
+    async def wait_lost(self, timeout: Duration | None = None) -> LockLostError | None:
+        """Waits until the lock is lost or released, and returns why. `None`: it is still held after `timeout`."""
+        return await self._wait_lost(timeout)
 
     async def set_note(self, note: str) -> None:
         """Changes the text that others see."""
-        await _locks.set_note(self._held, note)
+        await _locks.set_note(self._entry, note)
 
-    async def hand_over(self, good_for: float = 60.0) -> str:
-        """Passes it to another process, which calls `resume` with this text within `good_for` seconds. The text is as
-        secret as a key."""
-        return await _locks.hand_over(self._held, good_for)
+    async def hand_over(self, good_for: Duration = 60.0) -> str:
+        """Passes it to another process, which calls `resume` with this text within `good_for`. The text is as secret as
+        a key."""
+        return await _locks.hand_over(self._entry, good_for)
 
 
 class _Work:
     """The work of a task under a lock. It is cancelled when the lock is lost."""
 
-    def __init__(self, held: HeldGrant) -> None:
+    def __init__(self, entry: Entry) -> None:
         task = asyncio.current_task()
         assert task, "`async with` runs in a task"
-        self._task, self._loop = task, asyncio.get_running_loop()
-        self._cancelled_before = task.cancelling()
+        self._entry, self._task = entry, task
+        self._cancelled_before = task.cancelling() if sys.version_info >= (3, 11) else 0
         self._is_cancelled = self._is_over = False
-        held.on_lost(self._lost)
-
-    def _lost(self, _: LockLostError) -> None:
-        # On another thread, and perhaps after the loop has ended.
-        if not self._loop.is_closed():
-            self._loop.call_soon_threadsafe(self._cancel)
+        loop = task.get_loop()
+        # One round of the loop later: a generator that the task has just dropped ends its block in this one.
+        self._notify = partial(call_soon, loop, partial(loop.call_soon, self._cancel))
+        entry.is_over.listen(self._notify)
 
     def _cancel(self) -> None:
-        if not self._is_over:
+        if self._entry.is_open() and not (self._is_over or self._is_cancelled):
             self._is_cancelled = True
             self._task.cancel()
 
     def end(self, error: BaseException | None) -> bool:
         """Whether the work ended because the lock was lost, and for no other reason."""
         self._is_over = True
-        if not self._is_cancelled:
+        self._entry.is_over.unlisten(self._notify)
+        if not self._is_cancelled or self._task is not asyncio.current_task(self._task.get_loop()):
             return False
-        return self._task.uncancel() <= self._cancelled_before and isinstance(error, asyncio.CancelledError)
+        if sys.version_info >= (3, 11) and self._task.uncancel() > self._cancelled_before:
+            return False
+        return isinstance(error, asyncio.CancelledError)
 
 
-class Lock:
-    """A request for locks; see `Tenure.lock`. Tasks can share it: each `async with` gets a grant of its own."""
+class _Manager(_base.LockBase[Grant]):
+    """The end of `async with` for all kinds of locks."""
 
-    def __init__(self, client: Client, wanted: Wanted) -> None:
-        self._client, self._wanted = client, wanted
-        self._entered: dict[asyncio.Task[Any] | None, list[Grant]] = {}
+    _grant_class = Grant
 
-    def __repr__(self) -> str:
-        return f"<Lock {self._wanted.label()}>"
-
-    async def acquire(self) -> Grant:
-        """Waits for the lock. Raises `LockHeldError` when the wait is over. To release it, use the grant."""
-        return Grant(await _locks.acquire(self._client, self._wanted, self._client.new_owner()))
-
-    async def try_acquire(self) -> Grant | None:
-        """Takes the lock if it is free."""
-        try:
-            wanted = _locks.at_once(self._wanted)
-            return Grant(await _locks.acquire(self._client, wanted, self._client.new_owner()))
-        except LockHeldError:
-            return None
+    @exit_method
+    def __aexit__(
+        self, block: Block, kind: type[BaseException] | None, error: BaseException | None, trace: object
+    ) -> Coroutine[Any, Any, None]:
+        grant = self._leave(block)
+        return grant._leave(error) if grant else _nothing()
 
     async def locked(self) -> bool:
         """Whether anybody holds the lock, or one of several."""
         return await _locks.is_held(self._client, self._wanted)
 
+
+async def _nothing() -> None:
+    pass
+
+
+class _Skipping(Protocol):
+    """A decorator whose calls can be skipped."""
+
+    @overload
+    def __call__(self, function: Callable[P, AsyncIterator[T]]) -> Callable[P, AsyncGenerator[T, Any]]: ...
+    @overload
+    def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T | None]]: ...
+
+
+class Lock(_Manager):
+    """A request for locks; see `Tenure.lock`. Tasks can share it: each `async with` gets a grant of its own."""
+
+    async def acquire(self) -> Grant:
+        """Waits for the lock. Raises `LockHeldError` when the wait is over. To release it, use the grant."""
+        return await self._acquire(self._wanted)
+
+    async def try_acquire(self) -> Grant | None:
+        """Takes the lock if it is free."""
+        return await self._try_acquire()
+
     async def __aenter__(self) -> Grant:
-        # What a task requests while it holds other locks may close a cycle, which the server finds by the owner.
-        task = asyncio.current_task()
-        owner = self._client.owner_of(id(task))
-        grant = Grant(await _locks.acquire(self._client, self._wanted, owner))
-        self._entered.setdefault(task, []).append(grant)
-        return await grant.__aenter__()
+        return (await self._enter(_with.begin(self)))._begin_work()
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        task = asyncio.current_task()
-        entered = self._entered[task]
-        grant = entered.pop()
-        if not entered:
-            del self._entered[task]
-        await grant.__aexit__(kind, error, trace)
+    @overload
+    def __call__(self, function: Callable[P, AsyncIterator[T]]) -> Callable[P, AsyncGenerator[T, Any]]: ...
+    @overload
+    def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]: ...
+    def __call__(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Runs each call of a coroutine function under the lock, a generator until its end. Names can have the
+        function's parameters as fields, such as `invoice/{invoice_id}`."""
+        return _decorators.for_asyncio(function, self._wanted, partial(Lock, self._client))
 
-    def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
-        """Runs each call of a coroutine function under the lock."""
+    @property
+    def skip_if_held(self) -> _Skipping:
+        """A decorator like the lock itself, but the call returns `None` if the lock is held. It waits only with
+        `wait`."""
+        decorator = partial(_decorators.for_asyncio, wanted=self._wanted, lock=partial(_Attempt, self._client))
+        return cast("_Skipping", decorator)
 
-        @functools.wraps(function)
-        async def locked(*arguments: P.args, **named: P.kwargs) -> T:
-            async with self:
-                return await function(*arguments, **named)
 
-        return locked
+class _Attempt(_Manager):
+    """A lock whose block gets no grant if it is held."""
+
+    async def __aenter__(self) -> Grant | None:
+        grant = await self._enter_or_skip(_with.begin(self))
+        return grant._begin_work() if grant else None
+
+
+class Mutex(_Manager, _base.MutexBase[Grant]):
+    """A lock with the methods of the lock of `redis.asyncio`; see `Tenure.mutex`."""
+
+    async def __aenter__(self) -> Self:
+        (await self._enter(_with.begin(self)))._begin_work()
+        return self
+
+    async def acquire(
+        self,
+        blocking: bool | None = True,
+        timeout: Duration | None = -1,
+        *,
+        blocking_timeout: Duration | None = None,
+        sleep: float | None = None,  # noqa: ARG002
+    ) -> bool:
+        """Waits for the lock. False: it is still held after `timeout` or `blocking_timeout`, or else after the `wait`
+        of the mutex. `sleep` has no effect, because waiters do not poll."""
+        return await self._acquire_and_keep(blocking, timeout, blocking_timeout)
+
+    def release(self) -> Coroutine[Any, Any, None]:
+        """Gives it back. Raises `LockLostError` if it was lost, and `RuntimeError` if it was not acquired."""
+        return self._to_release()._leave(None)
+
+    async def owned(self) -> bool:
+        """Whether this task holds it."""
+        return self._is_owned_by_caller()
+
+    async def extend(self, additional_time: Duration, replace_ttl: bool = False) -> bool:
+        """Adds to the time that `at_most` has left, or replaces it. Raises `LockLostError` if it is lost."""
+        return self._extend(additional_time, replace_ttl)
+
+    async def reacquire(self) -> bool:
+        """Lets `at_most` begin again. Raises `LockLostError` if it is lost."""
+        return self._extend(None, True)
 
 
 class Election:
     """An election; see `Tenure.election`."""
 
-    def __init__(self, client: Client, name: str) -> None:
-        self._client, self.name = client, name
+    def __init__(self, client: Client, name: Name) -> None:
+        self._client, self.name = client, _arguments.name(name, "the name of an election")
 
-    def campaign(self, value: str, wait: float | None = None) -> Lock:
+    def campaign(self, value: str, wait: Duration | None = None) -> Lock:
         """The lock whose holder is the leader. It announces `value`, for example its address."""
-        return Lock(self._client, _base.wanted((self.name,), wait, note=value))
+        return Lock(self._client, _election.candidacy(self.name, value, wait))
+
+    async def lead(self, value: str, work: Callable[[Grant], Awaitable[T]]) -> T | None:
+        """Awaits `work` with the grant each time this program is elected. After a loss, which cancels the work, or an
+        outage it campaigns again.
+
+        Returns the result when `work` returns while it is still the leader, and `None` when the client is closed.
+        """
+        lock = self.campaign(value)
+
+        async def term() -> T:
+            async with lock as grant:
+                outcome: T = await _decorators.complete_async(work, work(grant))
+                return outcome
+
+        return await _election.lead(self._client, self.name, term)
 
     async def leader(self) -> Leader | None:
         """The leader now."""
@@ -165,12 +258,22 @@ class Operation(_base.OperationBase):
     """An operation on a resource. The end of `async with` commits it; an exception ends it as failed, with its text."""
 
     async def __aenter__(self) -> Self:
-        self._work = _Work(self._begun.held)
+        _base.begin_block(self._begun.entry, _with.begin(self))
+        self._work = _Work(self._begun.entry)
         return self
 
-    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
-        loss = self._begun.held.loss()
+    @exit_method
+    def __aexit__(
+        self, block: Block, kind: type[BaseException] | None, error: BaseException | None, trace: object
+    ) -> Coroutine[Any, Any, None]:
+        # Python drops this method before it awaits the result.
+        block.end()
+        return self._finish(error)
+
+    async def _finish(self, error: BaseException | None) -> None:
+        loss = self._begun.entry.loss()
         if self._work.end(error) and loss:
+            self._begun.entry.abandon()
             raise loss from error
         await _resources.finish(self._begun, error)
 
@@ -187,19 +290,19 @@ class Resources(_resources.ResourcesBase):
     """The resources of one kind; see `Tenure.resources`."""
 
     @contextlib.asynccontextmanager
-    async def create(self, id: str, value: Any, wait: float = 0.0) -> AsyncIterator[Operation]:
-        """Creates a resource. While another program works on it, waits so many seconds."""
+    async def create(self, id: Name, value: Any, wait: Duration | None = 0.0) -> AsyncIterator[Operation]:
+        """Creates a resource. While another program works on it, waits for so long."""
         async with Operation(await _resources.begin(self._client, self.kind, "create", id, value, wait)) as operation:
             yield operation
 
     @contextlib.asynccontextmanager
-    async def update(self, id: str, value: Any, wait: float = 0.0) -> AsyncIterator[Operation]:
+    async def update(self, id: Name, value: Any, wait: Duration | None = 0.0) -> AsyncIterator[Operation]:
         """Changes a resource."""
         async with Operation(await _resources.begin(self._client, self.kind, "update", id, value, wait)) as operation:
             yield operation
 
     @contextlib.asynccontextmanager
-    async def delete(self, id: str, wait: float = 0.0) -> AsyncIterator[Operation]:
+    async def delete(self, id: Name, wait: Duration | None = 0.0) -> AsyncIterator[Operation]:
         """Deletes a resource."""
         async with Operation(await _resources.begin(self._client, self.kind, "delete", id, None, wait)) as operation:
             yield operation
@@ -250,8 +353,10 @@ class Tenure:
     connects when it is first used.
 
     `url`: one server or several with commas, or a database. Without it, `TENURE_URL`, `client.toml` and the server of
-    this machine are tried, as by the command `tenure`. Locks live as long as the program, and `session_ttl` seconds
-    longer if it dies. While no server can be reached, requests are repeated for `retry` seconds (10).
+    this machine are tried, as by the command `tenure`. Locks live as long as the program, and `session_ttl` longer
+    if it dies. While no server can be reached, requests are repeated for `retry` (10 s).
+
+    Durations are seconds, a `timedelta`, or a string such as `"5s"`.
     """
 
     def __init__(
@@ -260,11 +365,11 @@ class Tenure:
         *,
         api_key: str | None = None,
         tls: ssl.SSLContext | None = None,
-        session_ttl: float = 30.0,
+        session_ttl: Duration = 30.0,
         note: str | None = None,
-        retry: float | None = None,
+        retry: Duration | None = None,
     ) -> None:
-        self._client = Client(url, api_key, tls, session_ttl, note, retry, is_async=True)
+        self._client = Client(Options.checked(url, api_key, tls, session_ttl, note, retry, is_async=True))
 
     async def __aenter__(self) -> Self:
         return self
@@ -274,60 +379,62 @@ class Tenure:
 
     def lock(
         self,
-        *names: str,
-        wait: float | None = None,
+        *names: Name,
+        wait: Duration | None = None,
         shared: bool = False,
         permits: int | None = None,
         weight: int = 1,
-        at_least: float = 0.0,
+        at_least: Duration = 0.0,
+        at_most: Duration | None = None,
+        reentrant: bool = False,
         note: str | None = None,
     ) -> Lock:
-        """A lock, or several of which all are acquired or none. `async with` acquires and releases it. It is not
-        reentrant.
+        """A lock, or several of which all are acquired or none. `async with` acquires and releases it.
 
-        `wait`: the longest time in seconds, `None` without limit. If no server responds, the call takes up to `retry`
-        seconds longer. `shared`: together with other shared holders.
-        `permits`: the size of a semaphore, of which `weight` are taken. `at_least`: no other client gets it for so
-        many seconds, even if it is released earlier. `note`: what others see.
+        `wait`: the longest time, `None` without limit. If no server responds, the call takes up to `retry` longer.
+        `shared`: together with other shared holders. `permits`: the size of a semaphore, of which `weight` are taken.
+        `at_least`: no other client gets it for so long, even if it is released earlier. `at_most`: it is lost after so
+        long, even if the work goes on. `reentrant`: inside a block that holds it, it shares that grant. `note`: what
+        others see.
         """
-        return Lock(self._client, _base.wanted(names, wait, shared, permits, weight, at_least, note))
+        kind = {"shared": shared, "permits": permits, "weight": weight, "reentrant": reentrant}
+        return Lock(
+            self._client, _wanted.checked(names, wait=wait, at_least=at_least, at_most=at_most, note=note, **kind)
+        )
 
-    def once(
-        self, name: str, *, every: float
-    ) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Awaitable[T | None]]]:
-        """A decorator: of all programs, one runs the function once per `every` seconds. The others get `None`.
+    def mutex(
+        self,
+        name: Name,
+        *,
+        wait: Duration | None = None,
+        at_most: Duration | None = None,
+        reentrant: bool = False,
+        note: str | None = None,
+    ) -> Mutex:
+        """The same lock for code that calls `acquire` and `release` on one object. The arguments are as for `lock`."""
+        return Mutex(self._client, _wanted.checked((name,), wait=wait, at_most=at_most, reentrant=reentrant, note=note))
+
+    def once(self, name: Name, *, every: Duration) -> _Skipping:
+        """A decorator: of all programs, one runs the function once per `every`. The others get `None`.
 
         The next run can begin after 90 % of `every`, because cron may start early. A run that fails or dies counts:
         `tenure break NAME --any --reason TEXT` permits another one.
         """
-        lock = Lock(self._client, _base.once(name, every))
+        return Lock(self._client, _wanted.once(name, every)).skip_if_held
 
-        def decorate(function: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T | None]]:
-            @functools.wraps(function)
-            async def run_once(*arguments: P.args, **named: P.kwargs) -> T | None:
-                grant = await lock.try_acquire()
-                if grant is None:
-                    return None
-                async with grant:
-                    return await function(*arguments, **named)
-
-            return run_once
-
-        return decorate
-
-    def election(self, name: str) -> Election:
+    def election(self, name: Name) -> Election:
         """An election: one program at a time is the leader."""
         return Election(self._client, name)
 
     async def resume(self, handle: str) -> Grant:
         """Takes over a lock that another process has handed over."""
-        return Grant(await _locks.resume(self._client, handle))
+        return Grant(await _base.resume(self._client, handle))
 
-    def table(self, name: str) -> Table:
+    def table(self, name: Name) -> Table:
         """A table of JSON."""
         return Table(self._client, name)
 
-    def resources(self, kind: str) -> Resources:
+    def resources(self, kind: Name) -> Resources:
         """Objects of another system, such as networks, that one program at a time works on."""
         return Resources(self._client, kind)
 
@@ -349,17 +456,17 @@ class Tenure:
         filters = {"kind": kind, "table": table, "topic": topic, "prefix": prefix}
         return Events(ChangeStream(self._client, after, filters, consumer))
 
-    async def publish(self, topic: str, value: Any) -> None:
+    async def publish(self, topic: Name, value: Any) -> None:
         """Sends a message to all who listen to the topic now."""
         await _base.publish(self._client, topic, value)
 
-    def subscribe(self, *topics: str) -> Events[Message]:
+    def subscribe(self, *topics: Name) -> Events[Message]:
         """Messages to these topics, from the beginning of `async with` or `async for` on."""
         return Events(MessageStream(self._client, topics))
 
-    async def why(self, name: str) -> dict[str, Any]:
+    async def why(self, name: Name) -> dict[str, Any]:
         """Who holds a lock, who waits for it, and who had it before."""
-        return await _election.view(self._client, name)
+        return await _locks.view(self._client, _arguments.name(name, "name"))
 
     async def call(self, method: str, path: str, body: Any = None, **headers: str) -> Any:
         """Calls any route of the HTTP API, such as `/v1/stats`, and returns its JSON."""
@@ -367,4 +474,4 @@ class Tenure:
 
     async def close(self) -> None:
         """Gives everything back. Happens at the end of the program, too."""
-        await asyncio.to_thread(self._client.close)
+        await result(LoopIo(), start_thread("tenure-close", self._client.close))

@@ -72,8 +72,8 @@ class ConflictError(RequestError):
 class LockLostError(TenureError):
     """The lock is no longer ours, and others may have it. Stop the work that depends on it.
 
-    `reason` is `expired`, `unreachable`, `broken`, `session_ended`, `released`, `handed_over`, `forked`, `closed` or
-    `unknown`. If an operator has ended it, `by` is the API key, and `why` the text that the operator gave.
+    `reason` is `expired`, `unreachable`, `broken`, `session_ended`, `released`, `handed_over`, `held_too_long`,
+    `forked`, `closed` or `unknown`. If an operator has ended it, `by` is the API key, and `why` the operator's reason.
     """
 
     def __init__(self, message: str, *, reason: str = "unknown", by: str | None = None, why: str | None = None) -> None:

@@ -25,10 +25,10 @@ from typing import Any, Self
 from tenure import _engine, _retry
 from tenure._clock import now
 from tenure._engine import Engine
-from tenure._grant import log
 from tenure._problems import lost
 from tenure._row_table import RowState, RowTable, RowUpdate, unfit
 from tenure._sql import Connect, Database, Part
+from tenure._ticket import log
 from tenure.errors import ConflictError, LockHeldError, LockLostError, OutcomeUnknownError, UnavailableError
 
 __all__ = ["LockedRow", "RowLocks", "Rows"]

@@ -20,7 +20,6 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from types import TracebackType
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 from urllib.parse import quote, unquote, unquote_to_bytes, urlunsplit
 
@@ -38,11 +37,17 @@ from tenure import (
     Tenure,
     TenureError,
     UnavailableError,
+    _process,
+    _with,
 )
+from tenure._base import OpenGrants
+from tenure._io import run
 from tenure._settings import seconds
+from tenure._with import Block, exit_method
 
 if TYPE_CHECKING:
     from oslo_utils import netutils
+    from typing_extensions import Self
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -94,9 +99,8 @@ class TenureLock(locking.Lock):
     def __init__(self, name: bytes, driver: TenureDriver) -> None:
         super().__init__(name)
         self._driver = driver
-        # Several if it is shared. Each with the thread that acquired it.
-        self._grants: list[tuple[int, Grant]] = []
-        self._changing = threading.Lock()
+        # Several if it is shared.
+        self._open: OpenGrants[Grant] = OpenGrants(Grant)
 
     def acquire(self, blocking: bool | float = True, shared: bool = False, timeout: float | None = None) -> bool:
         """Waits without limit, or for `blocking` or `timeout` seconds. False: others have the lock. Raises
@@ -104,44 +108,58 @@ class TenureLock(locking.Lock):
         blocking, timeout = utils.convert_blocking(blocking, timeout)
         wait = 0.0 if not blocking else None if timeout is None else max(timeout, 0.0)
         with _as_tooz():
+            lock = self._driver.client().lock(f"tooz/lock/{_text(self.name)}", wait=wait, shared=shared)
             try:
-                grant = self._driver.client().lock(f"tooz/lock/{_text(self.name)}", wait=wait, shared=shared).acquire()
+                new = run(self._open.acquire(lock._client, lock._wanted))
             except LockHeldError:
                 return False
-        thread = threading.get_ident()
-        with self._changing:
-            # What this thread has lost and never released.
-            self._grants = [held for held in self._grants if held[0] != thread or held[1].valid_for]
-            self._grants.append((thread, grant))
+        # What this thread has lost and never released.
+        for grant in self._open.all():
+            if grant is not new and not (grant.valid_for or grant._entry.block) and grant._entry.is_of_caller():
+                self._open.remove(grant)
         return True
 
     def release(self) -> bool:
         """Gives it back. False: it was not acquired, or it was lost."""
-        grant = self._take(is_own=True) or self._take(is_own=False)
+        grant = self._open.pop()
         with _as_tooz():
             return grant is not None and grant.release()
 
-    def __exit__(
-        self, exc_type: type[BaseException] | None, exc_val: BaseException | None, exc_tb: TracebackType | None
-    ) -> None:
-        if grant := self._take(is_own=True):
-            with _as_tooz():
-                grant.__exit__(exc_type, exc_val, exc_tb)
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        """The lock for `with`, with the arguments of `acquire`."""
+        return _WithArguments(self, args, kwargs)
 
-    def _take(self, is_own: bool) -> Grant | None:
-        """The last grant that this thread has acquired here, or any thread."""
-        thread = threading.get_ident()
-        with self._changing:
-            for held in reversed(self._grants):
-                if held[0] == thread or not is_own:
-                    self._grants.remove(held)
-                    return held[1]
-        return None
+    def __enter__(self, blocking: bool = True, shared: bool = False, timeout: int | None = None) -> Self:
+        return self._enter(_with.begin(self), blocking, shared, timeout)
+
+    def _enter(self, block: Block, *args: Any, **kwargs: Any) -> Self:
+        earlier = self._open.all()
+        try:
+            # It calls `acquire`, which users of tooz replace in their tests.
+            super().__enter__(*args, **kwargs)
+            if (grant := self._open.own()) and grant not in earlier:
+                self._open.tie(grant, block)
+            return self
+        except BaseException:
+            if (grant := self._open.own()) and grant not in earlier:
+                self._open.abandon(grant._entry)
+            raise
+
+    @exit_method
+    def __exit__(
+        self, block: Block, exc_type: type[BaseException] | None, exc_val: BaseException | None, exc_tb: object
+    ) -> None:
+        self._leave(block, exc_val)
+
+    def _leave(self, block: Block, error: BaseException | None) -> None:
+        if grant := self._open.pop(block):
+            with _as_tooz():
+                grant._leave(error)
 
     @property
     def acquired(self) -> bool:
         """Whether it is certainly ours. False as soon as it is lost."""
-        return any(grant.valid_for for _, grant in self._grants)
+        return any(grant.valid_for for grant in self._open.all())
 
     def is_still_owner(self) -> bool:
         """The same as `acquired`."""
@@ -160,6 +178,20 @@ class TenureLock(locking.Lock):
                 return False
             body = {"any": True, "reason": "break_() of tooz"}
             return bool(client.call("POST", f"/v1/locks/{quote(lock['name'], safe='')}/break", body)["broken"])
+
+
+class _WithArguments:
+    """Takes the place of tooz's proxy, which cannot tell the lock which block ends."""
+
+    def __init__(self, lock: TenureLock, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        self.lock, self.args, self.kwargs = lock, args, kwargs
+
+    def __enter__(self) -> TenureLock:
+        return self.lock._enter(_with.begin(self), *self.args, **self.kwargs)
+
+    @exit_method
+    def __exit__(self, block: Block, kind: object, error: BaseException | None, trace: object) -> None:
+        self.lock._leave(block, error)
 
 
 class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
@@ -194,7 +226,8 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
         # Lost together with the session, which also ends the membership in groups.
         self._presence: Grant | None = None
         self._capabilities: dict[bytes, coordination.Capabilities | None] = {}
-        self._joining = threading.Lock()
+        # Another thread can hold it during a fork, and a signal handler can leave a group.
+        self._joining = _process.PerProcess(threading.RLock)
         self._leaderships: dict[bytes, Grant] = {}
 
     def client(self) -> Tenure:
@@ -243,7 +276,7 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
         return HEARTBEAT_INTERVAL
 
     def _join_again(self) -> None:
-        with self._joining, _as_tooz():
+        with self._joining.get(), _as_tooz():
             if self._presence is None or self._presence.valid_for:
                 return
             presence = self._announce()
@@ -326,7 +359,7 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
     @_completed
     def leave_group(self, group_id: bytes) -> None:
         """Leaves a group."""
-        with self._joining:
+        with self._joining.get():
             self._joined_groups.discard(group_id)
             try:
                 self._table().delete(_member_key(group_id, self._member_id))

@@ -1,0 +1,265 @@
+"""Opens a session when it is needed, and keeps it alive until it is closed.
+
+A session has three threads. One sends keep-alives and releases, one receives events, and a timer reports losses. The
+timer never waits for the network, so it is on time while a server is silent.
+"""
+
+import contextlib
+import copy
+import logging
+import secrets
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+from urllib.parse import quote
+
+from tenure import _process, _retry, _self_wait
+from tenure._clock import now
+from tenure._exit import CLOSE_MAX
+from tenure._http import Request
+from tenure._io import run
+from tenure._session import Session
+from tenure._sync import Latch, start_thread
+from tenure._ticket import Cause, Ticket
+from tenure._transport import ANSWER_MAX, Transport, encode
+from tenure.errors import RequestError, TenureError, UnavailableError
+
+log = logging.getLogger("tenure")
+
+# Longest delay before the next attempt if a renewal is overdue, or a release has failed.
+OVERDUE_DELAY_MAX = 0.5
+# Rejections of a release that leave the lock held.
+_TEMPORARY = ("limit", "unauthenticated")
+
+# The sessions of all clients of this process, with the URL of each.
+_sessions = _process.PerProcess(dict[Session, str])
+
+
+class _Opening:
+    """The life of one session, or a failed attempt to open one."""
+
+    def __init__(self) -> None:
+        self.session: Latch[Session] = Latch()
+        self.is_over: Latch[None] = Latch()
+        self.has_thread = False
+        self.claims: list[object] = []
+        """Of the threads that were started for it. The first one runs it."""
+        self.successors: list[_Opening] = []
+        """The first one counts."""
+
+    def has_ended(self) -> bool:
+        return self.session.is_done() and (self.session.has_failed() or self.session.result().end.is_done())
+
+
+class Keeper:
+    """The sessions of one client in one process, one after the other."""
+
+    def __init__(self, transport: Transport, url: str, ttl: float, note: str) -> None:
+        self._transport, self._url, self._ttl, self._note = transport, url, ttl, note
+        self._opening = _Opening()
+        self.is_closed = False
+
+    def session(self) -> Latch[Session]:
+        """The session, once it is open."""
+        if self.is_closed:
+            raise closed()
+        opening = self._opening
+        while opening.has_ended():
+            opening.successors.append(_Opening())
+            opening = self._opening = opening.successors[0]
+        if not opening.has_thread:
+            try:
+                start_thread("tenure", partial(self._run, opening))
+            except RuntimeError as error:
+                raise UnavailableError(f"no thread for the session: {error}", is_final=True) from None
+            opening.has_thread = True
+        return opening.session
+
+    def close(self) -> Latch[None]:
+        """Ends the session, which frees everything in it. The latch is done when the server has answered."""
+        self.is_closed = True
+        opening = self._latest()
+        if opening.session.is_done() and not opening.session.has_failed():
+            opening.session.result().finish(Cause("closed"))
+        elif not (opening.has_thread or opening.claims):
+            opening.is_over.set(None)
+        return opening.is_over
+
+    def prepare_exit(self, is_in_use: Callable[[Ticket], bool]) -> None:
+        """The program ends, so it loses no lock. What other threads still use stays held until they have stopped."""
+        opening = self._latest()
+        if opening.session.is_done() and not opening.has_ended():
+            session = opening.session.result()
+            for ticket in list(session.tickets):
+                for entry in list(ticket.entries):
+                    entry.silence()
+                if ticket.lease and ticket.valid_for() and is_in_use(ticket):
+                    ticket.is_handed_over = True
+                    session.outlasting.append(ticket)
+
+    def _latest(self) -> _Opening:
+        opening = self._opening
+        while opening.successors:
+            opening = opening.successors[0]
+        return opening
+
+    def _run(self, opening: _Opening) -> None:
+        opening.claims.append(claim := object())
+        if opening.claims[0] is not claim:
+            return
+        try:
+            if session := self._open(opening):
+                self._keep(session)
+        finally:
+            if self.is_closed:
+                self._transport.close()
+            opening.is_over.set(None)
+
+    def _open(self, opening: _Opening) -> Session | None:
+        try:
+            sent, data = now(), encode({"ttl": self._ttl, "note": self._note})
+            session = Session(run(self._transport.call(Request("POST", "/v1/sessions", data))).json(), sent)
+            start_thread("tenure-timer", partial(self._watch_clock, session))
+        except BaseException as error:
+            # The traceback of this error will refer to the client, which could then never be collected.
+            opening.successors.append(_Opening())
+            self._opening = opening.successors[0]
+            opening.session.fail(copy.copy(error) if isinstance(error, TenureError) else error)
+            return None
+        # Keep-alives repeat the events.
+        with contextlib.suppress(RuntimeError):
+            start_thread("tenure-events", partial(self._listen, session))
+        opening.session.set(session)
+        if self.is_closed:
+            session.finish(Cause("closed"))
+        return session
+
+    def _keep(self, session: Session) -> None:
+        """Sends keep-alives and releases until the session ends."""
+        due, failures = now() + session.ttl / 3, 0
+        while not session.end.is_done():
+            if session.is_due or now() >= due:
+                session.is_due = False
+                sent = now()
+                try:
+                    self._keep_alive(session)
+                    due, failures = sent + session.ttl / 3, 0
+                except TenureError as error:
+                    failures += 1
+                    due = now() + _next_delay(session, failures, error)
+                    log.info("the session was not renewed: %s", error)
+            if self._send_releases(session, due):
+                session.keeper_wakeup.wait(due - now())
+            else:
+                session.end.wait(min(OVERDUE_DELAY_MAX, due - now()))
+        if session.end.result().reason == "closed":
+            self._end(session)
+        for ticket in list(session.tickets):
+            session.forget(ticket)
+
+    def _keep_alive(self, session: Session) -> None:
+        sent = now()
+        try:
+            answer = run(self._transport.send_now(session.keep_alive_request(), _timeout(session)))
+        except RequestError as error:
+            if error.code != "session_ended":
+                raise
+            session.finish(Cause.of(error.fields))
+        else:
+            session.record_keep_alive(answer.json(), sent)
+
+    def _send_releases(self, session: Session, until: float) -> bool:
+        """Releases what callers have given up. False: one has failed.
+
+        Thousands of tasks can be cancelled at once, which must not delay the next keep-alive.
+        """
+        while (ticket := session.next_release()) and not session.end.is_done() and now() < until:
+            try:
+                self._post(*ticket.release_request(), _timeout(session))
+            except TenureError as error:
+                if not isinstance(error, RequestError) or error.code in _TEMPORARY:
+                    return False
+            session.forget(ticket)
+        return True
+
+    def _end(self, session: Session) -> None:
+        until = now() + CLOSE_MAX / 2
+        for called in list(session.closing_callbacks):
+            called.wait(until - now())
+        # If a step fails, the locks expire with the session.
+        with contextlib.suppress(TenureError):
+            for ticket in session.outlasting:
+                self._outlast(ticket)
+            self._post(f"/v1/sessions/{session.id}/end", {"session": session.secret}, CLOSE_MAX)
+
+    def _outlast(self, ticket: Ticket) -> None:
+        """Moves a grant out of the session, for as long as the program waits for the end of that."""
+        body = {"lease": ticket.lease, "ttl": CLOSE_MAX, "request_id": secrets.token_hex(16)}
+        try:
+            self._post(f"/v1/locks/{quote(ticket.names[0], safe='')}/hand_over", body, CLOSE_MAX)
+        except RequestError as error:
+            # Its thread has released it meanwhile.
+            if error.code != "lost":
+                raise
+
+    def _post(self, path: str, body: Mapping[str, Any], timeout: float) -> None:
+        run(self._transport.send_now(Request("POST", path, encode(body)), timeout))
+
+    def _watch_clock(self, session: Session) -> None:
+        sessions = _sessions.get()
+        sessions[session] = self._url
+        while not session.end.is_done():
+            pause = session.check()
+            if not all(ticket.tokens for ticket in list(session.tickets)):
+                peers = [other for other, url in sessions.copy().items() if url == self._url]
+                _self_wait.warn((ticket for other in peers for ticket in list(other.tickets)), now())
+            session.timer_wakeup.wait(pause)
+        del sessions[session]
+
+    def _listen(self, session: Session) -> None:
+        """Receives losses and recalls at once."""
+        failures = 0
+        while not session.end.is_done():
+            with contextlib.suppress(TenureError, ValueError, KeyError):
+                path, secret = f"/v1/sessions/{session.id}/events", {"Tenure-Session": session.secret}
+                with contextlib.closing(run(self._transport.open(path, secret))) as events:
+                    if failures:
+                        _renew_now(session)
+                    failures = 0
+                    while event := run(events.next()):
+                        _record(session, event.name, event.json() if event.data else {})
+            failures += 1
+            # A server that stops: the next keep-alive moves the session to another one.
+            _renew_now(session)
+            session.end.wait(_retry.delay(failures, 0.0, _retry.dice()))
+
+
+def closed() -> UnavailableError:
+    """The error for a call that needs the session of a closed client."""
+    return UnavailableError("the client was closed", is_final=True)
+
+
+def _timeout(session: Session) -> float:
+    return min(session.ttl / 3, ANSWER_MAX)
+
+
+def _next_delay(session: Session, failures: int, error: TenureError) -> float:
+    """Short enough to renew in time, whatever the server asks for."""
+    retry_after = getattr(error, "retry_after", 0.0)
+    overdue_in = session.validity.until - session.ttl / 2 - now()
+    longest = min(max(overdue_in / 3, OVERDUE_DELAY_MAX), session.ttl / 6)
+    return min(_retry.delay(failures, retry_after, _retry.dice()), longest)
+
+
+def _renew_now(session: Session) -> None:
+    session.is_due = True
+    session.keeper_wakeup.set()
+
+
+def _record(session: Session, name: str, data: Mapping[str, Any]) -> None:
+    if name == "lost":
+        session.record([data], [])
+    elif name == "recalled":
+        session.record([], [data])
+    elif name == "ended":
+        session.finish(Cause.of(data))

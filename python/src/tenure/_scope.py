@@ -1,0 +1,91 @@
+"""Decides which blocks a request for a lock is nested in.
+
+Nested requests have one owner, by which the server finds deadlocks, and a reentrant one shares the outer grant. The
+thread alone does not tell: a pool runs the first half of a generator for one web request, and then for the next one,
+which has to wait.
+"""
+
+import asyncio
+import threading
+import weakref
+from contextvars import ContextVar
+from types import FrameType
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from tenure._with import is_generator, is_running
+
+if TYPE_CHECKING:
+    from tenure._ticket import Entry
+
+Runner: TypeAlias = "tuple[int, weakref.ref[asyncio.Task[Any]] | None]"
+"""A thread, and the task that it runs."""
+
+# How many of the scopes that a scope descends from it remembers.
+ANCESTORS_MAX = 8
+# Functions that enter a context manager for their caller.
+_ENTERING = ("__enter__", "__aenter__", "enter_context", "enter_async_context")
+
+
+class Scope:
+    """The requests of one thread or task in one context of `contextvars`."""
+
+    __slots__ = ("entries", "id", "lineage", "runner")
+
+    def __init__(self, runner: Runner, parent: "Scope | None") -> None:
+        self.runner = runner
+        self.id = object()
+        self.lineage: tuple[object, ...] = (self.id, *(parent.lineage[:ANCESTORS_MAX] if parent else ()))
+        """Its ID and those of the tasks that have started it, which may be waiting for it."""
+        self.entries: dict[Entry, FrameType | None] = {}
+        """What later requests can be nested in, each with the frame that has to be running for that."""
+
+    def add(self, entry: "Entry") -> None:
+        """Records a block, or a reentrant `acquire()`."""
+        frame = entry.block.frame if entry.block else None
+        if frame:
+            frame = _user_of(frame)
+            is_never_in_pool = self.runner[1] or self.runner[0] == threading.main_thread().ident
+            frame = None if is_never_in_pool and not is_generator(frame) else frame
+        self.entries[entry] = frame
+
+    def encloses(self, entry: "Entry") -> bool:
+        """Whether the caller is nested in one of its entries."""
+        frame = self.entries.get(entry)
+        return entry.is_open() and (frame is None or is_running(frame))
+
+    def innermost(self) -> "Entry | None":
+        """The last entry that the caller is nested in."""
+        try:
+            return next(filter(self.encloses, reversed(self.entries)), None)
+        except RuntimeError:
+            # One has ended on another thread.
+            return self.innermost()
+
+
+_scope: ContextVar[Scope | None] = ContextVar("tenure", default=None)
+
+
+def current() -> Scope:
+    """The scope of the caller."""
+    scope, now_running = _scope.get(), runner()
+    if scope is None or scope.runner != now_running:
+        scope = Scope(now_running, scope)
+        _scope.set(scope)
+    return scope
+
+
+def runner() -> Runner:
+    """The thread and the task of the caller."""
+    loop = asyncio._get_running_loop()
+    task = asyncio.current_task(loop) if loop else None
+    return threading.get_ident(), weakref.ref(task) if task else None
+
+
+def _user_of(frame: FrameType) -> FrameType:
+    """The frame whose code runs under the lock: that with the block, or the caller of a manager that wraps it."""
+    while caller := frame.f_back:
+        is_wrapper = frame.f_code.co_name in _ENTERING or (is_generator(frame) and caller.f_code.co_name in _ENTERING)
+        if not is_wrapper:
+            break
+        frame = caller
+    return frame

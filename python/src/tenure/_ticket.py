@@ -1,0 +1,314 @@
+"""What this process knows about its requests for locks. Three rules hold for all of them.
+
+1. A session belongs to one process (`_process.py`). In a forked child, each ticket of the parent is lost, and nothing
+   is sent for it.
+2. The body runs under the lock, or does not run. Whether a grant is valid follows from the clock each time it is asked.
+   No call returns an entry, no block begins and no decorated generator resumes without asking.
+3. Every grant has something that will release it. A ticket is in its session before its request is sent, and leaves it
+   when the server has confirmed its end. The session releases each ticket that no entry needs. An entry ends with its
+   `with` statement, on whichever thread that ends and wherever an exception arrives (`_with.py`).
+
+Threads and signal handlers change these objects without a mutex (`_sync.py`).
+"""
+
+import json
+import logging
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+
+from tenure import _process
+from tenure._callbacks import Callback, call_in_background
+from tenure._clock import now
+from tenure._problems import lost
+from tenure._scope import Scope, runner
+from tenure._sync import Latch
+from tenure._with import Block
+from tenure.errors import LockLostError, RequestError
+
+if TYPE_CHECKING:
+    from tenure._client import Client
+    from tenure._session import Session
+    from tenure._wanted import Wanted
+
+log = logging.getLogger("tenure")
+
+# Longest part of the time of validity that is left for stopping the work.
+STOPPING_MAX = 0.2
+# A recall that ends earlier than the last one, by more than messages are late, is a new one.
+RECALL_LATE_MAX = 1.0
+
+
+def valid_until(sent: float, valid_for: float, since_request: float = 0.0) -> float:
+    """When work under a lock must have stopped.
+
+    It counts from when the request was *sent*, so that time on the network never makes it longer, and ends a little
+    before the time of the server. `since_request`: how long the server held the request; clocks differ by up to 1 %.
+    """
+    return sent + 0.99 * since_request + valid_for - min(valid_for / 50, STOPPING_MAX)
+
+
+@dataclass(frozen=True)
+class Recall:
+    """An operator asks the holder to release the lock."""
+
+    within: float
+    """How many seconds the holder has."""
+    reason: str
+    by: str | None = None
+    """The API key of the operator."""
+
+
+class Cause(NamedTuple):
+    """Why a grant or a session has ended; the fields of `LockLostError`."""
+
+    reason: str
+    by: str | None = None
+    why: str | None = None
+
+    @classmethod
+    def of(cls, fields: Mapping[str, Any]) -> "Cause":
+        """From an event or an error of the server."""
+        return cls(str(fields.get("reason", "unknown")), fields.get("by"), fields.get("why"))
+
+
+class Validity:
+    """How long everything in a session is certainly valid. Extended by its renewals."""
+
+    __slots__ = ("successors", "until")
+
+    def __init__(self, until: float) -> None:
+        self.until = until
+        self.successors: list[Validity] = []
+        """For the grants after it was over. The first one counts."""
+
+
+class Ticket:
+    """What one request waits for or holds: locks, or an operation on a resource."""
+
+    def __init__(self, client: "Client", session: "Session", names: Sequence[str], entry: "Entry") -> None:
+        # With the client, which closes when nothing refers to it any more.
+        self.client, self.session, self.names = client, session, names
+        self.name = client.short(names[0].lstrip("\0"))
+        self.request_id = session.next_request_id()
+        self.wanted: Wanted | None = None
+        self.owner = ""
+        self.entries = {entry: None}
+        """Several if it was entered again."""
+        self.since = now()
+        """When it was requested, and later when it was granted."""
+        self.may_exist = False
+        """Whether the server may have the request, although the last attempt was rejected."""
+        self.tokens: Mapping[str, int] = {}
+        """Empty until it is granted."""
+        self.lease = ""
+        self.undo: tuple[str, Mapping[str, Any]] | None = None
+        """Path and body of the request that ends it, if that is no release."""
+        self.deadline = math.inf
+        """The end of the longest holding time."""
+        self.is_handed_over = False
+        """Whether this program has asked for the hand-over that the server reports as a loss."""
+        self.was_reported = False
+        """Whether the log says that this process waits for it."""
+        self.recall: Recall | None = None
+        self._recalled_until = 0.0
+        self._validity = session.validity
+        self._losses: list[Cause] = []
+        entry.ticket = self
+        # The last ticket of the entry may have been lost before the caller got it.
+        if entry.is_over.is_done():
+            entry.is_over = Latch()
+        session.register(self)
+
+    def grant(self, tokens: Mapping[str, int], lease: str, at_most: float | None = None) -> None:
+        """Records the grant. It is valid as long as the session is now, and as each renewal in time makes it."""
+        self._validity, self.since, self.lease = self.session.validity, now(), lease
+        if at_most is not None:
+            self.deadline = self.since + at_most
+        self.tokens = tokens
+        self.session.record_grant(self)
+
+    def valid_for(self) -> float:
+        """Seconds that it is certainly ours."""
+        if self._losses or self.session.process is not _process.current():
+            return 0.0
+        return max(min(self._validity.until, self.deadline) - now(), 0.0)
+
+    def cause_of_loss(self) -> Cause | None:
+        """Why it is no longer ours, if it is not."""
+        if self.valid_for():
+            return None
+        if self.session.process is not _process.current():
+            return Cause("forked")
+        if self._losses:
+            return self._losses[0]
+        return Cause("held_too_long" if self.deadline <= self._validity.until else "unreachable")
+
+    def lose(self, cause: Cause) -> None:
+        """Records that it is lost, and notifies its entries. Only the first cause counts."""
+        if cause.reason == "handed_over" and self.is_handed_over:
+            self.end("handed_over")
+            return
+        # A copy, so that only one caller finds its own first.
+        self._losses.append(own := Cause(*cause))
+        if self._losses[0] is not own:
+            del self._losses[1:]
+        elif self.entries and cause.reason != "closed":
+            log.warning("%s", lost(self.name, *cause))
+        for entry in list(self.entries):
+            entry.notify_of_loss()
+
+    def end(self, reason: Literal["released", "handed_over"]) -> None:
+        """Records that the server has ended it, as this program has asked."""
+        for entry in list(self.entries):
+            entry.end(reason)
+        self.session.forget(self)
+
+    def is_needed(self) -> bool:
+        """Whether the server has to keep it. After a loss it may still do so, which protects a block that runs on."""
+        entries = [entry for entry in list(self.entries) if entry.is_open()]
+        if self._losses:
+            return self.deadline > now() and any(entry.block for entry in entries)
+        return bool(entries)
+
+    def release_request(self) -> tuple[str, Mapping[str, Any]]:
+        """Path and body of the request that ends it in any state."""
+        if self.undo:
+            return self.undo
+        if self.lease:
+            return "/v1/release", {"lease": self.lease}
+        return "/v1/release", {"names": self.names, "request_id": self.request_id, "session": self.session.secret}
+
+    def record_recall(self, recall: Recall) -> None:
+        """Records that an operator asks for it."""
+        until = now() + recall.within
+        is_known = self.recall and (self.recall.reason, self.recall.by) == (recall.reason, recall.by)
+        # Each keep-alive repeats it, with what is left of the time.
+        if is_known and until > self._recalled_until - RECALL_LATE_MAX:
+            return
+        self.recall, self._recalled_until = recall, until
+        log.warning("the lock %s is recalled within %g s: %s", self.name, recall.within, recall.reason)
+        for entry in list(self.entries):
+            entry.notify_of_recall(recall)
+
+
+class Entry:
+    """One `with` block or one `acquire()`: the part of a ticket that the caller ends."""
+
+    ticket: Ticket
+
+    def __init__(self, scope: Scope, block: Block | None = None) -> None:
+        self.scope, self.block = scope, block
+        self.is_over: Latch[None] = Latch()
+        """Done when it is lost or has ended."""
+        self._ends: list[Cause] = []
+        self._on_lost: list[Callback[LockLostError]] = []
+        self._on_recalled: dict[Callback[Recall], Recall | None] = {}
+
+    def is_open(self) -> bool:
+        """Whether the caller has not ended it. It can be lost."""
+        block = self.block
+        return not (self._ends or (block and block.is_abandoned()))
+
+    def is_of_caller(self) -> bool:
+        """Whether this thread or task has made it."""
+        return self.scope.runner == runner()
+
+    def valid_for(self) -> float:
+        """Seconds that the lock is certainly ours."""
+        return 0.0 if self._ends else self.ticket.valid_for()
+
+    def loss(self) -> LockLostError | None:
+        """Why the lock is no longer ours, if it is not. A new exception each time, because each one that is raised
+        keeps its traceback."""
+        cause = self._ends[0] if self._ends else self.ticket.cause_of_loss()
+        return lost(self.ticket.name, *cause) if cause else None
+
+    def loss_before_end(self) -> LockLostError | None:
+        """The loss, if the lock was lost when the caller released it."""
+        return None if self._ends[0].reason == "released" else self.loss()
+
+    def end(self, reason: Literal["released", "handed_over"] = "released") -> bool:
+        """Records that the caller is done. False: that was recorded before."""
+        ticket = getattr(self, "ticket", None)
+        cause = ticket.cause_of_loss() if ticket and ticket.tokens else None
+        self._ends.append(own := Cause(*cause) if cause else Cause(reason))
+        del self._ends[1:]
+        self.scope.entries.pop(self, None)
+        if ticket:
+            ticket.entries.pop(self, None)
+        self.silence()
+        self.is_over.set(None)
+        return self._ends[0] is own
+
+    def abandon(self) -> None:
+        """Ends it in any state, and leaves the release to the session. Never blocks."""
+        self.end()
+        ticket = getattr(self, "ticket", None)
+        if ticket and not ticket.is_needed():
+            ticket.session.release_later(ticket)
+        if self.block:
+            self.block.end()
+
+    def silence(self) -> None:
+        """Removes its callbacks."""
+        self._on_lost.clear()
+        self._on_recalled.clear()
+
+    def on_lost(self, callback: Callback[LockLostError]) -> None:
+        """Calls it once when the lock is lost; at once, on this thread, if it is."""
+        self._on_lost.append(callback)
+        if self._ends:
+            self.silence()
+        elif (loss := self.loss()) and self._claim(callback):
+            callback(loss)
+
+    def notify_of_loss(self) -> None:
+        """Starts the callbacks that have not been called."""
+        is_over = self.is_over
+        if not (self.ticket.tokens and (loss := self.loss())):
+            return
+        is_over.set(None)
+        if callbacks := [callback for callback in list(self._on_lost) if self._claim(callback)]:
+            called = call_in_background(callbacks, loss)
+            if loss.reason == "closed":
+                self.ticket.session.closing_callbacks.append(called)
+
+    def _claim(self, callback: Callback[LockLostError]) -> bool:
+        """True for one caller."""
+        try:
+            self._on_lost.remove(callback)
+        except ValueError:
+            return False
+        return True
+
+    def on_recalled(self, callback: Callback[Recall]) -> None:
+        """Calls it when an operator asks for the lock; at once, on this thread, if one has."""
+        self._on_recalled[callback] = None
+        if (recall := self.ticket.recall) and self._is_new_for(callback, recall):
+            callback(recall)
+
+    def notify_of_recall(self, recall: Recall) -> None:
+        """Starts the callbacks that do not know of it."""
+        if callbacks := [callback for callback in list(self._on_recalled) if self._is_new_for(callback, recall)]:
+            call_in_background(callbacks, recall)
+
+    def _is_new_for(self, callback: Callback[Recall], recall: Recall) -> bool:
+        known, self._on_recalled[callback] = self._on_recalled.get(callback), recall
+        return known is not recall
+
+
+def write_handle(name: str, tokens: Mapping[str, int], lease: str) -> str:
+    """A grant on its way to another process. Clients in Rust read the same text."""
+    return json.dumps({"name": name, "tokens": tokens, "lease": lease}, separators=(",", ":"))
+
+
+def read_handle(handle: str) -> tuple[str, dict[str, int], str]:
+    """Name, tokens and lease of a handle."""
+    try:
+        content = json.loads(handle)
+        tokens = {str(name): int(token) for name, token in content["tokens"].items()}
+        return str(content["name"]), tokens, str(content["lease"])
+    except (ValueError, KeyError, TypeError, AttributeError):
+        raise RequestError("handle is not what hand_over() has returned", code="bad_request") from None

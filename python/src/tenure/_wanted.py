@@ -1,0 +1,101 @@
+"""A request for locks as the caller has described it."""
+
+import math
+from dataclasses import dataclass, replace
+
+from tenure import _arguments
+from tenure._transport import quoted
+
+# The limit of the server.
+NAMES_MAX = 256
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """What is asked for. Durations are seconds."""
+
+    names: tuple[str, ...]
+    wait: float | None = None
+    """`None`: without limit."""
+    shared: bool = False
+    permits: int | None = None
+    """The size of a semaphore."""
+    weight: int = 1
+    at_least: float = 0.0
+    at_most: float | None = None
+    reentrant: bool = False
+    note: str | None = None
+
+    def label(self) -> str:
+        """The locks, for messages."""
+        return ", ".join(self.names)
+
+    def waiting(self, wait: float | None) -> "Wanted":
+        """The same with another time to wait."""
+        return replace(self, wait=wait)
+
+    def covers(self, inner: "Wanted") -> bool:
+        """Whether its grant permits everything that one of `inner` does."""
+        is_exclusive = not self.shared and self.permits is None
+        same_kind = (self.shared, self.permits) == (inner.shared, inner.permits) and self.weight >= inner.weight
+        return (same_kind or (is_exclusive and inner.shared)) and set(inner.names) <= set(self.names)
+
+    def fields(self, names: list[str], default_note: str) -> str:
+        """The fields of the request that do not depend on the session, as JSON without braces."""
+        kind = ',"mode":"shared"' if self.shared else ""
+        if self.permits is not None:
+            kind = f',"permits":{self.permits},"weight":{self.weight}'
+        locks = [f'"name":{quoted(name)}{kind}' for name in names]
+        fields = locks[0] if len(locks) == 1 else f'"locks":[{{{"},{".join(locks)}}}]'
+        if self.at_least:
+            fields += f',"at_least":{self.at_least}'
+        return f'{fields},"note":{quoted(default_note if self.note is None else self.note)}'
+
+
+def checked(
+    names: tuple[object, ...],
+    *,
+    wait: object = None,
+    shared: object = False,
+    permits: object = None,
+    weight: object = 1,
+    at_least: object = 0.0,
+    at_most: object = None,
+    reentrant: object = False,
+    note: object = None,
+) -> Wanted:
+    """A request from the arguments of a public call. Mistakes are reported here, where the caller made them."""
+    wanted = Wanted(
+        checked_names(names),
+        _arguments.wait(wait),
+        bool(shared),
+        None if permits is None else _arguments.count(permits, "permits"),
+        _arguments.count(weight, "weight"),
+        _arguments.seconds(at_least, "at_least"),
+        None if at_most is None else _arguments.seconds(at_most, "at_most", _arguments.TTL_MIN, math.inf),
+        bool(reentrant),
+        None if note is None else _arguments.line(note, "note"),
+    )
+    if wanted.shared and wanted.permits is not None:
+        raise _arguments.invalid("a semaphore (permits) cannot be shared")
+    if wanted.weight > (wanted.permits or 1):
+        raise _arguments.invalid(f"weight={wanted.weight} needs permits={wanted.weight} or more")
+    return wanted
+
+
+def checked_names(names: tuple[object, ...]) -> tuple[str, ...]:
+    """The names of one request."""
+    if not names:
+        raise TypeError("lock() needs at least one name")
+    converted = tuple([_arguments.name(name, "the name of a lock") for name in names])
+    if len(converted) > NAMES_MAX:
+        raise _arguments.invalid(f"lock() accepts at most {NAMES_MAX} names, not {len(converted)}")
+    if len(converted) > 1 and len(set(converted)) < len(converted):
+        raise _arguments.invalid("a lock is named twice")
+    return converted
+
+
+def once(name: object, every: object) -> Wanted:
+    """The lock of a job that runs once per interval. The next run is possible after nine tenths of it, so that the
+    jitter of a timer does not skip one."""
+    return checked((name,), wait=0.0, at_least=0.9 * _arguments.seconds(every, "every", least=0.001))

@@ -1,0 +1,125 @@
+"""Tells a context manager which `with` block ends, and when one has ended without a complete `__exit__`.
+
+A manager that threads share cannot tell its blocks apart by thread, because frameworks resume generators on any thread
+or task. And an exception of a signal handler can arrive before the first line of `__exit__`, which no `try` covers.
+
+Python looks up `__exit__` before it calls `__enter__`, and keeps the result exactly as long as the block runs.
+`exit_method` returns a new object for each lookup. That object identifies the block, and a weak reference to it shows
+the end of the block.
+"""
+
+import functools
+import inspect
+import opcode
+import sys
+import threading
+import weakref
+from collections.abc import Callable
+from types import FrameType
+from typing import Any, Concatenate, ParamSpec, TypeVar, cast
+
+M = TypeVar("M")
+P = ParamSpec("P")
+R = TypeVar("R")
+
+# The instructions that look up `__exit__` for a `with` statement, in Python 3.10 to 3.14.
+_WITH = {
+    opcode.opmap[name]
+    for name in ("SETUP_WITH", "BEFORE_WITH", "BEFORE_ASYNC_WITH", "LOAD_SPECIAL")
+    if name in opcode.opmap
+}
+
+# Has the `block` of this thread from the lookup of `__exit__` to the call of `__enter__`.
+_looked_up = threading.local()
+
+
+class Block:
+    """One use of a context manager."""
+
+    __slots__ = ("_exit", "_is_abandoned", "_manager_id", "_on_abandoned", "frame", "has_begun", "is_statement")
+
+    def __init__(self) -> None:
+        self.frame: FrameType | None = None
+        """The caller of `__enter__`, until the end."""
+        self.has_begun = False
+        """False in `__exit__`: the caller has looked it up after `__enter__`, so the block is unknown."""
+        self.is_statement = False
+        """Whether it is a `with` statement. Other code, such as `ExitStack`, may drop `__exit__` and still go on."""
+        self._exit: weakref.ref[Any] | None = None
+        self._manager_id: int | None = None
+        self._on_abandoned: Callable[[], object] | None = None
+        self._is_abandoned = False
+
+    def watch(self, on_abandoned: Callable[[], object]) -> None:
+        """Calls a function, which must not block, if the statement is over before `end` was called."""
+        if self.is_statement and self._exit:
+            self._on_abandoned = on_abandoned
+            self._exit = weakref.ref(self._exit(), self._exit_dropped)
+
+    def is_abandoned(self) -> bool:
+        """Whether the statement is over without `end`. Also true if the function of `watch` was interrupted."""
+        frame, reference = self.frame, self._exit
+        if not (self.is_statement and frame and reference):
+            return False
+        return self._is_abandoned or (reference() is None and not is_generator(frame))
+
+    def end(self) -> None:
+        """Records that `__exit__` has done its work, or that `__enter__` has failed."""
+        self._exit = self._on_abandoned = self.frame = None
+
+    def _exit_dropped(self, _: object) -> None:
+        frame, on_abandoned = self.frame, self._on_abandoned
+        # The garbage collector clears the reference of a suspended generator before it lets the generator finish.
+        if frame and on_abandoned and (not is_generator(frame) or is_running(frame)):
+            self._is_abandoned = True
+            on_abandoned()
+
+
+def exit_method(method: Callable[Concatenate[M, Block, P], R]) -> Callable[Concatenate[M, P], R]:
+    """A decorator for `__exit__` and `__aexit__`, which get the block as their first argument."""
+    return cast("Callable[Concatenate[M, P], R]", _ExitMethod(method))
+
+
+class _ExitMethod:
+    def __init__(self, method: Callable[..., Any]) -> None:
+        self._method = method
+
+    def __get__(self, manager: object, _: object = None) -> Callable[..., Any]:
+        block, method = Block(), self._method
+        if manager is None:
+            # `ExitStack` looks it up in the class.
+            def bound(manager: object, *error: object) -> Any:
+                return method(manager, block, *error)
+        else:
+            # No frame refers to a `partial`, so no traceback keeps it alive.
+            bound = functools.partial(method, manager, block)
+            caller = sys._getframe(1)
+            block.is_statement = caller.f_code.co_code[caller.f_lasti] in _WITH
+            block._manager_id = id(manager)
+        block._exit = weakref.ref(bound)
+        _looked_up.block = block
+        return bound
+
+
+def begin(manager: object) -> Block:
+    """The block that begins. `__enter__` calls this itself, before anything that can wait."""
+    block: Block | None = _looked_up.__dict__.pop("block", None)
+    if not (block and block._exit and block._exit() and block._manager_id in (None, id(manager))):
+        block = Block()
+    # A task can begin with `__aenter__`.
+    entering = sys._getframe(1)
+    block.frame, block.has_begun = entering.f_back or entering, True
+    return block
+
+
+def is_generator(frame: FrameType) -> bool:
+    """Whether other threads and tasks can resume the frame."""
+    return bool(frame.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR))
+
+
+def is_running(frame: FrameType) -> bool:
+    """Whether the frame is one of the callers of this function."""
+    caller: FrameType | None = sys._getframe(1)
+    while caller and caller is not frame:
+        caller = caller.f_back
+    return caller is not None
