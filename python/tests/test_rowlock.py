@@ -22,10 +22,10 @@ from conftest import SOON, program
 from databases import MariaDb, Postgres
 
 import tenure
-from tenure._row_table import RowTable, RowUpdate
-from tenure._sql import Dialect, render
-from tenure._sql import _driver as driver_of
 from tenure.rowlock import RowLocks
+from tenure.rowlock._sql import Dialect, render
+from tenure.rowlock._sql import _driver as driver_of
+from tenure.rowlock._table import RowTable, RowUpdate
 
 CRATE = Path(__file__).parents[2] / "crates/rowlock/src"
 

@@ -22,14 +22,15 @@ import weakref
 from collections.abc import Iterator, Mapping
 from typing import Any, Self
 
-from tenure import _engine, _retry
+from tenure import _retry
 from tenure._clock import now
-from tenure._engine import Engine
-from tenure._problems import lost
-from tenure._row_table import RowState, RowTable, RowUpdate, unfit
-from tenure._sql import Connect, Database, Part
 from tenure._ticket import log
+from tenure._problems import lost
 from tenure.errors import ConflictError, LockHeldError, LockLostError, OutcomeUnknownError, UnavailableError
+from tenure.rowlock import _engine
+from tenure.rowlock._engine import Engine
+from tenure.rowlock._sql import Connect, Database, Part
+from tenure.rowlock._table import RowState, RowTable, RowUpdate, unfit
 
 __all__ = ["LockedRow", "RowLocks", "Rows"]
 

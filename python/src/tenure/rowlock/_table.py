@@ -9,8 +9,8 @@ from enum import Enum
 from typing import Any
 from uuid import UUID
 
-from tenure._sql import Database, Dialect, Part, Value, quoted, quoted_path
 from tenure.errors import RequestError
+from tenure.rowlock._sql import Database, Dialect, Part, Value, quoted, quoted_path
 
 ENGINE_ID = "engine_id"
 ATOMIC_KEY = "atomic_key"

@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from uuid import uuid4
 
 from tenure._clock import now
-from tenure._row_table import columns_of
-from tenure._sql import Connect, Database, Part, Value
 from tenure._ticket import log
 from tenure.errors import OutcomeUnknownError, UnavailableError
+from tenure.rowlock._sql import Connect, Database, Part, Value
+from tenure.rowlock._table import columns_of
 
 # How long a dead engine stays in the registry, in seconds. Its rows were recovered long before.
 DEAD_KEPT = 30 * 24 * 3600
