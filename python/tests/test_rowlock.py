@@ -5,7 +5,6 @@ import functools
 import importlib
 import itertools
 import json
-import os
 import re
 import signal
 import sqlite3
@@ -28,6 +27,7 @@ from tenure.rowlock._sql import _driver as driver_of
 from tenure.rowlock._table import RowTable, RowUpdate
 
 CRATE = Path(__file__).parents[2] / "crates/rowlock/src"
+SQLALCHEMY = {"sqlite3": "sqlite", "psycopg": "postgresql+psycopg", "pymysql": "mysql+pymysql"}
 
 
 class Sqlite:
@@ -313,25 +313,68 @@ def test_rust_and_python_see_the_same_locks(heat: Heat, others: RowLocks, holder
     others.table("resource").lock(42, token=2).release()
 
 
-def test_forked_process_begins_without_locks(heat: Heat, locks: RowLocks) -> None:
-    with locks.table("resource").lock(42) as row:
-        child = os.fork()
-        if not child:
-            # Any exception must end the child here, and not go on with the tests.
-            status = 1
-            try:
-                with contextlib.suppress(tenure.LockLostError):
-                    row.release()
-                    os._exit(2)
-                with contextlib.suppress(tenure.LockHeldError):
-                    locks.table("resource").lock(42)
-                    os._exit(3)
-                locks.table("resource").lock(17).release()
-                status = 0
-            finally:
-                os._exit(status)
-        assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-        row.write({"status": "MINE"})
+# Forks while it holds a row. The child ends normally, so that its handlers and finalizers run.
+FORKING = """
+import ctypes, gc, os, sys, sqlalchemy, {module}
+from tenure.errors import LockHeldError, LockLostError
+from tenure.rowlock import RowLocks, _engine
+
+# After a fork from C, Python itself can hang if another thread was waiting for the GIL.
+_engine.GLANCE_MAX = 3600
+
+class Connection:
+    '''Reports each use in another process. As with some drivers, its finalizer is a use.'''
+    def __init__(self):
+        self.inner, self.owner = {module}.connect(**{arguments}), os.getpid()
+    def __getattr__(self, name):
+        self.__del__()
+        return self.inner if name == "driver_connection" else getattr(self.inner, name)
+    def __del__(self, getpid=os.getpid, write=os.write):
+        if getpid() != self.owner:
+            write(1, b"a connection of the parent was used")
+
+pool = sqlalchemy.create_engine("{kind}://", creator=lambda: {module}.connect(**{arguments}))
+sqlalchemy.event.listen(pool, "connect", lambda _, record: record.info.update(owner=os.getpid()))
+sqlalchemy.event.listen(pool, "checkout", lambda _, record, __: record.info["owner"] == os.getpid() or print("pooled"))
+pool.raw_connection().close()
+locks = RowLocks({connect}, ttl=3600)
+# There is a connection and no engine yet, so no thread keeps the connection from the exit of this child.
+list(locks.table("resource").claim())
+if not {fork}():
+    sys.exit()
+assert os.wait()[1] == 0
+row, parent = locks.table("resource").lock(42), locks.engine_id
+if not {fork}():
+    assert row.valid_for == 0
+    for use in (row.check, row.release, row.__enter__):
+        try:
+            use()
+        except LockLostError as error:
+            print(error.reason)
+    try:
+        locks.table("resource").lock(42)
+    except LockHeldError:
+        print("held")
+    locks.table("resource").lock(17).release()
+    assert locks.engine_id != parent
+    del row, locks
+    gc.collect()
+    sys.exit()
+assert os.wait()[1] == 0
+with row:
+    row.write({{"status": "MINE"}})
+    assert locks.engine_id == parent
+"""
+
+
+@pytest.mark.parametrize("fork", ["os.fork", "ctypes.PyDLL(None).fork"])
+@pytest.mark.parametrize("connect", ["Connection", "pool.raw_connection"])
+def test_forked_process_uses_nothing_of_its_parent(heat: Heat, fork: str, connect: str) -> None:
+    kind = SQLALCHEMY[heat.driver]
+    script = FORKING.format(module=heat.driver, arguments=heat.arguments, kind=kind, fork=fork, connect=connect)
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", script]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=SOON, check=False)
+    assert (done.stdout.split(), done.stderr) == (["forked", "forked", "forked", "held"], "")
     assert heat.row() == ("MINE", None, 3)
 
 
@@ -377,8 +420,7 @@ def test_value_that_the_database_rejects_leaves_the_row_free(heat: Heat, locks: 
 
 
 def test_connections_of_sqlalchemy_work(heat: Heat) -> None:
-    kinds = {"sqlite3": "sqlite", "psycopg": "postgresql+psycopg", "pymysql": "mysql+pymysql"}
-    engine = sqlalchemy.create_engine(f"{kinds[heat.driver]}://", creator=heat.connect)
+    engine = sqlalchemy.create_engine(f"{SQLALCHEMY[heat.driver]}://", creator=heat.connect)
     with RowLocks(engine.raw_connection) as locks, locks.table("resource").lock(42) as row:
         assert row.token == 1
     engine.dispose()

@@ -11,60 +11,71 @@
 in Python exclude each other.
 """
 
-import atexit
 import contextlib
+import dis
+import logging
 import math
-import os
-import random
-import threading
+import sys
 import time
 import weakref
 from collections.abc import Iterator, Mapping
-from typing import Any, Self
+from functools import partial
+from numbers import Integral
+from types import FrameType
+from typing import TYPE_CHECKING, Any, NoReturn
+from uuid import UUID
 
-from tenure import _retry
+from tenure import _arguments, _exit, _retry, _with
+from tenure._arguments import Duration
 from tenure._clock import now
-from tenure._ticket import log
-from tenure._problems import lost
-from tenure.errors import ConflictError, LockHeldError, LockLostError, OutcomeUnknownError, UnavailableError
-from tenure.rowlock import _engine
-from tenure.rowlock._engine import Engine
-from tenure.rowlock._sql import Connect, Database, Part
-from tenure.rowlock._table import RowState, RowTable, RowUpdate, unfit
+from tenure._process import PerProcess
+from tenure.errors import ConflictError, LockHeldError, LockLostError
+from tenure.rowlock import _background, _engine
+from tenure.rowlock._hold import Hold, Request
+from tenure.rowlock._local import Local, Settings
+from tenure.rowlock._sql import Connect
+from tenure.rowlock._table import RowState, RowTable
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 __all__ = ["LockedRow", "RowLocks", "Rows"]
 
-# Attempts on a row that other programs keep writing.
-ATTEMPTS_MAX = 8
+log = logging.getLogger("tenure")
+
 # Delay between two attempts to lock a row that others have. It grows from the first to the second.
 POLL_DELAY_MIN = 0.01
 POLL_DELAY_MAX = 1.0
-# How long a program waits at its end for the database.
-CLOSE_MAX = 2.0
-
-_open_locks: "weakref.WeakSet[RowLocks]" = weakref.WeakSet()
+# The largest BIGINT.
+TOKEN_MAX = 2**63 - 1
 
 
 class RowLocks:
     """The rows of one database. Make one for a program: it connects when it is first used.
 
     `connect`: a function that returns a new connection of any driver with the DB-API 2.0, such as `raw_connection` of
-    SQLAlchemy's engines. `ttl`: when this process dies, others can take over its rows after so many seconds. `note`:
-    what others see. While the database cannot be reached, statements are repeated for `retry` seconds.
+    SQLAlchemy's engines. It is called on other threads. `ttl`: when this process dies, others can take over its rows
+    after so long. `note`: what others see. While the database cannot be reached, statements are repeated for `retry`.
     """
 
-    def __init__(self, connect: Connect, *, ttl: float = 15.0, note: str | None = None, retry: float = 10.0) -> None:
-        if not ttl >= 0.1:
-            raise ValueError("ttl is a number of seconds, at least 0.1")
-        self._connect, self._ttl, self._note, self._retry = connect, ttl, note, retry
-        self._database = Database(connect, retry)
-        self._engine: Engine | None = None
-        self._tables: dict[tuple[str, str], RowTable] = {}
-        self._is_closed = False
-        self._lock = threading.Lock()
-        _open_locks.add(self)
+    def __init__(
+        self, connect: Connect, *, ttl: Duration = 15.0, note: str | None = None, retry: Duration = 10.0
+    ) -> None:
+        if not callable(connect):
+            raise TypeError(f"connect must be a function that returns a connection, not {type(connect).__name__}")
+        retry = _arguments.seconds(retry, "retry", most=math.inf)
+        self.__setstate__(Settings(connect, _arguments.ttl(ttl, "ttl"), _note(note), retry))
 
-    def __enter__(self) -> Self:
+    def __getstate__(self) -> Settings:
+        return self._settings
+
+    def __setstate__(self, settings: Settings) -> None:
+        self._settings, self._is_closed = settings, False
+        self._locals = PerProcess(partial(Local, settings))
+        # If nothing refers to this object any more, its heartbeats end.
+        weakref.finalize(self, _close_dropped, self._locals).atexit = False
+
+    def __enter__(self) -> "Self":
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -73,41 +84,23 @@ class RowLocks:
     @property
     def engine_id(self) -> str:
         """What the column `engine_id` has while this process holds a row."""
-        return self._running().id
+        return _background.call(self._local().engine).id
 
     def table(self, name: str, id: str = "id") -> "Rows":
         """A table, whose rows are identified by the column `id`."""
-        return Rows(self, name, id)
+        return Rows(self, _identifier(name, "name"), _identifier(id, "id"))
 
     def close(self) -> None:
         """Ends the heartbeats. Others can take over what is still locked. Happens at the end of the program, too."""
-        self._stop(CLOSE_MAX)
-        self._database.close()
-
-    def _stop(self, timeout: float) -> None:
         self._is_closed = True
-        if self._engine:
-            self._engine.close(timeout)
+        self._local().close().wait(_exit.CLOSE_MAX)
 
-    def _running(self) -> Engine:
-        """The engine of this process. One that was declared dead is replaced."""
-        engine = self._engine
-        if engine is None or engine.end:
-            with self._lock:
-                if self._is_closed:
-                    raise UnavailableError("the row locks were closed", is_final=True)
-                if self._engine is None or self._engine.end:
-                    self._engine = Engine(self._database, self._connect, self._ttl, self._note)
-                    # If nothing refers to this object any more, its heartbeats end.
-                    weakref.finalize(self, self._engine.close, 0.0).atexit = False
-                engine = self._engine
-        return engine
-
-    def _forked(self) -> None:
-        self._lock = threading.Lock()
-        self._database.forget()
-        if self._engine:
-            self._engine.forget()
+    def _local(self) -> Local:
+        local = self._locals.get()
+        if self._is_closed:
+            # Also in a child that was forked afterwards.
+            local.is_closed = True
+        return local
 
 
 class Rows:
@@ -116,318 +109,203 @@ class Rows:
     def __init__(self, locks: RowLocks, name: str, id: str) -> None:
         self._locks, self.name, self._id = locks, name, id
 
-    @property
-    def _table(self) -> RowTable:
-        tables, key = self._locks._tables, (self.name, self._id)
-        if key not in tables:
-            tables[key] = RowTable.find(self._locks._database, self.name, self._id)
-        return tables[key]
-
     def lock(
         self,
         id: object,
         values: Mapping[str, Any] | None = None,
         *,
-        wait: float | None = 0.0,
+        wait: Duration | None = 0.0,
         token: int | None = None,
         take_over: bool = False,
     ) -> "LockedRow":
         """Locks a row, and writes these columns in the same statement.
 
-        Raises `LockHeldError` if another process still has it after `wait` seconds; `None` waits without limit.
+        Raises `LockHeldError` if another process still has it after `wait`; `None` waits without limit.
         `token`: only if the column `atomic_key` still has this value; otherwise, or if there is no such row, raises
         `ConflictError`. `take_over`: also if a dead process has it; its work is as it was left.
         """
-        until = math.inf if wait is None else now() + wait
+        row_id, seconds, request = _id(id), _arguments.wait(wait), _request(values, token, take_over)
+        until = math.inf if seconds is None else now() + seconds
+        is_for_with = _is_followed_by_with(sys._getframe().f_back)
         delay = POLL_DELAY_MIN
         while True:
             try:
-                return self._try_lock(self._table.id_value(id), values or {}, token, take_over)
+                return self._try_lock(row_id, request, is_for_with)
             except LockHeldError as error:
                 left = until - now()
                 if left <= 0 or error.code != "held":
                     raise
-            time.sleep(min(delay * random.uniform(0.75, 1.25), left))
+            time.sleep(min(delay * (0.75 + _retry.dice() / 2), left))
             delay = min(delay * 1.5, POLL_DELAY_MAX)
 
     def claim(self) -> "Iterator[LockedRow]":
         """Takes over the rows of dead processes, one after the other. Enter each with `with`."""
         after: int | str | None = None
-        while page := [self._table.state(row) for row in self._read(self._table.select_held(after))]:
+        while page := _background.call(partial(self._read_held, after)):
             # Read after the rows: a dead engine never comes back, so they are not its own any more.
-            dead = _engine.dead(self._locks._database)
+            dead = _background.call(partial(_engine.dead, self._locks._local().database))
             for row in page:
                 if row.holder not in dead:
                     continue
                 with contextlib.suppress(LockHeldError, ConflictError):
-                    taken = self._try_lock(row.id, {}, None, True)
+                    taken = self.lock(row.id, take_over=True)
                     if taken.taken_from:
                         yield taken
                     else:
                         taken.release()
             after = page[-1].id
 
-    def _read(self, parts: list[Part]) -> list[tuple[Any, ...]]:
-        return self._locks._database.read(*parts)
+    def _table(self, local: Local) -> RowTable:
+        key = (self.name, self._id)
+        if key not in local.tables:
+            local.tables[key] = _background.call(partial(RowTable.find, local.database, *key))
+        return local.tables[key]
 
-    def _state(self, id: int | str) -> RowState | None:
-        """The row as it is now; `None` if there is none."""
-        found = self._read(self._table.select_row(id))
-        return self._table.state(found[0]) if found else None
+    def _read_held(self, after: int | str | None) -> list[RowState]:
+        local = self._locks._local()
+        table = self._table(local)
+        return [table.state(row) for row in local.database.read(*table.select_held(after))]
 
-    def _try_lock(self, id: int | str, values: Mapping[str, Any], token: int | None, take_over: bool) -> "LockedRow":
-        self._table.check(values)
-        engine = self._locks._running()
-        if engine.id_columns.setdefault(self._table.whole_name, self._id) != self._id:
-            raise unfit(f"{self.name} is locked by another column than {self._id} in this process")
-        row = LockedRow(self, engine, id)
-        if not engine.claim(row._claim):
-            raise self._held(id, engine.id)
+    def _try_lock(self, id: object, request: Request, is_for_with: bool) -> "LockedRow":
+        local = self._locks._local()
+        table = self._table(local)
+        hold = Hold(local, table, table.id_value(id))
         try:
-            # What the caller has read is true until the statement finds otherwise.
-            known = None if token is None else RowState(id, None, token)
-            for _ in range(ATTEMPTS_MAX):
-                found = known or self._state(id)
-                known = None
-                if found is None:
-                    raise ConflictError(f"{self.name} has no row {id}", code="absent")
-                if found.holder and not (take_over and _engine.state(self._locks._database, found.holder)[0] == "dead"):
-                    raise self._held(id, found.holder)
-                if token not in (None, found.key):
-                    fields = {"revision": found.key}
-                    raise ConflictError(f"{self.name}/{id} was written by others", code="conflict", fields=fields)
-                if row._take(found, values):
-                    return row
-            raise UnavailableError(f"other programs write {self.name}/{id} too often")
+            # Not in a variable: a traceback would keep the row, and only its end tells that no `with` has got it.
+            return LockedRow(self, hold)._take(request, is_for_with)
         except BaseException:
-            if row._is_ours or row._unsettled:
-                row._give_back()
-            else:
-                engine.unclaim(row._claim)
+            hold.abandon()
             raise
-
-    def _held(self, id: int | str, holder: str) -> LockHeldError:
-        state, note = _engine.state(self._locks._database, holder)
-        fields = {"holders": [{"owner": holder, "note": note, "state": state}]}
-        about = "" if state == "live" else f", which is {state}"
-        # It makes sense to wait for a live process only.
-        code = {"live": "held", "dead": "orphaned"}.get(state, state)
-        return LockHeldError(f"{self.name}/{id} is held by {note or holder}{about}", code=code, fields=fields)
 
 
 class LockedRow:
     """A row that this process has locked. `with` releases it. After an exception its columns stay as they are."""
 
-    def __init__(self, rows: Rows, engine: Engine, id: int | str) -> None:
-        self._rows, self._engine, self._row_id = rows, engine, id
-        self._key = 0
-        self._is_ours = False
-        # An update that was sent and whose outcome is unknown.
-        self._unsettled: RowUpdate | None = None
-        self._taken_from: str | None = None
+    def __init__(self, rows: Rows, hold: Hold) -> None:
+        # `rows` keeps the heartbeats going.
+        self._rows, self._hold = rows, hold
 
     def __repr__(self) -> str:
-        return f"<LockedRow {self._name} token={self.token}>"
+        return f"<LockedRow {self._hold.name} token={self.token}>"
 
-    def __enter__(self) -> Self:
-        return self
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(f"the locked row {self._hold.name} belongs to this process: pass its id, and lock it there")
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
+    def __enter__(self) -> "Self":
         try:
-            if self._is_ours and not self._unsettled:
-                self.release()
-        except LockLostError:
-            if error is None:
+            _with.begin(self).watch(self._hold.abandon)
+            self._hold.confirm()
+            return self
+        except BaseException:
+            self._hold.abandon()
+            raise
+
+    @_with.exit_method
+    def __exit__(self, block: _with.Block, _kind: object, error: BaseException | None, _: object, /) -> None:
+        try:
+            self._hold.end()
+            block.end()
+        except BaseException as failure:
+            self._hold.abandon()
+            block.end()
+            if error is None or not isinstance(failure, LockLostError):
                 raise
-        except (OutcomeUnknownError, UnavailableError):
-            # A thread tries on.
-            pass
-        finally:
-            if self._is_ours or self._unsettled:
-                self._give_back()
 
     @property
     def id(self) -> int | str:
         """The row."""
-        return self._row_id
+        return self._hold.id
 
     @property
     def token(self) -> int:
         """The fencing token: the column `atomic_key`, which rises with every write."""
-        return self._key
+        return self._hold.key
 
     @property
     def taken_from(self) -> str | None:
         """The `engine_id` of the dead process that had the row. Finish its work, or undo it."""
-        return self._taken_from
+        return self._hold.taken_from
 
     @property
     def valid_for(self) -> float:
         """How many seconds no other process can take over the row. Writes to the row need no check: they fail if it is
         lost."""
-        return self._engine.alive_for() if self._is_ours else 0.0
+        return self._hold.valid_for()
 
     def check(self) -> None:
         """Raises `LockLostError` if the row may be lost. Call it before work outside of the database."""
         if not self.valid_for:
-            raise self._loss()
+            raise self._hold.loss()
 
     def write(self, values: Mapping[str, Any]) -> None:
         """Writes columns. Raises `LockLostError` if nothing was written. After `OutcomeUnknownError` call it again: the
         columns are written once."""
-        self._change(self._engine.id, values)
+        self._hold.write(_values(values))
 
     def release(self, values: Mapping[str, Any] | None = None) -> None:
         """Writes columns and unlocks the row, in one statement. Raises errors as `write` does."""
-        self._change(None, values or {})
+        self._hold.release({} if values is None else _values(values))
 
-    @property
-    def _name(self) -> str:
-        return f"{self._rows.name}/{self._row_id}"
-
-    @property
-    def _claim(self) -> tuple[str, int | str]:
-        return (self._rows._table.whole_name, self._row_id)
-
-    @property
-    def _database(self) -> Database:
-        return self._rows._locks._database
-
-    def _loss(self) -> LockLostError:
-        if self._engine.end or self._is_ours:
-            return lost(self._name, self._engine.end or "unreachable")
-        return LockLostError(f"the lock {self._name} is lost: it was released, or others have written the row")
-
-    def _take(self, found: RowState, values: Mapping[str, Any]) -> bool:
-        """Locks the row if it is still as it was found."""
-        self._key = found.key
-        if not self._update(found.holder, self._engine.id, values):
-            return False
-        self._is_ours, self._taken_from = True, found.holder
-        if not self._engine.alive_for():
-            raise UnavailableError(f"{self._name}: this process has not reached the database in time")
-        return True
-
-    def _change(self, new: str | None, values: Mapping[str, Any]) -> None:
-        self._rows._table.check(values)
-        if self._engine.end == "forked":
-            raise self._loss()
-        if unsettled := self._unsettled:
-            self._record(self._settle(), unsettled)
-            if (unsettled.new, unsettled.values) == (new, values):
-                # The caller has repeated the call.
-                return
-        if not self._is_ours:
-            raise self._loss()
-        update = RowUpdate(self._row_id, self._engine.id, new, self._key, values)
-        self._record(self._update(self._engine.id, new, values), update)
-
-    def _record(self, has_happened: bool, update: RowUpdate) -> None:
-        self._is_ours = has_happened and update.new is not None
-        if not has_happened:
-            # A trigger that writes `atomic_key` makes every row look lost, and it would stay locked.
-            self._give_back()
-            raise self._loss()
-        if not self._is_ours:
-            self._engine.unclaim(self._claim)
-
-    def _update(self, old: str | None, new: str | None, values: Mapping[str, Any]) -> bool:
-        """Updates the row if its key is still the known one. Returns whether it did."""
-        # Recorded first: if this thread is interrupted meanwhile, the outcome is unknown, too.
-        self._unsettled = update = RowUpdate(self._row_id, old, new, self._key, values)
-        try:
-            has_happened = self._database.change(*self._rows._table.update(update)) == 1
-        except OutcomeUnknownError:
-            return self._settle()
-        except Exception:
-            self._unsettled = None
-            raise
-        self._unsettled = None
-        self._key += has_happened
-        return has_happened
-
-    def _settle(self) -> bool:
-        """Makes sure that an update whose answer was lost has happened. `False`: the row was lost before."""
-        assert self._unsettled
-        began, failures = now(), 0
-        while True:
-            try:
-                has_happened = self._repeat(self._unsettled)
-                break
-            except (OutcomeUnknownError, UnavailableError) as error:
-                failures += 1
-                pause = _retry.delay(failures, 0.0, _retry.dice())
-                if now() + pause >= began + self._rows._locks._retry:
-                    raise OutcomeUnknownError(f"{self._name} may have been written: {error}") from error
-            except Exception:
-                # The database rejects it, so it was not executed, and will not be when a late one arrives.
-                self._unsettled = None
-                raise
-            time.sleep(pause)
-        self._unsettled = None
-        self._key += has_happened
-        return has_happened
-
-    def _repeat(self, update: RowUpdate) -> bool:
-        """Repeats an update. It matches only if the first one has not happened, and never will."""
-        if self._database.change(*self._rows._table.update(update)) == 1:
-            return True
-        row = self._rows._state(self._row_id)
-        if row is None:
-            return False
-        if update.new is not None:
-            return row.holder == update.new and row.key == update.key + 1
-        # It was released, and others may have locked it since. It was lost before only if this engine is dead.
-        return _engine.state(self._database, self._engine.id)[0] == "live"
-
-    def _give_back(self) -> None:
-        """Makes sure, in the background, that this process neither has the row nor gets it by a late statement."""
-        self._is_ours = False
-        threading.Thread(target=self._keep_giving_back, name="tenure-row", daemon=True).start()
-
-    def _keep_giving_back(self) -> None:
-        failures = 0
-        # After its end others recover the row.
-        while not self._engine.end:
-            try:
-                self._try_to_give_back()
-                break
-            except Exception as error:
-                failures += 1
-                log.info("the row %s is not released yet: %s", self._name, error)
-                time.sleep(_retry.delay(failures, 0.0, _retry.dice()))
-        self._engine.unclaim(self._claim)
-
-    def _try_to_give_back(self) -> None:
-        # An unfinished write of a held row is completed; an unfinished lock is not wanted any more.
-        if self._unsettled and self._unsettled.old == self._engine.id:
-            self._settle()
-        while row := self._rows._state(self._row_id):
-            is_ours = row.holder == self._engine.id
-            # If the row is free, a late statement could still lock it, unless another write raises the key.
-            late = self._unsettled
-            if not is_ours and (late is None or (late.old, late.key) != (row.holder, row.key)):
-                return
-            update = RowUpdate(self._row_id, row.holder, None if is_ours else row.holder, row.key)
-            if self._database.change(*self._rows._table.update(update)) == 1:
-                return
+    def _take(self, request: Request, is_for_with: bool) -> "Self":
+        hold = self._hold
+        dropped = Hold.abandon if is_for_with else _warn_of_dropped
+        hold.watcher = weakref.ref(self, lambda _: dropped(hold))
+        hold.take(request)
+        return self
 
 
-def _close_all() -> None:
-    """At the end of the program."""
-    opened = list(_open_locks)
-    for locks in opened:
-        locks._stop(0.0)
-    # All of them end meanwhile, so this takes no longer than for one.
-    for locks in opened:
-        locks.close()
+def _warn_of_dropped(hold: Hold) -> None:
+    if hold.valid_for():
+        log.warning("the row %s stays locked: it was dropped without `with` or `release`", hold.name)
 
 
-def _forked() -> None:
-    for locks in list(_open_locks):
-        locks._forked()
+def _close_dropped(locals_: PerProcess[Local]) -> None:
+    if (local := locals_.existing()) and not local.is_closed:
+        local.close()
 
 
-atexit.register(_close_all)
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forked)
+def _is_followed_by_with(caller: FrameType | None) -> bool:
+    """Whether the result of the present call goes straight into a `with` statement.
+
+    An exception can arrive before that statement has called anything. The row is then dropped just as by a caller that
+    forgets it, and only the caller's next instructions tell the two apart.
+    """
+    if caller is None:
+        return False
+    following = caller.f_code.co_code[caller.f_lasti + 2 :: 2]
+    # Python 3.14 begins the statement with `COPY`.
+    names = (dis.opname[code] for code in following if dis.opname[code] not in ("CACHE", "COPY", "EXTENDED_ARG"))
+    return next(names, "") in ("SETUP_WITH", "BEFORE_WITH", "LOAD_SPECIAL")
+
+
+def _request(values: object, token: object, take_over: object) -> Request:
+    if not isinstance(take_over, int | None):
+        raise TypeError(f"take_over must be True or False, not {type(take_over).__name__}")
+    key = None if token is None else _arguments.count(token, "token", 0, TOKEN_MAX)
+    return Request({} if values is None else _values(values), key, bool(take_over))
+
+
+def _values(values: object) -> dict[str, Any]:
+    if not isinstance(values, Mapping):
+        raise TypeError(f"values must be a dictionary of columns, not {type(values).__name__}")
+    # A copy, because the statement can outlast the call.
+    return dict(values)
+
+
+def _id(id: object) -> object:
+    if isinstance(id, bool) or not isinstance(id, str | UUID | Integral):
+        raise TypeError(f"id must be a whole number, a string or a UUID, not {type(id).__name__}")
+    return id
+
+
+def _identifier(value: object, argument: str) -> str:
+    return _arguments.name(_arguments.string(value, argument), argument)
+
+
+def _note(note: object) -> str | None:
+    if note is None:
+        return None
+    text = _arguments.string(note, "note")
+    if "\0" in text:
+        raise _arguments.invalid("note must not contain a null character")
+    return text

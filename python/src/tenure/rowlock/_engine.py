@@ -1,19 +1,22 @@
 """Engines: runs of processes that lock rows. Each sends heartbeats to the database, and watches the others."""
 
 import contextlib
+import logging
 import os
 import socket
 import sys
-import threading
 import time
 from dataclasses import dataclass
 from uuid import uuid4
 
 from tenure._clock import now
-from tenure._ticket import log
+from tenure._sync import Latch
 from tenure.errors import OutcomeUnknownError, UnavailableError
+from tenure.rowlock import _background
 from tenure.rowlock._sql import Connect, Database, Part, Value
 from tenure.rowlock._table import columns_of
+
+log = logging.getLogger("tenure")
 
 # How long a dead engine stays in the registry, in seconds. Its rows were recovered long before.
 DEAD_KEPT = 30 * 24 * 3600
@@ -69,50 +72,43 @@ class Engine:
         self.id = str(uuid4())
         self.end: str | None = None
         """Why it has ended."""
-        # Rows that a thread of it locks or holds. All threads write the same id into a row, so that after a lost answer
-        # only this tells which one has it.
-        self._claimed: set[Claim] = set()
+        self.claims: dict[Claim, object] = {}
+        """Rows that it locks or holds, and for whom. All threads write the same id into a row, so that after a lost
+        answer only this tells which one has it."""
         self.id_columns: dict[str, str] = {}
         """The column with the ids of each table. With two of them a row would have two names."""
-        self._lock = threading.Lock()
-        self._ttl, self._is_closed = ttl, threading.Event()
+        self._ttl = ttl
+        self._stopped: Latch[None] = Latch()
         begun = now()
         self._register(database, (note or _note())[:NOTE_MAX])
         self._until = self._alive_until(begun)
         # With its own connection, so that heartbeats do not wait for other statements.
         self._database = Database(connect, retry=0.0)
-        self._thread = threading.Thread(target=self._keep, name="tenure-engine", daemon=True)
-        self._thread.start()
-
-    def claim(self, row: Claim) -> bool:
-        """Reserves a row for one thread. `False`: another one has it."""
-        with self._lock:
-            is_free = row not in self._claimed
-            self._claimed.add(row)
-            return is_free
-
-    def unclaim(self, row: Claim) -> None:
-        """Lets other threads lock a row."""
-        with self._lock:
-            self._claimed.discard(row)
+        self._heartbeats = _background.try_start(self._keep)
 
     def alive_for(self) -> float:
         """For how many seconds it is certain that no other engine takes over its rows."""
         return 0.0 if self.end else max(self._until - now(), 0.0)
 
-    def close(self, timeout: float) -> None:
-        """Ends it. Others can take over its rows at once."""
-        self.end = self.end or "closed"
-        self._is_closed.set()
-        if timeout:
-            self._thread.join(timeout)
+    def confirm(self, database: Database) -> bool:
+        """Whether it is alive. If that is not certain, as after a pause, it sends a heartbeat to find out."""
+        if not self.end and not self.alive_for():
+            self._beat(database)
+            if not self.end and not self.alive_for():
+                raise UnavailableError(f"the database needs more than the ttl of {self._ttl:g} s for a heartbeat")
+        return not self.end
 
-    def forget(self) -> None:
-        """Leaves it to the process that this one was forked from."""
-        self.end = "forked"
-        # Another thread may have held these during the fork.
-        self._lock, self._is_closed = threading.Lock(), threading.Event()
-        self._database.forget()
+    def stop(self) -> None:
+        """Begins to end it, so that others can take over its rows at once. Never blocks."""
+        self.end = self.end or "closed"
+        self._stopped.set(None)
+
+    def join(self, seconds: float) -> None:
+        """Waits, after `stop`, until the database knows of its end."""
+        if self._heartbeats:
+            self._heartbeats.wait(seconds)
+        else:
+            self._sign_off()
 
     def _alive_until(self, begun: float) -> float:
         """Counts from the start of a heartbeat: it took effect later, and others saw it later still. The margin is for
@@ -142,36 +138,37 @@ class Engine:
         every = self._ttl / 3
         detector = FailureDetector(every)
         due = now() + every
-        while not self._is_closed.wait(min(max(due - now(), 0.0), GLANCE_MAX)):
+        while not self._stopped.wait(min(max(due - now(), 0.0), GLANCE_MAX)):
             if now() < due:
                 continue
             begun = now()
             try:
-                is_alive = self._beat()
+                self._beat(self._database)
                 due = begun + every
             except Exception as error:
                 # It may have arrived, but only an answer makes this engine live longer.
                 log.info("no heartbeat to the database: %s", error)
                 due = begun + every / 4
                 continue
-            if not is_alive:
-                self.end = self.end or "expired"
-                log.warning("this process was silent for %g s, and has lost its locked rows", self._ttl)
-                break
-            self._until = self._alive_until(begun)
-            with contextlib.suppress(Exception):
-                self._watch(detector)
-        else:
-            with contextlib.suppress(Exception):
-                self._change(_DECLARE_DEAD)
+            if not self.end:
+                with contextlib.suppress(Exception):
+                    self._watch(detector)
+        self._sign_off()
+
+    def _beat(self, database: Database) -> None:
+        begun, seconds = now(), Value(int(time.time()), "bigint")
+        beat = "UPDATE tenure_engines SET beat = beat + 1, beat_at = "
+        if database.change_at_least_once(beat, seconds, *_where_live(self.id)) == 1:
+            self._until = max(self._until, self._alive_until(begun))
+        elif not self.end:
+            self.end = "expired"
+            self._stopped.set(None)
+            log.warning("this process was silent for %g s, and has lost its locked rows", self._ttl)
+
+    def _sign_off(self) -> None:
+        with contextlib.suppress(Exception):
+            self._database.change(_DECLARE_DEAD, *_where_live(self.id))
         self._database.close()
-
-    def _beat(self) -> bool:
-        seconds = Value(int(time.time()), "bigint")
-        return self._change("UPDATE tenure_engines SET beat = beat + 1, beat_at = ", seconds) == 1
-
-    def _change(self, *parts: Part) -> int:
-        return self._database.change(*parts, *_where_live(self.id))
 
     def _watch(self, detector: FailureDetector) -> None:
         live = self._database.read("SELECT id, beat, ttl_ms FROM tenure_engines WHERE state = 'live'")

@@ -1,12 +1,13 @@
 """Statements on any SQL database, through any driver with the DB-API 2.0."""
 
+import contextlib
+import ctypes
 import sys
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
-from functools import cached_property
 from types import ModuleType
 from typing import Any, TypeVar
 
@@ -19,6 +20,12 @@ Connect = Callable[[], Any]
 
 # What the five styles of parameters look like.
 _MARKS = {"qmark": "?", "format": "%s", "pyformat": "%(v{0})s", "numeric": ":{0}", "named": ":v{0}"}
+
+# All open connections, by their `id`. The finalizers of some drivers and pools roll back or log out, also in a forked
+# child. The extra reference keeps Python from finalizing these, even at its exit.
+_open: dict[int, Any] = {}
+if hasattr(ctypes, "pythonapi"):
+    ctypes.pythonapi.Py_IncRef(ctypes.py_object(_open))
 
 
 class Dialect(Enum):
@@ -73,12 +80,15 @@ class Database:
         self._connect, self._retry = connect, retry
         self._idle: deque[Any] = deque()
         self._is_closed = False
+        self._dialect: Dialect | None = None
 
-    @cached_property
+    @property
     def dialect(self) -> Dialect:
         """Its kind. Connects."""
-        dialect: Dialect = self._repeat(_dialect, UnavailableError)
-        return dialect
+        # Before Python 3.12 `cached_property` has a mutex, which a child can inherit locked.
+        if self._dialect is None:
+            self._dialect = self._repeat(_dialect, UnavailableError)
+        return self._dialect
 
     def change(self, *parts: Part) -> int:
         """Executes a change, and returns the number of rows. Repeats it while the database rejects it for now.
@@ -87,6 +97,11 @@ class Database:
         """
         execute = self._executor(parts)
         return int(self._repeat(lambda connection: execute(connection).rowcount, OutcomeUnknownError))
+
+    def change_at_least_once(self, *parts: Part) -> int:
+        """Executes a change that does no harm twice. Repeats it also if the answer was lost."""
+        execute = self._executor(parts)
+        return int(self._repeat(lambda connection: execute(connection).rowcount, UnavailableError))
 
     def read(self, *parts: Part) -> list[tuple[Any, ...]]:
         """Reads rows."""
@@ -97,13 +112,10 @@ class Database:
     def close(self) -> None:
         """Closes all connections, those in use after their statement."""
         self._is_closed = True
-        while self._idle:
-            self._idle.pop().close()
-
-    def forget(self) -> None:
-        """Leaves the connections to the process that this one was forked from."""
-        # Drivers do not close a connection of another process when it is deleted.
-        self._idle = deque()
+        # Another thread can take the last one.
+        with contextlib.suppress(IndexError):
+            while True:
+                _close(self._idle.pop())
 
     def _executor(self, parts: Sequence[Part]) -> Callable[[Any], Any]:
         dialect = self.dialect
@@ -143,7 +155,7 @@ class Database:
             connection.commit()
         except BaseException as error:
             is_open = _roll_back(connection, driver)
-            connection.close()
+            _close(connection)
             if isinstance(error, driver.Error) and not is_open:
                 raise lost(f"the database gave no answer: {error}") from error
             if isinstance(error, driver.OperationalError):
@@ -151,7 +163,7 @@ class Database:
             raise
         if _is_sqlite(driver):
             # It belongs to this thread, and the next one is opened in no time.
-            connection.close()
+            _close(connection)
         else:
             self._idle.append(connection)
             if self._is_closed:
@@ -164,11 +176,30 @@ class Database:
         except IndexError:
             pass
         try:
-            return self._connect()
+            connection = _connect(self._connect)
         except Exception as error:
             if isinstance(error, OSError) or _find_driver(type(error)):
                 raise UnavailableError(f"cannot connect to the database: {error}") from error
             raise
+        _open[id(connection)] = connection
+        return connection
+
+
+def _connect(connect: Connect) -> Any:
+    """A new connection. The pool of a SQLAlchemy engine can contain those of a parent process, so it is not used."""
+    pool = getattr(getattr(connect, "__self__", None), "pool", None)
+    if getattr(connect, "__name__", "") != "raw_connection" or pool is None:
+        return connect()
+    # An empty pool with the same settings and listeners.
+    pooled = pool.recreate().connect()
+    connection = pooled.driver_connection
+    pooled.detach()
+    return connection
+
+
+def _close(connection: Any) -> None:
+    _open.pop(id(connection), None)
+    connection.close()
 
 
 def _driver(connection: Any) -> ModuleType:

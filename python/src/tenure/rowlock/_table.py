@@ -9,6 +9,7 @@ from enum import Enum
 from typing import Any
 from uuid import UUID
 
+from tenure._arguments import invalid
 from tenure.errors import RequestError
 from tenure.rowlock._sql import Database, Dialect, Part, Value, quoted, quoted_path
 
@@ -97,20 +98,21 @@ class RowTable:
     def id_value(self, id: object) -> int | str:
         """An id in the type of its column, so that each row has one name. Besides, MariaDB and MySQL compare a text
         with a number by the digits at its beginning, which would match other rows."""
-        if isinstance(id, bool) or not isinstance(id, int | str | UUID):
-            raise TypeError(f"the id of a row is a number or a text, not {type(id).__name__}")
         text = str(id)
-        if self._id_kind is IdKind.NUMBER:
-            return int(text)
-        return str(UUID(text)) if self._id_kind is IdKind.UUID else text
+        try:
+            if self._id_kind is IdKind.NUMBER:
+                return int(text)
+            return str(UUID(text)) if self._id_kind is IdKind.UUID else text
+        except ValueError:
+            raise invalid(f"id must fit {self.name}.{self.id}, which is {self._columns[self.id]}, not {id!r}") from None
 
     def check(self, values: Mapping[str, Any]) -> None:
         """Rejects columns that are missing or that callers must not write."""
         for column in values:
             if column in (ENGINE_ID, ATOMIC_KEY, self.id):
-                raise ValueError(f"{column} identifies or locks the row and cannot be written")
+                raise invalid(f"values has {column}, which identifies or locks the row and cannot be written")
             if column not in self._columns:
-                raise ValueError(f"{self.name} has no column {column}")
+                raise invalid(f"values does not fit: {self.name} has no column {column}")
 
     def update(self, update: RowUpdate) -> list[Part]:
         """Locks, writes or unlocks a row. Matches one row, or none if another program was faster."""
