@@ -1,5 +1,6 @@
 """Servers, programs and a proxy for tests. Each test gets real ones, on free ports."""
 
+import asyncio
 import contextlib
 import itertools
 import os
@@ -12,16 +13,19 @@ import sys
 import textwrap
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
 
 import pytest
 
 import tenure
+from tenure import aio
 
 KEY = "a-key-for-tests-only"
 # Longer than any step takes, also on a busy machine.
 SOON = 60.0
+
+AsyncTest = Callable[[aio.Tenure], Coroutine[object, object, None]]
 
 
 def program() -> str:
@@ -43,6 +47,11 @@ def eventually(is_true: Callable[[], object]) -> None:
 def await_waiters(locks: tenure.Tenure, name: str, count: int) -> None:
     """Waits until so many requests wait for a lock."""
     eventually(lambda: locks.why(name)["queue_length"] == count)
+
+
+def holders(locks: tenure.Tenure, name: str) -> list[int]:
+    """The tokens of those who hold a lock."""
+    return [holder["token"] for holder in locks.why(name)["holders"]]
 
 
 def break_lock(locks: tenure.Tenure, name: str, reason: str = "test") -> None:
@@ -243,6 +252,17 @@ def locks(url: str) -> Iterator[tenure.Tenure]:
     """A client for `url`."""
     with tenure.Tenure(url, api_key=KEY) as client:
         yield client
+
+
+@pytest.fixture
+def work(url: str) -> Callable[[AsyncTest], None]:
+    """Runs a coroutine function with a client in an event loop of its own."""
+
+    async def run(test: AsyncTest) -> None:
+        async with aio.Tenure(url, api_key=KEY) as locks:
+            await asyncio.wait_for(test(locks), SOON)
+
+    return lambda test: asyncio.run(run(test))
 
 
 @pytest.fixture

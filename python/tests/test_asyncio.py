@@ -3,29 +3,17 @@
 import asyncio
 import contextlib
 import socket
+import sys
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 
 import pytest
-from conftest import KEY, SOON, break_lock
+from conftest import KEY, SOON, AsyncTest, break_lock
 
 import tenure
 from tenure import aio
 from tenure._http import Body, Response
 from tenure._io import LoopStream
-
-Test = Callable[[aio.Tenure], Coroutine[object, object, None]]
-
-
-@pytest.fixture
-def work(url: str) -> Callable[[Test], None]:
-    """Runs a coroutine function with a client in an event loop of its own."""
-
-    async def run(test: Test) -> None:
-        async with asyncio.timeout(SOON), aio.Tenure(url, api_key=KEY) as locks:
-            await test(locks)
-
-    return lambda test: asyncio.run(run(test))
 
 
 async def await_waiters(locks: aio.Tenure, name: str, count: int) -> None:
@@ -33,7 +21,7 @@ async def await_waiters(locks: aio.Tenure, name: str, count: int) -> None:
         await asyncio.sleep(0.05)
 
 
-def test_lock_is_held_and_released(work: Callable[[Test], None]) -> None:
+def test_lock_is_held_and_released(work: Callable[[AsyncTest], None]) -> None:
     async def test(locks: aio.Tenure) -> None:
         async with locks.lock("a", note="invoice run") as grant:
             assert (await locks.why("a"))["holders"][0]["note"] == "invoice run"
@@ -47,7 +35,7 @@ def test_lock_is_held_and_released(work: Callable[[Test], None]) -> None:
     work(test)
 
 
-def test_tasks_share_a_lock(work: Callable[[Test], None]) -> None:
+def test_tasks_share_a_lock(work: Callable[[AsyncTest], None]) -> None:
     async def test(locks: aio.Tenure) -> None:
         lock, inside, tokens = locks.lock("a"), set[int](), []
 
@@ -59,15 +47,13 @@ def test_tasks_share_a_lock(work: Callable[[Test], None]) -> None:
                 await asyncio.sleep(0)
                 inside.remove(number)
 
-        async with asyncio.TaskGroup() as group:
-            for number in range(50):
-                group.create_task(enter(number))
+        await asyncio.gather(*(enter(number) for number in range(50)))
         assert tokens == sorted(set(tokens))
 
     work(test)
 
 
-def test_thousand_waiters_are_served_in_order(work: Callable[[Test], None]) -> None:
+def test_thousand_waiters_are_served_in_order(work: Callable[[AsyncTest], None]) -> None:
     async def test(locks: aio.Tenure) -> None:
         served, are_enough = [], asyncio.Event()
 
@@ -90,7 +76,7 @@ def test_thousand_waiters_are_served_in_order(work: Callable[[Test], None]) -> N
     work(test)
 
 
-def test_task_is_cancelled_when_its_lock_is_lost(work: Callable[[Test], None], locks: tenure.Tenure) -> None:
+def test_task_is_cancelled_when_its_lock_is_lost(work: Callable[[AsyncTest], None], locks: tenure.Tenure) -> None:
     async def test(client: aio.Tenure) -> None:
         async def hold() -> None:
             async with client.lock("a"):
@@ -104,13 +90,13 @@ def test_task_is_cancelled_when_its_lock_is_lost(work: Callable[[Test], None], l
         # It was not cancelled from outside, and goes on.
         task = asyncio.current_task()
         assert task
-        assert not task.cancelling()
+        assert sys.version_info < (3, 11) or not task.cancelling()
         await asyncio.sleep(0)
 
     work(test)
 
 
-def test_cancelled_task_is_cancelled_and_not_told_of_a_loss(work: Callable[[Test], None]) -> None:
+def test_cancelled_task_is_cancelled_and_not_told_of_a_loss(work: Callable[[AsyncTest], None]) -> None:
     async def test(locks: aio.Tenure) -> None:
         is_held = asyncio.Event()
 
@@ -129,7 +115,7 @@ def test_cancelled_task_is_cancelled_and_not_told_of_a_loss(work: Callable[[Test
     work(test)
 
 
-def test_cancelled_wait_leaves_the_queue(work: Callable[[Test], None]) -> None:
+def test_cancelled_wait_leaves_the_queue(work: Callable[[AsyncTest], None]) -> None:
     async def test(locks: aio.Tenure) -> None:
         async with locks.lock("a"):
             task = asyncio.create_task(locks.lock("a").acquire())
@@ -138,9 +124,8 @@ def test_cancelled_wait_leaves_the_queue(work: Callable[[Test], None]) -> None:
             with pytest.raises(asyncio.CancelledError):
                 await task
             await await_waiters(locks, "a", 0)
-            with pytest.raises(TimeoutError):
-                async with asyncio.timeout(0.1):
-                    await locks.lock("a").acquire()
+            with pytest.raises(asyncio.TimeoutError):
+                await asyncio.wait_for(locks.lock("a").acquire(), 0.1)
             await await_waiters(locks, "a", 0)
             with pytest.raises(tenure.LockHeldError):
                 await locks.lock("a", wait=0.1).acquire()
@@ -172,7 +157,7 @@ def test_blocked_loop_loses_nothing(url: str, locks: tenure.Tenure) -> None:
     asyncio.run(block())
 
 
-def test_functions_run_under_a_lock(work: Callable[[Test], None]) -> None:
+def test_functions_run_under_a_lock(work: Callable[[AsyncTest], None]) -> None:
     async def test(locks: aio.Tenure) -> None:
         @locks.lock("a")
         async def holders() -> int:
@@ -188,7 +173,7 @@ def test_functions_run_under_a_lock(work: Callable[[Test], None]) -> None:
     work(test)
 
 
-def test_tables_resources_and_messages_are_there_too(work: Callable[[Test], None]) -> None:
+def test_tables_resources_and_messages_are_there_too(work: Callable[[AsyncTest], None]) -> None:
     async def test(locks: aio.Tenure) -> None:
         table = locks.table("t")
         revision = await table.create("key", 1)
@@ -234,17 +219,16 @@ def test_cancelled_read_loses_nothing() -> None:
             body = Body(stream, Response(head.decode() + "\r\n"), b"")
             for letter in rest:
                 there.send(bytes([letter]))
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(0.001):
-                        while part := await body.read():
-                            received += part
+                with contextlib.suppress(asyncio.TimeoutError):
+                    while part := await asyncio.wait_for(body.read(), 0.001):
+                        received += part
             assert await body.read() == b""
         return received
 
     assert asyncio.run(read()) == b"firstsecond"
 
 
-def test_stream_is_closed_while_a_task_waits_for_it(work: Callable[[Test], None]) -> None:
+def test_stream_is_closed_while_a_task_waits_for_it(work: Callable[[AsyncTest], None]) -> None:
     async def test(locks: aio.Tenure) -> None:
         async with locks.changes() as changes:
             waiting = asyncio.create_task(anext(changes, None))

@@ -6,6 +6,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from queue import Queue
 
@@ -294,3 +295,96 @@ def test_new_key_in_the_file_is_used(server: Server, tmp_path: Path, monkeypatch
             file.write_text(KEY)
             operator.call("DELETE", "/v1/keys/rotated")
             assert locks.why("a")["holders"] == []
+
+
+def test_grant_that_expired_during_a_pause_is_not_returned(run: Callable[..., Script], locks: tenure.Tenure) -> None:
+    first = locks.lock("a").acquire()
+    waiter = run(
+        """
+        import tenure
+
+        with tenure.Tenure(session_ttl=2).lock("a") as grant:
+            print(grant.token, grant.valid_for > 0, flush=True)
+        """
+    )
+    await_waiters(locks, "a", 1)
+    waiter.signal(signal.SIGSTOP)
+    first.release()
+    with locks.lock("a", wait=SOON) as third:
+        waiter.signal(signal.SIGCONT)
+        await_waiters(locks, "a", 1)
+    token, is_valid = waiter.line().split()
+    assert int(token) > third.token
+    assert is_valid == "True"
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "locks.table('t').create('k', 1, ephemeral=True)",
+        "locks.resources('r').create('a', 1).check()",
+        "list(locks.resources('r').claim())",
+        "locks.resume(handle).release()",
+    ],
+)
+def test_call_after_a_pause_gets_a_new_session(run: Callable[..., Script], locks: tenure.Tenure, call: str) -> None:
+    script = run(
+        f"""
+        import sys, tenure
+
+        locks = tenure.Tenure(session_ttl=1)
+        handle, grant = locks.lock("b").acquire().hand_over(), locks.lock("a").acquire()
+        print("held", flush=True)
+        sys.stdin.readline()
+        {call}
+        print("done", flush=True)
+        """
+    )
+    assert script.line() == "held"
+    script.signal(signal.SIGSTOP)
+    with locks.lock("a", wait=SOON):
+        script.tell()
+        script.signal(signal.SIGCONT)
+        assert script.line() == "done"
+
+
+@pytest.mark.parametrize("durability", [(), ("--durability", "memory")], ids=["same session", "new session"])
+def test_wait_without_limit_survives_outages(start: Callable[..., Server], durability: tuple[str, ...]) -> None:
+    server = start(*durability)
+    with (
+        tenure.Tenure(server.url, api_key=KEY) as locks,
+        tenure.Tenure(server.url, api_key=KEY, retry=0) as impatient,
+        ThreadPoolExecutor(1) as pool,
+    ):
+        grant = locks.lock("a").acquire()
+        waiting = pool.submit(impatient.lock("a").acquire)
+        await_waiters(locks, "a", 1)
+        for _ in range(2):
+            server.stop()
+            server.start_again()
+        grant.release()
+        assert waiting.result(SOON).release()
+
+
+def test_request_without_an_answer_is_cancelled_and_unavailable(url: str, proxy: Proxy, locks: tenure.Tenure) -> None:
+    with tenure.Tenure(proxy.url + "?" + url.partition("?")[2], api_key=KEY, retry=0) as client:
+        proxy.lose_answer("POST /v1/acquire")
+        with pytest.raises(tenure.UnavailableError):
+            client.lock("a").try_acquire()
+        eventually(lambda: locks.why("a")["history"])
+        assert not locks.lock("a").locked()
+
+
+def test_wait_ends_while_releases_fail(url: str, proxy: Proxy) -> None:
+    with tenure.Tenure(proxy.url + "?" + url.partition("?")[2], api_key=KEY, retry=0.2) as locks:
+        outer = locks.lock("outer").__enter__()
+        with locks.lock("a"):
+            proxy.lose_requests("POST /v1/release", 10_000)
+        with pytest.raises(tenure.RequestError, match="holds a already"), locks.lock("a", wait=0.1):
+            pytest.fail("the server still has the first grant")
+        with pytest.raises(tenure.LockHeldError):
+            locks.lock("a", wait=0.1).acquire()
+        assert len(outer._entry.ticket.session.releases) == 1
+        proxy.lose_requests("", 0)
+        with outer, locks.lock("a", wait=SOON).acquire():
+            pass

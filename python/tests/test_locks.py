@@ -56,11 +56,14 @@ def test_lock_tells_its_names_and_whether_it_is_held(locks: tenure.Tenure) -> No
         assert both.locked()
 
 
-def test_grant_that_nothing_can_release_is_reported(locks: tenure.Tenure) -> None:
+def test_grant_that_nothing_can_release_is_reported(locks: tenure.Tenure, caplog: pytest.LogCaptureFixture) -> None:
     lock = locks.lock("a")
     with pytest.warns(ResourceWarning, match="the lock a stays held"):
         lock.acquire()
     assert lock.locked()
+    assert "the lock a stays held" in caplog.text
+    with pytest.raises(AttributeError, match="call it on the grant"):
+        lock.release()  # type: ignore[attr-defined]
     # None of these is held when it is forgotten.
     locks.lock("b").acquire().release()
     locks.lock("b").acquire().hand_over()
@@ -137,29 +140,6 @@ def test_several_locks_are_all_or_none(locks: tenure.Tenure) -> None:
         assert set(grant.tokens) == {'b"\\ü', "a"}
 
 
-def test_decorated_function_runs_under_the_lock(locks: tenure.Tenure) -> None:
-    @locks.lock("a")
-    def holders(count: int) -> int:
-        return len(locks.why("a")["holders"]) * count
-
-    assert holders(5) == 5
-
-
-def test_job_runs_once_per_interval(locks: tenure.Tenure) -> None:
-    runs = []
-
-    @locks.once("report", every=60)
-    def report() -> str:
-        runs.append(1)
-        return "done"
-
-    assert [report(), report()] == ["done", None]
-    assert runs == [1]
-    # An operator permits another run.
-    break_lock(locks, "report")
-    assert report() == "done"
-
-
 def test_lock_is_handed_over(locks: tenure.Tenure) -> None:
     lost: list[object] = []
     grant = locks.lock("a").acquire()
@@ -188,25 +168,3 @@ def test_error_of_the_work_is_raised_and_not_the_loss(locks: tenure.Tenure) -> N
 
     with pytest.raises(KeyError, match="mine"):
         work()
-
-
-@pytest.mark.parametrize(
-    ("wrong", "error"),
-    [
-        (lambda locks: locks.lock(), TypeError),
-        (lambda locks: locks.lock(7.5), TypeError),
-        (lambda locks: locks.lock("a", ""), ValueError),
-        (lambda locks: locks.lock("a", "a"), ValueError),
-        (lambda locks: locks.lock("a", wait=-1), ValueError),
-        (lambda locks: locks.lock("a", wait=float("nan")), ValueError),
-        (lambda locks: locks.lock("a", at_least=float("inf")), ValueError),
-        (lambda locks: locks.lock("a", permits="1"), TypeError),
-        (lambda locks: locks.lock("a", shared=True, permits=3), ValueError),
-        (lambda locks: locks.call("GET", "/v1/locks/a b"), ValueError),
-        (lambda locks: locks.call("GET", "/v1/locks/a", If_Match="1\r\nA: b"), ValueError),
-        (lambda locks: locks.call("HEAD", "/v1/locks/a"), ValueError),
-    ],
-)
-def test_mistakes_are_reported_at_once(locks: tenure.Tenure, wrong, error: type[Exception]) -> None:  # type: ignore[no-untyped-def]
-    with pytest.raises(error):
-        wrong(locks)

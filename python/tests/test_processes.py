@@ -1,8 +1,10 @@
 """Locks in programs that start other processes."""
 
+import asyncio
 import multiprocessing
 import pickle
 import signal
+import ssl
 import threading
 import time
 from collections.abc import Callable
@@ -13,6 +15,7 @@ import pytest
 from conftest import KEY, Script
 
 import tenure
+from tenure import aio
 
 # Python 3.12 and later warn of a fork while there are other threads. These tests show that it works here.
 pytestmark = pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
@@ -160,3 +163,90 @@ def test_errors_survive_pickling(error: tenure.TenureError) -> None:
     assert type(copy) is type(error)
     assert str(copy) == "a"
     assert vars(copy) == vars(error)
+
+
+# As uWSGI forks: no hook of Python is called. The other threads must not be waiting for the GIL at that moment.
+FORK_FROM_C = """
+        import ctypes, os, sys, threading, time, tenure._session
+
+        tenure._session.CHECK_INTERVAL = 3600
+
+        def fork():
+            def time_on_processor(thread):
+                with open(f"/proc/self/task/{thread}/schedstat") as file:
+                    return file.read()
+
+            before = None
+            while True:
+                threads = set(os.listdir("/proc/self/task")) - {str(os.getpid())}
+                try:
+                    after = {thread: time_on_processor(thread) for thread in threads}
+                except OSError:
+                    continue
+                if after == before:
+                    return ctypes.PyDLL(None).fork()
+                before = after
+                time.sleep(0.05)
+"""
+
+
+def test_child_that_is_forked_without_hooks_has_its_own_session(run: Callable[..., Script]) -> None:
+    script = run(
+        FORK_FROM_C
+        + """
+        locks = tenure.Tenure(session_ttl="1h")
+        lock = locks.lock("a", reentrant=True)
+        grant, operation = lock.acquire(), locks.resources("network").create("n", 1)
+        changes = locks.changes(table="t", consumer="c", after="0")
+        locks.table("t").create("first", 1)
+        locks.table("t").create("second", 1)
+        next(changes), next(changes)
+        if child := fork():
+            assert os.waitpid(child, 0)[1] == 0
+            locks.table("t").create("third", 1)
+            print(next(changes).name, changes.close(), operation.commit() > 0, grant.release())
+            print(locks.lock("b").locked())
+        else:
+            print(grant.valid_for, grant.wait_lost().reason, lock.try_acquire(), grant.release())
+            own = locks.lock("b").acquire()
+            print(locks.why("a")["holders"][0]["session"] != locks.why("b")["holders"][0]["session"])
+            changes.close()
+            try:
+                operation.commit()
+            except tenure.LockLostError as error:
+                print(error.reason, flush=True)
+        """
+    )
+    assert script.end() == (0, "0.0 forked None False\nTrue\nforked\nthird None True True\nFalse\n")
+
+
+def is_free(lock: tenure.Lock) -> bool:
+    grant = lock.try_acquire()
+    return bool(grant and grant.release())
+
+
+@pytest.mark.parametrize("database", [None, "memory:?prefix=x."])
+def test_lock_travels_as_its_settings(url: str, database: str | None) -> None:
+    with tenure.Tenure(database or url, api_key=KEY) as locks:
+        lock = locks.lock("a")
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            with lock:
+                assert not pool.submit(is_free, lock).result()
+            assert pool.submit(is_free, lock).result()
+
+
+def test_objects_of_a_client_can_be_pickled(url: str, locks: tenure.Tenure) -> None:
+    locks.table("t").create("k", 1)
+    with locks.mutex("a") as mutex:
+        objects = (locks, mutex, locks.table("t"), locks.election("a"), aio.Tenure(url, api_key=KEY).lock("a"))
+        client, copy, table, election, of_tasks = pickle.loads(pickle.dumps(objects))
+        with client:
+            assert not copy.owned()
+            assert not copy.acquire(False)
+            assert table.get("k").value == 1
+            assert election.leader()
+            assert asyncio.run(of_tasks.locked())
+        with pytest.raises(TypeError, match="hand_over"):
+            pickle.dumps(mutex.grant)
+    with pytest.raises(TypeError, match="TENURE_CA"):
+        pickle.dumps(tenure.Tenure(url, tls=ssl.create_default_context()))

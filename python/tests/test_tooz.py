@@ -338,3 +338,21 @@ def wait_until(is_so: Callable[[], bool]) -> None:
     while not is_so():
         assert time.monotonic() < give_up
         time.sleep(0.01)
+
+
+@pytest.mark.parametrize("has_arguments", [False, True])
+def test_block_can_end_on_another_thread(coordinate: Coordinate, has_arguments: bool) -> None:
+    lock = coordinate(b"one").get_lock(b"a")
+
+    def hold() -> Iterator[None]:
+        with lock(5) if has_arguments else lock:
+            yield
+
+    block = hold()
+    next(block)
+    thread = threading.Thread(target=list, args=(block,))
+    thread.start()
+    thread.join(SOON)
+    assert not lock.acquired
+    assert lock.acquire(False)
+    lock.release()

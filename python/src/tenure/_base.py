@@ -1,8 +1,8 @@
 """What the classes for threads and those for asyncio have in common."""
 
 import logging
-import sys
 import warnings
+import weakref
 from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar
@@ -27,6 +27,9 @@ class GrantBase:
 
     def __init__(self, entry: Entry) -> None:
         self._entry = entry
+        if not (entry.block and entry.block.is_statement):
+            # Not `__del__`, which would run for each grant and lose the exception of a signal handler.
+            entry.watcher = weakref.ref(self, partial(_dropped, entry))
 
     def __repr__(self) -> str:
         # Without the lease, which must not get into a log.
@@ -34,18 +37,6 @@ class GrantBase:
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("a grant belongs to one process: send the result of hand_over(), and call resume() with it")
-
-    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
-        entry = getattr(self, "_entry", None)
-        if is_finalizing() or not entry or not entry.is_open() or (entry.block and entry.block.is_statement):
-            return
-        if not entry.valid_for():
-            entry.abandon()
-            return
-        # It is not released, because the caller may rely on the lock, as in `if lock.try_acquire(): work()`.
-        text = f"the lock {self.name} stays held until the client closes: keep its grant and release it, or use `with`"
-        log.warning("%s", text)
-        warnings.warn(text, ResourceWarning, stacklevel=2)
 
     @property
     def name(self) -> str:
@@ -91,6 +82,18 @@ class GrantBase:
         if entry.valid_for():
             await entry.ticket.client.transport().io.wait(entry.is_over, seconds)
         return entry.loss()
+
+
+def _dropped(entry: Entry, _: object) -> None:
+    """Handles a grant that nothing refers to any more."""
+    if not entry.valid_for():
+        entry.abandon()
+    elif entry.is_open():
+        # It is not released, because the caller may rely on the lock, as in `if lock.try_acquire(): work()`.
+        name = entry.ticket.name
+        text = f"the lock {name} stays held until the client closes: keep its grant and release it, or use `with`"
+        log.warning("%s", text)
+        warnings.warn(text, ResourceWarning, stacklevel=2)
 
 
 G = TypeVar("G", bound=GrantBase)

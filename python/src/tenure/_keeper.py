@@ -28,6 +28,8 @@ log = logging.getLogger("tenure")
 
 # Longest delay before the next attempt if a renewal is overdue, or a release has failed.
 OVERDUE_DELAY_MAX = 0.5
+# How long a new session waits for its stream of events. A proxy may hold that back.
+STREAM_WAIT_MAX = 0.5
 # Rejections of a release that leave the lock held.
 _TEMPORARY = ("limit", "unauthenticated")
 
@@ -126,9 +128,12 @@ class Keeper:
             self._opening = opening.successors[0]
             opening.session.fail(copy.copy(error) if isinstance(error, TenureError) else error)
             return None
-        # Keep-alives repeat the events.
+        # The first grant waits for the stream, so that no event is missed. Keep-alives only repeat events later.
+        has_tried: Latch[None] = Latch()
         with contextlib.suppress(RuntimeError):
-            start_thread("tenure-events", partial(self._listen, session))
+            start_thread("tenure-events", partial(self._listen, session, has_tried))
+            has_tried.wait(min(STREAM_WAIT_MAX, session.ttl / 6))
+        has_tried.set(None)
         opening.session.set(session)
         if self.is_closed:
             session.finish(Cause("closed"))
@@ -216,18 +221,20 @@ class Keeper:
             session.timer_wakeup.wait(pause)
         del sessions[session]
 
-    def _listen(self, session: Session) -> None:
+    def _listen(self, session: Session, has_tried: Latch[None]) -> None:
         """Receives losses and recalls at once."""
         failures = 0
         while not session.end.is_done():
             with contextlib.suppress(TenureError, ValueError, KeyError):
                 path, secret = f"/v1/sessions/{session.id}/events", {"Tenure-Session": session.secret}
                 with contextlib.closing(run(self._transport.open(path, secret))) as events:
-                    if failures:
+                    if has_tried.is_done():
                         _renew_now(session)
+                    has_tried.set(None)
                     failures = 0
                     while event := run(events.next()):
                         _record(session, event.name, event.json() if event.data else {})
+            has_tried.set(None)
             failures += 1
             # A server that stops: the next keep-alive moves the session to another one.
             _renew_now(session)

@@ -202,6 +202,8 @@ class Entry:
         self.scope, self.block = scope, block
         self.is_over: Latch[None] = Latch()
         """Done when it is lost or has ended."""
+        self.watcher: object = None
+        """A weak reference to its grant, whose callback matters until the end."""
         self._ends: list[Cause] = []
         self._on_lost: list[Callback[LockLostError]] = []
         self._on_recalled: dict[Callback[Recall], Recall | None] = {}
@@ -253,6 +255,7 @@ class Entry:
 
     def silence(self) -> None:
         """Removes its callbacks."""
+        self.watcher = None
         self._on_lost.clear()
         self._on_recalled.clear()
 

@@ -124,7 +124,7 @@ class Rows:
         `token`: only if the column `atomic_key` still has this value; otherwise, or if there is no such row, raises
         `ConflictError`. `take_over`: also if a dead process has it; its work is as it was left.
         """
-        row_id, seconds, request = _id(id), _arguments.wait(wait), _request(values, token, take_over)
+        row_id, seconds, request = _id(id), _arguments.time_left(wait), _request(values, token, take_over)
         until = math.inf if seconds is None else now() + seconds
         is_for_with = _is_followed_by_with(sys._getframe().f_back)
         delay = POLL_DELAY_MIN

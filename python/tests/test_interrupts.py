@@ -1,0 +1,260 @@
+"""Exceptions and calls of signal handlers, which can come between any two steps."""
+
+import asyncio
+import contextlib
+import gc
+import itertools
+import random
+import sys
+from collections.abc import Callable, Iterator
+from types import FrameType
+from typing import Any
+
+import pytest
+from conftest import KEY, SOON, Script, eventually, holders
+
+import tenure
+from tenure import aio
+
+SEED = 1
+# An exception between the creation of a coroutine or a socket and its first use leaves it to the garbage collector.
+pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning", "ignore::ResourceWarning")
+
+
+def at_step(step: int, handler: Callable[[], object], work: Callable[[], object]) -> bool:
+    """Calls `handler` before one instruction of the work, as Python does for a signal. False: it has fewer steps."""
+    steps, package = itertools.count(), tenure.__path__[0]
+    was_called = False
+
+    def trace(frame: FrameType, event: str, _: object) -> Any:
+        nonlocal was_called
+        code = frame.f_code
+        # Python ignores exceptions in generator expressions that it finalizes.
+        if was_called or code.co_name == "<genexpr>" or not code.co_filename.startswith((package, __file__)):
+            return None
+        frame.f_trace, frame.f_trace_opcodes = trace, True
+        if event == "opcode" and next(steps) == step:
+            was_called = True
+            handler()
+        return trace
+
+    sys.settrace(trace)
+    try:
+        work()
+    finally:
+        sys.settrace(None)
+    return was_called
+
+
+def interrupt() -> None:
+    raise KeyboardInterrupt
+
+
+def interrupt_each(
+    prepare: Callable[[str], Callable[[], object]], stride: Callable[[], int] = lambda: 1
+) -> list[object]:
+    """Interrupts work at each step in turn, each time with another name. Returns the work and the exceptions, whose
+    tracebacks a notebook would keep, too."""
+    kept: list[object] = []
+    step = 0
+    while True:
+        kept.append(work := prepare(f"step-{step}"))
+        try:
+            assert not at_step(step, interrupt, work), f"the exception at step {step} was lost"
+            assert step > 500
+            return kept
+        except KeyboardInterrupt as error:
+            kept.append(error)
+        step += stride()
+
+
+def assert_all_free(locks: tenure.Tenure) -> None:
+    prefix = locks.why("step-")["name"]
+    eventually(lambda: not locks.call("GET", f"/v1/locks?prefix={prefix}&state=held")["locks"])
+
+
+def with_statement(lock: contextlib.AbstractContextManager[object]) -> Callable[[], None]:
+    def work() -> None:
+        with lock:
+            pass
+
+    return work
+
+
+def in_generator(lock: tenure.Lock) -> Callable[[], object]:
+    def generate() -> Iterator[None]:
+        with lock:
+            yield
+
+    return lambda: list(generate())
+
+
+def nested(lock: tenure.Lock) -> Callable[[], None]:
+    def work() -> None:
+        with lock, lock:
+            pass
+
+    return work
+
+
+FORMS: dict[str, Callable[[tenure.Tenure, str], Callable[[], object]]] = {
+    "with": lambda locks, name: with_statement(locks.lock(name)),
+    "mutex": lambda locks, name: with_statement(locks.mutex(name)),
+    "decorator": lambda locks, name: locks.lock(name).skip_if_held(lambda: None),
+    "generator": lambda locks, name: in_generator(locks.lock(name)),
+    "reentrant": lambda locks, name: nested(locks.lock(name, reentrant=True)),
+}
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_no_lock_stays_held_after_an_exception_at_any_step(locks: tenure.Tenure, form: str) -> None:
+    dice = random.Random(SEED)
+    FORMS[form](locks, "first")()
+    kept = interrupt_each(lambda name: FORMS[form](locks, name), lambda: 1 if form == "with" else dice.randint(1, 5))
+    assert_all_free(locks)
+    transport = locks._client.transport()
+    assert not transport.holds._queue
+    assert not transport._calls._queue
+    assert len(kept) > 200
+
+
+def test_lock_can_be_taken_again_at_once_after_an_exception(locks: tenure.Tenure) -> None:
+    dice, lock = random.Random(SEED), locks.lock("a", wait=0)
+
+    def prepare(_: str) -> Callable[[], None]:
+        with lock:
+            return with_statement(lock)
+
+    interrupt_each(prepare, lambda: dice.randint(1, 40))
+
+
+def test_client_works_after_an_exception_in_its_first_call(url: str) -> None:
+    dice = random.Random(SEED)
+    clients: list[tenure.Tenure] = []
+
+    def prepare(name: str) -> Callable[[], None]:
+        if clients:
+            with clients.pop() as last, last.lock("again", wait=SOON):
+                assert_all_free(last)
+        clients.append(tenure.Tenure(url, api_key=KEY))
+        return with_statement(clients[0].lock(name))
+
+    interrupt_each(prepare, lambda: dice.randint(1, 150))
+    clients.pop().close()
+
+
+def test_no_lock_of_a_task_stays_held_after_an_exception(url: str, locks: tenure.Tenure) -> None:
+    dice, client, loop = random.Random(SEED), aio.Tenure(url, api_key=KEY), asyncio.new_event_loop()
+    loop.set_exception_handler(lambda *_: None)
+
+    def prepare(name: str) -> Callable[[], None]:
+        lock = client.lock(name)
+
+        async def work() -> None:
+            async with lock:
+                pass
+
+        return lambda: loop.run_until_complete(work())
+
+    with contextlib.closing(loop):
+        prepare("first")()
+        kept = interrupt_each(prepare, lambda: dice.randint(1, 5))
+        assert_all_free(locks)
+        assert len(kept) > 200
+        loop.run_until_complete(client.close())
+
+
+def test_handler_can_release_at_any_step(locks: tenure.Tenure) -> None:
+    dice, step, results = random.Random(SEED), 0, []
+    while True:
+        leader = locks.lock("leader", wait=0).acquire()
+        if not at_step(step, lambda: results.append(leader.release()), with_statement(locks.lock("a"))):  # noqa: B023
+            break
+        step += dice.randint(1, 5)
+    leader.release()
+    assert len(results) > 100
+    assert all(results)
+
+
+def test_handler_can_close_at_any_step(url: str, locks: tenure.Tenure) -> None:
+    dice, step = random.Random(SEED), 0
+    while True:
+        client = tenure.Tenure(url, api_key=KEY)
+        leader = client.lock("leader", wait=0).acquire()
+        with contextlib.suppress(tenure.LockLostError, tenure.UnavailableError):
+            if not at_step(step, client.close, with_statement(client.lock("a", wait=0))):
+                break
+        assert not leader.valid_for
+        assert not locks.lock("leader", "a").locked()
+        step += dice.randint(1, 40)
+    client.close()
+    assert step > 500
+
+
+def test_real_signals_leave_no_lock_held(run: Callable[..., Script], locks: tenure.Tenure) -> None:
+    script = run(
+        f"""
+        import random, signal, sys, tenure
+
+        signal.signal(signal.SIGALRM, signal.default_int_handler)
+        locks, dice = tenure.Tenure(), random.Random({SEED})
+        for round in range(500):
+            lock = locks.lock(f"step-{{round % 50}}")
+            try:
+                signal.setitimer(signal.ITIMER_REAL, dice.uniform(0.0001, 0.003))
+                # Python ignores the exception if it arrives in a finalizer.
+                for _ in range(100):
+                    with lock:
+                        pass
+                signal.setitimer(signal.ITIMER_REAL, 0)
+            except KeyboardInterrupt:
+                pass
+        print("done", flush=True)
+        sys.stdin.readline()
+        """,
+        PYTHONWARNINGS="ignore",
+    )
+    assert script.line() == "done"
+    assert_all_free(locks)
+
+
+def test_interrupted_operation_does_not_stay_in_progress(locks: tenure.Tenure) -> None:
+    networks, dice = locks.resources("network"), random.Random(SEED)
+
+    def prepare(name: str) -> Callable[[], None]:
+        operation = networks.create(name, 1)
+
+        def work() -> None:
+            with operation:
+                entered.append(name)
+
+        return work
+
+    entered: list[str] = []
+    interrupt_each(prepare, lambda: dice.randint(1, 10))
+    eventually(lambda: not {network.id for network in networks.list("BUILD")} & set(entered))
+
+
+def test_generator_in_a_cycle_keeps_its_lock_until_it_has_finished(url: str, locks: tenure.Tenure) -> None:
+    valid: list[bool] = []
+
+    async def main() -> None:
+        async with aio.Tenure(url, api_key=KEY) as client:
+
+            async def rows(cycle: list[object]) -> Any:
+                async with client.lock("a") as grant:
+                    try:
+                        yield len(cycle)
+                    finally:
+                        valid.append(grant.valid_for > 0)
+
+            cycle: list[Any] = []
+            cycle.append(rows(cycle))
+            await anext(cycle[0])
+            del cycle
+            while not valid or holders(locks, "a"):
+                gc.collect()
+                await asyncio.sleep(0)
+
+    asyncio.run(asyncio.wait_for(main(), SOON))
+    assert valid == [True]

@@ -1,0 +1,148 @@
+"""How a program learns of a loss, limits its holding time, and leads again."""
+
+import asyncio
+import signal
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from queue import Queue
+
+import pytest
+from conftest import KEY, SOON, AsyncTest, Server, await_waiters, break_lock, eventually, holders
+
+import tenure
+from tenure import aio
+
+
+def test_no_callback_affects_other_locks(locks: tenure.Tenure, caplog: pytest.LogCaptureFixture) -> None:
+    exiting, blocking, last = (locks.lock(name).acquire() for name in "abc")
+    is_told = threading.Event()
+    exiting.on_lost(lambda _: sys.exit(1))
+    blocking.on_lost(lambda _: is_told.wait(2 * SOON))
+    last.on_lost(lambda _: is_told.set())
+    for name in "abc":
+        break_lock(locks, name)
+    assert is_told.wait(SOON)
+    eventually(lambda: "sys.exit() in a callback" in caplog.text)
+
+
+def test_coroutine_function_is_called_in_its_loop(work: Callable[[AsyncTest], None], locks: tenure.Tenure) -> None:
+    losses: asyncio.Queue[str] = asyncio.Queue()
+
+    async def stop(loss: tenure.LockLostError) -> None:
+        await losses.put(loss.reason)
+
+    async def test(client: aio.Tenure) -> None:
+        grant = await client.lock("a").acquire()
+        grant.on_lost(stop)
+        assert await grant.wait_lost(0) is None
+        waiting = asyncio.create_task(grant.wait_lost())
+        await asyncio.to_thread(break_lock, locks, "a")
+        assert await losses.get() == "broken"
+        assert "an operator" in str(await waiting)
+
+    work(test)
+    with locks.lock("b") as grant, pytest.raises(TypeError, match="event loop"):
+        grant.on_lost(stop)
+
+
+def test_wait_for_a_loss_ends_with_the_release(locks: tenure.Tenure) -> None:
+    with ThreadPoolExecutor(1) as pool:
+        with locks.lock("a") as grant:
+            assert grant.wait_lost("1ms") is None
+            waiting = pool.submit(grant.wait_lost)
+        assert "released" in str(waiting.result(SOON))
+
+
+def test_thread_that_hangs_loses_its_lock_after_at_most(locks: tenure.Tenure) -> None:
+    lost: Queue[tenure.LockLostError] = Queue()
+
+    def hang() -> None:
+        with locks.lock("a", at_most="500ms") as grant:
+            assert grant.valid_for <= 0.5
+            grant.on_lost(lost.put)
+            with locks.lock("a", wait=SOON).acquire():
+                assert not grant.valid_for
+
+    with pytest.raises(tenure.LockLostError, match="longer than at_most"):
+        hang()
+    assert lost.get(timeout=SOON).reason == "held_too_long"
+
+
+def test_loss_is_reported_while_a_keep_alive_gets_no_answer(
+    start: Callable[..., Server], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tenure._keeper._timeout", lambda _: 2 * SOON)
+    server = start("--durability", "memory")
+    with tenure.Tenure(server.url, api_key=KEY, session_ttl=1) as locks:
+        grant = locks.lock("a").acquire()
+        server.process.send_signal(signal.SIGSTOP)
+        is_told = threading.Event()
+        grant.on_lost(lambda _: is_told.set())
+        assert is_told.wait(SOON)
+        server.process.send_signal(signal.SIGCONT)
+
+
+def test_lost_grant_that_the_server_still_has_is_released(url: str, locks: tenure.Tenure) -> None:
+    with tenure.Tenure(url, api_key=KEY) as client:
+        grant = client.lock("a").acquire()
+        # As if renewals had been late, but in time for the server.
+        grant._entry.ticket.session.validity.until = 0.0
+        eventually(lambda: holders(locks, "a") == [])
+        with client.lock("a") as later:
+            assert later.valid_for
+            assert not grant.valid_for
+
+
+def test_leader_campaigns_again_after_a_loss_and_an_outage(start: Callable[..., Server]) -> None:
+    server = start("--durability", "memory")
+    terms: Queue[int] = Queue()
+
+    def lead(grant: tenure.Grant) -> None:
+        terms.put(grant.token)
+        grant.wait_lost()
+
+    with ThreadPoolExecutor(1) as pool:
+        with tenure.Tenure(server.url, api_key=KEY, session_ttl=2, retry=0) as locks:
+            leading = pool.submit(locks.election("e").lead, "me", lead)
+            first = terms.get(timeout=SOON)
+            break_lock(locks, "e")
+            assert terms.get(timeout=SOON) > first
+            server.stop()
+            server.start_again()
+            terms.get(timeout=SOON)
+        assert leading.result(SOON) is None
+
+
+def test_leader_loop_ends_with_its_work(locks: tenure.Tenure) -> None:
+    election = locks.election("e")
+    assert election.lead("me", lambda _: election.leader()) is not None
+    with pytest.raises(ZeroDivisionError):
+        election.lead("me", lambda _: 1 / 0)
+    assert election.leader() is None
+
+
+def test_candidate_stops_when_the_client_closes(url: str, locks: tenure.Tenure) -> None:
+    with locks.lock("e"), ThreadPoolExecutor(1) as pool:
+        with tenure.Tenure(url, api_key=KEY) as other:
+            leading = pool.submit(other.election("e").lead, "me", lambda _: "elected")
+            await_waiters(locks, "e", 1)
+        assert leading.result(SOON) is None
+
+
+def test_task_of_a_leader_is_cancelled_and_runs_again(work: Callable[[AsyncTest], None], locks: tenure.Tenure) -> None:
+    tokens: list[int] = []
+
+    async def lead(grant: aio.Grant) -> str:
+        tokens.append(grant.token)
+        if len(tokens) == 1:
+            break_lock(locks, "e")
+            await asyncio.Event().wait()
+        return "done"
+
+    async def test(client: aio.Tenure) -> None:
+        assert await client.election("e").lead("me", lead) == "done"
+
+    work(test)
+    assert tokens[0] < tokens[1]
