@@ -17,7 +17,9 @@ PAGES = Path(__file__).parents[2] / "docs"
 
 # The output of each example, by its heading.
 PRINTED = {
-    "asyncio": ["deploying with token 2"],
+    "Decorate a function": ["sending 42", "syncing acme"],
+    "Replace `threading.Lock` or a Redis lock": ["writing the report: True"],
+    "asyncio": ["deploying with token 5"],
     "Elect a leader": ["this program is the leader: http://10.0.0.5:8000"],
     "Tables": ["['p1'] 1"],
     "Follow changes": [
@@ -47,12 +49,13 @@ def test_examples_work_as_printed(
     db.execute("CREATE TABLE payment AS SELECT 42 AS id, 'new' AS state, 0 AS token")
     created: list[Any] = []
     controller = SimpleNamespace(create_network=lambda value, token: created.append((value, token)))
-    names: dict[str, Any] = {"db": db, "controller": controller}
+    names: dict[str, Any] = {"db": db, "controller": controller, "jobs": [SimpleNamespace(run=list)]}
     for heading, code in examples("python.md").items():
         exec(compile(code.replace("/var/lib/app", str(tmp_path)), heading, "exec"), names)
         assert capsys.readouterr().out.splitlines() == PRINTED.get(heading, []), heading
     assert db.execute("SELECT state, token FROM payment").fetchall() == [("done", 1)]
     assert names["report"]() is None
+    assert names["jobs"] == []
     assert [value for value, _ in created] == [{"color": "blue"}]
 
 
