@@ -88,6 +88,8 @@ pub(super) struct ConnectionState {
     between_requests: AtomicBool,
     /// The current head has two lengths.
     ambiguous: AtomicBool,
+    /// The client may still be sending the body of the last request.
+    unread_body: AtomicBool,
     closing: AtomicU8,
     /// The task that serves the connection.
     server: AtomicWaker,
@@ -256,6 +258,7 @@ impl ConnectionState {
             multiplexed: AtomicBool::new(false),
             between_requests: AtomicBool::new(true),
             ambiguous: AtomicBool::new(false),
+            unread_body: AtomicBool::new(false),
             closing: AtomicU8::new(KEEP_OPEN),
             server: AtomicWaker::new(),
         }
@@ -289,6 +292,16 @@ impl ConnectionState {
     /// Whether the current head has two lengths.
     pub(super) fn is_ambiguous(&self) -> bool {
         self.ambiguous.load(Relaxed)
+    }
+
+    /// Records that the connection closes before the end of a request's body.
+    pub(super) fn mark_unread_body(&self) {
+        self.unread_body.store(true, Relaxed);
+    }
+
+    /// Whether the connection closes before the end of a request's body.
+    pub(super) fn has_unread_body(&self) -> bool {
+        self.unread_body.load(Relaxed)
     }
 
     /// Records whether the client has stopped reading.

@@ -3,12 +3,13 @@
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::connection_tracker::ConnectionState;
 use super::malformed_requests::Replacement;
+use super::unread_body::Linger;
 
 /// A connection of any kind. One type for all, so that the HTTP library is compiled only once.
 pub(super) type ByteStream = Box<dyn Duplex>;
@@ -22,11 +23,13 @@ pub(super) struct MonitoredStream<S> {
     state: Arc<ConnectionState>,
     head: HeadScanner,
     replacement: Option<Replacement>,
+    linger: Option<Linger>,
 }
 
 impl<S> MonitoredStream<S> {
     pub(super) fn new(stream: S, state: Arc<ConnectionState>) -> Self {
-        MonitoredStream { stream, state, head: HeadScanner::default(), replacement: None }
+        let head = HeadScanner::default();
+        MonitoredStream { stream, state, head, replacement: None, linger: None }
     }
 
     fn scan(&mut self, bytes: &[u8]) {
@@ -140,7 +143,7 @@ fn has_name(line: &[u8], name: &[u8]) -> bool {
     line.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name))
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for MonitoredStream<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for MonitoredStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -179,8 +182,16 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for MonitoredStream<S> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let sent = Pin::new(&mut self.stream).poll_shutdown(context);
-        self.record_blocked(sent)
+        let this = &mut *self;
+        if this.linger.is_none() {
+            let sent = Pin::new(&mut this.stream).poll_shutdown(context);
+            ready!(this.record_blocked(sent))?;
+            if !this.state.has_unread_body() {
+                return Poll::Ready(Ok(()));
+            }
+        }
+        let linger = this.linger.get_or_insert_with(Linger::begin);
+        linger.poll_discard(context, &mut this.stream).map(Ok)
     }
 }
 

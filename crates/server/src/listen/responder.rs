@@ -101,10 +101,12 @@ impl Service<Request<Incoming>> for Responder {
             let is_last = response.headers().contains_key(header::CONNECTION);
             // Boxed, so that requests whose body was read do not carry the memory of this future.
             if let Some(unread) = this.unread_body.take()
-                && !is_last
-                && !Box::pin(unread.discard()).await
+                && (is_last || !Box::pin(unread.discard()).await)
             {
-                close(&mut response);
+                this.state.mark_unread_body();
+                if !is_last {
+                    close(&mut response);
+                }
             }
             Ok(response.map(|body| ResponseBody::new(body, in_progress)))
         })

@@ -1,10 +1,14 @@
 //! Request bodies that no handler read. An error response may need the head alone, while the body is still on its
 //! way. hyper would then close the connection without notice; the request that the client sends next would be lost,
 //! and its outcome unknown. So the rest of the body is read and discarded.
+//!
+//! If the rest is too long for that, the connection closes after the response. Closing a socket with unread bytes
+//! resets the connection, and the client may never read the response. So the server reads on for a moment
+//! (RFC 9112 §9.6).
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,12 +16,17 @@ use http::{Request, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::io::{AsyncRead, ReadBuf};
+use tokio::time::{Sleep, sleep, timeout};
 
 /// Longest unread body in bytes that is discarded to keep the connection open.
 const DISCARD_BYTES_MAX: u64 = 64 * 1024;
 /// Time limit to receive it.
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
+/// Longest time for which a closing connection is still read.
+const LINGER_TIME_MAX: Duration = Duration::from_secs(2);
+/// What one read of a closing connection discards at most.
+const LINGER_READ_BYTES: usize = 16 * 1024;
 
 /// The unread body of a connection's last request. HTTP/1 has one request at a time.
 #[derive(Clone, Default)]
@@ -39,6 +48,9 @@ struct RequestBody {
     is_finished: bool,
     slot: UnreadBodySlot,
 }
+
+/// Discards what a client still sends after the last response.
+pub(super) struct Linger(Pin<Box<Sleep>>);
 
 impl UnreadBodySlot {
     /// Wraps the request's body, so that it is kept if it is dropped. Requests without a body do not need that, nor
@@ -73,6 +85,30 @@ impl UnreadBody {
             return false;
         }
         timeout(DISCARD_TIME_MAX, discard_frames(body)).await.unwrap_or(false)
+    }
+}
+
+impl Linger {
+    /// Starts the time limit.
+    pub(super) fn begin() -> Self {
+        Linger(Box::pin(sleep(LINGER_TIME_MAX)))
+    }
+
+    /// Ready when the client has closed the connection, or the time is over.
+    pub(super) fn poll_discard(
+        &mut self,
+        context: &mut Context<'_>,
+        stream: &mut (impl AsyncRead + Unpin),
+    ) -> Poll<()> {
+        let mut bytes = [0; LINGER_READ_BYTES];
+        while self.0.as_mut().poll(context).is_pending() {
+            let mut buffer = ReadBuf::new(&mut bytes);
+            let read = ready!(Pin::new(&mut *stream).poll_read(context, &mut buffer));
+            if read.is_err() || buffer.filled().is_empty() {
+                break;
+            }
+        }
+        Poll::Ready(())
     }
 }
 

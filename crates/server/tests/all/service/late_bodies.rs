@@ -109,3 +109,33 @@ async fn a_discarded_body_closes_the_connection_with_notice() {
         assert_eq!(is_prompt, at_once, "{fields}: {:?}", began.elapsed());
     }
 }
+
+#[tokio::test]
+async fn a_client_that_sends_a_long_body_to_its_end_gets_the_response() {
+    let server = Server::memory().await;
+    // More than the buffers of both sockets hold.
+    let body = vec![b' '; 24 * 1024 * 1024];
+    let length = format!("content-length: {}", body.len());
+    let chunk = format!("{:x}\r\n", body.len());
+    for (key, fields, begin, status) in [
+        (KEY, length.as_str(), "", "413"),
+        (KEY, "transfer-encoding: chunked", chunk.as_str(), "413"),
+        ("not-the-right-key", length.as_str(), "", "401"),
+    ] {
+        let mut stream = server.connect().await;
+        stream.write_all((head("/v1/topics/t", key, fields) + begin).as_bytes()).await.unwrap();
+        stream.write_all(&body).await.expect("the server reads on");
+        let refused = one(&mut stream).await;
+        assert!(refused.starts_with(&format!("HTTP/1.1 {status} ")), "{fields}: {refused}");
+    }
+}
+
+#[tokio::test]
+async fn a_body_without_end_is_not_read_for_ever() {
+    let server = Server::memory().await;
+    let mut stream = server.connect().await;
+    let head = head("/v1/topics/t", KEY, "content-length: 1000000000000");
+    stream.write_all(head.as_bytes()).await.unwrap();
+    let sending = async { while stream.write_all(&[b' '; 4096]).await.is_ok() {} };
+    timeout(STEP_TIMEOUT, sending).await.expect("the server closes the connection");
+}
