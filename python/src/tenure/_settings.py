@@ -1,12 +1,14 @@
 """How a client finds its server and its key: in the same places as the command `tenure`.
 
 In this order: what the caller sets; the environment (`TENURE_URL`, `TENURE_API_KEY`, …);
-`~/.config/tenure/client.toml`; `/etc/tenure/client.toml`; and the key that a server on this machine has left in its
-data directory.
+`~/.config/tenure/client.toml`; on Windows `%APPDATA%/tenure/client.toml`; `/etc/tenure/client.toml`; and the key that a
+server on this machine has left in its data directory.
 """
 
+import math
 import os
 import re
+import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields, replace
 from ipaddress import ip_address
@@ -14,9 +16,14 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-import tomllib
-
+from tenure._arguments import parse_duration
+from tenure._signals import raise_if_from_handler
 from tenure.errors import TenureError
+
+if sys.version_info >= (3, 11):
+    from tomllib import loads as parse_toml
+else:
+    from tenure._toml import parse as parse_toml
 
 DEFAULT_URL = "http://127.0.0.1:7420"
 DEFAULT_DATA = "./tenure-data"
@@ -34,7 +41,6 @@ _IN_FILE: dict[str, type | tuple[type, ...]] = {
     "proxy": str,
     "headers": dict,
 }
-_UNITS = {"": 1.0, "ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
 
 
 class SettingsError(TenureError, ValueError):
@@ -77,11 +83,11 @@ def find(given: Settings, environment: Mapping[str, str] = os.environ, system: P
 
 
 def seconds(text: str | float, name: str) -> float:
-    """A duration such as `10`, `0.5`, `500ms` or `1m`."""
-    match = re.fullmatch(r"\s*(\d+(?:\.\d+)?)\s*(ms|s|m|h|d|)\s*", str(text))
-    if not match:
-        raise SettingsError(f"{name} is not a duration such as 10, 0.5, 500ms or 1m")
-    return float(match[1]) * _UNITS[match[2]]
+    """A duration such as `10`, `0.5`, `500ms` or `1h30m`."""
+    number = text if isinstance(text, float) else parse_duration(str(text))
+    if number is None or not 0 <= number < math.inf:
+        raise SettingsError(f"{name} is not a duration such as 10, 0.5, 500ms or 1h30m")
+    return number
 
 
 def key_in(text: str, source: str) -> str:
@@ -93,11 +99,14 @@ def key_in(text: str, source: str) -> str:
 
 
 def _files(environment: Mapping[str, str], system: Path) -> Iterator[Path]:
-    home = environment.get("XDG_CONFIG_HOME", "")
-    if os.path.isabs(home):
-        yield Path(home) / "tenure/client.toml"
-    elif environment.get("HOME"):
-        yield Path(environment["HOME"]) / ".config/tenure/client.toml"
+    is_windows = sys.platform == "win32"
+    config = environment.get("XDG_CONFIG_HOME", "")
+    if os.path.isabs(config):
+        yield Path(config) / "tenure/client.toml"
+    elif home := environment.get("HOME") or (is_windows and environment.get("USERPROFILE")):
+        yield Path(home) / ".config/tenure/client.toml"
+    if is_windows and environment.get("APPDATA"):
+        yield Path(environment["APPDATA"]) / "tenure/client.toml"
     yield system / "etc/tenure/client.toml"
 
 
@@ -125,23 +134,44 @@ def _from_variables(variables: Mapping[str, str]) -> Settings:
 
 def _headers(text: str) -> dict[str, str]:
     headers = {}
-    for line in filter(str.strip, text.splitlines()):
+    for line in filter(str.strip, text.split("\n")):
         name, colon, value = line.partition(":")
-        if not colon or not is_header(name.strip(), value.strip()):
+        if not colon:
             raise SettingsError("the variable TENURE_HEADERS contains a line that is not `Name: value`")
         headers[name.strip()] = value.strip()
+    return _checked(headers, "the variable TENURE_HEADERS")
+
+
+def _checked(headers: dict[str, Any], source: str) -> dict[str, str]:
+    for name, value in headers.items():
+        if fault := header_fault(name, value):
+            raise SettingsError(f"{source}: {fault}")
     return headers
 
 
 def is_header(name: str, value: str) -> bool:
-    """Whether a request can have this header field. Anything else could change the request."""
-    return re.fullmatch(r"[!#-'*+.^-z|~\w-]+", name, re.ASCII) is not None and value.isprintable() and value.isascii()
+    """Whether a request can have this header field."""
+    return header_fault(name, value) is None
+
+
+def header_fault(name: str, value: object) -> str | None:
+    """Why a request cannot have this header field, without what may be secret. Values are sent as UTF-8."""
+    if not re.fullmatch(r"[!#-'*+.^-z|~\w-]+", name, re.ASCII):
+        return "the name of a header can only have ASCII letters, digits and !#$%&'*+-.^_`|~"
+    if not isinstance(value, str):
+        return f"the header {name} must be a text"
+    if found := re.search(r"[\x00-\x08\x0a-\x1f\x7f]", value):
+        return f"the header {name} cannot be sent: it has the control character {found[0]!a}"
+    if re.search(r"[\ud800-\udfff]", value):
+        return f"the header {name} cannot be sent: it is not UTF-8"
+    return None
 
 
 def _from_file(path: Path, text: str) -> Settings:
     try:
-        content: dict[str, Any] = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
+        content: dict[str, Any] = parse_toml(text)
+    except (ValueError, RecursionError) as error:
+        raise_if_from_handler(error)
         # Only the place: the line may contain the key.
         place = re.search(r"\(at [^)]*\)", str(error))
         raise SettingsError(f"{path} is not valid TOML {place[0] if place else ''}".rstrip()) from None
@@ -162,9 +192,6 @@ def _from_file(path: Path, text: str) -> Settings:
     elif key_file := beside("api_key_file"):
         api_key = key_in(_read(key_file) or "", str(key_file))
     timeout = content.get("connect_timeout")
-    headers = {str(name): str(value) for name, value in content.get("headers", {}).items()}
-    if wrong := [name for name, value in headers.items() if not is_header(name, value)]:
-        raise SettingsError(f"{path}: the header {wrong[0]} cannot be sent")
     return Settings(
         url=content.get("url"),
         api_key=api_key,
@@ -173,7 +200,7 @@ def _from_file(path: Path, text: str) -> Settings:
         key=beside("key"),
         connect_timeout=None if timeout is None else seconds(timeout, f"{path}: connect_timeout"),
         proxy=content.get("proxy"),
-        headers=headers,
+        headers=_checked(content.get("headers", {}), str(path)),
     )
 
 
@@ -181,11 +208,12 @@ def _read(path: Path, must_exist: bool = True) -> str | None:
     try:
         # Editors of Windows put a byte order mark before a text.
         return path.read_text(encoding="utf-8-sig")
-    except FileNotFoundError:
-        if must_exist:
-            raise SettingsError(f"cannot read {path}: it does not exist") from None
-        return None
     except (OSError, UnicodeDecodeError) as error:
+        raise_if_from_handler(error)
+        if isinstance(error, FileNotFoundError):
+            if must_exist:
+                raise SettingsError(f"cannot read {path}: it does not exist") from None
+            return None
         why = error.strerror if isinstance(error, OSError) else "it is not UTF-8"
         raise SettingsError(f"cannot read {path}: {why}") from None
 

@@ -1,6 +1,8 @@
 """Parses the URL of a backend."""
 
 import re
+import socket
+from base64 import b64encode
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -50,8 +52,22 @@ class Server:
     @cached_property
     def authority(self) -> str:
         """Host and port for the header `Host`."""
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        return host if self.port in (0, 80, 443) else f"{host}:{self.port}"
+        return self.place.rpartition(":")[0] if self.port in (0, 443 if self.is_encrypted else 80) else self.place
+
+    @property
+    def place(self) -> str:
+        """Host and port for `CONNECT`."""
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+@dataclass(frozen=True)
+class Proxy:
+    """A forward proxy."""
+
+    host: str
+    port: int
+    headers: str = field(repr=False)
+    """The field with its user and password, or nothing."""
 
 
 @dataclass(frozen=True)
@@ -88,6 +104,27 @@ def parse(url: str) -> Target:
     raise _wrong(url, f"`{scheme}:` is neither a server nor a database that Tenure knows")
 
 
+def parse_proxy(url: str) -> Proxy:
+    """Parses `http://USER:PASSWORD@HOST:PORT`, of which only the host is needed."""
+    wrong = SettingsError("the proxy (TENURE_PROXY) is not a URL such as http://proxy:3128")
+    try:
+        parts = urlsplit(url.strip() if "://" in url else f"http://{url.strip()}")
+        port = parts.port or 80
+        login = b":".join(unquote_to_bytes(part or "") for part in (parts.username, parts.password))
+    except ValueError:
+        raise wrong from None
+    if parts.scheme != "http" or not parts.hostname or not _is_host(parts.hostname):
+        raise wrong
+    headers = "" if parts.username is None else f"Proxy-Authorization: Basic {b64encode(login).decode()}\r\n"
+    return Proxy(parts.hostname, port, headers)
+
+
+def _is_host(host: str) -> bool:
+    """For other names, `socket` and `ssl` raise `UnicodeError`."""
+    labels = host.removesuffix(".").split(".")
+    return host.isascii() and host.isprintable() and all(0 < len(label) < 64 for label in labels)
+
+
 def _servers(url: str) -> Target:
     servers, prefixes = [], set()
     for one in url.split(","):
@@ -107,6 +144,8 @@ def _server(url: str, base: str) -> Server:
         path = base[5:].removeprefix("//")
         if not path:
             raise _wrong(url, "the path of the socket is missing")
+        if not hasattr(socket, "AF_UNIX"):
+            raise SettingsError(f"`{base}` needs Unix sockets, which Python lacks on Windows: use http:// or https://")
         return Server(base, host="localhost", socket=path)
     authority = base.partition("://")[2].partition("/")[0]
     if authority.count(":") > 1 and "[" not in authority and "@" not in authority:
@@ -127,6 +166,8 @@ def _server(url: str, base: str) -> Server:
         raise _wrong(url, "it must not contain a key, which would be logged: use api_key or TENURE_API_KEY")
     if not parts.hostname:
         raise _wrong(url, "the host is missing")
+    if not _is_host(parts.hostname):
+        raise _wrong(url, "each part of the host must have 1 to 63 characters")
     is_encrypted = parts.scheme == "https"
     return Server(base, parts.hostname, port or (443 if is_encrypted else 80), is_encrypted, parts.path)
 
