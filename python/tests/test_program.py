@@ -13,13 +13,15 @@ from conftest import SOON, Script, await_waiters, eventually
 
 import tenure
 from tenure import aio
+from tenure._program import Program
+from tenure._sync import start_thread
 
 HOLD = """
     import os, subprocess, sys, tenure
 
     locks = tenure.Tenure()
     with locks.lock("a") as grant:
-        print(locks._client.program._child._process.pid, flush=True)
+        print(locks._client.program.pid, flush=True)
         {then}
         sys.stdin.readline()
 """
@@ -42,8 +44,8 @@ def child(locks: tenure.Tenure) -> int:
     """The process of the program `tenure`."""
     program = locks._client.program
     assert program
-    assert program._child
-    return program._child._process.pid
+    assert program.pid
+    return program.pid
 
 
 def is_running(process: int) -> bool:
@@ -90,7 +92,7 @@ def test_forked_processes_use_the_same_program(run: Callable[..., Script]) -> No
 
         locks = tenure.Tenure()
         with locks.lock("a"):
-            print(locks._client.program._child._process.pid, flush=True)
+            print(locks._client.program.pid, flush=True)
             if not os.fork():
                 print(os.getpid(), locks.lock("a").try_acquire(), flush=True)
                 sys.stdin.readline()
@@ -194,8 +196,9 @@ def test_wrong_url_of_a_database_is_reported() -> None:
 
 def test_missing_program_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("TENURE_BIN", "/no/such/program")
-    with pytest.raises(tenure.UnavailableError, match="TENURE_BIN=/no/such/program: install it with `cargo install"):
+    with pytest.raises(tenure.UnavailableError, match="TENURE_BIN=/no/such/program: install it with") as caught:
         tenure.Tenure("memory:").lock("a").acquire()
+    assert "URL" not in str(caught.value)
     monkeypatch.delenv("TENURE_BIN")
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr("sysconfig.get_path", lambda _: str(tmp_path))
@@ -225,8 +228,81 @@ def test_nobody_else_can_reach_the_socket(sqlite: str) -> None:
         locks.why("a")
         program = locks._client.program
         assert program
-        assert program._child
-        assert os.stat(os.path.dirname(program._child.path)).st_mode & 0o077 == 0
+        assert program.pid
+        assert os.stat(os.path.dirname(program.find_socket(None).result())).st_mode & 0o077 == 0
         command = Path(f"/proc/{child(locks)}/cmdline").read_text()
         assert program._key not in command
         assert subprocess.run(["pgrep", "-f", program._key], check=False, capture_output=True).stdout == b""
+
+
+@pytest.mark.parametrize("missing", ["os.getuid", "signal.pthread_sigmask", "socket.AF_UNIX"])
+def test_database_on_windows_is_reported(database: str, monkeypatch: pytest.MonkeyPatch, missing: str) -> None:
+    monkeypatch.delattr(missing)
+    with pytest.raises(tenure.SettingsError, match="does not run on Windows: start a server"):
+        tenure.Tenure(database, note="a").lock("a").acquire()
+
+
+def test_threads_start_one_program() -> None:
+    program = Program("memory:")
+    assert program.pid is None
+    threads = [start_thread("finder", lambda: program.find_socket(None)) for _ in range(16)]
+    assert all(thread.wait(SOON) and thread.result().wait(SOON) for thread in threads)
+    assert len({thread.result().result() for thread in threads}) == 1
+    assert program.close().wait(SOON)
+
+
+def test_close_does_not_block() -> None:
+    assert Program("memory:").close().is_done()
+    starting = Program("memory:")
+    found = starting.find_socket(None)
+    assert starting.close().wait(SOON)
+    assert found.is_done()
+    program = Program("memory:")
+    assert program.find_socket(None).wait(SOON)
+    process = program.pid
+    assert process
+    os.kill(process, signal.SIGSTOP)
+    closed = program.close()
+    assert not closed.is_done()
+    os.kill(process, signal.SIGCONT)
+    assert closed.wait(SOON)
+    assert not is_running(process)
+
+
+@pytest.mark.parametrize("fork", ["os.fork", "ctypes.PyDLL(None).fork"])
+@pytest.mark.parametrize("closer", ["parent", "child"])
+def test_close_leaves_the_program_to_other_processes(run: Callable[..., Script], fork: str, closer: str) -> None:
+    script = run(
+        f"""
+        import ctypes, os, sys
+        from tenure import _http, _io, _program, _transport
+
+        # Without hooks, a thread that asks for the interpreter at the fork would stop the child.
+        sys.setswitchinterval(1000)
+
+        def ask():
+            transport = _transport.blocking((program.server,), program.settings, None, 0)
+            return _io.run(transport.call(_http.Request("GET", "/v1"))).status
+
+        program = _program.Program("memory:")
+        ask()
+        first = program.pid
+        closed, tell_closed = os.pipe()
+        done, tell_done = os.pipe()
+        if ("parent" if {fork}() else "child") == "{closer}":
+            ask()
+            print(program.close().is_done(), flush=True)
+            os.write(tell_closed, b"x")
+            os.read(done, 1)
+        else:
+            os.read(closed, 1)
+            print(ask(), program.pid == first, program.close().wait(30), first, flush=True)
+            os.write(tell_done, b"x")
+        os._exit(0)
+        """,
+        PYTHONWARNINGS="ignore",
+    )
+    assert script.line() == "True"
+    *answers, process = script.line().split()
+    assert answers == ["200", "True", "True"]
+    eventually(lambda: not is_running(int(process)))

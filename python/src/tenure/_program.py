@@ -1,5 +1,6 @@
 """Databases without a server: the program `tenure` runs as a child and serves this process alone."""
 
+import _socket
 import contextlib
 import logging
 import os
@@ -11,10 +12,11 @@ import stat
 import subprocess
 import sysconfig
 import tempfile
-import threading
 from collections.abc import Iterator, Mapping, Sequence
 
+from tenure import _process
 from tenure._settings import Settings, SettingsError
+from tenure._signals import raise_if_from_handler
 from tenure._sync import Latch, start_thread
 from tenure._url import Server, redacted
 from tenure.errors import TenureError, UnavailableError
@@ -33,17 +35,22 @@ _OF_SERVICE_MANAGER = ("CREDENTIALS_DIRECTORY", "NOTIFY_SOCKET", "WATCHDOG_PID",
 
 class Program:
     """The program `tenure` over one database, on a private Unix socket. It is started when it is needed, and again if
-    it has ended. Processes that are forked from this one use it, too, and it ends after the last of them."""
+    it has ended. Processes that are forked from this one use it, too, and it ends after the last of them.
+
+    A child has its own copy of this object, so nothing that it does here affects other processes.
+    """
 
     def __init__(self, url: str) -> None:
         self._url, self._key = url, secrets.token_urlsafe(32)
         self._directory: str | None = None
-        with contextlib.suppress(OSError):
+        try:
             # A relative path in the URL stays valid if this process changes its directory.
             self._directory = os.getcwd()
-        self._child: _Child | None = None
-        self._has_forks = self._is_closed = False
-        self._lock = threading.Lock()
+        except OSError as error:
+            raise_if_from_handler(error)
+        # The latest run, by its number. Of the threads that replace it at once, one adds the next number.
+        self._runs: dict[int, _Run | None] = {0: None}
+        self._is_closed = False
         self.server = Server(redacted(url), host="localhost", program=self.find_socket)
 
     def settings(self) -> Settings:
@@ -52,56 +59,167 @@ class Program:
 
     def find_socket(self, unused: str | None) -> Latch[str]:
         """The path of its socket, once it listens there. `unused`: a path where it does not listen any more."""
-        with self._lock:
-            if self._is_closed:
-                raise UnavailableError("the client was closed", is_final=True)
-            child = self._child
-            if child is None or child.has_failed() or child.path == unused:
-                if child:
-                    # It may still have the directory of its data.
-                    child.end(START_MAX)
-                self._child = child = _Child(self._url, self._key, self._directory)
-            child.watch()
-            return child.socket
-
-    def forked(self) -> None:
-        """Continues with it in a process that was forked from the one that has started it."""
-        self._lock = threading.Lock()
-        if self._child and not self._child.is_inherited():
-            self._child = None
-
-    def forked_another(self) -> None:
-        """Records that other processes may use it."""
-        self._has_forks = True
+        if not (hasattr(socket, "AF_UNIX") and hasattr(os, "getuid") and hasattr(signal, "pthread_sigmask")):
+            raise SettingsError(
+                f"{redacted(self._url)} needs the program tenure, which does not run on Windows:"
+                " start a server in WSL or in a container, and use its http:// URL"
+            )
+        number, run = self._latest()
+        if not self._is_closed and (run is None or not run.is_usable(unused)):
+            new = _Run(self._url, self._key, self._directory, run.end() if run else None)
+            self._runs.setdefault(number + 1, new)
+            self._runs.pop(number, None)
+            _, run = self._latest()
+        # After the run was added, because `close` may have missed it.
+        if self._is_closed or run is None:
+            raise _closed()
+        run.start_thread()
+        return run.socket
 
     def close(self) -> Latch[None]:
-        """Lets it end. The latch is done when there is nothing more to wait for."""
-        child, self._child, self._is_closed = self._child, None, True
-        return start_thread("tenure-program", lambda: child.end(0.0 if self._has_forks else 2.0) if child else None)
+        """Ends its use by this process, without blocking. The latch is done when the program has ended, or at once if
+        other processes keep it running."""
+        self._is_closed = True
+        _, run = self._latest()
+        if run:
+            return run.end()
+        done: Latch[None] = Latch()
+        done.set(None)
+        return done
+
+    @property
+    def pid(self) -> int | None:
+        """The process ID of its latest run."""
+        _, run = self._latest()
+        return run.process.pid if run and run.process else None
+
+    def _latest(self) -> "tuple[int, _Run | None]":
+        return max(self._runs.copy().items())
 
 
-class _Child:
-    """One run of the program."""
+class _Watch:
+    """The thread that one process has for a run."""
 
-    def __init__(self, url: str, key: str, directory: str | None) -> None:
-        self.path = _new_socket_path()
+    def __init__(self) -> None:
+        self.is_started = False
+        self.over: Latch[None] = Latch()
+        """Done when this process has nothing more to wait for."""
+        self._claims: list[object] = []
+
+    def claim(self, claimant: object) -> bool:
+        """Whether this is the first claimant: a thread, or `None` for the decision to have none."""
+        self._claims.append(claimant)
+        return self._claims[0] is claimant
+
+
+class _Run:
+    """One run of the program. A thread starts it, so that no signal handler interrupts that."""
+
+    def __init__(self, url: str, key: str, directory: str | None, previous: Latch[None] | None) -> None:
         self.socket: Latch[str] = Latch()
         """Its path, once the program listens there."""
-        self._url = url
-        self._is_ours, self._is_ending = True, False
-        self._thread: threading.Thread | None = None
-        command, environment = _command(url, self.path), _environment(url, key)
+        self.process: subprocess.Popen[bytes] | None = None
+        self._url, self._key, self._directory, self._previous = url, key, directory, previous
+        self._parent = _process.current()
+        self._watches = _process.PerProcess(_Watch)
+        self._is_ending = False
+        # The end of its input that forks inherit, and the program's end.
+        self._input: tuple[_socket.socket, _socket.socket] | None = None
+
+    def is_usable(self, unused: str | None) -> bool:
+        """Whether it serves, or may still begin to."""
+        if not self.socket.is_done():
+            # Only its parent learns when it serves.
+            return self._parent is _process.current()
+        return not self.socket.has_failed() and self.socket.result() != unused
+
+    def start_thread(self) -> None:
+        """Starts the program in its parent. In each process, reads what it prints: it stops when a buffer is full."""
+        watch = self._watches.get()
+        if watch.is_started:
+            return
+        try:
+            start_thread("tenure-program", lambda: self._work(watch))
+        except RuntimeError as error:
+            raise_if_from_handler(error)
+            raise UnavailableError(f"cannot start a thread for the program tenure: {error}") from None
+        watch.is_started = True
+
+    def end(self) -> Latch[None]:
+        """Closes its input in this process."""
+        self._is_ending = True
+        watch = self._watches.get()
+        self._disown()
+        if watch.claim(None):
+            self.socket.fail(_closed())
+            watch.over.set(None)
+        if self._input:
+            self._input[0].close()
+            if _has_writers(self._input[1]):
+                watch.over.set(None)
+            if watch.over.is_done():
+                self._input[1].close()
+        return watch.over
+
+    def _disown(self) -> None:
+        if self.process and self._parent is not _process.current():
+            # Only its parent can wait for it. This prevents a warning.
+            self.process.returncode = 0
+
+    def _work(self, watch: _Watch) -> None:
+        if not watch.claim(object()):
+            return
+        try:
+            if self._parent is _process.current():
+                self._run()
+            else:
+                self._disown()
+                self._log_messages()
+        except Exception as error:
+            is_ours = isinstance(error, TenureError)
+            self.socket.fail(error if is_ours else UnavailableError(f"cannot start the program tenure: {error}"))
+        finally:
+            for end in self._input or ():
+                end.close()
+            watch.over.set(None)
+
+    def _run(self) -> None:
+        if self._previous:
+            # It may still have the directory of its data.
+            self._previous.wait(START_MAX)
+        if self._is_ending:
+            raise _closed()
+        path = _new_socket_path()
+        process = self.process = self._spawn(path)
+        if self._is_ending:
+            self.end()
+        self._wait_until_it_serves(process, path)
+        self._log_messages()
+        status = process.wait()
+        # It could not do that itself if it was killed.
+        with contextlib.suppress(OSError):
+            os.unlink(path)
+        # A request can find that it was killed, and replace it, before this thread does.
+        if (status < 0 or not self._is_ending) and not self.socket.has_failed():
+            log.warning("the program tenure has ended with status %d: locks may be lost", status)
+
+    def _spawn(self, path: str) -> "subprocess.Popen[bytes]":
+        command, environment = _command(self._url, path), _environment(self._url, self._key)
+        # The program needs an input that blocks, which the sockets of gevent and eventlet do not.
+        ours, its = _socket.socketpair()
+        its.setblocking(True)
         # Sockets, because gevent and eventlet wait for them without stopping other greenlets.
         self._output, output = socket.socketpair()
         self._messages, messages = socket.socketpair()
+        self._messages.settimeout(None)
         try:
             with output, messages, _signals_blocked():
-                self._process = subprocess.Popen(
+                return subprocess.Popen(
                     command,
-                    cwd=directory,
+                    cwd=self._directory,
                     env=environment,
                     # The program ends with its input: when this process and all that were forked from it are gone.
-                    stdin=subprocess.PIPE,
+                    stdin=its.fileno(),
                     stdout=output.fileno(),
                     stderr=messages.fileno(),
                     start_new_session=True,
@@ -110,66 +228,42 @@ class _Child:
             self._output.close()
             self._messages.close()
             raise UnavailableError(f"cannot start {command[0]}: {error.strerror}", is_final=True) from None
+        finally:
+            self._input = ours, its
 
-    def has_failed(self) -> bool:
-        """Whether it has ended before it served."""
-        return self.socket.has_failed()
-
-    def is_inherited(self) -> bool:
-        """Takes it over in a forked process. False: it is of no use there, because it was still starting."""
-        self._is_ours, self._thread = False, None
-        # Only its parent can wait for it. This prevents a warning.
-        self._process.returncode = 0
-        if self.socket.is_done():
-            return True
-        self.end(0.0)
-        return False
-
-    def end(self, timeout: float) -> None:
-        """Closes its input, and waits for its end at most `timeout` seconds."""
-        self._is_ending = True
-        assert self._process.stdin
-        with contextlib.suppress(OSError):
-            self._process.stdin.close()
-        if self._thread and timeout:
-            self._thread.join(timeout)
-
-    def watch(self) -> None:
-        """Reads what it prints, on a thread. Without that it would stop when a buffer is full."""
-        if self._thread is None:
-            self._thread = threading.Thread(target=self._watch, name="tenure-program", daemon=True)
-            self._thread.start()
-
-    def _watch(self) -> None:
-        if not self.socket.is_done():
-            self._wait_until_it_serves()
-        with self._messages, self._messages.makefile(errors="replace") as lines:
+    def _log_messages(self) -> None:
+        with self._output, self._messages, self._messages.makefile(errors="replace") as lines:
             for line in lines:
                 log.log(_level(line), "%s", line.strip())
-        self._output.close()
-        if self._is_ours:
-            status = self._process.wait()
-            # It could not do that itself if it was killed.
-            with contextlib.suppress(OSError):
-                os.unlink(self.path)
-            # A request can find that it was killed, and replace it, before this thread does.
-            if (status < 0 or not self._is_ending) and not self.has_failed():
-                log.warning("the program tenure has ended with status %d: locks may be lost", status)
 
-    def _wait_until_it_serves(self) -> None:
+    def _wait_until_it_serves(self, process: "subprocess.Popen[bytes]", path: str) -> None:
         self._output.settimeout(START_MAX)
         with contextlib.suppress(OSError), self._output.makefile(errors="replace") as lines:
             for line in lines:
                 if " serving at " in line:
-                    self.socket.set(self.path)
+                    self.socket.set(path)
                     return
             self._messages.settimeout(START_MAX)
             with self._messages.makefile(errors="replace") as messages:
                 said = [line.strip() for line in messages]
-            self.socket.fail(_start_error(self._url, self._process.wait(), said))
+            self.socket.fail(_start_error(self._url, process.wait(), said))
             return
-        self._process.kill()
+        process.kill()
         self.socket.fail(UnavailableError(f"{redacted(self._url)} was not opened within {START_MAX:g} s"))
+
+
+def _closed() -> UnavailableError:
+    return UnavailableError("the client was closed", is_final=True)
+
+
+def _has_writers(input_end: _socket.socket) -> bool:
+    """Whether any process still has the other end. This also finds those that were forked without a hook."""
+    try:
+        input_end.recv(1, socket.MSG_DONTWAIT)
+    except OSError as error:
+        raise_if_from_handler(error)
+        return isinstance(error, BlockingIOError)
+    return False
 
 
 def _level(line: str) -> int:
@@ -202,8 +296,8 @@ def find_program(url: str) -> str:
     text = f"{redacted(url)} needs the program tenure, which "
     text += f"is not at TENURE_BIN={named}" if named else "is not in PATH"
     # Its package is not published, so the message names none for pip.
-    text += ": install it with `cargo install --locked --git URL tenure-cli` or from a wheel (docs/install.md)"
-    text += ", or set TENURE_BIN to its path"
+    text += ": install it with `cargo install --locked --path crates/cli` in a checkout of Tenure"
+    text += ", or from a wheel (docs/install.md), or set TENURE_BIN to its path"
     raise UnavailableError(text, is_final=True)
 
 
