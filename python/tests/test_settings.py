@@ -2,6 +2,7 @@
 
 import re
 import subprocess
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
@@ -65,6 +66,36 @@ def test_files_of_windows_editors_are_read(file: Path) -> None:
     assert (found().url, found().api_key) == ("http://a:1", "a-secret")
 
 
+@pytest.mark.parametrize(("variable", "place"), [("APPDATA", "tenure"), ("USERPROFILE", ".config/tenure")])
+def test_file_is_found_on_windows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str, place: str) -> None:
+    (tmp_path / place).mkdir(parents=True)
+    (tmp_path / place / "client.toml").write_text('url = "http://file:1"')
+    with monkeypatch.context() as windows:
+        windows.setattr(sys, "platform", "win32")
+        settings = _settings.find(Settings(), {variable: str(tmp_path)}, tmp_path)
+    assert settings.url == "http://file:1"
+
+
+def test_unix_socket_on_windows_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr("socket.AF_UNIX")
+    with pytest.raises(tenure.SettingsError, match="lacks on Windows: use http://"):
+        _url.parse("unix:tenure.sock")
+
+
+@pytest.mark.parametrize(("written", "seconds"), [('"1h30m"', 5400), ('"1w"', 604800), ("1e-5", 1e-5), ("3", 3)])
+def test_durations_are_those_of_arguments(file: Path, written: str, seconds: float) -> None:
+    file.write_text(f"connect_timeout = {written}")
+    assert found().connect_timeout == seconds
+
+
+def test_header_with_an_accent_is_sent(file: Path, proxy: Proxy, monkeypatch: pytest.MonkeyPatch) -> None:
+    file.write_text('[headers]\nX-City = "Zürich"', encoding="utf-8")
+    monkeypatch.setenv("TENURE_HEADERS", "X-Name: é\u2028\tb\r\n")
+    with tenure.Tenure(proxy.url, api_key=KEY) as locks:
+        locks.why("a")
+    assert "\r\nX-City: Zürich\r\nX-Name: é\u2028\tb\r\n".encode() in proxy.received
+
+
 def test_key_of_a_local_server_goes_nowhere_else(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "api-key").write_text("local\n")
     monkeypatch.setenv("TENURE_DATA", str(tmp_path))
@@ -86,6 +117,9 @@ def test_key_of_a_local_server_goes_nowhere_else(tmp_path: Path, monkeypatch: py
         (b'connect_timeout = "soon"', "is not a duration"),
         (b"url = 7", "url must be a text"),
         (b'headers = "a: b"', "headers must be a table"),
+        (b'headers.a = "secret\\n"', "the header a cannot be sent: it has the control character"),
+        (b"headers.a = 1", "the header a must be a text"),
+        (b"connect_timeout = nan", "is not a duration"),
         (b"\xff\xfe", "it is not UTF-8"),
     ],
 )
@@ -102,7 +136,9 @@ def test_wrong_file_is_reported_without_its_secrets(file: Path, text: bytes, why
     [
         ("TENURE_CONNECT_TIMEOUT", "soon", "is not a duration"),
         ("TENURE_HEADERS", "no colon", "is not `Name: value`"),
-        ("TENURE_HEADERS", "A: b\n b:\x01", "is not `Name: value`"),
+        ("TENURE_HEADERS", "A: b\n b:\x01", "the header b cannot be sent: it has the control character"),
+        ("TENURE_HEADERS", "ä: b", "the name of a header can only have ASCII letters"),
+        ("TENURE_HEADERS", "A: \udcff", "it is not UTF-8"),
         ("TENURE_API_KEY", "a b", "contains no API key"),
         ("TENURE_API_KEY_FILE", "/no/such/file", "it does not exist"),
         ("TENURE_URL", "localhost:7420", "did you mean `http://localhost:7420`"),
@@ -146,6 +182,7 @@ def test_database_keeps_its_parameters() -> None:
         ("http://a?prefix=a&prefix=b", "given twice"),
         ("http://a?prefix=a,http://b?prefix=b", "the same prefix"),
         ("http://a?prefix=%ff", "wrongly percent-encoded"),
+        ("http://a..b", "1 to 63 characters"),
         ("http://a b", "a blank"),
         ("http://a#b", "a blank"),
         ("http://a/ü", "must be ASCII"),

@@ -1,17 +1,23 @@
 """HTTP/1.1 over any stream. Every call here is written once for threads and for asyncio."""
 
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from tenure._clock import now
+from tenure._signals import raise_if_from_handler
+from tenure.errors import OutcomeUnknownError
 
 # Longest head of a response.
 HEAD_BYTES_MAX = 64 * 1024
 # Longest response. A page of rows has at most about 32 MiB.
 BODY_BYTES_MAX = 64 * 1024 * 1024
 _BODILESS = (204, 304)
+# How long a response may take that was sent before the end of its request.
+_EARLY_RESPONSE_MAX = 1.0
+_FOLD = re.compile(r"\r\n[ \t]+")
 
 
 class Stream(Protocol):
@@ -31,6 +37,9 @@ class Stream(Protocol):
 
     def is_open(self) -> bool:
         """Whether an idle connection can be used again."""
+
+    def is_inherited(self) -> bool:
+        """Whether another process has opened it. Then nothing is read, sent or shut down."""
 
     def close(self) -> None:
         """Never blocks or fails."""
@@ -56,7 +65,7 @@ class Request:
 class Response:
     """An answer without or with its body."""
 
-    __slots__ = ("_head", "_lower", "body", "status")
+    __slots__ = ("_head", "_lower", "body", "is_last", "status")
 
     def __init__(self, head: str) -> None:
         """`head`: the status line and the header fields, each with its line end."""
@@ -64,8 +73,14 @@ class Response:
         if not head.startswith("HTTP/1.") or not status.isdecimal():
             raise ProtocolError("the answer is not HTTP")
         self.status, self.body = int(status), b""
+        if "\n " in head or "\n\t" in head:
+            head = _FOLD.sub(" ", head)
         # Most answers are read with a look at one or two fields, so they are not taken apart.
         self._head, self._lower = head, head.lower()
+        self.is_last = head.startswith("HTTP/1.0") or (
+            "connection:" in self._lower and "close" in self._items("connection") + self._items("proxy-connection")
+        )
+        """Whether the connection cannot be used after it."""
 
     def header(self, name: str) -> str | None:
         """A header field, by its name in lower case."""
@@ -76,39 +91,61 @@ class Response:
         return self._head[begin : self._head.index("\r\n", begin)].strip()
 
     def json(self) -> Any:
-        """The body."""
-        return json.loads(self.body.decode())
+        """The body. Raises `OutcomeUnknownError` if it is not JSON, such as the page of a captive portal."""
+        try:
+            return json.loads(self.body.decode())
+        except (ValueError, RecursionError) as error:
+            raise_if_from_handler(error)
+        kind = self.header("content-type") or "no content type"
+        raise OutcomeUnknownError(
+            f"the response is not JSON (status {self.status}, {kind}): it may come from a proxy or a login page"
+        )
 
     def is_chunked(self) -> bool:
         """Whether the body comes in chunks."""
-        return "chunked" in (self.header("transfer-encoding") or "").lower()
+        return self._items("transfer-encoding")[-1:] == ["chunked"]
 
     def length(self) -> int | None:
         """The length of the body; `None`: it has chunks, or ends with the connection."""
         if self.status in _BODILESS:
             return 0
-        length = self.header("content-length")
-        if length is None:
+        if "\r\ntransfer-encoding:" in self._lower or (length := self.header("content-length")) is None:
             return None
-        if not length.isdecimal() or int(length) > BODY_BYTES_MAX:
+        if not length.isdecimal() or self._lower.count("\r\ncontent-length:") > 1:
+            # A proxy may repeat it.
+            lengths = set(self._items("content-length"))
+            if len(lengths) != 1 or not (length := lengths.pop()).isdecimal():
+                raise ProtocolError("the response has an invalid length")
+        if len(length) > 20 or int(length) > BODY_BYTES_MAX:
             raise ProtocolError("the response is too long")
         return int(length)
 
-    def is_last(self) -> bool:
-        """Whether the server closes the connection after it."""
-        # Most answers have no such field, which is quicker to see than to look it up.
-        has_field = "\r\nconnection:" in self._lower
-        return self._head.startswith("HTTP/1.0") or (has_field and self.header("connection") in ("close", "Close"))
+    def _items(self, name: str) -> list[str]:
+        """The elements of all fields with this name, in lower case."""
+        values = [rest.partition("\r\n")[0] for rest in self._lower.split(f"\r\n{name}:")[1:]]
+        return [item.strip() for value in values for item in value.split(",") if item.strip()]
 
 
-async def read_response(stream: Stream) -> Response:
-    """Reads the next response and its whole body."""
+async def exchange(stream: Stream, request: bytes) -> Response:
+    """Sends a request, and reads its response with the whole body."""
+    is_sent = True
+    try:
+        await stream.send(request)
+    except OSError as error:
+        raise_if_from_handler(error)
+        # A server that rejects a request by its head may respond and stop reading (RFC 9112 §9.5).
+        is_sent = False
+        stream.set_timeout(_EARLY_RESPONSE_MAX)
     response, begun = await read_head(stream)
     # Most bodies come together with the head.
     if response.length() == len(begun):
         response.body = begun
     else:
-        response.body = await Body(stream, response, begun).read_all()
+        body = Body(stream, response, begun)
+        response.body = await body.read_all()
+        response.is_last |= not body.has_clean_end()
+    if not is_sent:
+        response.is_last = True
     return response
 
 
@@ -146,6 +183,10 @@ class Body:
         self._left = length if length is not None else 0 if self._is_chunked else -1
         self._is_over = length == 0
         self._is_after_chunk = self._is_in_trailers = False
+
+    def has_clean_end(self) -> bool:
+        """Whether the next response can follow: the connection has not ended the body, and nothing came after it."""
+        return self._left == 0 and not self._data
 
     async def read_all(self) -> bytes:
         """All of it."""

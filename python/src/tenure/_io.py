@@ -2,27 +2,41 @@
 
 Everything else in this package is written once, as `async def`. With `BlockingIo` such a coroutine never suspends, and
 `run` carries it out like a plain function, with or without an event loop in the thread.
+
+A connection belongs to the process that has opened it. A forked child only closes its copy of the descriptor.
 """
 
 import asyncio
 import contextlib
+import errno
 import os
-import selectors
+import select
 import socket
 import ssl
 import time
-from collections.abc import Awaitable, Callable, Coroutine
+import weakref
+from collections.abc import Callable, Coroutine
 from functools import partial
+from ipaddress import ip_address
+from types import BuiltinFunctionType
 from typing import Any, Protocol, TypeVar
-from weakref import WeakSet
 
+from tenure import _process
+from tenure._clock import now
 from tenure._http import Stream
-from tenure._sync import Latch
+from tenure._signals import raise_if_from_handler
+from tenure._sync import Latch, start_thread
 
 T = TypeVar("T")
+# The family of a socket, and the argument of its `connect`.
+Address = tuple[int, Any]
 
 # What one call reads at most.
 _RECEIVE_BYTES = 64 * 1024
+# How long a thread goes on waiting for a socket after the task that has started it was cancelled.
+_SELECT_MAX = 1.0
+# How sockets of all kinds report that nothing has come.
+_NOTHING_YET = (BlockingIOError, TimeoutError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 
 def run(coroutine: Coroutine[Any, Any, T]) -> T:
@@ -39,11 +53,8 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
 class Io(Protocol):
     """How a call connects and waits."""
 
-    async def connect(self, host: str, port: int, timeout: float) -> Stream:
-        """A TCP connection."""
-
-    async def connect_unix(self, path: str, timeout: float) -> Stream:
-        """A connection to a Unix socket."""
+    async def connect(self, address: Address, timeout: float) -> Stream:
+        """A connection by TCP or to a Unix socket."""
 
     async def start_tls(self, stream: Stream, tls: ssl.SSLContext, host: str, timeout: float) -> Stream:
         """The same connection with TLS."""
@@ -61,77 +72,209 @@ async def result(io: Io, latch: Latch[T]) -> T:
     return latch.result()
 
 
-# All of this process, also those that another thread is opening.
-_streams: "WeakSet[BlockingStream | LoopStream]" = WeakSet()
+async def connect_tcp(io: Io, host: str, port: int, timeout: float) -> Stream:
+    """A connection to the first address of a host that accepts one."""
+    failure = OSError(f"{host} has no address")
+    for address in await _resolve(io, host, port, timeout):
+        try:
+            return await io.connect(address, timeout)
+        except OSError as error:
+            raise_if_from_handler(error)
+            failure = error
+    raise failure
 
 
-def forget_streams() -> None:
-    """Leaves all connections to the process that this one was forked from."""
-    for stream in list(_streams):
-        stream.close()
+# The last look-up of each host. Calls share it while it is in progress.
+_look_ups: _process.PerProcess[dict[tuple[str, int], Latch[list[Address]]]] = _process.PerProcess(dict)
 
 
-class BlockingStream:
+async def _resolve(io: Io, host: str, port: int, timeout: float) -> list[Address]:
+    """`getaddrinfo` has no time limit and delays signal handlers, so it gets a thread. It does not get one of the
+    default executor, where it would wait behind the work of the program."""
+    with contextlib.suppress(ValueError):
+        if "%" not in host:
+            return [(socket.AF_INET if ip_address(host).version == 4 else socket.AF_INET6, (host, port))]
+    look_ups = _look_ups.get()
+    found = look_ups.get((host, port))
+    if found is None or found.is_done():
+        try:
+            found = look_ups[host, port] = start_thread("tenure-resolver", partial(_look_up, host, port))
+        except RuntimeError as error:
+            raise_if_from_handler(error)
+            # Python 3.12 starts no thread at the end of a program, when locks are still released.
+            return _look_up(host, port)
+    if not await io.wait(found, timeout):
+        raise OSError(f"the look-up of {host} timed out")
+    return found.result()
+
+
+def _look_up(host: str, port: int) -> list[Address]:
+    return [(one[0], one[4]) for one in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
+
+
+class _Socket:
+    """What the streams of threads and of asyncio have in common."""
+
+    def __init__(self, opened: socket.socket) -> None:
+        self.socket = opened
+        self._process = _process.current()
+        self._is_waiting = self._is_shut_down = False
+        _sockets[weakref.ref(self, _sockets.pop)] = None
+
+    def is_inherited(self) -> bool:
+        return self._process is not _process.current()
+
+    def close(self) -> None:
+        try:
+            self.socket.close()
+        except OSError as error:
+            raise_if_from_handler(error)
+
+    def shut_down(self) -> None:
+        if self.is_inherited():
+            self.close()
+            return
+        self._is_shut_down = True
+        try:
+            self.socket.shutdown(socket.SHUT_RDWR)
+        except OSError as error:
+            # It has ended before.
+            raise_if_from_handler(error)
+        # Event loops, also that of eventlet, do not notice that a socket is closed. So the call that waits closes it.
+        if not self._is_waiting:
+            self.close()
+
+    def _check_process(self) -> None:
+        if self._process is not _process.current():
+            self.close()
+            raise OSError("the connection belongs to the process that this one was forked from")
+
+    def _end_wait(self) -> None:
+        self._is_waiting = False
+        if self._is_shut_down:
+            self.close()
+
+
+# All of this process, also those that another thread is opening. A `WeakSet` cannot be read while it changes.
+_sockets: dict[weakref.ref[_Socket], None] = {}
+_has_closed_inherited = _process.PerProcess(list[bool])
+
+
+def _close_inherited() -> None:
+    """A server notices the end of a process only if no child keeps its connections open."""
+    for reference in list(_sockets):
+        if (one := reference()) and one.is_inherited():
+            one.close()
+
+
+if hasattr(os, "register_at_fork"):
+    # It runs after the hook of `_process`, which was registered first.
+    os.register_at_fork(after_in_child=_close_inherited)
+
+
+def _new_socket(family: int) -> socket.socket:
+    # For forks that call no hook.
+    if not (has_closed := _has_closed_inherited.get()):
+        _close_inherited()
+        has_closed.append(True)
+    return socket.socket(family, socket.SOCK_STREAM)
+
+
+def _disable_delay(new: socket.socket) -> None:
+    if new.family in (socket.AF_INET, socket.AF_INET6):
+        new.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+
+class BlockingStream(_Socket):
     """A socket that blocks."""
 
-    def __init__(self, connected: socket.socket) -> None:
-        self.socket = connected
-        _streams.add(self)
+    def __init__(self, opened: socket.socket) -> None:
+        super().__init__(opened)
+        # What `is_readable` has received.
+        self._early: bytes | None = None
+        # Windows and eventlet have no `poll`, and that of gevent takes a millisecond.
+        self._poll = select.poll() if isinstance(getattr(select, "poll", None), BuiltinFunctionType) else None
+        if self._poll:
+            self._poll.register(opened, select.POLLIN)
 
     def set_timeout(self, seconds: float) -> None:
-        self.socket.settimeout(seconds)
+        # Setting it is a system call.
+        if self.socket.gettimeout() != seconds:
+            self.socket.settimeout(seconds)
 
     async def send(self, data: bytes) -> None:
+        self._check_process()
         self.socket.sendall(data)
 
     async def receive(self) -> bytes:
-        return self.socket.recv(_RECEIVE_BYTES)
+        self._check_process()
+        if self._early is None:
+            return self._receive()
+        early, self._early = self._early, None
+        return early
 
     async def is_readable(self, seconds: float) -> bool:
-        # TLS may have decrypted more than the last call returned.
-        is_pending = isinstance(self.socket, ssl.SSLSocket) and self.socket.pending() > 0
-        return is_pending or _is_readable(self.socket, seconds)
+        self._check_process()
+        return self._has_received(seconds)
 
     def is_open(self) -> bool:
-        return _is_open(self.socket)
+        if self.is_inherited():
+            return False
+        try:
+            if self._poll and not self._poll.poll(0):
+                return True
+            # With TLS, what has come may be a session ticket.
+            return not self._has_received(0.0)
+        except OSError as error:
+            raise_if_from_handler(error)
+            return False
 
-    def close(self) -> None:
-        self.socket.close()
+    def _receive(self) -> bytes:
+        try:
+            self._is_waiting = True
+            return self.socket.recv(_RECEIVE_BYTES)
+        finally:
+            self._end_wait()
 
-    def shut_down(self) -> None:
-        _shut_down(self.socket)
-        self.socket.close()
+    def _has_received(self, seconds: float) -> bool:
+        if self._early is None:
+            timeout = self.socket.gettimeout()
+            self.socket.settimeout(seconds)
+            try:
+                self._early = self._receive()
+            except _NOTHING_YET as error:
+                raise_if_from_handler(error)
+            self.socket.settimeout(timeout)
+        return self._early is not None
 
 
 class BlockingIo:
     """For threads, and for the greenlets of gevent and eventlet."""
 
-    async def connect(self, host: str, port: int, timeout: float) -> Stream:
-        failure: OSError | None = None
-        for family, kind, protocol, _, address in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
-            try:
-                stream = _connect(socket.socket(family, kind, protocol), address, timeout)
-                stream.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                return stream
-            except OSError as error:
-                failure = error
-        raise failure or OSError(f"{host} has no address")
-
-    async def connect_unix(self, path: str, timeout: float) -> Stream:
-        return _connect(socket.socket(socket.AF_UNIX), path, timeout)
+    async def connect(self, address: Address, timeout: float) -> Stream:
+        new = _new_socket(address[0])
+        try:
+            stream = BlockingStream(new)
+            _disable_delay(new)
+            new.settimeout(timeout)
+            new.connect(address[1])
+            return stream
+        except BaseException:
+            new.close()
+            raise
 
     async def start_tls(self, stream: Stream, tls: ssl.SSLContext, host: str, timeout: float) -> Stream:
         assert isinstance(stream, BlockingStream)
         stream.set_timeout(timeout)
         # The new socket has taken over the old one.
         encrypted = tls.wrap_socket(stream.socket, server_hostname=host, do_handshake_on_connect=False)
-        stream = BlockingStream(encrypted)
         try:
+            stream = BlockingStream(encrypted)
             encrypted.do_handshake()
+            return stream
         except BaseException:
-            stream.close()
+            encrypted.close()
             raise
-        return stream
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
@@ -140,70 +283,107 @@ class BlockingIo:
         return latch.is_done() or latch.wait(seconds)
 
 
-def _connect(new: socket.socket, address: Any, timeout: float) -> BlockingStream:
-    stream = BlockingStream(new)
-    try:
-        new.settimeout(timeout)
-        new.connect(address)
-    except BaseException:
-        new.close()
-        raise
-    return stream
+class LoopStream(_Socket):
+    """A socket in an event loop. The loop's own calls for sockets can lose what they have read when the task is
+    cancelled, and look addresses up on the default executor."""
 
-
-class LoopStream:
-    """A socket in an event loop."""
-
-    def __init__(self, connected: socket.socket) -> None:
-        self.socket = connected
-        _streams.add(self)
+    def __init__(self, opened: socket.socket) -> None:
+        super().__init__(opened)
         self._timeout = 0.0
-        self._is_receiving = False
+
+    async def connect(self, address: Any) -> None:
+        """Must be the first call."""
+        code = self.socket.connect_ex(address)
+        is_tcp = self.socket.family in (socket.AF_INET, socket.AF_INET6)
+        # Windows has the second code. A Unix socket has it if its queue is full, and does not go on connecting.
+        if code == errno.EINPROGRESS or (code == errno.EWOULDBLOCK and is_tcp):
+            if not await self._is_ready(self._timeout, to_send=True):
+                raise TimeoutError("timed out")
+            code = self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        if code:
+            raise OSError(code, os.strerror(code))
 
     def set_timeout(self, seconds: float) -> None:
         self._timeout = seconds
 
     async def send(self, data: bytes) -> None:
-        async with asyncio.timeout(self._timeout):
-            await asyncio.get_running_loop().sock_sendall(self.socket, data)
+        rest, until = memoryview(data), now() + self._timeout
+        while rest:
+            self._check_process()
+            try:
+                rest = rest[self.socket.send(rest) :]
+                continue
+            except BlockingIOError as error:
+                raise_if_from_handler(error)
+            if not await self._is_ready(until - now(), to_send=True):
+                raise TimeoutError("timed out")
 
     async def receive(self) -> bytes:
-        # `sock_recv` of the loop could lose what it has read when the task is cancelled.
-        while True:
-            try:
-                return self.socket.recv(_RECEIVE_BYTES)
-            except (BlockingIOError, InterruptedError):
-                if not await self.is_readable(self._timeout):
-                    raise TimeoutError from None
+        while (received := self.receive_now()) is None:
+            if not await self._is_ready(self._timeout, to_send=False):
+                raise TimeoutError("timed out")
+        return received
+
+    def receive_now(self) -> bytes | None:
+        """`None`: nothing has come."""
+        self._check_process()
+        try:
+            return self.socket.recv(_RECEIVE_BYTES)
+        except BlockingIOError:
+            # This is the usual case, and no handler raises it. A look at the traceback would cost more than the call.
+            return None
 
     async def is_readable(self, seconds: float) -> bool:
-        descriptor, loop = self.socket.fileno(), asyncio.get_running_loop()
+        self._check_process()
+        return await self._is_ready(seconds, to_send=False)
+
+    def is_open(self) -> bool:
+        try:
+            return self.receive_now() is None
+        except OSError as error:
+            raise_if_from_handler(error)
+            return False
+
+    async def _is_ready(self, seconds: float, to_send: bool) -> bool:
+        descriptor, loop = self.socket.fileno(), running_loop()
         if descriptor < 0:
             # It was closed, as the next call reports.
             return True
-        is_readable = asyncio.Event()
-        loop.add_reader(descriptor, is_readable.set)
-        self._is_receiving = True
+        is_ready: asyncio.Future[bool] = loop.create_future()
+        add, remove = (loop.add_writer, loop.remove_writer) if to_send else (loop.add_reader, loop.remove_reader)
+        timer = loop.call_later(seconds, _settle, is_ready, False)
         try:
-            async with asyncio.timeout(seconds):
-                return await is_readable.wait()
-        except TimeoutError:
-            return False
+            self._is_waiting = True
+            add(descriptor, _settle, is_ready, True)
+            return await is_ready
+        except NotImplementedError:
+            # The default loop of Windows cannot watch a socket.
+            return await self._is_ready_on_thread(seconds, to_send)
         finally:
-            self._is_receiving = False
-            loop.remove_reader(descriptor)
+            timer.cancel()
+            # A child shares the loop's epoll instance with its parent, and gets here when it collects the task.
+            if not self.is_inherited():
+                with contextlib.suppress(NotImplementedError):
+                    remove(descriptor)
+            self._end_wait()
 
-    def is_open(self) -> bool:
-        return _is_open(self.socket)
+    async def _is_ready_on_thread(self, seconds: float, to_send: bool) -> bool:
+        until, watched = now() + seconds, [self.socket]
+        while True:
+            left = min(max(until - now(), 0.0), _SELECT_MAX)
+            wait = partial(select.select, [] if to_send else watched, watched if to_send else [], watched, left)
+            found = start_thread("tenure-select", wait)
+            await LoopIo().wait(found)
+            # The next call reports what has failed.
+            if found.has_failed() or any(found.result()):
+                return True
+            if now() >= until:
+                return False
 
-    def close(self) -> None:
-        self.socket.close()
 
-    def shut_down(self) -> None:
-        _shut_down(self.socket)
-        # A loop does not notice that a socket is closed. The task that receives closes it.
-        if not self._is_receiving:
-            self.socket.close()
+def _settle(future: asyncio.Future[bool], value: bool) -> None:
+    if not future.done():
+        future.set_result(value)
 
 
 class LoopTlsStream:
@@ -229,14 +409,30 @@ class LoopTlsStream:
     async def receive(self) -> bytes:
         try:
             return await self._complete(lambda: self._tls.read(_RECEIVE_BYTES))
-        except ssl.SSLZeroReturnError:
+        except (ssl.SSLZeroReturnError, ssl.SSLEOFError):
+            # As for a socket that blocks, the end needs no notice by TLS.
             return b""
 
     async def is_readable(self, seconds: float) -> bool:
         return bool(self._tls.pending() or self._received.pending) or await self._stream.is_readable(seconds)
 
     def is_open(self) -> bool:
-        return self._stream.is_open()
+        try:
+            # What has come may be a session ticket.
+            if received := self._stream.receive_now():
+                self._received.write(received)
+                received = self._stream.receive_now()
+            if received is not None:
+                return False
+            self._tls.read(1)
+        except ssl.SSLWantReadError:
+            return True
+        except OSError as error:
+            raise_if_from_handler(error)
+        return False
+
+    def is_inherited(self) -> bool:
+        return self._stream.is_inherited()
 
     def close(self) -> None:
         self._stream.close()
@@ -264,21 +460,18 @@ class LoopTlsStream:
 class LoopIo:
     """For the coroutines of asyncio."""
 
-    async def connect(self, host: str, port: int, timeout: float) -> Stream:
-        loop = asyncio.get_running_loop()
-        found = await _within(timeout, loop.getaddrinfo(host, port, type=socket.SOCK_STREAM))
-        failure: OSError | None = None
-        for family, kind, protocol, _, address in found:
-            connected = socket.socket(family, kind, protocol)
-            try:
-                connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                return await _connected(connected, address, timeout)
-            except OSError as error:
-                failure = error
-        raise failure or OSError(f"{host} has no address")
-
-    async def connect_unix(self, path: str, timeout: float) -> Stream:
-        return await _connected(socket.socket(socket.AF_UNIX), path, timeout)
+    async def connect(self, address: Address, timeout: float) -> Stream:
+        new = _new_socket(address[0])
+        try:
+            stream = LoopStream(new)
+            _disable_delay(new)
+            new.setblocking(False)
+            stream.set_timeout(timeout)
+            await stream.connect(address[1])
+            return stream
+        except BaseException:
+            new.close()
+            raise
 
     async def start_tls(self, stream: Stream, tls: ssl.SSLContext, host: str, timeout: float) -> Stream:
         assert isinstance(stream, LoopStream)
@@ -293,7 +486,7 @@ class LoopIo:
     async def wait(self, latch: Latch[Any], seconds: float | None = None) -> bool:
         if latch.is_done():
             return True
-        loop, is_over = asyncio.get_running_loop(), asyncio.Event()
+        loop, is_over = running_loop(), asyncio.Event()
         notify = partial(call_soon, loop, is_over.set)
         timer = None if seconds is None else loop.call_later(seconds, is_over.set)
         try:
@@ -306,48 +499,16 @@ class LoopIo:
         return latch.is_done()
 
 
+def running_loop() -> asyncio.AbstractEventLoop:
+    """The event loop of this thread. Raises `RuntimeError` if there is none, as under trio."""
+    if (loop := asyncio._get_running_loop()) is None:
+        raise RuntimeError(
+            "tenure.aio needs a running event loop of asyncio: with trio or without a loop, use tenure.Tenure"
+        )
+    return loop
+
+
 def call_soon(loop: asyncio.AbstractEventLoop, function: Callable[[], object]) -> None:
     """Calls a function in an event loop, from any thread. Does nothing if the loop is closed."""
     with contextlib.suppress(RuntimeError):
         loop.call_soon_threadsafe(function)
-
-
-async def _within(timeout: float | None, work: Awaitable[T]) -> T:
-    async with asyncio.timeout(timeout):
-        return await work
-
-
-async def _connected(new: socket.socket, address: Any, timeout: float) -> LoopStream:
-    new.setblocking(False)
-    stream = LoopStream(new)
-    try:
-        await _within(timeout, asyncio.get_running_loop().sock_connect(new, address))
-    except BaseException:
-        new.close()
-        raise
-    return stream
-
-
-def _shut_down(connected: socket.socket) -> None:
-    # It may have ended before.
-    with contextlib.suppress(OSError):
-        connected.shutdown(socket.SHUT_RDWR)
-
-
-def _is_open(idle: socket.socket) -> bool:
-    """Whether nothing has come on an idle connection: neither its end nor bytes without a request."""
-    return not _is_readable(idle, 0)
-
-
-def _is_readable(connected: socket.socket, seconds: float) -> bool:
-    with selectors.DefaultSelector() as selector:
-        try:
-            selector.register(connected, selectors.EVENT_READ)
-        except ValueError:
-            # It was closed, as the next call reports.
-            return True
-        return bool(selector.select(seconds))
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=forget_streams)

@@ -28,6 +28,7 @@ _REASONS = {
     "closed": "the client was closed",
     "unknown": "the server does not know it any more",
 }
+_TOO_LARGE = {413: "the body of the request is", 414: "the URL is", 431: "the headers are"}
 
 
 def error_of(response: Response, server: str) -> TenureError:
@@ -36,7 +37,7 @@ def error_of(response: Response, server: str) -> TenureError:
     try:
         problem = response.json()
         code, detail = str(problem["code"]), str(problem.get("detail") or problem["title"])
-    except (ValueError, KeyError, TypeError):
+    except (OutcomeUnknownError, KeyError, TypeError):
         return _of_another(response, server, retry_after)
     retry_after = _seconds(problem.get("retry_after")) or retry_after
     if code == "unavailable":
@@ -58,6 +59,12 @@ def _of_another(response: Response, server: str, retry_after: float) -> TenureEr
         # What follows a question mark may be secret.
         to = (response.header("location") or "nowhere").partition("?")[0]
         return UnavailableError(f"{server} leads to {to}, which is no Tenure server", is_final=True)
+    if response.status in _TOO_LARGE:
+        text = f"{server}: status {response.status} from a proxy: {_TOO_LARGE[response.status]} too large for it"
+        return RequestError(text, code="too_large", fields={"status": response.status})
+    if response.status == 407:
+        text = f"{server}: the proxy needs a valid user and password, as in TENURE_PROXY=http://USER:PASSWORD@HOST:PORT"
+        return UnavailableError(text, is_final=True)
     if response.status >= 500:
         return OutcomeUnknownError(f"{server}: status {response.status} from a proxy", retry_after=retry_after)
     return UnavailableError(

@@ -9,8 +9,8 @@ from typing import Any, Generic, TypeVar
 from tenure import _arguments, _process, _retry
 from tenure._client import Client, new_request_id
 from tenure._clock import now
+from tenure._events import Event, EventReader
 from tenure._http import Quiet, Response
-from tenure._transport import Event, EventReader
 from tenure.errors import ConflictError, OutcomeUnknownError, RequestError, UnavailableError
 
 T = TypeVar("T")

@@ -1,23 +1,27 @@
-"""Sends requests to the servers of a URL."""
+"""Sends requests to the servers of a URL. A failure of the network is always a `TenureError`."""
 
 import asyncio
 import json
+import socket
 import ssl
-import threading
-from collections.abc import Callable, Mapping
-from typing import Any
-from urllib.parse import urlsplit
+from collections.abc import Awaitable, Callable, Mapping
+from typing import TypeVar
 from weakref import WeakKeyDictionary, finalize
 
 from tenure import _retry
 from tenure._clock import now
-from tenure._http import Body, Request, Response, Stream, read_head, read_response
-from tenure._io import BlockingIo, Io, LoopIo, result
+from tenure._credentials import Credentials, CredentialSource, Find
+from tenure._events import EventReader
+from tenure._http import Body, Request, Response, Stream, exchange, read_head
+from tenure._io import BlockingIo, Io, LoopIo, connect_tcp, result, running_loop
+from tenure._pool import Connection, Pool
 from tenure._problems import error_of
-from tenure._settings import Settings
+from tenure._signals import raise_if_from_handler
 from tenure._sync import Turns
-from tenure._url import FindSocket, Server
+from tenure._url import FindSocket, Proxy, Server
 from tenure.errors import OutcomeUnknownError, RequestError, TenureError, UnavailableError
+
+T = TypeVar("T")
 
 # How long an answer may take beyond the time that the request allows. A live server answers within five seconds.
 ANSWER_MAX = 6.0
@@ -28,10 +32,6 @@ CALLS_MAX = 64
 HOLDS_MAX = 96
 # Requests in progress at once that ask again. They are counted apart, so that a release never waits for them.
 POLLS_MAX = 32
-# Longest life of an unused connection. It is below the server's 75 s, so that the client closes it first.
-IDLE_MAX = 60.0
-# A connection that was used a moment ago is used again without a look at it.
-FRESH_MAX = 1.0
 # A stream that is silent for this long is dead: the server sends a comment every 15 s.
 SILENCE_MAX = 40.0
 
@@ -40,51 +40,27 @@ _encoder = json.JSONEncoder(separators=(",", ":"), allow_nan=False)
 # more time than anything else.
 quoted: Callable[[str], str] = json.encoder.encode_basestring_ascii
 
-Find = Callable[[], Settings]
+# Any response to it will do.
+_PROBE = Request("GET", "/healthz")
+# Parts of the names of the TLS alerts by which a server rejects the certificate of a client, or the lack of one.
+_CERTIFICATE_ALERTS = ("CERTIFICATE", "UNKNOWN_CA", "DECRYPT_ERROR", "ACCESS_DENIED", "HANDSHAKE_FAILURE")
+# The codes of OpenSSL for what only `VERIFY_X509_STRICT` rejects.
+_STRICT_CODES = range(80, 95)
 
 
-class Credentials:
-    """The key and the certificates. They are read again when a server rejects them."""
+class _RejectedError(Exception):
+    """A request was not executed because of the key, a certificate or the password of the proxy."""
 
-    def __init__(self, find: Find, tls: ssl.SSLContext | None) -> None:
-        self._find, self._given = find, tls
-        self.load()
-
-    def load(self) -> None:
-        """Reads them."""
-        self.settings = self._find()
-        self._tls: ssl.SSLContext | None = None
-        headers = dict(self.settings.headers)
-        if self.settings.api_key:
-            headers["Authorization"] = f"Bearer {self.settings.api_key}"
-        self.headers = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-
-    def have_changed(self) -> bool:
-        """Reads them again. Returns whether the key or another header is a new one."""
-        headers = self.headers
-        self.load()
-        return self.headers != headers
-
-    def has_key(self) -> bool:
-        """Whether requests have a key, which can also come from `TENURE_HEADERS`."""
-        return "authorization:" in self.headers.lower()
-
-    def tls(self) -> ssl.SSLContext:
-        """The context for connections with TLS."""
-        if self._given:
-            return self._given
-        if not self._tls:
-            # With an own authority only that one counts, as for the command line.
-            self._tls = ssl.create_default_context(cafile=self.settings.ca)
-            if self.settings.cert:
-                self._tls.load_cert_chain(self.settings.cert, self.settings.key)
-        return self._tls
+    def __init__(self, error: TenureError) -> None:
+        super().__init__(str(error))
+        self.error = error
+        """What the caller gets if they have not changed."""
 
 
 class Transport:
     """Connections to servers with the same locks."""
 
-    def __init__(self, servers: tuple[Server, ...], credentials: Credentials, io: Io, retry: float) -> None:
+    def __init__(self, servers: tuple[Server, ...], credentials: CredentialSource, io: Io, retry: float) -> None:
         self.io, self.retry = io, retry
         # One attempt does not take longer than all of them. 0 means a single one.
         self._connect_timeout = min(retry or ANSWER_MAX, ANSWER_MAX)
@@ -93,8 +69,7 @@ class Transport:
         # The server that answered last.
         self._current = 0
         self._calls = Turns(CALLS_MAX)
-        # Unused connections with the time of their last use, for each server.
-        self._idle: dict[Server, list[tuple[Stream, float]]] = {server: [] for server in servers}
+        self._pools = {server: Pool() for server in servers}
 
     def over(self, io: Io, retry: float | None = None) -> "Transport":
         """Other connections to the same servers."""
@@ -102,9 +77,8 @@ class Transport:
 
     def close(self) -> None:
         """Closes what is not in use."""
-        for idle in self._idle.values():
-            while idle:
-                idle.pop()[0].close()
+        for pool in self._pools.values():
+            pool.close()
 
     async def call(self, request: Request, is_repeatable: bool = True) -> Response:
         """Sends a request, and repeats it while no server can be reached.
@@ -116,6 +90,7 @@ class Transport:
             try:
                 return await self.send(request)
             except (UnavailableError, OutcomeUnknownError) as error:
+                raise_if_from_handler(error)
                 is_uncertain |= isinstance(error, OutcomeUnknownError)
                 failures += 1
                 pause = _retry.delay(failures, error.retry_after, _retry.dice())
@@ -142,14 +117,22 @@ class Transport:
 
     async def send_now(self, request: Request, timeout: float = ANSWER_MAX) -> Response:
         """Sends a request to the server that answered last, and to the next one if it was not executed there."""
-        failure: TenureError | None = None
+        failure: UnavailableError | None = None
         first = self._current
         for index in range(first, first + len(self._servers)):
-            server = self._servers[index % len(self._servers)]
+            server, credentials = self._servers[index % len(self._servers)], self._credentials.current
             try:
-                response = await self._exchange(server, request, timeout)
+                try:
+                    response = await self._exchange(server, credentials, request, timeout)
+                except _RejectedError as rejected:
+                    response = await _last_attempt(
+                        self._exchange(server, self._renew(credentials, rejected), request, timeout)
+                    )
             except UnavailableError as error:
-                failure = error
+                raise_if_from_handler(error)
+                # Another attempt is of use if any of the servers may come back.
+                if failure is None or failure.is_final or not error.is_final:
+                    failure = error
                 continue
             except OutcomeUnknownError:
                 # It may be frozen: the next attempt begins elsewhere.
@@ -160,145 +143,121 @@ class Transport:
         assert failure is not None
         raise failure
 
-    async def _exchange(self, server: Server, request: Request, timeout: float) -> Response:
-        """The response of one server if it is a success. A rejected key is read again, once."""
-        response = await self._exchange_once(server, request, timeout)
-        if response.status == 401 and self._credentials.have_changed():
-            response = await self._exchange_once(server, request, timeout)
+    async def open(self, path: str, headers: Mapping[str, str] | None = None) -> EventReader:
+        """Opens a stream of events at the server that answered last. The next one begins elsewhere if this fails."""
+        index, credentials = self._current, self._credentials.current
+        request = Request("GET", path, None, {"Accept": "text/event-stream", **(headers or {})})
+        try:
+            try:
+                return await self._open(self._servers[index], credentials, request)
+            except _RejectedError as rejected:
+                return await _last_attempt(
+                    self._open(self._servers[index], self._renew(credentials, rejected), request)
+                )
+        except (UnavailableError, OutcomeUnknownError):
+            self._current = (index + 1) % len(self._servers)
+            raise
+
+    def _renew(self, used: Credentials, rejected: _RejectedError) -> Credentials:
+        """Other credentials than the rejected ones. Raises the error for the caller if there are none."""
+        unreadable = self._credentials.refresh()
+        # Another call may have read them first.
+        if self._credentials.current is not used:
+            return self._credentials.current
+        if unreadable and self._credentials.may_recover():
+            raise UnavailableError(f"{rejected.error}; {unreadable}") from None
+        if unreadable:
+            rejected.error.args = (f"{rejected.error}; {unreadable}",)
+        raise rejected.error from None
+
+    async def _exchange(self, server: Server, credentials: Credentials, request: Request, timeout: float) -> Response:
+        """The response of one server if it is a success."""
+        pool, data = self._pools[server], _encode(server, credentials, request)
+        # The program is never behind a proxy.
+        if pool.needs_probe and not server.program:
+            await self._probe(server, credentials, min(timeout, ANSWER_MAX))
+        connection = pool.take(credentials) if server.program or not pool.needs_probe else None
+        connection = connection or Connection(await self._connect(server, credentials), credentials)
+        try:
+            response = await _use(pool, connection, data, timeout)
+        except OSError as error:
+            raise_if_from_handler(error)
+            text = f"{server.url} gave no answer: {_reason(error)}"
+            if server.is_encrypted and not connection.responses:
+                if _is_about_certificate(error):
+                    raise _RejectedError(UnavailableError(text, is_final=True)) from None
+                # A reset can arrive in place of the alert.
+                self._credentials.refresh()
+            raise OutcomeUnknownError(text) from None
         if response.status < 300:
             return response
-        raise self._error_of(response, server)
+        raise _error_of(response, server, credentials)
 
-    def _error_of(self, response: Response, server: Server) -> TenureError:
-        error = error_of(response, server.url)
-        if response.status == 401 and isinstance(error, RequestError) and not self._credentials.has_key():
-            text = "no API key: set TENURE_API_KEY_FILE, `api_key=` or client.toml"
-            return RequestError(text, code=error.code, fields=error.fields)
-        return error
+    async def _probe(self, server: Server, credentials: Credentials, timeout: float) -> None:
+        """Finds out whether an idle connection, if there is one, gets another response."""
+        pool = self._pools[server]
+        if connection := pool.take(credentials):
+            try:
+                await _use(pool, connection, _encode(server, credentials, _PROBE), timeout)
+                pool.needs_probe = False
+            except OSError as error:
+                raise_if_from_handler(error)
+                if isinstance(error, TimeoutError):
+                    raise UnavailableError(f"{server.url} gave no answer: timed out") from None
 
-    async def _exchange_once(self, server: Server, request: Request, timeout: float) -> Response:
-        stream = self._take_idle(server) or await self._connect(server)
+    async def _open(self, server: Server, credentials: Credentials, request: Request) -> EventReader:
+        stream = await self._connect(server, credentials)
         try:
-            stream.set_timeout(timeout)
-            await stream.send(self._encode(server, request))
-            response = await read_response(stream)
-        except OSError as error:
-            stream.close()
-            text = f"{server.url} gave no answer: {_reason(error)}"
-            if _is_rejected(error):
-                raise UnavailableError(text, is_final=True) from None
-            raise OutcomeUnknownError(text) from None
+            try:
+                stream.set_timeout(ANSWER_MAX)
+                await stream.send(_encode(server, credentials, request))
+                response, begun = await read_head(stream)
+                body = Body(stream, response, begun)
+                if response.status == 200 and "text/event-stream" in (response.header("content-type") or "").lower():
+                    stream.set_timeout(SILENCE_MAX)
+                    return EventReader(stream, body)
+                response.body = await body.read_all()
+            except OSError as error:
+                raise _not_executed(f"{server.url} gave no answer", error) from None
+            raise _error_of(response, server, credentials)
         except BaseException:
             stream.close()
             raise
-        if response.is_last():
-            stream.close()
-        else:
-            self._idle[server].append((stream, now()))
-        return response
 
-    def _take_idle(self, server: Server) -> Stream | None:
-        idle = self._idle[server]
-        while idle:
-            try:
-                stream, used = idle.pop()
-            except IndexError:
-                # Another thread took it.
-                return None
-            age = now() - used
-            if age < FRESH_MAX or (age < IDLE_MAX and stream.is_open()):
-                return stream
-            stream.close()
-        return None
-
-    async def _connect(self, server: Server) -> Stream:
+    async def _connect(self, server: Server, credentials: Credentials) -> Stream:
+        tls = credentials.tls() if server.is_encrypted else None
+        proxy = _proxy_for(server, credentials)
         stream: Stream | None = None
         try:
             if server.program:
                 stream = await self._connect_to_program(server.program)
             elif server.socket:
-                stream = await self.io.connect_unix(server.socket, self._connect_timeout)
-            elif proxy := self._credentials.settings.proxy:
-                stream = await self._connect_to_proxy(server, proxy)
+                stream = await self.io.connect((socket.AF_UNIX, server.socket), self._connect_timeout)
             else:
-                stream = await self.io.connect(server.host, server.port, self._connect_timeout)
-            if server.is_encrypted:
-                stream = await self.io.start_tls(stream, self._credentials.tls(), server.host, ANSWER_MAX)
+                first = proxy or server
+                stream = await connect_tcp(self.io, first.host, first.port, self._connect_timeout)
+            if tls:
+                if proxy:
+                    await _open_tunnel(stream, server, proxy)
+                stream = await self.io.start_tls(stream, tls, server.host, ANSWER_MAX)
             return stream
-        except TenureError:
-            raise
-        except OSError as error:
+        except BaseException as error:
             if stream:
                 stream.close()
-            is_final = isinstance(error, ssl.SSLCertVerificationError)
-            raise UnavailableError(f"cannot connect to {server.url}: {_reason(error)}", is_final=is_final) from None
-        except BaseException:
-            if stream:
-                stream.close()
-            raise
+            if isinstance(error, TenureError) or not isinstance(error, OSError):
+                raise
+            through = f" through the proxy {proxy.host}:{proxy.port}" if proxy else ""
+            raise _not_executed(f"cannot connect to {server.url}{through}", error) from None
 
     async def _connect_to_program(self, find_socket: FindSocket) -> Stream:
         path = await result(self.io, find_socket(None))
         try:
-            return await self.io.connect_unix(path, ANSWER_MAX)
-        except (ConnectionRefusedError, FileNotFoundError):
-            # It has ended, and is started again.
-            path = await result(self.io, find_socket(path))
-            return await self.io.connect_unix(path, ANSWER_MAX)
-
-    async def _connect_to_proxy(self, server: Server, proxy: str) -> Stream:
-        parts = urlsplit(proxy)
-        if parts.scheme != "http" or not parts.hostname:
-            raise OSError("the proxy is not a URL such as http://proxy:3128")
-        stream = await self.io.connect(parts.hostname, parts.port or 80, self._connect_timeout)
-        if server.is_encrypted:
-            stream.set_timeout(ANSWER_MAX)
-            place = f"{server.host}:{server.port}"
-            await stream.send(f"CONNECT {place} HTTP/1.1\r\nHost: {place}\r\n\r\n".encode())
-            response, _ = await read_head(stream)
-            if response.status != 200:
-                stream.close()
-                raise OSError(f"the proxy answers with status {response.status}")
-        return stream
-
-    def _encode(self, server: Server, request: Request) -> bytes:
-        begin = server.path
-        if self._credentials.settings.proxy and not server.is_encrypted:
-            begin = server.url
-        headers = self._credentials.headers
-        if request.headers:
-            headers += "".join(f"{name}: {value}\r\n" for name, value in request.headers.items())
-        data = request.data
-        if data is not None:
-            headers += f"Content-Type: application/json\r\nContent-Length: {len(data)}\r\n"
-        elif request.method != "GET":
-            headers += "Content-Length: 0\r\n"
-        head = f"{request.method} {begin}{request.path} HTTP/1.1\r\nHost: {server.authority}\r\n{headers}\r\n"
-        return head.encode() + (data or b"")
-
-    async def open(self, path: str, headers: Mapping[str, str] | None = None) -> "EventReader":
-        """Opens a stream of events at the server that answered last. The next one begins elsewhere if this fails."""
-        server = self._servers[self._current]
-        headers = {"Accept": "text/event-stream", **(headers or {})}
-        stream = None
-        try:
-            stream = await self._connect(server)
-            stream.set_timeout(ANSWER_MAX)
-            await stream.send(self._encode(server, Request("GET", path, None, headers)))
-            response, begun = await read_head(stream)
-            if response.status != 200:
-                response.body = await Body(stream, response, begun).read_all()
-                raise self._error_of(response, server)
-            stream.set_timeout(SILENCE_MAX)
-            return EventReader(stream, Body(stream, response, begun))
-        except BaseException as error:
-            if stream:
-                stream.close()
-            if isinstance(error, (OSError, UnavailableError)):
-                self._current = (self._current + 1) % len(self._servers)
-            if isinstance(error, OSError) and not isinstance(error, TenureError):
-                raise UnavailableError(f"{server.url} gave no answer: {_reason(error)}") from None
-            raise
+            return await self.io.connect((socket.AF_UNIX, path), ANSWER_MAX)
+        except (ConnectionRefusedError, FileNotFoundError) as error:
+            raise_if_from_handler(error)
+        # It has ended, and is started again.
+        path = await result(self.io, find_socket(path))
+        return await self.io.connect((socket.AF_UNIX, path), ANSWER_MAX)
 
 
 class LoopTransports:
@@ -307,84 +266,28 @@ class LoopTransports:
     def __init__(self, blocking: Transport) -> None:
         self._blocking = blocking
         self._by_loop: WeakKeyDictionary[asyncio.AbstractEventLoop, Transport] = WeakKeyDictionary()
-        self._lock = threading.Lock()
 
     def current(self) -> Transport:
-        """That of the running loop."""
-        loop = asyncio.get_running_loop()
+        """That of the running loop. Raises `RuntimeError` if there is none."""
+        loop = running_loop()
         return self._by_loop.get(loop) or self._new(loop)
-
-    def _new(self, loop: asyncio.AbstractEventLoop) -> Transport:
-        transport = self._blocking.over(LoopIo())
-        with self._lock:
-            ended = [transport for loop, transport in self._by_loop.items() if loop.is_closed()]
-            self._by_loop[loop] = transport
-        for one in ended:
-            one.close()
-        finalize(loop, transport.close)
-        return transport
 
     def close(self) -> None:
         """Closes what is not in use."""
-        with self._lock:
-            transports = list(self._by_loop.values())
-        for transport in transports:
-            transport.close()
+        for loop in self._loops():
+            self._by_loop[loop].close()
 
+    def _new(self, loop: asyncio.AbstractEventLoop) -> Transport:
+        for other in self._loops():
+            if other.is_closed():
+                self._by_loop[other].close()
+        transport = self._blocking.over(LoopIo())
+        finalize(loop, transport.close)
+        return self._by_loop.setdefault(loop, transport)
 
-class Event:
-    """One event of a stream."""
-
-    __slots__ = ("data", "id", "name")
-
-    def __init__(self, block: str) -> None:
-        self.id: str | None = None
-        self.name, data = "", []
-        for line in block.split("\n"):
-            field, _, value = line.partition(":")
-            value = value.removeprefix(" ")
-            if field == "id":
-                self.id = value
-            elif field == "event":
-                self.name = value
-            elif field == "data":
-                data.append(value)
-        self.data = "\n".join(data)
-
-    def json(self) -> Any:
-        """The data."""
-        return json.loads(self.data)
-
-
-class EventReader:
-    """Reads an open stream of events."""
-
-    # Longest event. A longer one is not from a Tenure server.
-    EVENT_BYTES_MAX = 4 * 1024 * 1024
-
-    def __init__(self, stream: Stream, body: Body) -> None:
-        self._stream, self._body = stream, body
-        self._pending = b""
-
-    async def next(self, until: float | None = None) -> Event | None:
-        """The next event that has an id or data; `None` at the end of the stream. Raises `OSError`, and `Quiet` if none
-        has come `until` then."""
-        while True:
-            end = self._pending.find(b"\n\n")
-            if end < 0:
-                part = await self._body.read(until)
-                if not part or len(self._pending) > self.EVENT_BYTES_MAX:
-                    return None
-                self._pending += part.replace(b"\r", b"")
-                continue
-            block, self._pending = self._pending[:end], self._pending[end + 2 :]
-            event = Event(block.decode(errors="replace"))
-            if event.id is not None or event.data:
-                return event
-
-    def close(self) -> None:
-        """Closes the connection, also while another thread or task waits for the next event."""
-        self._stream.shut_down()
+    def _loops(self) -> list[asyncio.AbstractEventLoop]:
+        # Unlike iteration, `keyrefs` is atomic.
+        return [loop for reference in self._by_loop.keyrefs() if (loop := reference())]
 
 
 def encode(body: object) -> bytes:
@@ -394,16 +297,107 @@ def encode(body: object) -> bytes:
 
 def blocking(servers: tuple[Server, ...], find: Find, tls: ssl.SSLContext | None, retry: float) -> Transport:
     """A transport for threads."""
-    return Transport(servers, Credentials(find, tls), BlockingIo(), retry)
+    return Transport(servers, CredentialSource(find, tls), BlockingIo(), retry)
 
 
-def _is_rejected(error: OSError) -> bool:
-    """Whether the server does not accept our certificate, which it says only after the request."""
-    reason = str(error.reason) if isinstance(error, ssl.SSLError) else ""
-    return "ALERT" in reason and ("CERTIFICATE" in reason or "UNKNOWN_CA" in reason)
+async def _last_attempt(attempt: Awaitable[T]) -> T:
+    """An attempt with credentials that were just read."""
+    try:
+        return await attempt
+    except _RejectedError as rejected:
+        error = rejected.error
+    if isinstance(error, UnavailableError):
+        # The files have just changed, so the next of them may follow.
+        error.is_final = False
+    raise error from None
+
+
+async def _use(pool: Pool, connection: Connection, data: bytes, timeout: float) -> Response:
+    """Sends a request. The connection goes back to the pool only after the whole response."""
+    try:
+        connection.stream.set_timeout(timeout)
+        response = await exchange(connection.stream, data)
+        connection.responses += 1
+    except BaseException as error:
+        connection.stream.close()
+        if isinstance(error, OSError):
+            raise_if_from_handler(error)
+            pool.record_break(connection)
+        raise
+    if response.is_last:
+        connection.stream.close()
+    else:
+        pool.put(connection)
+    return response
+
+
+async def _open_tunnel(stream: Stream, server: Server, proxy: Proxy) -> None:
+    stream.set_timeout(ANSWER_MAX)
+    await stream.send(f"CONNECT {server.place} HTTP/1.1\r\nHost: {server.place}\r\n{proxy.headers}\r\n".encode())
+    response, _ = await read_head(stream)
+    if response.status in (401, 407):
+        # tinyproxy sends 401 for a wrong password.
+        response.status = 407
+        raise _RejectedError(error_of(response, server.url))
+    if response.status >= 300:
+        raise OSError(f"the proxy answers with status {response.status}")
+
+
+def _proxy_for(server: Server, credentials: Credentials) -> Proxy | None:
+    return None if server.socket or server.program else credentials.proxy()
+
+
+def _encode(server: Server, credentials: Credentials, request: Request) -> bytes:
+    begin, headers = server.path, credentials.headers
+    # In a tunnel, the password of the proxy would reach the server.
+    if credentials.settings.proxy and not server.is_encrypted and (proxy := _proxy_for(server, credentials)):
+        begin, headers = f"http://{server.authority}{begin}", headers + proxy.headers
+    if request.headers:
+        headers += "".join(f"{name}: {value}\r\n" for name, value in request.headers.items())
+    data = request.data
+    if data is not None:
+        headers += f"Content-Type: application/json\r\nContent-Length: {len(data)}\r\n"
+    elif request.method != "GET":
+        headers += "Content-Length: 0\r\n"
+    head = f"{request.method} {begin}{request.path} HTTP/1.1\r\nHost: {server.authority}\r\n{headers}\r\n"
+    return head.encode() + (data or b"")
+
+
+def _error_of(response: Response, server: Server, credentials: Credentials) -> Exception:
+    error = error_of(response, server.url)
+    if response.status == 401 and isinstance(error, RequestError) and not credentials.has_key:
+        text = "no API key: set TENURE_API_KEY_FILE, `api_key=` or client.toml"
+        error = RequestError(text, code=error.code, fields=error.fields)
+    elif response.status == 401 and isinstance(error, UnavailableError) and _proxy_for(server, credentials):
+        # tinyproxy sends it for a wrong password.
+        error = UnavailableError(f"{error}: check the user and the password in TENURE_PROXY", is_final=True)
+    return _RejectedError(error) if response.status in (401, 407) else error
+
+
+def _not_executed(what: str, error: OSError) -> Exception:
+    """The error for a failure before anything with an effect was sent."""
+    raise_if_from_handler(error)
+    text = f"{what}: {_reason(error)}"
+    if _is_about_certificate(error):
+        return _RejectedError(UnavailableError(text, is_final=True))
+    return UnavailableError(text)
+
+
+def _is_about_certificate(error: OSError) -> bool:
+    """Whether one side rejects the certificate of the other. With TLS 1.3, a server says so only after the request."""
+    reason = str(getattr(error, "reason", ""))
+    is_alert = "ALERT" in reason and any(name in reason for name in _CERTIFICATE_ALERTS)
+    return is_alert or isinstance(error, ssl.SSLCertVerificationError)
 
 
 def _reason(error: OSError) -> str:
     if isinstance(error, TimeoutError):
         return "timed out"
-    return error.strerror or str(error) or type(error).__name__
+    reason = error.strerror or str(error)
+    if getattr(error, "verify_code", None) in _STRICT_CODES:
+        reason += (
+            "; since 3.13, Python checks certificates strictly by RFC 5280: issue the certificate again with what it"
+            " lacks (for an authority: openssl req -x509 -addext keyUsage=critical,keyCertSign), or pass `tls=` a"
+            " context without ssl.VERIFY_X509_STRICT"
+        )
+    return reason
