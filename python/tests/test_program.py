@@ -293,11 +293,12 @@ def test_close_leaves_the_program_to_other_processes(run: Callable[..., Script],
             ask()
             print(program.close().is_done(), flush=True)
             os.write(tell_closed, b"x")
+            os.close(tell_done)
             os.read(done, 1)
         else:
+            os.close(tell_closed)
             os.read(closed, 1)
             print(ask(), program.pid == first, program.close().wait(30), first, flush=True)
-            os.write(tell_done, b"x")
         os._exit(0)
         """,
         PYTHONWARNINGS="ignore",
