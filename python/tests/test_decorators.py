@@ -4,9 +4,9 @@ import asyncio
 import contextlib
 import functools
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterator
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, cast
 
 import pytest
 from conftest import SOON, AsyncTest, break_lock, eventually, holders
@@ -146,11 +146,8 @@ def test_all_kinds_of_functions_run_under_the_lock_of_a_task(
         async def generate() -> AsyncGenerator[object, str]:
             yield (yield len(holders(locks, "report")))
 
-        def plain() -> Any:
-            return len(holders(locks, "a"))
-
         assert await asyncio.create_task(count(1)) == 1
-        assert await client.lock("a")(plain)() == 1
+        assert await client.lock("a")(cast("Callable[..., Awaitable[object]]", holders))(locks, "a")
         assert await client.lock("a")(functools.partial(count, 2))() == 1
         async with contextlib.aclosing(generate()) as items:
             assert [await anext(items), await items.asend("sent")] == [1, "sent"]

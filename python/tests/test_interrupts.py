@@ -7,6 +7,7 @@ import itertools
 import random
 import sys
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from types import FrameType
 from typing import Any
 
@@ -38,12 +39,26 @@ def at_step(step: int, handler: Callable[[], object], work: Callable[[], object]
             handler()
         return trace
 
-    sys.settrace(trace)
-    try:
-        work()
-    finally:
-        sys.settrace(None)
+    def run_traced() -> None:
+        sys.settrace(trace)
+        try:
+            work()
+        finally:
+            sys.settrace(None)
+
+    # On its own thread, because an exception between the instructions of `except` leaves the old one current.
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(run_traced).result()
     return was_called
+
+
+@pytest.fixture(autouse=True)
+def collect_garbage_afterwards() -> Iterator[None]:
+    """Finalizers would be counted as steps, and Python ignores exceptions in them."""
+    gc.disable()
+    yield
+    gc.enable()
+    gc.collect()
 
 
 def interrupt() -> None:

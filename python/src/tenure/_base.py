@@ -13,7 +13,7 @@ from tenure._callbacks import Callback
 from tenure._client import NOTHING, Client
 from tenure._clock import now
 from tenure._resources import Begun, Op
-from tenure._settings import is_header
+from tenure._settings import header_fault
 from tenure._ticket import Entry, Recall
 from tenure._wanted import Wanted
 from tenure._with import Block
@@ -309,8 +309,8 @@ async def call(client: Client, method: str, path: str, body: Any, headers: Mappi
     """Calls a route. Names of headers have underscores in Python."""
     named = {name.replace("_", "-"): _arguments.string(value, name) for name, value in headers.items()}
     for name, value in named.items():
-        if not is_header(name, value):
-            raise ValueError(f"the header {name} cannot be sent")
+        if fault := header_fault(name, value):
+            raise ValueError(fault)
     if (
         not _arguments.string(path, "path").startswith("/")
         or not (path.isascii() and path.isprintable())

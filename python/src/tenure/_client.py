@@ -115,7 +115,8 @@ class ProcessState:
 
     def close_at_exit(self) -> Callable[[float], object]:
         """See `_exit.Closable`."""
-        others = sys._current_frames().keys() - {threading.get_ident()}
+        # Not `sys._current_frames`, which crashes after a fork without hooks.
+        others = {thread.ident for thread in threading.enumerate()} - {threading.get_ident()}
 
         def is_in_use(ticket: Ticket) -> bool:
             return any(entry.scope.runner[0] in others for entry in list(ticket.entries))

@@ -9,6 +9,7 @@ from tenure import _arguments, _retry, _wanted
 from tenure._client import Client
 from tenure._clock import now
 from tenure._locks import view
+from tenure._signals import raise_if_from_handler
 from tenure._streams import ChangeStream
 from tenure._wanted import Wanted
 from tenure.errors import LockLostError, OutcomeUnknownError, RequestError, TenureError, UnavailableError
@@ -41,6 +42,7 @@ async def lead(client: Client, name: str, term: Callable[[], Awaitable[T]]) -> T
         try:
             return await term()
         except TenureError as error:
+            raise_if_from_handler(error)
             if client.state().keeper.is_closed:
                 break
             if not _is_temporary(error):

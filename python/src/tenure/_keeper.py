@@ -111,7 +111,7 @@ class Keeper:
             return
         try:
             if session := self._open(opening):
-                self._keep(session)
+                _supervise(self._keep, session)
         finally:
             if self.is_closed:
                 self._transport.close()
@@ -121,7 +121,7 @@ class Keeper:
         try:
             sent, data = now(), encode({"ttl": self._ttl, "note": self._note})
             session = Session(run(self._transport.call(Request("POST", "/v1/sessions", data))).json(), sent)
-            start_thread("tenure-timer", partial(self._watch_clock, session))
+            start_thread("tenure-timer", partial(_supervise, self._watch_clock, session))
         except BaseException as error:
             # The traceback of this error will refer to the client, which could then never be collected.
             opening.successors.append(_Opening())
@@ -244,6 +244,15 @@ class Keeper:
 def closed() -> UnavailableError:
     """The error for a call that needs the session of a closed client."""
     return UnavailableError("the client was closed", is_final=True)
+
+
+def _supervise(work: Callable[[Session], None], session: Session) -> None:
+    """A session cannot go on without one of its threads."""
+    try:
+        work(session)
+    except Exception:
+        log.exception("a thread of the session has failed")
+        session.finish(Cause("unknown"))
 
 
 def _timeout(session: Session) -> float:

@@ -12,6 +12,7 @@ from tenure._clock import now
 from tenure._http import Request
 from tenure._retry import HELD_MIN, Waiting
 from tenure._session import Session
+from tenure._signals import raise_if_from_handler
 from tenure._sync import Latch
 from tenure._ticket import Cause, Entry, Ticket, read_handle, valid_until, write_handle
 from tenure._transport import ANSWER_MAX, quoted
@@ -120,6 +121,7 @@ async def _session(client: Client, waiting: Waiting) -> Session:
         try:
             return await client.session()
         except (UnavailableError, OutcomeUnknownError) as error:
+            raise_if_from_handler(error)
             if not waiting.was_queued:
                 raise _unavailable(error) from None
             pause = _after_failure(waiting, error, False)
@@ -203,6 +205,7 @@ class _Pending:
             try:
                 return await self._record(await self._send(), sent)
             except (UnavailableError, OutcomeUnknownError) as error:
+                raise_if_from_handler(error)
                 ticket.may_exist |= may_be_queued(error, now() - sent)
                 if ticket.client.state().keeper.is_closed:
                     raise _keeper.closed() from None
@@ -301,8 +304,8 @@ async def give_back(entry: Entry) -> LockLostError | None:
         loss = _loss(ticket.name, error)
         if not loss and error.code != "limit":
             raise
-    except (UnavailableError, OutcomeUnknownError):
-        pass
+    except (UnavailableError, OutcomeUnknownError) as error:
+        raise_if_from_handler(error)
     finally:
         ticket.session.release_later(ticket)
     return loss

@@ -13,6 +13,7 @@ from tenure._http import Request
 from tenure._locks import HOLD_MAX, POLL_DELAY, WAIT_MAX, may_be_queued
 from tenure._retry import HELD_MIN, Waiting
 from tenure._session import Session
+from tenure._signals import raise_if_from_handler
 from tenure._table import PAGE_ROWS
 from tenure._ticket import Cause, Entry, Ticket
 from tenure._transport import ANSWER_MAX, encode
@@ -116,6 +117,7 @@ async def _begin(client: Client, path: str, body: dict[str, Any], waiting: Waiti
             view: Mapping[str, Any] = answer.json()
             return view
         except (UnavailableError, OutcomeUnknownError) as error:
+            raise_if_from_handler(error)
             pause = waiting.next_delay(now(), may_be_queued(error, now() - sent), error.retry_after, _retry.dice())
             if pause is None or getattr(error, "is_final", False):
                 raise

@@ -45,6 +45,7 @@ class Session:
         self._losses: deque[Mapping[str, Any]] = deque(maxlen=LOSSES_MAX)
         self._next_check = math.inf
         self._was_used = False
+        self._unneeded: set[Ticket] = set()
 
     def next_request_id(self) -> str:
         """Numbers that rise, so that the server need not remember each of them."""
@@ -135,7 +136,7 @@ class Session:
         check; `None` while the session is not used."""
         # Each change from now on wakes the timer.
         self._next_check, was_used, self._was_used = math.inf, self._was_used, False
-        pause = CHECK_INTERVAL
+        pause, unneeded_before, self._unneeded = CHECK_INTERVAL, self._unneeded, set()
         for ticket in list(self.tickets):
             for entry in list(ticket.entries):
                 if not entry.is_open():
@@ -145,7 +146,10 @@ class Session:
             elif ticket.tokens:
                 pause = min(pause, ticket.valid_for())
             if not ticket.is_needed():
-                self.release_later(ticket)
+                # Without entries, the caller is usually releasing it at this moment.
+                if ticket.entries or ticket in unneeded_before:
+                    self.release_later(ticket)
+                self._unneeded.add(ticket)
         if not (was_used or self._was_used or self.tickets):
             return None
         self._next_check = now() + pause

@@ -149,11 +149,6 @@ def _checked(headers: dict[str, Any], source: str) -> dict[str, str]:
     return headers
 
 
-def is_header(name: str, value: str) -> bool:
-    """Whether a request can have this header field."""
-    return header_fault(name, value) is None
-
-
 def header_fault(name: str, value: object) -> str | None:
     """Why a request cannot have this header field, without what may be secret. Values are sent as UTF-8."""
     if not re.fullmatch(r"[!#-'*+.^-z|~\w-]+", name, re.ASCII):

@@ -11,6 +11,7 @@ from tenure._client import Client, new_request_id
 from tenure._clock import now
 from tenure._events import Event, EventReader
 from tenure._http import Quiet, Response
+from tenure._signals import raise_if_from_handler
 from tenure.errors import ConflictError, OutcomeUnknownError, RequestError, UnavailableError
 
 T = TypeVar("T")
@@ -82,6 +83,7 @@ class EventStream(Generic[T]):
                 self._events = await transport.open(self._path())
                 self._was_open = True
             except (UnavailableError, OutcomeUnknownError) as error:
+                raise_if_from_handler(error)
                 is_too_late = not self._was_open and now() - began >= transport.retry
                 if is_too_late or getattr(error, "is_final", False):
                     raise
@@ -288,7 +290,8 @@ class Consumer:
         if now() - self._stored_at >= STORE_INTERVAL:
             try:
                 await self.store()
-            except (OutcomeUnknownError, UnavailableError):
+            except (UnavailableError, OutcomeUnknownError) as error:
+                raise_if_from_handler(error)
                 # The stream waits for a server as long as it takes, and this is tried again.
                 self._stored_at = now()
 

@@ -9,6 +9,7 @@ from tenure._arguments import Name
 from tenure._client import Client, new_request_id
 from tenure._http import Response
 from tenure._session import Session
+from tenure._signals import raise_if_from_handler
 from tenure.errors import ConflictError, OutcomeUnknownError, RequestError
 
 PAGE_ROWS = 1000
@@ -108,7 +109,8 @@ class Table:
             try:
                 await self._client.call("DELETE", path, headers=headers, is_repeatable=False)
                 return
-            except OutcomeUnknownError:
+            except OutcomeUnknownError as error:
+                raise_if_from_handler(error)
                 if is_uncertain:
                     raise
                 is_uncertain = True
