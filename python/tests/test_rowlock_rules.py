@@ -310,7 +310,7 @@ def test_wrong_arguments_are_named_at_the_call(heat: Heat, rows: Rows) -> None:
         (RowLocks, {}, {"connect": ["sqlite:heat.db", None]}),
         (RowLocks, {"connect": heat.connect}, {"ttl": [0, None, "soon"], "retry": [-1, None], "note": [42, "a\0"]}),
         (locks.table, {"name": "resource"}, {"name": ["", None], "id": ["", 42]}),
-        (rows.lock, {"id": 42}, {"id": [None, 1.5, "abc"], "values": [["status"], {1: 2}], "wait": ["soon", -1]}),
+        (rows.lock, {"id": 42}, {"id": [None, 1.5, "abc"], "values": [["status"], {1: 2}], "wait": ["soon", []]}),
         (rows.lock, {"id": 42}, {"token": ["1", 1.5, True], "take_over": ["no"]}),
         (row.write, {}, {"values": [None, "status"]}),
         (row.release, {}, {"values": ["status"]}),
