@@ -85,6 +85,7 @@ class Keeper:
             opening.session.result().finish(Cause("closed"))
         elif not (opening.has_thread or opening.claims):
             opening.is_over.set(None)
+        opening.is_over.listen(self._transport.close)
         return opening.is_over
 
     def prepare_exit(self, is_in_use: Callable[[Ticket], bool]) -> None:
@@ -113,8 +114,6 @@ class Keeper:
             if session := self._open(opening):
                 _supervise(self._keep, session)
         finally:
-            if self.is_closed:
-                self._transport.close()
             opening.is_over.set(None)
 
     def _open(self, opening: _Opening) -> Session | None:
