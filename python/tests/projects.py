@@ -1,0 +1,121 @@
+"""The files of a user's project in a temporary directory, and the frameworks that run them."""
+
+import contextlib
+import http.client
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import textwrap
+from collections.abc import Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from conftest import KEY, SOON, eventually
+from steps import Steps
+
+# More than any test sends at a time.
+REQUESTS_MAX = 100
+
+
+class Site:
+    """A web server."""
+
+    def __init__(self, port: int, threads: ThreadPoolExecutor) -> None:
+        self._port, self._threads = port, threads
+
+    def post(self, path: str) -> Future[tuple[int, str]]:
+        """Sends a request in the background. The result is the status and the body."""
+        return self._threads.submit(self._post, path)
+
+    def _post(self, path: str) -> tuple[int, str]:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self._port, timeout=SOON)) as connection:
+            connection.request("POST", path, headers={"Connection": "close"})
+            with connection.getresponse() as response:
+                return response.status, response.read().decode()
+
+
+class Project:
+    """A directory, and the processes that run in it. Their output is that of the test."""
+
+    def __init__(self, directory: Path, url: str) -> None:
+        self.directory = directory
+        self.steps = Steps(SOON)
+        self.variables = {"TENURE_URL": url, "TENURE_API_KEY": KEY, **self.steps.variables}
+        self._processes: list[subprocess.Popen[bytes]] = []
+        self._threads = ThreadPoolExecutor(REQUESTS_MAX)
+        shutil.copy(Path(__file__).with_name("steps.py"), directory)
+
+    def write(self, name: str, code: str) -> None:
+        """Writes a file."""
+        path = self.directory / name
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(textwrap.dedent(code))
+
+    def run(self, *arguments: str) -> str:
+        """Runs Python to its end, which must be a success. Returns what it has printed."""
+        done = subprocess.run(
+            [sys.executable, *arguments],
+            cwd=self.directory,
+            env={**os.environ, **self.variables},
+            stdout=subprocess.PIPE,
+            text=True,
+            timeout=2 * SOON,
+            check=False,
+        )
+        assert done.returncode == 0, done.stdout
+        return done.stdout
+
+    def start(self, *command: str, descriptors: Sequence[int] = ()) -> None:
+        """Starts a program, in a process group of its own so that its workers can be ended with it."""
+        process = subprocess.Popen(
+            command,
+            cwd=self.directory,
+            env={**os.environ, **self.variables},
+            stdin=subprocess.DEVNULL,
+            pass_fds=descriptors,
+            start_new_session=True,
+        )
+        self._processes.append(process)
+
+    def serve(self, *command: str) -> Site:
+        """Starts a web server on the socket `{descriptor}`. It listens already, so requests wait for the server."""
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            descriptor = listener.fileno()
+            self.start(*(word.replace("{descriptor}", str(descriptor)) for word in command), descriptors=[descriptor])
+            return Site(listener.getsockname()[1], self._threads)
+
+    def serve_by_uvicorn(self) -> Site:
+        """Serves `app` of `main.py`."""
+        return self.serve(sys.executable, "-m", "uvicorn", "--fd", "{descriptor}", "main:app")
+
+    def start_celery(self, *options: str) -> None:
+        """Starts Redis, and a worker with forked children for `tasks.py`."""
+        assert shutil.which("redis-server"), "redis-server is missing: install it"
+        self.start("redis-server", "--port", "0", "--unixsocket", "redis", "--save", "")
+        broker = self.directory / "redis"
+        eventually(broker.exists)
+        self.variables["CELERY_BROKER_URL"] = self.variables["CELERY_RESULT_BACKEND"] = f"redis+socket://{broker}"
+        # These wait for other workers.
+        alone = ["--without-mingle", "--without-gossip"]
+        self.start(sys.executable, "-m", "celery", "--app", "tasks", "worker", "--pool", "prefork", *alone, *options)
+
+    def close(self) -> None:
+        """Ends all processes."""
+        for process in reversed(self._processes):
+            os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+        self.steps.close()
+        self._threads.shutdown()
+
+
+@pytest.fixture(name="project")
+def project_fixture(tmp_path_factory: pytest.TempPathFactory, url: str) -> Iterator[Project]:
+    """An empty project whose programs use `url`."""
+    # Without the name of the test, because the path of a Unix socket has at most 107 bytes.
+    project = Project(tmp_path_factory.mktemp("project"), url)
+    yield project
+    project.close()
