@@ -1,46 +1,161 @@
-//! Checks the Python package in its own virtual environment.
+//! Checks the Python package with the oldest and the newest Python that it supports.
 
-use std::path::Path;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::thread;
 
-use tenure_test_databases::install;
+use tenure_test_databases::{install, missing};
 
-use crate::Outcome;
-use crate::step::{program_path, run_command};
+use crate::step::{command_line, program_path, run_command};
+use crate::{Outcome, servers};
 
 /// Older versions do not install dependency groups.
 pub(crate) const PIP: &str = "pip>=25.1";
 
-/// Checks format, linter, types and tests. The tests start `tenure` from the debug profile, which must have been built.
+/// The first and the last version in the classifiers of `python/pyproject.toml`.
+const VERSIONS: [&str; 2] = ["3.10", "3.14"];
+
+/// For the tests of row locks, and as the broker of Celery.
+const DATABASES: [&str; 3] = ["postgres", "mysql", "redis"];
+
+/// Fails unless the interpreter can create virtual environments and has the headers with which pip compiles uWSGI.
+const COMPLETENESS_CHECK: &str =
+    "import ensurepip, os, sysconfig, venv; os.stat(sysconfig.get_path('include') + '/Python.h')";
+
+/// uWSGI with only the plugins that the tests use, which compiles in a fraction of the time.
+const UWSGI_BUILD: [(&str, &str); 2] =
+    [("UWSGI_PROFILE", "minimal"), ("UWSGI_EMBED_PLUGINS", "python")];
+
+/// Checks format, linter and types with the newest Python, and runs the tests with both. The tests start `tenure` from
+/// the debug profile, which must have been built.
 ///
 /// # Errors
-/// If a command fails, with its command line.
+/// If an interpreter is missing, with what to install. If a command fails, with its command line.
 pub(crate) fn check(root: &Path) -> Outcome {
-    let program = program_path("debug", "tenure");
-    let environment = program.with_file_name("python");
-    create_environment(&environment)?;
-    let package = root.join("python");
-    let run = |arguments: &[&str]| {
-        let mut command = Command::new(environment.join("bin/python"));
-        command.arg("-m").args(arguments).current_dir(&package).env("TENURE_BIN", &program);
-        run_command(command)
-    };
-    run(&["pip", "install", "--quiet", "--upgrade", PIP])?;
-    run(&["pip", "install", "--quiet", "--group", "dev", "--editable", "."])?;
-    run(&["ruff", "format", "--check", "."])?;
-    run(&["ruff", "check", "."])?;
-    run(&["mypy"])?;
-    run(&["pytest"])
+    servers::install_named(&DATABASES)?;
+    let [oldest, newest] = VERSIONS.map(|version| Environment::create(root, version));
+    let environments = [oldest?, newest?];
+    run_concurrently(&environments, Environment::install)?;
+    let [_, newest] = &environments;
+    run_command(newest.module(&["ruff", "format", "--check", "."]))?;
+    run_command(newest.module(&["ruff", "check", "."]))?;
+    run_command(newest.module(&["mypy"]))?;
+    // The tests wait most of the time, so two runs take little longer than one.
+    run_concurrently(&environments, Environment::test)
 }
 
-/// Creates a virtual environment. Installs the module for it if necessary, because Debian has that in a separate package.
+/// Creates a virtual environment of the system's Python. Installs the module for it if necessary, because Debian has that
+/// in a separate package.
 pub(crate) fn create_environment(environment: &Path) -> Outcome {
-    let mut import = Command::new("python3");
-    import.args(["-c", "import ensurepip, venv"]).stderr(Stdio::null());
-    if !import.status().is_ok_and(|status| status.success()) {
+    let python = Path::new("python3");
+    if !can_run(python, "import ensurepip, venv") {
         install(&["python3-venv"]).map_err(|error| error.to_string())?;
     }
-    let mut create = Command::new("python3");
+    create_environment_of(python, environment)
+}
+
+/// A virtual environment for the package.
+struct Environment {
+    version: &'static str,
+    directory: PathBuf,
+    package: PathBuf,
+}
+
+impl Environment {
+    fn create(root: &Path, version: &'static str) -> Result<Self, String> {
+        let directory = program_path("debug", &format!("python{version}"));
+        create_environment_of(&find_interpreter(version)?, &directory)?;
+        Ok(Self { version, directory, package: root.join("python") })
+    }
+
+    fn install(&self) -> Outcome {
+        run_command(self.module(&["pip", "install", "--quiet", "--upgrade", PIP]))?;
+        // A build of uWSGI from the cache can refer to the interpreter of another checkout.
+        let mut install = self.module(&["pip", "install", "--quiet", "--no-cache-dir"]);
+        install.args(["--group", "dev", "--editable", "."]).envs(UWSGI_BUILD);
+        run_command(install)
+    }
+
+    /// Prints the output at the end, so that it does not mix with that of the other version.
+    fn test(&self) -> Outcome {
+        let path = self.directory.join("pytest.log");
+        let describe = |error| format!("{}: {error}", path.display());
+        println!("testing with Python {}, output in {}", self.version, path.display());
+        let log = File::create(&path).map_err(describe)?;
+        let mut pytest = self.module(&["pytest"]);
+        pytest.env("TENURE_BIN", program_path("debug", "tenure"));
+        pytest.stdout(log.try_clone().map_err(describe)?).stderr(log);
+        let outcome = run_command(pytest);
+        print!("{}", String::from_utf8_lossy(&fs::read(&path).map_err(describe)?));
+        outcome
+    }
+
+    /// A command that runs a module in the directory of the package.
+    fn module(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(self.directory.join(format!("bin/python{}", self.version)));
+        command.arg("-m").args(arguments).current_dir(&self.package);
+        command
+    }
+}
+
+/// Waits for all, and reports each failure.
+fn run_concurrently(environments: &[Environment], work: fn(&Environment) -> Outcome) -> Outcome {
+    let failures: Vec<String> = thread::scope(|scope| {
+        let threads: Vec<_> =
+            environments.iter().map(|environment| scope.spawn(move || work(environment))).collect();
+        let outcomes = threads.into_iter().map(|thread| thread.join().expect("it does not panic"));
+        outcomes.filter_map(Result::err).collect()
+    });
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
+}
+
+/// The interpreter from the search path, or else one that micromamba installs in the target directory.
+fn find_interpreter(version: &str) -> Result<PathBuf, String> {
+    let name = format!("python{version}");
+    let prefix = program_path("interpreters", &name);
+    let installed = prefix.join("bin").join(&name);
+    // That the file exists is not enough: pyenv has one for each version, which fails unless the version is selected.
+    let mut candidates = [PathBuf::from(&name), installed.clone()].into_iter();
+    if let Some(found) = candidates.find(|python| can_run(python, COMPLETENESS_CHECK)) {
+        return Ok(found);
+    }
+    if missing("micromamba") {
+        return Err(format!(
+            "the tests need Python {version}: put `{name}` on PATH, with its module venv and its headers (Debian: \
+             {name}-venv and {name}-dev), or install micromamba, which gets it from conda-forge"
+        ));
+    }
+    let mut create = Command::new("micromamba");
+    create.args(["create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]);
+    create.arg("--prefix").arg(prefix).arg(format!("python={version}"));
+    println!("{}", command_line(&create));
+    run_command(create)?;
+    Ok(installed)
+}
+
+fn create_environment_of(python: &Path, environment: &Path) -> Outcome {
+    let mut create = Command::new(python);
     create.args(["-m", "venv"]).arg(environment);
     run_command(create)
+}
+
+fn can_run(python: &Path, code: &str) -> bool {
+    let mut command = Command::new(python);
+    command.args(["-c", code]).stderr(Stdio::null());
+    command.status().is_ok_and(|status| status.success())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tested_versions_are_the_limits_that_the_package_declares() {
+        let project = include_str!("../../python/pyproject.toml");
+        let classifiers = project.split("\"Programming Language :: Python :: ").skip(1);
+        let declared: Vec<&str> = classifiers.filter_map(|rest| rest.split('"').next()).collect();
+        assert_eq!([declared[0], declared[declared.len() - 1]], VERSIONS);
+        assert!(project.contains(&format!("requires-python = \">={}\"", VERSIONS[0])));
+    }
 }
