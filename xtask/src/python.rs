@@ -16,6 +16,12 @@ pub(crate) const PIP: &str = "pip>=25.1";
 /// The first and the last version in the classifiers of `python/pyproject.toml`.
 const VERSIONS: [&str; 2] = ["3.10", "3.14"];
 
+/// Tests that run only with the newest Python, each with the reason.
+const NEWEST_ONLY: [(&str, &str); 1] = [(
+    "tests/test_tooz.py::test_own_tests_of_tooz_pass",
+    "it expects the tests of tooz 9, which needs Python 3.11",
+)];
+
 /// For the tests of row locks, and as the broker of Celery.
 const DATABASES: [&str; 3] = ["postgres", "mysql", "redis"];
 
@@ -84,6 +90,12 @@ impl Environment {
         println!("testing with Python {}, output in {}", self.version, path.display());
         let log = File::create(&path).map_err(describe)?;
         let mut pytest = self.module(&["pytest"]);
+        if self.version == VERSIONS[0] {
+            for (test, reason) in NEWEST_ONLY {
+                println!("not with Python {}: {test}: {reason}", self.version);
+                pytest.args(["--deselect", test]);
+            }
+        }
         pytest.env("TENURE_BIN", program_path("debug", "tenure"));
         pytest.stdout(log.try_clone().map_err(describe)?).stderr(log);
         let outcome = run_command(pytest);
