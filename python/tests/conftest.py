@@ -213,6 +213,8 @@ def no_settings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         if name.startswith("TENURE_") and name != "TENURE_BIN":
             monkeypatch.delenv(name)
     monkeypatch.setenv("TENURE_BIN", program())
+    # For the programs that tests start.
+    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parent), prepend=os.pathsep)
     monkeypatch.delenv("XDG_CONFIG_HOME", raising=False)
     monkeypatch.setenv("HOME", str(tmp_path))
 

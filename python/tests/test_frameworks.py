@@ -105,6 +105,29 @@ def test_workers_are_replaced_and_the_master_keeps_its_lock(project: Project, lo
     assert session_of(locks, "master") == master
 
 
+def test_workers_of_uwsgi_start_while_a_thread_of_the_master_has_the_gil(project: Project) -> None:
+    code = """
+        import steps, tenure, threading
+
+        kept = tenure.Tenure().lock("master").acquire()
+
+        # The threads of the package have the GIL only for moments, so this one stands in for them.
+        def compute():
+            while True:
+                pass
+
+        threading.Thread(target=compute, daemon=True).start()
+
+        def application(request, respond):
+            steps.pause()
+    """
+    project.write("main.py", code)
+    site = project.serve(*WSGI_SERVERS["uwsgi"], "--processes", "4")
+    for _ in range(4):
+        site.post("/")
+    assert len({project.steps.next().facts["pid"] for _ in range(4)}) == 4
+
+
 def test_workers_of_uwsgi_exclude_each_other_by_tooz(project: Project, server: Server) -> None:
     code = """
         import os, steps

@@ -54,6 +54,7 @@ def test_examples_work_as_printed(
         exec(compile(code.replace("/var/lib/app", str(tmp_path)), heading, "exec"), names)
         assert capsys.readouterr().out.splitlines() == PRINTED.get(heading, []), heading
     assert db.execute("SELECT state, token FROM payment").fetchall() == [("done", 1)]
+    db.close()
     assert names["report"]() is None
     assert names["jobs"] == []
     assert [value for value, _ in created] == [{"color": "blue"}]

@@ -165,35 +165,12 @@ def test_errors_survive_pickling(error: tenure.TenureError) -> None:
     assert vars(copy) == vars(error)
 
 
-# As uWSGI forks: no hook of Python is called. The other threads must not be waiting for the GIL at that moment.
-FORK_FROM_C = """
-        import ctypes, os, sys, threading, time, tenure._session
-
-        tenure._session.CHECK_INTERVAL = 3600
-
-        def fork():
-            def time_on_processor(thread):
-                with open(f"/proc/self/task/{thread}/schedstat") as file:
-                    return file.read()
-
-            before = None
-            while True:
-                threads = set(os.listdir("/proc/self/task")) - {str(os.getpid())}
-                try:
-                    after = {thread: time_on_processor(thread) for thread in threads}
-                except OSError:
-                    continue
-                if after == before:
-                    return ctypes.PyDLL(None).fork()
-                before = after
-                time.sleep(0.05)
-"""
-
-
 def test_child_that_is_forked_without_hooks_has_its_own_session(run: Callable[..., Script]) -> None:
     script = run(
-        FORK_FROM_C
-        + """
+        """
+        import os, tenure
+        from forks import fork_from_c
+
         locks = tenure.Tenure(session_ttl="1h")
         lock = locks.lock("a", reentrant=True)
         grant, operation = lock.acquire(), locks.resources("network").create("n", 1)
@@ -201,7 +178,7 @@ def test_child_that_is_forked_without_hooks_has_its_own_session(run: Callable[..
         locks.table("t").create("first", 1)
         locks.table("t").create("second", 1)
         next(changes), next(changes)
-        if child := fork():
+        if child := fork_from_c():
             assert os.waitpid(child, 0)[1] == 0
             locks.table("t").create("third", 1)
             print(next(changes).name, changes.close(), operation.commit() > 0, grant.release())

@@ -269,16 +269,14 @@ def test_close_does_not_block() -> None:
     assert not is_running(process)
 
 
-@pytest.mark.parametrize("fork", ["os.fork", "ctypes.PyDLL(None).fork"])
+@pytest.mark.parametrize("fork", ["os.fork", "fork_from_c"])
 @pytest.mark.parametrize("closer", ["parent", "child"])
 def test_close_leaves_the_program_to_other_processes(run: Callable[..., Script], fork: str, closer: str) -> None:
     script = run(
         f"""
-        import ctypes, os, sys
+        import os
+        from forks import fork_from_c
         from tenure import _http, _io, _program, _transport
-
-        # Without hooks, a thread that asks for the interpreter at the fork would stop the child.
-        sys.setswitchinterval(1000)
 
         def ask():
             transport = _transport.blocking((program.server,), program.settings, None, 0)

@@ -315,12 +315,10 @@ def test_rust_and_python_see_the_same_locks(heat: Heat, others: RowLocks, holder
 
 # Forks while it holds a row. The child ends normally, so that its handlers and finalizers run.
 FORKING = """
-import ctypes, gc, os, sys, sqlalchemy, {module}
+import gc, os, sys, sqlalchemy, {module}
+from forks import fork_from_c
 from tenure.errors import LockHeldError, LockLostError
-from tenure.rowlock import RowLocks, _engine
-
-# After a fork from C, Python itself can hang if another thread was waiting for the GIL.
-_engine.GLANCE_MAX = 3600
+from tenure.rowlock import RowLocks
 
 class Connection:
     '''Reports each use in another process. As with some drivers, its finalizer is a use.'''
@@ -367,7 +365,7 @@ with row:
 """
 
 
-@pytest.mark.parametrize("fork", ["os.fork", "ctypes.PyDLL(None).fork"])
+@pytest.mark.parametrize("fork", ["os.fork", "fork_from_c"])
 @pytest.mark.parametrize("connect", ["Connection", "pool.raw_connection"])
 def test_forked_process_uses_nothing_of_its_parent(heat: Heat, fork: str, connect: str) -> None:
     kind = SQLALCHEMY[heat.driver]

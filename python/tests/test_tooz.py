@@ -280,7 +280,8 @@ def test_wrong_key_is_reported_at_the_start(url: str) -> None:
     [
         ("tenure://", {"url": None, "api_key": None}),
         ("tenure://host", {"url": "http://host:7420", "api_key": None}),
-        ("tenure://:a%2Fb@h1:80,[::1]", {"url": "http://h1:80,http://[::1]:7420", "api_key": "a/b"}),
+        ("tenure://:a%2Fb@h1:80,h2", {"url": "http://h1:80,http://h2:7420", "api_key": "a/b"}),
+        ("tenure://[::1]", {"url": "http://[::1]:7420", "api_key": None}),
         (
             "tenure+https://host/base?timeout=5&prefix=x",
             {"url": "https://host:7420/base?prefix=x", "api_key": None, "session_ttl": 5.0},

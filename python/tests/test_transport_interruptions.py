@@ -187,7 +187,7 @@ def test_program_survives_a_handler_at_any_step(action: str) -> None:
 
 
 @on_threads
-@pytest.mark.parametrize("fork", ["os.fork", "ctypes.PyDLL(None).fork"])
+@pytest.mark.parametrize("fork", ["os.fork", "fork_from_c"])
 @pytest.mark.parametrize("io", ["BlockingIo", "LoopIo"])
 def test_child_leaves_connections_to_its_parent(caller: Caller, run: Callable[..., Script], fork: str, io: str) -> None:
     def serve(peer: Peer, connection: socket.socket) -> None:
@@ -201,7 +201,8 @@ def test_child_leaves_connections_to_its_parent(caller: Caller, run: Callable[..
     streams: list[socket.socket] = []
     peer = caller.peer(serve)
     code = f"""
-        import asyncio, ctypes, gc, os
+        import asyncio, gc, os
+        from forks import fork_from_c
         from tenure import _http, _io, _settings, _transport, _url
 
         def sockets():

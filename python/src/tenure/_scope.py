@@ -9,10 +9,9 @@ import asyncio
 import threading
 import weakref
 from contextvars import ContextVar
-from types import FrameType
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from tenure._with import is_generator, is_running
+from tenure._with import Frame
 
 if TYPE_CHECKING:
     from tenure._ticket import Entry
@@ -22,8 +21,6 @@ Runner: TypeAlias = "tuple[int, weakref.ref[asyncio.Task[Any]] | None]"
 
 # How many of the scopes that a scope descends from it remembers.
 ANCESTORS_MAX = 8
-# Functions that enter a context manager for their caller.
-_ENTERING = ("__enter__", "__aenter__", "enter_context", "enter_async_context")
 
 
 class Scope:
@@ -36,22 +33,19 @@ class Scope:
         self.id = object()
         self.lineage: tuple[object, ...] = (self.id, *(parent.lineage[:ANCESTORS_MAX] if parent else ()))
         """Its ID and those of the tasks that have started it, which may be waiting for it."""
-        self.entries: dict[Entry, FrameType | None] = {}
+        self.entries: dict[Entry, Frame | None] = {}
         """What later requests can be nested in, each with the frame that has to be running for that."""
 
     def add(self, entry: "Entry") -> None:
         """Records a block, or a reentrant `acquire()`."""
-        frame = entry.block.frame if entry.block else None
-        if frame:
-            frame = _user_of(frame)
-            is_never_in_pool = self.runner[1] or self.runner[0] == threading.main_thread().ident
-            frame = None if is_never_in_pool and not is_generator(frame) else frame
-        self.entries[entry] = frame
+        user = entry.block.user if entry.block else None
+        is_never_in_pool = self.runner[1] or self.runner[0] == threading.main_thread().ident
+        self.entries[entry] = user if user and (user.is_generator or not is_never_in_pool) else None
 
     def encloses(self, entry: "Entry") -> bool:
         """Whether the caller is nested in one of its entries."""
         frame = self.entries.get(entry)
-        return entry.is_open() and (frame is None or is_running(frame))
+        return entry.is_open() and (frame is None or frame.is_running())
 
     def innermost(self) -> "Entry | None":
         """The last entry that the caller is nested in."""
@@ -79,13 +73,3 @@ def runner() -> Runner:
     loop = asyncio._get_running_loop()
     task = asyncio.current_task(loop) if loop else None
     return threading.get_ident(), weakref.ref(task) if task else None
-
-
-def _user_of(frame: FrameType) -> FrameType:
-    """The frame whose code runs under the lock: that with the block, or the caller of a manager that wraps it."""
-    while caller := frame.f_back:
-        is_wrapper = frame.f_code.co_name in _ENTERING or (is_generator(frame) and caller.f_code.co_name in _ENTERING)
-        if not is_wrapper:
-            break
-        frame = caller
-    return frame

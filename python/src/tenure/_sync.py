@@ -14,6 +14,8 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Generic, TypeVar
 
+from tenure import _uwsgi
+
 T = TypeVar("T")
 
 
@@ -95,6 +97,7 @@ class Latch(Generic[T]):
 
 def start_thread(name: str, work: Callable[[], T]) -> Latch[T]:
     """Calls a function on a new daemon thread, and returns its outcome. Raises `RuntimeError` if no thread starts."""
+    _uwsgi.prepare_for_threads()
     outcome: Latch[T] = Latch()
 
     def run() -> None:

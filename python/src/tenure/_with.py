@@ -29,22 +29,55 @@ _WITH = {
     if name in opcode.opmap
 }
 
+_GENERATOR = inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
+_CAN_SUSPEND = _GENERATOR | inspect.CO_COROUTINE
+# Functions that enter a context manager for their caller.
+_ENTERING = ("__enter__", "__aenter__", "enter_context", "enter_async_context")
+
 # Has the `block` of this thread from the lookup of `__exit__` to the call of `__enter__`.
 _looked_up = threading.local()
+
+
+class Frame:
+    """A call of a function, which may be suspended or over."""
+
+    __slots__ = ("_id", "_kept", "is_generator")
+
+    def __init__(self, frame: FrameType) -> None:
+        self._id, self.is_generator = id(frame), _is_generator(frame)
+        # Kept, so that no later call gets its ID. A suspended call has to stay collectable, and keeps the ID itself.
+        self._kept = None if frame.f_code.co_flags & _CAN_SUSPEND else frame
+
+    def is_running(self) -> bool:
+        """Whether it is one of the callers of this function."""
+        caller: FrameType | None = sys._getframe(1)
+        while caller and id(caller) != self._id:
+            caller = caller.f_back
+        return caller is not None
 
 
 class Block:
     """One use of a context manager."""
 
-    __slots__ = ("_exit", "_is_abandoned", "_manager_id", "_on_abandoned", "frame", "has_begun", "is_statement")
+    __slots__ = (
+        "_exit",
+        "_frame",
+        "_is_abandoned",
+        "_manager_id",
+        "_on_abandoned",
+        "has_begun",
+        "is_statement",
+        "user",
+    )
 
     def __init__(self) -> None:
-        self.frame: FrameType | None = None
-        """The caller of `__enter__`, until the end."""
+        self.user: Frame | None = None
+        """The call whose code runs in the block: that with the block, or the caller of a manager that wraps it."""
         self.has_begun = False
         """False in `__exit__`: the caller has looked it up after `__enter__`, so the block is unknown."""
         self.is_statement = False
         """Whether it is a `with` statement. Other code, such as `ExitStack`, may drop `__exit__` and still go on."""
+        self._frame: Frame | None = None
         self._exit: weakref.ref[Any] | None = None
         self._manager_id: int | None = None
         self._on_abandoned: Callable[[], object] | None = None
@@ -58,19 +91,19 @@ class Block:
 
     def is_abandoned(self) -> bool:
         """Whether the statement is over without `end`. Also true if the function of `watch` was interrupted."""
-        frame, reference = self.frame, self._exit
+        frame, reference = self._frame, self._exit
         if not (self.is_statement and frame and reference):
             return False
-        return self._is_abandoned or (reference() is None and not is_generator(frame))
+        return self._is_abandoned or (reference() is None and not frame.is_generator)
 
     def end(self) -> None:
         """Records that `__exit__` has done its work, or that `__enter__` has failed."""
-        self._exit = self._on_abandoned = self.frame = None
+        self._exit = self._on_abandoned = self._frame = self.user = None
 
     def _exit_dropped(self, _: object) -> None:
-        frame, on_abandoned = self.frame, self._on_abandoned
+        frame, on_abandoned = self._frame, self._on_abandoned
         # The garbage collector clears the reference of a suspended generator before it lets the generator finish.
-        if frame and on_abandoned and (not is_generator(frame) or is_running(frame)):
+        if frame and on_abandoned and (not frame.is_generator or frame.is_running()):
             self._is_abandoned = True
             on_abandoned()
 
@@ -108,18 +141,21 @@ def begin(manager: object) -> Block:
         block = Block()
     # A task can begin with `__aenter__`.
     entering = sys._getframe(1)
-    block.frame, block.has_begun = entering.f_back or entering, True
+    caller = entering.f_back or entering
+    block._frame, block.has_begun = Frame(caller), True
+    user = _user_of(caller)
+    block.user = block._frame if user is caller else Frame(user)
     return block
 
 
-def is_generator(frame: FrameType) -> bool:
+def _user_of(frame: FrameType) -> FrameType:
+    while caller := frame.f_back:
+        if not (frame.f_code.co_name in _ENTERING or (_is_generator(frame) and caller.f_code.co_name in _ENTERING)):
+            break
+        frame = caller
+    return frame
+
+
+def _is_generator(frame: FrameType) -> bool:
     """Whether other threads and tasks can resume the frame."""
-    return bool(frame.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR))
-
-
-def is_running(frame: FrameType) -> bool:
-    """Whether the frame is one of the callers of this function."""
-    caller: FrameType | None = sys._getframe(1)
-    while caller and caller is not frame:
-        caller = caller.f_back
-    return caller is not None
+    return bool(frame.f_code.co_flags & _GENERATOR)

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable
 from typing import TypeVar
 
+from tenure import _uwsgi
 from tenure._sync import Latch
 
 T = TypeVar("T")
@@ -34,10 +35,10 @@ def try_start(work: Callable[[], T]) -> Latch[T] | None:
     """Starts a function. `None`: the process ends, and new threads do not run any more."""
     if sys.is_finalizing():
         return None
+    _uwsgi.prepare_for_threads()
     outcome: Latch[T] = Latch()
     try:
-        # Not `start_thread`, whose second thread can still wait for the GIL when the call has returned. A child that is
-        # forked from C at that moment hangs.
+        # Not `start_thread`, which costs a second thread.
         _thread.start_new_thread(settle, (outcome, work))
     except RuntimeError as error:
         # Python 3.12 starts none in handlers of `atexit`.
