@@ -24,10 +24,26 @@ def hold_by_stack(lock: tenure.Lock) -> Generator[tenure.Grant, None, None]:
         yield stack.enter_context(lock)
 
 
+class Wrapper:
+    def __init__(self, lock: tenure.Lock) -> None:
+        self._lock = lock
+
+    def __enter__(self) -> tenure.Grant:
+        return self._lock.__enter__()
+
+    def __exit__(self, *_: object) -> None:
+        self._lock.__exit__(None, None, None)
+
+
+def hold_by_wrapper(lock: tenure.Lock) -> Generator[tenure.Grant, None, None]:
+    with Wrapper(lock) as grant:
+        yield grant
+
+
 held = contextlib.contextmanager(hold)
 
 
-@pytest.mark.parametrize("generate", [hold, hold_by_stack])
+@pytest.mark.parametrize("generate", [hold, hold_by_stack, hold_by_wrapper])
 def test_block_releases_its_own_grant_on_any_thread(
     locks: tenure.Tenure, generate: Callable[[tenure.Lock], Generator[tenure.Grant, None, None]]
 ) -> None:
@@ -77,9 +93,18 @@ def test_requests_on_one_thread_of_a_pool_wait_for_each_other(
 
 
 def test_block_behind_a_wrapper_is_nested(locks: tenure.Tenure) -> None:
+    def take(stack: contextlib.ExitStack) -> tenure.Grant:
+        return stack.enter_context(locks.lock("a"))
+
     def nest() -> None:
         with held(locks.lock("a")), pytest.raises(tenure.RequestError, match="reentrant=True"):
             held(locks.lock("a")).__enter__()
+        with contextlib.ExitStack() as stack:
+            token = take(stack).token
+            with locks.lock("a", reentrant=True, wait=0) as inner:
+                assert inner.token == token
+        with locks.lock("a").acquire(), locks.lock("a", reentrant=True, wait=0):
+            pass
 
     nest()
     with ThreadPoolExecutor(1) as pool:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import functools
+import http
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterator
 from types import SimpleNamespace
@@ -42,10 +43,12 @@ def test_call_is_skipped_while_the_lock_is_held(locks: tenure.Tenure, caplog: py
     def sync(account: int, then: Callable[[], object] = lambda: "done") -> object:  # noqa: ARG001
         return then()
 
-    with locks.lock("sync/1", note="other run").acquire(), caplog.at_level(logging.INFO, "tenure"):
+    grant = locks.lock("sync/1", note="other run").acquire()
+    with caplog.at_level(logging.INFO, "tenure"):
         assert (sync(1), sync(2)) == (None, "done")
         with pytest.raises(tenure.LockHeldError):
             sync(2, locks.lock("sync/1", wait=0).acquire)
+    grant.release()
     assert "sync/1 is held by this process (other run)" in caplog.text
     assert sync(1, lambda: sync(1)) is None
 
@@ -59,8 +62,10 @@ def test_names_come_from_the_arguments(locks: tenure.Tenure) -> None:
 
     assert transfer(SimpleNamespace(id="{target}")) == ["007", "{target}"]
     assert transfer(target=100, source=SimpleNamespace(id=100)) == ["100"]
-    with pytest.raises(TypeError, match="cannot be part of the name"):
-        transfer(SimpleNamespace(id=object()))
+    assert transfer(SimpleNamespace(id=http.HTTPStatus.OK)) == ["007", "200"]
+    for unstable in (object(), (1, object()), {"a", "b"}, generator):
+        with pytest.raises(TypeError, match="cannot be part of the name"):
+            transfer(SimpleNamespace(id=unstable))
 
 
 def test_braces_without_a_parameter_stay(locks: tenure.Tenure, caplog: pytest.LogCaptureFixture) -> None:
@@ -124,10 +129,63 @@ def test_async_function_needs_the_client_for_asyncio(locks: tenure.Tenure, funct
             decorate(function)
 
 
-@pytest.mark.parametrize("function", [coroutine, async_generator, generator, contextlib.contextmanager(generator)])
+@pytest.mark.parametrize("function", [coroutine, async_generator, contextlib.contextmanager(generator)])
 def test_body_behind_another_decorator_is_refused(locks: tenure.Tenure, function: Callable[[], object]) -> None:
     with pytest.raises(TypeError, match="would run without the lock"):
         locks.lock("a")(lambda: function())()  # noqa: PLW0108
+
+
+def test_returned_generator_runs_under_the_lock(locks: tenure.Tenure) -> None:
+    def count() -> Iterator[int]:
+        yield len(holders(locks, "a"))
+
+    assert list(locks.lock("a")(lambda: count())()) == [1]  # noqa: PLW0108
+    with pytest.raises(TypeError, match="would run without the lock"):
+        locks.once("b", every=60)(lambda: generator())()  # noqa: PLW0108
+
+
+def test_error_of_the_caller_reaches_a_generator_after_a_loss(locks: tenure.Tenure) -> None:
+    caught = []
+
+    @contextlib.contextmanager
+    @locks.lock("a", at_most=0.1)
+    def transaction() -> Iterator[None]:
+        try:
+            yield
+        except KeyError as error:
+            caught.append(error)
+            raise
+
+    def work() -> None:
+        with transaction():
+            eventually(lambda: not holders(locks, "a"))
+            raise KeyError
+
+    with pytest.raises(KeyError):
+        work()
+    assert caught
+
+
+def test_caller_of_an_async_generator_gets_the_loss(work: Callable[[AsyncTest], None], locks: tenure.Tenure) -> None:
+    async def test(client: aio.Tenure) -> None:
+        @client.lock("a", at_most=0.5)
+        async def generate() -> AsyncIterator[int]:
+            yield 1
+            pytest.fail("it runs without the lock")
+
+        async def read() -> None:
+            async for _ in generate():
+                await asyncio.to_thread(eventually, lambda: not holders(locks, "a"))
+
+        async def enter() -> None:
+            async with contextlib.asynccontextmanager(generate)():
+                await asyncio.Event().wait()
+
+        for use in (read, enter):
+            with pytest.raises(tenure.LockLostError):
+                await use()
+
+    work(test)
 
 
 def test_generator_expression_is_a_result(locks: tenure.Tenure) -> None:

@@ -120,6 +120,10 @@ def test_leader_loop_ends_with_its_work(locks: tenure.Tenure) -> None:
     assert election.lead("me", lambda _: election.leader()) is not None
     with pytest.raises(ZeroDivisionError):
         election.lead("me", lambda _: 1 / 0)
+    with locks.lock("other") as other:
+        pass
+    with pytest.raises(tenure.LockLostError, match="other"):
+        election.lead("me", lambda _: other.check())
     assert election.leader() is None
 
 

@@ -1,5 +1,6 @@
 """The lock with the methods of `threading.Lock` and of redis-py's."""
 
+import asyncio
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -51,8 +52,9 @@ def test_it_behaves_as_a_reentrant_lock_of_threading(create: Callable[[bool], An
         pool.submit(lock.release).result()
 
 
-def test_it_can_be_the_lock_of_a_condition(create: Callable[[bool], Any]) -> None:
-    condition = threading.Condition(create(False))
+@pytest.mark.parametrize("reentrant", [False, True])
+def test_it_can_be_the_lock_of_a_condition(create: Callable[[bool], Any], reentrant: bool) -> None:
+    condition = threading.Condition(create(reentrant))
 
     def notify() -> None:
         with condition:
@@ -93,7 +95,8 @@ def test_release_after_a_loss_leaves_the_next_holder_alone(locks: tenure.Tenure)
 def test_tasks_have_it_too(work: Callable[[AsyncTest], None]) -> None:
     async def test(locks: aio.Tenure) -> None:
         lock = locks.mutex("a")
-        assert await lock.acquire()
+        # As `wait_for` does before Python 3.12.
+        assert await asyncio.ensure_future(lock.acquire())
         assert await lock.owned()
         assert not await lock.acquire(blocking=False)
         await lock.release()
@@ -102,3 +105,28 @@ def test_tasks_have_it_too(work: Callable[[AsyncTest], None]) -> None:
         assert not await lock.locked()
 
     work(test)
+
+
+def test_other_threads_do_not_release_by_mistake(locks: tenure.Tenure) -> None:
+    lock = locks.mutex("a")
+    with ThreadPoolExecutor(1) as pool:
+        with lock, pytest.raises(RuntimeError):
+            pool.submit(lock.release).result()
+        lock.acquire()
+        assert not pool.submit(lock.acquire, False).result()
+        for use in (lock.release, lambda: lock.grant):
+            with pytest.raises(RuntimeError):
+                pool.submit(use).result()
+    assert lock.owned()
+    lock.release()
+
+
+def test_grant_that_has_expired_is_forgotten(locks: tenure.Tenure) -> None:
+    lock = locks.mutex("a")
+    lock.acquire()
+    break_lock(locks, "a")
+    lock.grant.wait_lost(SOON)
+    lock.acquire()
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(lock.release).result()
+    assert not lock.locked()

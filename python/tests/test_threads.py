@@ -1,12 +1,20 @@
 """Locks that many threads or greenlets share."""
 
+import signal
 import threading
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 from conftest import KEY, SOON, Script, eventually
 
 import tenure
+
+patches = pytest.mark.parametrize(
+    "patch",
+    ["from gevent import monkey; monkey.patch_all()", "import eventlet; eventlet.monkey_patch()"],
+    ids=["gevent", "eventlet"],
+)
 
 GREENLETS = """
     {patch}
@@ -55,11 +63,7 @@ def test_hundred_threads_share_a_lock(locks: tenure.Tenure) -> None:
     assert tokens == sorted(set(tokens))
 
 
-@pytest.mark.parametrize(
-    "patch",
-    ["from gevent import monkey; monkey.patch_all()", "import eventlet; eventlet.monkey_patch()"],
-    ids=["gevent", "eventlet"],
-)
+@patches
 def test_greenlets_share_a_lock(run: Callable[..., Script], patch: str) -> None:
     # eventlet warns that its days are numbered.
     script = run(GREENLETS.format(patch=patch), PYTHONWARNINGS="ignore")
@@ -88,3 +92,32 @@ def test_threads_end_with_their_client(url: str, is_closed: bool) -> None:
     del locks
     # Not `join`, which rejects a thread that is still starting.
     eventually(lambda: ours.isdisjoint(threading.enumerate()))
+
+
+@patches
+def test_greenlets_of_a_forked_child_do_not_renew_the_lock(
+    run: Callable[..., Script], locks: tenure.Tenure, patch: str, tmp_path: Path
+) -> None:
+    script = run(
+        f"""
+        {patch}
+        import os, time, tenure
+
+        grant = tenure.Tenure(session_ttl=1).lock("a").acquire()
+        grant.on_lost(lambda _: os._exit(1))
+        if not os.fork():
+            print(os.getpid(), flush=True)
+        while not os.path.exists("{tmp_path}/end"):
+            time.sleep(0.01)
+        os._exit(0)
+        """,
+        PYTHONWARNINGS="ignore",
+    )
+    child = int(script.line())
+    script.signal(signal.SIGKILL)
+    try:
+        with locks.lock("a", wait=SOON / 2):
+            assert Path(f"/proc/{child}/cwd").exists()
+    finally:
+        (tmp_path / "end").touch()
+    assert script.end()[1] == ""

@@ -9,6 +9,7 @@
 `tenure.aio` has the same for asyncio.
 """
 
+from tenure._arguments import Duration, Name
 from tenure._election import Leader
 from tenure._resources import Resource
 from tenure._settings import SettingsError
@@ -31,6 +32,7 @@ __all__ = [
     "Change",
     "ConflictError",
     "DeadlockError",
+    "Duration",
     "Election",
     "Events",
     "Grant",
@@ -40,6 +42,7 @@ __all__ = [
     "LockLostError",
     "Message",
     "Mutex",
+    "Name",
     "Operation",
     "OutcomeUnknownError",
     "Recall",

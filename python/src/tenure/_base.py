@@ -13,6 +13,7 @@ from tenure._callbacks import Callback
 from tenure._client import NOTHING, Client
 from tenure._clock import now
 from tenure._resources import Begun, Op
+from tenure._scope import Scope
 from tenure._settings import header_fault
 from tenure._ticket import Entry, Recall
 from tenure._wanted import Wanted
@@ -110,18 +111,26 @@ class OpenGrants(Generic[G]):
         # A copy of a lock holds nothing.
         return OpenGrants, (self._grant_class,)
 
-    async def acquire(self, client: Client, wanted: Wanted, block: Block | None = None) -> G:
+    async def acquire(self, client: Client, wanted: Wanted, scope: Scope, block: Block | None = None) -> G:
         """Acquires a lock and keeps its grant."""
-        entry = Entry(_scope.current(), block)
+        entry = Entry(scope, block)
         try:
             if block:
                 block.watch(partial(self.abandon, entry))
             await _locks.acquire(client, wanted, entry)
+            if not block:
+                self._drop_lost(scope)
             grant = self._grants[block or entry] = self._grant_class(entry)
             return grant
         except BaseException:
             self.abandon(entry)
             raise
+
+    def _drop_lost(self, scope: Scope) -> None:
+        """Forgets what the caller has lost and never released."""
+        for entry in [grant._entry for grant in self.all()]:
+            if not entry.block and entry.scope.runner == scope.runner and not entry.valid_for():
+                self.abandon(entry)
 
     def tie(self, grant: G, block: Block) -> None:
         """Makes a grant that was acquired without a block that of the block that begins."""
@@ -139,14 +148,25 @@ class OpenGrants(Generic[G]):
         return next((grant for grant in reversed(self.all()) if grant._entry.is_of_caller()), None)
 
     def pop(self, block: Block | None = None) -> G | None:
-        """Takes out the grant of a block. If the block is unknown: that of the caller, or else the oldest."""
-        if grant := self._grants.pop(block, None):
-            return grant
-        # A known block without a grant has called `release`, and perhaps `acquire` after it.
-        while grant := self.own() or (None if block and block.has_begun else next(iter(self.all()), None)):
-            if self.remove(grant):
+        """Takes out the grant that a block ends, or without a block the one that `release` ends."""
+        grant = self._grants.pop(block, None)
+        while not grant and (found := self._likeliest(block)):
+            grant = found if self.remove(found) else None
+        return grant
+
+    def _likeliest(self, block: Block | None) -> G | None:
+        """The grant of the caller, or else the oldest that any thread can end."""
+        if block and block.has_begun:
+            # The block has called `release`, and perhaps `acquire` after it.
+            return self.own()
+        others = []
+        for grant in self.all():
+            its_block = grant._entry.block
+            if block and its_block and its_block.user and its_block.user.is_generator and its_block.user.is_running():
                 return grant
-        return None
+            if its_block is None or (block and not its_block.is_statement):
+                others.append(grant)
+        return self.own() or next(iter(others), None)
 
     def remove(self, grant: G) -> bool:
         """Takes out a grant. False: another thread was faster."""
@@ -195,7 +215,7 @@ class LockBase(Generic[G]):
             return None
 
     def _enter(self, block: Block) -> Coroutine[Any, Any, G]:
-        return self._open.acquire(self._client, self._wanted, block)
+        return self._open.acquire(self._client, self._wanted, _scope.current(), block)
 
     async def _enter_or_skip(self, block: Block) -> G | None:
         """Waits only if the caller has said for how long."""
@@ -212,22 +232,30 @@ class LockBase(Generic[G]):
         """The grant that ends."""
         grant = self._open.pop(block)
         if grant is None and not (block and block.has_begun):
-            raise RuntimeError(f"the lock {self._wanted.label()} was not acquired through this object")
+            raise self._not_acquired()
         return grant
+
+    def _not_acquired(self) -> RuntimeError:
+        return RuntimeError(f"the lock {self._wanted.label()} was not acquired by the caller, through this object")
 
 
 class MutexBase(LockBase[G]):
     """A lock that keeps its grants itself."""
 
     @property
+    def name(self) -> str:
+        """The lock."""
+        return self._wanted.names[0]
+
+    @property
     def grant(self) -> G:
-        """The grant of the caller, with the fencing token. Raises `RuntimeError` if the mutex is not acquired."""
-        if grant := self._open.own() or next(reversed(self._open.all()), None):
+        """The grant of the caller, with the fencing token. Raises `RuntimeError` if it has not acquired the mutex."""
+        if grant := self._open.own():
             return grant
-        raise RuntimeError(f"the lock {self._wanted.label()} was not acquired through this object")
+        raise self._not_acquired()
 
     async def _acquire_and_keep(
-        self, blocking: bool | None, timeout: Duration | None, blocking_timeout: Duration | None
+        self, scope: Scope, blocking: bool | None, timeout: Duration | None, blocking_timeout: Duration | None
     ) -> bool:
         wait = self._wanted.wait
         if timeout not in (-1, None):
@@ -236,16 +264,18 @@ class MutexBase(LockBase[G]):
             wait = _arguments.wait(timeout, "timeout")
         elif blocking_timeout is not None:
             wait = _arguments.wait(blocking_timeout, "blocking_timeout")
-        wanted = self._wanted.waiting(wait if blocking or blocking is None else 0.0)
+        wanted, scope.refused_by = self._wanted.waiting(wait if blocking or blocking is None else 0.0), id(self)
         try:
-            await self._open.acquire(self._client, wanted)
+            await self._open.acquire(self._client, wanted, scope)
         except LockHeldError:
             return False
+        scope.refused_by = None
         return True
 
     def _to_release(self) -> G:
-        if self._wanted.reentrant and not self._open.own():
-            raise RuntimeError(f"the reentrant lock {self._wanted.label()} was not acquired by the caller")
+        # Any thread can release a `threading.Lock`. But code for redis-py also releases after a failed `acquire`.
+        if not self._open.own() and (self._wanted.reentrant or _scope.current().refused_by == id(self)):
+            raise self._not_acquired()
         grant = self._leave(None)
         assert grant
         return grant
@@ -258,8 +288,10 @@ class MutexBase(LockBase[G]):
         seconds = self._wanted.at_most
         if additional_time is not None:
             seconds = _arguments.seconds(additional_time, "additional_time")
-        self.grant.check()
-        ticket = self.grant._entry.ticket
+        # Programs for redis-py extend a lock on another thread.
+        grant = self._open.own() or next(reversed(self._open.all()), None) or self.grant
+        grant.check()
+        ticket = grant._entry.ticket
         if self._wanted.at_most and seconds is not None:
             ticket.deadline = (now() if replace_ttl else ticket.deadline) + seconds
             ticket.session.timer_wakeup.set()
@@ -270,7 +302,10 @@ def begin_block(entry: Entry, block: Block) -> None:
     """Ties an entry that exists to the block that begins. Raises `LockLostError` instead if it is not held."""
     if entry.block is None:
         block.watch(entry.abandon)
-        entry.block = block
+        entry.scope.entries.pop(entry, None)
+        entry.block, entry.scope = block, _scope.current()
+        if entry.ticket.wanted:
+            entry.scope.add(entry)
     if loss := entry.loss():
         entry.abandon()
         raise loss

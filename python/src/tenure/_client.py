@@ -137,6 +137,9 @@ class Client:
         # Also if nothing refers to it any more. At the end of the program `_exit` closes it.
         weakref.finalize(self, _close_in_background, self._states).atexit = False
 
+    def __deepcopy__(self, _: object) -> "Client":
+        return self
+
     def __reduce__(self) -> tuple[Any, ...]:
         options, state = self._options, self.state()
         if options.tls:

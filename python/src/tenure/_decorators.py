@@ -1,5 +1,6 @@
 """Runs functions under a lock. A function whose body would run after the release is refused."""
 
+import asyncio
 import contextlib
 import functools
 import inspect
@@ -9,6 +10,7 @@ import string
 from collections.abc import AsyncGenerator, Callable, Generator, Mapping
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from dataclasses import replace
+from enum import Enum
 from typing import Any, Protocol, TypeAlias
 
 from tenure import _wanted
@@ -18,6 +20,9 @@ log = logging.getLogger("tenure")
 
 Function: TypeAlias = Callable[..., Any]
 
+# As in the default string of an object.
+_ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+>")
+
 
 class Checked(Protocol):
     """A grant."""
@@ -26,16 +31,32 @@ class Checked(Protocol):
         """Raises `LockLostError` if it is lost."""
 
 
+class Cancelling(Checked, Protocol):
+    """A grant that cancels its task when it is lost."""
+
+    def _suspended(self) -> AbstractContextManager[None]:
+        """Around the `yield` of a generator, whose caller is not cancelled."""
+
+
 def for_threads(
-    function: Function, wanted: Wanted, lock: Callable[[Wanted], AbstractContextManager[Checked | None]]
+    function: Function, wanted: Wanted, lock: Callable[[Wanted], AbstractContextManager[Checked | None]], skips: bool
 ) -> Function:
-    """Wraps a plain function or a generator function. The call is skipped if `lock` gives no grant."""
+    """Wraps a plain function or a generator function. With `skips`, `lock` can give no grant."""
     check_for_threads(function)
     template = _Template(wanted, function)
 
+    def iterate(wanted: Wanted, generator: Generator[Any, Any, Any]) -> Generator[Any, Any, Any]:
+        with lock(wanted) as grant:
+            return (yield from _while_held(generator, grant)) if grant else None
+
     def call(*arguments: Any, **named: Any) -> Any:
-        with lock(template.fill(arguments, named)) as grant:
-            return complete(function, function(*arguments, **named)) if grant else None
+        filled = template.fill(arguments, named)
+        with lock(filled) as grant:
+            result: Any = function(*arguments, **named) if grant else None
+            if _is_generator(result) and not skips:
+                # As behind another decorator. Its body takes the lock again.
+                return iterate(filled, result)
+            return complete(function, result)
 
     def generate(*arguments: Any, **named: Any) -> Generator[Any, Any, Any]:
         with lock(template.fill(arguments, named)) as grant:
@@ -51,9 +72,10 @@ def check_for_threads(function: Function) -> None:
 
 
 def for_asyncio(
-    function: Function, wanted: Wanted, lock: Callable[[Wanted], AbstractAsyncContextManager[Checked | None]]
+    function: Function, wanted: Wanted, lock: Callable[[Wanted], AbstractAsyncContextManager[Cancelling | None]]
 ) -> Function:
-    """Wraps a function as a coroutine function, or an asynchronous generator function as one."""
+    """Wraps a function as a coroutine function, or an asynchronous generator function as one. The call is skipped if
+    `lock` gives no grant."""
     if _is(function, inspect.isgeneratorfunction):
         raise TypeError(f"{_name_of(function)} is a generator without `async`: use tenure.Tenure for it")
     template = _Template(wanted, function)
@@ -69,13 +91,15 @@ def for_asyncio(
             async with contextlib.aclosing(function(*arguments, **named)) as generator:
                 resume, value = generator.asend, None
                 while True:
-                    grant.check()
                     try:
                         item = await resume(value)
                     except StopAsyncIteration:
                         return
+                    grant.check()
                     try:
-                        resume, value = generator.asend, (yield item)
+                        with grant._suspended():
+                            resume, value = generator.asend, (yield item)
+                        grant.check()
                     except GeneratorExit:
                         raise
                     except BaseException as error:
@@ -85,18 +109,19 @@ def for_asyncio(
 
 
 def _while_held(generator: Generator[Any, Any, Any], grant: Checked) -> Generator[Any, Any, Any]:
-    """As `yield from`, but does not resume the generator after a loss."""
+    """As `yield from`, but after a loss the `yield` in the generator raises `LockLostError`."""
     resume: Function = generator.send
     value: Any = None
     with contextlib.closing(generator):
         while True:
-            grant.check()
             try:
                 item = resume(value)
             except StopIteration as end:
                 return end.value
+            grant.check()
             try:
                 resume, value = generator.send, (yield item)
+                grant.check()
             except GeneratorExit:
                 raise
             except BaseException as error:
@@ -105,10 +130,15 @@ def _while_held(generator: Generator[Any, Any, Any], grant: Checked) -> Generato
 
 def complete(function: Function, result: Any) -> Any:
     """The result of a call. Raises `TypeError` if it is a body that has not run, as behind another decorator."""
-    is_generator = inspect.isgenerator(result) and result.gi_code.co_name != "<genexpr>"
-    if is_generator or inspect.iscoroutine(result):
+    if _is_generator(result) or inspect.iscoroutine(result):
         result.close()
-    elif not (inspect.isasyncgen(result) or isinstance(result, contextlib._GeneratorContextManagerBase)):
+    elif asyncio.isfuture(result):
+        result.cancel()
+    elif not (
+        inspect.isawaitable(result)
+        or inspect.isasyncgen(result)
+        or isinstance(result, contextlib._GeneratorContextManagerBase)
+    ):
         return result
     raise TypeError(
         f"{_name_of(function)} returns a {type(result).__name__}, whose body would run without the lock: "
@@ -118,12 +148,12 @@ def complete(function: Function, result: Any) -> Any:
 
 async def complete_async(function: Function, result: Any) -> Any:
     """The result of a call, which is awaited if it can be."""
-    while inspect.isawaitable(result):
-        result = await result
-        # A future that a coroutine returns is its result.
-        if not inspect.iscoroutine(result):
-            break
-    return complete(function, result)
+    return await result if inspect.isawaitable(result) else complete(function, result)
+
+
+def _is_generator(result: object) -> bool:
+    """A generator expression is a value, not the body of a function."""
+    return inspect.isgenerator(result) and result.gi_code.co_name != "<genexpr>"
 
 
 def _is(function: Function, is_kind: Callable[[object], bool]) -> bool:
@@ -179,8 +209,10 @@ def _fields(name: str) -> list[str]:
 
 class _Formatter(string.Formatter):
     def convert_field(self, value: Any, conversion: str | None) -> Any:
-        kind = type(value)
-        if all(getattr(kind, name) is getattr(object, name) for name in ("__format__", "__str__", "__repr__")):
-            # Its string has its address, so each process would take another lock.
-            raise TypeError(f"a {kind.__name__} cannot be part of the name of a lock: use an attribute, such as its ID")
+        # How a member is formatted depends on the version of Python.
+        value = value.value if isinstance(value, Enum) else value
+        if not isinstance(value, str) and (isinstance(value, set | frozenset) or _ADDRESS.search(str(value))):
+            # Each process would take another lock.
+            kind = type(value).__name__
+            raise TypeError(f"this {kind} cannot be part of the name of a lock: use an attribute, such as its ID")
         return super().convert_field(value, conversion)

@@ -45,7 +45,7 @@ async def lead(client: Client, name: str, term: Callable[[], Awaitable[T]]) -> T
             raise_if_from_handler(error)
             if client.state().keeper.is_closed:
                 break
-            if not _is_temporary(error):
+            if not _is_temporary(error, name):
                 raise
             failures = failures + 1 if now() - began < _retry.DELAY_MAX else 1
             log.log(logging.WARNING if failures == 1 else logging.INFO, "campaigning again for %s: %s", name, error)
@@ -53,11 +53,11 @@ async def lead(client: Client, name: str, term: Callable[[], Awaitable[T]]) -> T
     return None
 
 
-def _is_temporary(error: TenureError) -> bool:
+def _is_temporary(error: TenureError, name: str) -> bool:
     if isinstance(error, RequestError):
         return error.code in ("session_ended", "request_finished", "limit")
     if isinstance(error, LockLostError):
-        return error.reason != "forked"
+        return error.name == name and error.reason != "forked"
     return isinstance(error, OutcomeUnknownError) or (isinstance(error, UnavailableError) and not error.is_final)
 
 

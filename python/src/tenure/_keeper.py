@@ -141,7 +141,7 @@ class Keeper:
     def _keep(self, session: Session) -> None:
         """Sends keep-alives and releases until the session ends."""
         due, failures = now() + session.ttl / 3, 0
-        while not session.end.is_done():
+        while not session.is_over():
             if session.is_due or now() >= due:
                 session.is_due = False
                 sent = now()
@@ -156,6 +156,8 @@ class Keeper:
                 session.keeper_wakeup.wait(due - now())
             else:
                 session.end.wait(min(OVERDUE_DELAY_MAX, due - now()))
+        if session.process is not _process.current():
+            return
         if session.end.result().reason == "closed":
             self._end(session)
         for ticket in list(session.tickets):
@@ -177,7 +179,7 @@ class Keeper:
 
         Thousands of tasks can be cancelled at once, which must not delay the next keep-alive.
         """
-        while (ticket := session.next_release()) and not session.end.is_done() and now() < until:
+        while (ticket := session.next_release()) and not session.is_over() and now() < until:
             try:
                 self._post(*ticket.release_request(), _timeout(session))
             except TenureError as error:
@@ -212,7 +214,7 @@ class Keeper:
     def _watch_clock(self, session: Session) -> None:
         sessions = _sessions.get()
         sessions[session] = self._url
-        while not session.end.is_done():
+        while not session.is_over():
             pause = session.check()
             if not all(ticket.tokens for ticket in list(session.tickets)):
                 peers = [other for other, url in sessions.copy().items() if url == self._url]
@@ -223,7 +225,7 @@ class Keeper:
     def _listen(self, session: Session, has_tried: Latch[None]) -> None:
         """Receives losses and recalls at once."""
         failures = 0
-        while not session.end.is_done():
+        while not session.is_over():
             with contextlib.suppress(TenureError, ValueError, KeyError):
                 path, secret = f"/v1/sessions/{session.id}/events", {"Tenure-Session": session.secret}
                 with contextlib.closing(run(self._transport.open(path, secret))) as events:

@@ -77,7 +77,7 @@ def lost(name: str, reason: str, by: str | None = None, why: str | None = None) 
     text = _REASONS.get(reason, reason)
     if by:
         text += f" ({by}: {why})" if why else f" ({by})"
-    return LockLostError(f"the lock {name} is lost: {text}", reason=reason, by=by, why=why)
+    return LockLostError(f"the lock {name} is lost: {text}", name=name, reason=reason, by=by, why=why)
 
 
 def already_held(name: str, is_async: bool, is_reentrant: bool, error: RequestError) -> RequestError:

@@ -26,7 +26,7 @@ ANCESTORS_MAX = 8
 class Scope:
     """The requests of one thread or task in one context of `contextvars`."""
 
-    __slots__ = ("entries", "id", "lineage", "runner")
+    __slots__ = ("entries", "id", "lineage", "refused_by", "runner")
 
     def __init__(self, runner: Runner, parent: "Scope | None") -> None:
         self.runner = runner
@@ -35,12 +35,12 @@ class Scope:
         """Its ID and those of the tasks that have started it, which may be waiting for it."""
         self.entries: dict[Entry, Frame | None] = {}
         """What later requests can be nested in, each with the frame that has to be running for that."""
+        self.refused_by: int | None = None
+        """The `id` of the mutex whose `acquire` has failed last."""
 
     def add(self, entry: "Entry") -> None:
         """Records a block, or a reentrant `acquire()`."""
-        user = entry.block.user if entry.block else None
-        is_never_in_pool = self.runner[1] or self.runner[0] == threading.main_thread().ident
-        self.entries[entry] = user if user and (user.is_generator or not is_never_in_pool) else None
+        self.entries[entry] = entry.block.user if entry.block else None
 
     def encloses(self, entry: "Entry") -> bool:
         """Whether the caller is nested in one of its entries."""

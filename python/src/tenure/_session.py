@@ -107,6 +107,10 @@ class Session:
         self.record(answer.get("lost") or [], answer.get("recalled") or [])
         self.extend(valid_until(sent, float(answer["valid_for"])))
 
+    def is_over(self) -> bool:
+        """Whether its threads have to stop. If they are greenlets, a forked child has them, too."""
+        return self.end.is_done() or self.process is not _process.current()
+
     def is_valid(self) -> bool:
         """Whether the server certainly still has it."""
         return self.validity.until > now() and not self.end.is_done()

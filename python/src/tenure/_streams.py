@@ -77,8 +77,9 @@ class EventStream(Generic[T]):
 
     async def open(self) -> None:
         """Connects. Everything from now on is in the stream. Once it was open, it is connected again for ever."""
-        began, transport = now(), self._client.transport()
+        began = now()
         while self._events is None and not self._is_closed:
+            transport = self._client.transport()
             try:
                 self._events = await transport.open(self._path())
                 self._was_open = True

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Generic, TypeVar
 
-from tenure import _uwsgi
+from tenure import _process, _uwsgi
 
 T = TypeVar("T")
 
@@ -99,12 +99,16 @@ def start_thread(name: str, work: Callable[[], T]) -> Latch[T]:
     """Calls a function on a new daemon thread, and returns its outcome. Raises `RuntimeError` if no thread starts."""
     _uwsgi.prepare_for_threads()
     outcome: Latch[T] = Latch()
+    process = _process.current()
 
     def run() -> None:
         try:
             outcome.set(work())
         except BaseException as error:
             outcome.fail(error)
+        if process is not _process.current() and threading.get_ident() != threading.main_thread().ident:
+            # A greenlet that a fork has copied. `threading` has forgotten it, and would print an error at its end.
+            Wakeup().wait()
 
     def start() -> None:
         try:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import ssl
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Generator, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
-from tenure import _arguments, _base, _decorators, _election, _locks, _resources, _wanted, _with
+from tenure import _arguments, _base, _decorators, _election, _locks, _resources, _scope, _wanted, _with
 from tenure._arguments import Duration, Name
 from tenure._client import Client, Options
 from tenure._election import Leader
@@ -90,6 +91,15 @@ class _Manager(_base.LockBase[Grant]):
         return run(_locks.is_held(self._client, self._wanted))
 
 
+class _Skipping(Protocol):
+    """A decorator whose calls can be skipped. A generator then has no items."""
+
+    @overload
+    def __call__(self, function: Callable[P, Iterator[T]]) -> Callable[P, Generator[T, Any, Any]]: ...
+    @overload
+    def __call__(self, function: Callable[P, T]) -> Callable[P, T | None]: ...
+
+
 class Lock(_Manager):
     """A request for locks; see `Tenure.lock`. Threads can share it: each `with` gets a grant of its own."""
 
@@ -107,12 +117,16 @@ class Lock(_Manager):
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
         """Runs each call of a function under the lock, a generator until its end. Names can have the function's
         parameters as fields, such as `invoice/{invoice_id}`."""
-        return _decorators.for_threads(function, self._wanted, partial(Lock, self._client))
+        return _decorators.for_threads(function, self._wanted, partial(Lock, self._client), skips=False)
 
-    def skip_if_held(self, function: Callable[P, T]) -> Callable[P, T | None]:
+    @property
+    def skip_if_held(self) -> _Skipping:
         """A decorator like the lock itself, but the call returns `None` if the lock is held. It waits only with
         `wait`."""
-        return _decorators.for_threads(function, self._wanted, partial(_Attempt, self._client))
+        return cast(
+            "_Skipping",
+            partial(_decorators.for_threads, wanted=self._wanted, lock=partial(_Attempt, self._client), skips=True),
+        )
 
 
 class _Attempt(_Manager):
@@ -139,7 +153,7 @@ class Mutex(_Manager, _base.MutexBase[Grant]):
     ) -> bool:
         """Waits for the lock. False: it is still held after `timeout` or `blocking_timeout`, or else after the `wait`
         of the mutex. `sleep` has no effect, because waiters do not poll."""
-        return run(self._acquire_and_keep(blocking, timeout, blocking_timeout))
+        return run(self._acquire_and_keep(_scope.current(), blocking, timeout, blocking_timeout))
 
     def release(self) -> None:
         """Gives it back. Raises `LockLostError` if it was lost, and `RuntimeError` if it was not acquired."""
@@ -156,6 +170,22 @@ class Mutex(_Manager, _base.MutexBase[Grant]):
     def reacquire(self) -> bool:
         """Lets `at_most` begin again. Raises `LockLostError` if it is lost."""
         return self._extend(None, True)
+
+    # What `threading.Condition` calls.
+
+    def _is_owned(self) -> bool:
+        return self._open.own() is not None
+
+    def _release_save(self) -> int:
+        depth = 0
+        while self._is_owned():
+            self.release()
+            depth += 1
+        return depth
+
+    def _acquire_restore(self, depth: int) -> None:
+        for _ in range(depth):
+            self.acquire(timeout=math.inf)
 
 
 class Election:
@@ -391,7 +421,7 @@ class Tenure:
         """The same lock for code that calls `acquire` and `release` on one object. The arguments are as for `lock`."""
         return Mutex(self._client, _wanted.checked((name,), wait=wait, at_most=at_most, reentrant=reentrant, note=note))
 
-    def once(self, name: Name, *, every: Duration) -> Callable[[Callable[P, T]], Callable[P, T | None]]:
+    def once(self, name: Name, *, every: Duration) -> _Skipping:
         """A decorator: of all programs, one runs the function once per `every`. The others get `None`.
 
         The next run can begin after 90 % of `every`, because cron may start early. A run that fails or dies counts:

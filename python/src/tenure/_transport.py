@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import TypeVar
 from weakref import WeakKeyDictionary, finalize
 
-from tenure import _retry
+from tenure import _process, _retry
 from tenure._clock import now
 from tenure._credentials import Credentials, CredentialSource, Find
 from tenure._events import EventReader
@@ -61,7 +61,7 @@ class Transport:
     """Connections to servers with the same locks."""
 
     def __init__(self, servers: tuple[Server, ...], credentials: CredentialSource, io: Io, retry: float) -> None:
-        self.io, self.retry = io, retry
+        self.io, self.retry, self._process = io, retry, _process.current()
         # One attempt does not take longer than all of them. 0 means a single one.
         self._connect_timeout = min(retry or ANSWER_MAX, ANSWER_MAX)
         self.holds, self.polls = Turns(HOLDS_MAX), Turns(POLLS_MAX)
@@ -225,6 +225,9 @@ class Transport:
             raise
 
     async def _connect(self, server: Server, credentials: Credentials) -> Stream:
+        if self._process is not _process.current():
+            # A fork copies the greenlets of gevent and eventlet, with the requests that they are repeating.
+            raise UnavailableError("the call belongs to the process that this one was forked from", is_final=True)
         tls = credentials.tls() if server.is_encrypted else None
         proxy = _proxy_for(server, credentials)
         stream: Stream | None = None

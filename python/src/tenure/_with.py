@@ -14,8 +14,8 @@ import opcode
 import sys
 import threading
 import weakref
-from collections.abc import Callable
-from types import FrameType
+from collections.abc import Awaitable, Callable
+from types import CoroutineType, FrameType
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast
 
 M = TypeVar("M")
@@ -59,27 +59,19 @@ class Frame:
 class Block:
     """One use of a context manager."""
 
-    __slots__ = (
-        "_exit",
-        "_frame",
-        "_is_abandoned",
-        "_manager_id",
-        "_on_abandoned",
-        "has_begun",
-        "is_statement",
-        "user",
-    )
+    __slots__ = ("_exit", "_frame", "_is_abandoned", "_manager", "_on_abandoned", "has_begun", "is_statement", "user")
 
     def __init__(self) -> None:
         self.user: Frame | None = None
-        """The call whose code runs in the block: that with the block, or the caller of a manager that wraps it."""
+        """The call that has to be running for code to be inside the block; `None`: any on the same thread or task."""
         self.has_begun = False
         """False in `__exit__`: the caller has looked it up after `__enter__`, so the block is unknown."""
         self.is_statement = False
         """Whether it is a `with` statement. Other code, such as `ExitStack`, may drop `__exit__` and still go on."""
         self._frame: Frame | None = None
         self._exit: weakref.ref[Any] | None = None
-        self._manager_id: int | None = None
+        # Its `id`, if `__exit__` was looked up in an instance.
+        self._manager: int | None = None
         self._on_abandoned: Callable[[], object] | None = None
         self._is_abandoned = False
 
@@ -96,6 +88,10 @@ class Block:
             return False
         return self._is_abandoned or (reference() is None and not frame.is_generator)
 
+    def is_in_plain_generator(self) -> bool:
+        """Whether it is in a generator whose caller is outside the block, unlike that of a context manager."""
+        return self.user is not None and self.user is self._frame and self.user.is_generator
+
     def end(self) -> None:
         """Records that `__exit__` has done its work, or that `__enter__` has failed."""
         self._exit = self._on_abandoned = self._frame = self.user = None
@@ -109,8 +105,16 @@ class Block:
 
 
 def exit_method(method: Callable[Concatenate[M, Block, P], R]) -> Callable[Concatenate[M, P], R]:
-    """A decorator for `__exit__` and `__aexit__`, which get the block as their first argument."""
+    """A decorator for `__exit__`, which gets the block as its first argument."""
     return cast("Callable[Concatenate[M, P], R]", _ExitMethod(method))
+
+
+def async_exit_method(
+    method: Callable[Concatenate[M, Block, P], Awaitable[R]],
+) -> "Callable[Concatenate[M, P], CoroutineType[Any, Any, R]]":
+    """The same for `__aexit__`. Python drops the result of the lookup before it awaits, so the method calls `end`
+    before it returns."""
+    return cast("Callable[Concatenate[M, P], CoroutineType[Any, Any, R]]", _ExitMethod(method))
 
 
 class _ExitMethod:
@@ -128,7 +132,7 @@ class _ExitMethod:
             bound = functools.partial(method, manager, block)
             caller = sys._getframe(1)
             block.is_statement = caller.f_code.co_code[caller.f_lasti] in _WITH
-            block._manager_id = id(manager)
+            block._manager = id(manager)
         block._exit = weakref.ref(bound)
         _looked_up.block = block
         return bound
@@ -137,23 +141,30 @@ class _ExitMethod:
 def begin(manager: object) -> Block:
     """The block that begins. `__enter__` calls this itself, before anything that can wait."""
     block: Block | None = _looked_up.__dict__.pop("block", None)
-    if not (block and block._exit and block._exit() and block._manager_id in (None, id(manager))):
+    if not (block and block._exit and block._exit() and block._manager in (None, id(manager))):
         block = Block()
     # A task can begin with `__aenter__`.
     entering = sys._getframe(1)
     caller = entering.f_back or entering
     block._frame, block.has_begun = Frame(caller), True
-    user = _user_of(caller)
-    block.user = block._frame if user is caller else Frame(user)
+    if block._frame.is_generator or not block.is_statement or caller.f_code.co_name in _ENTERING:
+        user = _user_of(caller)
+        block.user = block._frame if user is caller else user and Frame(user)
     return block
 
 
-def _user_of(frame: FrameType) -> FrameType:
+def _user_of(frame: FrameType) -> FrameType | None:
+    """The generator whose code runs in a block, behind any managers that wrap it; or else the job of a thread pool."""
     while caller := frame.f_back:
         if not (frame.f_code.co_name in _ENTERING or (_is_generator(frame) and caller.f_code.co_name in _ENTERING)):
             break
         frame = caller
-    return frame
+    if _is_generator(frame):
+        return frame
+    job: FrameType | None = frame
+    while job and job.f_globals.get("__name__") != "concurrent.futures.thread":
+        job = job.f_back
+    return job
 
 
 def _is_generator(frame: FrameType) -> bool:

@@ -9,23 +9,25 @@ import asyncio
 import contextlib
 import ssl
 import sys
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
-from tenure import _arguments, _base, _decorators, _election, _locks, _resources, _wanted, _with
+from tenure import _arguments, _base, _decorators, _election, _locks, _resources, _scope, _wanted, _with
 from tenure._arguments import Duration, Name
 from tenure._client import Client, Options
 from tenure._election import Leader
-from tenure._io import LoopIo, call_soon, result
+from tenure._io import LoopIo, call_soon, result, running_loop
 from tenure._streams import Change, ChangeStream, EventStream, Message, MessageStream
 from tenure._sync import start_thread
 from tenure._table import Table
 from tenure._ticket import Entry
-from tenure._with import Block, exit_method
+from tenure._with import Block, async_exit_method
 from tenure.errors import LockLostError, TenureError
 
 if TYPE_CHECKING:
+    from types import CoroutineType
+
     from typing_extensions import Self
 
 __all__ = ["Election", "Events", "Grant", "Lock", "Mutex", "Operation", "Resources", "Table", "Tenure"]
@@ -43,7 +45,7 @@ class Grant(_base.GrantBase):
         _base.begin_block(self._entry, _with.begin(self))
         return self._begin_work()
 
-    @exit_method
+    @async_exit_method
     def __aexit__(
         self, _: Block, kind: type[BaseException] | None, error: BaseException | None, trace: object
     ) -> Coroutine[Any, Any, None]:
@@ -52,6 +54,18 @@ class Grant(_base.GrantBase):
     def _begin_work(self) -> Self:
         self._work = self._work or _Work(self._entry)
         return self
+
+    @contextlib.contextmanager
+    def _suspended(self) -> Iterator[None]:
+        block, work = self._entry.block, self._work
+        if not (work and block and block.is_in_plain_generator()):
+            yield
+            return
+        work.task = None
+        try:
+            yield
+        finally:
+            work.task = _scope.runner()[1]
 
     def _leave(self, error: BaseException | None) -> Coroutine[Any, Any, None]:
         """Ends the entry at once, so that the session releases it even if the result is never awaited."""
@@ -89,38 +103,48 @@ class _Work:
     """The work of a task under a lock. It is cancelled when the lock is lost."""
 
     def __init__(self, entry: Entry) -> None:
-        task = asyncio.current_task()
-        assert task, "`async with` runs in a task"
-        self._entry, self._task = entry, task
-        self._cancelled_before = task.cancelling() if sys.version_info >= (3, 11) else 0
-        self._is_cancelled = self._is_over = False
-        loop = task.get_loop()
+        self._entry, loop = entry, running_loop()
+        self.task = entry.scope.runner[1] or _scope.runner()[1]
+        """A weak reference; `None` while no task runs the work."""
+        task = self.task and self.task()
+        self._cancelled_before = task.cancelling() if task and sys.version_info >= (3, 11) else 0
+        self._cancelled: asyncio.Task[Any] | None = None
         # One round of the loop later: a generator that the task has just dropped ends its block in this one.
         self._notify = partial(call_soon, loop, partial(loop.call_soon, self._cancel))
         entry.is_over.listen(self._notify)
 
     def _cancel(self) -> None:
-        if self._entry.is_open() and not (self._is_over or self._is_cancelled):
-            self._is_cancelled = True
-            self._task.cancel()
+        if self._entry.is_open() and not self._cancelled and self.task and (task := self.task()):
+            self._cancelled = task
+            task.cancel(str(self._entry.loss()))
 
     def end(self, error: BaseException | None) -> bool:
         """Whether the work ended because the lock was lost, and for no other reason."""
-        self._is_over = True
+        self.task, task = None, self._cancelled
         self._entry.is_over.unlisten(self._notify)
-        if not self._is_cancelled or self._task is not asyncio.current_task(self._task.get_loop()):
+        if not task or task is not asyncio.current_task(task.get_loop()):
             return False
-        if sys.version_info >= (3, 11) and self._task.uncancel() > self._cancelled_before:
+        self._cancelled = None
+        if sys.version_info >= (3, 11) and task.uncancel() > self._cancelled_before:
             return False
         return isinstance(error, asyncio.CancelledError)
 
 
 class _Manager(_base.LockBase[Grant]):
-    """The end of `async with` for all kinds of locks."""
+    """`async with` for all kinds of locks."""
 
     _grant_class = Grant
 
-    @exit_method
+    def _enter_as(self, block: Block, value_of: Callable[[Grant], T]) -> CoroutineType[Any, Any, T]:
+        """The caller is the holder, also if another task awaits the result, as that of `asyncio.wait_for`."""
+        scope = _scope.current()
+
+        async def enter() -> T:
+            return value_of((await self._open.acquire(self._client, self._wanted, scope, block))._begin_work())
+
+        return cast("CoroutineType[Any, Any, T]", enter())
+
+    @async_exit_method
     def __aexit__(
         self, block: Block, kind: type[BaseException] | None, error: BaseException | None, trace: object
     ) -> Coroutine[Any, Any, None]:
@@ -156,8 +180,8 @@ class Lock(_Manager):
         """Takes the lock if it is free."""
         return await self._try_acquire()
 
-    async def __aenter__(self) -> Grant:
-        return (await self._enter(_with.begin(self)))._begin_work()
+    def __aenter__(self) -> CoroutineType[Any, Any, Grant]:
+        return self._enter_as(_with.begin(self), lambda grant: grant)
 
     @overload
     def __call__(self, function: Callable[P, AsyncIterator[T]]) -> Callable[P, AsyncGenerator[T, Any]]: ...
@@ -187,21 +211,20 @@ class _Attempt(_Manager):
 class Mutex(_Manager, _base.MutexBase[Grant]):
     """A lock with the methods of the lock of `redis.asyncio`; see `Tenure.mutex`."""
 
-    async def __aenter__(self) -> Self:
-        (await self._enter(_with.begin(self)))._begin_work()
-        return self
+    def __aenter__(self) -> CoroutineType[Any, Any, Self]:
+        return self._enter_as(_with.begin(self), lambda _: self)
 
-    async def acquire(
+    def acquire(
         self,
         blocking: bool | None = True,
         timeout: Duration | None = -1,
         *,
         blocking_timeout: Duration | None = None,
         sleep: float | None = None,  # noqa: ARG002
-    ) -> bool:
+    ) -> Coroutine[Any, Any, bool]:
         """Waits for the lock. False: it is still held after `timeout` or `blocking_timeout`, or else after the `wait`
         of the mutex. `sleep` has no effect, because waiters do not poll."""
-        return await self._acquire_and_keep(blocking, timeout, blocking_timeout)
+        return self._acquire_and_keep(_scope.current(), blocking, timeout, blocking_timeout)
 
     def release(self) -> Coroutine[Any, Any, None]:
         """Gives it back. Raises `LockLostError` if it was lost, and `RuntimeError` if it was not acquired."""
@@ -262,11 +285,10 @@ class Operation(_base.OperationBase):
         self._work = _Work(self._begun.entry)
         return self
 
-    @exit_method
+    @async_exit_method
     def __aexit__(
         self, block: Block, kind: type[BaseException] | None, error: BaseException | None, trace: object
     ) -> Coroutine[Any, Any, None]:
-        # Python drops this method before it awaits the result.
         block.end()
         return self._finish(error)
 

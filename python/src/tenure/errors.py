@@ -76,8 +76,12 @@ class LockLostError(TenureError):
     `forked`, `closed` or `unknown`. If an operator has ended it, `by` is the API key, and `why` the operator's reason.
     """
 
-    def __init__(self, message: str, *, reason: str = "unknown", by: str | None = None, why: str | None = None) -> None:
+    def __init__(
+        self, message: str, *, name: str = "", reason: str = "unknown", by: str | None = None, why: str | None = None
+    ) -> None:
         super().__init__(message)
+        self.name = name
+        """The lock; of several the first."""
         self.reason = reason
         self.by = by
         self.why = why

@@ -38,6 +38,7 @@ from tenure import (
     TenureError,
     UnavailableError,
     _process,
+    _scope,
     _with,
 )
 from tenure._base import OpenGrants
@@ -110,13 +111,9 @@ class TenureLock(locking.Lock):
         with _as_tooz():
             lock = self._driver.client().lock(f"tooz/lock/{_text(self.name)}", wait=wait, shared=shared)
             try:
-                new = run(self._open.acquire(lock._client, lock._wanted))
+                run(self._open.acquire(lock._client, lock._wanted, _scope.current()))
             except LockHeldError:
                 return False
-        # What this thread has lost and never released.
-        for grant in self._open.all():
-            if grant is not new and not (grant.valid_for or grant._entry.block) and grant._entry.is_of_caller():
-                self._open.remove(grant)
         return True
 
     def release(self) -> bool:

@@ -139,6 +139,10 @@ class Engine:
         detector = FailureDetector(every)
         due = now() + every
         while not self._stopped.wait(min(max(due - now(), 0.0), GLANCE_MAX)):
+            if self._database.is_inherited():
+                # A fork copies the greenlets of gevent and eventlet.
+                self.end = "forked"
+                return
             if now() < due:
                 continue
             begun = now()

@@ -11,7 +11,7 @@ from enum import Enum
 from types import ModuleType
 from typing import Any, TypeVar
 
-from tenure import _retry
+from tenure import _process, _retry
 from tenure._clock import now
 from tenure.errors import OutcomeUnknownError, UnavailableError
 
@@ -79,7 +79,7 @@ class Database:
     def __init__(self, connect: Connect, retry: float) -> None:
         self._connect, self._retry = connect, retry
         self._idle: deque[Any] = deque()
-        self._is_closed = False
+        self._is_closed, self._process = False, _process.current()
         self._dialect: Dialect | None = None
 
     @property
@@ -116,6 +116,10 @@ class Database:
         with contextlib.suppress(IndexError):
             while True:
                 _close(self._idle.pop())
+
+    def is_inherited(self) -> bool:
+        """Whether it belongs to the process that this one was forked from."""
+        return self._process is not _process.current()
 
     def _executor(self, parts: Sequence[Part]) -> Callable[[Any], Any]:
         dialect = self.dialect
@@ -171,6 +175,8 @@ class Database:
         return found
 
     def _take(self) -> Any:
+        if self.is_inherited():
+            raise UnavailableError("the call belongs to the process that this one was forked from", is_final=True)
         try:
             return self._idle.pop()
         except IndexError:
