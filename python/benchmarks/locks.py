@@ -2,7 +2,7 @@
 `asyncio` tasks get one lock, one after the other.
 
     pip install redis
-    TENURE_BIN=target/release/tenure python python/benchmarks/locks.py
+    TENURE_BIN=$HOME/.cargo/bin/tenure python python/benchmarks/locks.py
 
 Both servers are started here, on free loopback ports and in a temporary directory. The rounds alternate, so that other
 work on the machine meets both clients. Use a release build of the server: each wait of more than some 0.1 ms costs the
