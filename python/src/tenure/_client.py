@@ -167,17 +167,12 @@ class Client:
         return state.loops.current() if state.loops else state.transport
 
     async def session(self) -> Session:
-        """The session that everything here depends on. After a pause, the server is asked whether it still has it."""
-        keeper = self.state().keeper
-        for _ in range(NEW_SESSIONS_MAX):
-            opening = keeper.session()
-            session = opening.result() if opening.is_done() else await result(self.transport().io, opening)
-            if session.is_valid() or await self.confirm(session):
-                break
-        return session
+        """The session that everything here depends on. After a pause, only the server knows whether it has ended."""
+        opening = self.state().keeper.session()
+        return opening.result() if opening.is_done() else await result(self.transport().io, opening)
 
-    async def confirm(self, session: Session) -> bool:
-        """Renews a session now. False: it has ended."""
+    async def confirm(self, session: Session) -> None:
+        """Renews a session now, or learns that it has ended."""
         sent = now()
         try:
             answer = await self.transport().call(session.keep_alive_request())
@@ -187,7 +182,6 @@ class Client:
             session.finish(Cause.of(error.fields))
         else:
             session.record_keep_alive(answer.json(), sent)
-        return not session.end.is_done()
 
     async def in_session(self, call: Callable[[Session], Awaitable[T]]) -> T:
         """Makes a call in the session, and in a new one if the server says that it has ended."""
