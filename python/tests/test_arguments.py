@@ -19,7 +19,9 @@ class Color(str, enum.Enum):
     RED = "red"
 
 
-@pytest.mark.parametrize("duration", [90, 90.0, Decimal(90), timedelta(seconds=90), "90", " 1.5M", "1m30s", "90000ms"])
+@pytest.mark.parametrize(
+    "duration", [90, 90.0, Decimal(90), timedelta(seconds=90), "90", " 1.5M", "1m30s", "1\xa0min 30 s"]
+)
 def test_duration_is_understood(duration: object) -> None:
     assert _arguments.seconds(duration, "wait") == 90
 

@@ -24,9 +24,9 @@ NOTE_BYTES_MAX = 1024
 TTL_MIN, TTL_MAX = 0.1, 366 * 86400.0
 COUNT_MAX = 2**31
 
-_UNITS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0, "w": 7 * 86400.0}
+_UNITS = {"ms": 0.001, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86400.0, "w": 7 * 86400.0}
 _NUMBER = r"(\d+(?:\.\d+)?|\.\d+)"
-_PART = re.compile(rf"{_NUMBER}\s*(ms|s|m|h|d|w)\s*", re.ASCII)
+_PART = re.compile(rf"{_NUMBER}\s*(ms|min|s|m|h|d|w)\s*", re.ASCII)
 # What the server rejects: control characters, bidirectional overrides, surrogates and noncharacters.
 _FORBIDDEN = re.compile(
     "[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufdd0-\ufdef"
@@ -46,7 +46,8 @@ def invalid(message: str) -> InvalidArgumentError:
 
 def parse_duration(written: str) -> float | None:
     """The seconds of `10`, `0.5`, `500ms` or `1h30m`; `None` if it is no duration."""
-    written = written.strip().lower()
+    # The dashboard shows durations with spaces that do not break.
+    written = written.replace("\xa0", " ").strip().lower()
     if re.fullmatch(_NUMBER, written, re.ASCII):
         return float(written)
     parts, position = [], 0
