@@ -3,6 +3,7 @@
 //! This process becomes the server (`exec`), so that Ctrl-C and other signals stop the server. A second process waits until
 //! the server is ready, and runs the examples.
 
+use std::ffi::OsStr;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::{CommandExt, parent_id};
@@ -24,16 +25,18 @@ const LISTEN: &str = "127.0.0.1:7420";
 /// Time limit for the start of the server, which logs the reason if it is not ready.
 const READY_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The server prints its greeting just after it is ready, to the same terminal.
+const GREETING_DELAY: Duration = Duration::from_millis(300);
 /// Time limit for each connect and each read of a readiness check.
 const PROBE_MAX: Duration = Duration::from_secs(2);
 
 /// Commands for a new user.
 const EXAMPLES: [&str; 5] = [
     r#"export TENURE_LEASE=$(tenure acquire deploy --ttl 1m --note "ann, release 12")"#,
-    "tenure who deploy",
     "tenure lock -n deploy -- ./deploy.sh",
     "tenure release deploy",
     r#"tenure lock deploy -- sh -c 'echo "deploying, with fencing token $TENURE_TOKEN"'"#,
+    "tenure why deploy",
 ];
 /// Prints each argument after a prompt and runs it. One shell runs all, because they share an exported variable.
 const SHELL: &str = r#"for line; do printf '\n$ %s\n' "$line"; eval "$line"; done"#;
@@ -52,6 +55,7 @@ fn serve(root: &Path, listen: &str) -> Outcome {
     let address = parse_address(listen)?;
     // The examples would use another server that listens there. Checked before the build, too, which takes minutes.
     check_free(address)?;
+    println!("Building Tenure without databases. The first build takes some minutes.");
     run_command(cargo(root, &BUILD))?;
     check_free(address)?;
     let own_path = std::env::current_exe()
@@ -61,8 +65,20 @@ fn serve(root: &Path, listen: &str) -> Outcome {
         .spawn()
         .map_err(|error| format!("cannot start a second process: {error}"))?;
     let program = program_path(PROFILE, "tenure");
-    let error = Command::new(&program).args(["serve", "--listen", listen]).current_dir(root).exec();
+    let mut server = without_settings(&program);
+    let error = server.args(["serve", "--listen", listen]).current_dir(root).exec();
     Err(format!("{}: {error}", program.display()))
+}
+
+/// A command without the user's `TENURE_…` variables, which could name another key, database or data directory.
+fn without_settings(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("TENURE_") {
+            command.env_remove(name);
+        }
+    }
+    command
 }
 
 fn check_free(address: SocketAddr) -> Outcome {
@@ -73,10 +89,11 @@ fn check_free(address: SocketAddr) -> Outcome {
 
 fn run_examples(root: &Path, listen: &str) -> Outcome {
     wait_until_ready(parse_address(listen)?)?;
+    sleep(GREETING_DELAY);
     let path = std::env::var("PATH").unwrap_or_default();
     let program = program_path(PROFILE, "tenure");
     let directory = program.parent().unwrap_or(root);
-    let mut shell = Command::new("sh");
+    let mut shell = without_settings("sh");
     shell
         .args(["-c", SHELL, "demo"])
         .args(EXAMPLES)
