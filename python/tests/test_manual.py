@@ -60,6 +60,16 @@ def test_examples_work_as_printed(
     assert [value for value, _ in created] == [{"color": "blue"}]
 
 
+def test_readme_works_as_printed(
+    server: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("TENURE_URL", f"{server.url}?prefix=readme.")
+    monkeypatch.setenv("TENURE_API_KEY", KEY)
+    [code] = examples("../README.md").values()
+    exec(compile(code, "README.md", "exec"), {})
+    assert re.fullmatch(r"fencing token \d+\n", capsys.readouterr().out)
+
+
 def test_tutorial_works_as_printed(
     server: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

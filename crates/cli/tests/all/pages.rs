@@ -129,6 +129,7 @@ impl Walkthrough {
                         }
                     }
                 }
+                "console" => self.transcript(&text),
                 "crontab" => text.lines().for_each(|line| self.cron(line)),
                 "toml" => self.configure(&text),
                 "sql" => try_sql(example),
@@ -271,6 +272,47 @@ impl Walkthrough {
         }
     }
 
+    /// Commands after `$`, each with what it shows on a terminal. One with a comment has a terminal of its own.
+    fn transcript(&mut self, text: &str) {
+        for step in format!("\n{text}").split("\n$ ").skip(1) {
+            let (line, expected) = step.split_once('\n').unwrap_or((step, ""));
+            if let Some((command, _)) = line.split_once("  # terminal") {
+                self.start_on_terminal(command, expected);
+                continue;
+            }
+            // Other commands can change the variables of the shell.
+            let is_tenure = line.starts_with("tenure ");
+            self.command(&if is_tenure { with_terminal(line) } else { line.to_owned() }, "");
+            self.last.1 = without_escapes(&self.last.1);
+            self.answered(expected);
+        }
+    }
+
+    /// Starts `tenure COMMAND NAME …`, and waits for its output or, if it has none, until it holds the lock.
+    fn start_on_terminal(&mut self, command: &str, expected: &str) {
+        println!("$ {command}");
+        let output = self.home.path().join(format!("output-{}", self.started));
+        self.started += 1;
+        let line = with_terminal(&self.localized(command));
+        let line = format!("{line} </dev/null >{} 2>&1 &\necho $!", output.display());
+        let process = self.run_in_shell(&line).1.trim().to_owned();
+        self.running.push(Running {
+            command: command.to_owned(),
+            process,
+            address: None,
+            output: output.clone(),
+            expected: String::new(),
+        });
+        if expected.is_empty() {
+            let is_held = format!("tenure who -q {}", command.split(' ').nth(2).unwrap());
+            eventually(command, || self.run_in_shell(&is_held).0 == "0");
+        }
+        eventually(&format!("{command} shows\n{expected}"), || {
+            let shown = std::fs::read_to_string(&output).unwrap_or_default();
+            self.is_like(expected, &without_escapes(&shown))
+        });
+    }
+
     /// Checks the output of the last command.
     fn answered(&mut self, expected: &str) {
         let (command, actual) = self.last.clone();
@@ -389,6 +431,20 @@ impl Drop for Walkthrough {
     }
 }
 
+/// A shell line that runs a command on a terminal which is wide enough for the pages.
+fn with_terminal(command: &str) -> String {
+    let command = format!("stty cols 120; exec {}", command.replace('\'', r"'\''"));
+    format!("TERM=xterm SHELL=/bin/sh script --quiet --return --command '{command}' /dev/null")
+}
+
+/// The output for a terminal as plain text. Each version of a line that is overwritten becomes a line.
+fn without_escapes(shown: &str) -> String {
+    let mut parts = shown.split('\u{1b}');
+    let first = parts.next().unwrap_or_default().to_owned();
+    let others = parts.filter_map(|part| part.split_once(|c: char| c.is_ascii_alphabetic()));
+    others.fold(first, |text, (_, rest)| text + rest).replace('\r', "\n")
+}
+
 /// The words of a text, with a placeholder for each number or secret.
 fn words(text: &str) -> Vec<&str> {
     let is_known =
@@ -439,13 +495,25 @@ fn try_sql(example: &Example) {
 
 #[test]
 fn the_readme_works_as_printed() {
-    Walkthrough::new().follow("../README.md", &[("cargo ", "a build")]);
+    let left_out =
+        [("cargo ", "a build"), ("import tenure", "the Python package has tests of its own")];
+    let mut page = Walkthrough::new();
+    page.command("tenure serve", "");
+    page.follow("../README.md", &left_out);
+}
+
+#[test]
+fn tokens_rise_above_those_of_etcd_as_printed() {
+    let mut page = Walkthrough::new();
+    page.follow("from-redis-or-etcd.md", &[]);
+    page.command("tenure lock deploy -- printenv TENURE_TOKEN", "");
+    assert!(page.last.1.trim().parse::<u64>().unwrap() > 1_000_000_000_000);
 }
 
 #[test]
 fn the_tutorial_works_as_printed() {
     let left_out = [
-        ("[dependencies]", "a build"),
+        ("cargo ", "a build"),
         ("pip ", "the Python package has tests of its own"),
         ("import tenure", "the Python package has tests of its own"),
     ];
@@ -561,12 +629,14 @@ fn problems_are_solved_as_printed() {
     page.command("tenure serve --data /var/lib/tenure", "");
     page.command("export TENURE_API_KEY_FILE=/var/lib/tenure/api-key", "");
     page.command("tenure lock nightly -- ./nightly", "");
+    page.command("tenure lock --connect-timeout 15m --wait 10m nightly -- ./nightly", "");
+    eventually("a client waits", || page.run_in_shell("tenure why nightly").1.contains("WAITER"));
     page.follow("troubleshooting.md", &[]);
 }
 
 #[test]
 fn a_doubledutch_server_is_replaced_as_printed() {
-    let left_out = [("docker ", "an engine for images"), ("r = requests", "a library of Python")];
+    let left_out = [("docker ", "an engine for images")];
     let mut page = Walkthrough::new();
     page.replaced = vec![("doubledutch 8000".to_owned(), format!("doubledutch {}", free_port()))];
     page.follow("doubledutch.md", &left_out);
