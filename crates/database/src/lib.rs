@@ -5,6 +5,11 @@
 //! record back if no other coordinator changed it meanwhile. `docs/design/database.md` explains why this is safe
 //! without comparing clocks.
 
+#[cfg(not(unix))]
+compile_error!(
+    "locks in a database need Unix: turn off these features, and connect to a Tenure server"
+);
+
 mod answers;
 mod conditional_write;
 mod context;

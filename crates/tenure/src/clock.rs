@@ -4,17 +4,9 @@
 use std::ops::Add;
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
-
 /// Longest sleep before the clock is read again. The timers of the runtime stop while the machine sleeps, so a wait is
 /// never wrong by more than this.
 const GLANCE_MAX: Duration = Duration::from_millis(500);
-
-// On other systems than Linux the monotonic clock is the best one; on macOS it counts sleep.
-#[cfg(target_os = "linux")]
-const CLOCK: ClockId = ClockId::Boottime;
-#[cfg(not(target_os = "linux"))]
-const CLOCK: ClockId = ClockId::Monotonic;
 
 /// A point in time on this machine's clock. It has no meaning on other machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,10 +15,7 @@ pub(crate) struct Moment(Duration);
 impl Moment {
     /// The current time.
     pub(crate) fn now() -> Self {
-        let time = clock_gettime(CLOCK);
-        let seconds = u64::try_from(time.tv_sec).expect("a machine runs for a positive time");
-        let nanos = u32::try_from(time.tv_nsec).expect("a second has a billion nanoseconds");
-        Moment(Duration::new(seconds, nanos))
+        Moment(read_clock())
     }
 
     /// How long after `earlier` this is; zero if it is not after it.
@@ -60,6 +49,32 @@ pub(crate) async fn sleep_until(moment: Moment) {
         }
         tokio::time::sleep(left.min(GLANCE_MAX)).await;
     }
+}
+
+#[cfg(unix)]
+fn read_clock() -> Duration {
+    use rustix::time::{ClockId, clock_gettime};
+
+    #[cfg(target_os = "linux")]
+    const CLOCK: ClockId = ClockId::Boottime;
+    // On macOS this clock counts sleep, unlike that of `Instant`.
+    #[cfg(not(target_os = "linux"))]
+    const CLOCK: ClockId = ClockId::Monotonic;
+
+    let time = clock_gettime(CLOCK);
+    let seconds = u64::try_from(time.tv_sec).expect("a machine runs for a positive time");
+    let nanos = u32::try_from(time.tv_nsec).expect("a second has a billion nanoseconds");
+    Duration::new(seconds, nanos)
+}
+
+/// On Windows `Instant` reads the performance counter, which counts sleep.
+#[cfg(not(unix))]
+fn read_clock() -> Duration {
+    use std::sync::LazyLock;
+    use std::time::Instant;
+
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    START.elapsed()
 }
 
 #[cfg(test)]
