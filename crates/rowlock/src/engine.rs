@@ -213,8 +213,8 @@ pub(crate) async fn declare_silent_engines_dead(
 
 /// `host:process program`, for operators.
 fn process_note() -> String {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let program = std::env::current_exe().ok();
     let program = program.as_deref().and_then(|path| path.file_name()).unwrap_or_default();
-    format!("{}:{} {}", host.trim(), std::process::id(), program.to_string_lossy())
+    format!("{host}:{} {}", std::process::id(), program.to_string_lossy())
 }

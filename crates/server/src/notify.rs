@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io;
+#[cfg(target_os = "linux")]
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -83,8 +84,9 @@ fn message(state: ServiceState) -> String {
 fn send(socket: &OsString, message: &str) -> io::Result<()> {
     let name = socket.as_bytes();
     let address = match name.strip_prefix(b"@") {
+        #[cfg(target_os = "linux")]
         Some(name) => SocketAddr::from_abstract_name(name)?,
-        None => SocketAddr::from_pathname(socket)?,
+        _ => SocketAddr::from_pathname(socket)?,
     };
     UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address).map(drop)
 }
@@ -112,13 +114,17 @@ mod tests {
     }
 
     #[test]
-    fn states_are_sent_to_paths_and_abstract_names() {
+    fn states_are_sent_to_paths() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
         let by_path = UnixDatagram::bind(&path).unwrap();
         send(&path.into_os_string(), &message(ServiceState::Ready)).unwrap();
         assert_eq!(received(&by_path), "READY=1\nSTATUS=\n");
+    }
 
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn states_are_sent_to_abstract_names() {
         let name = format!("tenure-test-{}", std::process::id());
         let address = SocketAddr::from_abstract_name(&name).unwrap();
         let by_name = UnixDatagram::bind_addr(&address).unwrap();

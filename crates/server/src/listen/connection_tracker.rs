@@ -23,6 +23,8 @@ use crate::metrics::{Connection, Metrics};
 
 /// Descriptors kept for other purposes: the log's files, the listeners, the async runtime.
 const DESCRIPTORS_RESERVED: usize = 24;
+/// `OPEN_MAX` of macOS, which starts programs with 256 descriptors and may reject the maximum that it reports.
+const MACOS_DESCRIPTORS_MAX: u64 = 10_240;
 /// Connections allowed in any case, however few descriptors there are.
 const CONNECTIONS_MIN: usize = 8;
 /// One in this many connections belongs to the reserve …
@@ -398,9 +400,12 @@ fn millis_since(began: Instant) -> u64 {
 /// Raises the limit of descriptors to its maximum and returns how many of them connections may use.
 pub(crate) fn descriptors_for_connections() -> usize {
     let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    // If this fails, the current limit stays.
-    let _ = setrlimit(Resource::Nofile, raised);
+    let raise_to = |current| setrlimit(Resource::Nofile, Rlimit { current, ..limit });
+    let is_low = limit.current.is_some_and(|current| current < MACOS_DESCRIPTORS_MAX);
+    if raise_to(limit.maximum).is_err() && is_low {
+        // If this fails, too, the current limit stays.
+        let _ = raise_to(Some(MACOS_DESCRIPTORS_MAX));
+    }
     let now = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let descriptors = usize::try_from(now).unwrap_or(usize::MAX);
     descriptors.saturating_sub(DESCRIPTORS_RESERVED).max(CONNECTIONS_MIN)
