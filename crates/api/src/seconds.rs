@@ -8,8 +8,8 @@ use std::time::Duration;
 use serde::de::{self, Deserialize, Deserializer, Unexpected, Visitor};
 use serde::{Serialize, Serializer};
 
-/// A duration: read as a number of seconds (`30`, `0.5`) or as text (`"30"`, `"30s"`, `"500ms"`, `"5m"`, `"1h"`,
-/// `"1d"`), written as a number of seconds.
+/// A duration: read as a number of seconds (`30`, `0.5`) or as text (`"30"`, `"30s"`, `"500ms"`, `"5m"`, `"1h30m"`,
+/// `"1d"`, `"1w"`), written as a number of seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Seconds(pub Duration);
 
@@ -18,7 +18,7 @@ pub struct Seconds(pub Duration);
 pub enum NotSeconds {
     /// It is not a number with a unit.
     #[error(
-        "a duration is a number of seconds or a number with ms, s, m, h or d, like 30, 0.5, 500ms, 5m"
+        "a duration is a number of seconds or numbers with w, d, h, m, s or ms in this order, like 30, 0.5, 500ms, 1h30m"
     )]
     Syntax,
     /// It is too long to be counted.
@@ -26,7 +26,18 @@ pub enum NotSeconds {
     TooLong,
 }
 
-const EXPECTED: &str = "a duration in seconds, or text like 30s, 500ms, 5m, 1h, 1d";
+const EXPECTED: &str = "a duration in seconds, or text like 30s, 500ms, 5m, 1h30m, 1d";
+
+/// The units and their seconds. The dashboard shows `min`.
+const UNITS: [(&str, f64); 7] = [
+    ("w", 604_800.0),
+    ("d", 86_400.0),
+    ("h", 3600.0),
+    ("m", 60.0),
+    ("min", 60.0),
+    ("s", 1.0),
+    ("ms", 0.001),
+];
 
 impl Seconds {
     /// No time.
@@ -87,25 +98,35 @@ impl FromStr for Seconds {
     type Err = NotSeconds;
 
     fn from_str(text: &str) -> Result<Self, NotSeconds> {
-        let unit_at = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
-        let (number, unit) = text.split_at(unit_at);
-        let seconds_in_unit = match unit {
-            "ms" => 0.001,
-            "" | "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3600.0,
-            "d" => 86400.0,
-            _ => return Err(NotSeconds::Syntax),
-        };
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        let is_plain = whole.bytes().chain(fraction.bytes()).all(|b| b.is_ascii_digit());
-        if !is_plain || whole.is_empty() && fraction.is_empty() {
-            return Err(NotSeconds::Syntax);
+        if !text.contains(|c: char| c.is_ascii_alphabetic()) {
+            return part(text, 1.0).map(Seconds);
         }
-        let number: f64 = number.parse().map_err(|_| NotSeconds::Syntax)?;
-        let span = Duration::try_from_secs_f64(number * seconds_in_unit);
-        span.map(Seconds).map_err(|_| NotSeconds::TooLong)
+        let (mut rest, mut sum, mut larger_unit) = (text, Duration::ZERO, f64::INFINITY);
+        loop {
+            let unit_at = rest.find(|c: char| c.is_ascii_alphabetic()).ok_or(NotSeconds::Syntax)?;
+            let (number, after) = rest.split_at(unit_at);
+            let end = after.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(after.len());
+            let (name, after) = after.split_at(end);
+            let unit = UNITS.iter().find(|unit| unit.0 == name && unit.1 < larger_unit);
+            let (_, unit) = *unit.ok_or(NotSeconds::Syntax)?;
+            sum = sum.checked_add(part(number.trim_end(), unit)?).ok_or(NotSeconds::TooLong)?;
+            if after.is_empty() {
+                return Ok(Seconds(sum));
+            }
+            (rest, larger_unit) = (after.trim_start(), unit);
+        }
     }
+}
+
+/// A decimal number of a unit.
+fn part(number: &str, seconds_in_unit: f64) -> Result<Duration, NotSeconds> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let is_plain = whole.bytes().chain(fraction.bytes()).all(|b| b.is_ascii_digit());
+    if !is_plain || whole.is_empty() && fraction.is_empty() {
+        return Err(NotSeconds::Syntax);
+    }
+    let number: f64 = number.parse().map_err(|_| NotSeconds::Syntax)?;
+    Duration::try_from_secs_f64(number * seconds_in_unit).map_err(|_| NotSeconds::TooLong)
 }
 
 impl Serialize for Seconds {
@@ -165,7 +186,7 @@ impl utoipa::PartialSchema for Seconds {
         let number =
             ObjectBuilder::new().schema_type(Type::Number).format(Some(double)).minimum(Some(0));
         let number = number.description(Some(
-            "Seconds. Requests may also have text with a unit: \"30s\", \"500ms\", \"5m\", \"1h\", \"1d\".",
+            "Seconds. Requests may also have text with a unit: \"30s\", \"500ms\", \"5m\", \"1h30m\", \"1d\", \"1w\".",
         ));
         Schema::from(number).into()
     }
@@ -200,6 +221,12 @@ mod tests {
             ("\"1.5m\"", 90_000),
             ("\"1h\"", 3_600_000),
             ("\"1d\"", 86_400_000),
+            ("\"1w\"", 604_800_000),
+            ("\"1h30m\"", 5_400_000),
+            ("\"3h05m\"", 11_100_000),
+            ("\"1w1d1h1m1.5s1ms\"", 694_861_501),
+            ("\"5 s\"", 5_000),
+            ("\"23\u{a0}h 59\u{a0}min\"", 86_340_000),
             ("0", 0),
         ];
         for (json, millis) in cases {
@@ -222,9 +249,15 @@ mod tests {
             "\"\"",
             "\"s\"",
             "\"1e3\"",
-            "\"1 s\"",
+            "\"1 \"",
+            "\"1s \"",
+            "\"1h30\"",
+            "\"30m1h\"",
+            "\"1m1min\"",
+            "\"1hm\"",
+            "\"1 2s\"",
             "\" 1\"",
-            "\"1w\"",
+            "\"1y\"",
             "\".\"",
             "\".s\"",
             "\"1.2.3\"",

@@ -140,7 +140,7 @@ impl Waiting {
     }
 }
 
-/// A duration: `10`, `0.5`, `10s`, `500ms`, `5m`, `1h`, `1d`.
+/// A duration: `10`, `0.5`, `10s`, `500ms`, `5m`, `1h30m`, `1d`, `1w`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     text.parse::<Seconds>().map(Seconds::get).map_err(|why| why.to_string())
 }
@@ -207,8 +207,16 @@ mod tests {
         assert_eq!(millis("500ms"), Ok(500));
         assert_eq!(millis("5m"), Ok(300_000));
         assert_eq!(millis("1d"), Ok(86_400_000));
-        for text in ["", "-1", "1w", "NaN", "inf", "1e3", "s"] {
+        for text in ["", "-1", "1y", "NaN", "inf", "1e3", "s"] {
             assert!(duration(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn printed_durations_can_be_read() {
+        for millis in [0, 350, 12_400, 130_000, 11_100_000, 77_700_000, 187_200_000] {
+            let span = Duration::from_millis(millis);
+            assert_eq!(duration(&crate::output::format_duration(span)), Ok(span));
         }
     }
 

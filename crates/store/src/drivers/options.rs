@@ -9,14 +9,31 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Valid values of the option `timeout`, in seconds.
 const TIMEOUT_SECONDS: std::ops::RangeInclusive<f64> = 0.05..=600.0;
 
-/// The option `timeout` in seconds, such as `2.5`. The default is 10 s.
+/// The option `timeout`, such as `2.5`, `500ms` or `1m30s`. The default is 10 s.
 pub(super) fn timeout(url: &StoreUrl) -> Result<Duration, BadUrl> {
     let Some(text) = url.option("timeout") else { return Ok(TIMEOUT) };
-    let seconds = text.parse::<f64>().ok().filter(|seconds| TIMEOUT_SECONDS.contains(seconds));
-    let why = || format!("must be a number of seconds from 0.05 to 600, not `{text}`");
+    let seconds = seconds(text).filter(|seconds| TIMEOUT_SECONDS.contains(seconds));
+    let why = || format!("must be a duration from 50ms to 10m, such as 2.5 or 30s, not `{text}`");
     let seconds =
         seconds.ok_or_else(|| BadUrl::Part { part: "the option `timeout`", why: why() })?;
     Ok(Duration::from_secs_f64(seconds))
+}
+
+/// A number of seconds, or numbers with the units that fit a timeout, the largest first.
+fn seconds(text: &str) -> Option<f64> {
+    if let Ok(seconds) = text.parse() {
+        return Some(seconds);
+    }
+    let (mut rest, mut sum, mut larger_unit) = (text, 0.0, f64::INFINITY);
+    while !rest.is_empty() {
+        let (number, after) = rest.split_at(rest.find(|c: char| c.is_ascii_alphabetic())?);
+        let units = [("ms", 0.001), ("s", 1.0), ("min", 60.0), ("m", 60.0)];
+        let (name, unit) = units.into_iter().find(|(name, _)| after.starts_with(name))?;
+        let number = number.trim().parse::<f64>().ok();
+        sum += number.filter(|number| *number >= 0.0 && unit < larger_unit)? * unit;
+        (rest, larger_unit) = (&after[name.len()..], unit);
+    }
+    Some(sum)
 }
 
 /// Certificates for TLS, as PEM.
@@ -75,11 +92,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timeout_is_a_number_of_seconds() {
+    fn a_timeout_is_a_duration() {
         let url = |text: &str| text.parse::<StoreUrl>().unwrap();
         assert_eq!(timeout(&url("memory:")).unwrap(), TIMEOUT);
         assert_eq!(timeout(&url("memory:?timeout=0.5")).unwrap(), Duration::from_millis(500));
-        for wrong in ["0", "-1", "soon", "NaN", "1e9"] {
+        for (text, millis) in [("50ms", 50), ("2.5s", 2_500), ("2m05s", 125_000)] {
+            let url = url(&format!("memory:?timeout={text}"));
+            assert_eq!(timeout(&url).unwrap(), Duration::from_millis(millis));
+        }
+        for wrong in ["0", "-1", "soon", "NaN", "1e9", "1m30", "1s1m", "11m"] {
             let url = url(&format!("memory:?timeout={wrong}"));
             assert!(timeout(&url).unwrap_err().to_string().contains(wrong));
         }

@@ -114,7 +114,7 @@ async fn a_bad_field_of_a_renewal_release_or_conversion_is_named() {
         ("/v1/locks/a/convert", json!({"mode": "shared"}), "lease", "missing"),
         (
             "/v1/locks/a/convert",
-            json!({"lease": LEASE, "mode": "shared", "wait": "1w"}),
+            json!({"lease": LEASE, "mode": "shared", "wait": "1y"}),
             "wait",
             "syntax",
         ),
