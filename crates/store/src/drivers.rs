@@ -57,6 +57,7 @@ pub use sql_database::SqlDatabase;
 use self::error_logger::ErrorLogger;
 use crate::driver_info::DriverInfo;
 use crate::error::OpenError;
+use crate::paths::with_full_paths;
 use crate::store::Store;
 use crate::url::{BadUrl, StoreUrl};
 
@@ -108,7 +109,8 @@ pub fn open(url: &StoreUrl) -> BoxFuture<'_, Result<Arc<dyn Store>, OpenError>> 
         if let Some(info) = find_driver(&url.driver) {
             url.allow_options(info.options)?;
         }
-        let store = open_with_driver(url).await?;
+        let store = open_with_driver(&with_full_paths(url)?).await;
+        let store = store.map_err(OpenError::with_certificate_advice)?;
         let logged: Arc<dyn Store> = Arc::new(ErrorLogger::new(url, store));
         Ok(logged)
     })

@@ -50,10 +50,65 @@ pub enum OpenError {
     },
 }
 
+impl OpenError {
+    /// Adds the option to change, if a client library reports an error of TLS and names none.
+    pub(crate) fn with_certificate_advice(mut self) -> Self {
+        if let OpenError::Unavailable { why, .. } | OpenError::Unfit { why, .. } = &mut self
+            && !why.contains("option")
+            && let Some(advice) = certificate_advice(why)
+        {
+            *why = format!("{why} ({advice})");
+        }
+        self
+    }
+}
+
+/// Each client library wraps the errors of rustls in its own way, but all keep the text.
+fn certificate_advice(why: &str) -> Option<&'static str> {
+    let why = why.to_ascii_lowercase().replace(' ', "");
+    let has = |words: &[&str]| words.iter().any(|word| why.contains(word));
+    if has(&["fatalalert:", "alertreceived"]) {
+        let is_of_client = has(&["certificate", "unknownca", "decrypterror", "handshakefailure"]);
+        return is_of_client.then_some("check the options `cert` and `key` of the URL");
+    }
+    has(&["invalidpeercertificate", "invalidcertificate"]).then(|| {
+        if has(&["notvalidforname"]) {
+            "use a host in the URL that the certificate of the database names"
+        } else if has(&["expired", "notvalidyet"]) {
+            "renew the certificate of the database, or set this machine's clock"
+        } else {
+            "name the file of its authority in the URL, with the option `ca`"
+        }
+    })
+}
+
 /// Why a watch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchError {
     /// Changes are missing: read the list again, and watch from its cursor. This is the last item of the stream.
     #[error("some changes are no longer available")]
     Resync,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificate_errors_name_what_to_change() {
+        let advised = |why: &str| {
+            let error = OpenError::Unavailable { url: "db".into(), why: why.into() };
+            error.with_certificate_advice().to_string()
+        };
+        for (why, word) in [
+            ("invalid peer certificate: UnknownIssuer", "`ca`"),
+            ("InvalidCertificate(BadSignature)", "`ca`"),
+            ("invalid peer certificate: certificate not valid for name \"a\"", "host"),
+            ("invalid peer certificate: certificate expired", "renew"),
+            ("received fatal alert: CertificateRequired", "`cert`"),
+        ] {
+            assert!(advised(why).contains(word), "{}", advised(why));
+        }
+        assert_eq!(advised("Connection refused"), "cannot reach db: Connection refused");
+    }
 }

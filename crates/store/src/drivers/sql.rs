@@ -38,7 +38,7 @@ pub(super) use messages::{MessageRows, Messages, subscribe_to_rows};
 pub(super) use options::SqlOptions;
 pub(super) use partitions::prefix_end;
 pub(super) use pool::{Connect, ConnectError, Pool, QueryError};
-pub(super) use schema::{VERSION, check_version, new_id, unfit};
+pub(super) use schema::{VERSION, check_version, new_id, unfit, warn_beside_row_locks};
 pub(super) use store::SqlStore;
 pub(super) use tables::{
     CHANGES_AGE_MAX, CHANGES_READ_MAX, Changes, Range, Row, Shared, Tables, Write, number,

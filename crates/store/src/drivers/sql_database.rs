@@ -10,6 +10,7 @@ use super::sql::statement::{Dialect, SqlRow, SqlStatement};
 use super::{mysql, postgres, sqlite};
 use crate::drivers::find_driver;
 use crate::error::{OpenError, StoreError};
+use crate::paths::with_full_paths;
 use crate::url::{BadUrl, StoreUrl};
 
 /// An SQL database with a small pool of connections. Each statement is a transaction.
@@ -28,16 +29,18 @@ impl SqlDatabase {
             if let Some(info) = find_driver(&url.driver) {
                 url.allow_options(info.options)?;
             }
+            let url = &with_full_paths(url)?;
             let options = SqlOptions::of(url, 1)?;
             let (dialect, executor) = match url.driver.as_str() {
-                "postgres" => (Dialect::Postgres, postgres::executor(url, &options).await?),
-                "mysql" => (Dialect::MySql, mysql::executor(url, &options).await?),
-                "sqlite" => (Dialect::Sqlite, sqlite::executor(url, &options).await?),
+                "postgres" => (Dialect::Postgres, postgres::executor(url, &options).await),
+                "mysql" => (Dialect::MySql, mysql::executor(url, &options).await),
+                "sqlite" => (Dialect::Sqlite, sqlite::executor(url, &options).await),
                 other => {
                     let why = format!("must begin with postgres, mysql or sqlite, not {other}");
                     return Err(BadUrl::Part { part: "the beginning", why }.into());
                 }
             };
+            let executor = executor.map_err(OpenError::with_certificate_advice)?;
             Ok(SqlDatabase { dialect, executor })
         })
     }

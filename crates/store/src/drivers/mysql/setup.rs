@@ -79,6 +79,9 @@ async fn prepare(
             why: error.to_string(),
         })?;
         create(connection, &id, timeout_seconds).await.map_err(failed)?;
+        if has_table(connection, "tenure_engines").await.map_err(failed)? {
+            sql::warn_beside_row_locks(url);
+        }
         let found = version(connection).await.map_err(failed)?;
         sql::check_version(url, found.as_deref())?;
     }
@@ -104,14 +107,19 @@ fn is_unsupported_login(why: &str) -> bool {
     why.contains("unknown authentication plugin")
 }
 
-async fn version(connection: &mut MySqlConnection) -> Result<Option<String>, sqlx::Error> {
-    let there: i64 = query_scalar(
+async fn has_table(connection: &mut MySqlConnection, name: &str) -> Result<bool, sqlx::Error> {
+    let count: i64 = query_scalar(
         "SELECT COUNT(*) FROM information_schema.tables \
-         WHERE table_schema = DATABASE() AND table_name = 'tenure_meta'",
+         WHERE table_schema = DATABASE() AND table_name = ?",
     )
-    .fetch_one(&mut *connection)
+    .bind(name)
+    .fetch_one(connection)
     .await?;
-    if there == 0 {
+    Ok(count > 0)
+}
+
+async fn version(connection: &mut MySqlConnection) -> Result<Option<String>, sqlx::Error> {
+    if !has_table(connection, "tenure_meta").await? {
         return Ok(None);
     }
     let version: Option<Vec<u8>> =

@@ -120,6 +120,10 @@ async fn prepare(url: &StoreUrl, connection: &mut PgConnection) -> Result<String
             why: error.to_string(),
         })?;
         create(connection, &id).await.map_err(failed)?;
+        let has_row_locks = query_scalar("SELECT to_regclass('tenure_engines') IS NOT NULL");
+        if has_row_locks.fetch_one(&mut *connection).await.map_err(failed)? {
+            sql::warn_beside_row_locks(url);
+        }
     }
     let version = version(connection).await.map_err(failed)?;
     sql::check_version(url, version.as_deref())?;

@@ -31,3 +31,13 @@ pub(crate) fn new_id() -> Result<String, StoreError> {
     getrandom::fill(&mut dice).map_err(no_dice)?;
     Ok(format!("{:016x}", u64::from_be_bytes(dice)))
 }
+
+/// Logs that the tables for locks were just created in a database that has `tenure_engines`, the table of row locks.
+/// Both in one database work, but more often `TENURE_URL` was meant for `tenure rowlock`.
+pub(crate) fn warn_beside_row_locks(url: &StoreUrl) {
+    let notice = format!(
+        "created the tables for locks in {url}, which had only row locks; clients of a server elsewhere do not see \
+         these locks. If TENURE_URL was meant for `tenure rowlock`, set TENURE_ROWLOCK_URL instead"
+    );
+    tracing::warn!(event = "tables_beside_row_locks", notice);
+}

@@ -1,7 +1,7 @@
 //! Statements on any tables: see [`crate::SqlDatabase`].
 
 use async_trait::async_trait;
-use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection, SqliteSynchronous};
+use sqlx::sqlite::{SqliteConnection, SqliteSynchronous};
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, raw_sql};
 
 use super::setup::{self, SqliteFile};
@@ -21,8 +21,11 @@ pub(crate) async fn executor(
 ) -> Result<Box<dyn SqlExecutor>, OpenError> {
     let path = setup::file_path(url)?;
     setup::check_local(url, &path)?;
-    let file = SqliteConnectOptions::new()
-        .filename(path)
+    if matches!(path.try_exists(), Ok(false)) {
+        let why = "the file does not exist".to_owned();
+        return Err(OpenError::Unfit { url: url.to_string(), why });
+    }
+    let file = setup::file_options(&path)
         // Shorter than the time limit of the request, so that a statement is not executed after the client has given
         // up.
         .busy_timeout(options.timeout / 4)

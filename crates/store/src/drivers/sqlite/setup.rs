@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
-use sqlx::{ConnectOptions, Connection, SqliteConnection};
+use sqlx::{ConnectOptions, Connection, SqliteConnection, query_scalar};
 use tokio::time::{Instant, sleep};
 
 use super::file_location::{self, LocationError};
@@ -74,12 +74,14 @@ pub(super) fn check_local(url: &StoreUrl, path: &Path) -> Result<Option<String>,
     })
 }
 
+/// The options that all connections to a file have.
+pub(super) fn file_options(path: &Path) -> SqliteConnectOptions {
+    // On macOS a plain `fsync` leaves the data in the cache of the drive. Other systems ignore the pragma.
+    SqliteConnectOptions::new().filename(path).pragma("fullfsync", "ON")
+}
+
 fn connect_options(path: &Path, timeout: Duration) -> SqliteConnectOptions {
-    SqliteConnectOptions::new()
-        .filename(path)
-        .create_if_missing(true)
-        .busy_timeout(timeout)
-        .disable_statement_logging()
+    file_options(path).create_if_missing(true).busy_timeout(timeout).disable_statement_logging()
 }
 
 /// Checks the version of the tables, creates them if necessary, and returns their id.
@@ -100,6 +102,11 @@ async fn prepare(
             why: error.to_string(),
         })?;
         statements::create(&mut wal, &id).await.map_err(|error| open_error(url, &error))?;
+        let has_row_locks =
+            query_scalar("SELECT count(*) > 0 FROM sqlite_schema WHERE name = 'tenure_engines'");
+        if has_row_locks.fetch_one(&mut wal).await.map_err(|error| open_error(url, &error))? {
+            sql::warn_beside_row_locks(url);
+        }
         // Another version of the program may have been faster.
         let version = statements::version(&mut wal).await;
         sql::check_version(url, version.map_err(|error| open_error(url, &error))?.as_deref())?;
@@ -168,6 +175,15 @@ pub(super) fn kind_of(code: &str) -> i32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn connections_ask_for_full_syncs() {
+        let directory = tempfile::tempdir().unwrap();
+        let options = connect_options(&directory.path().join("locks.db"), Duration::from_secs(30));
+        let mut connection = options.connect().await.unwrap();
+        let read = sqlx::query_scalar::<_, bool>("PRAGMA fullfsync").fetch_one(&mut connection);
+        assert!(read.await.unwrap());
+    }
 
     #[test]
     fn extended_error_codes_are_reduced_to_their_kind() {
