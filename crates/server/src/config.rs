@@ -35,7 +35,7 @@ pub struct Config {
     pub insecure: bool,
     /// The certificate files; `None` for plain HTTP.
     pub tls: Option<TlsFiles>,
-    /// The data directory.
+    /// The data directory, as a full path.
     pub data: PathBuf,
     /// The database; `None` for a log in the data directory.
     pub store: Option<StoreUrl>,
@@ -64,6 +64,8 @@ pub struct Config {
     pub exit_with_stdin: bool,
     /// The file it came from, if any.
     pub file: Option<PathBuf>,
+    /// Paths that the operator should correct, one sentence each.
+    pub warnings: Vec<String>,
     /// Flags and environment, which a reload needs.
     pub overrides: Overrides,
 }
@@ -173,6 +175,8 @@ pub struct ClusterConfig {
     pub peers: BTreeMap<u64, String>,
     /// The secret that all nodes share.
     pub secret: PeerSecret,
+    /// The file of that secret, unless it was given itself.
+    pub secret_file: Option<PathBuf>,
 }
 
 /// A ZeroMQ socket that publishes changes of rows.

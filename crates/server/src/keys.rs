@@ -28,8 +28,8 @@ use crate::metrics::Metrics;
 pub(crate) use failures::network;
 use failures::{FAILURES_PER_SECOND_MAX, Failures};
 use rate_limiter::RateLimiter;
+pub(crate) use secrets::{first_line, is_quoted, read_first_line, read_or_create};
 pub use secrets::{new_secret, weakness};
-pub(crate) use secrets::{read_first_line, read_or_create};
 
 /// The name of the limit of wrong keys per address, in errors and metrics.
 pub(crate) const AUTH_FAILURES: &str = "auth_failures";
@@ -174,7 +174,8 @@ impl Keys {
         });
         match found.filter(|entry| entry.valid_until.is_none_or(|end| now < end)) {
             Some(entry) => self.admit(&entry, peer, now),
-            None => Err(self.reject_wrong_key(peer, now)),
+            None if is_quoted(secret) => Err(self.reject(Unauthenticated::Quoted, peer, now)),
+            None => Err(self.reject(Unauthenticated::Wrong, peer, now)),
         }
     }
 
@@ -186,7 +187,7 @@ impl Keys {
         let table = self.0.table.load();
         match table.by_subject.get(subject) {
             Some(entry) => self.admit(entry, peer, Instant::now()),
-            None => Err(self.reject_wrong_key(peer, Instant::now())),
+            None => Err(self.reject(Unauthenticated::UnknownSubject, peer, Instant::now())),
         }
     }
 
@@ -209,10 +210,10 @@ impl Keys {
     /// The error for a wrong key, or for too many wrong keys from its address. Valid keys are not limited with their
     /// address: another client behind the same gateway could keep holders from renewing. The limit only saves work
     /// and log lines, since a key of 128 bits cannot be guessed.
-    fn reject_wrong_key(&self, peer: &Peer, now: Instant) -> NotIdentified {
+    fn reject(&self, why: Unauthenticated, peer: &Peer, now: Instant) -> NotIdentified {
         self.0.metrics.auth_failure("wrong");
         match self.0.failures.note(peer.address, now) {
-            None => Unauthenticated::Wrong.into(),
+            None => why.into(),
             Some(retry_after) => {
                 self.0.metrics.limit_hit(AUTH_FAILURES);
                 let max = u64::from(FAILURES_PER_SECOND_MAX);

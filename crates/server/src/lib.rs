@@ -35,6 +35,7 @@ pub use config::{
 };
 pub use identity::{Forbidden, Identity, Limited, Needs, NotIdentified, Peer, Unauthenticated};
 pub use keys::{new_secret, weakness};
+pub use logging::print_notices;
 pub use restore::{RestoreFailed, check_backup, restore};
 pub use routes::router;
 pub use serve::{Exit, Service, StartError, check, doubts, serve};

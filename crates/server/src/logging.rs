@@ -1,6 +1,7 @@
 //! Logging: one line per event, as text or JSON, and never with a lease, session handle, API key or request id.
 
 mod line;
+mod notices;
 mod writer;
 
 use std::io::{IsTerminal, stderr};
@@ -13,6 +14,8 @@ use tracing_subscriber::{Registry, reload};
 
 use crate::config::{LogConfig, LogFormat};
 use writer::LogWriter;
+
+pub use notices::print_notices;
 
 /// A handle on the log of the process.
 #[derive(Clone)]

@@ -139,7 +139,7 @@ fn database_exit(error: &tenure_database::OpenError) -> Exit {
 /// Checks a configuration without starting a server: reads certificates and keys, but creates, opens and binds
 /// nothing.
 pub fn check(config: &Config) -> Result<(), StartError> {
-    config.tls.clone().map(Tls::load).transpose()?;
+    Tls::load(config)?;
     secret::check_for_cluster(config)?;
     if config.api_key.is_some() {
         secret::keys(config, false)?;
@@ -149,8 +149,8 @@ pub fn check(config: &Config) -> Result<(), StartError> {
 
 /// Warnings about a configuration with which a server can start.
 pub fn doubts(config: &Config) -> Vec<String> {
-    let tls = config.tls.clone().and_then(|files| Tls::load(files).ok());
-    tls.map(|tls| tls.warnings()).unwrap_or_default()
+    let tls = Tls::load(config).ok().flatten();
+    [secret::warnings(config), tls.map(|tls| tls.warnings()).unwrap_or_default()].concat()
 }
 
 /// Runs a server until a signal stops it: SIGTERM and SIGINT drain it, a second one stops it at once, SIGHUP reloads

@@ -18,15 +18,33 @@ use tenure_core::KeyName;
 use tokio_rustls::TlsAcceptor;
 use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, X509Certificate, X509Version};
 
-use crate::config::TlsFiles;
+use crate::config::{Config, TlsFiles};
 use crate::files::read_bytes;
 
 /// The certificates in use.
 pub(crate) struct Tls {
     files: TlsFiles,
+    settings: SettingNames,
     current: ArcSwap<Loaded>,
     stamps: Mutex<Stamps>,
 }
+
+/// The settings of the files, for messages.
+#[derive(Clone, Copy)]
+struct SettingNames {
+    cert: &'static str,
+    key: &'static str,
+    both: &'static str,
+}
+
+const OF_SERVE: SettingNames = SettingNames {
+    cert: "tls.cert or --tls-cert",
+    key: "tls.key or --tls-key",
+    both: "tls.cert and tls.key, or --tls-cert and --tls-key",
+};
+const OF_DOUBLEDUTCH: SettingNames =
+    SettingNames { cert: "the option c", key: "the option k", both: "the options c and k" };
+const CLIENT_CA: &str = "tls.client_ca or --client-ca";
 
 struct Loaded {
     config: Arc<ServerConfig>,
@@ -100,20 +118,37 @@ pub enum TlsError {
         /// Why.
         error: VerifierBuilderError,
     },
+    /// One of the other errors, with the setting to change.
+    #[error("{error} (check {setting})")]
+    Setting {
+        /// Its names in the file and on the command line.
+        setting: &'static str,
+        /// What is wrong with its file.
+        error: Box<TlsError>,
+    },
+}
+
+impl TlsError {
+    fn of(self, setting: &'static str) -> Self {
+        TlsError::Setting { setting, error: Box::new(self) }
+    }
 }
 
 impl Tls {
-    /// Reads the files.
-    pub(crate) fn load(files: TlsFiles) -> Result<Self, TlsError> {
+    /// Reads the files; `None` for plain HTTP.
+    pub(crate) fn load(config: &Config) -> Result<Option<Self>, TlsError> {
+        let Some(files) = config.tls.clone() else { return Ok(None) };
+        // Only DoubleDutch's command line allows weak keys.
+        let settings = if config.weak_keys { OF_DOUBLEDUTCH } else { OF_SERVE };
         let stamps = Mutex::new(stamps(&files));
-        let current = ArcSwap::from_pointee(load(&files)?);
-        Ok(Tls { files, current, stamps })
+        let current = ArcSwap::from_pointee(load(&files, settings)?);
+        Ok(Some(Tls { files, settings, current, stamps }))
     }
 
     /// Reads the files again. If they are invalid, the old certificates stay in use.
     pub(crate) fn reload(&self) -> Result<(), TlsError> {
         *self.stamps.lock() = stamps(&self.files);
-        self.current.store(Arc::new(load(&self.files)?));
+        self.current.store(Arc::new(load(&self.files, self.settings)?));
         Ok(())
     }
 
@@ -159,26 +194,29 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
 }
 
-fn load(files: &TlsFiles) -> Result<Loaded, TlsError> {
-    let chain = certificates(&files.cert)?;
+fn load(files: &TlsFiles, settings: SettingNames) -> Result<Loaded, TlsError> {
+    let chain = certificates(&files.cert).map_err(|error| error.of(settings.cert))?;
     let expires_at = expiry(&chain[0]).unwrap_or(i64::MAX);
     let warnings = warnings(&chain[0], ASN1Time::now());
-    let warnings = warnings
-        .into_iter()
-        .map(|warning| format!("the certificate in {} {warning}", files.cert.display()));
+    let warnings = warnings.into_iter().map(|warning| {
+        format!("the certificate in {} {warning} (check {})", files.cert.display(), settings.cert)
+    });
     let warnings = warnings.collect();
     let names = names(&chain[0]);
     let is_self_signed = parsed(&chain[0])
         .is_some_and(|parsed| parsed.issuer().as_raw() == parsed.subject().as_raw());
-    let key = private_key(&files.key)?;
-    let unusable =
-        |error| TlsError::Unusable { cert: files.cert.clone(), key: files.key.clone(), error };
+    let key = private_key(&files.key).map_err(|error| error.of(settings.key))?;
+    let unusable = |error| {
+        TlsError::Unusable { cert: files.cert.clone(), key: files.key.clone(), error }
+            .of(settings.both)
+    };
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(unusable)?;
     let builder = match &files.client_ca {
         None => builder.with_no_client_auth(),
-        Some(path) => builder.with_client_cert_verifier(client_verifier(path)?),
+        Some(path) => builder
+            .with_client_cert_verifier(client_verifier(path).map_err(|error| error.of(CLIENT_CA))?),
     };
     let key = certified_key(chain, &key).map_err(unusable)?;
     let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));

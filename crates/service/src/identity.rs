@@ -134,6 +134,17 @@ pub enum Unauthenticated {
     /// No such key, or it has expired. The client is not told which.
     #[error("this API key is not known here")]
     Wrong,
+    /// No such key, and it is in quotes, as it comes from a `.env` file that no shell has read.
+    #[error(
+        "this API key is not known here: it is in quotes, which count as part of it; remove them"
+    )]
+    Quoted,
+    /// The client certificate is valid, but no key has its subject.
+    #[error(
+        "no key is known here for this client certificate: add its common name to [[keys]] of the server, or use \
+         another certificate (TENURE_CERT) or an API key"
+    )]
+    UnknownSubject,
 }
 
 /// A limit is reached: retry later.

@@ -8,6 +8,7 @@ use clap::builder::FalseyValueParser;
 use clap::{ArgAction, Args};
 use serde_json::{Value, json};
 use tenure_server::{ApiKey, Config, ConfigError, Listen, Overrides, StoreText, TlsFiles};
+use tenure_store::StoreUrl;
 use tokio::runtime::Builder;
 
 use crate::arguments::Global;
@@ -249,7 +250,8 @@ fn show(config: &Config, out: &Output) -> Result<(), Failure> {
         // there, and a URL without its password.
         let is_setting = match name {
             "file" | "keys" | "api-key" => false,
-            "backend.store" => config.store.as_ref().is_none_or(|url| url.password.is_none()),
+            "cluster.peer_secret" => false,
+            "backend.store" => config.store.as_ref().is_none_or(|url| !has_secret(url)),
             "limits.connections_per_address" => config.connections.loopback_too,
             _ => true,
         };
@@ -277,15 +279,8 @@ fn used(config: &Config, span: fn(Duration) -> String) -> Vec<(&'static str, Val
     let Config { connections, settings, log, tls, .. } = config;
     let listen: Vec<_> = config.listen.iter().map(address).collect();
     let keys: Vec<_> = config.keys.iter().map(|key| key.name.to_string()).collect();
-    let api_key = match &config.api_key {
-        Some(ApiKey::Given(_)) => json!("given"),
-        Some(ApiKey::File(path)) => json!(path),
-        None if keys.is_empty() && config.store.is_none() && config.cluster.is_none() => {
-            json!("made in the data directory")
-        }
-        None => Value::Null,
-    };
-    let zmq = config.zmq.as_ref();
+    let (zmq, cluster) = (config.zmq.as_ref(), config.cluster.as_ref());
+    let secret_file = cluster.map(|cluster| cluster.secret_file.as_ref());
     let tls = |file: fn(&TlsFiles) -> Option<&PathBuf>| json!(tls.as_ref().and_then(file));
     vec![
         ("file", json!(config.file)),
@@ -302,20 +297,22 @@ fn used(config: &Config, span: fn(Duration) -> String) -> Vec<(&'static str, Val
         ("tls.cert", tls(|files| Some(&files.cert))),
         ("tls.key", tls(|files| Some(&files.key))),
         ("tls.client_ca", tls(|files| files.client_ca.as_ref())),
-        ("backend.store", json!(config.store.as_ref().map(ToString::to_string))),
+        ("backend.store", json!(config.store.as_ref().map(without_secrets))),
         ("backend.epoch", json!(config.epoch)),
         ("backend.data", unless_database(config, json!(config.data))),
         ("backend.durability", unless_database(config, json!(settings.durability.as_str()))),
-        ("cluster.node_id", json!(config.cluster.as_ref().map(|cluster| cluster.node))),
-        ("cluster.peer_listen", json!(config.cluster.as_ref().map(|cluster| cluster.listen))),
-        ("cluster.peers", json!(config.cluster.as_ref().map(|cluster| &cluster.peers))),
+        ("cluster.node_id", json!(cluster.map(|cluster| cluster.node))),
+        ("cluster.peer_listen", json!(cluster.map(|cluster| cluster.listen))),
+        ("cluster.peers", json!(cluster.map(|cluster| &cluster.peers))),
+        ("cluster.peer_secret_file", json!(secret_file.flatten())),
+        ("cluster.peer_secret", json!(secret_file.filter(Option::is_none).map(|_| "given"))),
         ("limits.connections", json!(connections.total_max)),
         ("limits.connections_per_address", json!(connections.per_address_max)),
         ("limits.waiters", json!(settings.waiters_max)),
         ("limits.sessions", json!(settings.sessions_max)),
         ("limits.changes_kept", seconds(config.changes_kept)),
         ("keys", json!(keys)),
-        ("api-key", api_key),
+        ("api-key", api_key_source(config)),
         ("doubledutch.enabled", json!(settings.doubledutch.enabled)),
         ("doubledutch.status_tokens", json!(settings.doubledutch.status_tokens)),
         ("zmq.bind", json!(zmq.map(|zmq| format!("tcp://{}", zmq.bind)))),
@@ -328,12 +325,41 @@ fn used(config: &Config, span: fn(Duration) -> String) -> Vec<(&'static str, Val
     ]
 }
 
+fn api_key_source(config: &Config) -> Value {
+    match &config.api_key {
+        Some(ApiKey::Given(_)) => json!("given"),
+        Some(ApiKey::File(path)) => json!(path),
+        None if config.keys.is_empty() && config.store.is_none() && config.cluster.is_none() => {
+            json!("made in the data directory")
+        }
+        None => Value::Null,
+    }
+}
+
+fn has_secret(url: &StoreUrl) -> bool {
+    url.password.is_some() || url.options.keys().any(|name| is_secret(name))
+}
+
+fn is_secret(option: &str) -> bool {
+    option.contains("password")
+}
+
+/// The URL with its options, such as `tls`, which decide how the database is used.
+fn without_secrets(url: &StoreUrl) -> String {
+    let encoded = |text: &str| text.replace('%', "%25").replace('?', "%3F").replace('&', "%26");
+    let options = url.options.iter().filter(|(name, _)| !is_secret(name));
+    let options: Vec<_> =
+        options.map(|(name, value)| format!("{name}={}", encoded(value))).collect();
+    let base = StoreUrl { path: encoded(&url.path), ..url.clone() };
+    if options.is_empty() { base.to_string() } else { format!("{base}?{}", options.join("&")) }
+}
+
 /// Settings that apply only to a data directory.
 fn unless_database(config: &Config, value: Value) -> Value {
     if config.store.is_some() { Value::Null } else { value }
 }
 
-/// A duration in a single unit, as the configuration file needs it.
+/// A duration in a single unit, so that nothing is rounded.
 fn in_one_unit(span: Duration) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s"), (1, "ms")];
     let millis = span.as_millis();

@@ -197,9 +197,8 @@ fn version_1_certificate_is_served_with_a_warning() {
     let mut server = on_terminal(home.path(), &line);
     let lines = greeting(&mut server);
     assert!(
-        lines
-            .iter()
-            .any(|line| line.starts_with("warning: the certificate in server.crt is of version 1")),
+        lines.iter().any(|line| line.starts_with("warning: the certificate in /")
+            && line.contains("/server.crt is of version 1")),
         "{lines:?}"
     );
     let url = lines[0].split_once(" serving at ").unwrap().1;

@@ -26,10 +26,12 @@ pub(super) struct File {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct ServerSection {
+    #[serde(deserialize_with = "one_or_many")]
     pub(super) listen: Option<Vec<String>>,
     pub(super) admin_listen: Option<String>,
     pub(super) name: Option<String>,
     pub(super) insecure: Option<bool>,
+    #[serde(deserialize_with = "one_or_many")]
     pub(super) cors_origins: Option<Vec<String>>,
     pub(super) dashboard: Option<bool>,
     pub(super) hold: Option<Span>,
@@ -72,6 +74,7 @@ pub(super) struct ClusterSection {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct ZmqSection {
     pub(super) bind: Option<String>,
+    #[serde(deserialize_with = "one_or_many")]
     pub(super) tables: Option<Vec<String>>,
     pub(super) topics: Option<bool>,
 }
@@ -91,8 +94,9 @@ pub(super) struct LimitsSection {
 pub(super) struct KeySection {
     pub(super) name: String,
     pub(super) sha256: Option<String>,
+    #[serde(deserialize_with = "texts")]
     pub(super) roles: Vec<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "texts")]
     pub(super) prefixes: Vec<String>,
     pub(super) max_ttl: Option<Span>,
     pub(super) held: Option<u32>,
@@ -117,7 +121,25 @@ pub(super) struct LogSection {
     pub(super) access: Option<bool>,
 }
 
-/// A duration: a number of seconds, or a text with a unit.
+/// A list of texts, or one text alone.
+fn texts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a text in quotes, or a list of such texts")]
+    enum Written {
+        One(String),
+        Many(Vec<String>),
+    }
+    Ok(match Written::deserialize(deserializer)? {
+        Written::One(text) => vec![text],
+        Written::Many(texts) => texts,
+    })
+}
+
+fn one_or_many<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
+    texts(from).map(Some)
+}
+
+/// A duration: a number of seconds, or a text with units.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span(pub(super) Duration);
 

@@ -1,6 +1,7 @@
 //! Merges flags, environment, file and defaults, and checks the result.
 
 mod cluster;
+mod paths;
 mod zmq;
 
 use std::collections::HashSet;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use tenure_core::{KeyName, Prefix, Quota, limits};
 use tenure_log::Durability;
 use tenure_service::role_named;
-use tenure_store::StoreUrl;
+use tenure_store::{PathResolver, StoreUrl};
 
 use super::{
     ApiKey, Config, ConnectionLimits, DATA, DoubleDutch, FILE, KeyConfig, Listen, LogConfig,
@@ -125,14 +126,19 @@ impl Config {
     /// `/etc/tenure/tenure.toml`, if it exists), and the file over the defaults.
     pub fn load(overrides: &Overrides) -> Result<Config, ConfigError> {
         let path = match &overrides.config {
-            Some(path) => Some(path.clone()).filter(|path| !path.as_os_str().is_empty()),
+            Some(path) if path.as_os_str().is_empty() => None,
+            Some(path) => Some(PathResolver::of_process().file(path)),
             None => Some(PathBuf::from(FILE)).filter(|path| !is_absent(path)),
         };
-        let file = match &path {
+        let mut file = match &path {
             Some(path) => read(path)?,
             None => file::File::default(),
         };
-        resolve(overrides, file, path)
+        let mut flags = overrides.clone();
+        let warnings = paths::resolve(&mut flags, &mut file, path.as_deref())?;
+        // Tables show the file as it was named.
+        let path = path.map(|path| overrides.config.clone().unwrap_or(path));
+        Ok(Config { warnings, overrides: overrides.clone(), ..resolve(&flags, file, path)? })
     }
 }
 
@@ -217,6 +223,7 @@ fn resolve(
         settings: settings(flags, &file, has_others)?,
         exit_with_stdin: flags.exit_with_stdin,
         file: path,
+        warnings: Vec::new(),
         overrides: flags.clone(),
     };
     config.check()?;

@@ -55,9 +55,19 @@ pub(crate) fn read_or_create(data: &Path) -> io::Result<StoredSecret> {
     Ok(StoredSecret { secret, path, new: true })
 }
 
-/// The first line of a file without the white space around it.
+/// The [`first_line`] of a file.
 pub(crate) fn read_first_line(path: &Path) -> io::Result<String> {
-    Ok(read_text(path)?.lines().next().unwrap_or_default().trim().to_owned())
+    Ok(first_line(&read_text(path)?).to_owned())
+}
+
+/// The first line that is not empty, without the white space around it.
+pub(crate) fn first_line(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').trim_start().lines().next().unwrap_or_default().trim_end()
+}
+
+/// Whether a key begins and ends with a quote. Quotes are never removed: a key may have them.
+pub(crate) fn is_quoted(secret: &[u8]) -> bool {
+    matches!(secret, [b'"', .., b'"'] | [b'\'', .., b'\''])
 }
 
 /// Why a key is too weak to protect anything; `None` if it is not.
@@ -68,6 +78,9 @@ pub fn weakness(secret: &str) -> Option<String> {
     if secret.len() < KEY_BYTES_MIN {
         let bytes = secret.len();
         return Some(format!("has {bytes} characters, at least {KEY_BYTES_MIN} are needed"));
+    }
+    if secret.starts_with(['“', '„', '‘', '«']) {
+        return Some("is in typographic quotes: remove them".to_owned());
     }
     if secret.bytes().any(|byte| !(0x21..0x7f).contains(&byte)) {
         return Some("has a blank or a character that does not fit into an HTTP header".to_owned());
@@ -97,6 +110,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(FILE_NAME), "").unwrap();
         assert!(read_or_create(dir.path()).unwrap().new);
+    }
+
+    #[test]
+    fn empty_lines_before_a_key_are_skipped() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(FILE_NAME), "\r\n \n secret \r\nother").unwrap();
+        assert_eq!(read_or_create(dir.path()).unwrap().secret, "secret");
     }
 
     #[test]

@@ -163,7 +163,7 @@ fn a_certificate_identifies_a_key_without_a_secret() {
         keys.identify(&HeaderMap::new(), &peer)
     };
     assert_eq!(by("agent").unwrap().name, name("cert:agent"));
-    assert_eq!(by("ops"), Err(wrong()));
+    assert_eq!(by("ops"), Err(Unauthenticated::UnknownSubject.into()));
 }
 
 #[test]

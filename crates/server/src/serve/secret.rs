@@ -1,5 +1,6 @@
 //! The API keys with which a server starts.
 
+use std::io;
 use std::path::PathBuf;
 
 use tenure_core::KeyName;
@@ -7,7 +8,7 @@ use tenure_core::KeyName;
 use super::StartError;
 use crate::config::{ApiKey, Config, ConfigError, KeyConfig};
 use crate::files::is_absent;
-use crate::keys::{full_key, read_first_line, read_or_create, weakness};
+use crate::keys::{first_line, full_key, is_quoted, read_first_line, read_or_create, weakness};
 
 /// The name of a key that was configured without one, or created by the server.
 const NAME: &str = "api-key";
@@ -38,7 +39,10 @@ pub(super) fn keys(
         None if is_one_of_many => return Err(no_key().into()),
         None if others && is_absent(&config.data.join(NAME)) => None,
         None => {
-            let made = read_or_create(&config.data).map_err(StartError::Key)?;
+            let made = read_or_create(&config.data).map_err(|error| {
+                let why = format!("{}: {error}", config.data.join(NAME).display());
+                StartError::Key(io::Error::new(error.kind(), why))
+            })?;
             Some(Secret { text: made.secret, file: Some(made.path), new: made.new })
         }
     };
@@ -58,6 +62,15 @@ pub(super) fn check_for_cluster(config: &Config) -> Result<(), ConfigError> {
     if config.cluster.is_some() && !has_key && !has_data { Err(no_key()) } else { Ok(()) }
 }
 
+/// Warnings about paths, and about a key whose quotes are probably not meant as part of it.
+pub(super) fn warnings(config: &Config) -> Vec<String> {
+    let key = config.api_key.as_ref().and_then(|given| key_text(given).ok());
+    let quoted = key.filter(|key| is_quoted(key.as_bytes())).map(|_| {
+        "the API key is in quotes, which count as part of it: remove them, unless clients send them, too".to_owned()
+    });
+    config.warnings.iter().cloned().chain(quoted).collect()
+}
+
 fn no_key() -> ConfigError {
     let why = "servers over a database and nodes of a cluster make no key of their own: give all of them \
                the same one by --api-key-file, TENURE_API_KEY or [[keys]] (that of a node that has served alone is the \
@@ -65,22 +78,28 @@ fn no_key() -> ConfigError {
     ConfigError::Value { what: "api-key".to_owned(), why: why.to_owned() }
 }
 
-fn given_key(given: &ApiKey, allow_weak: bool) -> Result<Secret, StartError> {
-    let text = match given {
-        ApiKey::Given(text) => text.clone(),
+fn key_text(given: &ApiKey) -> Result<String, ConfigError> {
+    match given {
+        ApiKey::Given(text) => Ok(first_line(text).to_owned()),
         ApiKey::File(path) => read_first_line(path)
-            .map_err(|error| ConfigError::Unreadable { path: path.clone(), error })?,
-    };
-    if let Some(why) = weakness(&text) {
-        if !allow_weak || text.is_empty() {
-            let why = format!("this key {why}; `openssl rand -hex 24` prints a good one");
-            return Err(ConfigError::Value { what: "api-key".to_owned(), why }.into());
-        }
-        tracing::warn!(event = "weak_key", why);
+            .map_err(|error| ConfigError::Unreadable { path: path.clone(), error }),
     }
+}
+
+fn given_key(given: &ApiKey, allow_weak: bool) -> Result<Secret, StartError> {
+    let text = key_text(given)?;
     let file = match given {
         ApiKey::Given(_) => None,
         ApiKey::File(path) => Some(path.clone()),
     };
+    if let Some(why) = weakness(&text) {
+        if !allow_weak || text.is_empty() {
+            let key =
+                file.map_or("this key".to_owned(), |file| format!("the key in {}", file.display()));
+            let why = format!("{key} {why}; `openssl rand -hex 24` prints a good one");
+            return Err(ConfigError::Value { what: "api-key".to_owned(), why }.into());
+        }
+        tracing::warn!(event = "weak_key", why);
+    }
     Ok(Secret { text, file, new: false })
 }

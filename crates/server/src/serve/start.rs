@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -43,6 +44,7 @@ pub struct Service {
     tls: Option<Arc<Tls>>,
     config: Config,
     secret: Option<Secret>,
+    is_new: bool,
     listeners: Vec<ListenerInfo>,
     zmq_address: Option<SocketAddr>,
     _tasks: JoinSet<()>,
@@ -61,11 +63,12 @@ impl Service {
     /// takes long.
     pub fn start(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
-            let tls = config.tls.clone().map(Tls::load).transpose()?.map(Arc::new);
+            let tls = Tls::load(&config)?.map(Arc::new);
             secret::check_for_cluster(&config)?;
             if let Some(tls) = &tls {
                 tasks::log_warnings(tls);
             }
+            let is_new = log_settings(&config);
             let listeners = bind_listeners(&config).await?;
             let zmq_listener = config.zmq.as_ref().map(bind_zmq).transpose()?;
             let metrics = Metrics::new();
@@ -114,6 +117,7 @@ impl Service {
                 tls,
                 config,
                 secret,
+                is_new,
                 listeners: infos,
                 zmq_address,
                 _tasks: running,
@@ -147,6 +151,11 @@ impl Service {
 
     pub(super) fn secret(&self) -> Option<&Secret> {
         self.secret.as_ref()
+    }
+
+    /// Whether this start has created the log or the SQLite file.
+    pub(super) fn is_new(&self) -> bool {
+        self.is_new
     }
 
     pub(super) fn listeners(&self) -> &[ListenerInfo] {
@@ -204,6 +213,22 @@ impl Drop for Service {
         self.app.drain.stop();
         self.connections.close_all();
     }
+}
+
+/// Logs the warnings, and whether the data is new, which it returns. A start with a wrong path or in a wrong directory
+/// looks like the first one, so the operator must be able to notice it.
+fn log_settings(config: &Config) -> bool {
+    for warning in secret::warnings(config) {
+        tracing::warn!(event = "configuration_warning", warning);
+    }
+    let new = match &config.store {
+        Some(url) => {
+            Some(Path::new(&url.path)).filter(|file| url.driver == "sqlite" && !file.exists())
+        }
+        None if config.settings.durability == Durability::Memory => None,
+        None => Some(config.data.as_path()).filter(|data| !tenure_log::has_log(data)),
+    };
+    new.inspect(|path| tracing::info!(event = "data_new", path = %path.display())).is_some()
 }
 
 async fn bind_listeners(config: &Config) -> Result<Vec<Listener>, StartError> {

@@ -8,7 +8,7 @@ use tenure_log::Durability;
 use tenure_store::StoreUrl;
 
 use super::Service;
-use super::secret::Secret;
+use super::secret::{self, Secret};
 use crate::config::{Config, PORT};
 
 /// Prints the addresses, where the data and the API key are, and a command to try.
@@ -33,7 +33,9 @@ fn text(config: &Config, service: &Service) -> String {
     }
     text += &match (&config.store, config.settings.durability) {
         (Some(url), _) => database_text(url, service),
-        (None, Durability::Disk) => format!("data in {}\n", config.data.display()),
+        (None, Durability::Disk) => {
+            format!("data in {}{}\n", config.data.display(), novelty(service))
+        }
         (None, Durability::Memory) => {
             "data in memory only: it is gone when this process ends\n".to_owned()
         }
@@ -41,7 +43,7 @@ fn text(config: &Config, service: &Service) -> String {
     if let Some(address) = service.zmq_address() {
         text += &format!("changes of rows at tcp://{address}\n");
     }
-    for warning in service.certificate_warnings() {
+    for warning in [secret::warnings(config), service.certificate_warnings()].concat() {
         text += &format!("warning: {warning}\n");
     }
     if let Some(Secret { text: key, file: Some(file), new }) = service.secret() {
@@ -63,6 +65,10 @@ fn text(config: &Config, service: &Service) -> String {
     text
 }
 
+fn novelty(service: &Service) -> &'static str {
+    if service.is_new() { " (new and empty)" } else { "" }
+}
+
 /// The address at which a browser gets the dashboard.
 fn dashboard_address(config: &Config, service: &Service) -> Option<String> {
     let has_admin_address = config.admin_listen.is_some();
@@ -77,7 +83,7 @@ fn dashboard_address(config: &Config, service: &Service) -> Option<String> {
 /// The database and its warnings.
 fn database_text(url: &StoreUrl, service: &Service) -> String {
     let status = service.app().backend.status();
-    let mut text = format!("locks in {url}\n");
+    let mut text = format!("locks in {url}{}\n", novelty(service));
     for warning in &status.warnings {
         text += &format!("warning: {warning}\n");
     }

@@ -42,7 +42,12 @@ pub(super) fn resolve(
     let listen: SocketAddr = listen.parse().map_err(|_| {
         value("peer_listen", format!("`{listen}` is not an address such as 10.0.0.5:7521"))
     })?;
-    Ok(Some(ClusterConfig { node, listen, peers, secret: secret(flags, file)? }))
+    let source = flags.peer_secret.clone().or(file.peer_secret_file.clone().map(ApiKey::File));
+    let secret_file = match &source {
+        Some(ApiKey::File(path)) => Some(path.clone()),
+        Some(ApiKey::Given(_)) | None => None,
+    };
+    Ok(Some(ClusterConfig { node, listen, peers, secret: secret(source)?, secret_file }))
 }
 
 fn peers(
@@ -77,9 +82,8 @@ fn peers(
     Ok(peers)
 }
 
-fn secret(flags: &Overrides, file: &file::ClusterSection) -> Result<PeerSecret, ConfigError> {
-    let in_file = || file.peer_secret_file.clone().map(ApiKey::File);
-    let text = match flags.peer_secret.clone().or_else(in_file) {
+fn secret(source: Option<ApiKey>) -> Result<PeerSecret, ConfigError> {
+    let text = match source {
         Some(ApiKey::Given(text)) => text,
         Some(ApiKey::File(path)) => {
             read_first_line(&path).map_err(|error| ConfigError::Unreadable { path, error })?

@@ -238,3 +238,18 @@ fn errors_of_a_file_have_one_line() {
         assert!(complaint.contains("line ") && !complaint.contains('\n'), "{complaint:?}");
     }
 }
+
+#[test]
+fn one_text_can_stand_for_a_list() {
+    let config = load(
+        "[server]\nlisten = \"127.0.0.1:1\"\ncors_origins = \"https://example.org\"\n\
+         [[keys]]\nname = \"ci\"\nroles = \"lock\"\nprefixes = \"ci/\"\nmax_ttl = \"1h30m\"",
+    )
+    .unwrap();
+    assert_eq!(config.listen, [Listen::Tcp("127.0.0.1:1".parse().unwrap())]);
+    assert_eq!(config.settings.cors_origins, ["https://example.org"]);
+    let key = &config.keys[0];
+    assert_eq!((key.roles.len(), key.prefixes.len()), (1, 1));
+    assert_eq!(key.ttl_max, Some(Duration::from_secs(5400)));
+    assert!(complaint("[server]\nlisten = 7420").contains("`listen`: expected a text in quotes"));
+}

@@ -15,6 +15,7 @@ use tenure_api::BadReason;
 
 use super::{OpenBody, Part};
 use crate::error::Error;
+use crate::files::without_byte_order_mark;
 
 /// The header fields of responses that are left out, because they are about caches and the body of an HTTP response.
 const FIELDS_LEFT_OUT: [HeaderName; 4] =
@@ -49,7 +50,7 @@ pub(super) fn read_requests(
     message: &Bytes,
     authorization: Option<&HeaderValue>,
 ) -> Result<Vec<NumberedRequest>, String> {
-    let requests: Vec<RawRequest<'_>> = serde_json::from_slice(message)
+    let requests: Vec<RawRequest<'_>> = serde_json::from_slice(without_byte_order_mark(message))
         .map_err(|error| format!("a message is a JSON list of requests: {error}"))?;
     let numbered = |raw: RawRequest<'_>| NumberedRequest {
         id: raw.id,

@@ -1,0 +1,83 @@
+//! Full paths for the settings in effect, by the rules of [`PathResolver`].
+
+use std::path::{Path, PathBuf};
+
+use tenure_store::PathResolver;
+
+use super::{ConfigError, Overrides, value};
+use crate::config::{ApiKey, DATA, StoreText, file};
+
+/// Replaces the paths in flags and file, and returns warnings. A setting that is overridden causes none.
+pub(super) fn resolve(
+    flags: &mut Overrides,
+    file: &mut file::File,
+    path: Option<&Path>,
+) -> Result<Vec<String>, ConfigError> {
+    let mut here = PathResolver::of_process();
+    let mut beside = path.map_or_else(PathResolver::of_process, PathResolver::beside);
+    backend(flags, &mut file.backend, &mut here, &mut beside)?;
+    for (flag, setting) in [
+        (flags.tls_cert.as_mut(), &mut file.tls.cert),
+        (flags.tls_key.as_mut(), &mut file.tls.key),
+        (flags.client_ca.as_mut(), &mut file.tls.client_ca),
+        (file_of(&mut flags.peer_secret), &mut file.cluster.peer_secret_file),
+        (file_of(&mut flags.api_key), &mut None),
+    ] {
+        match (flag, setting) {
+            (Some(path), _) => *path = here.file(path),
+            (None, Some(path)) => *path = beside.file(path),
+            (None, None) => {}
+        }
+    }
+    // The path of a socket has about 100 bytes at most, so that of a flag stays relative.
+    for address in flags.listen.iter_mut().flatten().chain(&mut flags.admin_listen) {
+        socket(address, |path| here.with_home(path));
+    }
+    for address in file.server.listen.iter_mut().flatten().chain(&mut file.server.admin_listen) {
+        socket(address, |path| beside.full(path));
+    }
+    Ok([here.into_warnings(), beside.into_warnings()].concat())
+}
+
+/// Whether a server has used this directory. One that keeps its locks in memory leaves only its key there.
+fn has_data(directory: &Path) -> bool {
+    tenure_log::has_log(directory) || directory.join("api-key").exists()
+}
+
+fn backend(
+    flags: &mut Overrides,
+    file: &mut file::BackendSection,
+    here: &mut PathResolver,
+    beside: &mut PathResolver,
+) -> Result<(), ConfigError> {
+    let store = match (&mut flags.store, &mut file.store) {
+        _ if flags.data.is_some() => None,
+        (Some(StoreText(url)), _) => Some((url, &mut *here)),
+        (None, Some(url)) if !url.is_empty() => Some((url, &mut *beside)),
+        (None, _) => None,
+    };
+    if let Some((url, resolver)) = store {
+        *url = resolver.url(url).map_err(|why| value("store", why.to_string()))?;
+        return Ok(());
+    }
+    let (what, data, resolver) = match (&mut flags.data, &mut flags.default_data, &mut file.data) {
+        (Some(data), ..) | (None, Some(data), _) => ("data", data, here),
+        (None, None, Some(data)) => ("backend.data", data, beside),
+        (None, unset, None) => ("data", unset.insert(DATA.into()), here),
+    };
+    *data = resolver.data(data, has_data).map_err(|why| value(what, why.to_string()))?;
+    Ok(())
+}
+
+fn file_of(secret: &mut Option<ApiKey>) -> Option<&mut PathBuf> {
+    match secret {
+        Some(ApiKey::File(path)) => Some(path),
+        Some(ApiKey::Given(_)) | None => None,
+    }
+}
+
+fn socket(address: &mut String, resolve: impl Fn(&Path) -> PathBuf) {
+    if let Some(path) = address.strip_prefix("unix:") {
+        *address = format!("unix:{}", resolve(Path::new(path)).display());
+    }
+}
