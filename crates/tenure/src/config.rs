@@ -2,20 +2,28 @@
 //! `tenure` included.
 //!
 //! These are used in this order: what the caller sets; the environment (`TENURE_URL`, `TENURE_API_KEY`,
-//! `TENURE_API_KEY_FILE`, `TENURE_CA`, `TENURE_CERT`, `TENURE_KEY`); `~/.config/tenure/client.toml`;
-//! `/etc/tenure/client.toml`; and the key that a server on this machine has left in its data directory (`TENURE_DATA`,
-//! `./tenure-data`). That last key is never sent to another machine.
+//! `TENURE_API_KEY_FILE`, `TENURE_CA`, `TENURE_CERT`, `TENURE_KEY`); `~/.config/tenure/client.toml`; on Windows
+//! `%APPDATA%\tenure\client.toml`; `/etc/tenure/client.toml`; and the key that a server on this machine has left in its
+//! data directory (`TENURE_DATA`, `./tenure-data`). That last key is never sent to another machine.
+//!
+//! In every path, `~` is the home directory. Relative paths in a file start at its directory.
 //!
 //! For servers behind a proxy: `TENURE_PROXY` (a forward proxy, `http://proxy:3128`) and `TENURE_HEADERS` (additional
 //! headers, one `Name: value` per line), or `proxy` and `[headers]` in `client.toml`. `HTTP_PROXY` and similar
 //! variables for browsers are ignored.
 
+mod process;
+
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Deserialize;
+#[cfg(feature = "log")]
+use tenure_log::has_log;
+use tenure_store::{PathResolver, UnclearPath};
 
 /// The URL of a server on this machine with default settings.
 pub const DEFAULT_URL: &str = "http://127.0.0.1:7420";
@@ -39,11 +47,26 @@ pub struct ApiKey {
 }
 
 impl ApiKey {
-    /// A key from its text, without surrounding blanks. `None`: it is empty, or cannot be sent in a header.
+    /// A key from the first line of a text that is not empty, without surrounding blanks. `None`: there is none, or it
+    /// cannot be sent in a header.
     pub fn new(text: impl AsRef<str>) -> Option<Self> {
-        let text = text.as_ref().trim_start_matches(BYTE_ORDER_MARK).trim();
-        let fits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_graphic());
-        fits.then(|| ApiKey { secret: text.to_owned(), file: None })
+        Self::parse(text.as_ref()).ok()
+    }
+
+    /// The error continues a sentence about the source. Quotes are kept: a key may have them, and a server that does
+    /// not know it names them.
+    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
+        let text = text.trim_start_matches(BYTE_ORDER_MARK).trim_start();
+        match text.lines().next().unwrap_or_default().trim_end() {
+            "" => Err("contains no API key: it is empty"),
+            key if key.starts_with(['“', '„', '‘', '«']) => {
+                Err("contains no API key: remove the typographic quotes around it")
+            }
+            key if !key.bytes().all(|b| b.is_ascii_graphic()) => {
+                Err("contains no API key: a key has no blanks, and only ASCII characters")
+            }
+            key => Ok(ApiKey { secret: key.to_owned(), file: None }),
+        }
     }
 
     /// The text of the key.
@@ -163,13 +186,7 @@ impl Surroundings {
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .filter(|(name, _)| name.starts_with("TENURE_"))
             .collect();
-        let config_home = std::env::var_os("XDG_CONFIG_HOME")
-            .map(PathBuf::from)
-            .filter(|path| path.is_absolute())
-            .or_else(|| std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".config")));
-        let mut files: Vec<PathBuf> = Vec::new();
-        files.extend(config_home.map(|home| home.join("tenure/client.toml")));
-        files.push(PathBuf::from("/etc/tenure/client.toml"));
+        let files = client_files(|name| std::env::var_os(name), cfg!(windows));
         let data =
             variables.iter().find(|(name, value)| name == "TENURE_DATA" && !value.is_empty());
         let data = data.map_or(DEFAULT_DATA, |(_, value)| value).into();
@@ -180,6 +197,17 @@ impl Surroundings {
         let found = self.variables.iter().find(|(n, _)| n == name);
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
+}
+
+/// The places of `client.toml`, in the order of their priority.
+fn client_files(variable: impl Fn(&str) -> Option<OsString>, is_windows: bool) -> Vec<PathBuf> {
+    let path = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let on_windows = |name| path(name).filter(|_| is_windows);
+    let home = path("HOME").or_else(|| on_windows("USERPROFILE"));
+    let config_home = path("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
+    let config_home = config_home.or(home.map(|home| home.join(".config")));
+    let directories = [config_home, on_windows("APPDATA"), Some("/etc".into())];
+    directories.into_iter().flatten().map(|path| path.join("tenure").join("client.toml")).collect()
 }
 
 /// Completes settings in the order that is described [above](self).
@@ -214,10 +242,18 @@ impl FoundSettings {
 
 fn find(given: FoundSettings, around: &Surroundings) -> Result<FoundSettings, ConfigError> {
     let mut found = given.or(from_variables(around)?);
+    let Settings { ca, cert, key, .. } = &mut found.settings;
+    for path in [ca, cert, key].into_iter().flatten() {
+        *path = full_path(path);
+    }
     for path in &around.files {
-        if let Some(text) = read_if_there(path)? {
-            found = found.or(from_file(path, &text)?);
+        let Some(text) = read_if_there(path)? else { continue };
+        let mut of_file = from_file(path, &text)?;
+        // A URL that is not used must cause no warning or error about its data.
+        if let (None, Some(url)) = (&found.settings.url, &mut of_file.settings.url) {
+            *url = url_beside(path, url).map_err(|why| wrong(path, &format!("url: {why}")))?;
         }
+        found = found.or(of_file);
     }
     let settings = &mut found.settings;
     let url = settings.url.get_or_insert_with(|| DEFAULT_URL.to_owned());
@@ -246,9 +282,11 @@ pub fn shown(url: &str) -> String {
     crate::url::redacted(url)
 }
 
-/// Reads a key from the first line of a file.
+/// Reads a key from the first line of a file that is not empty.
 pub fn read_key_file(path: &Path) -> Result<ApiKey, ConfigError> {
-    Ok(ApiKey { file: Some(path.to_owned()), ..key_of(path, &read(path)?)? })
+    let path = full_path(path);
+    let key = ApiKey::parse(&read(&path)?).map_err(|why| wrong(&path, &format!("it {why}")))?;
+    Ok(ApiKey { file: Some(path), ..key })
 }
 
 /// Describes this process for people who wait for its locks: `user@host:pid program`.
@@ -260,31 +298,9 @@ pub fn default_note() -> String {
 
 /// The same for another process of the same user.
 pub fn note_of(process: u32, program: &str) -> String {
-    let user = user_name();
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let (user, host) = (process::user_name(), process::host_name());
     let note = format!("{user}@{host}:{process} {program}");
     note.chars().filter(|c| !c.is_control()).take(200).collect()
-}
-
-/// The name of the user, or its number. Under cron and in containers there is no variable with it.
-fn user_name() -> String {
-    let variable = |name| std::env::var(name).ok().filter(|user| !user.is_empty());
-    let number = rustix::process::getuid().as_raw();
-    let listed = || name_in(&std::fs::read_to_string("/etc/passwd").ok()?, number);
-    variable("USER")
-        .or_else(|| variable("LOGNAME"))
-        .or_else(listed)
-        .unwrap_or_else(|| number.to_string())
-}
-
-/// `name:password:number:…`
-fn name_in(passwd: &str, number: u32) -> Option<String> {
-    let named = |line: &str| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        (fields.nth(1)?.parse() == Ok(number)).then(|| name.to_owned())
-    };
-    passwd.lines().find_map(named)
 }
 
 #[derive(Deserialize)]
@@ -303,47 +319,97 @@ struct ClientFile {
 }
 
 fn from_file(path: &Path, text: &str) -> Result<FoundSettings, ConfigError> {
-    // The parser's message without the line, which may contain the key.
     let parsed: Result<ClientFile, toml::de::Error> = toml::from_str(text);
-    let file = parsed.map_err(|error| wrong(path, error.message()))?;
+    let file = parsed.map_err(|error| wrong(path, &with_line(text, &error)))?;
+    let resolver = PathResolver::beside(path);
+    let beside = |written: PathBuf| resolver.full(&written);
     let api_key = match (file.api_key, file.api_key_file) {
         (Some(_), Some(_)) => {
             return Err(wrong(path, "api_key and api_key_file cannot be combined"));
         }
-        (Some(key), None) => Some(key_of(path, &key)?),
-        (None, Some(key_file)) => Some(read_key_file(&beside(path, key_file))?),
+        (Some(key), None) => {
+            Some(ApiKey::parse(&key).map_err(|why| wrong(path, &format!("api_key {why}")))?)
+        }
+        (None, Some(key_file)) => Some(read_key_file(&beside(key_file))?),
         (None, None) => None,
     };
+    if let Some(why) = header_fault(&file.headers) {
+        return Err(wrong(path, &format!("headers {why}")));
+    }
     let way = Way { proxy: file.proxy, headers: file.headers };
     let settings = Settings {
         url: file.url,
         api_key,
-        ca: file.ca.map(|ca| beside(path, ca)),
-        cert: file.cert.map(|cert| beside(path, cert)),
-        key: file.key.map(|key| beside(path, key)),
+        ca: file.ca.map(beside),
+        cert: file.cert.map(beside),
+        key: file.key.map(beside),
         connect_timeout: file.connect_timeout.map(Duration::from),
     };
     Ok(FoundSettings { settings, way })
 }
 
-/// Relative paths in a file are relative to its directory.
-fn beside(file: &Path, path: PathBuf) -> PathBuf {
-    file.parent().map(|directory| directory.join(&path)).unwrap_or(path)
+/// The parser's message with the number of the line. The line itself may contain the key.
+fn with_line(text: &str, error: &toml::de::Error) -> String {
+    match error.span().and_then(|span| text.get(..span.start)) {
+        Some(before) => format!("line {}: {}", before.matches('\n').count() + 1, error.message()),
+        None => error.message().to_owned(),
+    }
+}
+
+/// Why these headers cannot be sent, without what may be secret. Values are sent as UTF-8.
+pub(crate) fn header_fault(headers: &BTreeMap<String, String>) -> Option<&'static str> {
+    let fits_name = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b);
+    if headers.keys().any(|name| name.is_empty() || !name.bytes().all(fits_name)) {
+        return Some("has a name with other than ASCII letters, digits and !#$%&'*+-.^_`|~");
+    }
+    let has_control = |value: &String| value.contains(|c: char| c.is_ascii_control() && c != '\t');
+    headers.values().any(has_control).then_some("has a value with a control character")
+}
+
+/// The full path of a file that a flag, a variable or an argument names.
+fn full_path(written: &Path) -> PathBuf {
+    let mut resolver = PathResolver::of_process();
+    let path = resolver.file(written);
+    resolver.log_warnings();
+    path
+}
+
+/// The URL of a configuration file with full paths.
+fn url_beside(file: &Path, url: &str) -> Result<String, UnclearPath> {
+    let mut resolver = PathResolver::beside(file);
+    let plain = crate::url::with_small_scheme(url);
+    let (base, query) = plain.split_at(plain.find('?').unwrap_or(plain.len()));
+    let resolved = match base.strip_prefix("file:") {
+        Some("" | "//") => plain.clone(),
+        Some(path) => {
+            let path = Path::new(path.strip_prefix("//").unwrap_or(path));
+            format!("file:{}{query}", resolver.data(path, has_log)?.display())
+        }
+        None => resolver.url(&plain)?,
+    };
+    resolver.log_warnings();
+    Ok(resolved)
+}
+
+/// Without the log, `file:` is rejected later.
+#[cfg(not(feature = "log"))]
+fn has_log(_: &Path) -> bool {
+    false
 }
 
 fn from_variables(around: &Surroundings) -> Result<FoundSettings, ConfigError> {
     let path = |name| around.variable(name).map(PathBuf::from);
     let api_key = match (around.variable("TENURE_API_KEY"), path("TENURE_API_KEY_FILE")) {
-        (Some(key), _) => Some(ApiKey::new(key).ok_or(ConfigError::Variable {
-            variable: "TENURE_API_KEY",
-            why: "is not a key: it contains blanks or characters that are not ASCII",
-        })?),
+        (Some(key), _) => {
+            let wrong = |why| ConfigError::Variable { variable: "TENURE_API_KEY", why };
+            Some(ApiKey::parse(key).map_err(wrong)?)
+        }
         (None, Some(file)) => Some(read_key_file(&file)?),
         (None, None) => None,
     };
     let connect_timeout = match around.variable("TENURE_CONNECT_TIMEOUT") {
         Some(text) => {
-            let why = "is not a duration such as 10, 0.5, 500ms or 1m";
+            let why = "is not a duration such as 10, 0.5, 500ms or 1h30m";
             let wrong = |_| ConfigError::Variable { variable: "TENURE_CONNECT_TIMEOUT", why };
             Some(text.parse::<tenure_api::Seconds>().map_err(wrong)?.get())
         }
@@ -396,11 +462,6 @@ fn local_key(data: &Path) -> Result<Option<ApiKey>, ConfigError> {
         Err(ConfigError::Unreadable { .. }) => Ok(None),
         Err(other) => Err(other),
     }
-}
-
-fn key_of(path: &Path, text: &str) -> Result<ApiKey, ConfigError> {
-    let line = text.lines().next().unwrap_or_default();
-    ApiKey::new(line).ok_or_else(|| wrong(path, "its first line is not a key"))
 }
 
 fn wrong(path: &Path, why: &str) -> ConfigError {
@@ -533,14 +594,6 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_a_user_is_found_by_its_number() {
-        let passwd = "root:x:0:0:root:/root:/bin/bash\nann:x:1000:0::/home/ann:/bin/sh\n+::::::\n";
-        assert_eq!(name_in(passwd, 0).as_deref(), Some("root"));
-        assert_eq!(name_in(passwd, 1000).as_deref(), Some("ann"));
-        assert_eq!(name_in(passwd, 1), None);
-    }
-
-    #[test]
     fn the_default_note_contains_the_process_id() {
         let note = default_note();
         assert!(note.contains('@') && note.contains(&std::process::id().to_string()), "{note}");
@@ -574,5 +627,57 @@ mod tests {
         let wrong = home.around(&[("TENURE_HEADERS", "secret")]);
         let refused = find(FoundSettings::default(), &wrong).err().unwrap().to_string();
         assert!(refused.contains("TENURE_HEADERS") && !refused.contains("secret"), "{refused}");
+    }
+
+    #[test]
+    fn the_file_is_also_found_where_windows_keeps_settings() {
+        let variable = |name: &str| ["USERPROFILE", "APPDATA"].contains(&name).then(|| name.into());
+        let on_windows = ["USERPROFILE/.config", "APPDATA", "/etc"];
+        let on_windows = on_windows.map(|path| Path::new(path).join("tenure/client.toml"));
+        assert_eq!(client_files(variable, true), on_windows);
+        assert_eq!(client_files(variable, false), on_windows[2..]);
+    }
+
+    #[test]
+    fn a_key_may_follow_empty_lines_everywhere() {
+        let home = Home::new();
+        let file = home.file("key", "\r\n \n secret\r\n# of ci\n");
+        home.file("client.toml", "api_key = \"\\nsecret\\n\"");
+        let file = [("TENURE_API_KEY_FILE", file.to_str().unwrap())];
+        for variables in [&[][..], &file, &[("TENURE_API_KEY", "\nsecret\n")]] {
+            let found = discover(Settings::default(), &home.around(variables)).unwrap();
+            assert_eq!(key(&found), "secret", "{variables:?}");
+        }
+    }
+
+    #[test]
+    fn errors_of_a_file_have_the_line_or_the_cause() {
+        let home = Home::new();
+        for (text, why) in [
+            ("url = \"http://a\"\n\napi_key = hush", "client.toml: line 3: "),
+            ("\nkeys = 1", "client.toml: line 2: "),
+            ("api_key = \"“hush”\"", "typographic quotes"),
+            ("api_key = \"Bearer hush\"", "no blanks"),
+            ("headers.\"ä\" = \"hush\"", "client.toml: headers has a name"),
+            ("headers.a = \"hush\\n\"", "control character"),
+        ] {
+            home.file("client.toml", text);
+            let error = discover(Settings::default(), &home.around(&[])).unwrap_err().to_string();
+            assert!(error.contains(why) && !error.contains("hush"), "{error}");
+        }
+        home.file("client.toml", "headers.X-City = \"Zürich\"");
+        assert!(discover(Settings::default(), &home.around(&[])).is_ok());
+    }
+
+    #[test]
+    fn paths_in_the_url_of_a_file_start_at_that_file() {
+        let home = Home::new();
+        for (before, after) in [("file:", "?prefix=a/"), ("sqlite:", ""), ("etcd://h?ca=", "&x=1")]
+        {
+            home.file("client.toml", &format!("url = \"{before}locks{after}\""));
+            let found = discover(Settings::default(), &home.around(&[])).unwrap();
+            let full = home.0.path().join("locks");
+            assert_eq!(found.url.unwrap(), format!("{before}{}{after}", full.display()));
+        }
     }
 }

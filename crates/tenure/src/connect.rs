@@ -44,7 +44,7 @@ pub struct Connect {
     session_ttl: Duration,
     note: Option<Result<Note, Refusal>>,
     retry: Option<Duration>,
-    wrong_key: bool,
+    key_fault: Option<&'static str>,
     #[cfg_attr(
         not(feature = "remote"),
         allow(dead_code, reason = "there is none without a server")
@@ -61,7 +61,7 @@ impl Connect {
             session_ttl: SESSION_TTL_DEFAULT,
             note: None,
             retry: None,
-            wrong_key: false,
+            key_fault: None,
             way: Way::default(),
             reachability: None,
         }
@@ -70,8 +70,9 @@ impl Connect {
     /// The API key. The default comes from the environment, a configuration file, or the data directory of a server on
     /// this machine (see [`config`]).
     pub fn api_key(mut self, key: impl AsRef<str>) -> Self {
-        self.given.api_key = ApiKey::new(key);
-        self.wrong_key = self.given.api_key.is_none();
+        let key = ApiKey::parse(key.as_ref());
+        self.key_fault = key.as_ref().err().copied();
+        self.given.api_key = key.ok();
         self
     }
 
@@ -144,9 +145,7 @@ impl Connect {
 
     /// Connects, and checks that the backend answers. The session is opened with the first lock.
     pub async fn connect(self) -> Result<Tenure, ConnectError> {
-        if self.wrong_key {
-            let detail =
-                "is not a key: it is empty, or contains blanks or characters that are not ASCII";
+        if let Some(detail) = self.key_fault {
             return Err(Error::Refused(Refusal::field("api_key", detail)).into());
         }
         let note = match self.note.clone() {

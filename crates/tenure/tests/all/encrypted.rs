@@ -154,7 +154,7 @@ async fn permanent_tls_errors_are_reported_at_once_with_a_remedy() {
     assert!(plain.contains("HTTP"), "{plain}");
     let by_name = encrypted.replace("127.0.0.1", "localhost");
     let other_name = refused_at_once(&by_name, Some(&files.ca)).await;
-    assert!(other_name.contains("127.0.0.1"), "{other_name}");
+    assert!(other_name.contains("127.0.0.1") && other_name.contains("TENURE_URL"), "{other_name}");
     let unencrypted = Server::start("memory");
     let url = unencrypted.url().replace("http:", "https:");
     let no_tls = refused_at_once(&url, Some(&files.ca)).await;
@@ -220,4 +220,29 @@ async fn a_renewed_certificate_is_accepted_while_the_client_runs() {
     let info = soon(tenure.admin().info()).await.unwrap();
     assert_eq!(info.backend, "log");
     drop(grant);
+}
+
+#[tokio::test]
+async fn each_certificate_error_names_the_setting_to_change() {
+    let (server, files) = start();
+    let others = tempfile::tempdir().unwrap();
+    let other = Files::write(&others);
+    let Files { ca, client_cert: cert, client_key: key, .. } = &files;
+    let absent = &server.path().join("absent");
+    for (ca, cert, key, setting) in [
+        (absent, cert, key, "TENURE_CA"),
+        (key, cert, key, "TENURE_CA"),
+        (&other.ca, cert, key, "TENURE_CA"),
+        (ca, absent, key, "TENURE_CERT"),
+        (ca, key, key, "TENURE_CERT"),
+        (ca, cert, absent, "TENURE_KEY"),
+        (ca, cert, cert, "TENURE_KEY"),
+        (ca, cert, &other.client_key, "TENURE_KEY"),
+        // Valid, but no key has its name.
+        (ca, &files.cert, &files.key, "[[keys]]"),
+    ] {
+        let connect = connect(&server).ca(ca).client_cert(cert, key);
+        let refused = soon(connect.connect()).await.unwrap_err().to_string();
+        assert!(refused.contains(setting), "{ca:?}, {cert:?}, {key:?}: {refused}");
+    }
 }

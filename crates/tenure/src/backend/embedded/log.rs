@@ -1,10 +1,11 @@
 //! Opening a log in this process.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use futures::future::BoxFuture;
 use tenure_log::{Log, OpenError, Options};
 use tenure_service::Backend;
+use tenure_store::PathResolver;
 
 use super::Embedded;
 use crate::error::ConnectError;
@@ -16,13 +17,20 @@ impl Embedded {
     ) -> BoxFuture<'static, Result<Self, ConnectError>> {
         Box::pin(async move {
             let options = match directory {
-                Some(path) => Options::disk(path),
+                Some(path) => Options::disk(full_path(&path)?),
                 None => Options::memory(),
             };
             let log = Log::open(options).await.map_err(not_opened)?;
             Ok(Embedded::new(Backend::Log(log)))
         })
     }
+}
+
+fn full_path(written: &Path) -> Result<PathBuf, ConnectError> {
+    let mut resolver = PathResolver::of_process();
+    let path = resolver.data(written, tenure_log::has_log);
+    resolver.log_warnings();
+    path.map_err(|why| ConnectError::System(why.to_string()))
 }
 
 fn not_opened(error: OpenError) -> ConnectError {

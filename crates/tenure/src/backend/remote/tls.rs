@@ -1,14 +1,19 @@
 //! Certificates and keys of the client.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Certificate, ClientBuilder, Identity, Proxy};
 
-use crate::config::{ApiKey, ConfigError, FoundSettings, Way};
+use crate::config::{ApiKey, ConfigError, FoundSettings, Way, header_fault};
 
 /// The first bytes of text files from Windows.
 const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
+
+/// The settings of the files, for messages.
+const CA: &str = "TENURE_CA, --ca, or ca in client.toml";
+const CERT: &str = "TENURE_CERT, --cert, or cert in client.toml";
+const KEY: &str = "TENURE_KEY, --key, or key in client.toml";
 
 /// The credentials for a server, as they were read from their files.
 #[derive(Clone, PartialEq, Eq)]
@@ -25,6 +30,25 @@ pub(crate) struct Credentials {
 struct File {
     path: PathBuf,
     text: Vec<u8>,
+    setting: &'static str,
+}
+
+impl File {
+    /// A sentence about the file, with the setting to change.
+    fn fault(&self, why: &str) -> String {
+        format!("{} {why} (check {})", self.path.display(), self.setting)
+    }
+
+    fn unusable(&self, error: &reqwest::Error) -> String {
+        self.fault(&format!("cannot be used: {}", super::with_sources(error)))
+    }
+
+    fn certificates(&self) -> Result<Vec<Certificate>, String> {
+        match Certificate::from_pem_bundle(&self.text) {
+            Ok(none) if none.is_empty() => Err(self.fault("has no certificate in PEM format")),
+            read => read.map_err(|error| self.unusable(&error)),
+        }
+    }
 }
 
 impl Credentials {
@@ -32,14 +56,16 @@ impl Credentials {
     pub(crate) fn read(found: FoundSettings) -> Result<Self, String> {
         let FoundSettings { settings, way } = found;
         let client = match (settings.cert, settings.key) {
-            (Some(certificate), Some(key)) => Some((read(certificate)?, read(key)?)),
+            (Some(certificate), Some(key)) => Some((read(certificate, CERT)?, read(key, KEY)?)),
             (None, None) => None,
-            _ => {
-                let why = "a client certificate needs its private key, and the other way round";
-                return Err(why.into());
+            (Some(_), None) => {
+                return Err(format!("a client certificate needs its private key (set {KEY})"));
+            }
+            (None, Some(_)) => {
+                return Err(format!("a private key needs its client certificate (set {CERT})"));
             }
         };
-        let ca = settings.ca.map(read).transpose()?;
+        let ca = settings.ca.map(|path| read(path, CA)).transpose()?;
         Ok(Credentials { api_key: settings.api_key, ca, client, way })
     }
 
@@ -49,13 +75,8 @@ impl Credentials {
         mut builder: ClientBuilder,
         is_encrypted: bool,
     ) -> Result<ClientBuilder, String> {
-        if let Some(File { path, text }) = &self.ca {
-            let certificates = Certificate::from_pem_bundle(text);
-            let certificates = certificates.map_err(|error| wrong(path, &error))?;
-            if certificates.is_empty() {
-                return Err(format!("{} has no certificate", path.display()));
-            }
-            builder = builder.tls_certs_only(certificates);
+        if let Some(ca) = &self.ca {
+            builder = builder.tls_certs_only(ca.certificates()?);
         } else if !is_encrypted && !self.has_encrypted_proxy() {
             // The authorities of the system are not needed, and small containers have none.
             builder = builder.tls_certs_only([]);
@@ -73,11 +94,22 @@ impl Credentials {
     /// The error if no HTTP client can be made with them.
     pub(super) fn unfit(&self, error: &reqwest::Error) -> String {
         let why = super::with_sources(error);
-        match &self.ca {
-            Some(_) => why,
-            None => format!(
-                "{why} (name the file with the certificate of the server's authority: TENURE_CA, --ca)"
-            ),
+        match (&self.ca, &self.client) {
+            (_, Some((certificate, key))) if why.contains("key") || why.contains("Key") => {
+                let (certificate, key) = (certificate.path.display(), key.path.display());
+                format!(
+                    "{certificate} and {key} are not a certificate and its private key: {why} (check {CERT}; and \
+                     {KEY})"
+                )
+            }
+            (Some(_), Some(_)) => format!("{why} (check {CERT}; and {CA})"),
+            (Some(ca), None) => ca.unusable(error),
+            (None, Some(_)) => format!("{why} (check {CERT}; or set {CA})"),
+            (None, None) => {
+                format!(
+                    "{why} (name the file with the certificate of the server's authority: {CA})"
+                )
+            }
         }
     }
 
@@ -92,6 +124,9 @@ pub(crate) fn route(way: &Way) -> Result<(Option<Proxy>, HeaderMap), ConfigError
     let wrong = |variable, why| ConfigError::Variable { variable, why };
     let proxy = way.proxy.as_ref().map(Proxy::all).transpose();
     let proxy = proxy.map_err(|_| wrong("TENURE_PROXY", "is not the URL of a proxy"))?;
+    if let Some(why) = header_fault(&way.headers) {
+        return Err(wrong("TENURE_HEADERS", why));
+    }
     let mut headers = HeaderMap::new();
     for (name, value) in &way.headers {
         let field = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
@@ -112,24 +147,24 @@ fn identity(certificate: &File, key: &File) -> Result<Identity, String> {
     let text = String::from_utf8_lossy(&key.text);
     if text.contains("ENCRYPTED") {
         let path = key.path.display();
-        return Err(format!(
-            "{path} is encrypted with a passphrase: write it without one (openssl pkey -in {path} -out FILE)"
-        ));
+        return Err(key.fault(&format!(
+            "is encrypted with a passphrase: write it without one, `openssl pkey -in {path} -out FILE`"
+        )));
     }
     if !text.contains("PRIVATE KEY") {
-        return Err(format!("{} has no private key", key.path.display()));
+        return Err(key.fault("has no private key in PEM format"));
+    }
+    // The file of the key may have the certificate, too.
+    if !text.contains("BEGIN CERTIFICATE") {
+        certificate.certificates()?;
     }
     let both = [&certificate.text, b"\n".as_slice(), &key.text].concat();
-    Identity::from_pem(&both).map_err(|error| wrong(&certificate.path, &error))
+    Identity::from_pem(&both).map_err(|error| key.unusable(&error))
 }
 
-fn read(path: PathBuf) -> Result<File, String> {
-    let text = std::fs::read(&path);
-    let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+fn read(path: PathBuf, setting: &'static str) -> Result<File, String> {
+    let unreadable = |error| format!("cannot read {}: {error} (check {setting})", path.display());
+    let text = std::fs::read(&path).map_err(unreadable)?;
     let text = text.strip_prefix(BYTE_ORDER_MARK).map(<[u8]>::to_vec).unwrap_or(text);
-    Ok(File { path, text })
-}
-
-fn wrong(path: &Path, error: &reqwest::Error) -> String {
-    format!("{}: {}", path.display(), super::with_sources(error))
+    Ok(File { path, text, setting })
 }

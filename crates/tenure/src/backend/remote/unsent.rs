@@ -50,37 +50,45 @@ fn tls_mismatch(error: &(dyn Error + 'static), server: &str) -> Option<String> {
         }
         rustls::Error::AlertReceived(alert) => return refused_client(*alert),
         rustls::Error::PeerIncompatible(_) | rustls::Error::NoCertificatesPresented => {
-            error.to_string()
+            format!("{error} (is TENURE_URL that of a Tenure server?)")
         }
         _ => return None,
     })
 }
 
+/// What is wrong with the server's certificate, and the setting to change.
 fn certificate(why: &CertificateError) -> String {
-    match why {
-        CertificateError::UnknownIssuer => {
-            "its certificate is signed by an authority that is not trusted here (name the file with that authority's \
-             certificate, or with a self-signed one: TENURE_CA, --ca)"
-                .to_owned()
-        }
-        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            "its certificate has expired (renew it at the server, or set this machine's clock)".to_owned()
-        }
-        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "its certificate is not valid yet (is this machine's clock right?)".to_owned()
-        }
-        CertificateError::NotValidForName => {
-            "its certificate is for another name than that in the URL".to_owned()
-        }
-        CertificateError::NotValidForNameContext { presented, .. } => format!(
-            "its certificate is not for the name in the URL but for {}",
-            presented.join(", ")
+    let (what, remedy) = match why {
+        // The signature is wrong if an authority was made again with the same name.
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => (
+            "is signed by an authority that is not trusted here".to_owned(),
+            "name the file with that authority's certificate, or with a self-signed one: TENURE_CA, --ca",
         ),
-        other if format!("{other:?}").contains("CaUsedAsEndEntity") => {
-            "its certificate is an authority's, not a server's (make it with basicConstraints=CA:FALSE)".to_owned()
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+            ("has expired".to_owned(), "renew tls.cert of the server, or set this machine's clock")
         }
-        other => format!("invalid peer certificate: {other}"),
-    }
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => (
+            "is not valid yet".to_owned(),
+            "set this machine's clock, or replace tls.cert of the server",
+        ),
+        CertificateError::NotValidForNameContext { presented, .. } if !presented.is_empty() => (
+            format!("is not for the name in the URL but for {}", presented.join(", ")),
+            "use such a name in TENURE_URL, or add yours to the subjectAltName of tls.cert of the server",
+        ),
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => (
+            "is not for the name in the URL".to_owned(),
+            "add the name in TENURE_URL to the subjectAltName of tls.cert of the server",
+        ),
+        other if format!("{other:?}").contains("CaUsedAsEndEntity") => (
+            "is an authority's, not a server's".to_owned(),
+            "make tls.cert of the server with basicConstraints=CA:FALSE",
+        ),
+        other => (
+            format!("is invalid: {other}"),
+            "replace tls.cert of the server, or check TENURE_CA; `tenure serve --check` there may tell more",
+        ),
+    };
+    format!("its certificate {what} ({remedy})")
 }
 
 /// Why the server rejects this client's certificate. Other alerts may be temporary.
@@ -95,9 +103,11 @@ fn refused_client(alert: AlertDescription) -> Option<String> {
         | AlertDescription::CertificateExpired
         | AlertDescription::CertificateUnknown
         | AlertDescription::UnknownCA
-        | AlertDescription::AccessDenied => {
-            Some(format!("it refuses the certificate in TENURE_CERT: {alert:?}"))
-        }
+        | AlertDescription::DecryptError
+        | AlertDescription::AccessDenied => Some(format!(
+            "it refuses the certificate in TENURE_CERT: {alert:?} (use a valid one for clients, signed by \
+             tls.client_ca of the server)"
+        )),
         AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure => {
             Some(format!("it speaks no TLS that this client knows: {alert:?}"))
         }
