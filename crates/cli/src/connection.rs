@@ -8,6 +8,7 @@ use std::time::Duration;
 use tenure::config::{self, Settings};
 use tenure::{Connect, Reachability, Tenure};
 use tenure_core::Note;
+use tenure_store::{PathResolver, UnclearPath};
 use tokio::runtime::Builder;
 
 use crate::arguments::Global;
@@ -40,6 +41,24 @@ pub(crate) fn report_wait_after(out: &Output) -> Duration {
     }
 }
 
+/// Prints the warnings of the libraries about settings, also with `--quiet`: they are about locks that may not hold.
+fn print_notices() {
+    tenure_server::print_notices(|notice| {
+        output::print_message(&output::clean(&format!("warning: {notice}")));
+    });
+}
+
+/// Applies the rules for `~` and relative paths to an argument, and prints their warnings.
+pub(crate) fn resolve_paths<T>(
+    resolve: impl FnOnce(&mut PathResolver) -> Result<T, UnclearPath>,
+) -> Result<T, Failure> {
+    let mut resolver = PathResolver::of_process();
+    let resolved = resolve(&mut resolver);
+    print_notices();
+    resolver.log_warnings();
+    resolved.map_err(|why| Failure::usage(why.to_string()))
+}
+
 /// A connection that has not been opened yet.
 pub(crate) struct Connection {
     /// Settings from flags. The library adds the others, and again when keys or certificates have changed.
@@ -54,6 +73,7 @@ pub(crate) struct Connection {
 impl Connection {
     /// From flags, environment and files, in this order of precedence.
     pub(crate) fn new(global: &Global) -> Result<Self, Failure> {
+        print_notices();
         let api_key = match &global.api_key_file {
             Some(path) => {
                 Some(config::read_key_file(path).map_err(|e| Failure::usage(e.to_string()))?)

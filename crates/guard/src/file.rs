@@ -40,7 +40,9 @@ impl Marks {
     /// # Errors
     /// The file cannot be read or written, is damaged, or has another format.
     pub fn open(path: impl Into<PathBuf>) -> io::Result<Self> {
-        Ok(Marks { marks_file: Arc::new(Mutex::new(MarksFile::open(path.into())?)) })
+        let path = path.into();
+        let marks_file = MarksFile::open(path.clone()).map_err(|error| with_path(&path, error))?;
+        Ok(Marks { marks_file: Arc::new(Mutex::new(marks_file)) })
     }
 
     /// Replaces `file` with a file of this content if the token is not stale. Blocks while the disk syncs.
@@ -54,6 +56,7 @@ impl Marks {
         content: &[u8],
     ) -> Result<(), NotAccepted> {
         let directory = directory(file.as_ref());
+        let unavailable = |error| unavailable(with_path(file.as_ref(), error));
         // The slow part is done before the marks are locked.
         let new = write_temporary_file(file.as_ref(), directory, content).map_err(unavailable)?;
         self.marks_file.lock().with_lock(|marks_file| {
@@ -100,6 +103,14 @@ fn write_temporary_file(
     new.write_all(content)?;
     new.as_file().sync_all()?;
     Ok(new)
+}
+
+/// The error with the path of its file. Errors of the operating system have none.
+fn with_path(path: &Path, error: io::Error) -> io::Error {
+    if error.to_string().contains(&*path.to_string_lossy()) {
+        return error;
+    }
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 fn unavailable(error: io::Error) -> NotAccepted {

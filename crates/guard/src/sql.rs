@@ -86,7 +86,7 @@ pub fn install(url: &str) -> BoxFuture<'_, Result<(), NotInstalled>> {
             #[cfg(feature = "mysql")]
             "mysql" | "mariadb" => install_in::<sqlx::MySql>(url).await,
             #[cfg(feature = "sqlite")]
-            "sqlite" => install_in::<sqlx::Sqlite>(url).await,
+            "sqlite" => install_in::<sqlx::Sqlite>(url).await.map_err(|error| of_file(url, error)),
             other => Err(sqlx::Error::Configuration(
                 format!("there is no guard for `{other}:` URLs").into(),
             )),
@@ -97,6 +97,19 @@ pub fn install(url: &str) -> BoxFuture<'_, Result<(), NotInstalled>> {
             other => NotInstalled::Unavailable(other.into()),
         })
     })
+}
+
+/// SQLite reports a missing file as one that it cannot open, and names none.
+#[cfg(feature = "sqlite")]
+fn of_file(url: &str, error: sqlx::Error) -> sqlx::Error {
+    let Ok(options) = url.parse::<sqlx::sqlite::SqliteConnectOptions>() else { return error };
+    let file = options.get_filename();
+    if error.as_database_error().is_none() || !matches!(file.try_exists(), Ok(false)) {
+        return error;
+    }
+    let file = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
+    let why = format!("{} does not exist: name the database that you write to", file.display());
+    sqlx::Error::Configuration(why.into())
 }
 
 fn scheme(url: &str) -> &str {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tenure_bench::{BenchError, Options};
+use tenure_store::PathResolver;
 
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
@@ -45,6 +46,11 @@ pub(crate) struct BenchArgs {
 pub(crate) fn run(arguments: BenchArgs, global: &Global) -> Result<(), Failure> {
     let connection = Connection::new(global)?;
     let settings = connection.settings();
+    let disk = arguments.disk.map(|disk| PathResolver::of_process().full(&disk));
+    if let Some(disk) = disk.as_ref().filter(|disk| !disk.is_dir()) {
+        let why = format!("--disk: {} is not a directory", disk.display());
+        return Err(Failure::new(Exit::Unavailable, why));
+    }
     let options = Options {
         api_key: settings.api_key.as_ref().map(|key| key.secret().to_owned()),
         clients: arguments.clients,
@@ -53,7 +59,7 @@ pub(crate) fn run(arguments: BenchArgs, global: &Global) -> Result<(), Failure> 
         held_locks: arguments.held,
         waiters: arguments.waiters,
         server_pid: arguments.server_pid,
-        disk: arguments.disk,
+        disk,
         ..Options::new(settings.url.clone().unwrap_or_default())
     };
     let is_shown = status_line::is_supported() && !connection.out().quiet;

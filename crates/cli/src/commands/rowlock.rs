@@ -31,11 +31,12 @@ const ENGINES: Columns<'_> = Columns {
 /// Lock rows of your own SQL table: prepare it, list locked rows, free those of dead engines
 ///
 /// An engine is a process that locks rows, with the library tenure-rowlock or with the UPDATE statement in
-/// docs/rowlocks.md. The database is --url or TENURE_URL: postgres://…, mysql://… or sqlite:FILE.
+/// docs/rowlocks.md. The database is --url, TENURE_ROWLOCK_URL, or else TENURE_URL, which all other commands use,
+/// too: postgres://…, mysql://… or sqlite:FILE.
 #[derive(Subcommand, Debug)]
 #[command(after_help = "Examples:
-  export TENURE_URL=postgres://heat:secret@db/heat     # `ps` shows arguments
-  tenure rowlock migrate --table resource --id id      # prints the statements
+  export TENURE_ROWLOCK_URL=postgres://heat:secret@db/heat   # `ps` shows arguments
+  tenure rowlock migrate --table resource --id id            # prints the statements
   tenure rowlock migrate --table resource --id id --apply
   tenure rowlock ls
   tenure rowlock recover")]
@@ -93,10 +94,12 @@ pub(crate) struct Recover {
 
 /// Runs the subcommand.
 pub(crate) fn run(arguments: RowlockCommand, global: &Global) -> Result<(), Failure> {
-    Connection::new(global)?.run(async |connection| {
+    let own = std::env::var("TENURE_ROWLOCK_URL").ok().filter(|url| !url.is_empty());
+    let global = Global { url: global.url.clone().or(own), ..global.clone() };
+    Connection::new(&global)?.run(async |connection| {
         let url = connection.settings().url.as_deref().unwrap_or_default();
         if url.is_empty() || url.starts_with("http") {
-            let hint = "set --url or TENURE_URL to your database";
+            let hint = "set --url or TENURE_ROWLOCK_URL to your database";
             return Err(Failure::usage(format!("{hint} (such as postgres://heat@db/heat)")));
         }
         let (database, out) = (Database::connect(url).await?, connection.out());

@@ -29,7 +29,8 @@ struct StatusOutput<'a> {
     ready: bool,
     reason: Option<String>,
     server: &'a Info,
-    stats: &'a Stats,
+    /// `None` for a key with prefixes, which may not see the counts of all locks.
+    stats: Option<&'a Stats>,
 }
 
 /// Shows it.
@@ -65,21 +66,25 @@ pub(crate) fn run(_: StatusArgs, global: &Global) -> Result<(), Failure> {
                 ready: reason.is_none(),
                 reason,
                 server: &info,
-                stats: &stats,
+                stats: stats.as_ref(),
             });
         }
-        show(&shown(url), &info, &stats, reason.as_deref(), out)
+        show(&shown(url), &info, stats.as_ref(), reason.as_deref(), out)
     })
 }
 
-async fn fetch(tenure: &Tenure) -> Result<(Info, Stats), Error> {
-    Ok((tenure.admin().info().await?, tenure.admin().stats().await?))
+async fn fetch(tenure: &Tenure) -> Result<(Info, Option<Stats>), Error> {
+    let info = tenure.admin().info().await?;
+    if !info.key.prefixes.is_empty() {
+        return Ok((info, None));
+    }
+    Ok((info, Some(tenure.admin().stats().await?)))
 }
 
 fn show(
     url: &str,
     info: &Info,
-    stats: &Stats,
+    stats: Option<&Stats>,
     not_ready: Option<&str>,
     out: &Output,
 ) -> Result<(), Failure> {
@@ -94,11 +99,30 @@ fn show(
     ])?;
     let roles: Vec<_> =
         info.key.roles.iter().map(|role| format!("{role:?}").to_lowercase()).collect();
+    let mut you = format!("{} ({})", info.key.name, roles.join(", "));
+    if !info.key.prefixes.is_empty() {
+        let prefixes: Vec<_> = info.key.prefixes.iter().map(|prefix| prefix.as_str()).collect();
+        you += &format!(", for names that begin with {}", prefixes.join(" or "));
+    }
+    let mut rows = vec![("node", kept(info)), ("you are", you)];
+    match stats {
+        Some(stats) => rows.extend(counts(stats)),
+        None => rows.push((
+            "locks",
+            "only a key for all names sees the counts (yours: tenure ls)".to_owned(),
+        )),
+    }
+    rows.extend(info.warnings.iter().map(|warning| ("warning", warning.clone())));
+    for (what, value) in rows {
+        out.cells(&[Cell::new(format!("{what:<12}"), Style::Faint), value.into()])?;
+    }
+    Ok(())
+}
+
+fn counts(stats: &Stats) -> Vec<(&'static str, String)> {
     let rates = &stats.rates;
     let locks = &stats.locks;
     let mut rows = vec![
-        ("node", kept(info)),
-        ("you are", format!("{} ({})", info.key.name, roles.join(", "))),
         ("locks", format!("{} held, {} waited for, {} idle", locks.held, locks.waited, locks.idle)),
         (
             "waiting",
@@ -122,11 +146,7 @@ fn show(
     if !top.is_empty() {
         rows.push(("most waited", top.join(", ")));
     }
-    rows.extend(info.warnings.iter().map(|warning| ("warning", warning.clone())));
-    for (what, value) in rows {
-        out.cells(&[Cell::new(format!("{what:<12}"), Style::Faint), value.into()])?;
-    }
-    Ok(())
+    rows
 }
 
 /// Where the locks are stored, and when writes are acknowledged.

@@ -18,6 +18,9 @@ use crate::grant_variables;
 use crate::output::{Cell, Columns, Output, Style, clean, clean_json, count, json_line};
 use crate::terminal;
 
+/// Editors and shells of Windows write this before a text.
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
 /// Read and write tables of JSON rows
 #[derive(Subcommand, Debug)]
 #[command(
@@ -217,18 +220,38 @@ async fn delete(tenure: &Tenure, of: &DropTable, out: &Output) -> Result<(), Fai
 
 /// The value from the command line or standard input. It is checked here, because a database would accept invalid JSON.
 pub(super) fn json(given: &str) -> Result<Json, Failure> {
-    let mut text = given.to_owned();
-    if given == "-" {
-        text.clear();
-        let most = limits::VALUE_BYTES_MAX as u64 + 1;
-        let read = std::io::stdin().lock().take(most).read_to_string(&mut text);
-        read.map_err(|why| Failure::usage(format!("cannot read the value: {why}")))?;
+    let text = if given == "-" { standard_input()? } else { given.to_owned() };
+    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text);
+    RawValue::from_string(text.to_owned()).map_err(|why| Failure::usage(not_json(text, why)))
+}
+
+fn standard_input() -> Result<String, Failure> {
+    let most = limits::VALUE_BYTES_MAX + BYTE_ORDER_MARK.len_utf8();
+    let mut bytes = Vec::new();
+    let read = std::io::stdin().lock().take(most as u64 + 1).read_to_end(&mut bytes);
+    let cannot = |why: &str| Failure::usage(format!("cannot read the value: {why}"));
+    read.map_err(|why| cannot(&why.to_string()))?;
+    if bytes.len() > most {
+        return Err(cannot(&format!("it has more than {} bytes", limits::VALUE_BYTES_MAX)));
     }
-    RawValue::from_string(text).map_err(|why| {
-        Failure::usage(format!(
-            "the value is not valid JSON: {why} (a string needs quotes: '\"text\"')"
-        ))
+    String::from_utf8(bytes).map_err(|error| match error.as_bytes() {
+        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => cannot("it is in UTF-16: save it as UTF-8"),
+        _ => cannot("it is not in UTF-8"),
     })
+}
+
+/// The mistake, and a hint only where it fits.
+fn not_json(text: &str, why: serde_json::Error) -> String {
+    // Only this reader recognises a trailing comma.
+    let why = serde_json::from_str::<serde_json::Value>(text).err().unwrap_or(why).to_string();
+    let hint = match text.trim_start().chars().next() {
+        None => " (it is empty)",
+        _ if why.starts_with("trailing comma") => " (remove the comma after the last item)",
+        _ if why.starts_with("key must be a string") => " (a key needs double quotes)",
+        Some('{' | '[' | '"') => "",
+        Some(_) => " (a string needs quotes: '\"text\"')",
+    };
+    format!("the value is not valid JSON: {why}{hint}")
 }
 
 fn bound(put: &Put) -> Result<Option<tenure::SessionHandle>, Failure> {

@@ -206,3 +206,33 @@ fn invalid_requests_are_rejected_with_a_hint() {
         assert!(done.stderr.contains(hint), "{arguments:?}: {}", done.stderr);
     }
 }
+
+#[test]
+fn own_variable_comes_before_tenure_url() {
+    let heat = Heat::new();
+    let mut command = clean(TENURE, heat.home.path());
+    command.env("TENURE_URL", "memory:").env("TENURE_ROWLOCK_URL", "sqlite:~/heat.db");
+    let done = run(command.arg("rowlock").args(RESOURCE));
+    assert_eq!(done.code, 0, "{}", done.stderr);
+    let missing = heat.rowlock(&["ls", "--url", "sqlite:missing.db"]);
+    assert!(missing.stderr.contains("/missing.db cannot be used: the file does not exist"));
+}
+
+#[test]
+fn tables_for_locks_beside_row_locks_are_created_with_a_warning() {
+    for kind in Kind::ALL {
+        let reader = Reader::new(kind, RESOURCES, MADE_AGAIN);
+        let home = tempfile::tempdir().unwrap();
+        let stderr_of = |arguments: &[&str]| {
+            let mut command = clean(TENURE, home.path());
+            let done = run(command.env("TENURE_URL", &reader.url).args(arguments));
+            assert_eq!(done.code, 0, "{kind:?}: {}", done.stderr);
+            done.stderr
+        };
+        stderr_of(&[&["rowlock"], &RESOURCE[..], &["--apply"]].concat());
+        for is_first in [true, false] {
+            let said = stderr_of(&["lock", "x", "--", "true"]);
+            assert_eq!(said.contains("TENURE_ROWLOCK_URL"), is_first, "{kind:?}: {said}");
+        }
+    }
+}

@@ -115,6 +115,13 @@ impl Upstream {
                 remove_hop_by_hop_headers(response.headers_mut());
                 response
             }
+            Ok(Err(error))
+                if error.is_connect() && format!("{error:?}").contains("Certificate") =>
+            {
+                let why = "the guard rejects the certificate of the service behind it: check the name in --upstream, \
+                    or name the file of its authority in SSL_CERT_FILE";
+                unavailable(why.into())
+            }
             Ok(Err(error)) if error.is_connect() => {
                 unavailable("cannot connect to the service behind the guard".into())
             }

@@ -10,7 +10,7 @@ use tenure::Backup;
 use tenure_server::RestoreFailed;
 
 use crate::arguments::Global;
-use crate::connection::Connection;
+use crate::connection::{Connection, resolve_paths};
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Output, clean, count};
 use crate::supervised_command::Signals;
@@ -71,17 +71,21 @@ async fn print(backup: Backup) -> Result<(), Failure> {
             "a backup cannot be printed on a terminal: give a file, or use a pipe",
         ));
     }
-    copy(backup, &mut out).await.map(drop)
+    copy(backup, &mut out, Failure::output).await.map(drop)
 }
 
 /// Copies the whole backup and returns its size in bytes.
-async fn copy(mut backup: Backup, to: &mut impl Write) -> Result<u64, Failure> {
+async fn copy(
+    mut backup: Backup,
+    to: &mut impl Write,
+    cannot: impl Fn(io::Error) -> Failure,
+) -> Result<u64, Failure> {
     let mut bytes = 0;
     while let Some(piece) = backup.next().await? {
-        to.write_all(&piece).map_err(Failure::output)?;
+        to.write_all(&piece).map_err(&cannot)?;
         bytes += piece.len() as u64;
     }
-    to.flush().map_err(Failure::output)?;
+    to.flush().map_err(&cannot)?;
     Ok(bytes)
 }
 
@@ -100,13 +104,15 @@ impl Target {
         let parent = into.file.parent().filter(|parent| !parent.as_os_str().is_empty());
         let dir = parent.unwrap_or(Path::new(".")).to_owned();
         let beside = tempfile::Builder::new().prefix(".tenure-backup-").tempfile_in(&dir);
-        let beside = beside.map_err(Failure::output)?;
+        let beside = beside.map_err(|error| cannot_write(&into.file, &error))?;
         Ok(Target { into, dir, beside })
     }
 
     async fn write(mut self, backup: Backup, out: &Output) -> Result<(), Failure> {
-        let bytes = copy(backup, &mut self.beside).await?;
-        self.beside.as_file().sync_all().map_err(Failure::output)?;
+        let path = self.into.file.clone();
+        let cannot = |error| cannot_write(&path, &error);
+        let bytes = copy(backup, &mut self.beside, cannot).await?;
+        self.beside.as_file().sync_all().map_err(cannot)?;
         // Read back at once, so that a corrupt backup is noticed now and not when it is needed.
         tenure_server::check_backup(self.beside.path())?;
         let Destination { file, overwrite } = self.into;
@@ -117,9 +123,9 @@ impl Target {
         };
         named.map_err(|failed| match failed.error.kind() {
             io::ErrorKind::AlreadyExists => there_is_one(&file),
-            _ => Failure::output(failed.error),
+            _ => cannot(failed.error),
         })?;
-        File::open(self.dir).and_then(|dir| dir.sync_all()).map_err(Failure::output)?;
+        File::open(self.dir).and_then(|dir| dir.sync_all()).map_err(cannot)?;
         if out.json {
             return out.json(&serde_json::json!({ "file": file, "bytes": bytes }));
         }
@@ -130,6 +136,10 @@ impl Target {
     }
 }
 
+fn cannot_write(file: &Path, error: &io::Error) -> Failure {
+    Failure::new(Exit::Given(74), format!("cannot write {}: {error}", file.display()))
+}
+
 fn there_is_one(file: &Path) -> Failure {
     Failure::usage(format!("{} exists (another name, or: --overwrite)", file.display()))
 }
@@ -137,6 +147,8 @@ fn there_is_one(file: &Path) -> Failure {
 /// Creates a data directory from a backup.
 pub(super) fn restore(restore: &Restore, global: &Global) -> Result<(), Failure> {
     let Restore { file, data, epoch } = restore;
+    // No shell expands the `~` of `--data=~/locks`, and `serve` does.
+    let data = &resolve_paths(|paths| Ok(paths.with_home(data)))?;
     let restored = tenure_server::restore(file, data, *epoch)?;
     let (epoch, stats) = (restored.epoch, restored.stats);
     let out = Output::new(global.json, global.quiet, global.verbose);

@@ -1,7 +1,7 @@
 //! `tenure guard http`: a proxy that rejects stale tokens with 412.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use tokio::net::TcpListener;
 
 use super::block_on;
 use crate::arguments::{self, Global};
+use crate::connection::resolve_paths;
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
 use crate::supervised_command::Signals;
@@ -56,12 +57,15 @@ pub(super) fn run(arguments: &HttpGuardArgs, global: &Global) -> Result<(), Fail
     block_on(async {
         let upstream = Upstream::new(&arguments.upstream, within);
         let upstream = upstream.map_err(|error| Failure::usage(error.to_string()))?;
-        let marks = Marks::open(&arguments.marks).map_err(unusable)?;
+        let marks = resolve_paths(|paths| paths.data(&arguments.marks, Path::exists))?;
+        let marks = Marks::open(marks).map_err(|error| {
+            Failure::new(Exit::Unavailable, format!("cannot open the marks file: {error}"))
+        })?;
         let guard = GuardLayer::new(Arc::new(marks)).patience(within + EARLIER_HOLDERS_MARGIN);
         let mut signals = Signals::listen().map_err(unusable)?;
-        let listener = TcpListener::bind(arguments.listen).await.map_err(unusable)?;
+        let listener = listen(arguments.listen).await?;
         if let Some(address) = arguments.metrics_listen {
-            let metrics = TcpListener::bind(address).await.map_err(unusable)?;
+            let metrics = listen(address).await?;
             tokio::spawn(serve(metrics, guard.metrics(), std::future::pending(), Duration::ZERO));
         }
         let address = listener.local_addr().map_err(unusable)?;
@@ -78,6 +82,11 @@ pub(super) fn run(arguments: &HttpGuardArgs, global: &Global) -> Result<(), Fail
         .await;
         Ok(())
     })
+}
+
+async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
+    let cannot = |error| format!("cannot listen on {address}: {error}");
+    TcpListener::bind(address).await.map_err(|error| Failure::new(Exit::Unavailable, cannot(error)))
 }
 
 fn unusable(error: std::io::Error) -> Failure {

@@ -6,6 +6,7 @@ use tenure_guard::sql;
 
 use super::database::with_timeout;
 use crate::arguments::Global;
+use crate::connection::resolve_paths;
 use crate::failure::Failure;
 use crate::output::Output;
 
@@ -20,7 +21,7 @@ use crate::output::Output;
 ///
 /// The call fails if a higher token was accepted: roll back and stop. See docs/fencing.md.
 ///
-/// Exit status: 0 done; 64 wrong URL; 69 no response; 77 user or statement rejected.
+/// Exit status: 0 done; 64 wrong URL or missing file; 69 no response; 77 user or statement rejected.
 #[derive(Args, Debug)]
 #[command(
     verbatim_doc_comment,
@@ -53,7 +54,8 @@ pub(super) fn run(arguments: &SqlGuardArgs, global: &Global) -> Result<(), Failu
             out.line(script.trim_end())
         };
     }
-    with_timeout(global, async { Ok(sql::install(&arguments.url).await?) })?;
+    let url = resolve_paths(|paths| paths.url(&arguments.url))?;
+    with_timeout(global, async { Ok(sql::install(&url).await?) })?;
     if out.json {
         out.json(&json!({ "installed": true }))
     } else if out.quiet {
