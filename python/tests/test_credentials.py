@@ -100,7 +100,7 @@ def test_own_certificate_is_read_again(
     peer = caller.peer(serve)
     install(ca="new-ca", cert="old", key="old-key")
     caller.connect(peer.url.replace("http:", "https:"))
-    fails(caller, "alert", is_final=True)
+    fails(caller, "alert.*set TENURE_CERT and TENURE_KEY", is_final=True)
     install(cert="new")
     fails(caller, "alert.*are not a certificate and its private key", is_final=False)
     install(key="new-key")
@@ -183,7 +183,7 @@ def test_key_with_a_passphrase_is_reported(
     encrypt = ["openssl", "pkey", "-aes128", "-passout", "pass:test", "-in", str(made / "old-key"), "-out", "key"]
     subprocess.run(encrypt, cwd=tmp_path, check=True)
     caller.connect(caller.peer().url.replace("http:", "https:"))
-    with pytest.raises(tenure.SettingsError, match="encrypted with a passphrase"):
+    with pytest.raises(tenure.SettingsError, match=r"\(TENURE_KEY\) is encrypted with a passphrase"):
         caller.post()
 
 
@@ -193,3 +193,16 @@ def test_strict_check_is_explained(caller: Caller, start: Start, made: Path) -> 
         tls.verify_flags |= ssl.VERIFY_X509_STRICT
     caller.connect(encrypted(start, made, "plain"), tls=tls)
     fails(caller, "key usage extension.*since 3.13.*-addext keyUsage", is_final=True)
+
+
+def test_certificate_errors_name_the_setting_to_change(
+    caller: Caller, start: Start, made: Path, install: Callable[..., None]
+) -> None:
+    url = encrypted(start, made, "new")
+    install(ca="old-ca")
+    caller.connect(url)
+    fails(caller, "certificate of its authority.*TENURE_CA", is_final=True)
+    install(ca="new-ca")
+    caller.connect(url.replace("127.0.0.1", "localhost"))
+    with pytest.raises(tenure.UnavailableError, match="one of its names in TENURE_URL"):
+        caller.post()

@@ -54,6 +54,50 @@ def test_missing_key_is_reported_with_what_to_do(url: str) -> None:
         tenure.Tenure(url, api_key="wrong").lock("a").acquire()
 
 
+def test_quotes_around_a_key_are_named(url: str) -> None:
+    with pytest.raises(tenure.RequestError, match="it is in quotes"):
+        tenure.Tenure(url, api_key=f'"{KEY}"').lock("a").acquire()
+    with pytest.raises(tenure.SettingsError, match="remove the typographic quotes"):
+        tenure.Tenure(url, api_key=f"\u201c{KEY}\u201d")
+
+
+def test_home_directory_is_expanded(file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "api-key").write_text("\r\n \n a-secret\r\n# of ci\n")
+    for variable, path in (("TENURE_DATA", "~"), ("TENURE_API_KEY_FILE", "~/api-key")):
+        with monkeypatch.context() as changed:
+            changed.setenv(variable, path)
+            assert found().api_key == "a-secret"
+    file.write_text('api_key_file = "~/api-key"\nca = "~/ca"\ncert = "cert"')
+    monkeypatch.setenv("TENURE_KEY", "~/key")
+    settings = found(url="unix:~/socket?prefix=a")
+    assert (settings.api_key, settings.url) == ("a-secret", f"unix:{tmp_path}/socket?prefix=a")
+    assert (settings.ca, settings.cert, settings.key) == (tmp_path / "ca", file.parent / "cert", tmp_path / "key")
+
+
+@pytest.mark.parametrize("url", ["file:{}?prefix=a/", "sqlite:{}", "etcd://h?ca={}&x=1", "http://a,unix:{}"])
+def test_paths_in_the_url_of_a_file_start_at_that_file(file: Path, tmp_path: Path, url: str) -> None:
+    for written, meant in (("locks", file.parent / "locks"), ("~/locks", tmp_path / "locks")):
+        file.write_text(f'url = "{url.format(written)}"')
+        assert found().url == url.format(meant)
+
+
+def test_data_below_the_working_directory_is_still_found(
+    file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    file.write_text('url = "sqlite:locks.db"')
+    (tmp_path / "locks.db").touch()
+    assert found().url == found().url == f"sqlite:{tmp_path}/locks.db"
+    assert caplog.text.count("is used instead") == 1
+    (file.parent / "locks.db").touch()
+    with pytest.raises(tenure.SettingsError, match="there is also data in"):
+        found()
+    assert found(url="http://a").url == "http://a"
+    file.write_text('url = "file:~ann/locks"')
+    with pytest.raises(tenure.SettingsError, match="is not known: write the full path"):
+        found()
+
+
 def test_empty_variable_is_not_set(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file.write_text('api_key = "of-the-file"\n')
     monkeypatch.setenv("TENURE_API_KEY", "")

@@ -1,6 +1,7 @@
 """The key, the certificates and the proxy of a client. They are read again when a server or the client rejects them."""
 
 import hashlib
+import logging
 import ssl
 from collections.abc import Callable
 from functools import partial
@@ -10,6 +11,8 @@ from tenure._clock import now
 from tenure._settings import DEFAULT_URL, Settings, SettingsError
 from tenure._signals import raise_if_from_handler
 from tenure._url import Proxy, parse_proxy
+
+log = logging.getLogger("tenure")
 
 # How long files may be missing or incomplete while an operator replaces them.
 REPLACEMENT_MAX = 10.0
@@ -113,6 +116,8 @@ def _digest(path: Path, variable: str) -> bytes:
 
 
 def _context(settings: Settings) -> ssl.SSLContext:
+    if settings.key and not settings.cert:
+        log.warning("%s (TENURE_KEY) is not used without its certificate: set TENURE_CERT", settings.key)
     what = f"{settings.ca} (TENURE_CA) has no certificate in PEM format"
     try:
         # With an own authority only that one counts, as for the command line.
@@ -130,5 +135,5 @@ def _context(settings: Settings) -> ssl.SSLContext:
 
 def _reject_passphrase(key: Path) -> str:
     raise SettingsError(
-        f"{key} is encrypted with a passphrase: write it without one (openssl pkey -in {key} -out FILE)"
+        f"{key} (TENURE_KEY) is encrypted with a passphrase: write it without one (openssl pkey -in {key} -out FILE)"
     )

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from tenure import _paths
 from tenure._arguments import parse_duration
 from tenure._signals import raise_if_from_handler
 from tenure.errors import TenureError
@@ -70,13 +71,19 @@ def find(given: Settings, environment: Mapping[str, str] = os.environ, system: P
     """Completes settings from the environment and from files."""
     variables = {name: value for name, value in environment.items() if name.startswith("TENURE_") and value}
     found = given.completed_by(_from_variables(variables))
+    if found.url:
+        found = replace(found, url=_paths.url_with_home(found.url))
     for path in _files(environment, system):
         if (text := _read(path, must_exist=False)) is not None:
-            found = found.completed_by(_from_file(path, text))
+            of_file = _from_file(path, text)
+            # A URL that is not used must cause no warning or error about its data.
+            if found.url is None and of_file.url:
+                of_file = replace(of_file, url=_url_beside(path, of_file.url))
+            found = found.completed_by(of_file)
     if found.url is None:
         found = replace(found, url=DEFAULT_URL)
     if found.api_key is None and _is_local(found.url or ""):
-        path = Path(variables.get("TENURE_DATA", DEFAULT_DATA)) / KEY_FILE
+        path = _paths.file(os.path.join(variables.get("TENURE_DATA", DEFAULT_DATA), KEY_FILE))
         if (text := _read(path, must_exist=False)) is not None:
             found = replace(found, api_key=key_in(text, str(path)))
     return found
@@ -91,10 +98,14 @@ def seconds(text: str | float, name: str) -> float:
 
 
 def key_in(text: str, source: str) -> str:
-    """The key in the first line of a text."""
-    key = (text.strip().splitlines() or [""])[0].strip()
-    if not key or not key.isascii() or not key.isprintable() or " " in key:
-        raise SettingsError(f"{source} contains no API key")
+    """The key in the first line that is not empty. Quotes are kept: a server that does not know it names them."""
+    key = text.lstrip("\ufeff").lstrip().partition("\n")[0].rstrip()
+    if not key:
+        raise SettingsError(f"{source} contains no API key: it is empty")
+    if key.startswith(("\u201c", "\u201e", "\u2018", "\u00ab")):
+        raise SettingsError(f"{source} contains no API key: remove the typographic quotes around it")
+    if not key.isascii() or not key.isprintable() or " " in key:
+        raise SettingsError(f"{source} contains no API key: a key has no blanks, and only ASCII characters")
     return key
 
 
@@ -112,7 +123,7 @@ def _files(environment: Mapping[str, str], system: Path) -> Iterator[Path]:
 
 def _from_variables(variables: Mapping[str, str]) -> Settings:
     def path(name: str) -> Path | None:
-        return Path(variables[name]) if name in variables else None
+        return _paths.file(variables[name]) if name in variables else None
 
     api_key = None
     if text := variables.get("TENURE_API_KEY"):
@@ -179,11 +190,11 @@ def _from_file(path: Path, text: str) -> Settings:
         raise SettingsError(f"{path}: api_key and api_key_file cannot be combined")
 
     def beside(name: str) -> Path | None:
-        return path.parent / content[name] if name in content else None
+        return _paths.full(content[name], path.parent) if name in content else None
 
     api_key = None
     if "api_key" in content:
-        api_key = key_in(str(content["api_key"]), str(path))
+        api_key = key_in(str(content["api_key"]), f"{path}: api_key")
     elif key_file := beside("api_key_file"):
         api_key = key_in(_read(key_file) or "", str(key_file))
     timeout = content.get("connect_timeout")
@@ -197,6 +208,13 @@ def _from_file(path: Path, text: str) -> Settings:
         proxy=content.get("proxy"),
         headers=_checked(content.get("headers", {}), str(path)),
     )
+
+
+def _url_beside(path: Path, url: str) -> str:
+    try:
+        return _paths.url(url, path.parent)
+    except _paths.UnclearPathError as error:
+        raise SettingsError(f"{path}: url: {error}") from None
 
 
 def _read(path: Path, must_exist: bool = True) -> str | None:

@@ -46,6 +46,13 @@ _PROBE = Request("GET", "/healthz")
 _CERTIFICATE_ALERTS = ("CERTIFICATE", "UNKNOWN_CA", "DECRYPT_ERROR", "ACCESS_DENIED", "HANDSHAKE_FAILURE")
 # The codes of OpenSSL for what only `VERIFY_X509_STRICT` rejects.
 _STRICT_CODES = range(80, 95)
+# The setting to change, by other codes of OpenSSL for the certificate of a server. The rest are about its authority.
+_REMEDIES = {
+    9: "set this machine's clock, or replace tls.cert of the server",
+    10: "renew tls.cert of the server, or set this machine's clock",
+    **dict.fromkeys((26, 66, 68), "replace tls.cert of the server"),
+    **dict.fromkeys((62, 64), "use one of its names in TENURE_URL, or add yours to tls.cert of the server"),
+}
 
 
 class _RejectedError(Exception):
@@ -403,4 +410,11 @@ def _reason(error: OSError) -> str:
             " lacks (for an authority: openssl req -x509 -addext keyUsage=critical,keyCertSign), or pass `tls=` a"
             " context without ssl.VERIFY_X509_STRICT"
         )
+    elif isinstance(error, ssl.SSLCertVerificationError):
+        authority = "name the file with the certificate of its authority, or with a self-signed one: TENURE_CA"
+        reason += f"; {_REMEDIES.get(getattr(error, 'verify_code', 0), authority)}"
+    elif _is_about_certificate(error):
+        reason += "; set TENURE_CERT and TENURE_KEY to a valid certificate, signed by tls.client_ca of the server"
+    elif getattr(error, "reason", "") in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
+        reason += "; if the server does not speak TLS, use http:// in TENURE_URL"
     return reason

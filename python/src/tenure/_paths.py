@@ -1,0 +1,124 @@
+"""Paths in settings, by the rules of the command `tenure`.
+
+`~` is the home directory. A relative path starts at the file that has the setting, or else at the working directory.
+Data that is where the operating system would look for the same text stays in use with a warning: otherwise locks would
+be forgotten and tokens issued twice.
+"""
+
+import logging
+import os
+from collections.abc import Callable
+from functools import lru_cache
+from pathlib import Path
+from urllib.parse import unquote
+
+log = logging.getLogger("tenure")
+
+# The options of database URLs that name a file.
+_FILE_OPTIONS = ("ca", "cert", "key", "credentials")
+
+
+class UnclearPathError(ValueError):
+    """It is not clear where the data is."""
+
+
+def full(written: str, base: Path = Path()) -> Path:
+    """The full path, whatever exists."""
+    return _absolute(base / _with_home(written))
+
+
+def file(written: str, base: Path = Path()) -> Path:
+    """The full path of a file that is only read."""
+    meant, literal = full(written, base), _absolute(Path(written))
+    if _is_same(meant, literal) or not os.path.exists(literal):
+        return meant
+    if not os.path.exists(meant):
+        return _use_literal(written, meant, literal)
+    _warn(f"`{written}` means {meant}, not {literal}: write the full path")
+    return meant
+
+
+def url(written: str, base: Path) -> str:
+    """The URL in a file of this directory with full paths. Raises `UnclearPathError`."""
+    address, mark, query = written.strip().partition("?")
+    scheme, _, path = address.partition(":")
+    scheme = scheme.lower()
+    if scheme in ("http", "https", "unix"):
+        return _with_sockets(written, lambda path: full(path, base))
+    if scheme == "file" and path.removeprefix("//"):
+        address = f"file:{_data(path.removeprefix('//'), base, lambda directory: directory / 'log.id')}"
+    elif scheme == "sqlite" and path and not path.startswith(("//", ":", "file:")):
+        address = f"sqlite:{_encoded(_data(unquote(path), base, lambda file: file))}"
+
+    def option(pair: str) -> str:
+        name, _, value = pair.partition("=")
+        return f"{name}={_encoded(file(unquote(value), base))}" if name in _FILE_OPTIONS and value else pair
+
+    return address + mark + "&".join(map(option, query.split("&")))
+
+
+def url_with_home(written: str) -> str:
+    """The URL of a variable or an argument. The program resolves the paths of databases itself."""
+    # The path of a socket has about 100 bytes at most, so a relative one stays relative.
+    return _with_sockets(written, _with_home) if "unix:~" in written.lower() else written
+
+
+def _with_sockets(written: str, resolve: Callable[[str], Path]) -> str:
+    def server(one: str) -> str:
+        address, mark, query = one.strip().partition("?")
+        scheme, _, path = address.partition(":")
+        is_relative = scheme.lower() == "unix" and path and not path.startswith("/")
+        return f"unix:{resolve(path)}{mark}{query}" if is_relative else one
+
+    return ",".join(map(server, written.split(",")))
+
+
+def _data(written: str, base: Path, evidence: Callable[[Path], Path]) -> Path:
+    meant, literal = full(written, base), _absolute(Path(written))
+    is_elsewhere = not _is_same(meant, literal) and os.path.exists(evidence(literal))
+    is_there = os.path.exists(evidence(meant))
+    if is_elsewhere and is_there:
+        raise UnclearPathError(
+            f"`{written}` means {meant}, but there is also data in {literal}: write the full path of the one to use"
+        )
+    if is_elsewhere:
+        return _use_literal(written, meant, literal)
+    if not is_there and written.startswith("~") and not _with_home(written).is_absolute():
+        raise UnclearPathError(
+            f"the home directory in `{written}` is not known: write the full path, or ./{written} for a name that"
+            " begins with ~"
+        )
+    return meant
+
+
+def _with_home(written: str) -> Path:
+    # `~ann` is not expanded, as in the command.
+    is_own = written == "~" or written.startswith(("~/", f"~{os.sep}"))
+    return Path(os.path.expanduser(written) if is_own else written)
+
+
+def _absolute(path: Path) -> Path:
+    try:
+        return path.absolute()
+    except FileNotFoundError:
+        # The working directory was deleted.
+        return path
+
+
+def _is_same(one: Path, other: Path) -> bool:
+    return one == other or (os.path.exists(one) and os.path.exists(other) and one.samefile(other))
+
+
+def _use_literal(written: str, meant: Path, literal: Path) -> Path:
+    _warn(f"`{written}` means {meant}, but {literal} exists and is used instead: write its full path, or move it")
+    return literal
+
+
+@lru_cache(maxsize=64)
+def _warn(text: str) -> None:
+    """Logs each text once: settings are read more than once."""
+    log.warning("%s", text)
+
+
+def _encoded(path: Path) -> str:
+    return str(path).replace("%", "%25").replace("?", "%3F").replace("&", "%26")
