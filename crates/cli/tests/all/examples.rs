@@ -129,7 +129,7 @@ impl Reader {
         reader
     }
 
-    /// Runs all examples. Rust code, output and drawings are skipped.
+    /// Runs all examples. Output, drawings, and Rust and Python code are skipped.
     pub(crate) fn run_all(&mut self, examples: &[Example]) {
         for Example { language, text } in examples {
             match language.as_str() {
@@ -139,7 +139,7 @@ impl Reader {
                     text.lines().for_each(|line| self.command(line.trim()));
                 }
                 "redis" => text.lines().for_each(ask_redis),
-                "rust" | "text" | "" => {}
+                "rust" | "python" | "text" | "" => {}
                 other => panic!("nobody knows how to run `{other}`:\n{text}"),
             }
         }
