@@ -1,4 +1,4 @@
-# Alerts for Prometheus: `rule_files: [alerts.yml]`. What to do about each one: troubleshooting.md.
+# Alerts for Prometheus: `rule_files: [alerts.yml]`. What to do about each one: monitoring.md.
 groups:
   - name: tenure
     rules:

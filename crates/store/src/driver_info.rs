@@ -1,4 +1,4 @@
-//! Facts about a driver that are known before it connects. The tables in `docs/choosing.md` are generated from them,
+//! Facts about a driver that are known before it connects. Parts of `docs/databases.md` are generated from them,
 //! and tests compare them with real servers.
 
 use crate::capabilities::{Reads, Survives};
@@ -60,6 +60,6 @@ impl DriverInfo {
     };
 }
 
-// The generated tables have all drivers.
+// The page has all drivers.
 #[cfg(all(test, feature = "default"))]
 mod tests;

@@ -1,22 +1,23 @@
-//! Keeps the generated tables of `docs/choosing.md` up to date.
+//! Keeps the generated parts of `docs/databases.md` up to date.
 
-use std::fmt::Write;
 use std::path::Path;
 
 use crate::{DRIVERS, DriverInfo, Reads, Survives};
 
-const PAGE: &str = "docs/choosing.md";
-/// Writes the tables instead of comparing them.
+const PAGE: &str = "docs/databases.md";
+/// Writes the parts instead of comparing them.
 const WRITE_DOCS: &str = "TENURE_WRITE_DOCS";
-/// The first line of the generated part is a comment with this command.
 const COMMAND: &str = "TENURE_WRITE_DOCS=1 cargo test -p tenure-store --lib driver_info";
-const END: &str = "<!-- end of the generated part -->";
+const END: &str = "<!-- end -->";
 
 #[test]
-fn generated_tables_are_up_to_date() {
+fn generated_parts_are_up_to_date() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(PAGE);
     let page = std::fs::read_to_string(&path).unwrap();
-    let generated = with_tables(&page);
+    let mut generated = with_part(&page, "comparison", &comparison());
+    for info in DRIVERS {
+        generated = with_part(&generated, info.driver, &facts(info));
+    }
     if std::env::var_os(WRITE_DOCS).is_some() {
         std::fs::write(&path, &generated).unwrap();
         return;
@@ -24,40 +25,18 @@ fn generated_tables_are_up_to_date() {
     assert!(page == generated, "{PAGE} is out of date: {COMMAND}");
 }
 
-/// The page with new tables between its two comments, the first of which names [`WRITE_DOCS`].
-fn with_tables(page: &str) -> String {
-    let is_begin = |line: &str| line.starts_with("<!--") && line.contains(WRITE_DOCS);
-    let mut lines = page.lines();
-    let before: Vec<&str> = lines.by_ref().take_while(|line| !is_begin(line)).collect();
-    let after: Vec<&str> = lines.skip_while(|line| !line.starts_with("<!--")).skip(1).collect();
-    let begin = format!("<!-- generated, update it with {COMMAND} -->");
-    let tables = tables();
-    let parts = [&before[..], &[&begin, "", &tables, END], &after].concat();
-    parts.join("\n") + "\n"
+/// The page with `text` between the comment that names the part and the next [`END`].
+fn with_part(page: &str, name: &str, text: &str) -> String {
+    let begin = format!("<!-- generated: {name} -->");
+    let parts = page.split_once(&begin).and_then(|(a, rest)| Some((a, rest.split_once(END)?.1)));
+    let Some((before, after)) = parts else { panic!("add `{begin}` and `{END}` to {PAGE}") };
+    format!("{before}{begin}\n\n{text}\n{END}{after}")
 }
 
-fn tables() -> String {
-    let mut text = String::new();
-    text += "#### Guarantees\n\n\
-             | driver | database | oldest version | tested versions | writes survive at best | changes | messages \
-             | order of changes | reads | largest value |\n\
-             | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |\n";
-    for info in DRIVERS {
-        text += &guarantees(info);
-    }
-    text += "\n#### URLs\n\n| driver | URL | options |\n| --- | --- | --- |\n";
-    for info in DRIVERS {
-        let (examples, options) = (quoted(info.examples), quoted(info.options));
-        let _ = writeln!(text, "| `{}` | {examples} | {options} |", info.driver);
-    }
-    text += "\n#### Rejected and unsafe settings\n\n\
-             | driver | rejected | efficiency only |\n| --- | --- | --- |\n";
-    for info in DRIVERS {
-        let DriverInfo { driver, refused, efficiency_only, .. } = info;
-        let refused = if refused.is_empty() { "–" } else { refused };
-        let _ = writeln!(text, "| `{driver}` | {refused} | {efficiency_only} |");
-    }
-    text
+fn comparison() -> String {
+    let head = "| driver | writes survive at best | changes | order of changes | messages | reads \
+                | largest value, bytes |\n| --- | --- | --- | --- | --- | --- | ---: |\n";
+    std::iter::once(head.to_owned()).chain(DRIVERS.iter().map(guarantees)).collect()
 }
 
 fn guarantees(info: &DriverInfo) -> String {
@@ -70,19 +49,32 @@ fn guarantees(info: &DriverInfo) -> String {
         Reads::Fresh => "current",
         Reads::MayBeStale => "can be stale",
     };
-    let DriverInfo { driver, database, oldest, tested, value_bytes_max, .. } = info;
+    let DriverInfo { driver, value_bytes_max, .. } = info;
     let changes = if info.native_watch { "pushed" } else { "polled" };
-    let messages = if info.native_publish { "pushed" } else { "stored as rows" };
-    let order = if info.total_order { "total" } else { "for each key" };
+    let messages = if info.native_publish { "pushed" } else { "stored" };
+    let order = if info.total_order { "total" } else { "per key" };
     format!(
-        "| `{driver}` | {database} | {oldest} | {tested} | {survives} | {changes} | {messages} | {order} | {reads} \
-         | {value_bytes_max} bytes |\n"
+        "| `{driver}` | {survives} | {changes} | {order} | {messages} | {reads} | {value_bytes_max} |\n"
     )
 }
 
+/// A list of the facts that apply to this driver.
+fn facts(info: &DriverInfo) -> String {
+    // A driver without a port has no server, and so no version.
+    let of_server = |text| if info.port.is_some() { text } else { "" };
+    let (examples, options) = (quoted(info.examples), quoted(info.options));
+    let facts = [
+        ("URL", examples.as_str()),
+        ("Options", options.as_str()),
+        ("Oldest version", of_server(info.oldest)),
+        ("Tested", of_server(info.tested)),
+        ("Rejected", info.refused),
+        ("Efficiency only", info.efficiency_only),
+    ];
+    let facts = facts.iter().filter(|(_, text)| !text.is_empty());
+    facts.map(|(label, text)| format!("- **{label}**: {text}\n")).collect::<Vec<_>>().concat()
+}
+
 fn quoted(texts: &[&str]) -> String {
-    if texts.is_empty() {
-        return "–".into();
-    }
     texts.iter().map(|text| format!("`{text}`")).collect::<Vec<_>>().join(", ")
 }

@@ -66,7 +66,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     native_publish: false,
     total_order: false,
     refused: "Cassandra before 4.0; a keyspace with more replicas than nodes; a keyspace with tablets, if the ScyllaDB version has no conditional writes in them; tables of another version",
-    efficiency_only: "Cassandra with `commitlog_sync: periodic` (its default), or if that setting cannot be read; ScyllaDB before 4.3",
+    efficiency_only: "`commitlog_sync: periodic` (the default of Cassandra), or if that setting cannot be read; versions that lose writes",
     ..DriverInfo::DEFAULTS
 };
 

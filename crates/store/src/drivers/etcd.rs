@@ -52,10 +52,10 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     port: Some(2379),
     options: &["ca", "cert", "key", "timeout", "tls"],
     oldest: "3.4",
-    tested: "3.4.23: one member, three members",
+    tested: "3.4.23, with one member and three",
     native_publish: false,
     refused: "etcd before 3.4; data of another version",
-    efficiency_only: "members of 3.4.0 to 3.4.21 or 3.5.0 to 3.5.5. Do not set `--unsafe-no-fsync`, which clients cannot see",
+    efficiency_only: "members with versions that lose writes",
     ..DriverInfo::DEFAULTS
 };
 

@@ -43,7 +43,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     port: Some(3306),
     options: &["timeout", "changes", "connections", "tls", "ca", "cert", "key"],
     oldest: "MariaDB 10.11, MySQL 8.0.29",
-    tested: "MariaDB 10.11.19 (MySQL and Galera: not tested)",
+    tested: "MariaDB 10.11.19, but not MySQL or Galera",
     native_watch: false,
     native_publish: false,
     total_order: false,

@@ -56,13 +56,13 @@ pub(super) const INFO: DriverInfo = DriverInfo {
         "replicas",
         "sync",
     ],
-    oldest: "2.9; a bucket with replicas: 2.9.21; `sync=always`: 2.10",
-    tested: "2.9.10: one server; three servers and a bucket without replicas",
+    oldest: "2.9; for `sync=always`, 2.10",
+    tested: "2.9.10, with one server and three, in a bucket without replicas",
     reads: Reads::MayBeStale,
     refused: "a bucket with replicas if any server is older than 2.9.21; streams that delete \
         messages (`max_age`, `max_bytes`, `max_msgs`), are stored in memory, or have \
         `persist_mode: async`, mirrors or sources; copied streams; servers without JetStream",
-    efficiency_only: "unless the servers have `sync_interval: always` and the URL has `sync=always`; two replicas; a bucket with replicas if any server is older than 2.10.23",
+    efficiency_only: "unless the servers have `sync_interval: always` and the URL has `sync=always`; two replicas; versions that lose writes",
     ..DriverInfo::DEFAULTS
 };
 

@@ -44,7 +44,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     port: Some(PORT),
     options: &["timeout", "discover"],
     oldest: "commit b1866af1",
-    tested: "commit b1866af1 with sleeps in its polling loops, one and three servers, outside of CI; in CI only a stand-in",
+    tested: "a stand-in; outside of CI, that commit with sleeps in its polling loops, with one server and three",
     native_watch: false,
     native_publish: false,
     total_order: false,

@@ -70,11 +70,11 @@ pub(super) const INFO: DriverInfo = DriverInfo {
         "tls",
     ],
     oldest: "7.0",
-    tested: "7.0.15: single, Sentinel, Cluster",
+    tested: "7.0.15, as a single server, with Sentinel and as a cluster",
     total_order: false,
     survives: Survives::Restart,
     refused: "`maxmemory-policy allkeys-…`; a cluster without `cluster=1`, a single server with it; Redis before 7.0; servers without `run_id` in `INFO`",
-    efficiency_only: "replicas, Sentinel and Cluster, since Redis acknowledges writes before it replicates them; without `appendonly yes`, `appendfsync always` and `no-appendfsync-on-rewrite no`, or if they cannot be read; Redis before 7.0.5",
+    efficiency_only: "replicas, Sentinel and Cluster; without `appendonly yes`, `appendfsync always` and `no-appendfsync-on-rewrite no`, or if these cannot be read; versions that lose writes",
     ..DriverInfo::DEFAULTS
 };
 

@@ -45,12 +45,12 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     port: Some(PORT),
     options: &["timeout", "tls", "ca", "cert", "key"],
     oldest: "2.3",
-    tested: "outside of CI: commit 8de19b35 (after 2.4.4), one server and three; in CI: only a stand-in",
+    tested: "a stand-in; outside of CI, commit 8de19b35 (after 2.4.4), with one server and three",
     native_publish: false,
     total_order: false,
     refused: "RethinkDB before 2.3; a table with `durability: soft`, `write_acks: single` or \
         another primary key than `id`; a table with other documents, or of another version",
-    efficiency_only: "never. The settings are checked only at the start, so do not change them later. An emergency repair can lose writes",
+    efficiency_only: "never",
     ..DriverInfo::DEFAULTS
 };
 

@@ -55,7 +55,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     value_bytes_max: 1_000_000,
     refused: "ZooKeeper before 3.6; a path that contains other nodes, or below `/zookeeper`; a \
         tree of another version",
-    efficiency_only: "an ensemble with a server before 3.8.5, or of 3.9.0, 3.9.1 or 3.9.3. Do not set `forceSync=no`, which clients cannot see",
+    efficiency_only: "an ensemble with versions that lose writes",
     ..DriverInfo::DEFAULTS
 };
 
