@@ -22,7 +22,7 @@ type Finding = String;
 
 type Rule = fn(&Tree) -> Vec<Finding>;
 
-const RULES: [(&str, Rule); 11] = [
+const RULES: [(&str, Rule); 12] = [
     ("source files are short, no file is big", rules::large_files),
     ("no unfinished work", rules::unfinished_work),
     ("no clock, random numbers or I/O in core", rules::impure_core),
@@ -32,6 +32,7 @@ const RULES: [(&str, Rule); 11] = [
     ("every driver runs the conformance suite", drivers::untested_drivers),
     ("every route, event and metric is documented", prose::undocumented),
     ("pages have one title and no broken link", prose::broken_pages),
+    ("no table cell is a paragraph", prose::long_cells),
     ("type names are unique in a crate", rules::repeated_types),
     ("sentences name their subject", language::unclear_subjects),
 ];

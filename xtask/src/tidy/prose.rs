@@ -1,4 +1,4 @@
-//! Rules for pages: what they must document, titles and links.
+//! Rules for pages: what they must document, titles, links and tables.
 
 use std::collections::BTreeSet;
 
@@ -7,11 +7,13 @@ use super::tree::{File, Tree};
 
 const ARCHITECTURE: &str = "ARCHITECTURE.md";
 const HTTP_API: &str = "docs/http-api.md";
-const TROUBLESHOOTING: &str = "docs/troubleshooting.md";
+const MONITORING: &str = "docs/monitoring.md";
 /// Source files that register metrics.
 const METRICS_SOURCE: &str = "crates/server/src/metrics/";
 /// Code before the name of a metric where it is registered.
 const METRIC_PREFIXES: [&str; 3] = ["r,", "name:", "encode_descriptor("];
+/// Most words in a table cell, without code.
+const CELL_WORDS_MAX: usize = 20;
 
 /// Crates that are missing from the code map.
 pub(super) fn unlisted_crates(tree: &Tree) -> Vec<Finding> {
@@ -29,11 +31,11 @@ pub(super) fn undocumented(tree: &Tree) -> Vec<Finding> {
 }
 
 fn undocumented_metrics(tree: &Tree) -> Vec<Finding> {
-    let page = tree.file(TROUBLESHOOTING).map_or("", |file| file.text.as_str());
+    let page = tree.file(MONITORING).map_or("", |file| file.text.as_str());
     let files = tree.rust_files().filter(|file| file.path.starts_with(METRICS_SOURCE));
     let names: BTreeSet<&str> = files.flat_map(|file| metric_names(&file.text)).collect();
     let missing = names.into_iter().filter(|name| !page.contains(&format!("`{name}")));
-    missing.map(|name| format!("{TROUBLESHOOTING}: document the metric `{name}`")).collect()
+    missing.map(|name| format!("{MONITORING}: document the metric `{name}`")).collect()
 }
 
 fn metric_names(text: &str) -> impl Iterator<Item = &str> {
@@ -45,7 +47,7 @@ fn metric_names(text: &str) -> impl Iterator<Item = &str> {
 }
 
 fn undocumented_events(tree: &Tree) -> Vec<Finding> {
-    let page = tree.file(TROUBLESHOOTING).map_or("", |file| file.text.as_str());
+    let page = tree.file(MONITORING).map_or("", |file| file.text.as_str());
     let mut findings = Vec::new();
     let is_code = |file: &&File| file.path.starts_with("crates/") && file.path.contains("/src/");
     for file in tree.rust_files().filter(is_code) {
@@ -58,7 +60,7 @@ fn undocumented_events(tree: &Tree) -> Vec<Finding> {
             let name = rest.strip_prefix(" = \"").and_then(|rest| rest.split('"').next());
             if name.is_some_and(|name| !page.contains(&format!("`{name}`"))) {
                 let name = name.unwrap_or_default();
-                findings.push(format!("{TROUBLESHOOTING}: document the event `{name}`"));
+                findings.push(format!("{MONITORING}: document the event `{name}`"));
             }
         }
     }
@@ -82,6 +84,27 @@ fn undocumented_routes(tree: &Tree) -> Vec<Finding> {
 /// Pages without exactly one title, and broken links.
 pub(super) fn broken_pages(tree: &Tree) -> Vec<Finding> {
     tree.pages().flat_map(|page| broken_page(page, tree)).collect()
+}
+
+/// Table cells that are paragraphs.
+pub(super) fn long_cells(tree: &Tree) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for page in tree.pages() {
+        let prose = without_code(&page.text).replace("\\|", "");
+        let rows = prose.lines().filter(|line| line.trim_start().starts_with('|'));
+        let cells = rows.flat_map(|row| row.split('|'));
+        for cell in cells.filter(|cell| count_words(cell) > CELL_WORDS_MAX) {
+            let advice = format!("keep {CELL_WORDS_MAX} words, and move the rest below the table");
+            findings.push(format!("{}: {advice}: {}", page.path, cell.trim()));
+        }
+    }
+    findings
+}
+
+/// Numbers, and code in backticks, do not count.
+fn count_words(text: &str) -> usize {
+    let words = text.split('`').step_by(2).flat_map(str::split_whitespace);
+    words.filter(|word| word.contains(char::is_alphabetic)).count()
 }
 
 fn broken_page(page: &File, tree: &Tree) -> Vec<Finding> {

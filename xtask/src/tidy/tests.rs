@@ -145,11 +145,11 @@ fn undocumented_route_is_found() {
 fn undocumented_event_and_log_line_without_event_are_found() {
     let code = "tracing::info!(event = \"known\"); tracing::warn!(\n    event = \"new\", 1);\n\
                 tracing::info!(event, x); use tracing::Level; tracing::error!(\"plain\");";
-    let page = ("docs/troubleshooting.md", "| `known` | info |");
+    let page = ("docs/monitoring.md", "| `known` | info |");
     let tree = tree(&[("crates/log/src/a.rs", code), page]);
     assert_findings(
         &prose::undocumented(&tree),
-        &["docs/troubleshooting.md: document the event `new`", "crates/log/src/a.rs: begin each"],
+        &["docs/monitoring.md: document the event `new`", "crates/log/src/a.rs: begin each"],
     );
 }
 
@@ -157,11 +157,11 @@ fn undocumented_event_and_log_line_without_event_are_found() {
 fn undocumented_metric_is_found() {
     let code = "gauge(r, \"waiters\", \"Help\", 1.0); labelled(\n    r,\n    \"locks\", help);\n\
                 Measured { name: \"log_sync_seconds\" }; encode_descriptor(\"log_errors\", x);";
-    let page = ("docs/troubleshooting.md", "| `waiters`, `locks{state}` | `log_errors_total` |");
+    let page = ("docs/monitoring.md", "| `waiters`, `locks{state}` | `log_errors_total` |");
     let tree = tree(&[("crates/server/src/metrics/a.rs", code), page]);
     assert_findings(
         &prose::undocumented(&tree),
-        &["docs/troubleshooting.md: document the metric `log_sync_seconds`"],
+        &["docs/monitoring.md: document the metric `log_sync_seconds`"],
     );
 }
 
@@ -227,4 +227,14 @@ fn broken_link_is_found() {
             "docs/a.md: the link to ../README.md#three is broken",
         ],
     );
+}
+
+#[test]
+fn long_table_cell_is_found() {
+    let words = "word ".repeat(20);
+    let short =
+        format!("| {words}`some code` 17 | {words}|\n{words}more\n```\n| {words}more |\n```\n");
+    let long = format!("| `a\\|b` {words}more |\n");
+    let tree = tree(&[("short.md", &short), ("long.md", &long)]);
+    assert_findings(&prose::long_cells(&tree), &["long.md: keep 20 words"]);
 }
