@@ -8,6 +8,8 @@ use tenure_test_databases::{Database, Running};
 use crate::step::{cargo, program_path, run_command};
 use crate::{Outcome, servers};
 
+/// The profile of the packages, so that the figures are those of the program that users install.
+const PROFILE: &str = "dist";
 /// Options for the other benchmarks. Without one of them, the server is measured.
 const CLUSTER: &str = "--cluster";
 const DATABASES: &str = "--databases";
@@ -17,7 +19,7 @@ const LOCK_DATABASES: [&str; 5] = ["etcd", "postgres", "redis", "zookeeper", "my
 /// Databases of the benchmark `--tables`. It also measures SQLite, which needs no server.
 const TABLE_DATABASES: [&str; 4] = ["etcd", "postgres", "redis", "mysql"];
 
-/// Installs missing databases, builds in release mode, and runs a benchmark, which gets the remaining arguments.
+/// Installs missing databases, builds as for packages, and runs a benchmark, which gets the remaining arguments.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     match arguments {
         [CLUSTER, rest @ ..] => run_with_peers(root, "tenure-cluster", &["etcd"], rest),
@@ -31,7 +33,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
 fn run_with_peers(root: &Path, program: &str, peers: &[&str], arguments: &[&str]) -> Outcome {
     servers::install_named(peers)?;
     let mut benchmark = build(root, program)?;
-    benchmark.arg(program_path("release", "tenure")).args(arguments).current_dir(root);
+    benchmark.arg(program_path(PROFILE, "tenure")).args(arguments).current_dir(root);
     run_command(benchmark)
 }
 
@@ -44,20 +46,20 @@ fn measure_databases(root: &Path, arguments: &[&str]) -> Outcome {
 fn measure_tables(root: &Path, arguments: &[&str]) -> Outcome {
     servers::install_named(&TABLE_DATABASES)?;
     let mut benchmark = build(root, "tenure-tables")?;
-    benchmark.arg(program_path("release", "tenure"));
+    benchmark.arg(program_path(PROFILE, "tenure"));
     run_with_databases(&TABLE_DATABASES, root, benchmark, arguments)
 }
 
 /// Builds `tenure` and a benchmark, and returns the command for the benchmark. All have the same features, so that the
 /// dependencies are compiled once.
 fn build(root: &Path, benchmark: &str) -> Result<Command, String> {
-    let mut build = cargo(root, &["build", "--locked", "--release"]);
+    let mut build = cargo(root, &["build", "--locked", "--profile", PROFILE]);
     build.args(["-p", "tenure-cli", "-p", "tenure-bench", "--features", "tenure-bench/databases"]);
     // As in the programs of the library's users. The server does not use it.
-    build.args(["--config", "profile.release.package.tenure.opt-level=3"]);
+    build.args(["--config", &format!("profile.{PROFILE}.package.tenure.opt-level=3")]);
     build.args(["--bin", "tenure", "--bin", benchmark]);
     run_command(build)?;
-    Ok(Command::new(program_path("release", benchmark)))
+    Ok(Command::new(program_path(PROFILE, benchmark)))
 }
 
 /// Starts these databases, runs a benchmark with their URLs, and stops them.
