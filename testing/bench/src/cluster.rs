@@ -19,6 +19,8 @@ use fail_over::FailOver;
 use members::{Together, until_serving};
 use nodes::Nodes;
 
+/// How a user starts this benchmark.
+const COMMAND: &str = "cargo xtask bench --cluster";
 /// Nodes of ours, and members of etcd.
 const MEMBERS: usize = 3;
 
@@ -42,9 +44,8 @@ pub struct Plan {
 /// The figures; prints as Markdown tables.
 #[derive(Debug, Clone)]
 pub struct Findings {
-    /// Day, machine and versions.
+    /// Command, day, machine and versions.
     setting: String,
-    rounds: usize,
     fdatasync_us: f64,
     tenure: Figures,
     etcd: Figures,
@@ -66,7 +67,7 @@ struct Memory {
 /// # Errors
 /// If a server does not start or closes the connection. The error contains its output.
 pub fn run(plan: &Plan) -> Result<Findings, BenchError> {
-    let setting = setting::describe(&setting::versions(&["etcd"]));
+    let setting = setting::describe(COMMAND, &[setting::ETCD], plan.rounds);
     on_own_thread(async || {
         let alone = held_alone(plan).await?;
         let nodes = start(plan).await?;
@@ -79,7 +80,6 @@ pub fn run(plan: &Plan) -> Result<Findings, BenchError> {
         let fail_over = fail_over::run(&mut start(plan).await?, plan.leader_kills).await?;
         Ok(Findings {
             setting,
-            rounds: plan.rounds,
             fdatasync_us,
             tenure: ours,
             etcd,

@@ -25,8 +25,8 @@ use overhead::Overhead;
 use relay::Relay;
 use writes::failed;
 
-/// Programs whose versions are reported with the figures, if they are installed.
-const PROGRAMS: [&str; 4] = ["etcd", "psql", "redis-server", "mariadbd"];
+/// How a user starts this benchmark.
+const COMMAND: &str = "cargo xtask bench --databases";
 
 /// What to measure, and how long to take.
 #[derive(Debug, Clone)]
@@ -48,9 +48,8 @@ pub struct Plan {
 /// The figures; prints as Markdown tables.
 #[derive(Debug, Clone)]
 pub struct Findings {
-    /// Day, machine and versions.
+    /// Command, day, machine and versions.
     setting: String,
-    rounds: usize,
     overheads: Vec<Overhead>,
     relays: Vec<Relay>,
     kept: Kept,
@@ -70,7 +69,7 @@ pub(crate) struct Subject {
 /// # Errors
 /// If a database cannot be reached or rejects a request.
 pub fn run(plan: &Plan) -> Result<Findings, BenchError> {
-    let setting = setting::describe(&setting::versions(&PROGRAMS));
+    let setting = setting::describe(COMMAND, &setting::DATABASES, plan.rounds);
     on_own_thread(async || {
         let mut subjects = Vec::new();
         for text in &plan.urls {
@@ -87,7 +86,6 @@ pub fn run(plan: &Plan) -> Result<Findings, BenchError> {
         let kept = kept::run(plan).await?;
         Ok(Findings {
             setting,
-            rounds: plan.rounds,
             overheads: each(overheads).iter().map(|runs| Overhead::median(runs)).collect(),
             relays: each(relays).iter().map(|runs| Relay::median(runs)).collect(),
             kept,

@@ -12,8 +12,6 @@ mod cycles;
 pub mod databases;
 mod error;
 mod floor;
-#[cfg(feature = "peers")]
-mod goal;
 mod hand_over;
 mod http;
 #[cfg(feature = "peers")]
@@ -21,6 +19,8 @@ pub mod idle_programs;
 #[cfg(feature = "peers")]
 mod library;
 mod listeners;
+#[cfg(feature = "peers")]
+mod markdown;
 mod options;
 #[cfg(feature = "peers")]
 mod own_server;

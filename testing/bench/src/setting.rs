@@ -2,24 +2,26 @@
 
 use std::process::Command;
 
-/// One line with the date, the machine and what was measured. Unknown parts are left out.
-pub(crate) fn describe(measured: &[String]) -> String {
-    let processors = std::thread::available_parallelism().map_or(0, usize::from);
-    let known = [
-        said("date", &["--utc", "+%F %H:%M UTC"]),
-        Some(format!("{processors} processors")),
-        processor_model(),
-        kernel(),
-        load(),
-    ];
-    let known = known.into_iter().flatten().chain(measured.iter().cloned());
-    known.collect::<Vec<_>>().join(" · ")
-}
+/// The name of a database, and the program that prints its version.
+type Versioned = (&'static str, &'static str);
 
-/// The versions of these programs, as they report them: `etcd Version: 3.4.23`.
-pub(crate) fn versions(programs: &[&str]) -> Vec<String> {
-    let versions = programs.iter().filter_map(|program| said(program, &["--version"]));
-    versions.map(|version| shortened(&version)).collect()
+pub(crate) const ETCD: Versioned = ("etcd", "etcd");
+pub(crate) const REDIS: Versioned = ("Redis", "redis-server");
+#[cfg(feature = "databases")]
+pub(crate) const DATABASES: [Versioned; 4] =
+    [ETCD, ("PostgreSQL", "psql"), REDIS, ("MariaDB", "mariadbd")];
+
+/// One sentence with the command, the date, the machine and the versions. Unknown parts are left out.
+pub(crate) fn describe(command: &str, databases: &[Versioned], rounds: usize) -> String {
+    let date = said("date", &["--utc", "+%F"]).unwrap_or_else(|| "an unknown day".to_owned());
+    let processors = std::thread::available_parallelism().map_or(0, usize::from);
+    let model = processor_model().map_or(String::new(), |model| format!(" ({model})"));
+    let machine = [Some(format!("{processors} processors{model}")), kernel(), load()];
+    let versions = databases.iter().map(|(name, program)| {
+        Some(format!("{name} {}", version_number(&said(program, &["--version"])?)?))
+    });
+    let known: Vec<_> = machine.into_iter().chain(versions).flatten().collect();
+    format!("Measured with `{command}` on {date}: {}; median of {rounds} rounds.", known.join(", "))
 }
 
 /// The first line that a program prints.
@@ -42,12 +44,12 @@ fn kernel() -> Option<String> {
 /// The load of the machine in the last minute. Above a few tenths, the figures are too low.
 fn load() -> Option<String> {
     let text = std::fs::read_to_string("/proc/loadavg").ok()?;
-    text.split(' ').next().map(|minute| format!("load before {minute}"))
+    text.split(' ').next().map(|minute| format!("load average {minute}"))
 }
 
-/// Without hashes and build flags: `Redis server v=7.0.15`.
-fn shortened(version: &str) -> String {
-    version.split_whitespace().take(3).collect::<Vec<_>>().join(" ")
+/// The first number in the line, with its dots.
+fn version_number(line: &str) -> Option<&str> {
+    line.split(|c: char| !c.is_ascii_digit() && c != '.').find(|part| !part.is_empty())
 }
 
 #[cfg(test)]
@@ -55,15 +57,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_version_is_cut_before_its_hash() {
-        assert_eq!(
-            shortened("Redis server v=7.0.15 sha=00000000:0 malloc=jemalloc"),
-            "Redis server v=7.0.15"
-        );
+    fn the_version_is_found_in_what_each_database_prints() {
+        assert_eq!(version_number("Redis server v=7.0.15 sha=00000000:0"), Some("7.0.15"));
+        assert_eq!(version_number("etcd Version: 3.4.23"), Some("3.4.23"));
+        assert_eq!(version_number("psql (PostgreSQL) 15.18 (Debian 15.18-0)"), Some("15.18"));
+        assert_eq!(version_number("mariadbd  Ver 10.11.19-MariaDB-0"), Some("10.11.19"));
     }
 
     #[test]
     fn this_machine_is_described() {
-        assert!(describe(&[]).contains("processors"));
+        assert!(describe("bench", &[], 5).contains("processors"));
     }
 }

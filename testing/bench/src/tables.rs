@@ -22,8 +22,8 @@ use fan_out::FanOut;
 use row_locks::RowLocks;
 use row_writes::RowWrites;
 
-/// Programs whose versions are reported with the figures, if they are installed.
-const PROGRAMS: [&str; 4] = ["etcd", "psql", "redis-server", "mariadbd"];
+/// How a user starts this benchmark.
+const COMMAND: &str = "cargo xtask bench --tables";
 
 /// What to measure, and how long to take.
 #[derive(Debug, Clone)]
@@ -45,9 +45,8 @@ pub struct Plan {
 /// The figures; prints as Markdown tables.
 #[derive(Debug, Clone)]
 pub struct Findings {
-    /// Day, machine and versions.
+    /// Command, day, machine and versions.
     setting: String,
-    rounds: usize,
     writes: Vec<RowWrites>,
     locks: Vec<RowLocks>,
     fan_out: FanOut,
@@ -59,7 +58,7 @@ pub struct Findings {
 /// # Errors
 /// If a server or a database does not start, cannot be reached or rejects a request.
 pub fn run(plan: &Plan) -> Result<Findings, BenchError> {
-    let setting = setting::describe(&setting::versions(&PROGRAMS));
+    let setting = setting::describe(COMMAND, &setting::DATABASES, plan.rounds);
     on_own_thread(async || {
         let (mut writes, mut locks) = (Vec::new(), Vec::new());
         let (mut fan_outs, mut delays) = (Vec::new(), Vec::new());
@@ -77,7 +76,6 @@ pub fn run(plan: &Plan) -> Result<Findings, BenchError> {
         }
         Ok(Findings {
             setting,
-            rounds: plan.rounds,
             writes: each(writes).iter().map(|runs| RowWrites::median(runs)).collect(),
             locks: each(locks).iter().map(|runs| RowLocks::median(runs)).collect(),
             fan_out: FanOut::median(&fan_outs),

@@ -18,6 +18,8 @@ use crate::peers::redis::Redis;
 use crate::tenure::Tenure;
 use crate::{BenchError, Report, held, idle_programs, on_own_thread, own_server, setting, waiting};
 
+/// How a user starts this benchmark.
+const COMMAND: &str = "cargo xtask bench";
 /// Tasks of the program that uses the library.
 const TASKS: usize = 64;
 
@@ -39,7 +41,7 @@ pub struct Match {
 /// Figures of all servers; prints as a Markdown table.
 #[derive(Debug, Clone)]
 pub struct Comparison {
-    /// Day, machine and versions.
+    /// Command, day, machine and versions.
     pub setting: String,
     /// Ours, with everything that is only measured with it.
     pub tenure: Report,
@@ -64,7 +66,7 @@ pub(crate) struct Figures {
 /// # Errors
 /// If a server does not start or closes the connection. The error contains its output.
 pub fn run(plan: &Match) -> Result<Comparison, BenchError> {
-    let setting = setting::describe(&setting::versions(&["etcd", "redis-server"]));
+    let setting = setting::describe(COMMAND, &[setting::ETCD, setting::REDIS], plan.rounds);
     on_own_thread(async || {
         let (ours, options) = own_server::start(&plan.program, &plan.disk, "disk").await?;
         let tenure = Tenure::find(&options)?;

@@ -44,10 +44,10 @@ fn measure() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
     std::fs::create_dir_all(&plan.disk)?;
-    let findings = cluster::run(&plan)?.to_string();
+    let findings = cluster::run(&plan)?;
     println!("{findings}");
     if is_written {
-        page::fill("cluster", &findings)?;
+        page::fill(&findings.section())?;
     }
     Ok(())
 }

@@ -43,10 +43,10 @@ fn measure() -> Result<(), Box<dyn std::error::Error>> {
     if plan.urls.is_empty() {
         return Err(USAGE.into());
     }
-    let findings = databases::run(&plan)?.to_string();
+    let findings = databases::run(&plan)?;
     println!("{findings}");
     if is_written {
-        page::fill("databases", &findings)?;
+        page::fill(&findings.section())?;
     }
     Ok(())
 }

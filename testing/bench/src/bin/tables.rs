@@ -43,10 +43,10 @@ fn measure() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
     std::fs::create_dir_all(&plan.disk)?;
-    let findings = tables::run(&plan)?.to_string();
+    let findings = tables::run(&plan)?;
     println!("{findings}");
     if is_written {
-        page::fill("tables", &findings)?;
+        page::fill(&findings.section())?;
     }
     Ok(())
 }

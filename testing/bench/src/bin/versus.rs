@@ -50,11 +50,9 @@ fn measure() -> Result<(), Box<dyn Error>> {
     }
     std::fs::create_dir_all(&plan.disk)?;
     let comparison = versus::run(&plan)?;
-    print!("{}\n\n{}\n{comparison}", comparison.setting, comparison.tenure);
+    print!("{comparison}");
     if is_written {
-        let details = comparison.tenure.details().join("\n- ");
-        let figures = format!("{}\n\n- {details}\n\n{comparison}", comparison.setting);
-        page::fill("figures", &figures)?;
+        comparison.sections().iter().try_for_each(page::fill)?;
     }
     Ok(())
 }

@@ -15,6 +15,13 @@ use crate::hand_over::{self, HandOver};
 use crate::peers::etcd::Etcd;
 use crate::spread::median;
 
+/// The databases' own locks.
+pub(super) const ETCD_LOCK: Way = Way::Own("`etcdctl lock`");
+pub(super) const POLLED_ROW: Way = Way::Own("a row, polled every 10 ms");
+pub(super) const ADVISORY_LOCK: Way = Way::Own("`pg_advisory_lock`");
+pub(super) const RECIPE: Way = Way::Own("ZooKeeper's lock recipe");
+pub(super) const GET_LOCK: Way = Way::Own("`GET_LOCK`");
+
 /// The implementation of the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Way {
@@ -60,8 +67,8 @@ pub(super) async fn round(
     let mut round = Vec::new();
     for subject in subjects {
         round.push(by_engine(subject, period).await?);
-        for (name, lasts, hand_over) in by_itself(subject, period).await? {
-            let (database, way) = (subject.driver.clone(), Way::Own(name));
+        for (way, lasts, hand_over) in by_itself(subject, period).await? {
+            let database = subject.driver.clone();
             round.push(Relay { database, way, lasts, hand_over, writes: None });
         }
     }
@@ -84,29 +91,26 @@ async fn by_engine(subject: &Subject, period: Duration) -> Result<Relay, BenchEr
 async fn by_itself(
     subject: &Subject,
     period: Duration,
-) -> Result<Vec<(&'static str, bool, HandOver)>, BenchError> {
+) -> Result<Vec<(Way, bool, HandOver)>, BenchError> {
     let url = subject.url.clone();
     Ok(match subject.driver.as_str() {
         "etcd" => {
             let etcd = Etcd { url: subject.http()?, process: None };
-            vec![("`etcdctl lock`", true, hand_over::run(&etcd, period).await?)]
+            vec![(ETCD_LOCK, true, hand_over::run(&etcd, period).await?)]
         }
         "postgres" => {
             let polled = PolledRow { url: url.clone() };
             let polled = hand_over::run(&polled, period).await?;
             let advisory = hand_over::run(&AdvisoryLock { url }, period).await?;
-            vec![
-                ("a row, polled every 10 ms", true, polled),
-                ("`pg_advisory_lock`", false, advisory),
-            ]
+            vec![(POLLED_ROW, true, polled), (ADVISORY_LOCK, false, advisory)]
         }
         "zookeeper" => {
             let recipe = hand_over::run(&ZooKeeperRecipe { url }, period).await?;
-            vec![("its recipe: ephemeral nodes in order", true, recipe)]
+            vec![(RECIPE, true, recipe)]
         }
         "mysql" => {
             let in_memory = hand_over::run(&GetLock { url }, period).await?;
-            vec![("`GET_LOCK`", false, in_memory)]
+            vec![(GET_LOCK, false, in_memory)]
         }
         _ => vec![],
     })

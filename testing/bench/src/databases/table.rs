@@ -4,120 +4,135 @@ use std::fmt;
 
 use super::Findings;
 use super::kept::Kept;
-use super::overhead::Overhead;
 use super::relay::{Relay, Way};
-use crate::cycles::Cycles;
-use crate::goal::{Goal, goals_table, grouped};
-
-/// The goals of the project.
-const LIBRARY_TIMES_MAX: f64 = 1.5;
-const RECIPE_TIMES: f64 = 1.0;
-const KEEP_ALIVES_PER_TTL: f64 = 3.0;
+use crate::hand_over::WAITERS;
+use crate::markdown::{database_name, grouped, list, milliseconds, table};
+use crate::page::Section;
 
 impl fmt::Display for Findings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{} · median of {} rounds\n", self.setting, self.rounds)?;
-        self.overhead_table(f)?;
-        self.relay_table(f)?;
-        self.kept.fmt(f)?;
-        goals_table(f, &self.goals())
+        write!(f, "{}\n\nDetails:\n\n{}", self.section(), self.details())
     }
 }
 
 impl Findings {
-    fn overhead_table(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "One client, one lock: cycles/s, and the p50 of a cycle in ms.\n")?;
-        writeln!(
-            f,
-            "| database | its own client | our driver | engine | library | bytes | engine : own | library : own |"
-        )?;
-        writeln!(f, "| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: |")?;
-        for row in &self.overheads {
-            let [own, driver, engine, library] =
-                [&row.own_client, &row.driver, &row.engine, &row.library].map(cell);
-            write!(f, "| {} | {own} | {driver} | {engine} | {library} | ", row.database)?;
-            let (engine, library) = (row.times(&row.engine), row.times(&row.library));
-            writeln!(f, "{} | {engine:.2} × | {library:.2} × |", row.record_bytes)?;
-        }
-        writeln!(f)
+    /// The figures for the page.
+    #[must_use]
+    pub fn section(&self) -> Section {
+        let paragraphs = vec![
+            "One client of the Rust library, beside two conditional writes with the database's own client:"
+                .to_owned(),
+            self.overhead_table(),
+            format!("{WAITERS} clients that want the same lock, and release it at once:"),
+            self.relay_table(),
+            self.kept.to_string(),
+            self.setting.clone(),
+        ];
+        Section { name: "databases", paragraphs }
     }
 
-    fn relay_table(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let waiters = self.relays.first().map_or(0, |relay| relay.hand_over.waiters);
-        writeln!(f, "{waiters} clients that want one lock, each of which releases it at once.\n")?;
-        writeln!(
-            f,
-            "| database | way | lasts | hand-overs/s | p50 ms | p99 ms | writes of a hand-over |"
-        )?;
-        writeln!(f, "| --- | --- | --- | ---: | ---: | ---: | ---: |")?;
-        for Relay { database, way, lasts, hand_over, writes } in &self.relays {
-            let way = match way {
-                Way::Engine => "**Tenure, one engine**",
+    fn overhead_table(&self) -> String {
+        let rows = self.overheads.iter().map(|row| {
+            let [library, own] = [row.library, row.own_client].map(|run| grouped(run.per_second));
+            vec![database_name(&row.database), library, own, grouped(row.record_bytes as f64)]
+        });
+        table(
+            &["database", "Tenure, cycles/s", "two writes, cycles/s", "bytes in a write"],
+            1,
+            rows,
+        )
+    }
+
+    fn relay_table(&self) -> String {
+        let rows = self.relays.iter().map(|Relay { database, way, lasts, hand_over, .. }| {
+            let lock = match way {
+                Way::Engine => "Tenure",
                 Way::Own(name) => name,
             };
-            let lasts = if *lasts { "yes" } else { "in memory" };
-            let (per_second, latency) = (grouped(hand_over.per_second), hand_over.latency);
-            let [p50, p99] = [latency.p50_us, latency.p99_us].map(|us| us / 1e3);
-            let writes = writes.map_or("–".to_owned(), |writes| format!("{writes:.2}"));
-            write!(f, "| {database} | {way} | {lasts} | {per_second} | ")?;
-            writeln!(f, "{p50:.2} | {p99:.2} | {writes} |")?;
-        }
-        writeln!(f)
-    }
-
-    /// All goals for which this run has figures.
-    fn goals(&self) -> Vec<Goal> {
-        let library = self.overheads.iter().map(|row| {
-            let subject =
-                format!("{}: acquire + release by the library, × own client", row.database);
-            Goal::at_most(subject, row.times(&row.library), LIBRARY_TIMES_MAX)
+            vec![
+                database_name(database),
+                lock.to_owned(),
+                if *lasts { "yes" } else { "no" }.to_owned(),
+                grouped(hand_over.per_second),
+                milliseconds(hand_over.latency.p99_us),
+            ]
         });
-        let recipes = self.relays.iter().filter_map(|recipe| {
-            let Way::Own(name) = recipe.way else { return None };
-            if !recipe.lasts {
-                return None;
-            }
-            let same = |relay: &&Relay| relay.database == recipe.database;
-            let own = self.relays.iter().filter(same).find(|relay| relay.way == Way::Engine)?;
-            let times = own.hand_over.per_second / recipe.hand_over.per_second;
-            let subject = format!("{}: hand-overs/s, × {name}", recipe.database);
-            Some(Goal::at_least(subject, times, RECIPE_TIMES))
+        table(&["database", "lock", "on disk", "grants/s", "release to grant, p99 ms"], 3, rows)
+    }
+
+    /// For work on the drivers and the engine; not on the page.
+    fn details(&self) -> String {
+        let layers = self.overheads.iter().map(|row| {
+            let [driver, engine] = [row.driver, row.engine].map(|run| grouped(run.per_second));
+            format!(
+                "{}: {driver} cycles/s through the driver, {engine} through the engine",
+                row.database
+            )
         });
-        let kept = [
-            Goal::at_most(
-                "writes of a kept session within its ttl",
-                self.kept.session_writes as f64 / self.kept.sessions.max(1) as f64,
-                KEEP_ALIVES_PER_TTL,
-            ),
-            Goal::at_most(
-                "writes for all that kept sessions hold",
-                self.kept.other_writes as f64,
-                0.0,
-            ),
-        ];
-        library.chain(recipes).chain(kept).collect()
+        let writes = self.relays.iter().filter_map(|relay| {
+            Some(format!("{}: {:.2} writes for each hand-over", relay.database, relay.writes?))
+        });
+        list(layers.chain(writes))
     }
-}
-
-impl Overhead {
-    /// How long a cycle takes, as a multiple of a cycle with the database's own client.
-    fn times(&self, cycles: &Cycles) -> f64 {
-        self.own_client.per_second / cycles.per_second
-    }
-}
-
-fn cell(cycles: &Cycles) -> String {
-    format!("{} · {:.2}", grouped(cycles.per_second), cycles.latency.p50_us / 1e3)
 }
 
 impl fmt::Display for Kept {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Kept { sessions, locks_each, session_writes, other_writes, bytes_per_write } = self;
         let (sessions, writes) = (grouped(*sessions as f64), grouped(*session_writes as f64));
-        writeln!(
+        write!(
             f,
-            "{sessions} sessions with {locks_each} locks each, kept alive for one ttl: {writes} writes of \
-             {bytes_per_write:.0} bytes for the sessions, {other_writes} for the locks.\n"
+            "In each TTL, {sessions} sessions with {locks_each} locks each need {writes} writes of \
+             {bytes_per_write:.0} bytes to stay alive, and {other_writes} for their locks."
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::databases::COMMAND;
+    use crate::databases::overhead::Overhead;
+    use crate::databases::relay::{ADVISORY_LOCK, ETCD_LOCK, GET_LOCK, POLLED_ROW, RECIPE};
+    use crate::page::tests::{HAND_OVER, assert_only_figures_change, cycles};
+    use crate::setting;
+
+    fn overhead(database: &str) -> Overhead {
+        let [own_client, driver, engine, library] = [cycles(1); 4];
+        let database = database.to_owned();
+        Overhead { database, record_bytes: 1_000, own_client, driver, engine, library }
+    }
+
+    fn relay((database, way, lasts): (&str, Way, bool)) -> Relay {
+        Relay { database: database.to_owned(), way, lasts, hand_over: HAND_OVER, writes: None }
+    }
+
+    #[test]
+    fn a_new_run_changes_only_the_figures_of_the_page() {
+        let relays = [
+            ("etcd", Way::Engine, true),
+            ("etcd", ETCD_LOCK, true),
+            ("postgres", Way::Engine, true),
+            ("postgres", POLLED_ROW, true),
+            ("postgres", ADVISORY_LOCK, false),
+            ("redis", Way::Engine, true),
+            ("zookeeper", Way::Engine, true),
+            ("zookeeper", RECIPE, true),
+            ("mysql", Way::Engine, true),
+            ("mysql", GET_LOCK, false),
+        ];
+        let findings = Findings {
+            setting: setting::describe(COMMAND, &[], 5),
+            overheads: ["etcd", "postgres", "redis"].map(overhead).into(),
+            relays: relays.map(relay).into(),
+            kept: Kept {
+                sessions: 1,
+                locks_each: 1,
+                session_writes: 3,
+                other_writes: 0,
+                bytes_per_write: 1.0,
+            },
+        };
+        assert_only_figures_change(&findings.section());
     }
 }

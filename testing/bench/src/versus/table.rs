@@ -2,158 +2,163 @@
 
 use std::fmt;
 
-use super::{Comparison, Figures};
+use super::Comparison;
 use crate::cycles::Cycles;
-use crate::goal::{Goal, goals_table, grouped};
 use crate::idle_programs::PROGRAMS;
-
-/// The goals of the project.
-const ETCD_TIMES: f64 = 8.0;
-const REDIS_TIMES: f64 = 1.0;
-const PROGRAM_REDIS_TIMES: f64 = 2.0;
-const ONE_CLIENT_REDIS_TIMES: f64 = 0.9;
-const ONE_CLIENT_TIMES_MAX: f64 = 1.3;
-const IDLE_SHARE_MAX: f64 = 0.1;
-const HAND_OVER_SHARE_MAX: f64 = 1.0 / 3.0;
-const HELD_BYTES_MAX: f64 = 400.0;
-const CROWD_RELEASE_MS_MAX: f64 = 10.0;
-/// The number of clients in the goals.
-const GOAL_CLIENTS: usize = 64;
+use crate::markdown::{grouped, list, milliseconds, optional, table};
+use crate::page::Section;
+use crate::{Floor, HandOver, Held, Waiting};
 
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.cycles_table(f)?;
-        self.program_line(f)?;
-        self.latency_table(f)?;
-        goals_table(f, &self.goals())
+        self.sections().iter().try_for_each(|section| writeln!(f, "{section}\n"))?;
+        writeln!(f, "Details:\n\n{}\n\n{}", self.details_table(), list(self.tenure.details()))
     }
 }
 
 impl Comparison {
-    fn cycles_table(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "| clients | Tenure cycles/s | etcd | Redis, `appendfsync always` | Tenure : etcd | Tenure : Redis |"
-        )?;
-        writeln!(f, "| ---: | ---: | ---: | ---: | ---: | ---: |")?;
-        for (own, etcd, redis) in self.rows() {
-            let [own_s, etcd_s, redis_s] = [own, etcd, redis].map(|run| run.per_second);
-            writeln!(
-                f,
-                "| {} | {} | {} | {} | {:.1} × | {:.2} × |",
-                own.clients,
-                grouped(own_s),
-                grouped(etcd_s),
-                grouped(redis_s),
-                own_s / etcd_s,
-                own_s / redis_s,
-            )?;
-        }
-        writeln!(f)
+    /// The figures for the page: speed, and memory if it was measured.
+    #[must_use]
+    pub fn sections(&self) -> Vec<Section> {
+        let paragraphs = vec![
+            self.cycles_table(),
+            "The time of one cycle:".to_owned(),
+            self.latency_table(),
+            list(self.loads()),
+            format!("{} {}", self.setting, machine(self.tenure.floor)),
+        ];
+        let memory = self.tenure.held.map(memory);
+        [Section { name: "figures", paragraphs }].into_iter().chain(memory).collect()
     }
 
-    fn program_line(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Cycles { clients, per_second, latency, cpu_seconds_per_10000: cpu } = self.program;
-        write!(f, "{clients} tasks of one program with the Rust library, on one connection: ")?;
-        write!(f, "{} cycles/s", grouped(per_second))?;
-        if let Some(redis) = per_second_of(&self.redis.cycles, clients) {
-            write!(f, " ({:.2} × Redis with as many clients)", per_second / redis)?;
-        }
-        write!(f, ", p50 {:.2} ms", latency.p50_us / 1e3)?;
-        let cpu = cpu.map_or("–".to_owned(), |cpu| format!("{cpu:.2}"));
-        writeln!(f, ", {cpu} s of the server's processor time for 10,000.\n")
+    fn cycles_table(&self) -> String {
+        let heading = ["clients", "Tenure, cycles/s", "etcd, cycles/s", "Redis, cycles/s"];
+        self.table_by_clients(&heading, |run| vec![grouped(run.per_second)])
     }
 
-    fn latency_table(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "| clients | server | p50 ms | p99 ms | p99.9 ms | server CPU s per 10,000 cycles |"
-        )?;
-        writeln!(f, "| ---: | --- | ---: | ---: | ---: | ---: |")?;
-        for (own, etcd, redis) in self.rows() {
-            for (name, run) in [("Tenure", own), ("etcd", etcd), ("Redis", redis)] {
-                let [p50, p99, p999] =
-                    [run.latency.p50_us, run.latency.p99_us, run.latency.p999_us]
-                        .map(|us| us / 1e3);
-                let cpu =
-                    run.cpu_seconds_per_10000.map_or("–".to_owned(), |cpu| format!("{cpu:.2}"));
-                writeln!(
-                    f,
-                    "| {} | {name} | {p50:.2} | {p99:.2} | {p999:.2} | {cpu} |",
-                    run.clients
-                )?;
-            }
-        }
-        writeln!(f)
+    fn latency_table(&self) -> String {
+        let heading = [
+            "clients",
+            "Tenure, median ms",
+            "p99 ms",
+            "etcd, median ms",
+            "p99 ms",
+            "Redis, median ms",
+            "p99 ms",
+        ];
+        self.table_by_clients(&heading, |run| {
+            [run.latency.p50_us, run.latency.p99_us].map(milliseconds).into()
+        })
     }
 
-    fn rows(&self) -> impl Iterator<Item = (&Cycles, &Cycles, &Cycles)> {
+    fn table_by_clients(&self, heading: &[&str], cells: fn(&Cycles) -> Vec<String>) -> String {
+        let rows = self.runs().map(|runs| {
+            [runs[0].clients.to_string()]
+                .into_iter()
+                .chain(runs.into_iter().flat_map(cells))
+                .collect()
+        });
+        table(heading, 0, rows)
+    }
+
+    /// One sentence for each of the other loads.
+    fn loads(&self) -> Vec<String> {
+        let Cycles { clients, per_second, .. } = self.program;
+        let library = format!(
+            "{clients} tasks on one connection of the Rust library make {} cycles/s.",
+            grouped(per_second)
+        );
+        let crowd = self.tenure.waiting.map(|Waiting { waiters, release }| {
+            let [p50, p99] = [release.p50_us, release.p99_us].map(milliseconds);
+            let waiters = grouped(waiters as f64);
+            format!("While {waiters} clients wait for one lock, a release of another takes {p50} ms (p99 {p99} ms).")
+        });
+        let idle = format!(
+            "{} connected programs that each hold a lock use {:.0} % of one processor of the server.",
+            grouped(PROGRAMS.into()),
+            self.idle_share * 100.0
+        );
+        [Some(self.next_holder()), Some(library), crowd, Some(idle)].into_iter().flatten().collect()
+    }
+
+    fn next_holder(&self) -> String {
+        let HandOver { waiters, latency, .. } = self.tenure.hand_over;
+        let [p50, p99] = [latency.p50_us, latency.p99_us].map(milliseconds);
+        let share = self.etcd.hand_over.map(|etcd| latency.p50_us / etcd.latency.p50_us * 100.0);
+        let etcd = share.map_or(String::new(), |share| format!(", in {share:.0} % of etcd's time"));
+        format!(
+            "The next of {waiters} waiters gets a released lock after {p50} ms (p99 {p99} ms){etcd}."
+        )
+    }
+
+    /// For work on the server; not on the page.
+    fn details_table(&self) -> String {
+        let servers =
+            self.runs().flat_map(|runs| ["Tenure", "etcd", "Redis"].into_iter().zip(runs));
+        let rows = servers.chain([("Tenure, Rust library", &self.program)]).map(|(name, run)| {
+            let (p999, cpu) =
+                (milliseconds(run.latency.p999_us), optional(run.cpu_seconds_per_10000));
+            vec![name.to_owned(), run.clients.to_string(), p999, cpu]
+        });
+        table(&["server", "clients", "p99.9 ms", "server CPU s per 10,000 cycles"], 1, rows)
+    }
+
+    /// The runs of Tenure, etcd and Redis for each number of clients.
+    fn runs(&self) -> impl Iterator<Item = [&Cycles; 3]> {
         let own = self.tenure.cycles.iter();
         own.zip(&self.etcd.cycles)
             .zip(&self.redis.cycles)
-            .map(|((own, etcd), redis)| (own, etcd, redis))
-    }
-
-    /// All goals for which this run has figures.
-    fn goals(&self) -> Vec<Goal> {
-        let own = |clients| per_second_of(&self.tenure.cycles, clients);
-        let redis = |clients| per_second_of(&self.redis.cycles, clients);
-        let ratio =
-            |peer: &Figures| Some(own(GOAL_CLIENTS)? / per_second_of(&peer.cycles, GOAL_CLIENTS)?);
-        let own_hand_over = self.tenure.hand_over.latency.p50_us;
-        let share = self.etcd.hand_over.map(|etcd| own_hand_over / etcd.latency.p50_us);
-        let held = self.tenure.held.map(|held| held.bytes_per_lock);
-        let crowd = self.tenure.waiting.map(|waiting| waiting.release.p99_us / 1e3);
-        [
-            ratio(&self.etcd)
-                .map(|times| Goal::at_least("cycles/s of 64 clients, × etcd", times, ETCD_TIMES)),
-            ratio(&self.redis)
-                .map(|times| Goal::at_least("cycles/s of 64 clients, × Redis", times, REDIS_TIMES)),
-            own(1).zip(redis(1)).map(|(own, redis)| {
-                Goal::at_least("cycles/s of 1 client, × Redis", own / redis, ONE_CLIENT_REDIS_TIMES)
-            }),
-            redis(self.program.clients).map(|redis| {
-                let times = self.program.per_second / redis;
-                Goal::at_least(
-                    "cycles/s of 64 tasks on one connection, × Redis",
-                    times,
-                    PROGRAM_REDIS_TIMES,
-                )
-            }),
-            self.tenure.one_client_ratio().map(|times| {
-                Goal::at_most(
-                    "a request of 1 client, × (fdatasync + round trip)",
-                    times,
-                    ONE_CLIENT_TIMES_MAX,
-                )
-            }),
-            share.map(|share| {
-                Goal::at_most("hand-over p50 with 32 waiters, × etcd", share, HAND_OVER_SHARE_MAX)
-            }),
-            held.map(|bytes| {
-                Goal::at_most("bytes per held lock at 100,000 locks", bytes, HELD_BYTES_MAX)
-            }),
-            crowd.map(|ms| {
-                Goal::at_most(
-                    "release p99 while 10,000 wait for another lock, ms",
-                    ms,
-                    CROWD_RELEASE_MS_MAX,
-                )
-            }),
-        ]
-        .into_iter()
-        .flatten()
-        .chain([self.idle_goal()])
-        .collect()
-    }
-
-    fn idle_goal(&self) -> Goal {
-        let subject =
-            format!("processors for {} programs with a session each", grouped(PROGRAMS.into()));
-        Goal::at_most(subject, self.idle_share, IDLE_SHARE_MAX)
+            .map(|((own, etcd), redis)| [own, etcd, redis])
     }
 }
 
-fn per_second_of(cycles: &[Cycles], clients: usize) -> Option<f64> {
-    cycles.iter().find(|run| run.clients == clients).map(|run| run.per_second)
+fn machine(floor: Floor) -> String {
+    let sync = floor.fdatasync_us.map_or(String::new(), |us| format!(", a disk sync {us:.0} µs"));
+    format!("An HTTP round trip takes {:.0} µs{sync}.", floor.round_trip_us)
+}
+
+fn memory(Held { locks, bytes_per_lock }: Held) -> Section {
+    let locks = grouped(locks as f64);
+    let sentence = format!(
+        "With {locks} held locks, the server of [one node](#one-node) grows by {bytes_per_lock:.0} bytes for each."
+    );
+    Section { name: "memory", paragraphs: vec![sentence] }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::page::tests::{HAND_OVER, LATENCY, assert_only_figures_change, cycles};
+    use crate::versus::{COMMAND, Figures};
+    use crate::{Beside, Report, setting};
+
+    #[test]
+    fn a_new_run_changes_only_the_figures_of_the_page() {
+        let runs = [1, 16, 64, 256].map(cycles).to_vec();
+        let tenure = Report {
+            url: String::new(),
+            rounds: 5,
+            floor: Floor {
+                round_trip_us: 1.0,
+                fdatasync_us: Some(1.0),
+                idle_cycles_per_second: 1.0,
+            },
+            cycles: runs.clone(),
+            hand_over: HAND_OVER,
+            beside: Beside { streams: 200, alone: 1.0, per_second: 1.0 },
+            held: Some(Held { locks: 100_000, bytes_per_lock: 1.0 }),
+            waiting: Some(Waiting { waiters: 10_000, release: LATENCY }),
+        };
+        let comparison = Comparison {
+            setting: setting::describe(COMMAND, &[], 5),
+            tenure,
+            program: cycles(64),
+            idle_share: 0.1,
+            etcd: Figures { cycles: runs.clone(), hand_over: Some(HAND_OVER) },
+            redis: Figures { cycles: runs, hand_over: None },
+        };
+        let sections = comparison.sections();
+        assert_eq!(sections.len(), 2);
+        sections.iter().for_each(assert_only_figures_change);
+    }
 }

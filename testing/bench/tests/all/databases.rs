@@ -13,9 +13,9 @@ fn plan(url: &str) -> Plan {
 #[test]
 fn hand_overs_and_session_writes_are_measured_in_memory() {
     let shown = run(&plan("memory:")).unwrap().to_string();
-    assert!(shown.contains("| memory | **Tenure, one engine** | in memory |"), "{shown}");
-    assert!(shown.contains("5 sessions with 4 locks each, kept alive for one ttl: 15 writes"));
-    assert!(shown.contains("writes for all that kept sessions hold | ≤ 0.00 | 0.00 | reached"));
+    assert!(shown.contains("| memory | Tenure | no |"), "{shown}");
+    assert!(shown.contains("5 sessions with 4 locks each need 15 writes"), "{shown}");
+    assert!(shown.contains("and 0 for their locks"), "{shown}");
 }
 
 #[test]
