@@ -65,10 +65,7 @@ impl Service {
         Box::pin(async move {
             let tls = Tls::load(&config)?.map(Arc::new);
             secret::check_for_cluster(&config)?;
-            if let Some(tls) = &tls {
-                tasks::log_warnings(tls);
-            }
-            let is_new = log_settings(&config);
+            let is_new = log_settings(&config, tls.as_deref());
             let listeners = bind_listeners(&config).await?;
             let zmq_listener = config.zmq.as_ref().map(bind_zmq).transpose()?;
             let metrics = Metrics::new();
@@ -217,7 +214,10 @@ impl Drop for Service {
 
 /// Logs the warnings, and whether the data is new, which it returns. A start with a wrong path or in a wrong directory
 /// looks like the first one, so the operator must be able to notice it.
-fn log_settings(config: &Config) -> bool {
+fn log_settings(config: &Config, tls: Option<&Tls>) -> bool {
+    if let Some(tls) = tls {
+        tasks::log_warnings(tls);
+    }
     for warning in secret::warnings(config) {
         tracing::warn!(event = "configuration_warning", warning);
     }
