@@ -32,7 +32,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     held: usize,
     /// Clients that wait for one lock while another is released; 0 skips this
-    #[arg(long, value_name = "N", default_value_t = 10_000)]
+    #[arg(long, value_name = "N", default_value_t = 1_000)]
     waiters: usize,
     /// Process id of the server on this machine, to measure its CPU time and memory
     #[arg(long, value_name = "PID")]
