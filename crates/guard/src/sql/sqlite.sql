@@ -2,6 +2,9 @@
 -- In the transaction that writes, before anything else:  INSERT INTO tenure_guard VALUES ('billing/42', 17);
 -- A stale token is an error. It ends the statement only: the program must roll back.
 
+-- On macOS, commits survive a power failure only with this. Each connection that writes must set it.
+PRAGMA fullfsync = ON;
+
 CREATE TABLE IF NOT EXISTS tenure_marks (
   name  TEXT    PRIMARY KEY NOT NULL,
   token INTEGER NOT NULL CHECK (typeof(token) = 'integer')  -- the highest that was accepted

@@ -1,5 +1,8 @@
 //! Checks whether SQLite's file locks work where a file is stored.
 
+#[cfg(not(unix))]
+compile_error!("the driver for SQLite needs Unix: turn off the feature `sqlite`");
+
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -32,6 +35,9 @@ const REMOTE: [(u64, &str); 21] = [
 ];
 /// FUSE, including virtiofs.
 const FUSE: u64 = 0x6573_5546;
+/// From `sys/mount.h`.
+#[cfg(target_os = "macos")]
+const MNT_LOCAL: u32 = 0x1000;
 /// The list of mounts on Linux.
 const MOUNTS: &str = "/proc/self/mountinfo";
 
@@ -71,6 +77,13 @@ pub(super) fn check_location(path: &Path) -> Result<Option<String>, LocationErro
     };
     let there = if names > 0 { &*file } else { directory };
     let found = rustix::fs::statfs(there).map_err(|error| unseen(there, &error))?;
+    // macOS has no fixed numbers for file systems, but marks the local ones.
+    #[cfg(target_os = "macos")]
+    if found.f_flags & MNT_LOCAL == 0 {
+        let why =
+            "it is not on a local file system, so file locks are unreliable: use a local disk";
+        return Err(LocationError::Unfit(why.into()));
+    }
     // Other systems than Linux have no such list.
     let mounts = std::fs::read(MOUNTS).unwrap_or_default();
     evaluate(FileLocation {
