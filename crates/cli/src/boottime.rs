@@ -1,11 +1,16 @@
-//! `CLOCK_BOOTTIME`: it never goes back, and it includes the time that the machine is suspended.
+//! The time since boot: it never goes back, and it includes the time that the machine is suspended.
 
 use std::time::Duration;
 
-use rustix::time::{ClockId, Timespec, clock_gettime};
+use rustix::time::{ClockId, clock_gettime};
 
-/// A point on `CLOCK_BOOTTIME`, in nanoseconds. All processes of a machine share this clock, so a value can be passed
-/// on.
+#[cfg(target_os = "linux")]
+const CLOCK: ClockId = ClockId::Boottime;
+// On macOS this clock counts sleep, unlike that of `Instant`.
+#[cfg(not(target_os = "linux"))]
+const CLOCK: ClockId = ClockId::Monotonic;
+
+/// A point in time, in nanoseconds. All processes of a machine share this clock, so a value can be passed on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Boottime(u64);
 
@@ -15,7 +20,7 @@ impl Boottime {
 
     /// The current time.
     pub(crate) fn now() -> Self {
-        let now = clock_gettime(ClockId::Boottime);
+        let now = clock_gettime(CLOCK);
         let seconds = u64::try_from(now.tv_sec).expect("the time since boot is not negative");
         let nanos = u64::try_from(now.tv_nsec).expect("nanoseconds are not negative");
         Boottime(seconds * 1_000_000_000 + nanos)
@@ -41,14 +46,9 @@ impl Boottime {
         Boottime(self.0.saturating_sub(nanos_of(span)))
     }
 
-    /// For a timer. A time beyond its range is as good as never.
-    pub(crate) fn as_timespec(self) -> Timespec {
-        let seconds = self.0 / 1_000_000_000;
-        let nanos = self.0 % 1_000_000_000;
-        Timespec {
-            tv_sec: seconds.try_into().unwrap_or(i64::MAX),
-            tv_nsec: nanos.try_into().unwrap_or(999_999_999),
-        }
+    /// How long after `earlier` this is; zero if it is not after it.
+    pub(crate) fn since(self, earlier: Boottime) -> Duration {
+        Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 }
 
@@ -64,11 +64,6 @@ mod tests {
     fn arithmetic_saturates() {
         assert_eq!(Boottime::from_nanos(5).minus(Duration::from_secs(1)), Boottime::from_nanos(0));
         assert_eq!(Boottime::NEVER.plus(Duration::from_secs(1)), Boottime::NEVER);
-    }
-
-    #[test]
-    fn boottime_converts_to_a_timespec() {
-        let spec = Boottime::from_nanos(3_000_000_007).as_timespec();
-        assert_eq!((spec.tv_sec, spec.tv_nsec), (3, 7));
+        assert_eq!(Boottime::from_nanos(5).since(Boottime::NEVER), Duration::ZERO);
     }
 }

@@ -6,48 +6,48 @@
 //! ```text
 //! tenure lock …        the wrapper: holds the lock, sends each new deadline to the sentinel over a socket
 //!   tenure __sentinel  its own process group, so that Ctrl-C and Ctrl-Z do not reach it
-//!     CMD …            the leader of a third group; first a moment of `tenure __run`, which has the kernel kill
-//!                      it when the sentinel dies, enters the foreground if it may, and becomes CMD
+//!     CMD …            the leader of a third group; first a moment of `tenure __run`, which on Linux has the
+//!                      kernel kill it when the sentinel dies, enters the foreground if it may, and becomes CMD
 //! ```
 //!
-//! The leader of the command's group is reaped last, so that its process id is not reused while signals are sent to
-//! the group.
+//! The end of the socket shows the sentinel that the wrapper has died. What differs between Linux and other systems is
+//! behind [`Platform`].
 
+#[cfg(target_os = "linux")]
 mod descendants;
 mod exec_error;
 mod group;
 mod handle;
 mod kill_schedule;
+#[cfg(target_os = "linux")]
+mod linux;
 mod options;
+mod platform;
+mod portable;
 mod protocol;
 mod runner;
 
-pub(crate) use descendants::{end as end_descendants, reap_orphans};
 pub(crate) use exec_error::explain_spawn_error;
-pub(crate) use group::{FORWARDED_SIGNALS, end_group, group_is_gone};
+pub(crate) use group::{FORWARDED_SIGNALS, end_group};
 pub(crate) use handle::{Launch, NAME as SENTINEL, Sentinel};
 pub(crate) use kill_schedule::Deadline;
 pub(crate) use options::SentinelOptions;
+pub(crate) use platform::platform;
 pub(crate) use protocol::{FromSentinel, ToSentinel};
 pub(crate) use runner::{NAME as RUN, run};
 
-use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use nix::sys::signalfd::{SfdFlags, SignalFd};
-use rustix::event::{PollFd, PollFlags, poll};
-use rustix::net::{RecvFlags, SendFlags, recv, send};
 use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
-use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
-    timerfd_settime,
-};
 
 use crate::boottime::Boottime;
-use group::{ExitStatus, TERMINATING_SIGNALS, peek_exit, reap, signal_set, take_stop};
+use group::{ExitStatus, ProcessChange, TERMINATING_SIGNALS, signal_set};
 use kill_schedule::{KillSchedule, KillStep};
+use platform::{Events, Platform};
 
 /// How often the rest of a process group is checked once its leader is dead.
 const GROUP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -71,13 +71,14 @@ pub(crate) fn watch(arguments: impl Iterator<Item = std::ffi::OsString>) -> Exit
 
 /// State of the sentinel's loop.
 struct SentinelLoop {
-    socket: OwnedFd,
+    platform: &'static dyn Platform,
+    /// Does not block.
+    socket: UnixStream,
     /// Whether the wrapper still has its end of the socket open.
     wrapper_lives: bool,
     /// The beginning of an incomplete line.
     partial_line: Vec<u8>,
-    signals: SignalFd,
-    timer: OwnedFd,
+    events: Box<dyn Events>,
     command: Pid,
     /// Set when the process of the command has ended.
     ended: Option<ExitStatus>,
@@ -91,28 +92,22 @@ struct SentinelLoop {
 
 impl SentinelLoop {
     fn start(options: &SentinelOptions) -> io::Result<Self> {
-        let blocked = signal_set();
-        // All signals but SIGKILL and SIGSTOP are read from a file descriptor, so that none ends the sentinel by
-        // accident.
-        blocked.thread_block()?;
-        let signals =
-            SignalFd::with_flags(&blocked, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
-        let timer = timerfd_create(
-            TimerfdClockId::Boottime,
-            TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC,
-        )?;
-        let socket = io::stdin().as_fd().try_clone_to_owned()?;
+        let platform = platform();
+        signal_set().thread_block()?;
+        let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
         let input = handle::receive_input(&socket)?;
+        socket.set_nonblocking(true)?;
         if options.may_kill {
-            descendants::adopt_orphans();
+            platform.adopt_orphans();
         }
         let command = runner::start(options, input)?;
+        let events = platform.events().inspect_err(|_| end_group(command))?;
         let watch = SentinelLoop {
+            platform,
             socket,
             wrapper_lives: true,
             partial_line: Vec::new(),
-            signals,
-            timer,
+            events,
             command,
             ended: None,
             got_terminating_signal: false,
@@ -129,7 +124,7 @@ impl SentinelLoop {
             self.run_due_steps();
             self.check_command()?;
             if let Some(status) = self.ended.filter(|_| self.is_over()) {
-                reap(self.command);
+                self.platform.reap(self.command);
                 self.send_final(status.into());
                 return Ok(());
             }
@@ -149,7 +144,7 @@ impl SentinelLoop {
                     self.signal_group(Signal::CONT);
                     // Jobs of a shell have groups of their own, and do not end with the shell.
                     for signal in [Signal::TERM, Signal::CONT] {
-                        descendants::signal_outside(self.command, getpid(), signal);
+                        self.platform.signal_outside(self.command, getpid(), signal);
                     }
                 }
                 KillStep::Kill => {
@@ -159,7 +154,7 @@ impl SentinelLoop {
             }
         }
         if self.schedule.is_killed() {
-            descendants::end(getpid());
+            self.platform.end_descendants(getpid());
         }
     }
 
@@ -167,10 +162,15 @@ impl SentinelLoop {
         if self.ended.is_some() {
             return Ok(());
         }
-        while let Some(signal) = take_stop(self.command)? {
-            self.send_message(FromSentinel::Stopped(signal));
-        }
-        self.ended = peek_exit(self.command)?;
+        self.ended = loop {
+            match self.platform.next_change(self.command)? {
+                Some(ProcessChange::Stopped(signal)) => {
+                    self.send_message(FromSentinel::Stopped(signal))
+                }
+                Some(ProcessChange::Ended(status)) => break Some(status),
+                None => break None,
+            }
+        };
         let by_itself =
             matches!(self.ended, Some(ExitStatus::Exited(_))) && !self.got_terminating_signal;
         if self.ended.is_some() && !by_itself && self.may_kill {
@@ -184,13 +184,17 @@ impl SentinelLoop {
     /// as in a shell; after a forced end none may.
     fn is_over(&self) -> bool {
         if !self.schedule.is_ending()
-            || (group_is_gone(self.command) && descendants::are_gone(getpid()))
+            || (self.platform.is_group_gone(self.command)
+                && !self.platform.has_descendants(getpid()))
         {
             return true;
         }
         // Without a wrapper no lock is released, so there is no hurry.
         let in_vain = self.wrapper_lives && self.schedule.has_given_up(Boottime::now());
-        if in_vain {
+        if in_vain
+            && (self.platform.has_survivors(self.command)
+                || self.platform.has_descendants(getpid()))
+        {
             self.send_message(FromSentinel::Left);
         }
         in_vain
@@ -198,32 +202,18 @@ impl SentinelLoop {
 
     /// Waits for an event or the next step.
     fn sleep(&self) -> io::Result<()> {
-        let at = self.schedule.wake_at();
-        let never = at == Boottime::NEVER;
-        let none = Timespec { tv_sec: 0, tv_nsec: 0 };
-        let value = if never { none } else { at.as_timespec() };
-        let setting = Itimerspec { it_interval: none, it_value: value };
-        timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &setting)?;
-        let interval = Timespec { tv_sec: 0, tv_nsec: GROUP_CHECK_INTERVAL.subsec_nanos().into() };
-        let mut watched = vec![
-            PollFd::new(&self.signals, PollFlags::IN),
-            PollFd::new(&self.timer, PollFlags::IN),
-        ];
-        if self.wrapper_lives {
-            watched.push(PollFd::new(&self.socket, PollFlags::IN));
+        let mut until = self.schedule.wake_at();
+        if self.ended.is_some() {
+            until = until.min(Boottime::now().plus(GROUP_CHECK_INTERVAL));
         }
-        match poll(&mut watched, self.ended.is_some().then_some(&interval)) {
-            Ok(_) | Err(rustix::io::Errno::INTR) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        self.events.wait(self.wrapper_lives.then(|| self.socket.as_fd()), until)
     }
 
     /// Forwards signals to the sentinel, which are meant for the command.
     fn forward_signals(&mut self) {
-        while let Ok(Some(info)) = self.signals.read_signal() {
-            let number = i32::try_from(info.ssi_signo).unwrap_or(0);
+        while let Some(number) = self.events.take_signal() {
             if number == Signal::CHILD.as_raw() {
-                descendants::reap_orphans(Some(self.command));
+                self.platform.reap_orphans(Some(self.command));
             }
             if let Some(signal) = Signal::from_named_raw(number).filter(|s| *s != Signal::CHILD) {
                 self.forward(signal);
@@ -234,11 +224,11 @@ impl SentinelLoop {
     fn receive(&mut self) {
         let mut bytes = [0; 1024];
         while self.wrapper_lives {
-            match recv(&self.socket, &mut bytes[..], RecvFlags::DONTWAIT) {
-                Ok((_, 0)) => self.handle_lost_wrapper(),
-                Ok((_, length)) => self.handle_bytes(&bytes[..length]),
-                Err(rustix::io::Errno::INTR) => {}
-                Err(rustix::io::Errno::AGAIN) => return,
+            match self.socket.read(&mut bytes) {
+                Ok(0) => self.handle_lost_wrapper(),
+                Ok(length) => self.handle_bytes(&bytes[..length]),
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(_) => self.handle_lost_wrapper(),
             }
         }
@@ -286,8 +276,11 @@ impl SentinelLoop {
     /// its workers.
     fn forward(&mut self, signal: Signal) {
         self.note_terminating_signal(signal);
-        // Fails only if the command is gone. Its id cannot be reused before it is reaped.
-        let _ = kill_process(self.command, signal);
+        // After its end the id may belong to another process.
+        if self.ended.is_none() {
+            // Fails only if the command runs as another user.
+            let _ = kill_process(self.command, signal);
+        }
     }
 
     fn note_terminating_signal(&mut self, signal: Signal) {
@@ -295,7 +288,7 @@ impl SentinelLoop {
     }
 
     fn signal_group(&self, signal: Signal) {
-        // Fails only if the group is gone. Its id cannot be reused before the leader is reaped.
+        // Fails only if the group is gone. Its id cannot be reused while it has a member, dead or alive.
         let _ = kill_process_group(self.command, signal);
     }
 
@@ -308,15 +301,12 @@ impl SentinelLoop {
 
     /// Sends a message, or drops it if the wrapper does not read: it must not block the sentinel.
     fn send_message(&self, what: FromSentinel) {
-        let _ = send(
-            &self.socket,
-            format!("{what}\n").as_bytes(),
-            SendFlags::DONTWAIT | SendFlags::NOSIGNAL,
-        );
+        let _ = (&self.socket).write_all(format!("{what}\n").as_bytes());
     }
 
     /// Sends the last message, which may block. It fails only if the wrapper is gone.
     fn send_final(&self, what: FromSentinel) {
-        let _ = send(&self.socket, format!("{what}\n").as_bytes(), SendFlags::NOSIGNAL);
+        let _ = self.socket.set_nonblocking(false);
+        self.send_message(what);
     }
 }

@@ -16,8 +16,8 @@ use crate::boottime::Boottime;
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Output};
 use crate::sentinel::{
-    Deadline, FromSentinel, Launch, Sentinel, SentinelOptions, ToSentinel, end_descendants,
-    end_group, explain_spawn_error, group_is_gone,
+    Deadline, FromSentinel, Launch, Sentinel, SentinelOptions, ToSentinel, end_group,
+    explain_spawn_error, platform,
 };
 use crate::{grant_variables, messages};
 use foreground::Foreground;
@@ -51,6 +51,12 @@ pub(crate) struct SupervisedCommand {
     pub(crate) at_most: Option<Duration>,
 }
 
+impl SupervisedCommand {
+    fn may_kill(&self) -> bool {
+        self.kill || self.at_most.is_some()
+    }
+}
+
 /// Default grace period for this session TTL.
 pub(crate) fn default_grace(ttl: Duration) -> Duration {
     (ttl / 4).min(Duration::from_secs(5))
@@ -73,7 +79,7 @@ pub(crate) async fn run(
     let options = SentinelOptions {
         deadline,
         grace: task.grace,
-        may_kill: task.kill || task.at_most.is_some(),
+        may_kill: task.may_kill(),
         foreground: foreground.starts_in_front(),
         command: task.command.clone(),
     };
@@ -296,14 +302,15 @@ impl Supervisor<'_> {
         self.delays >= SENTINEL_DELAYS_MAX
     }
 
-    /// If the sentinel is dead, the kernel has killed the command; this ends the rest of the group. (Its id could
-    /// belong to another group only if it was reused within these microseconds.)
+    /// Ends the group of a command whose sentinel is dead or frozen. Linux has killed its leader with the sentinel. (The
+    /// id could belong to another group only if it was reused within these microseconds.)
     fn handle_lost_sentinel(&mut self) -> CommandEnd {
-        if let Some(group) = self.sentinel.group().filter(|_| self.task.kill) {
+        let may_kill = self.task.may_kill();
+        if let Some(group) = self.sentinel.group().filter(|_| may_kill) {
             end_group(group);
             // A frozen sentinel is still the parent of processes that left the group.
             if let Some(sentinel) = self.sentinel.pid() {
-                end_descendants(sentinel);
+                platform().end_descendants(sentinel);
             }
         }
         CommandEnd::SentinelKilled
@@ -374,10 +381,13 @@ fn exit_status(ended: CommandEnd) -> Result<u8, Failure> {
 async fn describe_stop(group: Option<Pid>) -> &'static str {
     let Some(group) = group else { return "command not started" };
     for _ in 0..EXIT_CHECKS_MAX {
-        if group_is_gone(group) {
+        if platform().is_group_gone(group) {
             return "command stopped";
         }
         tokio::time::sleep(CHECK_INTERVAL_MIN).await;
+    }
+    if !platform().has_survivors(group) {
+        return "command stopped";
     }
     "THE COMMAND COULD NOT BE STOPPED (does it run as another user?)"
 }

@@ -30,7 +30,7 @@ pub(super) fn adopt_orphans() {
 }
 
 /// Reaps dead adopted processes, but not `kept`, for which the caller waits.
-pub(crate) fn reap_orphans(kept: Option<Pid>) {
+pub(super) fn reap_orphans(kept: Option<Pid>) {
     let own = getpid().as_raw_nonzero().get();
     for (id, stat) in processes() {
         if let Some(pid) = Pid::from_raw(id)
@@ -60,7 +60,7 @@ pub(super) fn signal_outside(group: Pid, ancestor: Pid, signal: Signal) {
 }
 
 /// Kills all descendants of `ancestor`, including those that they start meanwhile.
-pub(crate) fn end(ancestor: Pid) {
+pub(super) fn end(ancestor: Pid) {
     let mut empty = 0;
     for _ in 0..SCANS_MAX {
         let all = processes();

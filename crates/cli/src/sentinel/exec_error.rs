@@ -6,12 +6,12 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
-use super::runner::OWN_EXECUTABLE;
-
 /// Bytes read of a file. The kernel reads no more of the first line of a script.
 const HEAD_BYTES: u64 = 256;
 /// The beginning of a compiled program.
 const ELF: &[u8] = b"\x7fELF";
+/// The `sed` of macOS needs an argument for `-i`.
+const SED_IN_PLACE: &str = if cfg!(target_os = "linux") { "sed -i" } else { "sed -i ''" };
 
 /// Why the program could not be executed.
 pub(super) fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
@@ -26,7 +26,8 @@ pub(super) fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
 
 /// Why no process of our own could be started.
 pub(crate) fn explain_spawn_error(error: &io::Error) -> String {
-    if error.kind() == ErrorKind::NotFound && !Path::new(OWN_EXECUTABLE).exists() {
+    let lacks_proc = cfg!(target_os = "linux") && !Path::new("/proc/self/exe").exists();
+    if error.kind() == ErrorKind::NotFound && lacks_proc {
         return "cannot run commands without /proc, which is not mounted (mount -t proc proc /proc)".to_owned();
     }
     format!("cannot start a process: {error}")
@@ -60,7 +61,7 @@ fn missing_beside(head: &[u8]) -> Option<String> {
     let shown = interpreter.escape_debug();
     Some(if interpreter.ends_with('\r') {
         format!(
-            "its interpreter is `{shown}`: the file has Windows line endings (remove them: sed -i 's/\\r$//')"
+            "its interpreter is `{shown}`: the file has Windows line endings (remove them: {SED_IN_PLACE} 's/\\r$//')"
         )
     } else {
         format!("its interpreter `{shown}` does not exist")

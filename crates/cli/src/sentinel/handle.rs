@@ -8,6 +8,7 @@ use std::os::unix::net::UnixStream as BlockingStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
+use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
@@ -18,8 +19,8 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::options::SentinelOptions;
+use super::platform;
 use super::protocol::{FromSentinel, ToSentinel};
-use super::runner::OWN_EXECUTABLE;
 
 /// Name of the internal command.
 pub(crate) const NAME: &str = "__sentinel";
@@ -47,7 +48,7 @@ impl Sentinel {
     /// Starts the sentinel, which starts the command with our standard input, output and error.
     pub(crate) fn start(launch: Launch) -> io::Result<Self> {
         let (ours, theirs) = BlockingStream::pair()?;
-        let process = Command::new(OWN_EXECUTABLE)
+        let process = Command::new(platform().own_executable()?)
             .arg0("tenure")
             .arg(NAME)
             .args(launch.options.write())
@@ -105,19 +106,21 @@ fn send_input(socket: &BlockingStream) -> io::Result<()> {
     let mut beside = SendAncillaryBuffer::new(&mut space);
     let fits = beside.push(SendAncillaryMessage::ScmRights(&descriptors));
     assert!(fits, "one descriptor needs less than {ANCILLARY_BYTES} bytes");
-    sendmsg(socket, &[IoSlice::new(b"i")], &mut beside, SendFlags::NOSIGNAL)?;
+    sendmsg(socket, &[IoSlice::new(b"i")], &mut beside, SendFlags::empty())?;
     Ok(())
 }
 
 /// Receives what `send_input` sends.
-pub(super) fn receive_input(socket: &OwnedFd) -> io::Result<OwnedFd> {
+pub(super) fn receive_input(socket: &BlockingStream) -> io::Result<OwnedFd> {
     let mut byte = [0];
     let mut space = [MaybeUninit::uninit(); ANCILLARY_BYTES];
     let mut beside = RecvAncillaryBuffer::new(&mut space);
-    recvmsg(socket, &mut [IoSliceMut::new(&mut byte)], &mut beside, RecvFlags::CMSG_CLOEXEC)?;
+    recvmsg(socket, &mut [IoSliceMut::new(&mut byte)], &mut beside, RecvFlags::empty())?;
     let received = beside.drain().find_map(|message| match message {
         RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
         _ => None,
     });
-    received.ok_or_else(|| io::Error::other("the wrapper is gone"))
+    let input = received.ok_or_else(|| io::Error::other("the wrapper is gone"))?;
+    fcntl_setfd(&input, FdFlags::CLOEXEC)?;
+    Ok(input)
 }

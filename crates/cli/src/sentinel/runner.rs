@@ -7,22 +7,20 @@ use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode, Stdio};
 
-use rustix::process::{Pid, Signal, getpgrp, getpid, getppid, set_parent_process_death_signal};
+use rustix::process::{Pid, getpgrp, getpid, getppid};
 use rustix::termios::tcsetpgrp;
 
-use super::exec_error;
 use super::group::signal_set;
 use super::options::SentinelOptions;
+use super::{exec_error, platform};
 
 /// The name of the inner command.
 pub(crate) const NAME: &str = "__run";
-/// This very program, also when the file it came from was replaced meanwhile.
-pub(super) const OWN_EXECUTABLE: &str = "/proc/self/exe";
 
 /// Starts the command as the leader of a group of its own.
 pub(super) fn start(options: &SentinelOptions, input: OwnedFd) -> io::Result<Pid> {
     let parent = getpid().as_raw_nonzero().to_string();
-    let mut process = Command::new(OWN_EXECUTABLE);
+    let mut process = Command::new(platform().own_executable()?);
     process
         .arg0("tenure")
         .args([NAME, &parent])
@@ -47,7 +45,7 @@ pub(crate) fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     };
     if may_kill {
         // Without this a killed sentinel would leave the command running unwatched.
-        let requested = set_parent_process_death_signal(Some(Signal::KILL));
+        let requested = platform().end_with_parent();
         let orphaned = getppid().map(|pid| pid.as_raw_nonzero().get()) != parent;
         if requested.is_err() || orphaned {
             return ExitCode::from(69);

@@ -3,6 +3,7 @@
 use rustix::process::{Pid, Signal, getpgrp, getsid, kill_current_process_group};
 
 use super::signals::stop_this_process;
+use crate::sentinel::platform;
 use crate::terminal::Terminal;
 
 /// The terminal, and whether the command was in its foreground.
@@ -54,9 +55,10 @@ impl Foreground {
             terminal.take_back(group);
             // Ctrl-Z has stopped only the group of the command, and the rest of this job must stop as well. Fails only
             // for processes of other users, which are not part of it.
-            let _ = kill_current_process_group(Signal::TSTP);
+            platform().stop_by(&|| _ = kill_current_process_group(Signal::TSTP));
+        } else {
+            stop_this_process();
         }
-        stop_this_process();
     }
 
     /// The job continues: puts the command in the foreground again, if it was there and the job is there now.

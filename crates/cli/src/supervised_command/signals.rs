@@ -2,21 +2,15 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::os::fd::AsFd;
 
-use nix::sys::signal::{SigSet, Signal as Named};
-use nix::sys::signalfd::{SfdFlags, SignalFd};
 use rustix::process::{Pid, Signal, getpid, kill_process};
-use tokio::net::unix::pipe::Receiver;
 use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::sync::mpsc;
 
-use crate::sentinel::{FORWARDED_SIGNALS, reap_orphans};
+use crate::sentinel::{FORWARDED_SIGNALS, platform};
 
 /// Most signals that wait to be handled. More of them would add nothing new.
 const PENDING_MAX: usize = 16;
-/// Size of the kernel's `signalfd_siginfo`.
-const SIGNAL_INFO_BYTES: usize = 128;
 
 /// Signals to this process, one after the other.
 ///
@@ -37,15 +31,10 @@ impl Signals {
     pub(crate) fn listen() -> io::Result<Self> {
         let (to, forwarded) = mpsc::channel(PENDING_MAX);
         let ignored = ignored_at_start();
-        for forwarded in FORWARDED_SIGNALS {
-            if ignored & (1 << (forwarded.as_raw() - 1)) != 0 {
-                continue;
-            }
+        let mut wanted = FORWARDED_SIGNALS.to_vec();
+        wanted.retain(|signal| ignored & (1 << (signal.as_raw() - 1)) == 0);
+        for forwarded in platform().listen(wanted, to.clone())? {
             let to = to.clone();
-            if forwarded == Signal::TSTP {
-                listen_for_stops(to)?;
-                continue;
-            }
             let mut stream = signal(SignalKind::from_raw(forwarded.as_raw()))?;
             tokio::spawn(async move {
                 while stream.recv().await.is_some() {
@@ -68,7 +57,7 @@ impl Signals {
             tokio::select! {
                 // No branch for `None`, when all are ignored: none will ever come.
                 Some(signal) = self.forwarded.recv() => return signal,
-                Some(()) = self.ended.recv() => reap_orphans(self.excluded),
+                Some(()) = self.ended.recv() => platform().reap_orphans(self.excluded),
                 else => return std::future::pending().await,
             }
         }
@@ -90,49 +79,20 @@ impl Signals {
 pub(crate) async fn reap_adopted() -> Infallible {
     if let Ok(mut ended) = signal(SignalKind::child()) {
         while ended.recv().await.is_some() {
-            reap_orphans(None);
+            platform().reap_orphans(None);
         }
     }
     std::future::pending().await
 }
 
-/// Reads SIGTSTP from a file descriptor. With a handler for it this process could only stop itself by SIGSTOP, and a
-/// `tenure lock` around this one would not know that the user has stopped the job.
-fn listen_for_stops(to: mpsc::Sender<Signal>) -> io::Result<()> {
-    let stop = terminal_stop();
-    stop.thread_block()?;
-    let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
-    let stops = SignalFd::with_flags(&stop, flags)?.as_fd().try_clone_to_owned()?;
-    // It is read like a pipe, for which the runtime has a safe interface.
-    let stops = Receiver::from_owned_fd_unchecked(stops)?;
-    tokio::spawn(async move {
-        while stops.readable().await.is_ok() {
-            match stops.try_read(&mut [0; SIGNAL_INFO_BYTES]) {
-                Ok(_) => {
-                    let _ = to.try_send(Signal::TSTP);
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(_) => return,
-            }
-        }
-    });
-    Ok(())
-}
-
 /// Stops this process as Ctrl-Z does, until it gets SIGCONT.
 pub(super) fn stop_this_process() {
     // A process may always signal itself.
-    let _ = kill_process(getpid(), Signal::TSTP);
-    // `listen_for_stops` has blocked the signal, so it takes effect here. Both calls fail only for an invalid set.
-    let stop = terminal_stop();
-    let _ = stop.thread_unblock().and_then(|()| stop.thread_block());
+    platform().stop_by(&|| _ = kill_process(getpid(), Signal::TSTP));
 }
 
-fn terminal_stop() -> SigSet {
-    SigSet::from_iter([Named::SIGTSTP])
-}
-
-/// A bit for each ignored signal, the lowest for signal 1; 0 without /proc.
+/// A bit for each ignored signal, the lowest for signal 1; 0 without /proc. macOS needs no such list: unlike Linux, it
+/// discards an ignored signal even if it is blocked.
 fn ignored_at_start() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     ignored_in(&status)

@@ -55,7 +55,7 @@ fn timed_out_wait_exits_with_the_conflict_code() {
 }
 
 #[test]
-fn interrupted_waiter_leaves_the_queue() {
+pub(crate) fn interrupted_waiter_leaves_the_queue() {
     let server = Server::start();
     let _holder = hold(&server, &[]);
     let waiter = Process::start(&mut server.tenure(["lock", "deploy", "--", "true"]));
@@ -230,7 +230,7 @@ fn once_is_skipped_while_running_and_due_after_the_period() {
 }
 
 #[test]
-fn once_stops_the_command_after_at_most() {
+pub(crate) fn once_stops_the_command_after_at_most() {
     let server = Server::start();
     let begun = Instant::now();
     let task = ["once", "t", "--every", "1h", "--at-most", "0.3", "--", "sleep", "60"];
@@ -241,7 +241,7 @@ fn once_stops_the_command_after_at_most() {
 }
 
 #[test]
-fn one_candidate_leads_and_followers_see_its_value() {
+pub(crate) fn one_candidate_leads_and_followers_see_its_value() {
     let server = Server::start();
     let mut follower = Process::start(&mut server.tenure(["elect", "-l", "boss"]));
     let campaign = |value: &str| {
@@ -261,7 +261,7 @@ fn one_candidate_leads_and_followers_see_its_value() {
 }
 
 #[test]
-fn recall_sends_the_configured_signal() {
+pub(crate) fn recall_sends_the_configured_signal() {
     let server = Server::start();
     let script = "trap 'echo asked; exit 5' USR1; echo ready; while :; do sleep 0.02; done";
     let holder = ["lock", "deploy", "--on-recall", "USR1", "--", "sh", "-c", script];
@@ -276,7 +276,7 @@ fn recall_sends_the_configured_signal() {
 }
 
 #[test]
-fn standard_input_reaches_the_command_unchanged() {
+pub(crate) fn standard_input_reaches_the_command_unchanged() {
     let server = Server::start();
     let text = "one\ntwo words\n\u{1F512} three".repeat(2_000);
     let done = run_with_input(&mut server.tenure(["lock", "x", "--", "cat"]), &text);

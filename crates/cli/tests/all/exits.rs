@@ -5,7 +5,7 @@ use rustix::process::Signal;
 use crate::server::{Process, Server, TENURE, run, run_with_input};
 
 #[test]
-fn exit_status_is_that_of_the_command() {
+pub(crate) fn exit_status_is_that_of_the_command() {
     let server = Server::start();
     for (script, code) in [
         ("exit 0", 0),
@@ -41,7 +41,7 @@ fn c_flag_runs_a_shell_line() {
 }
 
 #[test]
-fn command_that_cannot_be_executed_exits_with_126_or_127() {
+pub(crate) fn command_that_cannot_be_executed_exits_with_126_or_127() {
     let server = Server::start();
     let absent = run(&mut server.tenure(["lock", "x", "--", "/no/such/program"]));
     assert_eq!(absent.code, 127);
@@ -75,7 +75,7 @@ fn wrong_usage_exits_with_64_and_a_hint() {
         (&["lock", "x", "--on-recall", "NOISE", "--", "true"], "not a signal"),
         (
             &["serve", "--listen", "127.0.0.1:0", "--data", "new", "--api-key-file", "missing"],
-            "cannot read missing",
+            "/missing: No such file",
         ),
     ] {
         let done = run(&mut server.tenure(line));
@@ -147,7 +147,7 @@ fn wrong_key_exits_with_77() {
 }
 
 #[test]
-fn signals_are_forwarded_to_the_command() {
+pub(crate) fn signals_are_forwarded_to_the_command() {
     let server = Server::start();
     let script = "trap 'echo got-1' USR1; trap 'echo got-2' USR2; trap 'echo hup' HUP; trap 'exit 9' INT; \
                   echo ready; while :; do sleep 0.02; done";
@@ -164,7 +164,7 @@ fn signals_are_forwarded_to_the_command() {
 }
 
 #[test]
-fn signals_are_not_sent_to_child_processes() {
+pub(crate) fn signals_are_not_sent_to_child_processes() {
     let server = Server::start();
     // The worker has the default action of both signals, which is to end.
     let script = "(until [ -e stop ]; do sleep 0.02; done; echo worked to the end) & \
@@ -180,7 +180,7 @@ fn signals_are_not_sent_to_child_processes() {
 }
 
 #[test]
-fn terminated_command_exits_with_143_and_releases_the_lock() {
+pub(crate) fn terminated_command_exits_with_143_and_releases_the_lock() {
     let server = Server::start();
     let mut process =
         Process::start(&mut server.tenure(["lock", "x", "--", "sh", "-c", "echo ready; sleep 60"]));

@@ -1,5 +1,6 @@
 //! A server for a test, and processes that are awaited with a time limit.
 
+use std::cell::Cell;
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
@@ -21,6 +22,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The data directory of a server.
 const DATA: [&str; 2] = ["--data", "data"];
+
+thread_local! {
+    /// `TENURE_SUPERVISOR` for the programs that this thread starts.
+    pub(crate) static SUPERVISOR: Cell<Option<&'static str>> = const { Cell::new(None) };
+}
 
 /// A server in a directory of its own.
 pub(crate) struct Server {
@@ -257,6 +263,7 @@ pub(crate) fn clean(program: &str, home: &Path) -> Command {
             command.env_remove(name);
         }
     }
+    command.envs(SUPERVISOR.get().map(|name| ("TENURE_SUPERVISOR", name)));
     command.env("HOME", home).env("XDG_CONFIG_HOME", home).env("USER", "ann").current_dir(home);
     command
 }

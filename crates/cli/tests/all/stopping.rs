@@ -49,7 +49,7 @@ fn assert_fenced(server: &Server) {
 }
 
 #[test]
-fn command_ends_when_its_wrapper_is_killed() {
+pub(crate) fn command_ends_when_its_wrapper_is_killed() {
     let server = Server::start();
     let (wrapper, command) = holder(&server, &["--ttl", "2s"], PATIENT);
     let group = command;
@@ -59,7 +59,7 @@ fn command_ends_when_its_wrapper_is_killed() {
 }
 
 #[test]
-fn stopped_command_gets_sigterm_when_its_wrapper_is_killed() {
+pub(crate) fn stopped_command_gets_sigterm_when_its_wrapper_is_killed() {
     let server = Server::start();
     let script =
         "trap 'echo yes > told; exit' TERM; echo $$; kill -STOP $$; while :; do sleep 0.01; done";
@@ -73,7 +73,7 @@ fn stopped_command_gets_sigterm_when_its_wrapper_is_killed() {
 }
 
 #[test]
-fn no_kill_keeps_the_command_when_its_wrapper_is_killed() {
+pub(crate) fn no_kill_keeps_the_command_when_its_wrapper_is_killed() {
     let server = Server::start();
     let (wrapper, command) =
         holder(&server, &["--ttl", "1s", "--no-kill"], "echo $$; exec sleep 1000");
@@ -86,7 +86,7 @@ fn no_kill_keeps_the_command_when_its_wrapper_is_killed() {
 }
 
 #[test]
-fn command_of_a_killed_wrapper_ends_before_the_next_grant() {
+pub(crate) fn command_of_a_killed_wrapper_ends_before_the_next_grant() {
     let server = Server::start();
     let (wrapper, command) = holder(&server, &["--ttl", "1s"], STUBBORN);
     wrapper.signal(Signal::KILL);
@@ -96,7 +96,7 @@ fn command_of_a_killed_wrapper_ends_before_the_next_grant() {
 }
 
 #[test]
-fn command_of_a_frozen_wrapper_ends_before_the_next_grant() {
+pub(crate) fn command_of_a_frozen_wrapper_ends_before_the_next_grant() {
     let server = Server::start();
     let (wrapper, command) = holder(&server, &["--ttl", "1s"], STUBBORN);
     wrapper.signal(Signal::STOP);
@@ -133,7 +133,7 @@ fn background_jobs_end_when_the_sentinel_is_frozen() {
 }
 
 #[test]
-fn command_ends_when_its_sentinel_is_killed() {
+pub(crate) fn command_ends_when_its_sentinel_is_killed() {
     let server = Server::start();
     let (wrapper, command) = holder(&server, &[], PATIENT);
     let sentinel = children(wrapper.id())[0];
@@ -160,7 +160,7 @@ fn command_ends_when_its_sentinel_is_killed_and_the_wrapper_frozen() {
 }
 
 #[test]
-fn command_of_a_lost_lock_ends_when_the_sentinel_is_frozen() {
+pub(crate) fn command_of_a_lost_lock_ends_when_the_sentinel_is_frozen() {
     let server = Server::start();
     let (wrapper, command) = holder(&server, &["--ttl", "1s"], PATIENT);
     kill(children(wrapper.id())[0], Signal::STOP);
@@ -171,7 +171,7 @@ fn command_of_a_lost_lock_ends_when_the_sentinel_is_frozen() {
 }
 
 #[test]
-fn command_is_stopped_in_time_when_the_server_dies() {
+pub(crate) fn command_is_stopped_in_time_when_the_server_dies() {
     let server = Server::start();
     let begun = Instant::now();
     let (wrapper, command) = holder(&server, &["--ttl", "2s"], PATIENT);
@@ -213,7 +213,7 @@ fn command_may_run_longer_than_the_ttl() {
 }
 
 #[test]
-fn command_gets_the_grace_period_before_sigkill() {
+pub(crate) fn command_gets_the_grace_period_before_sigkill() {
     let server = Server::start();
     let script = "trap 'echo tidied; exit 0' TERM; echo $$; while :; do sleep 0.02; done";
     let (mut wrapper, _) = holder(&server, &["--ttl", "2s", "--grace", "1s"], script);
@@ -223,7 +223,7 @@ fn command_gets_the_grace_period_before_sigkill() {
 }
 
 #[test]
-fn broken_lock_stops_the_command_and_names_the_operator() {
+pub(crate) fn broken_lock_stops_the_command_and_names_the_operator() {
     let server = Server::start();
     let (wrapper, command) = holder(&server, &[], PATIENT);
     let token = server.json(&["who", "deploy"])[0]["token"].to_string();
@@ -236,7 +236,7 @@ fn broken_lock_stops_the_command_and_names_the_operator() {
 }
 
 #[test]
-fn broken_lock_ends_the_command_soon_despite_a_long_grace_period() {
+pub(crate) fn broken_lock_ends_the_command_soon_despite_a_long_grace_period() {
     let server = Server::start();
     let (wrapper, command) = holder(&server, &["--ttl", "1h", "--grace", "30m"], STUBBORN);
     let token = server.json(&["who", "deploy"])[0]["token"].to_string();
@@ -246,7 +246,7 @@ fn broken_lock_ends_the_command_soon_despite_a_long_grace_period() {
 }
 
 #[test]
-fn no_kill_reports_the_loss_and_keeps_the_command() {
+pub(crate) fn no_kill_reports_the_loss_and_keeps_the_command() {
     let server = Server::start();
     let script = "echo $$; read line; echo went on";
     let (mut wrapper, command) = holder(&server, &["--no-kill"], script);
@@ -262,7 +262,7 @@ fn no_kill_reports_the_loss_and_keeps_the_command() {
 }
 
 #[test]
-fn signals_to_the_sentinel_reach_the_command() {
+pub(crate) fn signals_to_the_sentinel_reach_the_command() {
     let server = Server::start();
     let script = "trap 'echo heard; exit 0' USR1; echo $$; while :; do sleep 0.01; done";
     let (mut wrapper, command) = holder(&server, &[], script);
@@ -301,7 +301,7 @@ fn first_process_of_a_container_reaps_orphans() {
 }
 
 #[test]
-fn background_process_survives_a_normal_exit() {
+pub(crate) fn background_process_survives_a_normal_exit() {
     let server = Server::start();
     let script = "sleep 1000 >/dev/null 2>&1 </dev/null & echo $!";
     let done = run(&mut server.tenure(["lock", "x", "--", "sh", "-c", script]));
@@ -352,6 +352,32 @@ fn leftovers_of_a_killed_command_end_before_the_next_grant() {
     assert!(!is_running(writer));
     assert_fenced(&server);
     assert_eq!(wrapper.end().code, 137);
+}
+
+#[test]
+pub(crate) fn group_of_a_signalled_command_ends_before_the_next_grant() {
+    let server = Server::start();
+    let script = JOB.strip_prefix("set -m; ").unwrap();
+    let (mut wrapper, writer) = bash(&server, script);
+    assert!(wrapper.line().is_empty(), "the writer writes");
+    wrapper.signal(Signal::TERM);
+    next_holder_writes(&server);
+    assert!(!is_running(writer));
+    assert_fenced(&server);
+    let done = wrapper.end();
+    assert_eq!((done.code, done.stderr.as_str()), (143, ""));
+}
+
+#[test]
+pub(crate) fn ignored_signal_stays_ignored() {
+    let server = Server::start();
+    let mut nohup = server.program("nohup");
+    let script = "kill -HUP $$; echo ready; read line";
+    let mut wrapper = Process::start(nohup.args([TENURE, "lock", "x", "--", "sh", "-c", script]));
+    assert_eq!(wrapper.line(), "ready");
+    wrapper.signal(Signal::HUP);
+    wrapper.write("\n");
+    assert_eq!(wrapper.end().code, 0);
 }
 
 /// Waits for the lock, then writes once.

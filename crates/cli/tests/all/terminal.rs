@@ -15,7 +15,7 @@ pub(crate) fn on_terminal(server: &Server, line: &str) -> Command {
 }
 
 #[test]
-fn command_gets_the_terminal_and_returns_it() {
+pub(crate) fn command_gets_the_terminal_and_returns_it() {
     let server = Server::start();
     let inner = "tenure lock x -- sh -c 'ps -o tpgid=,pgid= -p $$'; ps -o tpgid=,pgid= -p $$";
     let done = run(&mut on_terminal(&server, inner));
@@ -28,7 +28,7 @@ fn command_gets_the_terminal_and_returns_it() {
 }
 
 #[test]
-fn terminal_stays_with_the_reader_of_a_pipe() {
+pub(crate) fn terminal_stays_with_the_reader_of_a_pipe() {
     let server = Server::start();
     let inner = "tenure lock x -- sh -c 'ps -o tpgid=,pgid= -p $$' | cat";
     let done = run(&mut on_terminal(&server, inner));
@@ -37,7 +37,7 @@ fn terminal_stays_with_the_reader_of_a_pipe() {
 }
 
 #[test]
-fn command_in_a_pipe_gets_the_terminal_when_it_reads_from_it() {
+pub(crate) fn command_in_a_pipe_gets_the_terminal_when_it_reads_from_it() {
     let server = Server::start();
     let inner = "tenure lock x -- sh -c 'echo ready; read line; echo \"read $line\"' | cat";
     let mut process = Process::start(&mut on_terminal(&server, inner));
@@ -49,7 +49,7 @@ fn command_in_a_pipe_gets_the_terminal_when_it_reads_from_it() {
 }
 
 #[test]
-fn ctrl_c_interrupts_the_command() {
+pub(crate) fn ctrl_c_interrupts_the_command() {
     let server = Server::start();
     let inner = "tenure lock x -- sh -c 'trap \"echo interrupted; exit 4\" INT; echo ready; while :; do sleep 0.02; done'";
     let mut process = Process::start(&mut on_terminal(&server, inner));
@@ -61,7 +61,7 @@ fn ctrl_c_interrupts_the_command() {
 }
 
 #[test]
-fn ctrl_c_interrupts_all_processes_of_a_command_in_a_pipe() {
+pub(crate) fn ctrl_c_interrupts_all_processes_of_a_command_in_a_pipe() {
     let server = Server::start();
     let child =
         "trap \"echo child interrupted; exit\" INT; echo ready; while :; do sleep 0.02; done";
@@ -136,12 +136,12 @@ fn no_color_turns_colours_off() {
 }
 
 #[test]
-fn ctrl_z_stops_the_job_and_fg_continues_it() {
+pub(crate) fn ctrl_z_stops_the_job_and_fg_continues_it() {
     stop_and_continue("tenure lock x --ttl 1m -- sh ask");
 }
 
 #[test]
-fn ctrl_z_stops_nested_locks_and_fg_continues_them() {
+pub(crate) fn ctrl_z_stops_nested_locks_and_fg_continues_them() {
     stop_and_continue("tenure lock x --ttl 1m -- tenure lock y --ttl 1m -- sh ask");
     stop_and_continue("tenure lock x --ttl 1m -- sh -c 'tenure lock y --ttl 1m -- sh ask; exit'");
 }
