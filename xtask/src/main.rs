@@ -3,6 +3,7 @@
 mod bench;
 mod ci;
 mod clusters;
+mod cross;
 mod dashboard;
 mod demo;
 mod packages;
@@ -28,6 +29,7 @@ usage: cargo xtask COMMAND
   packages [PROGRAM]        make all packages from this program or the debug one, try them, and print their sizes
   tidy                      check the house rules that the compiler and clippy do not know
   alone                     build each backend without the others, after changes of features and before a release
+  cross                     check that the program compiles for macOS and the library for Windows; needs micromamba
   servers up [NAME...]      install and start each database, or only these, on free ports, and print the URLs
   servers down              stop these servers and delete their data
   clusters [--program PATH] [NAME...]
@@ -58,6 +60,7 @@ fn main() -> ExitCode {
         ["packages", rest @ ..] => packages::run(&root(), rest),
         ["tidy"] => tidy::run(&root()),
         ["alone"] => ci::check_backends_alone(&root()),
+        ["cross"] => cross::check(&root()),
         ["servers", rest @ ..] => servers::run(&root(), rest),
         ["clusters", rest @ ..] => clusters::run(&root(), rest),
         ["demo", rest @ ..] => demo::run(&root(), rest),

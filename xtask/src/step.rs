@@ -50,7 +50,7 @@ pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
 /// The path of a program that cargo has built with this profile. The target directory is derived from the path of this
 /// program, because the user's configuration can move it.
 pub(crate) fn program_path(profile: &str, program: &str) -> PathBuf {
-    let own_path = std::env::current_exe().expect("Linux has the path in /proc");
+    let own_path = std::env::current_exe().expect("the system knows the path of a running program");
     let target =
         own_path.ancestors().nth(2).expect("cargo builds programs in a directory for each profile");
     target.join(profile).join(program)
