@@ -13,6 +13,9 @@ use crate::url::{BadUrl, StoreUrl};
 /// The options of database URLs that name a file.
 const FILE_OPTIONS: [&str; 4] = ["ca", "cert", "key", "credentials"];
 
+/// Names of open files, whose real directory is elsewhere.
+const DESCRIPTORS: [&str; 3] = ["/dev/stdin", "/dev/fd", "/proc/self/fd"];
+
 /// Makes full paths of those in settings.
 #[derive(Clone, Debug)]
 pub struct PathResolver {
@@ -41,7 +44,8 @@ impl PathResolver {
     pub fn beside(file: &Path) -> Self {
         let resolver = Self::of_process();
         let file = resolver.full(file);
-        match file.parent().filter(|_| file.is_file() && !file.starts_with("/dev")) {
+        let is_descriptor = DESCRIPTORS.iter().any(|path| file.starts_with(path));
+        match file.parent().filter(|_| file.is_file() && !is_descriptor) {
             Some(base) => PathResolver { base: base.to_owned(), ..resolver },
             None => resolver,
         }
