@@ -262,8 +262,14 @@ impl StressTest {
             })
             .await;
             for coordinator in &self.coordinators {
-                let held = expect_soon(take(coordinator, acquire(lock, Duration::ZERO))).await;
-                release(coordinator, &held).await;
+                // A request whose caller has left can still be executed, and its grant then expires.
+                wait_until(async || {
+                    let reply = submit_acquire(coordinator, acquire(lock, Duration::ZERO)).await;
+                    let Answer::Granted(held) = reply.answer else { return false };
+                    release(coordinator, &held).await;
+                    true
+                })
+                .await;
             }
         }
         for coordinator in &self.coordinators {
