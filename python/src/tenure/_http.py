@@ -14,6 +14,7 @@ from tenure.errors import OutcomeUnknownError
 HEAD_BYTES_MAX = 64 * 1024
 # Longest response. A page of rows has at most about 32 MiB.
 BODY_BYTES_MAX = 64 * 1024 * 1024
+_KNOWN_HEADS_MAX = 64
 _BODILESS = (204, 304)
 # How long a response may take that was sent before the end of its request.
 _EARLY_RESPONSE_MAX = 1.0
@@ -82,6 +83,13 @@ class Response:
         )
         """Whether the connection cannot be used after it."""
 
+    def with_body(self, body: bytes) -> "Response":
+        """Another response with the same head."""
+        other = Response.__new__(Response)
+        other.status, other.is_last, other.body = self.status, self.is_last, body
+        other._head, other._lower = self._head, self._lower
+        return other
+
     def header(self, name: str) -> str | None:
         """A header field, by its name in lower case."""
         begin = self._lower.find(f"\r\n{name}:")
@@ -126,6 +134,16 @@ class Response:
         return [item.strip() for value in values for item in value.split(",") if item.strip()]
 
 
+# Heads that were parsed, each with the length of its body. Those of locks repeat.
+_complete_heads: dict[bytes, tuple[Response, int]] = {}
+
+
+def _remember(head: bytes, response: Response) -> None:
+    if len(_complete_heads) >= _KNOWN_HEADS_MAX:
+        _complete_heads.clear()
+    _complete_heads[head] = response.with_body(b""), len(response.body)
+
+
 async def exchange(stream: Stream, request: bytes) -> Response:
     """Sends a request, and reads its response with the whole body."""
     is_sent = True
@@ -136,10 +154,16 @@ async def exchange(stream: Stream, request: bytes) -> Response:
         # A server that rejects a request by its head may respond and stop reading (RFC 9112 §9.5).
         is_sent = False
         stream.set_timeout(_EARLY_RESPONSE_MAX)
-    response, begun = await read_head(stream)
+    data = await stream.receive()
+    head, _, begun = data.partition(b"\r\n\r\n")
+    if is_sent and (known := _complete_heads.get(head)) and known[1] == len(begun):
+        return known[0].with_body(begun)
+    response, begun = await read_head(stream, data)
     # Most bodies come together with the head.
     if response.length() == len(begun):
         response.body = begun
+        if response.status == 200 and len(head) + 4 + len(begun) == len(data) and begun:
+            _remember(head, response)
     else:
         body = Body(stream, response, begun)
         response.body = await body.read_all()
@@ -149,9 +173,9 @@ async def exchange(stream: Stream, request: bytes) -> Response:
     return response
 
 
-async def read_head(stream: Stream) -> tuple[Response, bytes]:
+async def read_head(stream: Stream, data: bytes | None = None) -> tuple[Response, bytes]:
     """Reads a response up to its body, and returns what has already come of that."""
-    data = await stream.receive()
+    data = await stream.receive() if data is None else data
     while True:
         end = data.find(b"\r\n\r\n")
         if end >= 0:

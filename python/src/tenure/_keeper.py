@@ -59,7 +59,13 @@ class Keeper:
     def __init__(self, transport: Transport, url: str, ttl: float, note: str) -> None:
         self._transport, self._url, self._ttl, self._note = transport, url, ttl, note
         self._opening = _Opening()
+        self._last: Session | None = None
         self.is_closed = False
+
+    def open_session(self) -> Session | None:
+        """The session, if there is no need to wait for it."""
+        session = self._last
+        return None if session is None or self.is_closed or session.end.is_done() else session
 
     def session(self) -> Latch[Session]:
         """The session, once it is open."""
@@ -133,6 +139,7 @@ class Keeper:
             start_thread("tenure-events", partial(self._listen, session, has_tried))
             has_tried.wait(min(STREAM_WAIT_MAX, session.ttl / 6))
         has_tried.set(None)
+        self._last = session
         opening.session.set(session)
         if self.is_closed:
             session.finish(Cause("closed"))

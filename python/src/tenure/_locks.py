@@ -3,13 +3,13 @@
 Each request has one ID. It is repeated under it until it is answered, and cancelled by it if the caller stops waiting.
 """
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
 from typing import Any
 
 from tenure import _arguments, _keeper, _problems, _retry
-from tenure._client import NEW_SESSIONS_MAX, Client, new_request_id
+from tenure._client import NEW_SESSIONS_MAX, Client, ProcessState, new_request_id
 from tenure._clock import now
-from tenure._http import Request
+from tenure._http import Request, Response
 from tenure._retry import HELD_MIN, Waiting
 from tenure._session import Session
 from tenure._signals import raise_if_from_handler
@@ -72,11 +72,11 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
     if state.target.prefix:
         for name in names:
             _arguments.name(name, "the name of a lock, with the prefix of the URL,")
-    owner = _owner(client, entry)
+    owner = _owner(state, client.is_async, entry)
     fields = f'{wanted.fields(names, state.note)},"owner":"{owner}"'
     waiting, restarts = Waiting(now(), wanted.wait, state.transport.retry), 0
     while True:
-        ticket = Ticket(client, await _session(client, waiting), names, entry)
+        ticket = Ticket(client, state.keeper.open_session() or await _session(client, waiting), names, entry)
         ticket.wanted, ticket.owner, began = wanted, owner, ticket.since
         try:
             await _request(ticket, fields, waiting)
@@ -94,12 +94,11 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
             raise failure
 
 
-def _owner(client: Client, entry: Entry) -> str:
+def _owner(state: ProcessState, is_async: bool, entry: Entry) -> str:
     """Nested blocks have one owner, so that the server sees who waits for whom. Others exclude each other."""
-    state = client.state()
     if entry.block:
         thread, task = entry.scope.runner
-        if task and not client.is_async:
+        if task and not is_async:
             # A wait would block the event loop, and so all other tasks of the thread.
             return f"{state.owner_prefix}-t{thread:x}"
         if entry.scope.entries and (outer := entry.scope.innermost()):
@@ -203,7 +202,7 @@ class _Pending:
         while True:
             sent = now()
             try:
-                return await self._record(await self._send(), sent)
+                return await self._record((await self._send()).json(), sent)
             except (UnavailableError, OutcomeUnknownError) as error:
                 raise_if_from_handler(error)
                 ticket.may_exist |= may_be_queued(error, now() - sent)
@@ -217,17 +216,14 @@ class _Pending:
             elif pause:
                 await self._transport.io.sleep(pause)
 
-    async def _send(self) -> Any:
+    def _send(self) -> Awaitable[Response]:
         transport = self._transport
         if not self._hold:
-            answer = await transport.send(Request("POST", self._path, f"{{{self._fields}}}".encode()))
-        elif self._turn is None or self._turn.is_done():
+            return transport.send(Request("POST", self._path, f"{{{self._fields}}}".encode()))
+        if self._turn is None or self._turn.is_done():
             data = f'{{{self._fields},"hold":{self._hold}}}'.encode()
-            answer = await transport.send_now(Request("POST", self._path, data), self._hold + ANSWER_MAX)
-        else:
-            data = f'{{{self._fields},"hold":0}}'.encode()
-            answer = await transport.send(Request("POST", self._path, data), transport.polls)
-        return answer.json()
+            return transport.send_now(Request("POST", self._path, data), self._hold + ANSWER_MAX)
+        return transport.send(Request("POST", self._path, f'{{{self._fields},"hold":0}}'.encode()), transport.polls)
 
     async def _record(self, answer: Mapping[str, Any], sent: float) -> None:
         ticket = self._ticket

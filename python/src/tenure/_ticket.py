@@ -90,7 +90,6 @@ class Ticket:
     def __init__(self, client: "Client", session: "Session", names: Sequence[str], entry: "Entry") -> None:
         # With the client, which closes when nothing refers to it any more.
         self.client, self.session, self.names = client, session, names
-        self.name = client.short(names[0].lstrip("\0"))
         self.request_id = session.next_request_id()
         self.wanted: Wanted | None = None
         self.owner = ""
@@ -120,6 +119,11 @@ class Ticket:
         if entry.is_over.is_done():
             entry.is_over = Latch()
         session.register(self)
+
+    @property
+    def name(self) -> str:
+        """The first lock, as the caller knows it."""
+        return self.client.short(self.names[0].lstrip("\0"))
 
     def grant(self, tokens: Mapping[str, int], lease: str, at_most: float | None = None) -> None:
         """Records the grant. It is valid as long as the session is now, and as each renewal in time makes it."""
