@@ -363,7 +363,10 @@ def test_wait_without_limit_survives_outages(start: Callable[..., Server], durab
             server.stop()
             server.start_again()
         grant.release()
-        assert waiting.result(SOON).release()
+        # Without durability, the second outage can end a grant that came after the first.
+        granted = waiting.result(SOON)
+        assert granted.name == "a"
+        granted.release()
 
 
 def test_request_without_an_answer_is_cancelled_and_unavailable(url: str, proxy: Proxy, locks: tenure.Tenure) -> None:

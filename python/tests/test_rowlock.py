@@ -315,7 +315,7 @@ def test_rust_and_python_see_the_same_locks(heat: Heat, others: RowLocks, holder
 
 # Forks while it holds a row. The child ends normally, so that its handlers and finalizers run.
 FORKING = """
-import gc, os, sys, sqlalchemy, {module}
+import atexit, gc, os, sys, sqlalchemy, {module}
 from forks import fork_from_c
 from tenure.errors import LockHeldError, LockLostError
 from tenure.rowlock import RowLocks
@@ -357,6 +357,11 @@ if not {fork}():
     assert locks.engine_id != parent
     del row, locks
     gc.collect()
+    if {fork} is fork_from_c:
+        # Python 3.14 can crash while it finalizes such a child, which has the states of its parent's threads.
+        atexit._run_exitfuncs()
+        sys.stdout.flush()
+        os._exit(0)
     sys.exit()
 assert os.wait()[1] == 0
 with row:
