@@ -10,7 +10,7 @@ from tenure import _session
 from tenure.rowlock import _engine
 
 # After such a fork Python itself can hang or crash if another thread was running, so the timers of the package are off.
-_session.CHECK_INTERVAL = _engine.GLANCE_MAX = 3600
+_session.CHECK_INTERVAL = _engine.CLOCK_CHECK_INTERVAL = 3600
 
 
 def fork_from_c() -> int:

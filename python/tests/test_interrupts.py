@@ -123,9 +123,9 @@ FORMS: dict[str, Callable[[tenure.Tenure, str], Callable[[], object]]] = {
 
 @pytest.mark.parametrize("form", FORMS)
 def test_no_lock_stays_held_after_an_exception_at_any_step(locks: tenure.Tenure, form: str) -> None:
-    dice = random.Random(SEED)
+    rng = random.Random(SEED)
     FORMS[form](locks, "first")()
-    kept = interrupt_each(lambda name: FORMS[form](locks, name), lambda: 1 if form == "with" else dice.randint(1, 5))
+    kept = interrupt_each(lambda name: FORMS[form](locks, name), lambda: 1 if form == "with" else rng.randint(1, 5))
     assert_all_free(locks)
     transport = locks._client.transport()
     assert not transport.holds._queue
@@ -134,17 +134,17 @@ def test_no_lock_stays_held_after_an_exception_at_any_step(locks: tenure.Tenure,
 
 
 def test_lock_can_be_taken_again_at_once_after_an_exception(locks: tenure.Tenure) -> None:
-    dice, lock = random.Random(SEED), locks.lock("a", wait=0)
+    rng, lock = random.Random(SEED), locks.lock("a", wait=0)
 
     def prepare(_: str) -> Callable[[], None]:
         with lock:
             return with_statement(lock)
 
-    interrupt_each(prepare, lambda: dice.randint(1, 40))
+    interrupt_each(prepare, lambda: rng.randint(1, 40))
 
 
 def test_client_works_after_an_exception_in_its_first_call(url: str) -> None:
-    dice = random.Random(SEED)
+    rng = random.Random(SEED)
     clients: list[tenure.Tenure] = []
 
     def prepare(name: str) -> Callable[[], None]:
@@ -154,12 +154,12 @@ def test_client_works_after_an_exception_in_its_first_call(url: str) -> None:
         clients.append(tenure.Tenure(url, api_key=KEY))
         return with_statement(clients[0].lock(name))
 
-    interrupt_each(prepare, lambda: dice.randint(1, 150))
+    interrupt_each(prepare, lambda: rng.randint(1, 150))
     clients.pop().close()
 
 
 def test_no_lock_of_a_task_stays_held_after_an_exception(url: str, locks: tenure.Tenure) -> None:
-    dice, client, loop = random.Random(SEED), aio.Tenure(url, api_key=KEY), asyncio.new_event_loop()
+    rng, client, loop = random.Random(SEED), aio.Tenure(url, api_key=KEY), asyncio.new_event_loop()
     loop.set_exception_handler(lambda *_: None)
 
     def prepare(name: str) -> Callable[[], None]:
@@ -173,26 +173,26 @@ def test_no_lock_of_a_task_stays_held_after_an_exception(url: str, locks: tenure
 
     with contextlib.closing(loop):
         prepare("first")()
-        kept = interrupt_each(prepare, lambda: dice.randint(1, 5))
+        kept = interrupt_each(prepare, lambda: rng.randint(1, 5))
         assert_all_free(locks)
         assert len(kept) > 200
         loop.run_until_complete(client.close())
 
 
 def test_handler_can_release_at_any_step(locks: tenure.Tenure) -> None:
-    dice, step, results = random.Random(SEED), 0, []
+    rng, step, results = random.Random(SEED), 0, []
     while True:
         leader = locks.lock("leader", wait=0).acquire()
         if not at_step(step, lambda: results.append(leader.release()), with_statement(locks.lock("a"))):  # noqa: B023
             break
-        step += dice.randint(1, 5)
+        step += rng.randint(1, 5)
     leader.release()
     assert len(results) > 100
     assert all(results)
 
 
 def test_handler_can_close_at_any_step(url: str, locks: tenure.Tenure) -> None:
-    dice, step = random.Random(SEED), 0
+    rng, step = random.Random(SEED), 0
     while True:
         client = tenure.Tenure(url, api_key=KEY)
         leader = client.lock("leader", wait=0).acquire()
@@ -201,7 +201,7 @@ def test_handler_can_close_at_any_step(url: str, locks: tenure.Tenure) -> None:
                 break
         assert not leader.valid_for
         assert not locks.lock("leader", "a").locked()
-        step += dice.randint(1, 40)
+        step += rng.randint(1, 40)
     client.close()
     assert step > 500
 
@@ -212,11 +212,11 @@ def test_real_signals_leave_no_lock_held(run: Callable[..., Script], locks: tenu
         import random, signal, sys, tenure
 
         signal.signal(signal.SIGALRM, signal.default_int_handler)
-        locks, dice = tenure.Tenure(), random.Random({SEED})
+        locks, rng = tenure.Tenure(), random.Random({SEED})
         for round in range(500):
             lock = locks.lock(f"step-{{round % 50}}")
             try:
-                signal.setitimer(signal.ITIMER_REAL, dice.uniform(0.0001, 0.003))
+                signal.setitimer(signal.ITIMER_REAL, rng.uniform(0.0001, 0.003))
                 # Python ignores the exception if it arrives in a finalizer.
                 for _ in range(100):
                     with lock:
@@ -234,7 +234,7 @@ def test_real_signals_leave_no_lock_held(run: Callable[..., Script], locks: tenu
 
 
 def test_interrupted_operation_does_not_stay_in_progress(locks: tenure.Tenure) -> None:
-    networks, dice = locks.resources("network"), random.Random(SEED)
+    networks, rng = locks.resources("network"), random.Random(SEED)
 
     def prepare(name: str) -> Callable[[], None]:
         operation = networks.create(name, 1)
@@ -246,7 +246,7 @@ def test_interrupted_operation_does_not_stay_in_progress(locks: tenure.Tenure) -
         return work
 
     entered: list[str] = []
-    interrupt_each(prepare, lambda: dice.randint(1, 10))
+    interrupt_each(prepare, lambda: rng.randint(1, 10))
     eventually(lambda: not {network.id for network in networks.list("BUILD")} & set(entered))
 
 

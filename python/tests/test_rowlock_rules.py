@@ -89,7 +89,7 @@ def pause(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
     pauses, now = [0.0], _clock.now
     monkeypatch.setattr("tenure.rowlock._engine.now", lambda: now() + sum(pauses))
     # Otherwise the next heartbeat could come before the call that is tested.
-    monkeypatch.setattr("tenure.rowlock._engine.GLANCE_MAX", SOON)
+    monkeypatch.setattr("tenure.rowlock._engine.CLOCK_CHECK_INTERVAL", SOON)
     return lambda: pauses.append(4000.0)
 
 

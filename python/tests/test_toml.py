@@ -28,25 +28,25 @@ IN_STRINGS = [
 NOISE = [*"\"'\\#=.,{}[] \t\n\r\x00\x7f_-+e0é", ""]
 
 
-def value(dice: random.Random, depth: int = 0) -> str:
-    kind = dice.randrange(8 if depth < 2 else 6)
+def value(rng: random.Random, depth: int = 0) -> str:
+    kind = rng.randrange(8 if depth < 2 else 6)
     if kind < 4:
         quote = ['"', "'", '"""', "'''"][kind]
-        return quote + "".join(dice.choices(IN_STRINGS, k=dice.randrange(4))) + quote
+        return quote + "".join(rng.choices(IN_STRINGS, k=rng.randrange(4))) + quote
     if kind < 6:
-        return dice.choice([*NUMBERS, "true", "false"])
-    return "{" + ", ".join(f"{dice.choice(KEYS)} = {value(dice, depth + 1)}" for _ in range(dice.randrange(3))) + " }"
+        return rng.choice([*NUMBERS, "true", "false"])
+    return "{" + ", ".join(f"{rng.choice(KEYS)} = {value(rng, depth + 1)}" for _ in range(rng.randrange(3))) + " }"
 
 
-def document(dice: random.Random) -> str:
+def document(rng: random.Random) -> str:
     text = ""
-    for _ in range(dice.randint(1, 4)):
-        key = dice.choice(KEYS)
-        text += dice.choice([f"[{key}]", f" [ {key} ]", f"{key} = {value(dice)}", f"\t{key}={value(dice)}", ""])
-        text += dice.choice(["\n", "\r\n", " # é 'a\n"])
-    if dice.random() < 0.4:
-        place = dice.randrange(len(text))
-        text = text[:place] + dice.choice(NOISE) + text[place + dice.randrange(2) :]
+    for _ in range(rng.randint(1, 4)):
+        key = rng.choice(KEYS)
+        text += rng.choice([f"[{key}]", f" [ {key} ]", f"{key} = {value(rng)}", f"\t{key}={value(rng)}", ""])
+        text += rng.choice(["\n", "\r\n", " # é 'a\n"])
+    if rng.random() < 0.4:
+        place = rng.randrange(len(text))
+        text = text[:place] + rng.choice(NOISE) + text[place + rng.randrange(2) :]
     return text
 
 
@@ -75,9 +75,9 @@ if sys.version_info >= (3, 11):
         loads = importlib.import_module("tomllib").loads
         seed = random.randrange(2**32)
         print("seed", seed)  # noqa: T201
-        dice, valid = random.Random(seed), 0
+        rng, valid = random.Random(seed), 0
         for _ in range(20_000):
-            text = document(dice)
+            text = document(rng)
             expected = outcome(loads, text)
             if expected is None or not has_array(loads(text)):
                 assert outcome(_toml.parse, text) == expected, text

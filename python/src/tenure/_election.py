@@ -49,7 +49,7 @@ async def lead(client: Client, name: str, term: Callable[[], Awaitable[T]]) -> T
                 raise
             failures = failures + 1 if now() - began < _retry.DELAY_MAX else 1
             log.log(logging.WARNING if failures == 1 else logging.INFO, "campaigning again for %s: %s", name, error)
-        await client.transport().io.sleep(_retry.delay(failures, 0.0, _retry.dice()))
+        await client.transport().io.sleep(_retry.delay(failures, 0.0, _retry.jitter()))
     return None
 
 

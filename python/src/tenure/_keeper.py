@@ -246,7 +246,7 @@ class Keeper:
             failures += 1
             # A server that stops: the next keep-alive moves the session to another one.
             _renew_now(session)
-            session.end.wait(_retry.delay(failures, 0.0, _retry.dice()))
+            session.end.wait(_retry.delay(failures, 0.0, _retry.jitter()))
 
 
 def closed() -> UnavailableError:
@@ -272,7 +272,7 @@ def _next_delay(session: Session, failures: int, error: TenureError) -> float:
     retry_after = getattr(error, "retry_after", 0.0)
     overdue_in = session.validity.until - session.ttl / 2 - now()
     longest = min(max(overdue_in / 3, OVERDUE_DELAY_MAX), session.ttl / 6)
-    return min(_retry.delay(failures, retry_after, _retry.dice()), longest)
+    return min(_retry.delay(failures, retry_after, _retry.jitter()), longest)
 
 
 def _renew_now(session: Session) -> None:

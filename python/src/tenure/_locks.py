@@ -246,7 +246,7 @@ class _Pending:
         if error.code == "waiting":
             self._ticket.may_exist = True
             self._waiting.queued()
-            return 0.0 if took >= HELD_MIN else POLL_DELAY * (0.75 + _retry.dice() / 2)
+            return 0.0 if took >= HELD_MIN else POLL_DELAY * (0.75 + _retry.jitter() / 2)
         if error.code == "limit" and self._ticket.may_exist and self._waiting.is_in_time(now() + POLL_DELAY):
             return POLL_DELAY
         raise error
@@ -259,7 +259,7 @@ def may_be_queued(error: UnavailableError | OutcomeUnknownError, took: float) ->
 
 def _after_failure(waiting: Waiting, error: UnavailableError | OutcomeUnknownError, is_queued: bool) -> float:
     """The delay after an attempt without an answer. Raises `UnavailableError` if there will be none in time."""
-    pause = waiting.next_delay(now(), is_queued, error.retry_after, _retry.dice())
+    pause = waiting.next_delay(now(), is_queued, error.retry_after, _retry.jitter())
     if pause is None or (isinstance(error, UnavailableError) and error.is_final):
         raise _unavailable(error) from None
     return pause

@@ -118,7 +118,8 @@ async def _begin(client: Client, path: str, body: dict[str, Any], waiting: Waiti
             return view
         except (UnavailableError, OutcomeUnknownError) as error:
             raise_if_from_handler(error)
-            pause = waiting.next_delay(now(), may_be_queued(error, now() - sent), error.retry_after, _retry.dice())
+            is_queued = may_be_queued(error, now() - sent)
+            pause = waiting.next_delay(now(), is_queued, error.retry_after, _retry.jitter())
             if pause is None or getattr(error, "is_final", False):
                 raise
         except RequestError as error:

@@ -3,7 +3,7 @@
 import random
 
 # Without state, which a program could seed and a forked process would share with its parent.
-dice = random.SystemRandom().random
+jitter = random.SystemRandom().random
 
 # Shortest delay, after the first failure, and the longest one unless the server asks for more.
 DELAY_MIN = 0.05
@@ -14,15 +14,15 @@ RETRY_AFTER_MAX = 30.0
 HELD_MIN = 0.5
 
 
-def delay(failures: int, retry_after: float, dice: float) -> float:
+def delay(failures: int, retry_after: float, jitter: float) -> float:
     """The delay after so many failures in a row, from 1 on.
 
-    It doubles up to a limit. `dice`, 0 to 1, spreads it between a half and the whole, so that many clients do not come
-    back at the same moment.
+    It doubles up to a limit. `jitter`, 0 to 1, spreads it between a half and the whole, so that many clients do not
+    come back at the same moment.
     """
     doubled: float = DELAY_MIN * 2 ** min(failures - 1, 10)
     whole = max(min(doubled, DELAY_MAX), min(retry_after, RETRY_AFTER_MAX))
-    return whole / 2 + whole * dice / 2
+    return whole / 2 + whole * jitter / 2
 
 
 class Waiting:
@@ -48,9 +48,9 @@ class Waiting:
         self.was_queued = True
         self._failures = 0
 
-    def next_delay(self, now: float, may_be_queued: bool, retry_after: float, dice: float) -> float | None:
+    def next_delay(self, now: float, may_be_queued: bool, retry_after: float, jitter: float) -> float | None:
         """The delay after an attempt that failed. `None`: it is too late for another one."""
         self.was_queued |= may_be_queued
         self._failures += 1
-        pause = delay(self._failures, retry_after, dice)
+        pause = delay(self._failures, retry_after, jitter)
         return pause if self.is_in_time(now + pause) else None

@@ -92,7 +92,7 @@ class EventStream(Generic[T]):
 
     async def _pause(self, retry_after: float = 0.0) -> None:
         self._failures += 1
-        await self._client.transport().io.sleep(_retry.delay(self._failures, retry_after, _retry.dice()))
+        await self._client.transport().io.sleep(_retry.delay(self._failures, retry_after, _retry.jitter()))
 
     async def _receive(self) -> Event | None:
         """The next event; `None` if the connection has ended. Raises `Quiet`."""

@@ -100,7 +100,7 @@ class Transport:
                 raise_if_from_handler(error)
                 is_uncertain |= isinstance(error, OutcomeUnknownError)
                 failures += 1
-                pause = _retry.delay(failures, error.retry_after, _retry.dice())
+                pause = _retry.delay(failures, error.retry_after, _retry.jitter())
                 is_final = isinstance(error, UnavailableError) and error.is_final
                 if is_final or now() + pause >= began + self.retry or (is_uncertain and not is_repeatable):
                     if is_uncertain and not isinstance(error, OutcomeUnknownError):

@@ -135,7 +135,7 @@ class Rows:
                 left = until - now()
                 if left <= 0 or error.code != "held":
                     raise
-            time.sleep(min(delay * (0.75 + _retry.dice() / 2), left))
+            time.sleep(min(delay * (0.75 + _retry.jitter() / 2), left))
             delay = min(delay * 1.5, POLL_DELAY_MAX)
 
     def claim(self) -> "Iterator[LockedRow]":

@@ -22,7 +22,7 @@ log = logging.getLogger("tenure")
 DEAD_KEPT = 30 * 24 * 3600
 NOTE_MAX = 255
 # Longest sleep before the clock is read again: timers stand still while the machine sleeps.
-GLANCE_MAX = 0.5
+CLOCK_CHECK_INTERVAL = 0.5
 
 # A table, and the id of a row.
 Claim = tuple[str, int | str]
@@ -138,7 +138,7 @@ class Engine:
         every = self._ttl / 3
         detector = FailureDetector(every)
         due = now() + every
-        while not self._stopped.wait(min(max(due - now(), 0.0), GLANCE_MAX)):
+        while not self._stopped.wait(min(max(due - now(), 0.0), CLOCK_CHECK_INTERVAL)):
             if self._database.is_inherited():
                 # A fork copies the greenlets of gevent and eventlet.
                 self.end = "forked"

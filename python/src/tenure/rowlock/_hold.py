@@ -254,7 +254,7 @@ class Hold:
                 break
             except (OutcomeUnknownError, UnavailableError) as error:
                 failures += 1
-                pause = _retry.delay(failures, 0.0, _retry.dice())
+                pause = _retry.delay(failures, 0.0, _retry.jitter())
                 if now() + pause >= began + self._local.settings.retry:
                     raise OutcomeUnknownError(f"{self.name} may have been written: {error}") from error
             except Exception:
@@ -294,7 +294,7 @@ class Hold:
             if self._engine.end:
                 # Others recover the row.
                 return
-            time.sleep(_retry.delay(failures, 0.0, _retry.dice()))
+            time.sleep(_retry.delay(failures, 0.0, _retry.jitter()))
 
     def _try_to_give_back(self) -> None:
         # An unfinished write of a held row is completed; an unfinished lock is not wanted any more.

@@ -146,7 +146,7 @@ class Database:
                 return self._run(act, lost)
             except UnavailableError:
                 failures += 1
-                pause = _retry.delay(failures, 0.0, _retry.dice())
+                pause = _retry.delay(failures, 0.0, _retry.jitter())
                 if now() + pause >= began + self._retry:
                     raise
             time.sleep(pause)
