@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use tenure_core::{SubmitError, Unready, limits};
+use tenure_core::{SubmitError, Unready, WallTime, limits};
+use tenure_runtime::{Moment, Runtime};
 use tenure_store::{Found, Key, Reads, Store, StoreError};
 
 use crate::injected_bug::InjectedBug;
 use crate::metrics::Metrics;
 use crate::options::Scope;
 use crate::record::{Author, BadRecord};
-use crate::runtime::{Moment, Runtime};
 use crate::status::Health;
 
 /// How long a request is tried before its caller gets an error.
@@ -27,6 +27,7 @@ pub(crate) struct Context {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) scope: Scope,
+    pub(crate) injected_bug: Option<InjectedBug>,
     /// Largest record that the database accepts.
     pub(crate) value_bytes_max: usize,
     /// Whether a read may return an older state. Then a write has to confirm that something is absent.
@@ -45,7 +46,12 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(store: Arc<dyn Store>, runtime: Arc<dyn Runtime>, scope: Scope) -> Self {
+    pub(crate) fn new(
+        store: Arc<dyn Store>,
+        runtime: Arc<dyn Runtime>,
+        scope: Scope,
+        injected_bug: Option<InjectedBug>,
+    ) -> Self {
         let capabilities = store.capabilities();
         Context {
             reads_may_be_stale: capabilities.reads == Reads::MayBeStale,
@@ -55,6 +61,7 @@ impl Context {
             store,
             runtime,
             scope,
+            injected_bug,
             metrics: Metrics::default(),
             last_serial: AtomicU64::new(0),
             unreachable_since: AtomicU64::new(0),
@@ -67,8 +74,14 @@ impl Context {
         self.runtime.now()
     }
 
+    /// The current date. It is only shown to people; no lock depends on it.
+    pub(crate) fn wall(&self) -> WallTime {
+        let since = self.runtime.date().duration_since(UNIX_EPOCH).unwrap_or_default();
+        WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    }
+
     pub(crate) async fn sleep(&self, span: Duration) {
-        self.runtime.sleep_until(self.now() + span).await;
+        self.runtime.sleep(span).await;
     }
 
     /// Runs a task beside this one.
@@ -142,14 +155,9 @@ impl Context {
         self.epoch_floor.fetch_max(floor, Relaxed) < floor
     }
 
-    #[cfg(feature = "injected-bugs")]
+    /// Whether this bug is injected. Without the feature, the compiler removes the code of all bugs.
     pub(crate) fn has(&self, bug: InjectedBug) -> bool {
-        self.runtime.injected_bug() == Some(bug)
-    }
-
-    #[cfg(not(feature = "injected-bugs"))]
-    pub(crate) fn has(&self, _: InjectedBug) -> bool {
-        false
+        cfg!(feature = "injected-bugs") && self.injected_bug == Some(bug)
     }
 }
 

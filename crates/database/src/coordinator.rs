@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::error::OpenError;
 use crate::feed::Feed;
 use crate::locks::Locks;
-use crate::options::Options;
+use crate::options::{Options, Settings};
 use crate::record::{Meta, meta_key};
 use crate::rows::Rows;
 use crate::sessions::Sessions;
@@ -47,11 +47,11 @@ pub(crate) struct Coordinator {
 }
 
 impl Coordinator {
-    pub(crate) fn new(options: Options) -> Self {
+    pub(crate) fn new(options: Options, settings: Settings) -> Self {
         let Options { store, scope, runtime, observer } = options;
-        let context = Arc::new(Context::new(store, runtime, scope));
+        let context = Arc::new(Context::new(store, runtime, scope, settings.injected_bug));
         let timers = Arc::new(Timers::default());
-        let feed = Arc::new(Feed::new(context.runtime.changes_kept()));
+        let feed = Arc::new(Feed::new(settings.changes_kept));
         let sessions = Arc::new(Sessions::new(context.clone(), timers.clone()));
         let rows = Rows::new(context.clone(), timers.clone(), sessions.clone(), feed.clone());
         let rows = Arc::new(rows);

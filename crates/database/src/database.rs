@@ -19,7 +19,7 @@ use crate::feed::Subscription;
 use crate::injected_bug::InjectedBug;
 use crate::locks::outcome::Reply;
 use crate::metrics::Metrics;
-use crate::options::{Options, Scope};
+use crate::options::{Options, Scope, Settings};
 use crate::sessions::SessionStatus;
 use crate::status::DatabaseStatus;
 
@@ -42,8 +42,24 @@ impl Drop for ShutdownOnDrop {
 impl Database {
     /// Checks that the records in the database were written by Tenure, and starts to observe them.
     pub fn open(options: Options) -> BoxFuture<'static, Result<Database, OpenError>> {
+        Self::start(options, Settings::default())
+    }
+
+    /// Like [`Database::open`], with the settings of the simulation.
+    #[cfg(feature = "injected-bugs")]
+    pub fn open_with(
+        options: Options,
+        settings: Settings,
+    ) -> BoxFuture<'static, Result<Database, OpenError>> {
+        Self::start(options, settings)
+    }
+
+    fn start(
+        options: Options,
+        settings: Settings,
+    ) -> BoxFuture<'static, Result<Database, OpenError>> {
         Box::pin(async move {
-            let coordinator = Arc::new(Coordinator::new(options));
+            let coordinator = Arc::new(Coordinator::new(options, settings));
             let meta = coordinator.read_or_create_meta().await?;
             coordinator.context.begin_epoch(meta.epoch);
             match coordinator.context.scope {
@@ -175,7 +191,7 @@ impl Database {
     /// The bug that the simulation injects.
     #[cfg(feature = "injected-bugs")]
     pub fn injected_bug(&self) -> Option<InjectedBug> {
-        self.coordinator.context.runtime.injected_bug()
+        self.coordinator.context.injected_bug
     }
 
     /// Whether `token` belongs to a live grant of `name`, and the latest token of that lock.

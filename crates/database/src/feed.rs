@@ -11,7 +11,7 @@ use tenure_core::{Change, SessionId};
 use tenure_store::Cursor;
 use tokio::sync::watch;
 
-/// Records with changes that are kept, unless the runtime sets another limit.
+/// Records with changes that are kept, unless the settings have another limit.
 pub(crate) const CHANGES_KEPT_MAX: usize = 100_000;
 /// Bytes of row values in the kept changes.
 const VALUES_KEPT_BYTES_MAX: usize = 64 << 20;

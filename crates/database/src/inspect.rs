@@ -1,12 +1,12 @@
 //! Decodes committed records for the checks of the simulation.
 
 use tenure_core::{Change, LockView, Revision, Row, SessionEnd, SessionId};
+use tenure_runtime::Moment;
 use tenure_store::Key;
 
 use crate::locks::record::{LockRecord, lock_of};
 use crate::locks::snapshot::RecordSnapshot;
 use crate::rows::record::row_written;
-use crate::runtime::Moment;
 use crate::sessions::entry::unknown_session;
 use crate::sessions::record::{SessionRecord, session_of};
 

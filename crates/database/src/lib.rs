@@ -25,7 +25,6 @@ mod metrics;
 mod options;
 mod record;
 mod rows;
-mod runtime;
 mod sessions;
 mod status;
 mod timers;
@@ -40,6 +39,7 @@ pub use injected_bug::InjectedBug;
 pub use inspect::{Inspected, inspect};
 pub use locks::outcome::{Outcome, Reply};
 pub use metrics::Metrics;
-pub use options::{Observer, Options, Scope};
-pub use runtime::{Moment, Runtime, SystemRuntime};
+#[cfg(feature = "injected-bugs")]
+pub use options::Settings;
+pub use options::{Observer, Options, Scope, SystemRuntime};
 pub use status::DatabaseStatus;

@@ -4,9 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tenure_runtime::Moment;
 use tenure_store::{StoreError, Written};
-
-use crate::runtime::Moment;
 
 /// The minimum is kept for this long at least.
 const WINDOW: Duration = Duration::from_secs(60);

@@ -4,9 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use tenure_core::Change;
+use tenure_runtime::Runtime;
 use tenure_store::Store;
 
-use crate::runtime::Runtime;
+use crate::feed::CHANGES_KEPT_MAX;
+use crate::injected_bug::InjectedBug;
 
 /// Receives changes as they are observed, in the order of each lock's record. It is called on a task of the backend
 /// and must not block.
@@ -36,5 +38,36 @@ pub enum Scope {
 impl fmt::Debug for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Options").field("scope", &self.scope).finish_non_exhaustive()
+    }
+}
+
+/// Settings that only the simulation changes.
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(
+    not(feature = "injected-bugs"),
+    expect(unreachable_pub, reason = "only the simulation uses it")
+)]
+pub struct Settings {
+    /// How many writes with changes are kept for readers that reconnect.
+    pub changes_kept: usize,
+    /// A bug to inject, so that the simulation can verify its checks.
+    pub injected_bug: Option<InjectedBug>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Settings { changes_kept: CHANGES_KEPT_MAX, injected_bug: None }
+    }
+}
+
+/// Makes the runtime for a caller that does not depend on `tenure-runtime`.
+#[derive(Debug)]
+pub enum SystemRuntime {}
+
+impl SystemRuntime {
+    /// Returns [`tenure_runtime::SystemRuntime::current`].
+    #[expect(clippy::new_ret_no_self, reason = "the type only names this function")]
+    pub fn new() -> tenure_runtime::SystemRuntime {
+        tenure_runtime::SystemRuntime::current()
     }
 }

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use tenure_core::{LockName, SessionId};
+use tenure_runtime::{Moment, Runtime};
 use tokio::sync::Notify;
-
-use crate::runtime::{Moment, Runtime};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TimerSubject {

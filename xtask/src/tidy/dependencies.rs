@@ -4,34 +4,57 @@ use super::Finding;
 use super::tree::Tree;
 
 /// The crates of the workspace, and those on which each may depend.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 18] = [
     ("tenure-core", &[]),
+    ("tenure-runtime", &[]),
     ("tenure-store", &[]),
     ("tenure-test-databases", &[]),
     ("tenure-stand-ins", &["tenure-store"]),
     ("tenure-log", &["tenure-core"]),
-    ("tenure-database", &["tenure-core", "tenure-store"]),
+    ("tenure-database", &["tenure-core", "tenure-runtime", "tenure-store"]),
     ("tenure-api", &["tenure-core"]),
     (
         "tenure-service",
-        &["tenure-core", "tenure-api", "tenure-log", "tenure-store", "tenure-database"],
+        &[
+            "tenure-core",
+            "tenure-api",
+            "tenure-runtime",
+            "tenure-log",
+            "tenure-store",
+            "tenure-database",
+        ],
     ),
     ("tenure-guard", &["tenure-core", "tenure-api"]),
     ("tenure", &SERVICE_AND_BACKENDS),
     ("tenure-server", &SERVICE_AND_BACKENDS),
     (
         "tenure-bench",
-        &["tenure-core", "tenure-store", "tenure-database", "tenure", "tenure-rowlock"],
+        &[
+            "tenure-core",
+            "tenure-runtime",
+            "tenure-store",
+            "tenure-database",
+            "tenure",
+            "tenure-rowlock",
+        ],
     ),
-    ("tenure-rowlock", &["tenure-store"]),
+    ("tenure-rowlock", &["tenure-runtime", "tenure-store"]),
     (
         "tenure-sim",
-        &["tenure-core", "tenure-store", "tenure-database", "tenure-log", "tenure-service"],
+        &[
+            "tenure-core",
+            "tenure-runtime",
+            "tenure-store",
+            "tenure-database",
+            "tenure-log",
+            "tenure-service",
+        ],
     ),
     (
         "tenure-cli",
         &[
             "tenure-core",
+            "tenure-runtime",
             "tenure-store",
             "tenure-api",
             "tenure",
@@ -47,8 +70,9 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
 ];
 
 /// Library and server open a backend, and send all requests to `tenure-service`.
-const SERVICE_AND_BACKENDS: [&str; 6] = [
+const SERVICE_AND_BACKENDS: [&str; 7] = [
     "tenure-core",
+    "tenure-runtime",
     "tenure-log",
     "tenure-store",
     "tenure-database",

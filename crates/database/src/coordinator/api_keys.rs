@@ -29,7 +29,7 @@ impl Coordinator {
             return Ok(refused(Refusal::Limit(limit)));
         }
         let key = record_key(&record.name);
-        let value = StoredKey { record, put_at: self.context.runtime.wall() }.encode();
+        let value = StoredKey { record, put_at: self.context.wall() }.encode();
         self.replace(&key, Some(value)).await.map(|_| Answer::Done)
     }
 
@@ -71,7 +71,7 @@ impl Coordinator {
                 let stored = StoredKey::decode(&row.value);
                 let stored =
                     stored.map_err(|error| read_error(unreadable_record(error.at(&key))))?;
-                keys.extend(remaining_key(stored, self.context.runtime.wall()));
+                keys.extend(remaining_key(stored, self.context.wall()));
             }
             if !listed.more {
                 return Ok(keys);

@@ -7,11 +7,11 @@ use tenure_core::{
     Answer, EndSession, EndedBy, KeptAlive, NameScope, OperatorAction, Refusal, SessionEnd,
     SessionEnded, SessionHandle, SessionId, SubmitError,
 };
+use tenure_runtime::Moment;
 
 use crate::answers::{partial_error, refused};
 use crate::context::REQUEST_TIMEOUT;
 use crate::coordinator::Coordinator;
-use crate::runtime::Moment;
 use crate::sessions::record::SessionRecord;
 use crate::sessions::{RELEASE_DELAY, SessionError, SessionStatus};
 

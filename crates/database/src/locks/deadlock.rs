@@ -12,11 +12,11 @@ use tenure_core::{
     Acquire, Answer, Claim, Command, Cycle, CycleMember, LockName, Participant, Refusal,
     RequestKey, SubmitError,
 };
+use tenure_runtime::Moment;
 
 use crate::locks::Locks;
 use crate::locks::decide::BatchResult;
 use crate::locks::entry::PendingCommand;
-use crate::runtime::Moment;
 
 /// Owners visited before the search is given up.
 const OWNERS_MAX: usize = 10_000;

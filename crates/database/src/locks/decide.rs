@@ -7,11 +7,11 @@ use tenure_core::{
     Acquire, Answer, Batch, Change, Command, Deadline, Ended, Life, Machine, Refusal, SessionEnd,
     Settled, TicketId, Time, WallTime, limits,
 };
+use tenure_runtime::Moment;
 
 use crate::locks::metadata::RecordMetadata;
 use crate::locks::multi_lock_step::MultiLockStep;
 use crate::locks::snapshot::{RecordSnapshot, RecordSummary};
-use crate::runtime::Moment;
 use crate::sessions::entry::SessionValidity;
 
 /// A queued request whose client is connected to this coordinator.

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use tenure_core::{
     Acquire, Command, Deadline, LockName, Settled, SubmitError, Superseded, TicketId,
 };
+use tenure_runtime::Moment;
 use tokio::sync::oneshot;
 
 use crate::locks::decide::{Listener, is_sessionless};
@@ -14,7 +15,6 @@ use crate::locks::multi_lock_step::MultiLockStep;
 use crate::locks::observed_deadlines::ObservedDeadlines;
 use crate::locks::outcome::Reply;
 use crate::locks::snapshot::{RecordSnapshot, RecordSummary};
-use crate::runtime::Moment;
 
 /// Most commands that wait for one record. Further ones are rejected as overload.
 pub(crate) const PENDING_MAX: usize = 10_000;

@@ -12,6 +12,7 @@ use tenure_core::{
     Acquire, Answer, Command, Granted, Life, LockName, Queued, Refusal, Renew, RequestId,
     RequestName, SessionHandle, Settled, SubmitError, Superseded, Target, limits,
 };
+use tenure_runtime::Moment;
 use tokio::sync::oneshot;
 
 use crate::answers::refused;
@@ -20,7 +21,6 @@ use crate::locks::decide::age_answer;
 use crate::locks::multi_lock_step::MultiLockStep;
 use crate::locks::outcome::{MultiLockProgress, Outcome, Reply, WaitTarget};
 use crate::locks::renewal::RemainingTtl;
-use crate::runtime::Moment;
 
 /// Delay between attempts to release what a failed request left in a session.
 const UNDO_RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tenure_core::{Deadline, Time};
-
-use crate::runtime::Moment;
+use tenure_runtime::Moment;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ObservedDeadlines(BTreeMap<Deadline, ObservedDeadline>);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tenure_core::{LockName, SubmitError};
+use tenure_runtime::Moment;
 use tenure_store::{Expected, Found, Revision, StoreError};
 
 use crate::context::{REQUEST_TIMEOUT, read_error, unreadable_record};
@@ -16,7 +17,6 @@ use crate::locks::snapshot::{RecordSnapshot, RecordSummary};
 use crate::locks::worker::BACKOFF_MAX;
 use crate::options::Scope;
 use crate::record::BadRecord;
-use crate::runtime::Moment;
 
 /// How long an idle record is kept, for its request ids and its history.
 const IDLE_RETENTION: Duration = Duration::from_secs(3600);
@@ -54,8 +54,8 @@ impl Locks {
         let seen_at = self.context.now();
         let initial_time = tenure_core::Time::from_micros(self.context.runtime.random() >> 24);
         let first_ticket = self.context.first_ticket();
-        let written_at = record.as_ref().map_or(self.context.runtime.wall(), |record| record.wall);
-        let age = Duration::from_millis(self.context.runtime.wall().0.saturating_sub(written_at.0));
+        let written_at = record.as_ref().map_or(self.context.wall(), |record| record.wall);
+        let age = Duration::from_millis(self.context.wall().0.saturating_sub(written_at.0));
         let mut snapshot = RecordSnapshot {
             expected,
             record,

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{Answer, Command, LockName, Renew, SessionId, SubmitError, Target};
+use tenure_runtime::Moment;
 
 use crate::answers::unknown_lease;
 use crate::locks::Locks;
 use crate::locks::multi_lock_step::MultiLockStep;
-use crate::runtime::Moment;
 use crate::sessions::SessionError;
 
 impl Locks {

@@ -8,13 +8,13 @@ use tenure_core::{
     Deadline, KeyName, LeaseKey, LockName, Machine, Participant, RequestKey, SessionId, TicketId,
     Time, Usage,
 };
+use tenure_runtime::Moment;
 use tenure_store::Expected;
 
 use crate::locks::metadata::RecordMetadata;
 use crate::locks::observed_deadlines::machine_time;
 use crate::locks::record::LockRecord;
 use crate::record::{Authors, BadRecord};
-use crate::runtime::Moment;
 
 /// The last known state of a lock's record.
 #[derive(Clone, Debug)]

@@ -37,7 +37,7 @@ impl Locks {
         let record =
             entry.state.lock().last_snapshot().and_then(|snapshot| snapshot.record.clone());
         if let Some(record) = record {
-            record.metadata.dates.correct_view(view, self.context.runtime.wall());
+            record.metadata.dates.correct_view(view, self.context.wall());
         }
     }
 

@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use tenure_runtime::Moment;
 use tenure_store::{Change, Page, Prefix, Revision, WatchError};
 
 use crate::context::unreadable_record;
 use crate::locks::Locks;
 use crate::locks::entry::LockEntry;
 use crate::locks::record::{lock_changes, lock_key, lock_of};
-use crate::runtime::Moment;
 
 /// How often the task that watches a single lock checks whether there are still waiters.
 const WAITERS_CHECK_INTERVAL: Duration = Duration::from_secs(5);

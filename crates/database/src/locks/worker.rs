@@ -14,6 +14,7 @@ use tenure_core::{
     Answer, Command, DeniedBy, Life, Machine, Refusal, SessionHandle, SessionId, Settled,
     SubmitError, Target, Unready, limits,
 };
+use tenure_runtime::Moment;
 
 use crate::answers::refused;
 use crate::context::{REQUEST_TIMEOUT, read_error, unreadable_record};
@@ -23,7 +24,6 @@ use crate::locks::decide::{BatchInput, BatchResult, decide};
 use crate::locks::entry::{LockEntry, PendingCommand, WorkItems};
 use crate::locks::outcome::Reply;
 use crate::locks::snapshot::RecordSnapshot;
-use crate::runtime::Moment;
 use crate::sessions::SessionError;
 use crate::sessions::entry::SessionValidity;
 
@@ -255,7 +255,7 @@ impl Locks {
         batch: &CommandBatch,
         at: Moment,
     ) -> BatchResult {
-        let wall = self.context.runtime.wall();
+        let wall = self.context.wall();
         if !batch.may_deadlock() {
             return decide(machine, snapshot, input, at, wall);
         }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::{RequestKey, SessionId};
+use tenure_runtime::Moment;
 use tenure_store::{Key, Revision};
 
 use crate::rows::record::{RowContent, RowRecord};
-use crate::runtime::Moment;
 
 /// Most records of deleted rows that are kept for later deletion. The oldest ones are left to the next start of a
 /// server.

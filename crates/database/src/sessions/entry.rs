@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 use tenure_core::{
     AttachedSession, KeyName, LostGrant, SessionEnd, SessionId, SessionSecret, limits,
 };
+use tenure_runtime::Moment;
 use tenure_store::Revision;
 
-use crate::runtime::Moment;
 use crate::sessions::record::SessionRecord;
 
 /// A session, and until when its client may consider it valid.

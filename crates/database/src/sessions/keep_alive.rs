@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use tenure_core::{LostGrant, SessionEnd, SessionHandle, SessionId, SubmitError, Unready};
+use tenure_runtime::Moment;
 use tenure_store::{Expected, Revision};
 
 use crate::conditional_write::WriteOutcome;
 use crate::context::REQUEST_TIMEOUT;
 use crate::injected_bug::InjectedBug;
-use crate::runtime::Moment;
 use crate::sessions::entry::{SessionEntry, SessionValidity, unmatchable_secret};
 use crate::sessions::record::SessionRecord;
 use crate::sessions::{SessionError, Sessions};

@@ -1,8 +1,8 @@
 //! What readers see of sessions.
 
 use tenure_core::{AttachedSession, SessionId, SessionView};
+use tenure_runtime::Moment;
 
-use crate::runtime::Moment;
 use crate::sessions::Sessions;
 use crate::sessions::entry::{unknown_session, unmatchable_secret};
 

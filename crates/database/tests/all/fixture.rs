@@ -8,7 +8,8 @@ use tenure_core::{
     OpenSession, Queued, Refusal, Release, RequestId, RequestName, SessionHandle, SessionSecret,
     Settled, Target, Want,
 };
-use tenure_database::{Database, Options, Outcome, Reply, Scope, SystemRuntime};
+use tenure_database::{Database, Options, Outcome, Reply, Scope};
+use tenure_runtime::SystemRuntime;
 use tenure_store::{Memory, Store};
 
 pub(crate) const TTL: Duration = Duration::from_millis(600);
@@ -18,7 +19,7 @@ pub(crate) fn store() -> Arc<dyn Store> {
 }
 
 pub(crate) async fn coordinator(store: &Arc<dyn Store>, scope: Scope) -> Database {
-    let runtime = Arc::new(SystemRuntime::new());
+    let runtime = Arc::new(SystemRuntime::current());
     let options = Options { store: store.clone(), scope, runtime, observer: None };
     Database::open(options).await.expect("the store is empty or ours")
 }

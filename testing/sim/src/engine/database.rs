@@ -5,8 +5,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use tenure_core::{Command, Row, RowKey, RowName, SubmitError, TableName, WallTime};
-use tenure_database::{Database, InjectedBug, Moment, Options, Runtime};
+use tenure_core::{Command, Row, RowKey, RowName, SubmitError, TableName};
+use tenure_database::{Database, InjectedBug, Options, Settings};
 use tenure_service::Backend;
 
 use super::record::{Inspected, LockRecord, RecordDecoder, RowContent, RowRecord};
@@ -68,41 +68,6 @@ pub struct Databases {
     pub injected_bug: Option<InjectedBug>,
 }
 
-struct DatabaseRuntime {
-    node: Node,
-    injected_bug: Option<InjectedBug>,
-}
-
-impl Runtime for DatabaseRuntime {
-    fn now(&self) -> Moment {
-        Moment::from_micros(self.node.now())
-    }
-
-    fn wall(&self) -> WallTime {
-        WallTime(self.node.now() / 1_000)
-    }
-
-    fn random(&self) -> u64 {
-        self.node.world().with_rng(|rng| rng.next_u64())
-    }
-
-    fn spawn(&self, task: BoxFuture<'static, ()>) {
-        self.node.spawn(task);
-    }
-
-    fn sleep_until(&self, at: Moment) -> BoxFuture<'static, ()> {
-        self.node.sleep_until(at.as_micros()).boxed()
-    }
-
-    fn changes_kept(&self) -> usize {
-        CHANGES_KEPT
-    }
-
-    fn injected_bug(&self) -> Option<InjectedBug> {
-        self.injected_bug
-    }
-}
-
 impl EngineFactory for Databases {
     fn open(
         &self,
@@ -116,11 +81,12 @@ impl EngineFactory for Databases {
                 Scope::All => tenure_database::Scope::All,
                 Scope::Own => tenure_database::Scope::Own,
             },
-            runtime: Arc::new(DatabaseRuntime { node, injected_bug: self.injected_bug }),
+            runtime: Arc::new(node),
             observer: None,
         };
+        let settings = Settings { changes_kept: CHANGES_KEPT, injected_bug: self.injected_bug };
         async move {
-            let database = Database::open(options).await.ok()?;
+            let database = Database::open_with(options, settings).await.ok()?;
             Some(Arc::new(database) as Arc<dyn Engine>)
         }
         .boxed()

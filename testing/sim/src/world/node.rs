@@ -1,8 +1,9 @@
 //! A node: its tasks are paused and crash together.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::future::BoxFuture;
+use tenure_runtime::{Moment, Runtime};
 
 use super::clock::Clock;
 use super::task::TaskId;
@@ -118,5 +119,27 @@ impl Node {
         // Outside of the lock, because destructors wake other tasks.
         drop(dead);
         next
+    }
+}
+
+impl Runtime for Node {
+    fn now(&self) -> Moment {
+        Moment::from_micros(Node::now(self))
+    }
+
+    fn date(&self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_micros(Node::now(self))
+    }
+
+    fn random(&self) -> u64 {
+        self.world.with_rng(|rng| rng.next_u64())
+    }
+
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        Node::spawn(self, task);
+    }
+
+    fn sleep_until(&self, at: Moment) -> BoxFuture<'static, ()> {
+        Box::pin(Node::sleep_until(self, at.as_micros()))
     }
 }

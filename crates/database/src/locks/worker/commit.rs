@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{Change, SubmitError, Unready};
+use tenure_runtime::Moment;
 use tenure_store::{Expected, Revision};
 
 use crate::conditional_write::{ABSENCE_TRUSTED_FOR, ConditionalWrite, WriteOutcome};
@@ -17,7 +18,6 @@ use crate::locks::snapshot::RecordSnapshot;
 use crate::locks::worker::replies::REREAD_INTERVAL;
 use crate::locks::worker::{BatchOutcome, CommandBatch};
 use crate::record::{Author, Authorship};
-use crate::runtime::Moment;
 
 impl Locks {
     pub(super) async fn commit(
@@ -98,7 +98,7 @@ impl Locks {
         LockRecord {
             authors: snapshot.authors().with(author),
             now: decision.now,
-            wall: self.context.runtime.wall(),
+            wall: self.context.wall(),
             changes: decision.changes.clone(),
             metadata: decision.metadata.clone(),
             body: decision.body.clone(),
@@ -126,7 +126,7 @@ impl Locks {
         let record = LockRecord {
             authors: snapshot.authors().with(author),
             now: tenure_core::Time::ZERO,
-            wall: self.context.runtime.wall(),
+            wall: self.context.wall(),
             changes: vec![],
             metadata: Default::default(),
             body: tenure_core::Machine::new_single_record(0, self.context.first_ticket()).close(),

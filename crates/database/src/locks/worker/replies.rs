@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{Acquire, Answer, Command, SubmitError, TicketId};
+use tenure_runtime::Moment;
 
 use crate::context::KEEP_PLACES_INTERVAL;
 use crate::injected_bug::InjectedBug;
@@ -13,7 +14,6 @@ use crate::locks::entry::{Disconnect, LockEntry};
 use crate::locks::outcome::{Outcome, Reply, WaitTarget};
 use crate::locks::worker::CommandBatch;
 use crate::options::Scope;
-use crate::runtime::Moment;
 
 /// How often a record with waiters is read, even if no change was observed: events may be lost.
 pub(super) const REREAD_INTERVAL: Duration = Duration::from_secs(1);

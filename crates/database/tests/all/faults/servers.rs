@@ -2,11 +2,12 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
-use tenure_core::{SubmitError, WallTime};
-use tenure_database::{Database, Moment, Options, Runtime, Scope, SystemRuntime};
+use tenure_core::SubmitError;
+use tenure_database::{Database, Options, Scope};
+use tenure_runtime::{Moment, Runtime, SystemRuntime};
 use tenure_store::vet::Proxy;
 use tenure_store::{OpenError, Store};
 use tenure_test_databases::etcd::Etcd;
@@ -157,7 +158,7 @@ pub(crate) struct FastClock {
 
 impl FastClock {
     pub(crate) fn new(times: u32) -> Arc<Self> {
-        Arc::new(FastClock { clock: SystemRuntime::new(), times })
+        Arc::new(FastClock { clock: SystemRuntime::current(), times })
     }
 }
 
@@ -166,8 +167,8 @@ impl Runtime for FastClock {
         Moment::from_micros(self.clock.now().as_micros() * u64::from(self.times))
     }
 
-    fn wall(&self) -> WallTime {
-        self.clock.wall()
+    fn date(&self) -> SystemTime {
+        self.clock.date()
     }
 
     fn random(&self) -> u64 {

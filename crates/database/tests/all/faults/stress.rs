@@ -11,7 +11,8 @@ use tenure_core::{
     Acquire, Answer, Cancel, Command, EndSession, EndedBy, Granted, Life, Release, Renew,
     RequestName, SessionHandle, Settled, Superseded, Target, Token,
 };
-use tenure_database::{Database, Moment, Runtime, SystemRuntime};
+use tenure_database::Database;
+use tenure_runtime::{Moment, Runtime, SystemRuntime};
 use tenure_store::vet::Proxy;
 
 use super::servers::*;
@@ -307,7 +308,7 @@ async fn broken_connections_cause_no_overlap_and_no_stuck_lock(server: Server) {
 
 /// Runs the clients, and interrupts connections now and then, with responses held back.
 async fn run_clients(coordinators: Vec<Database>, proxies: &[Proxy]) {
-    let clock = SystemRuntime::new();
+    let clock = SystemRuntime::current();
     let until = clock.now() + soak();
     let test = Arc::new(StressTest { coordinators, guarded: Default::default(), clock, until });
     let clients = (0..CLIENTS).map(|number| {

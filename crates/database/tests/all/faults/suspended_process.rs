@@ -9,7 +9,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use tenure_core::{
     Acquire, Answer, Command, Granted, Life, Refusal, Renew, SessionHandle, SubmitError, Target,
 };
-use tenure_database::{Database, Moment, Outcome, Reply, Runtime, SystemRuntime};
+use tenure_database::{Database, Outcome, Reply};
+use tenure_runtime::{Moment, Runtime, SystemRuntime};
 use tokio::sync::{Mutex, mpsc};
 
 use super::servers::*;
@@ -81,7 +82,7 @@ async fn hold_and_wait(
 type Validity = Result<Option<Moment>, SubmitError>;
 
 async fn keep_alive(coordinator: &Database, session: SessionHandle) -> Validity {
-    let sent = SystemRuntime::new().now();
+    let sent = SystemRuntime::current().now();
     match coordinator.submit(Command::KeepAlive { session }).await?.answer {
         Answer::KeptAlive(kept) => Ok(Some(sent + kept.ttl)),
         Answer::Refused(refusal) => {
@@ -96,7 +97,7 @@ async fn renew(coordinator: &Database, held: &Granted) -> Validity {
     let target = Target::Lease(held.lease.expect("it is known").hash());
     let named = Some(held.locks[0].name.clone());
     let renew = Renew { caller: caller(), name: named, target, ttl: None, note: None };
-    let sent = SystemRuntime::new().now();
+    let sent = SystemRuntime::current().now();
     match coordinator.submit(Command::Renew(Box::new(renew))).await?.answer {
         Answer::Renewed(renewed) => Ok(Some(sent + renewed.expires_in)),
         Answer::Refused(refusal) => {
@@ -201,7 +202,7 @@ async fn suspend_one(coordinator: &Database, url: &str, starting: &Mutex<()>, nu
     let mut taken_at = Vec::new();
     for what in ["a", "b"] {
         get(coordinator, lasting(what)).await;
-        taken_at.push((what, SystemRuntime::new().now()));
+        taken_at.push((what, SystemRuntime::current().now()));
     }
     release(coordinator, &waited_for).await;
     get(coordinator, lasting("c")).await;
