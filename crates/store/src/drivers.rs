@@ -57,6 +57,7 @@ pub use sql_database::SqlDatabase;
 use self::error_logger::ErrorLogger;
 use crate::driver_info::DriverInfo;
 use crate::error::OpenError;
+use crate::intercept::intercept;
 use crate::paths::with_full_paths;
 use crate::store::Store;
 use crate::url::{BadUrl, StoreUrl};
@@ -111,8 +112,7 @@ pub fn open(url: &StoreUrl) -> BoxFuture<'_, Result<Arc<dyn Store>, OpenError>> 
         }
         let store = open_with_driver(&with_full_paths(url)?).await;
         let store = store.map_err(OpenError::with_certificate_advice)?;
-        let logged: Arc<dyn Store> = Arc::new(ErrorLogger::new(url, store));
-        Ok(logged)
+        Ok(intercept(store, Arc::new(ErrorLogger::new(url))))
     })
 }
 

@@ -1,8 +1,29 @@
 //! The interface between Tenure and the database that stores its locks, tables and changes.
 //!
-//! A driver implements [`Store`], seven methods without any lock logic: read, conditional write, list, watch, publish and
-//! subscribe. Each guarantee of the trait is a test in [`conformance`](mod@conformance). A new driver is complete when it
-//! passes them on a real server.
+//! A driver implements [`Store`], seven methods without any lock logic: capabilities, read, conditional write, list, watch,
+//! publish and subscribe. Keys are strings and values are bytes; their meaning is the business of `tenure-database`.
+//!
+//! # Using a store
+//!
+//! [`open`] takes a [`StoreUrl`], selects the driver by its scheme, connects, and checks the settings of the database. It
+//! rejects unsafe settings, and reports weak ones in the [`Capabilities`]. Callers then follow two patterns:
+//!
+//! - **To change a key**, read it with its [`Revision`], and write it on the condition that the revision is unchanged. After
+//!   a conflict, read again. After [`StoreError::Unavailable`] nothing was written. After [`StoreError::Unknown`] the write
+//!   may have been executed, or may still be: repeat it with the same condition until the database responds.
+//! - **To follow keys**, list them, and watch from the [`Cursor`] of the list. After [`WatchError::Resync`] the database
+//!   no longer has all changes: list again.
+//!
+//! To log, measure or restrict the requests of a store, wrap it with [`intercept()`].
+//!
+//! # Writing a driver
+//!
+//! Each driver is a module of `drivers` and a cargo feature. Its [`DriverInfo`] has the facts from which
+//! `docs/databases.md` is generated. The three SQL drivers share `drivers/sql`, and supply only their statements and
+//! connections. [`Memory`] is the shortest example.
+//!
+//! Each guarantee of the trait is a test in [`conformance`](mod@conformance). A new driver is complete when it passes them on
+//! a real server. [`vet`] runs the same tests on a user's database, and adds faults of the connection.
 
 mod capabilities;
 pub mod conformance;
@@ -10,6 +31,7 @@ mod cursor;
 mod driver_info;
 mod drivers;
 mod error;
+mod intercept;
 mod key;
 mod limits;
 mod paths;
@@ -26,6 +48,7 @@ pub use drivers::{DATABASE_DRIVERS, DRIVERS, Memory, find_driver, open};
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub use drivers::{Dialect, SqlDatabase, SqlRow, SqlStatement, SqlValue};
 pub use error::{OpenError, StoreError, WatchError};
+pub use intercept::{Interceptor, Request, intercept};
 pub use key::{BadKey, Key, Prefix, Topic};
 pub use limits::{KEY_BYTES_MAX, MESSAGE_BYTES_MAX, PAGE_ROWS_MAX, VALUE_BYTES_MAX};
 pub use paths::{PathResolver, UnclearPath};

@@ -28,6 +28,8 @@ use crate::revision::{Expected, Revision};
 /// a key while such a creation may be under way: the database backend keeps a record for an hour after its last use.
 ///
 /// Dropping the future of a write leaves its outcome unknown.
+///
+/// Drivers implement this trait. Wrappers use [`intercept`](crate::intercept()), which forwards every method.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
     /// What the database supports, and what it guarantees with its present settings.

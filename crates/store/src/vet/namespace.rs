@@ -3,16 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use async_trait::async_trait;
-use bytes::Bytes;
-use futures::stream::BoxStream;
 use parking_lot::Mutex;
 
 use crate::conformance::ROOT;
-use crate::{
-    Capabilities, Change, Cursor, Event, Expected, Found, Key, Listed, Page, Prefix, Store,
-    StoreError, Topic, WatchError, Written,
-};
+use crate::{Interceptor, Key, Prefix, Request, Store, intercept};
 
 /// A unique prefix, and the keys that were written below it.
 pub(super) struct Namespace {
@@ -44,9 +38,9 @@ impl Namespace {
         self.written.lock().clone()
     }
 
-    /// The same connection, restricted to this namespace.
+    /// Wraps `store`, so that a request outside this namespace panics.
     pub(super) fn restrict(self: &Arc<Self>, store: Arc<dyn Store>) -> Arc<dyn Store> {
-        Arc::new(RestrictedStore { store, namespace: self.clone() })
+        intercept(store, self.clone())
     }
 
     /// Writing outside the namespace would be a bug of `vet`, and could destroy data of the user.
@@ -55,68 +49,27 @@ impl Namespace {
     }
 }
 
-struct RestrictedStore {
-    store: Arc<dyn Store>,
-    namespace: Arc<Namespace>,
-}
-
-#[async_trait]
-impl Store for RestrictedStore {
-    fn capabilities(&self) -> Capabilities {
-        self.store.capabilities()
-    }
-
-    async fn get(&self, key: &Key) -> Result<Found, StoreError> {
-        self.namespace.assert_inside(key.as_str());
-        self.store.get(key).await
-    }
-
-    async fn write_if(
-        &self,
-        key: &Key,
-        value: Option<Bytes>,
-        expected: Expected,
-    ) -> Result<Written, StoreError> {
-        self.namespace.assert_inside(key.as_str());
-        self.namespace.written.lock().insert(key.clone());
-        self.store.write_if(key, value, expected).await
-    }
-
-    async fn create(&self, key: &Key, value: Bytes, floor: u64) -> Result<Written, StoreError> {
-        self.namespace.assert_inside(key.as_str());
-        self.namespace.written.lock().insert(key.clone());
-        self.store.create(key, value, floor).await
-    }
-
-    async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
-        self.namespace.assert_inside(prefix.as_str());
-        self.store.list(prefix, page).await
-    }
-
-    fn watch(
-        &self,
-        prefix: Prefix,
-        from: Cursor,
-    ) -> BoxStream<'static, Result<Change, WatchError>> {
-        self.namespace.assert_inside(prefix.as_str());
-        self.store.watch(prefix, from)
-    }
-
-    async fn publish(&self, topic: &Topic, message: Bytes) -> Result<(), StoreError> {
-        self.namespace.assert_inside(topic.as_str());
-        self.store.publish(topic, message).await
-    }
-
-    fn subscribe(&self, topics: Vec<Topic>) -> BoxStream<'static, Event> {
-        topics.iter().for_each(|topic| self.namespace.assert_inside(topic.as_str()));
-        self.store.subscribe(topics)
+impl Interceptor for Namespace {
+    fn inspect(&self, request: Request<'_>) {
+        match request {
+            Request::Get(key) => self.assert_inside(key.as_str()),
+            Request::Write { key, .. } => {
+                self.assert_inside(key.as_str());
+                self.written.lock().insert(key.clone());
+            }
+            Request::List(prefix) | Request::Watch(prefix) => self.assert_inside(prefix.as_str()),
+            Request::Publish(topic) => self.assert_inside(topic.as_str()),
+            Request::Subscribe(topics) => {
+                topics.iter().for_each(|topic| self.assert_inside(topic.as_str()));
+            }
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Memory;
+    use crate::{Expected, Memory};
 
     #[tokio::test]
     #[should_panic(expected = "outside")]

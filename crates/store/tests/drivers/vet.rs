@@ -3,15 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
 use tenure_store::vet::{Fault, Options, Report, Subject, Verdict, run};
-use tenure_store::{
-    Capabilities, Change, Cursor, Event, Expected, Found, Key, Listed, OpenError, Page, Prefix,
-    Store, StoreError, StoreUrl, Topic, WatchError, Written,
-};
+use tenure_store::{Interceptor, OpenError, Request, Store, StoreError, StoreUrl, intercept};
 use tenure_test_databases::redis::Redis;
 
 /// How the driver misreports an unknown outcome.
@@ -23,70 +17,33 @@ enum Defect {
     RepeatsWrites,
 }
 
-struct DefectiveDriver {
-    store: Arc<dyn Store>,
-    defect: Defect,
-}
-
-#[async_trait]
-impl Store for DefectiveDriver {
-    fn capabilities(&self) -> Capabilities {
-        self.store.capabilities()
-    }
-
-    async fn get(&self, key: &Key) -> Result<Found, StoreError> {
-        self.store.get(key).await
-    }
-
-    async fn write_if(
+impl Interceptor for Defect {
+    async fn execute<T: Send, F: Future<Output = Result<T, StoreError>> + Send>(
         &self,
-        key: &Key,
-        value: Option<Bytes>,
-        expected: Expected,
-    ) -> Result<Written, StoreError> {
-        match (self.store.write_if(key, value.clone(), expected).await, self.defect) {
-            (Err(StoreError::Unknown(why)), Defect::ReportsUnknownAsUnavailable) => {
-                Err(StoreError::Unavailable(why))
-            }
-            (Err(StoreError::Unknown(_)), Defect::RepeatsWrites) => loop {
-                let again = self.store.write_if(key, value.clone(), expected).await;
-                if let Ok(written) = again {
+        request: Request<'_>,
+        send: impl Fn() -> F + Send,
+    ) -> Result<T, StoreError> {
+        let why = match (send().await, request) {
+            (Err(StoreError::Unknown(why)), Request::Write { .. }) => why,
+            (reported, _) => return reported,
+        };
+        match self {
+            Defect::ReportsUnknownAsUnavailable => Err(StoreError::Unavailable(why)),
+            Defect::RepeatsWrites => loop {
+                if let Ok(written) = send().await {
                     return Ok(written);
                 }
+                // Real time: the driver's own delay between two attempts.
                 tokio::time::sleep(Duration::from_millis(20)).await;
             },
-            (reported, _) => reported,
         }
-    }
-
-    async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
-        self.store.list(prefix, page).await
-    }
-
-    fn watch(
-        &self,
-        prefix: Prefix,
-        from: Cursor,
-    ) -> BoxStream<'static, Result<Change, WatchError>> {
-        self.store.watch(prefix, from)
-    }
-
-    async fn publish(&self, topic: &Topic, message: Bytes) -> Result<(), StoreError> {
-        self.store.publish(topic, message).await
-    }
-
-    fn subscribe(&self, topics: Vec<Topic>) -> BoxStream<'static, Event> {
-        self.store.subscribe(topics)
     }
 }
 
 async fn vet(defect: Defect, faults: &[Fault]) -> Report {
     let redis = Redis::start(&[]).unwrap();
     let open = move |url: StoreUrl| -> BoxFuture<'static, Result<Arc<dyn Store>, OpenError>> {
-        Box::pin(async move {
-            let store = tenure_store::open(&url).await?;
-            Ok(Arc::new(DefectiveDriver { store, defect }) as Arc<dyn Store>)
-        })
+        Box::pin(async move { Ok(intercept(tenure_store::open(&url).await?, Arc::new(defect))) })
     };
     let url = format!("redis://127.0.0.1:{}", redis.port).parse().unwrap();
     let options = Options {

@@ -1,0 +1,214 @@
+//! The one wrapper of a store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+
+use crate::capabilities::Capabilities;
+use crate::cursor::Cursor;
+use crate::error::{StoreError, WatchError};
+use crate::key::{Key, Prefix, Topic};
+use crate::revision::Expected;
+use crate::store::{Change, Event, Found, Listed, Page, Store, Written};
+
+/// Returns a store that passes each call to `store`, by way of `interceptor`.
+///
+/// Use this instead of implementing [`Store`] for a wrapper: the trait has default methods, so a wrapper that forgets
+/// one still compiles, and hides the driver's version of it.
+pub fn intercept(store: Arc<dyn Store>, interceptor: Arc<impl Interceptor>) -> Arc<dyn Store> {
+    Arc::new(Intercepted { store, interceptor })
+}
+
+/// A call of a store, as an [`Interceptor`] sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Request<'a> {
+    /// [`Store::get`].
+    Get(&'a Key),
+    /// [`Store::write_if`] or [`Store::create`].
+    Write {
+        /// The key.
+        key: &'a Key,
+        /// The new value; `None` deletes the key.
+        value: Option<&'a Bytes>,
+        /// The floor, if the call is [`Store::create`].
+        floor: Option<u64>,
+    },
+    /// [`Store::list`].
+    List(&'a Prefix),
+    /// [`Store::watch`] or [`Store::watch_with_delay`].
+    Watch(&'a Prefix),
+    /// [`Store::publish`].
+    Publish(&'a Topic),
+    /// [`Store::subscribe`].
+    Subscribe(&'a [Topic]),
+}
+
+/// Checks, counts, measures, delays or fails the requests of a store. See [`intercept()`].
+pub trait Interceptor: Send + Sync + 'static {
+    /// Is called before each request, including those that return a stream.
+    fn inspect(&self, request: Request<'_>) {
+        let _ = request;
+    }
+
+    /// Executes a request that has one response. Each call of `send` passes the request to the store.
+    fn execute<T: Send, F: Future<Output = Result<T, StoreError>> + Send>(
+        &self,
+        request: Request<'_>,
+        send: impl Fn() -> F + Send,
+    ) -> impl Future<Output = Result<T, StoreError>> + Send {
+        let _ = request;
+        send()
+    }
+}
+
+struct Intercepted<I> {
+    store: Arc<dyn Store>,
+    interceptor: Arc<I>,
+}
+
+#[async_trait]
+#[deny(clippy::missing_trait_methods)]
+impl<I: Interceptor> Store for Intercepted<I> {
+    fn capabilities(&self) -> Capabilities {
+        self.store.capabilities()
+    }
+
+    async fn get(&self, key: &Key) -> Result<Found, StoreError> {
+        let request = Request::Get(key);
+        self.interceptor.inspect(request);
+        self.interceptor.execute(request, || self.store.get(key)).await
+    }
+
+    async fn write_if(
+        &self,
+        key: &Key,
+        value: Option<Bytes>,
+        expected: Expected,
+    ) -> Result<Written, StoreError> {
+        let request = Request::Write { key, value: value.as_ref(), floor: None };
+        self.interceptor.inspect(request);
+        let send = || self.store.write_if(key, value.clone(), expected);
+        self.interceptor.execute(request, send).await
+    }
+
+    async fn create(&self, key: &Key, value: Bytes, floor: u64) -> Result<Written, StoreError> {
+        let request = Request::Write { key, value: Some(&value), floor: Some(floor) };
+        self.interceptor.inspect(request);
+        self.interceptor.execute(request, || self.store.create(key, value.clone(), floor)).await
+    }
+
+    async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
+        let request = Request::List(prefix);
+        self.interceptor.inspect(request);
+        self.interceptor.execute(request, || self.store.list(prefix, page.clone())).await
+    }
+
+    fn watch(
+        &self,
+        prefix: Prefix,
+        from: Cursor,
+    ) -> BoxStream<'static, Result<Change, WatchError>> {
+        self.interceptor.inspect(Request::Watch(&prefix));
+        self.store.watch(prefix, from)
+    }
+
+    fn watch_with_delay(
+        &self,
+        prefix: Prefix,
+        from: Cursor,
+        delay: Duration,
+    ) -> BoxStream<'static, Result<Change, WatchError>> {
+        self.interceptor.inspect(Request::Watch(&prefix));
+        self.store.watch_with_delay(prefix, from, delay)
+    }
+
+    async fn publish(&self, topic: &Topic, message: Bytes) -> Result<(), StoreError> {
+        let request = Request::Publish(topic);
+        self.interceptor.inspect(request);
+        self.interceptor.execute(request, || self.store.publish(topic, message.clone())).await
+    }
+
+    fn subscribe(&self, topics: Vec<Topic>) -> BoxStream<'static, Event> {
+        self.interceptor.inspect(Request::Subscribe(&topics));
+        self.store.subscribe(topics)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    /// A driver with its own versions of the methods that have a default. It records their arguments.
+    #[derive(Default)]
+    struct Driver {
+        floor: Mutex<Option<u64>>,
+        delay: Mutex<Option<Duration>>,
+    }
+
+    type Changes = BoxStream<'static, Result<Change, WatchError>>;
+
+    #[async_trait]
+    impl Store for Driver {
+        async fn create(&self, _: &Key, _: Bytes, floor: u64) -> Result<Written, StoreError> {
+            *self.floor.lock() = Some(floor);
+            Ok(Written::Conflict)
+        }
+
+        fn watch_with_delay(&self, _: Prefix, _: Cursor, delay: Duration) -> Changes {
+            *self.delay.lock() = Some(delay);
+            Box::pin(futures::stream::empty())
+        }
+
+        fn capabilities(&self) -> Capabilities {
+            unimplemented!()
+        }
+
+        async fn get(&self, _: &Key) -> Result<Found, StoreError> {
+            unimplemented!()
+        }
+
+        async fn write_if(
+            &self,
+            _: &Key,
+            _: Option<Bytes>,
+            _: Expected,
+        ) -> Result<Written, StoreError> {
+            unimplemented!()
+        }
+
+        async fn list(&self, _: &Prefix, _: Page) -> Result<Listed, StoreError> {
+            unimplemented!()
+        }
+
+        fn watch(&self, _: Prefix, _: Cursor) -> Changes {
+            unimplemented!()
+        }
+
+        async fn publish(&self, _: &Topic, _: Bytes) -> Result<(), StoreError> {
+            unimplemented!()
+        }
+
+        fn subscribe(&self, _: Vec<Topic>) -> BoxStream<'static, Event> {
+            unimplemented!()
+        }
+    }
+
+    struct Transparent;
+
+    impl Interceptor for Transparent {}
+
+    #[tokio::test]
+    async fn methods_with_a_default_reach_the_driver() {
+        let driver = Arc::new(Driver::default());
+        let store = intercept(driver.clone(), Arc::new(Transparent));
+        let delay = Duration::from_millis(20);
+        store.create(&Key::new("a").unwrap(), Bytes::new(), 7).await.unwrap();
+        drop(store.watch_with_delay(Prefix::new("").unwrap(), Cursor::new("0"), delay));
+        assert_eq!((*driver.floor.lock(), *driver.delay.lock()), (Some(7), Some(delay)));
+    }
+}
