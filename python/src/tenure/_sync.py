@@ -53,6 +53,13 @@ class Latch(Generic[T]):
         """Makes `result` raise the error."""
         self._settle(error)
 
+    def set_from(self, work: Callable[[], T]) -> None:
+        """Calls a function, and takes its result or its exception."""
+        try:
+            self.set(work())
+        except BaseException as error:
+            self.fail(error)
+
     def is_done(self) -> bool:
         """Whether it has a value or an error."""
         return bool(self._outcomes)
@@ -97,15 +104,11 @@ class Latch(Generic[T]):
 
 def start_thread(name: str, work: Callable[[], T]) -> Latch[T]:
     """Calls a function on a new daemon thread, and returns its outcome. Raises `RuntimeError` if no thread starts."""
-    _uwsgi.prepare_for_threads()
     outcome: Latch[T] = Latch()
     process = _process.current()
 
     def run() -> None:
-        try:
-            outcome.set(work())
-        except BaseException as error:
-            outcome.fail(error)
+        outcome.set_from(work)
         if process is not _process.current() and threading.get_ident() != threading.main_thread().ident:
             # A greenlet that a fork has copied. `threading` has forgotten it, and would print an error at its end.
             Wakeup().wait()
@@ -117,8 +120,14 @@ def start_thread(name: str, work: Callable[[], T]) -> Latch[T]:
             run()
 
     # `Thread.start` shares a mutex with the new thread, so it runs on a thread that gets no signals.
-    _thread.start_new_thread(start, ())
+    start_bare_thread(start)
     return outcome
+
+
+def start_bare_thread(work: Callable[[], object]) -> None:
+    """Starts a thread that has no name and that `threading` does not know. Raises `RuntimeError` if none starts."""
+    _uwsgi.prepare_for_threads()
+    _thread.start_new_thread(work, ())
 
 
 class Turns:

@@ -4,13 +4,12 @@ So the exception of a handler is never taken for a failure of the database and n
 handler never waits for a mutex of a driver that its own thread holds. Only code on these threads may use a mutex.
 """
 
-import _thread
 import sys
 from collections.abc import Callable
+from functools import partial
 from typing import TypeVar
 
-from tenure import _uwsgi
-from tenure._sync import Latch
+from tenure._sync import Latch, start_bare_thread
 
 T = TypeVar("T")
 
@@ -35,22 +34,13 @@ def try_start(work: Callable[[], T]) -> Latch[T] | None:
     """Starts a function. `None`: the process ends, and new threads do not run any more."""
     if sys.is_finalizing():
         return None
-    _uwsgi.prepare_for_threads()
     outcome: Latch[T] = Latch()
     try:
         # Not `start_thread`, which costs a second thread.
-        _thread.start_new_thread(settle, (outcome, work))
+        start_bare_thread(partial(outcome.set_from, work))
     except RuntimeError as error:
         # Python 3.12 starts none in handlers of `atexit`.
         if "interpreter shutdown" in str(error):
             return None
         raise
     return outcome
-
-
-def settle(outcome: Latch[T], work: Callable[[], T]) -> None:
-    """Calls a function, and gives its result or its exception to a latch."""
-    try:
-        outcome.set(work())
-    except BaseException as error:
-        outcome.fail(error)

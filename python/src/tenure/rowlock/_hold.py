@@ -121,7 +121,8 @@ class Hold:
     def _run_steps(self) -> None:
         with self._mutex:
             while self._steps:
-                _background.settle(*self._steps.popleft())
+                outcome, step = self._steps.popleft()
+                outcome.set_from(step)
 
     def _take(self, request: Request) -> None:
         try:
