@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import itertools
+import math
 import os
 import re
 import shutil
@@ -15,6 +16,7 @@ import threading
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -24,6 +26,8 @@ from tenure import aio
 KEY = "a-key-for-tests-only"
 # Longer than any step takes, also on a busy machine.
 SOON = 60.0
+_PROBLEM = b'{"code":"unavailable","reason":"no_quorum","detail":"no majority"}'
+NO_QUORUM = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: %d\r\n\r\n%s" % (len(_PROBLEM), _PROBLEM)
 
 AsyncTest = Callable[[aio.Tenure], Coroutine[object, object, None]]
 
@@ -47,6 +51,11 @@ def eventually(is_true: Callable[[], object]) -> None:
 def await_waiters(locks: tenure.Tenure, name: str, count: int) -> None:
     """Waits until so many requests wait for a lock."""
     eventually(lambda: locks.why(name)["queue_length"] == count)
+
+
+def is_being_read(events: Any) -> bool:
+    """Whether a thread or a task waits for the next event of a stream."""
+    return bool(events._stream._events._stream._is_waiting)
 
 
 def holders(locks: tenure.Tenure, name: str) -> list[int]:
@@ -78,11 +87,9 @@ class Server:
                 stdout=file,
                 stderr=file,
             )
-        give_up = time.monotonic() + SOON
-        while not (match := re.search(r"serving at (\S+)", output.read_text())):
-            assert self.process.poll() is None, output.read_text()
-            assert time.monotonic() < give_up, output.read_text()
-            time.sleep(0.02)
+        eventually(lambda: re.search(r"serving at \S+\s", output.read_text()) or self.process.poll() is not None)
+        match = re.search(r"serving at (\S+)", output.read_text())
+        assert match, output.read_text()
         self.url = match[1]
 
     def start_again(self) -> None:
@@ -159,6 +166,10 @@ class Proxy:
         self.losses = 0
         """How many answers were lost."""
         self.received = b""
+        self.connections = 0
+        # The connections with lower numbers lead to a node that is silent, or that rejects everything.
+        self._silent_below: float = 0
+        self._cut_off_below = 0
         threading.Thread(target=self._accept, daemon=True).start()
 
     def lose_answer(self, request: str) -> None:
@@ -169,19 +180,37 @@ class Proxy:
         """Loses so many requests that begin so. The server does not get them."""
         self._lost_requests = [request.encode()] * count
 
+    def silence(self) -> None:
+        """From now on, nothing passes and nothing ends, also on new connections."""
+        self._silent_below = math.inf
+
+    def silence_open_connections(self) -> None:
+        """Acts as a load balancer whose node falls silent: only new connections work."""
+        self._silent_below = self.connections
+
+    def cut_off_open_connections(self) -> None:
+        """Acts as a load balancer whose node has no majority: only new connections get something else than 503."""
+        self._cut_off_below = self.connections
+
     def _accept(self) -> None:
         with contextlib.suppress(OSError):
             while True:
                 client, _ = self._listener.accept()
-                threading.Thread(target=self._serve, args=(client,), daemon=True).start()
+                self.connections += 1
+                threading.Thread(target=self._serve, args=(client, self.connections - 1), daemon=True).start()
 
-    def _serve(self, client: socket.socket) -> None:
+    def _serve(self, client: socket.socket, number: int) -> None:
         with client, socket.create_connection(self._server) as server, contextlib.suppress(OSError):
             is_lost = threading.Event()
-            answers = threading.Thread(target=self._answer, args=(server, client, is_lost), daemon=True)
+            answers = threading.Thread(target=self._answer, args=(server, client, number, is_lost), daemon=True)
             answers.start()
             while data := client.recv(65536):
                 self.received += data
+                if number < self._silent_below:
+                    continue
+                if number < self._cut_off_below:
+                    client.sendall(NO_QUORUM)
+                    continue
                 if self._lost_requests and data.startswith(self._lost_requests[0]):
                     self._lost_requests.pop()
                     break
@@ -192,9 +221,11 @@ class Proxy:
             server.shutdown(socket.SHUT_WR)
             answers.join()
 
-    def _answer(self, server: socket.socket, client: socket.socket, is_lost: threading.Event) -> None:
+    def _answer(self, server: socket.socket, client: socket.socket, number: int, is_lost: threading.Event) -> None:
         with contextlib.suppress(OSError):
             while data := server.recv(65536):
+                if number < max(self._silent_below, self._cut_off_below):
+                    continue
                 if is_lost.is_set():
                     self.losses += 1
                     break

@@ -17,7 +17,6 @@ from typing import Any, TypeVar
 from urllib.parse import quote
 
 from tenure import _arguments, _exit, _process, _settings, _transport, _url
-from tenure._clock import now
 from tenure._exit import CLOSE_MAX
 from tenure._http import Request, Response
 from tenure._io import BlockingIo, result, run
@@ -173,15 +172,7 @@ class Client:
 
     async def confirm(self, session: Session) -> None:
         """Renews a session now, or learns that it has ended."""
-        sent = now()
-        try:
-            answer = await self.transport().call(session.keep_alive_request())
-        except RequestError as error:
-            if error.code != "session_ended":
-                raise
-            session.finish(Cause.of(error.fields))
-        else:
-            session.record_keep_alive(answer.json(), sent)
+        await session.keep_alive(self.transport().call)
 
     async def in_session(self, call: Callable[[Session], Awaitable[T]]) -> T:
         """Makes a call in the session, and in a new one if the server says that it has ended."""

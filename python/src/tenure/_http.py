@@ -1,6 +1,7 @@
 """HTTP/1.1 over any stream. Every call here is written once for threads and for asyncio."""
 
 import json
+import math
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -61,6 +62,13 @@ class Request:
     path: str
     data: bytes | None = field(default=None, repr=False)
     headers: Mapping[str, str] | None = field(default=None, repr=False)
+    hedge_delay: float = math.inf
+    """For requests that may be executed twice at once: when a late one is also sent elsewhere (`_route.py`)."""
+    hold: float = 0.0
+    """How long the server may hold back the response."""
+    is_keep_alive: bool = False
+    is_duplicated: bool = False
+    """Set when it is sent while an earlier attempt has no response. That one can still be executed."""
 
 
 class Response:
@@ -144,20 +152,26 @@ def _remember(head: bytes, response: Response) -> None:
     _complete_heads[head] = response.with_body(b""), len(response.body)
 
 
-async def exchange(stream: Stream, request: bytes) -> Response:
-    """Sends a request, and reads its response with the whole body."""
-    is_sent = True
+async def send_request(stream: Stream, request: bytes) -> Response | None:
+    """Sends a request. Returns the response if that has come before the end of the request."""
     try:
         await stream.send(request)
+        return None
     except OSError as error:
         raise_if_from_handler(error)
-        # A server that rejects a request by its head may respond and stop reading (RFC 9112 §9.5).
-        is_sent = False
-        stream.set_timeout(_EARLY_RESPONSE_MAX)
-    data = await stream.receive()
+    # A server that rejects a request by its head may respond and stop reading (RFC 9112 §9.5).
+    stream.set_timeout(_EARLY_RESPONSE_MAX)
+    response = await read_response(stream, await stream.receive(), _EARLY_RESPONSE_MAX)
+    response.is_last = True
+    return response
+
+
+async def read_response(stream: Stream, data: bytes, timeout: float) -> Response:
+    """Reads the rest of a response that begins with `data`, with the whole body."""
     head, _, begun = data.partition(b"\r\n\r\n")
-    if is_sent and (known := _complete_heads.get(head)) and known[1] == len(begun):
+    if (known := _complete_heads.get(head)) and known[1] == len(begun):
         return known[0].with_body(begun)
+    stream.set_timeout(timeout)
     response, begun = await read_head(stream, data)
     # Most bodies come together with the head.
     if response.length() == len(begun):
@@ -168,8 +182,6 @@ async def exchange(stream: Stream, request: bytes) -> Response:
         body = Body(stream, response, begun)
         response.body = await body.read_all()
         response.is_last |= not body.has_clean_end()
-    if not is_sent:
-        response.is_last = True
     return response
 
 

@@ -17,7 +17,6 @@ import time
 import weakref
 from collections.abc import Callable, Coroutine
 from functools import partial
-from ipaddress import ip_address
 from types import BuiltinFunctionType
 from typing import Any, Protocol, TypeVar
 
@@ -72,44 +71,16 @@ async def result(io: Io, latch: Latch[T]) -> T:
     return latch.result()
 
 
-async def connect_tcp(io: Io, host: str, port: int, timeout: float) -> Stream:
-    """A connection to the first address of a host that accepts one."""
-    failure = OSError(f"{host} has no address")
-    for address in await _resolve(io, host, port, timeout):
+async def connect_to_any(io: Io, addresses: list[Address], timeout: float) -> Stream:
+    """A connection to the first of the addresses that accepts one."""
+    failure = OSError("the host has no address")
+    for address in addresses:
         try:
             return await io.connect(address, timeout)
         except OSError as error:
             raise_if_from_handler(error)
             failure = error
     raise failure
-
-
-# The last look-up of each host. Calls share it while it is in progress.
-_look_ups: _process.PerProcess[dict[tuple[str, int], Latch[list[Address]]]] = _process.PerProcess(dict)
-
-
-async def _resolve(io: Io, host: str, port: int, timeout: float) -> list[Address]:
-    """`getaddrinfo` has no time limit and delays signal handlers, so it gets a thread. It does not get one of the
-    default executor, where it would wait behind the work of the program."""
-    with contextlib.suppress(ValueError):
-        if "%" not in host:
-            return [(socket.AF_INET if ip_address(host).version == 4 else socket.AF_INET6, (host, port))]
-    look_ups = _look_ups.get()
-    found = look_ups.get((host, port))
-    if found is None or found.is_done():
-        try:
-            found = look_ups[host, port] = start_thread("tenure-resolver", partial(_look_up, host, port))
-        except RuntimeError as error:
-            raise_if_from_handler(error)
-            # Python 3.12 starts no thread at the end of a program, when locks are still released.
-            return _look_up(host, port)
-    if not await io.wait(found, timeout):
-        raise OSError(f"the look-up of {host} timed out")
-    return found.result()
-
-
-def _look_up(host: str, port: int) -> list[Address]:
-    return [(one[0], one[4]) for one in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
 
 
 class _Socket:

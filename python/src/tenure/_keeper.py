@@ -8,16 +8,18 @@ import contextlib
 import copy
 import logging
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
 from urllib.parse import quote
 
 from tenure import _process, _retry, _self_wait
 from tenure._clock import now
+from tenure._events import EventReader
 from tenure._exit import CLOSE_MAX
 from tenure._http import Request
 from tenure._io import run
+from tenure._route import HEDGE_DELAY
 from tenure._session import Session
 from tenure._sync import Latch, start_thread
 from tenure._ticket import Cause, Ticket
@@ -124,8 +126,7 @@ class Keeper:
 
     def _open(self, opening: _Opening) -> Session | None:
         try:
-            sent, data = now(), encode({"ttl": self._ttl, "note": self._note})
-            session = Session(run(self._transport.call(Request("POST", "/v1/sessions", data))).json(), sent)
+            session = self._request_session()
             start_thread("tenure-timer", partial(_supervise, self._watch_clock, session))
         except BaseException as error:
             # The traceback of this error will refer to the client, which could then never be collected.
@@ -145,6 +146,20 @@ class Keeper:
             session.finish(Cause("closed"))
         return session
 
+    def _request_session(self) -> Session:
+        try:
+            return self._request_session_once()
+        except RequestError as error:
+            if error.code != "request_finished":
+                raise
+        # An attempt without a response has opened one, which has expired since.
+        return self._request_session_once()
+
+    def _request_session_once(self) -> Session:
+        sent, data = now(), encode({"ttl": self._ttl, "note": self._note, "request_id": secrets.token_hex(16)})
+        request = Request("POST", "/v1/sessions", data, hedge_delay=HEDGE_DELAY)
+        return Session(run(self._transport.call(request)).json(), sent)
+
     def _keep(self, session: Session) -> None:
         """Sends keep-alives and releases until the session ends."""
         due, failures = now() + session.ttl / 3, 0
@@ -153,7 +168,7 @@ class Keeper:
                 session.is_due = False
                 sent = now()
                 try:
-                    self._keep_alive(session)
+                    run(session.keep_alive(partial(self._transport.send_now, timeout=_timeout(session))))
                     due, failures = sent + session.ttl / 3, 0
                 except TenureError as error:
                     failures += 1
@@ -169,17 +184,6 @@ class Keeper:
             self._end(session)
         for ticket in list(session.tickets):
             session.forget(ticket)
-
-    def _keep_alive(self, session: Session) -> None:
-        sent = now()
-        try:
-            answer = run(self._transport.send_now(session.keep_alive_request(), _timeout(session)))
-        except RequestError as error:
-            if error.code != "session_ended":
-                raise
-            session.finish(Cause.of(error.fields))
-        else:
-            session.record_keep_alive(answer.json(), sent)
 
     def _send_releases(self, session: Session, until: float) -> bool:
         """Releases what callers have given up. False: one has failed.
@@ -216,7 +220,9 @@ class Keeper:
                 raise
 
     def _post(self, path: str, body: Mapping[str, Any], timeout: float) -> None:
-        run(self._transport.send_now(Request("POST", path, encode(body)), timeout))
+        # In time for two silent servers.
+        delay = min(timeout / 4, HEDGE_DELAY)
+        run(self._transport.send_now(Request("POST", path, encode(body), hedge_delay=delay), timeout))
 
     def _watch_clock(self, session: Session) -> None:
         sessions = _sessions.get()
@@ -233,20 +239,30 @@ class Keeper:
         """Receives losses and recalls at once."""
         failures = 0
         while not session.is_over():
-            with contextlib.suppress(TenureError, ValueError, KeyError):
-                path, secret = f"/v1/sessions/{session.id}/events", {"Tenure-Session": session.secret}
-                with contextlib.closing(run(self._transport.open(path, secret))) as events:
-                    if has_tried.is_done():
-                        _renew_now(session)
-                    has_tried.set(None)
-                    failures = 0
-                    while event := run(events.next()):
-                        _record(session, event.name, event.json() if event.data else {})
+            with contextlib.suppress(TenureError, ValueError, KeyError), self._open_events(session) as events:
+                if has_tried.is_done():
+                    _renew_now(session)
+                has_tried.set(None)
+                failures = 0
+                while event := run(events.next()):
+                    _record(session, event.name, event.json() if event.data else {})
             has_tried.set(None)
             failures += 1
             # A server that stops: the next keep-alive moves the session to another one.
             _renew_now(session)
             session.end.wait(_retry.delay(failures, 0.0, _retry.jitter()))
+
+    @contextlib.contextmanager
+    def _open_events(self, session: Session) -> Iterator[EventReader]:
+        """The stream ends when the client moves to another server or connection."""
+        is_left = self._transport.route.choice.is_left
+        events = run(self._transport.open(f"/v1/sessions/{session.id}/events", {"Tenure-Session": session.secret}))
+        try:
+            is_left.listen(events.close)
+            yield events
+        finally:
+            is_left.unlisten(events.close)
+            events.close()
 
 
 def closed() -> UnavailableError:

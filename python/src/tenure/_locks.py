@@ -3,26 +3,29 @@
 Each request has one ID. It is repeated under it until it is answered, and cancelled by it if the caller stops waiting.
 """
 
-from collections.abc import Awaitable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from tenure import _arguments, _keeper, _problems, _retry
 from tenure._client import NEW_SESSIONS_MAX, Client, ProcessState, new_request_id
 from tenure._clock import now
-from tenure._http import Request, Response
+from tenure._http import Request
 from tenure._retry import HELD_MIN, Waiting
+from tenure._route import HEDGE_DELAY
 from tenure._session import Session
 from tenure._signals import raise_if_from_handler
 from tenure._sync import Latch
 from tenure._ticket import Cause, Entry, Ticket, read_handle, valid_until, write_handle
-from tenure._transport import ANSWER_MAX, quoted
+from tenure._transport import quoted
 from tenure._wanted import Wanted
 from tenure.errors import LockHeldError, LockLostError, OutcomeUnknownError, RequestError, TenureError, UnavailableError
 
 # The longest wait that a server accepts. The library waits longer by asking again.
 WAIT_MAX = 86400.0
-# How long the server may keep one request without an answer.
-HOLD_MAX = 25.0
+# How long the server may hold back a response. A silent node is noticed only after that, while the lock may be free or
+# granted. The short time is for a connection that has not yet answered "still waiting".
+FIRST_HOLD_MAX = 1.0
+HOLD_MAX = 3.0
 # The delay before the next request after an answer "still waiting" that was not held back. A server that has not heard
 # of a waiter for two seconds may grant the lock to the next one.
 POLL_DELAY = 1.0
@@ -182,7 +185,7 @@ class _Pending:
         self._ticket, self._path, self._waiting = ticket, path, waiting
         self._fields = f'{fields},"session":{quoted(ticket.session.secret)},"request_id":"{ticket.request_id}"'
         self._transport = ticket.client.transport()
-        self._hold = min(wait, HOLD_MAX)
+        self._wait = wait
         self._turn: Latch[None] | None = None
 
     async def answer(self) -> None:
@@ -190,7 +193,7 @@ class _Pending:
         holds = self._transport.holds
         try:
             # Without a turn the answers come at once, and the place in the queue is kept.
-            self._turn = holds.take(self) if self._hold else None
+            self._turn = holds.take(self) if self._wait else None
             await self._repeat()
             holds.end(self)
         except BaseException:
@@ -198,32 +201,34 @@ class _Pending:
             raise
 
     async def _repeat(self) -> None:
-        ticket = self._ticket
+        ticket, transport, hold_max = self._ticket, self._transport, FIRST_HOLD_MAX
         while True:
-            sent = now()
+            has_turn = self._turn is None or self._turn.is_done()
+            sent, request = now(), self._request(min(self._wait, hold_max) if has_turn else 0.0)
             try:
-                return await self._record((await self._send()).json(), sent)
+                if request.hold:
+                    response = await transport.send_now(request)
+                else:
+                    response = await transport.send(request, None if has_turn else transport.polls)
+                return await self._record(response.json(), sent)
             except (UnavailableError, OutcomeUnknownError) as error:
                 raise_if_from_handler(error)
                 ticket.may_exist |= may_be_queued(error, now() - sent)
                 if ticket.client.state().keeper.is_closed:
                     raise _keeper.closed() from None
-                pause = self._after_failure(error)
+                pause, hold_max = self._after_failure(error), FIRST_HOLD_MAX
             except RequestError as error:
+                ticket.may_exist |= request.is_duplicated
                 pause = self._after_answer(error, now() - sent)
+                hold_max = FIRST_HOLD_MAX if request.is_duplicated else HOLD_MAX
             if self._turn and not self._turn.is_done():
-                await self._transport.io.wait(self._turn, pause)
+                await transport.io.wait(self._turn, pause)
             elif pause:
-                await self._transport.io.sleep(pause)
+                await transport.io.sleep(pause)
 
-    def _send(self) -> Awaitable[Response]:
-        transport = self._transport
-        if not self._hold:
-            return transport.send(Request("POST", self._path, f"{{{self._fields}}}".encode()))
-        if self._turn is None or self._turn.is_done():
-            data = f'{{{self._fields},"hold":{self._hold}}}'.encode()
-            return transport.send_now(Request("POST", self._path, data), self._hold + ANSWER_MAX)
-        return transport.send(Request("POST", self._path, f'{{{self._fields},"hold":0}}'.encode()), transport.polls)
+    def _request(self, hold: float) -> Request:
+        fields = f'{self._fields},"hold":{hold}' if self._wait else self._fields
+        return Request("POST", self._path, f"{{{fields}}}".encode(), None, HEDGE_DELAY, hold)
 
     async def _record(self, answer: Mapping[str, Any], sent: float) -> None:
         ticket = self._ticket
@@ -291,15 +296,18 @@ async def give_back(entry: Entry) -> LockLostError | None:
     ticket, loss = entry.ticket, entry.loss_before_end()
     if ticket.entries:
         return loss
+    request = Request("POST", "/v1/release", f'{{"lease":{quoted(ticket.lease)}}}'.encode(), None, HEDGE_DELAY)
     try:
         if not loss:
-            data = f'{{"lease":{quoted(ticket.lease)}}}'.encode()
-            await ticket.client.transport().send(Request("POST", "/v1/release", data))
+            await ticket.client.transport().send(request)
             ticket.session.forget(ticket)
     except RequestError as error:
         loss = _loss(ticket.name, error)
         if not loss and error.code != "limit":
             raise
+        if loss and loss.reason == "unknown" and request.is_duplicated:
+            # An earlier attempt may have released it. Over a database, a lock remembers only its last grants.
+            loss = None
     except (UnavailableError, OutcomeUnknownError) as error:
         raise_if_from_handler(error)
     finally:

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from tenure._clock import now
 from tenure._credentials import Credentials
 from tenure._http import Stream
+from tenure._route import Choice
 
 # Longest life of an unused connection. It is below the server's 75 s, so that the client closes it first.
 IDLE_MAX = 60.0
@@ -24,6 +25,7 @@ class Connection:
 
     stream: Stream
     credentials: Credentials
+    choice: Choice
     responses: int = 0
     idle_since: float = 0.0
 
@@ -36,8 +38,8 @@ class Pool:
         self._idle: list[Connection] = []
         self._responses_max, self._limited_until = 0, 0.0
 
-    def take(self, credentials: Credentials) -> Connection | None:
-        """A connection that is still open and was made with these credentials."""
+    def take(self, credentials: Credentials, choice: Choice) -> Connection | None:
+        """A connection that is still open, has these credentials, and is not from before the last move."""
         while self._idle:
             try:
                 connection = self._idle.pop()
@@ -45,7 +47,8 @@ class Pool:
                 # Another thread took it.
                 return None
             try:
-                if connection.credentials is credentials and now() - connection.idle_since < IDLE_MAX:
+                is_current = connection.credentials is credentials and connection.choice is choice
+                if is_current and now() - connection.idle_since < IDLE_MAX:
                     if connection.stream.is_open():
                         return connection
                     # Something else may be listening there now.

@@ -1,6 +1,7 @@
 """Resources: objects in other systems, which one program at a time creates, changes or deletes."""
 
 import logging
+import math
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
@@ -12,11 +13,12 @@ from tenure._clock import now
 from tenure._http import Request
 from tenure._locks import HOLD_MAX, POLL_DELAY, WAIT_MAX, may_be_queued
 from tenure._retry import HELD_MIN, Waiting
+from tenure._route import HEDGE_DELAY
 from tenure._session import Session
 from tenure._signals import raise_if_from_handler
 from tenure._table import PAGE_ROWS
 from tenure._ticket import Cause, Entry, Ticket
-from tenure._transport import ANSWER_MAX, encode
+from tenure._transport import encode
 from tenure.errors import ConflictError, LockHeldError, OutcomeUnknownError, RequestError, TenureError, UnavailableError
 
 Op = Literal["create", "update", "delete"]
@@ -113,7 +115,9 @@ async def _begin(client: Client, path: str, body: dict[str, Any], waiting: Waiti
         pause: float | None
         try:
             data = encode({**body, "wait": wait, "hold": hold})
-            answer = await transport.send_now(Request("POST", path, data), hold + ANSWER_MAX)
+            # No request cancels it. So one that is rejected at once must not leave a second attempt on its way.
+            hedge_delay = HEDGE_DELAY if hold == HOLD_MAX else math.inf
+            answer = await transport.send_now(Request("POST", path, data, None, hedge_delay, hold))
             view: Mapping[str, Any] = answer.json()
             return view
         except (UnavailableError, OutcomeUnknownError) as error:

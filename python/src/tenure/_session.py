@@ -3,15 +3,17 @@
 import itertools
 import math
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any
 
 from tenure import _process
 from tenure._clock import now
-from tenure._http import Request
+from tenure._http import Request, Response
+from tenure._route import HEDGE_DELAY
 from tenure._sync import Latch, Wakeup
 from tenure._ticket import Cause, Recall, Ticket, Validity, valid_until
 from tenure._transport import encode
+from tenure.errors import RequestError
 
 # Losses that are remembered for grants whose answers are still on their way.
 LOSSES_MAX = 256
@@ -98,12 +100,18 @@ class Session:
         """The lock with this token."""
         return next((name for name, found in list(self._granted) if found == token), None)
 
-    def keep_alive_request(self) -> Request:
-        """The request that renews it."""
-        return Request("POST", f"/v1/sessions/{self.id}/keepalive", encode({"session": self.secret}))
-
-    def record_keep_alive(self, answer: Mapping[str, Any], sent: float) -> None:
-        """Records the answer to a keep-alive."""
+    async def keep_alive(self, send: Callable[[Request], Awaitable[Response]]) -> None:
+        """Renews it, or learns that it has ended."""
+        sent, path, data = now(), f"/v1/sessions/{self.id}/keepalive", encode({"session": self.secret})
+        request = Request("POST", path, data, hedge_delay=min(self.ttl / 10, HEDGE_DELAY), is_keep_alive=True)
+        try:
+            response = await send(request)
+        except RequestError as error:
+            if error.code != "session_ended":
+                raise
+            self.finish(Cause.of(error.fields))
+            return
+        answer = response.json()
         self.record(answer.get("lost") or [], answer.get("recalled") or [])
         self.extend(valid_until(sent, float(answer["valid_for"])))
 

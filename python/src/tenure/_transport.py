@@ -12,10 +12,12 @@ from tenure import _process, _retry
 from tenure._clock import now
 from tenure._credentials import Credentials, CredentialSource, Find
 from tenure._events import EventReader
-from tenure._http import Body, Request, Response, Stream, exchange, read_head
-from tenure._io import BlockingIo, Io, LoopIo, connect_tcp, result, running_loop
+from tenure._http import Body, Request, Response, Stream, read_head, read_response, send_request
+from tenure._io import BlockingIo, Io, LoopIo, connect_to_any, result, running_loop
 from tenure._pool import Connection, Pool
 from tenure._problems import error_of
+from tenure._resolver import Resolver
+from tenure._route import Attempt, Attempts, Route
 from tenure._signals import raise_if_from_handler
 from tenure._sync import Turns
 from tenure._url import FindSocket, Proxy, Server
@@ -34,6 +36,8 @@ HOLDS_MAX = 96
 POLLS_MAX = 32
 # A stream that is silent for this long is dead: the server sends a comment every 15 s.
 SILENCE_MAX = 40.0
+# A request up to this size fits into the buffer of a socket, so sending it does not wait.
+_BUFFERED_BYTES_MAX = 4096
 
 _encoder = json.JSONEncoder(separators=(",", ":"), allow_nan=False)
 # A text as JSON. The requests that every lock needs are put together from such texts: for them, the encoder would take
@@ -67,24 +71,22 @@ class _RejectedError(Exception):
 class Transport:
     """Connections to servers with the same locks."""
 
-    def __init__(self, servers: tuple[Server, ...], credentials: CredentialSource, io: Io, retry: float) -> None:
-        self.io, self.retry, self._process = io, retry, _process.current()
+    def __init__(self, route: Route, resolver: Resolver, credentials: CredentialSource, io: Io, retry: float) -> None:
+        self.route, self.io, self.retry, self._process = route, io, retry, _process.current()
         # One attempt does not take longer than all of them. 0 means a single one.
         self._connect_timeout = min(retry or ANSWER_MAX, ANSWER_MAX)
         self.holds, self.polls = Turns(HOLDS_MAX), Turns(POLLS_MAX)
-        self._servers, self._credentials = servers, credentials
-        # The server that answered last.
-        self._current = 0
+        self._resolver, self._credentials = resolver, credentials
         self._calls = Turns(CALLS_MAX)
-        self._pools = {server: Pool() for server in servers}
+        self._pools = [Pool() for _ in route.servers]
 
     def over(self, io: Io, retry: float | None = None) -> "Transport":
         """Other connections to the same servers."""
-        return Transport(self._servers, self._credentials, io, self.retry if retry is None else retry)
+        return Transport(self.route, self._resolver, self._credentials, io, self.retry if retry is None else retry)
 
     def close(self) -> None:
         """Closes what is not in use."""
-        for pool in self._pools.values():
+        for pool in self._pools:
             pool.close()
 
     async def call(self, request: Request, is_repeatable: bool = True) -> Response:
@@ -123,46 +125,36 @@ class Transport:
             raise
 
     async def send_now(self, request: Request, timeout: float = ANSWER_MAX) -> Response:
-        """Sends a request to the server that answered last, and to the next one if it was not executed there."""
-        failure: UnavailableError | None = None
-        first = self._current
-        for index in range(first, first + len(self._servers)):
-            server, credentials = self._servers[index % len(self._servers)], self._credentials.current
-            try:
-                try:
-                    response = await self._exchange(server, credentials, request, timeout)
-                except _RejectedError as rejected:
-                    response = await _last_attempt(
-                        self._exchange(server, self._renew(credentials, rejected), request, timeout)
-                    )
-            except UnavailableError as error:
-                raise_if_from_handler(error)
-                # Another attempt is of use if any of the servers may come back.
-                if failure is None or failure.is_final or not error.is_final:
-                    failure = error
-                continue
-            except OutcomeUnknownError:
-                # It may be frozen: the next attempt begins elsewhere.
-                self._current = (index + 1) % len(self._servers)
-                raise
-            self._current = index % len(self._servers)
-            return response
-        assert failure is not None
-        raise failure
+        """Sends a request to the preferred server, and to others as `_route.py` decides.
+
+        `timeout`: how long the response may take beyond the `hold` of the request.
+        """
+        sending = _Sending(self, request, timeout)
+        try:
+            while True:
+                for attempt in sending.attempts.next_round(now()):
+                    if response := await sending.advance(attempt):
+                        return response
+        except OutcomeUnknownError:
+            for silent in sending.connections:
+                self._pools[silent.index].close()
+            raise
+        finally:
+            if sending.connections:
+                sending.abandon()
 
     async def open(self, path: str, headers: Mapping[str, str] | None = None) -> EventReader:
-        """Opens a stream of events at the server that answered last. The next one begins elsewhere if this fails."""
-        index, credentials = self._current, self._credentials.current
+        """Opens a stream of events at the preferred server. The next one begins elsewhere if this fails."""
+        choice, credentials = self.route.choice, self._credentials.current
+        server = self.route.server_for_stream(choice)
         request = Request("GET", path, None, {"Accept": "text/event-stream", **(headers or {})})
         try:
             try:
-                return await self._open(self._servers[index], credentials, request)
+                return await self._open(server, credentials, request)
             except _RejectedError as rejected:
-                return await _last_attempt(
-                    self._open(self._servers[index], self._renew(credentials, rejected), request)
-                )
+                return await _last_attempt(self._open(server, self._renew(credentials, rejected), request))
         except (UnavailableError, OutcomeUnknownError):
-            self._current = (index + 1) % len(self._servers)
+            choice.stream_failures += 1
             raise
 
     def _renew(self, used: Credentials, rejected: _RejectedError) -> Credentials:
@@ -177,43 +169,45 @@ class Transport:
             rejected.error.args = (f"{rejected.error}; {unreadable}",)
         raise rejected.error from None
 
-    async def _exchange(self, server: Server, credentials: Credentials, request: Request, timeout: float) -> Response:
-        """The response of one server if it is a success."""
-        pool, data = self._pools[server], _encode(server, credentials, request)
-        # The program is never behind a proxy.
-        if pool.needs_probe and not server.program:
-            await self._probe(server, credentials, min(timeout, ANSWER_MAX))
-        connection = pool.take(credentials) if server.program or not pool.needs_probe else None
-        connection = connection or Connection(await self._connect(server, credentials), credentials)
-        try:
-            response = await _use(pool, connection, data, timeout)
-        except OSError as error:
-            raise_if_from_handler(error)
-            text = f"{server.url} gave no answer: {_reason(error)}"
-            if server.is_encrypted and not connection.responses:
-                if _is_about_certificate(error):
-                    raise _RejectedError(UnavailableError(text, is_final=True)) from None
-                # A reset can arrive in place of the alert.
-                self._credentials.refresh()
-            raise OutcomeUnknownError(text) from None
-        if response.status < 300:
-            return response
-        raise _error_of(response, server, credentials)
+    async def _connection_for(self, attempt: Attempt, credentials: Credentials) -> Connection:
+        """An idle connection if the attempt may use one, or a new one."""
+        server, pool = self.route.servers[attempt.index], self._pools[attempt.index]
+        if attempt.is_first:
+            # The program is never behind a proxy.
+            if pool.needs_probe and not server.program:
+                await self._probe(attempt, credentials)
+            if (server.program or not pool.needs_probe) and (idle := pool.take(credentials, attempt.choice)):
+                attempt.is_on_old_connection = True
+                return idle
+        else:
+            # They may lead to the same node as the first attempt.
+            self._pools[attempt.choice.index].close()
+        timeout = min(attempt.connect_timeout, ANSWER_MAX)
+        return Connection(await self._connect(server, credentials, timeout), credentials, attempt.choice)
 
-    async def _probe(self, server: Server, credentials: Credentials, timeout: float) -> None:
+    async def _probe(self, attempt: Attempt, credentials: Credentials) -> None:
         """Finds out whether an idle connection, if there is one, gets another response."""
-        pool = self._pools[server]
-        if connection := pool.take(credentials):
-            try:
-                await _use(pool, connection, _encode(server, credentials, _PROBE), timeout)
-                pool.needs_probe = False
-            except OSError as error:
-                raise_if_from_handler(error)
-                if isinstance(error, TimeoutError):
-                    raise UnavailableError(f"{server.url} gave no answer: timed out") from None
+        server, pool = self.route.servers[attempt.index], self._pools[attempt.index]
+        if not (connection := pool.take(credentials, attempt.choice)):
+            return
+        stream, timeout = connection.stream, min(attempt.connect_timeout, ANSWER_MAX)
+        try:
+            stream.set_timeout(timeout)
+            early = await send_request(stream, _encode(server, credentials, _PROBE))
+            _put_back(pool, connection, early or await read_response(stream, await stream.receive(), timeout))
+            pool.needs_probe = False
+        except BaseException as error:
+            stream.close()
+            if not isinstance(error, OSError):
+                raise
+            raise_if_from_handler(error)
+            if isinstance(error, TimeoutError):
+                pool.close()
+                raise UnavailableError(f"{server.url} gave no answer: timed out") from None
+            pool.record_break(connection)
 
     async def _open(self, server: Server, credentials: Credentials, request: Request) -> EventReader:
-        stream = await self._connect(server, credentials)
+        stream = await self._connect(server, credentials, ANSWER_MAX)
         try:
             try:
                 stream.set_timeout(ANSWER_MAX)
@@ -231,7 +225,8 @@ class Transport:
             stream.close()
             raise
 
-    async def _connect(self, server: Server, credentials: Credentials) -> Stream:
+    async def _connect(self, server: Server, credentials: Credentials, timeout: float) -> Stream:
+        """`timeout` is for each step."""
         if self._process is not _process.current():
             # A fork copies the greenlets of gevent and eventlet, with the requests that they are repeating.
             raise UnavailableError("the call belongs to the process that this one was forked from", is_final=True)
@@ -244,12 +239,13 @@ class Transport:
             elif server.socket:
                 stream = await self.io.connect((socket.AF_UNIX, server.socket), self._connect_timeout)
             else:
-                first = proxy or server
-                stream = await connect_tcp(self.io, first.host, first.port, self._connect_timeout)
+                first, tcp_timeout = proxy or server, min(timeout, self._connect_timeout)
+                addresses = await self._resolver.addresses(self.io, first.host, first.port, tcp_timeout)
+                stream = await connect_to_any(self.io, addresses, tcp_timeout)
             if tls:
                 if proxy:
-                    await _open_tunnel(stream, server, proxy)
-                stream = await self.io.start_tls(stream, tls, server.host, ANSWER_MAX)
+                    await _open_tunnel(stream, server, proxy, timeout)
+                stream = await self.io.start_tls(stream, tls, server.host, timeout)
             return stream
         except BaseException as error:
             if stream:
@@ -268,6 +264,90 @@ class Transport:
         # It has ended, and is started again.
         path = await result(self.io, find_socket(path))
         return await self.io.connect((socket.AF_UNIX, path), ANSWER_MAX)
+
+
+class _Sending:
+    """The connections of the attempts of one request."""
+
+    def __init__(self, transport: Transport, request: Request, timeout: float) -> None:
+        self._transport, self._request, self._timeout = transport, request, timeout
+        self.attempts = Attempts(transport.route, request, request.hold + timeout, now())
+        self.connections: dict[Attempt, Connection] = {}
+
+    async def advance(self, attempt: Attempt) -> Response | None:
+        """Sends the request if the attempt is new, and waits a moment. Returns a success and raises a rejection."""
+        connection = self.connections.get(attempt)
+        credentials = connection.credentials if connection else self._transport._credentials.current
+        try:
+            try:
+                return await self._exchange(attempt, credentials)
+            except _RejectedError as rejected:
+                self.attempts.record_rejection(attempt)
+                return await _last_attempt(self._exchange(attempt, self._transport._renew(credentials, rejected)))
+        except (UnavailableError, OutcomeUnknownError) as error:
+            raise_if_from_handler(error)
+            self.attempts.record_failure(attempt, error, now())
+            return None
+
+    def abandon(self) -> None:
+        """Closes the connections that have no response."""
+        for connection in self.connections.values():
+            connection.stream.close()
+
+    async def _exchange(self, attempt: Attempt, credentials: Credentials) -> Response | None:
+        transport, response = self._transport, None
+        is_new = attempt not in self.connections
+        if is_new:
+            self.connections[attempt] = await transport._connection_for(attempt, credentials)
+        stream = self.connections[attempt].stream
+        try:
+            if is_new:
+                data = _encode(transport.route.servers[attempt.index], credentials, self._request)
+                # Another timeout for each step would cost a system call.
+                stream.set_timeout(attempt.wait if len(data) <= _BUFFERED_BYTES_MAX else self._timeout)
+                self.attempts.record_sent(attempt, now())
+                response = await send_request(stream, data)
+            if not response:
+                stream.set_timeout(attempt.wait)
+                try:
+                    data = await stream.receive()
+                except TimeoutError as error:
+                    raise_if_from_handler(error)
+                    return None
+                response = await read_response(stream, data, self._timeout)
+        except OSError as error:
+            raise_if_from_handler(error)
+            raise self._record_break(attempt, error) from None
+        return self._record_response(attempt, response)
+
+    def _record_break(self, attempt: Attempt, error: OSError) -> Exception:
+        transport, connection = self._transport, self.connections.pop(attempt)
+        server = transport.route.servers[attempt.index]
+        connection.stream.close()
+        transport._pools[attempt.index].record_break(connection)
+        text = f"{server.url} gave no answer: {_reason(error)}"
+        if server.is_encrypted and not connection.responses:
+            if _is_about_certificate(error):
+                return _RejectedError(UnavailableError(text, is_final=True))
+            # A reset can arrive in place of the alert.
+            transport._credentials.refresh()
+        return OutcomeUnknownError(text)
+
+    def _record_response(self, attempt: Attempt, response: Response) -> Response:
+        transport, connection = self._transport, self.connections[attempt]
+        server, pool = transport.route.servers[attempt.index], transport._pools[attempt.index]
+        error = _error_of(response, server, connection.credentials) if response.status >= 300 else None
+        if error is None or isinstance(error, RequestError):
+            connection.choice = self.attempts.record_response(attempt)
+        elif response.status in (503, 504):
+            # The node is in trouble. A new connection may lead to another one.
+            response.is_last = True
+            pool.close()
+        del self.connections[attempt]
+        _put_back(pool, connection, response)
+        if error:
+            raise error
+        return response
 
 
 class LoopTransports:
@@ -307,7 +387,7 @@ def encode(body: object) -> bytes:
 
 def blocking(servers: tuple[Server, ...], find: Find, tls: ssl.SSLContext | None, retry: float) -> Transport:
     """A transport for threads."""
-    return Transport(servers, CredentialSource(find, tls), BlockingIo(), retry)
+    return Transport(Route(servers), Resolver(), CredentialSource(find, tls), BlockingIo(), retry)
 
 
 async def _last_attempt(attempt: Awaitable[T]) -> T:
@@ -322,27 +402,17 @@ async def _last_attempt(attempt: Awaitable[T]) -> T:
     raise error from None
 
 
-async def _use(pool: Pool, connection: Connection, data: bytes, timeout: float) -> Response:
-    """Sends a request. The connection goes back to the pool only after the whole response."""
-    try:
-        connection.stream.set_timeout(timeout)
-        response = await exchange(connection.stream, data)
-        connection.responses += 1
-    except BaseException as error:
-        connection.stream.close()
-        if isinstance(error, OSError):
-            raise_if_from_handler(error)
-            pool.record_break(connection)
-        raise
+def _put_back(pool: Pool, connection: Connection, response: Response) -> None:
+    """A connection goes back to the pool only after the whole response."""
+    connection.responses += 1
     if response.is_last:
         connection.stream.close()
     else:
         pool.put(connection)
-    return response
 
 
-async def _open_tunnel(stream: Stream, server: Server, proxy: Proxy) -> None:
-    stream.set_timeout(ANSWER_MAX)
+async def _open_tunnel(stream: Stream, server: Server, proxy: Proxy, timeout: float) -> None:
+    stream.set_timeout(timeout)
     await stream.send(f"CONNECT {server.place} HTTP/1.1\r\nHost: {server.place}\r\n{proxy.headers}\r\n".encode())
     response, _ = await read_head(stream)
     if response.status in (401, 407):
