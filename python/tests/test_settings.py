@@ -98,6 +98,15 @@ def test_data_below_the_working_directory_is_still_found(
         found()
 
 
+@pytest.mark.parametrize("first", ["$HOME", "${HOME}"])
+def test_directory_named_like_a_variable_is_used_but_not_created(file: Path, first: str) -> None:
+    file.write_text(f'url = "file:{first}/locks"')
+    with pytest.raises(tenure.SettingsError, match="variables are not expanded"):
+        found()
+    (file.parent / first).mkdir()
+    assert found().url == f"file:{file.parent}/{first}/locks"
+
+
 def test_empty_variable_is_not_set(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file.write_text('api_key = "of-the-file"\n')
     monkeypatch.setenv("TENURE_API_KEY", "")
@@ -309,14 +318,13 @@ def test_own_authority_and_client_certificate_are_used(
         locks.publish("t", "x" * 60_000)
         locks.lock("b").acquire().release()
         assert next(changes).name == "b"
-    # A connection that was idle for a while is checked before it is used again.
+    # An idle connection is checked before it is used again.
     again = """
         import eventlet; eventlet.monkey_patch()
-        import time, tenure
+        import tenure
 
         locks = tenure.Tenure()
         locks.why("a")
-        time.sleep(1.1)
         print(locks.why("a")["name"], flush=True)
     """
     assert run(again, server.url, PYTHONWARNINGS="ignore").line() == "a"

@@ -7,6 +7,7 @@ be forgotten and tokens issued twice.
 
 import logging
 import os
+import re
 from collections.abc import Callable
 from functools import lru_cache
 from pathlib import Path
@@ -87,6 +88,11 @@ def _data(written: str, base: Path, evidence: Callable[[Path], Path]) -> Path:
         raise UnclearPathError(
             f"the home directory in `{written}` is not known: write the full path, or ./{written} for a name that"
             " begins with ~"
+        )
+    if not is_there and re.match(r"\$\{?[A-Za-z_]", written) and not os.path.exists(base / Path(written).parts[0]):
+        raise UnclearPathError(
+            f"variables are not expanded in `{written}`: write ~ for the home directory, or the full path, or"
+            f" ./{written} for a name that begins with $"
         )
     return meant
 
