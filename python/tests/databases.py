@@ -7,12 +7,11 @@ import signal
 import socket
 import subprocess
 import tempfile
-import time
 from pathlib import Path
 from typing import Any
 
 import psycopg
-from conftest import SOON
+from conftest import SOON, eventually
 
 
 def free_port() -> int:
@@ -50,17 +49,17 @@ class DatabaseServer:
     def start(self, *command: str) -> None:
         with (self.directory / "log").open("w") as log:
             self._process = subprocess.Popen(command, user=self.user, cwd=self.directory, stdout=log, stderr=log)
-        give_up = time.monotonic() + SOON
-        while True:
-            try:
-                # The driver of MariaDB leaves its socket open if no server listens, so this connects without it first.
-                socket.create_connection(("127.0.0.1", self.port)).close()
-                importlib.import_module(self.driver).connect(**self.arguments).close()
-                return
-            except (ConnectionRefusedError, psycopg.OperationalError):
-                assert self._process.poll() is None, (self.directory / "log").read_text()
-                assert time.monotonic() < give_up, (self.directory / "log").read_text()
-                time.sleep(0.05)
+        eventually(self._is_ready)
+
+    def _is_ready(self) -> bool:
+        try:
+            # The driver of MariaDB leaves its socket open if no server listens, so this connects without it first.
+            socket.create_connection(("127.0.0.1", self.port)).close()
+            importlib.import_module(self.driver).connect(**self.arguments).close()
+        except (ConnectionRefusedError, psycopg.OperationalError):
+            assert self._process.poll() is None, (self.directory / "log").read_text()
+            return False
+        return True
 
     def stop(self) -> None:
         self._process.send_signal(self.end_signal)

@@ -5,10 +5,10 @@ import contextlib
 import socket
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 import pytest
-from conftest import KEY, SOON, AsyncTest, break_lock
+from conftest import KEY, SOON, AsyncTest, break_lock, is_being_read
 
 import tenure
 from tenure import aio
@@ -16,9 +16,17 @@ from tenure._http import Body, Response
 from tenure._io import LoopStream
 
 
-async def await_waiters(locks: aio.Tenure, name: str, count: int) -> None:
-    while (await locks.why(name))["queue_length"] != count:
+async def eventually(is_true: Callable[[], Awaitable[bool]]) -> None:
+    """The fixture `work` limits the time."""
+    while not await is_true():
         await asyncio.sleep(0.05)
+
+
+async def await_waiters(locks: aio.Tenure, name: str, count: int) -> None:
+    async def is_reached() -> bool:
+        return bool((await locks.why(name))["queue_length"] == count)
+
+    await eventually(is_reached)
 
 
 def test_lock_is_held_and_released(work: Callable[[AsyncTest], None]) -> None:
@@ -81,8 +89,7 @@ def test_task_is_cancelled_when_its_lock_is_lost(work: Callable[[AsyncTest], Non
         async def hold() -> None:
             async with client.lock("a"):
                 await asyncio.to_thread(break_lock, locks, "a", "host died")
-                await asyncio.sleep(SOON / 2)
-                pytest.fail("it was not cancelled")
+                await asyncio.Event().wait()
 
         with pytest.raises(tenure.LockLostError) as caught:
             await hold()
@@ -103,7 +110,7 @@ def test_cancelled_task_is_cancelled_and_not_told_of_a_loss(work: Callable[[Asyn
         async def hold() -> None:
             async with locks.lock("a"):
                 is_held.set()
-                await asyncio.sleep(SOON)
+                await asyncio.Event().wait()
 
         task = asyncio.create_task(hold())
         await is_held.wait()
@@ -149,7 +156,7 @@ def test_client_works_in_one_loop_after_the_other(url: str) -> None:
 def test_blocked_loop_loses_nothing(url: str, locks: tenure.Tenure) -> None:
     async def block() -> None:
         async with aio.Tenure(url, api_key=KEY, session_ttl=1) as client, client.lock("a") as grant:
-            # Longer than the session lasts without a renewal. No other task can run.
+            # Real time: the loop is blocked for longer than the session lasts without a renewal.
             time.sleep(1.5)
             grant.check()
             assert locks.lock("a").try_acquire() is None
@@ -232,7 +239,7 @@ def test_stream_is_closed_while_a_task_waits_for_it(work: Callable[[AsyncTest], 
     async def test(locks: aio.Tenure) -> None:
         async with locks.changes() as changes:
             waiting = asyncio.create_task(anext(changes, None))
-            await asyncio.sleep(0.1)
+            await eventually(lambda: asyncio.to_thread(is_being_read, changes))
             await changes.close()
             assert await waiting is None
 

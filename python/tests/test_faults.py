@@ -14,6 +14,7 @@ import pytest
 from conftest import KEY, SOON, Proxy, Script, Server, await_waiters, break_lock, eventually
 
 import tenure
+from tenure._io import run as run_now
 
 HOLD = """
     import sys, tenure
@@ -31,7 +32,7 @@ def test_paused_program_knows_that_its_lock_is_lost(run: Callable[..., Script], 
     holder = run(HOLD.format(ttl=1))
     assert holder.line() == "held"
     holder.signal(signal.SIGSTOP)
-    with locks.lock("a", wait=30):
+    with locks.lock("a", wait=SOON):
         holder.tell()
         holder.signal(signal.SIGCONT)
         assert holder.line() == "0.0"
@@ -49,6 +50,7 @@ def test_lock_ends_before_a_frozen_server_can_grant_it(start: Callable[..., Serv
     grant.on_lost(lost.put)
     server.process.send_signal(signal.SIGSTOP)
     assert lost.get(timeout=SOON).reason == "unreachable"
+    # Real time: the loss is reported when the TTL ends.
     assert time.monotonic() - began < 1.5
     assert grant.valid_for == 0
     server.process.send_signal(signal.SIGCONT)
@@ -140,19 +142,19 @@ def test_loss_is_reported_by_the_release_if_it_comes_first(
     assert (caught.value.reason, caught.value.why) == ("broken", "host died")
 
 
-def test_operator_asks_for_a_lock(url: str) -> None:
+def test_operator_asks_for_a_lock(locks: tenure.Tenure) -> None:
     recalls: Queue[tenure.Recall] = Queue()
-    with tenure.Tenure(url, api_key=KEY, session_ttl=1) as locks, locks.lock("a") as grant:
+    with locks.lock("a") as grant:
         assert grant.recalled is None
         grant.on_recalled(recalls.put)
         name = locks.why("a")["name"]
-        locks.call("POST", f"/v1/locks/{name}/recall", {"within": 60, "reason": "maintenance"})
+        locks.call("POST", f"/v1/locks/{name}/recall", {"within": 600, "reason": "maintenance"})
         recall = recalls.get(timeout=SOON)
         assert grant.recalled == recall
         assert (recall.reason, recall.by) == ("maintenance", "api-key")
-        assert 55 < recall.within <= 60
+        assert 600 - SOON < recall.within <= 600
         # Keep-alives repeat the recall, until another one comes.
-        time.sleep(1)
+        run_now(locks._client.confirm(grant._entry.ticket.session))
         locks.call("POST", f"/v1/locks/{name}/recall", {"within": 30, "reason": "maintenance"})
         assert recalls.get(timeout=SOON).within <= 30
         grant.check()
@@ -366,7 +368,7 @@ def test_wait_without_limit_survives_outages(start: Callable[..., Server], durab
         # Without durability, the second outage can end a grant that came after the first.
         granted = waiting.result(SOON)
         assert granted.name == "a"
-        granted.release()
+        assert granted.release() or durability
 
 
 def test_request_without_an_answer_is_cancelled_and_unavailable(url: str, proxy: Proxy, locks: tenure.Tenure) -> None:

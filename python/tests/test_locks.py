@@ -1,10 +1,10 @@
 """Locks as threads use them."""
 
 import threading
-import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from conftest import KEY, break_lock
+from conftest import KEY, SOON, await_waiters, break_lock
 
 import tenure
 
@@ -74,11 +74,12 @@ def test_grant_that_nothing_can_release_is_reported(locks: tenure.Tenure, caplog
 
 def test_waiter_gets_the_lock(locks: tenure.Tenure) -> None:
     first = locks.lock("a").acquire()
-    threading.Timer(0.2, first.release).start()
-    began = time.monotonic()
-    with locks.lock("a", wait=30) as second:
-        assert time.monotonic() - began < 10
-        assert second.token > first.token
+    with ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(locks.lock("a", wait=SOON).acquire)
+        await_waiters(locks, "a", 1)
+        first.release()
+        with waiting.result() as second:
+            assert second.token > first.token
 
 
 def test_thread_that_waits_for_itself_is_told(locks: tenure.Tenure) -> None:
@@ -97,7 +98,7 @@ def test_threads_that_wait_for_each_other_are_told(locks: tenure.Tenure) -> None
     def work(first: str, second: str) -> None:
         try:
             with locks.lock(first):
-                both_hold.wait(30)
+                both_hold.wait(SOON)
                 with locks.lock(second):
                     pass
         except tenure.DeadlockError as error:
@@ -107,7 +108,7 @@ def test_threads_that_wait_for_each_other_are_told(locks: tenure.Tenure) -> None
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(30)
+        thread.join(SOON)
     assert len(errors) == 1
 
 

@@ -6,13 +6,12 @@ import pickle
 import signal
 import ssl
 import threading
-import time
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 import pytest
-from conftest import KEY, Script
+from conftest import KEY, SOON, Script
 
 import tenure
 from tenure import aio
@@ -78,7 +77,7 @@ def test_forked_process_does_not_renew_the_lock(run: Callable[..., Script], lock
     )
     child = int(script.line())
     script.signal(signal.SIGKILL)
-    with locks.lock("a", wait=30):
+    with locks.lock("a", wait=SOON):
         assert Path(f"/proc/{child}").exists()
 
 
@@ -116,7 +115,8 @@ def keep(url: str, file: Path) -> None:
 
     def work() -> None:
         with locks.lock("b") as grant:
-            time.sleep(0.5)
+            # It ends when `multiprocessing` begins to wait for this thread.
+            threading.main_thread().join()
             file.write_text(str(grant.valid_for > 0))
 
     threading.Thread(target=work).start()

@@ -4,7 +4,6 @@ import asyncio
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -74,14 +73,15 @@ def test_database_is_used_without_a_server(database: str, capfd: pytest.CaptureF
 
 def test_locks_of_a_killed_program_are_free_at_once(run: Callable[..., Script], sqlite: str) -> None:
     # Neither the program `tenure` nor other programs keep the lock.
-    holder = run(HOLD.format(then="subprocess.Popen(['sleep', '10'], stdout=-3, stderr=-3)"), sqlite)
+    other = "subprocess.Popen(['cat'], stdout=-3, stderr=-3); print('started', flush=True)"
+    holder = run(HOLD.replace("Tenure()", "Tenure(session_ttl='1h')").format(then=other), sqlite)
     process = int(holder.line())
+    assert holder.line() == "started"
     with tenure.Tenure(sqlite) as locks:
         assert locks.lock("a").try_acquire() is None
-        began = time.monotonic()
         holder.signal(signal.SIGKILL)
         with locks.lock("a", wait=SOON):
-            assert time.monotonic() - began < 5
+            pass
     eventually(lambda: not is_running(process))
 
 
@@ -296,7 +296,7 @@ def test_close_leaves_the_program_to_other_processes(run: Callable[..., Script],
         else:
             os.close(tell_closed)
             os.read(closed, 1)
-            print(ask(), program.pid == first, program.close().wait(30), first, flush=True)
+            print(ask(), program.pid == first, program.close().wait({SOON}), first, flush=True)
         os._exit(0)
         """,
         PYTHONWARNINGS="ignore",

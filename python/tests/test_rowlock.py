@@ -13,6 +13,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -146,9 +147,10 @@ def test_locked_row_names_its_holder(locks: RowLocks, others: RowLocks) -> None:
         others.table("resource").lock(17).release()
 
 
-def test_waiter_gets_the_row(locks: RowLocks, others: RowLocks) -> None:
+def test_waiter_gets_the_row(locks: RowLocks, others: RowLocks, monkeypatch: pytest.MonkeyPatch) -> None:
     first = locks.table("resource").lock(42)
-    threading.Timer(0.3, first.release).start()
+    # In place of the delay after the first attempt.
+    monkeypatch.setattr("tenure.rowlock.time", SimpleNamespace(sleep=lambda _: first.release()))
     with others.table("resource").lock(42, wait=SOON) as second:
         assert second.token == first.token + 1
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from itertools import islice
 
 import pytest
-from conftest import KEY, SOON, Script, eventually
+from conftest import KEY, SOON, Script, eventually, is_being_read
 
 import tenure
 
@@ -89,7 +89,7 @@ def test_position_is_stored_while_nothing_comes(locks: tenure.Tenure) -> None:
     thread.start()
     eventually(lambda: len(seen) == 4 and position(locks)[0] == seen[3].cursor)
     stored = position(locks)
-    # The write is a change, too, but no reason for another one.
+    # Real time: two intervals pass. The write is a change, too, but no reason for another one.
     time.sleep(2.5)
     assert position(locks) == stored
     changes.close()
@@ -123,9 +123,9 @@ def test_stream_is_closed_by_another_thread(locks: tenure.Tenure) -> None:
     seen: list[object] = []
     thread = threading.Thread(target=lambda: seen.extend(changes))
     thread.start()
-    threading.Event().wait(0.1)
+    eventually(lambda: is_being_read(changes))
     changes.close()
-    thread.join(SOON / 6)
+    thread.join(SOON)
     assert not thread.is_alive()
     assert seen == []
 

@@ -108,6 +108,7 @@ def test_greenlets_of_a_forked_child_do_not_renew_the_lock(
         if not os.fork():
             print(os.getpid(), flush=True)
         while not os.path.exists("{tmp_path}/end"):
+            # Real time: the greenlets of the child can run until the session of the parent has expired.
             time.sleep(0.01)
         os._exit(0)
         """,

@@ -8,12 +8,13 @@ import threading
 import time
 import warnings
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
-from conftest import KEY, SOON, Server
+from conftest import KEY, SOON, Server, await_waiters, eventually
 from oslo_utils import netutils
 
 import tenure
@@ -78,7 +79,7 @@ def test_own_tests_of_tooz_pass(server: Server, tmp_path: Path, monkeypatch: pyt
     assert len(cases) - len(skipped) >= 86
 
 
-def test_lock_that_is_not_acquired_is_reported(coordinate: Coordinate) -> None:
+def test_lock_that_is_not_acquired_is_reported(coordinate: Coordinate, url: str) -> None:
     one, other = (coordinate(member).get_lock(b"volume") for member in (b"a", b"b"))
     assert one.acquire()
     assert other.acquire(blocking=False) is False
@@ -89,8 +90,11 @@ def test_lock_that_is_not_acquired_is_reported(coordinate: Coordinate) -> None:
     # Cinder's `@synchronized(blocking=0.1)` ignores the result, and releases what it does not have.
     assert other.release() is False
     assert one.acquired
-    threading.Timer(0.2, one.release).start()
-    assert other.acquire(blocking=SOON) is True
+    with ThreadPoolExecutor(1) as pool, tenure.Tenure(**client_settings(netutils.urlsplit(url))) as locks:
+        waiting = pool.submit(other.acquire, blocking=SOON)
+        await_waiters(locks, "tooz/lock/volume", 1)
+        one.release()
+        assert waiting.result() is True
     assert other.release()
 
 
@@ -98,7 +102,7 @@ def test_lost_lock_is_reported(coordinate: Coordinate) -> None:
     lost, unlucky, operator = (coordinate(member).get_lock(b"volume") for member in (b"a", b"b", b"c"))
     assert lost.acquire()
     assert operator.break_()
-    wait_until(lambda: not lost.acquired)
+    eventually(lambda: not lost.acquired)
     assert not lost.is_still_owner()
     assert not lost.heartbeat()
     assert lost.release() is False
@@ -141,6 +145,7 @@ def test_locks_and_members_need_no_heartbeat(coordinate: Coordinate, url: str) -
     driver = coordinate(b"a", f"{url}&timeout=2")
     driver.join_group_create(b"group")
     with driver.get_lock(b"volume") as lock:
+        # Real time: twice the TTL passes without a call.
         time.sleep(4)
         assert lock.acquired
         assert driver.get_members(b"group").get() == {b"a"}
@@ -180,7 +185,7 @@ def test_member_joins_again_after_its_session_has_ended(coordinate: Coordinate) 
         driver.heartbeat()
         return driver.get_members(b"group").get() == {b"a"}
 
-    wait_until(has_joined)
+    eventually(has_joined)
     assert driver.get_member_capabilities(b"group", b"a").get() == {"weight": 2}
 
 
@@ -314,6 +319,7 @@ def test_patched_threads_work(url: str, patch: str) -> None:
             with driver.get_lock(b"volume"):
                 inside.append(1)
                 assert len(inside) == 1
+                # Real time: other greenlets run while this one has the lock.
                 time.sleep(0.001)
                 inside.pop()
                 done.append(1)
@@ -331,14 +337,6 @@ def test_patched_threads_work(url: str, patch: str) -> None:
     command = [sys.executable, "-W", "ignore", "-c", program, url]
     run = subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=SOON, check=True)
     assert run.stdout == "50\n"
-
-
-def wait_until(is_so: Callable[[], bool]) -> None:
-    """Waits for what happens in other threads."""
-    give_up = time.monotonic() + SOON
-    while not is_so():
-        assert time.monotonic() < give_up
-        time.sleep(0.01)
 
 
 @pytest.mark.parametrize("has_arguments", [False, True])
