@@ -99,7 +99,7 @@ def test_new_client_passes_two_silent_nodes(connect: Connect, locks: tenure.Tenu
     grant = program.acquire("a")
     assert holders(locks, "a") == [grant.token]
     assert program.call(grant.release)
-    assert b"acquire" not in nodes[0].received + nodes[1].received
+    assert program.client._client.state().transport.route.choice.index >= 2
 
 
 @each_fault

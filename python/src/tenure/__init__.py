@@ -11,12 +11,12 @@
 
 from tenure._arguments import Duration, Name
 from tenure._election import Leader
+from tenure._lease import Recall
 from tenure._resources import Resource
 from tenure._settings import SettingsError
 from tenure._streams import Change, Message
 from tenure._table import Row
 from tenure._threads import Election, Events, Grant, Lock, Mutex, Operation, Resources, Table, Tenure
-from tenure._ticket import Recall
 from tenure.errors import (
     ConflictError,
     DeadlockError,

@@ -12,10 +12,11 @@ from tenure._arguments import Duration
 from tenure._callbacks import Callback
 from tenure._client import NOTHING, Client
 from tenure._clock import now
+from tenure._lease import Recall
 from tenure._resources import Begun, Op
 from tenure._scope import Scope
 from tenure._settings import header_fault
-from tenure._ticket import Entry, Recall
+from tenure._ticket import Entry
 from tenure._wanted import Wanted
 from tenure._with import Block
 from tenure.errors import LockHeldError, LockLostError, RequestError

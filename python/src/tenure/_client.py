@@ -21,11 +21,12 @@ from tenure._exit import CLOSE_MAX
 from tenure._http import Request, Response
 from tenure._io import BlockingIo, result, run
 from tenure._keeper import Keeper
+from tenure._lease import Cause
 from tenure._program import Program
 from tenure._session import Session
 from tenure._settings import Settings
 from tenure._sync import Latch
-from tenure._ticket import Cause, Ticket
+from tenure._ticket import Ticket
 from tenure._transport import LoopTransports, Transport, encode
 from tenure.errors import RequestError, TenureError
 

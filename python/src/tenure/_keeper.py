@@ -19,17 +19,18 @@ from tenure._events import EventReader
 from tenure._exit import CLOSE_MAX
 from tenure._http import Request
 from tenure._io import run
+from tenure._lease import Cause
 from tenure._route import HEDGE_DELAY
 from tenure._session import Session
 from tenure._sync import Latch, start_thread
-from tenure._ticket import Cause, Ticket
+from tenure._ticket import Ticket
 from tenure._transport import ANSWER_MAX, Transport, encode
 from tenure.errors import RequestError, TenureError, UnavailableError
 
 log = logging.getLogger("tenure")
 
-# Longest delay before the next attempt if a renewal is overdue, or a release has failed.
-OVERDUE_DELAY_MAX = 0.5
+# Longest delay before the next attempt if a release has failed.
+RELEASE_DELAY_MAX = 0.5
 # How long a new session waits for its stream of events. A proxy may hold that back.
 STREAM_WAIT_MAX = 0.5
 # Rejections of a release that leave the lock held.
@@ -105,8 +106,7 @@ class Keeper:
                 for entry in list(ticket.entries):
                     entry.silence()
                 if ticket.lease and ticket.valid_for() and is_in_use(ticket):
-                    ticket.is_handed_over = True
-                    session.outlasting.append(ticket)
+                    ticket.is_handed_over = ticket.outlasts_session = True
 
     def _latest(self) -> _Opening:
         opening = self._opening
@@ -162,22 +162,22 @@ class Keeper:
 
     def _keep(self, session: Session) -> None:
         """Sends keep-alives and releases until the session ends."""
-        due, failures = now() + session.ttl / 3, 0
+        due, failures = session.next_renewal(now()), 0
         while not session.is_over():
             if session.is_due or now() >= due:
                 session.is_due = False
                 sent = now()
                 try:
                     run(session.keep_alive(partial(self._transport.send_now, timeout=_timeout(session))))
-                    due, failures = sent + session.ttl / 3, 0
+                    due, failures = session.next_renewal(sent), 0
                 except TenureError as error:
                     failures += 1
-                    due = now() + _next_delay(session, failures, error)
+                    due = session.next_attempt(now(), failures, getattr(error, "retry_after", 0.0), _retry.jitter())
                     log.info("the session was not renewed: %s", error)
             if self._send_releases(session, due):
                 session.keeper_wakeup.wait(due - now())
             else:
-                session.end.wait(min(OVERDUE_DELAY_MAX, due - now()))
+                session.end.wait(min(_retry.spread(RELEASE_DELAY_MAX, _retry.jitter()), due - now()))
         if session.process is not _process.current():
             return
         if session.end.result().reason == "closed":
@@ -205,8 +205,9 @@ class Keeper:
             called.wait(until - now())
         # If a step fails, the locks expire with the session.
         with contextlib.suppress(TenureError):
-            for ticket in session.outlasting:
-                self._outlast(ticket)
+            for ticket in list(session.tickets):
+                if ticket.outlasts_session:
+                    self._outlast(ticket)
             self._post(f"/v1/sessions/{session.id}/end", {"session": session.secret}, CLOSE_MAX)
 
     def _outlast(self, ticket: Ticket) -> None:
@@ -248,9 +249,9 @@ class Keeper:
                     _record(session, event.name, event.json() if event.data else {})
             has_tried.set(None)
             failures += 1
+            session.end.wait(_retry.delay(failures, 0.0, _retry.jitter()))
             # A server that stops: the next keep-alive moves the session to another one.
             _renew_now(session)
-            session.end.wait(_retry.delay(failures, 0.0, _retry.jitter()))
 
     @contextlib.contextmanager
     def _open_events(self, session: Session) -> Iterator[EventReader]:
@@ -283,14 +284,6 @@ def _timeout(session: Session) -> float:
     return min(session.ttl / 3, ANSWER_MAX)
 
 
-def _next_delay(session: Session, failures: int, error: TenureError) -> float:
-    """Short enough to renew in time, whatever the server asks for."""
-    retry_after = getattr(error, "retry_after", 0.0)
-    overdue_in = session.validity.until - session.ttl / 2 - now()
-    longest = min(max(overdue_in / 3, OVERDUE_DELAY_MAX), session.ttl / 6)
-    return min(_retry.delay(failures, retry_after, _retry.jitter()), longest)
-
-
 def _renew_now(session: Session) -> None:
     session.is_due = True
     session.keeper_wakeup.set()
@@ -298,8 +291,8 @@ def _renew_now(session: Session) -> None:
 
 def _record(session: Session, name: str, data: Mapping[str, Any]) -> None:
     if name == "lost":
-        session.record([data], [])
+        session.record([data], [], now())
     elif name == "recalled":
-        session.record([], [data])
+        session.record([], [data], now())
     elif name == "ended":
         session.finish(Cause.of(data))

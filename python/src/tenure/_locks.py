@@ -10,12 +10,13 @@ from tenure import _arguments, _keeper, _problems, _retry
 from tenure._client import NEW_SESSIONS_MAX, Client, ProcessState, new_request_id
 from tenure._clock import now
 from tenure._http import Request
+from tenure._lease import Cause, valid_until
 from tenure._retry import HELD_MIN, Waiting
 from tenure._route import HEDGE_DELAY
 from tenure._session import Session
 from tenure._signals import raise_if_from_handler
 from tenure._sync import Latch
-from tenure._ticket import Cause, Entry, Ticket, read_handle, valid_until, write_handle
+from tenure._ticket import Entry, Ticket, read_handle, write_handle
 from tenure._transport import quoted
 from tenure._wanted import Wanted
 from tenure.errors import LockHeldError, LockLostError, OutcomeUnknownError, RequestError, TenureError, UnavailableError
@@ -233,8 +234,8 @@ class _Pending:
     async def _record(self, answer: Mapping[str, Any], sent: float) -> None:
         ticket = self._ticket
         ticket.may_exist = True
-        ticket.session.extend(valid_until(sent, answer["valid_for"], answer["since_request"]))
-        if not ticket.session.is_valid():
+        ticket.session.extend(valid_until(sent, answer["valid_for"], answer["since_request"]), now())
+        if not ticket.session.is_valid(now()):
             await ticket.client.confirm(ticket.session)
         ticket.grant(_tokens(answer), answer["lease"], ticket.wanted.at_most if ticket.wanted else None)
 

@@ -11,13 +11,14 @@ from tenure._arguments import Name
 from tenure._client import Client, new_request_id
 from tenure._clock import now
 from tenure._http import Request
+from tenure._lease import Cause
 from tenure._locks import HOLD_MAX, POLL_DELAY, WAIT_MAX, may_be_queued
 from tenure._retry import HELD_MIN, Waiting
 from tenure._route import HEDGE_DELAY
 from tenure._session import Session
 from tenure._signals import raise_if_from_handler
 from tenure._table import PAGE_ROWS
-from tenure._ticket import Cause, Entry, Ticket
+from tenure._ticket import Entry, Ticket
 from tenure._transport import encode
 from tenure.errors import ConflictError, LockHeldError, OutcomeUnknownError, RequestError, TenureError, UnavailableError
 
@@ -172,7 +173,7 @@ async def _record(client: Client, session: Session, kind: str, view: Mapping[str
         ticket = Ticket(client, session, [name], entry)
         body = {"session": session.secret, "token": view["token"], "reason": "the program has given it up"}
         ticket.undo = f"{path}/fail", body
-        if not session.is_valid():
+        if not session.is_valid(now()):
             await client.confirm(session)
         ticket.grant({name: view["token"]}, "")
         return Begun(path, view, entry)

@@ -15,14 +15,14 @@ HELD_MIN = 0.5
 
 
 def delay(failures: int, retry_after: float, jitter: float) -> float:
-    """The delay after so many failures in a row, from 1 on.
-
-    It doubles up to a limit. `jitter`, 0 to 1, spreads it between a half and the whole, so that many clients do not
-    come back at the same moment.
-    """
+    """The delay after so many failures in a row, from 1 on. It doubles up to a limit."""
     doubled: float = DELAY_MIN * 2 ** min(failures - 1, 10)
-    whole = max(min(doubled, DELAY_MAX), min(retry_after, RETRY_AFTER_MAX))
-    return whole / 2 + whole * jitter / 2
+    return spread(max(min(doubled, DELAY_MAX), min(retry_after, RETRY_AFTER_MAX)), jitter)
+
+
+def spread(seconds: float, jitter: float) -> float:
+    """Between a half and the whole for a `jitter` of 0 to 1, so that many clients do not come back at once."""
+    return seconds / 2 + seconds * jitter / 2
 
 
 class Waiting:

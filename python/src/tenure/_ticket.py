@@ -13,14 +13,13 @@ Threads and signal handlers change these objects without a mutex (`_sync.py`).
 
 import json
 import logging
-import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal
 
 from tenure import _process
 from tenure._callbacks import Callback, call_in_background
 from tenure._clock import now
+from tenure._lease import Cause, GrantState, Recall
 from tenure._problems import lost
 from tenure._scope import Scope, runner
 from tenure._sync import Latch
@@ -34,60 +33,12 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("tenure")
 
-# Longest part of the time of validity that is left for stopping the work.
-STOPPING_MAX = 0.2
-# A recall that ends earlier than the last one, by more than messages are late, is a new one.
-RECALL_LATE_MAX = 1.0
 
-
-def valid_until(sent: float, valid_for: float, since_request: float = 0.0) -> float:
-    """When work under a lock must have stopped.
-
-    It counts from when the request was *sent*, so that time on the network never makes it longer, and ends a little
-    before the time of the server. `since_request`: how long the server held the request; clocks differ by up to 1 %.
-    """
-    return sent + 0.99 * since_request + valid_for - min(valid_for / 50, STOPPING_MAX)
-
-
-@dataclass(frozen=True)
-class Recall:
-    """An operator asks the holder to release the lock."""
-
-    within: float
-    """How many seconds the holder has."""
-    reason: str
-    by: str | None = None
-    """The API key of the operator."""
-
-
-class Cause(NamedTuple):
-    """Why a grant or a session has ended; the fields of `LockLostError`."""
-
-    reason: str
-    by: str | None = None
-    why: str | None = None
-
-    @classmethod
-    def of(cls, fields: Mapping[str, Any]) -> "Cause":
-        """From an event or an error of the server."""
-        return cls(str(fields.get("reason", "unknown")), fields.get("by"), fields.get("why"))
-
-
-class Validity:
-    """How long everything in a session is certainly valid. Extended by its renewals."""
-
-    __slots__ = ("successors", "until")
-
-    def __init__(self, until: float) -> None:
-        self.until = until
-        self.successors: list[Validity] = []
-        """For the grants after it was over. The first one counts."""
-
-
-class Ticket:
+class Ticket(GrantState):
     """What one request waits for or holds: locks, or an operation on a resource."""
 
     def __init__(self, client: "Client", session: "Session", names: Sequence[str], entry: "Entry") -> None:
+        super().__init__(session)
         # With the client, which closes when nothing refers to it any more.
         self.client, self.session, self.names = client, session, names
         self.request_id = session.next_request_id()
@@ -99,21 +50,13 @@ class Ticket:
         """When it was requested, and later when it was granted."""
         self.may_exist = False
         """Whether the server may have the request, although the last attempt was rejected."""
-        self.tokens: Mapping[str, int] = {}
-        """Empty until it is granted."""
         self.lease = ""
         self.undo: tuple[str, Mapping[str, Any]] | None = None
         """Path and body of the request that ends it, if that is no release."""
-        self.deadline = math.inf
-        """The end of the longest holding time."""
         self.is_handed_over = False
         """Whether this program has asked for the hand-over that the server reports as a loss."""
         self.was_reported = False
         """Whether the log says that this process waits for it."""
-        self.recall: Recall | None = None
-        self._recalled_until = 0.0
-        self._validity = session.validity
-        self._losses: list[Cause] = []
         entry.ticket = self
         # The last ticket of the entry may have been lost before the caller got it.
         if entry.is_over.is_done():
@@ -126,39 +69,28 @@ class Ticket:
         return self.client.short(self.names[0].lstrip("\0"))
 
     def grant(self, tokens: Mapping[str, int], lease: str, at_most: float | None = None) -> None:
-        """Records the grant. It is valid as long as the session is now, and as each renewal in time makes it."""
-        self._validity, self.since, self.lease = self.session.validity, now(), lease
+        """Records the grant."""
+        self.since, self.lease = now(), lease
         if at_most is not None:
             self.deadline = self.since + at_most
-        self.tokens = tokens
-        self.session.record_grant(self)
+        self.session.record_grant(self, tokens)
 
     def valid_for(self) -> float:
         """Seconds that it is certainly ours."""
-        if self._losses or self.session.process is not _process.current():
-            return 0.0
-        return max(min(self._validity.until, self.deadline) - now(), 0.0)
+        return self.time_left(now()) if self.session.process is _process.current() else 0.0
 
     def cause_of_loss(self) -> Cause | None:
         """Why it is no longer ours, if it is not."""
-        if self.valid_for():
-            return None
-        if self.session.process is not _process.current():
-            return Cause("forked")
-        if self._losses:
-            return self._losses[0]
-        return Cause("held_too_long" if self.deadline <= self._validity.until else "unreachable")
+        return self.loss_at(now()) if self.session.process is _process.current() else Cause("forked")
 
     def lose(self, cause: Cause) -> None:
-        """Records that it is lost, and notifies its entries. Only the first cause counts."""
         if cause.reason == "handed_over" and self.is_handed_over:
             self.end("handed_over")
-            return
-        # A copy, so that only one caller finds its own first.
-        self._losses.append(own := Cause(*cause))
-        if self._losses[0] is not own:
-            del self._losses[1:]
-        elif self.entries and cause.reason != "closed":
+        else:
+            super().lose(cause)
+
+    def report_loss(self, cause: Cause, is_new: bool) -> None:
+        if is_new and self.entries and cause.reason != "closed":
             log.warning("%s", lost(self.name, *cause))
         for entry in list(self.entries):
             entry.notify_of_loss()
@@ -184,14 +116,7 @@ class Ticket:
             return "/v1/release", {"lease": self.lease}
         return "/v1/release", {"names": self.names, "request_id": self.request_id, "session": self.session.secret}
 
-    def record_recall(self, recall: Recall) -> None:
-        """Records that an operator asks for it."""
-        until = now() + recall.within
-        is_known = self.recall and (self.recall.reason, self.recall.by) == (recall.reason, recall.by)
-        # Each keep-alive repeats it, with what is left of the time.
-        if is_known and until > self._recalled_until - RECALL_LATE_MAX:
-            return
-        self.recall, self._recalled_until = recall, until
+    def report_recall(self, recall: Recall) -> None:
         log.warning("the lock %s is recalled within %g s: %s", self.name, recall.within, recall.reason)
         for entry in list(self.entries):
             entry.notify_of_recall(recall)
