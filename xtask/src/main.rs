@@ -1,4 +1,8 @@
 //! `cargo xtask`: commands for contributors.
+//!
+//! Each command is a module that runs other programs through `step`, and returns an [`Outcome`]. `ci` calls the others
+//! in the order of their cost: `tidy`, clippy, the Rust tests (`suite`), `python`, `dashboard` and `packages`. The last three
+//! use the program that `suite` has built, so that nothing is compiled twice.
 
 mod bench;
 mod ci;
@@ -35,6 +39,8 @@ usage: cargo xtask COMMAND
   clusters [--program PATH] [NAME...]
                             run `tenure vet` on a cluster of each database, or only of these; takes minutes
   bench [--quick] [--write] compare the server with etcd and Redis; --write updates docs/performance.md
+  bench --library [--quick] [--write]
+                            compare the Rust library with a Redis client, each with 64 tasks on one connection
   bench --cluster [--quick] [--write] [--leader-kills N]
                             compare three nodes with three of etcd, also after the leader is killed; takes minutes
   bench --databases [--quick] [--write]

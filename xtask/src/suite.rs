@@ -134,9 +134,11 @@ impl TestProgram {
 
     fn command(&self, scratch: Option<&Path>) -> Command {
         let processors = available_parallelism().map_or(1, NonZero::get);
+        // The simulation never waits, so more threads would only take processor time from tests that do.
+        let per_processor = if self.package == SIMULATION { 1 } else { TESTS_PER_PROCESSOR };
         let mut command = Command::new(&self.path);
         command.current_dir(&self.directory).env("CARGO_MANIFEST_DIR", &self.directory);
-        command.env("RUST_TEST_THREADS", (processors * TESTS_PER_PROCESSOR).to_string());
+        command.env("RUST_TEST_THREADS", (processors * per_processor).to_string());
         if let Some(scratch) = scratch {
             command.env("TMPDIR", scratch);
         }

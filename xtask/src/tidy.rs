@@ -4,9 +4,9 @@
 
 mod dependencies;
 mod drivers;
-mod language;
 mod prose;
 mod rules;
+mod sleeps;
 mod tree;
 
 #[cfg(test)]
@@ -34,7 +34,7 @@ const RULES: [(&str, Rule); 12] = [
     ("pages have one title and no broken link", prose::broken_pages),
     ("no table cell is a paragraph", prose::long_cells),
     ("type names are unique in a crate", rules::repeated_types),
-    ("sentences name their subject", language::unclear_subjects),
+    ("tests do not sleep", sleeps::fixed_sleeps),
 ];
 
 /// Checks the working tree against every rule.

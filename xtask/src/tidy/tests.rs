@@ -1,7 +1,7 @@
 //! Tests each rule with files that break it, and with similar ones that do not.
 
 use super::tree::{Crate, File, Tree};
-use super::{Finding, dependencies, drivers, language, prose, rules};
+use super::{Finding, dependencies, drivers, prose, rules, sleeps};
 
 fn tree(files: &[(&str, &str)]) -> Tree {
     let files = files.iter().map(|(path, text)| File {
@@ -184,22 +184,41 @@ fn repeated_type_name_is_found() {
     );
 }
 
-#[test]
-fn hidden_subject_is_found_except_in_questions() {
-    let code = "/// Who comes late waits.\n// Who has it?\n/// Who.\nlet who = 1; //\u{20}Whoever asks\nlet Who = 2;\n";
-    let page = "# T\nWhoever it is.\n```sh\nWho is it\n```\n";
-    let tree = tree(&[("a.rs", code), ("b.md", page), ("c.toml", "# Who knows")]);
-    assert_findings(
-        &language::unclear_subjects(&tree),
-        &["a.rs:1, 4: begin with", "b.md:2: begin with"],
-    );
+/// The sleeps in one file. `nap` stands for `sleep`, so that this file does not break the rule.
+fn sleeps_in(path: &str, text: &str) -> Vec<Finding> {
+    sleeps::fixed_sleeps(&tree(&[(path, &text.replace("nap", "sleep"))]))
 }
 
 #[test]
-fn pronoun_for_people_is_found() {
-    let code = "// It is his turn.\nlet he = 1;\n// `he` is a name, and the history is long.\n";
-    let tree = tree(&[("a.rs", code), ("b.md", "# T\n\nHe waits.\n")]);
-    assert_findings(&language::unclear_subjects(&tree), &["a.rs:1: name the", "b.md:3: name the"]);
+fn fixed_sleep_is_found_only_in_tests() {
+    let code = "fn a() {\n    std::thread::nap(X);\n}\n";
+    assert_findings(&sleeps_in("a/tests/all/b.rs", code), &["a/tests/all/b.rs:2:"]);
+    assert_findings(&sleeps_in("a/src/b.rs", code), &[]);
+    let unit = format!("{code}#[cfg(test)]\nmod tests {{\n    nap_until(x).await;\n}}\n");
+    assert_findings(&sleeps_in("a/src/b.rs", &unit), &["a/src/b.rs:6:"]);
+    let python = "def a():\n    time.nap(0.5)\n    await asyncio.nap(0)\n";
+    assert_findings(&sleeps_in("a/tests/b.py", python), &["a/tests/b.py:2:"]);
+    assert_findings(&sleeps_in("a/src/b.py", python), &[]);
+}
+
+#[test]
+fn sleep_is_allowed_with_a_reason_in_a_polling_function_or_on_another_clock() {
+    let rust = [
+        "fn a() {\n    // Real time: the TTL\n    // must pass.\n    nap(X);\n}\n",
+        "fn a() {\n    // Paused clock.\n    nap(X);\n}\n",
+        "pub(crate) async fn eventually<T>(\n    a: T,\n) {\n    loop {\n        nap(X);\n    }\n}\n",
+        "#[tokio::test(start_paused = true)]\nasync fn a() {\n    fn b() {}\n    nap(X);\n}\n",
+        "fn nap() {\n    // No nap(X).\n    runtime.nap(X);\n    is_anap(X);\n}\n",
+    ];
+    let python = ["def wait_until(a):\n    time.nap(1)\n", "# Real time: a reason.\ntime.nap(1)\n"];
+    for (path, texts) in [("a/tests/b.rs", &rust[..]), ("a/tests/b.py", &python)] {
+        for text in texts {
+            assert_findings(&sleeps_in(path, text), &[]);
+            let next = format!("{text}fn next() {{\n    nap(X);\n}}\n");
+            assert_eq!(sleeps_in(path, &next).len(), 1, "{next}");
+        }
+    }
+    assert_eq!(sleeps_in("a/tests/b.rs", "// Real time:\nnap(X);\n").len(), 1, "no reason");
 }
 
 #[test]
