@@ -12,7 +12,7 @@ use crate::error::BenchError;
 use crate::spread::{Latency, Spread, median};
 
 /// How long the clients run before anything counts.
-const WARM_UP: Duration = Duration::from_millis(500);
+pub(crate) const WARM_UP: Duration = Duration::from_millis(500);
 /// The size of a batch of cycles whose processor time is reported.
 const CPU_CYCLES: f64 = 10_000.0;
 

@@ -2,6 +2,12 @@
 //!
 //! The load generator shares the machine with the server, so it is as cheap as possible: one thread, plain TCP,
 //! requests that are built once, and responses that are scanned instead of parsed.
+//!
+//! A *load* (`cycles`, `hand_over`) runs against any `Contender`, a lock server whose clients can acquire and release:
+//! `tenure` over HTTP, `library` through the Rust library, and those in `peers`. So all get the same load, in
+//! alternation. [`run`] measures one server, and is all that the program `tenure` contains. The comparisons are behind
+//! features: `versus` and `cluster` (`peers`), `databases` and `tables` (`databases`). Each has a program in `bin`, which
+//! `cargo xtask bench` starts, and formats its figures as sections that `page` writes into the manual.
 
 #[cfg(feature = "peers")]
 pub mod cluster;
@@ -62,7 +68,7 @@ pub fn run(options: &Options) -> Result<Report, BenchError> {
     run_with_progress(options, &|_| {})
 }
 
-/// The same, but calls `progress` before each run with what is measured next.
+/// Measures the server like [`run`], and calls `progress` before each run with what is measured next.
 ///
 /// # Errors
 /// Those of [`run`].

@@ -6,4 +6,5 @@ pub(crate) mod etcd_key;
 mod etcd_messages;
 pub(crate) mod etcd_server;
 pub(crate) mod launch;
+pub(crate) mod multiplexed_redis;
 pub(crate) mod redis;

@@ -1,5 +1,6 @@
 //! Compares our server with etcd and Redis, at the same time on the same machine.
 
+pub mod one_connection;
 mod table;
 
 use std::path::{Path, PathBuf};
@@ -9,7 +10,6 @@ use std::time::Duration;
 use crate::cycles::{self, Cycles};
 use crate::floor::{self, Floor};
 use crate::hand_over::{self, HandOver};
-use crate::library::Library;
 use crate::listeners;
 use crate::peers::etcd::Etcd;
 use crate::peers::etcd_server;
@@ -20,8 +20,6 @@ use crate::{BenchError, Report, held, idle_programs, on_own_thread, own_server, 
 
 /// How a user starts this benchmark.
 const COMMAND: &str = "cargo xtask bench";
-/// Tasks of the program that uses the library.
-const TASKS: usize = 64;
 
 /// What to compare, and how long to take.
 #[derive(Debug, Clone)]
@@ -45,8 +43,6 @@ pub struct Comparison {
     pub setting: String,
     /// Ours, with everything that is only measured with it.
     pub tenure: Report,
-    /// 64 tasks of one program, on one connection to our server.
-    pub(crate) program: Cycles,
     /// The share of a processor that our server uses for programs that only keep their sessions alive.
     pub(crate) idle_share: f64,
     pub(crate) etcd: Figures,
@@ -75,10 +71,9 @@ pub fn run(plan: &Match) -> Result<Comparison, BenchError> {
         let members = etcd_server::start(&plan.disk, 1).await?;
         let (_etcd_server, etcd) = members.into_iter().next().expect("one was asked for");
         let (_redis_server, redis) = start_redis(&plan.disk).await?;
-        let library = Library::connect(&options).await?;
-        let (floor, runs, program) = take_turns(plan, &tenure, &library, &etcd, &redis).await?;
+        let (floor, runs) = take_turns(plan, &tenure, &etcd, &redis).await?;
         let beside = listeners::run(&tenure, plan.period, plan.rounds).await?;
-        drop((library, ours));
+        drop(ours);
         let (ours, options) = own_server::start(&plan.program, &plan.disk, "disk").await?;
         eprintln!("{} idle programs", idle_programs::PROGRAMS);
         let idle_share = idle_programs::measure(&options.url, ours.process())?;
@@ -95,7 +90,7 @@ pub fn run(plan: &Match) -> Result<Comparison, BenchError> {
             held,
             waiting,
         };
-        Ok(Comparison { setting, tenure, program, idle_share, etcd, redis })
+        Ok(Comparison { setting, tenure, idle_share, etcd, redis })
     })
 }
 
@@ -122,11 +117,10 @@ impl Runs {
 async fn take_turns(
     plan: &Match,
     tenure: &Tenure,
-    library: &Library,
     etcd: &Etcd,
     redis: &Redis,
-) -> Result<(Floor, [Runs; 3], Cycles), BenchError> {
-    let (mut floors, mut program) = (Vec::new(), Vec::new());
+) -> Result<(Floor, [Runs; 3]), BenchError> {
+    let mut floors = Vec::new();
     let mut all = [0; 3].map(|_| Runs::of(&plan.clients));
     for round in 1..=plan.rounds {
         eprintln!("round {round} of {}", plan.rounds);
@@ -136,11 +130,10 @@ async fn take_turns(
             all[1].cycles[index].push(cycles::run(etcd, *clients, plan.period).await?);
             all[2].cycles[index].push(cycles::run(redis, *clients, plan.period).await?);
         }
-        program.push(cycles::run(library, TASKS, plan.period).await?);
         all[0].hand_overs.push(hand_over::run(tenure, plan.period).await?);
         all[1].hand_overs.push(hand_over::run(etcd, plan.period).await?);
     }
-    Ok((Floor::median(&floors), all, Cycles::median(&program)))
+    Ok((Floor::median(&floors), all))
 }
 
 async fn start_redis(disk: &Path) -> Result<(Launched, Redis), BenchError> {

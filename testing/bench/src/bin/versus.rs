@@ -1,4 +1,4 @@
-//! `tenure-versus PROGRAM [--quick] [--write]`: our server beside etcd and Redis. Run by `cargo xtask bench`.
+//! `tenure-versus PROGRAM [--library] [--quick] [--write]`: our server beside etcd and Redis. Run by `cargo xtask bench`.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -32,7 +32,7 @@ fn measure() -> Result<(), Box<dyn Error>> {
     let program = words
         .next()
         .map(PathBuf::from)
-        .ok_or("usage: tenure-versus PROGRAM [--quick] [--write]")?;
+        .ok_or("usage: tenure-versus PROGRAM [--library] [--quick] [--write]")?;
     let mut plan = Match {
         program,
         disk: DISK.into(),
@@ -40,19 +40,27 @@ fn measure() -> Result<(), Box<dyn Error>> {
         period: Duration::from_secs(3),
         clients: vec![1, 16, 64, 256],
     };
-    let mut is_written = false;
+    let (mut is_written, mut is_library) = (false, false);
     for word in words {
         match word.as_str() {
+            "--library" => is_library = true,
             "--quick" => (plan.rounds, plan.period) = (1, Duration::from_secs(1)),
             "--write" => is_written = true,
-            other => return Err(format!("{other}: neither --quick nor --write").into()),
+            other => return Err(format!("{other}: not --library, --quick or --write").into()),
         }
     }
     std::fs::create_dir_all(&plan.disk)?;
-    let comparison = versus::run(&plan)?;
-    print!("{comparison}");
+    let sections = if is_library {
+        let section = versus::one_connection::run(&plan)?;
+        println!("{section}");
+        vec![section]
+    } else {
+        let comparison = versus::run(&plan)?;
+        print!("{comparison}");
+        comparison.sections()
+    };
     if is_written {
-        comparison.sections().iter().try_for_each(page::fill)?;
+        sections.iter().try_for_each(page::fill)?;
     }
     Ok(())
 }

@@ -8,7 +8,8 @@ use tenure_core::{
     Acquire, Answer, Caller, Command, KeyName, Lease, LeaseRecord, LockName, Release, Settled,
     Target,
 };
-use tenure_database::{Database, Options, Outcome, Reply, Scope, SystemRuntime};
+use tenure_database::{Database, Options, Outcome, Reply, Scope};
+use tenure_runtime::SystemRuntime;
 use tenure_store::Store;
 
 use super::writes::failed;
@@ -25,7 +26,7 @@ pub(super) fn caller() -> Caller {
 }
 
 /// 32 random bytes.
-pub(super) fn dice() -> Result<[u8; 32], BenchError> {
+pub(super) fn random_bytes() -> Result<[u8; 32], BenchError> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(failed)?;
     Ok(bytes)
@@ -37,7 +38,7 @@ pub(super) struct Engine(pub(super) Database);
 impl Engine {
     /// Opens one in the runtime of the caller.
     pub(super) async fn open(store: Arc<dyn Store>, scope: Scope) -> Result<Self, BenchError> {
-        let runtime = Arc::new(SystemRuntime::new());
+        let runtime = Arc::new(SystemRuntime::current());
         let options = Options { store, scope, runtime, observer: None };
         Database::open(options).await.map(Engine).map_err(failed)
     }
@@ -66,7 +67,7 @@ impl Contender for Engine {
 
 impl EngineClient {
     async fn ask(&mut self, wait: Duration) -> Result<Reply, BenchError> {
-        let lease = LeaseRecord::Plain(Lease::from_random(dice()?));
+        let lease = LeaseRecord::Plain(Lease::from_random(random_bytes()?));
         self.lease = lease.hash();
         let acquire = Acquire {
             caller: caller(),

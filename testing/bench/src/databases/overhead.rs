@@ -25,9 +25,9 @@ pub(crate) struct Overhead {
     pub(crate) database: String,
     /// The size of what an engine writes for this lock.
     pub(crate) record_bytes: usize,
-    /// The same bytes, written by the database's own client.
+    /// The bytes of that record, written by the database's own client.
     pub(crate) own_client: Cycles,
-    /// The same, written by our driver.
+    /// The bytes of that record, written by our driver.
     pub(crate) driver: Cycles,
     /// Acquire and release through the engine.
     pub(crate) engine: Cycles,

@@ -40,7 +40,7 @@ impl Launched {
         Ok(launched)
     }
 
-    /// The same without waiting: for servers that wait for each other.
+    /// Starts a server without waiting for it: for servers that wait for each other.
     pub(crate) fn begin(
         command: Command,
         address: SocketAddr,
@@ -97,7 +97,7 @@ impl Drop for Launched {
     }
 }
 
-/// The same command, but the kernel kills it when the thread that started it ends.
+/// Wraps a command so that the kernel kills it when the thread that started it ends.
 fn ending_with_us(command: &Command) -> Command {
     let mut ending = Command::new("setpriv");
     ending.args(["--pdeathsig", "KILL", "--"]).arg(command.get_program()).args(command.get_args());

@@ -10,8 +10,8 @@ use crate::BenchError;
 use crate::contender::{Client, Contender};
 use crate::process::Process;
 
-const RELEASE: &str = "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end";
-const TTL_MILLIS: &str = "3600000";
+pub(super) const RELEASE: &str = "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end";
+pub(super) const TTL_MILLIS: &str = "3600000";
 
 /// A running Redis.
 #[derive(Debug)]

@@ -16,7 +16,7 @@ const WARM_UP: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Delay {
     /// Until the subscriber has read the change.
-    pub(crate) told: Latency,
+    pub(crate) delivered: Latency,
     /// Until the writer has read its answer.
     pub(crate) answered: Latency,
     /// A request without any work, and its response.
@@ -30,7 +30,7 @@ impl Delay {
             Latency::median(&runs.iter().map(latency).collect::<Vec<_>>())
         };
         Delay {
-            told: of(|run| run.told),
+            delivered: of(|run| run.delivered),
             answered: of(|run| run.answered),
             round_trip_us: median(runs.iter().map(|run| run.round_trip_us).collect()),
         }
@@ -44,7 +44,7 @@ pub(super) async fn run(server: &Server, period: Duration) -> Result<Delay, Benc
     let mut stream = server.connect().await?;
     stream.begin_stream(&server.get("/v1/changes?kind=row")).await?;
     let counted_from = Instant::now() + WARM_UP;
-    let (mut told, mut answered) = (Vec::new(), Vec::new());
+    let (mut delivered, mut answered) = (Vec::new(), Vec::new());
     while counted_from.elapsed() < period {
         let sent = Instant::now();
         let (answer, change) =
@@ -53,11 +53,11 @@ pub(super) async fn run(server: &Server, period: Duration) -> Result<Delay, Benc
             },)?;
         if sent >= counted_from {
             answered.push(answer);
-            told.push(change);
+            delivered.push(change);
         }
     }
     Ok(Delay {
-        told: Spread::of(told).summary(),
+        delivered: Spread::of(delivered).summary(),
         answered: Spread::of(answered).summary(),
         round_trip_us: micros(round_trip),
     })

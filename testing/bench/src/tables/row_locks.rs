@@ -51,7 +51,8 @@ pub(super) async fn round(
 ) -> Result<Vec<RowLocks>, BenchError> {
     let mut round = Vec::new();
     for ground in grounds {
-        let locking = |id, knows| Locking { rows: ground.rows.clone(), id, knows };
+        let locking =
+            |id, sends_last_key| Locking { rows: ground.rows.clone(), id, sends_last_key };
         round.push(RowLocks {
             database: ground.driver.clone(),
             bare: cycles::run(&Bare(ground), 1, period).await?,
@@ -157,14 +158,14 @@ impl Client for BareRow {
 struct Locking {
     rows: Rows,
     id: i64,
-    /// Whether the client says which write of the row it has seen.
-    knows: bool,
+    /// Whether the client sends the `atomic_key` that it saw last, which saves a read.
+    sends_last_key: bool,
 }
 
 struct LockedRow {
     rows: Rows,
     id: i64,
-    knows: bool,
+    sends_last_key: bool,
     seen: Option<AtomicKey>,
     held: Option<HeldRow>,
 }
@@ -173,8 +174,14 @@ impl Contender for Locking {
     type Client = LockedRow;
 
     async fn client(&self, _: &str) -> Result<LockedRow, BenchError> {
-        let Locking { rows, id, knows } = self;
-        Ok(LockedRow { rows: rows.clone(), id: *id, knows: *knows, seen: None, held: None })
+        let Locking { rows, id, sends_last_key } = self;
+        Ok(LockedRow {
+            rows: rows.clone(),
+            id: *id,
+            sends_last_key: *sends_last_key,
+            seen: None,
+            held: None,
+        })
     }
 
     fn process(&self) -> Option<Process> {
@@ -185,7 +192,7 @@ impl Contender for Locking {
 impl Client for LockedRow {
     async fn acquire(&mut self) -> Result<(), BenchError> {
         let taking = self.rows.take(self.id).set([("status", "IN_PROGRESS")]);
-        let taking = match self.seen.filter(|_| self.knows) {
+        let taking = match self.seen.filter(|_| self.sends_last_key) {
             Some(seen) => taking.at(seen),
             None => taking,
         };

@@ -18,7 +18,7 @@ use crate::process::Process;
 /// Clients that write at the same time, each its own row.
 const CLIENTS: [usize; 2] = [1, 8];
 
-/// The same writes by two clients; a cycle is two of them.
+/// Equal writes by two clients; a cycle is two of them.
 #[derive(Debug, Clone)]
 pub(crate) struct RowWrites {
     pub(crate) database: String,

@@ -60,14 +60,14 @@ impl Findings {
     fn changes(&self) -> String {
         let FanOut { subscribers, per_second, .. } = self.fan_out;
         let [subscribers, per_second] = [subscribers as f64, per_second].map(grouped);
-        let told = self.delay.told;
+        let delivered = self.delay.delivered;
         list([
             format!(
                 "{subscribers} subscribers of `GET /v1/changes` together receive {per_second} changes/s."
             ),
             format!(
                 "With `--durability memory`, one subscriber has a change {:.0} µs after the write was sent (p99 {:.0} µs).",
-                told.p50_us, told.p99_us
+                delivered.p50_us, delivered.p99_us
             ),
         ])
     }
@@ -111,7 +111,7 @@ mod tests {
             writes: ["etcd", "postgres", "redis"].map(writes).concat(),
             locks: ["postgres", "mysql", "sqlite"].map(locks).into(),
             fan_out: FanOut { subscribers: 1_000, per_second: 1.0, cpu_seconds_per_100000: None },
-            delay: Delay { told: LATENCY, answered: LATENCY, round_trip_us: 1.0 },
+            delay: Delay { delivered: LATENCY, answered: LATENCY, round_trip_us: 1.0 },
         };
         assert_only_figures_change(&findings.section());
     }

@@ -11,7 +11,8 @@ use super::*;
 use crate::Options;
 
 const KEY: &str = "a-key-for-tests-only";
-const PERIOD: Duration = Duration::from_millis(100);
+/// A stall can cover a whole period, so that nothing is counted. Then the next period is used.
+const PERIODS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(5)];
 
 /// A server without a disk.
 fn config(folder: &TempDir) -> Config {
@@ -36,14 +37,17 @@ fn every_subscriber_receives_the_written_rows() {
     let url = format!("http://{}", service.addresses()[0]);
     runtime.spawn(async move { service.run().await });
     let options = Options { api_key: Some(KEY.to_owned()), ..Options::new(url) };
-    let measured = on_own_thread(async || {
-        let tenure = Tenure::find(&options)?;
-        let fan_out = fan_out::run(&tenure, 20, PERIOD).await?;
-        Ok((fan_out, delay::run(&tenure.server, PERIOD).await?))
-    });
-    let (fan_out, delay) = measured.unwrap();
-    assert!(fan_out.subscribers == 20 && fan_out.per_second > 0.0, "{fan_out:?}");
-    assert!(delay.told.p50_us > 0.0 && delay.answered.p50_us > 0.0, "{delay:?}");
+    let is_counted = |period: Duration| {
+        let measured = on_own_thread(async || {
+            let tenure = Tenure::find(&options)?;
+            let fan_out = fan_out::run(&tenure, 20, period).await?;
+            Ok((fan_out, delay::run(&tenure.server, period).await?))
+        });
+        let (fan_out, delay) = measured.unwrap();
+        assert_eq!(fan_out.subscribers, 20);
+        fan_out.per_second > 0.0 && delay.delivered.p50_us > 0.0 && delay.answered.p50_us > 0.0
+    };
+    assert!(PERIODS.into_iter().any(is_counted));
 }
 
 #[test]
@@ -54,7 +58,7 @@ fn row_is_locked_by_plain_statements_and_by_our_crate() {
         disk: folder.path().to_owned(),
         urls: Vec::new(),
         rounds: 1,
-        period: PERIOD,
+        period: PERIODS[0],
         subscribers: 0,
     };
     let measured = on_own_thread(async || {

@@ -63,11 +63,6 @@ impl Comparison {
 
     /// One sentence for each of the other loads.
     fn loads(&self) -> Vec<String> {
-        let Cycles { clients, per_second, .. } = self.program;
-        let library = format!(
-            "{clients} tasks on one connection of the Rust library make {} cycles/s.",
-            grouped(per_second)
-        );
         let crowd = self.tenure.waiting.map(|Waiting { waiters, release }| {
             let [p50, p99] = [release.p50_us, release.p99_us].map(milliseconds);
             let waiters = grouped(waiters as f64);
@@ -78,7 +73,7 @@ impl Comparison {
             grouped(PROGRAMS.into()),
             self.idle_share * 100.0
         );
-        [Some(self.next_holder()), Some(library), crowd, Some(idle)].into_iter().flatten().collect()
+        [Some(self.next_holder()), crowd, Some(idle)].into_iter().flatten().collect()
     }
 
     fn next_holder(&self) -> String {
@@ -95,7 +90,7 @@ impl Comparison {
     fn details_table(&self) -> String {
         let servers =
             self.runs().flat_map(|runs| ["Tenure", "etcd", "Redis"].into_iter().zip(runs));
-        let rows = servers.chain([("Tenure, Rust library", &self.program)]).map(|(name, run)| {
+        let rows = servers.map(|(name, run)| {
             let (p999, cpu) =
                 (milliseconds(run.latency.p999_us), optional(run.cpu_seconds_per_10000));
             vec![name.to_owned(), run.clients.to_string(), p999, cpu]
@@ -152,7 +147,6 @@ mod tests {
         let comparison = Comparison {
             setting: setting::describe(COMMAND, &[], 5),
             tenure,
-            program: cycles(64),
             idle_share: 0.1,
             etcd: Figures { cycles: runs.clone(), hand_over: Some(HAND_OVER) },
             redis: Figures { cycles: runs, hand_over: None },

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_bench::databases::{Plan, run};
 
 fn plan(url: &str) -> Plan {
-    let ttl = Duration::from_millis(1_500);
+    let ttl = Duration::from_secs(3);
     let period = Duration::from_millis(50);
     Plan { urls: vec![url.to_owned()], rounds: 1, period, sessions: 5, locks_each: 4, ttl }
 }

@@ -1,0 +1,86 @@
+//! Compares the Rust library with the `redis` crate: the tasks of one program share one connection.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::{Match, start_redis};
+use crate::contender::Contender;
+use crate::cycles::{self, Cycles, WARM_UP};
+use crate::library::Library;
+use crate::markdown::{grouped, milliseconds, table};
+use crate::page::Section;
+use crate::peers::multiplexed_redis::MultiplexedRedis;
+use crate::process::Process;
+use crate::spread::{median, micros};
+use crate::{BenchError, on_own_thread, own_server, setting};
+
+/// How a user starts this benchmark.
+const COMMAND: &str = "cargo xtask bench --library";
+/// Tasks of the program, each with its own lock.
+const TASKS: usize = 64;
+
+/// One run of one library.
+struct Run {
+    cycles: Cycles,
+    /// Processor time of this whole process for one cycle, so that a library's own threads count.
+    client_us: f64,
+}
+
+/// Starts both servers, measures them in alternation, and ends them. Blocks until it is done.
+///
+/// # Errors
+/// If a server does not start or rejects a request.
+pub fn run(plan: &Match) -> Result<Section, BenchError> {
+    let setting = setting::describe(COMMAND, &[setting::REDIS], plan.rounds);
+    on_own_thread(async || {
+        let (_own_server, options) = own_server::start(&plan.program, &plan.disk, "disk").await?;
+        let (_redis_server, redis) = start_redis(&plan.disk).await?;
+        let library = Library::connect(&options).await?;
+        let redis = MultiplexedRedis::connect(&redis).await?;
+        let (mut own, mut theirs) = (Vec::new(), Vec::new());
+        for round in 1..=plan.rounds {
+            eprintln!("round {round} of {}", plan.rounds);
+            own.push(measure(&library, plan.period).await?);
+            theirs.push(measure(&redis, plan.period).await?);
+        }
+        let heading = [
+            &format!("{TASKS} tasks, one connection"),
+            "cycles/s",
+            "median ms",
+            "p99 ms",
+            "client CPU, µs per cycle",
+            "server CPU, µs per cycle",
+        ];
+        let rows = [row("Tenure, Rust library", &own), row("Redis, `redis` crate", &theirs)];
+        Ok(Section { name: "library", paragraphs: vec![table(&heading, 1, rows), setting] })
+    })
+}
+
+async fn measure(contender: &impl Contender, period: Duration) -> Result<Run, BenchError> {
+    let own_time = || Process(std::process::id()).cpu_time().unwrap_or_default();
+    let used = async {
+        sleep(WARM_UP).await;
+        let before = own_time();
+        sleep(period).await;
+        own_time().saturating_sub(before)
+    };
+    let (cycles, used) = tokio::join!(cycles::run(contender, TASKS, period), used);
+    let cycles = cycles?;
+    Ok(Run { cycles, client_us: micros(used) / (cycles.per_second * period.as_secs_f64()) })
+}
+
+/// The median of each figure.
+fn row(name: &str, runs: &[Run]) -> Vec<String> {
+    let cycles = Cycles::median(&runs.iter().map(|run| run.cycles).collect::<Vec<_>>());
+    let client_us = median(runs.iter().map(|run| run.client_us).collect());
+    let server_us = cycles.cpu_seconds_per_10000.map(|seconds| seconds * 1e6 / 10_000.0);
+    vec![
+        name.to_owned(),
+        grouped(cycles.per_second),
+        milliseconds(cycles.latency.p50_us),
+        milliseconds(cycles.latency.p99_us),
+        format!("{client_us:.1}"),
+        server_us.map_or("–".to_owned(), |us| format!("{us:.1}")),
+    ]
+}
