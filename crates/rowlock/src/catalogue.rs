@@ -194,7 +194,7 @@ pub(crate) async fn cascades(database: &SqlDatabase, table: &str) -> Result<Vec<
     query_texts(database, queries(database.dialect()).cascades, table).await
 }
 
-/// The same name for every spelling of a table: with its schema, where the database has several.
+/// One name for all spellings of a table: with its schema, where the database has several.
 pub(crate) async fn qualified_name(database: &SqlDatabase, table: &str) -> Result<String, Error> {
     let whole =
         query_texts(database, queries(database.dialect()).qualified_name, table).await?.pop();

@@ -23,11 +23,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_runtime::system_time;
 use tenure_store::{SqlDatabase, StoreError};
 
-use crate::clock::{Moment, jittered};
 use crate::database::Database;
 use crate::error::Error;
+use crate::jitter::jittered;
 
 use feed::{Feed, FeedState, Position};
 
@@ -166,7 +167,7 @@ impl Changes {
     /// # Errors
     /// Those of a read. Call again; nothing is skipped.
     pub async fn next(&mut self, wait: Duration) -> Result<News, Error> {
-        let until = Moment::now() + wait;
+        let until = system_time() + wait;
         let mut delay = POLL_DELAY_MIN;
         let mut state = self.state().await?;
         loop {
@@ -184,7 +185,7 @@ impl Changes {
                 self.position = position.clone();
                 return Ok(News::Changes(changes.into_iter().map(|(_, change)| change).collect()));
             }
-            let left = until.since(Moment::now());
+            let left = until.since(system_time());
             if left.is_zero() {
                 return Ok(News::Changes(Vec::new()));
             }

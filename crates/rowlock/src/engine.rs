@@ -5,11 +5,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tenure_runtime::{Moment, Runtime, SystemRuntime, system_time};
 use tenure_store::SqlDatabase;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use crate::clock::{Moment, sleep_until};
 use crate::database::Database;
 use crate::error::Error;
 use crate::failure_detector::FailureDetector;
@@ -73,7 +73,7 @@ impl Engine {
         let (id, ttl) = (EngineId::random(), ttl.clamp(TTL_MIN, TTL_MAX));
         // Separate connections, so that heartbeats do not wait for requests.
         let connection = database.separate_connection().await?;
-        let begun = Moment::now();
+        let begun = system_time();
         registry::register(&connection, &id, ttl, note).await?;
         let inner = Arc::new(EngineInner {
             id,
@@ -114,7 +114,7 @@ impl Engine {
     /// are refused after a take-over.
     pub fn alive_for(&self) -> Duration {
         match *self.0.liveness.lock() {
-            Liveness::AliveUntil(until) => until.since(Moment::now()),
+            Liveness::AliveUntil(until) => until.since(system_time()),
             Liveness::Dead => Duration::ZERO,
         }
     }
@@ -167,15 +167,16 @@ impl Liveness {
 /// Sends heartbeats and watches other engines until this one is dropped, leaves or is declared dead.
 async fn run_heartbeat(inner: Weak<EngineInner>, connection: SqlDatabase, every: Duration) {
     let mut detector = FailureDetector::new(every);
-    let mut next = Moment::now() + every;
+    let mut next = system_time() + every;
+    let runtime = SystemRuntime::current();
     loop {
-        sleep_until(next).await;
+        runtime.sleep_until(next).await;
         let Some(inner) = inner.upgrade() else { return };
         if matches!(*inner.liveness.lock(), Liveness::Dead) {
             // It has left. If the database did not get that, the others notice its silence.
             return;
         }
-        let begun = Moment::now();
+        let begun = system_time();
         let is_acknowledged = timeout(every, registry::beat(&connection, &inner.id)).await;
         let is_acknowledged = match is_acknowledged {
             Ok(Ok(true)) => {
@@ -205,7 +206,7 @@ pub(crate) async fn declare_silent_engines_dead(
     detector: &mut FailureDetector,
 ) -> Result<(), Error> {
     let heartbeats = registry::heartbeats(database).await?;
-    for silent in detector.observe(Moment::now(), &heartbeats) {
+    for silent in detector.observe(system_time(), &heartbeats) {
         registry::declare_dead(database, &silent).await?;
     }
     Ok(())

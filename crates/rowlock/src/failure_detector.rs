@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use crate::clock::Moment;
+use tenure_runtime::Moment;
+
 use crate::ids::EngineId;
 
 /// The heartbeat counter of a live engine, as read from the registry.
@@ -30,7 +31,7 @@ struct LastChange {
 
 impl FailureDetector {
     pub(crate) fn new(every: Duration) -> Self {
-        FailureDetector { every, observed_at: Moment::START, last_changes: HashMap::new() }
+        FailureDetector { every, observed_at: Moment::default(), last_changes: HashMap::new() }
     }
 
     /// Takes in heartbeats that were read completely at `now`, and returns the engines that were silent for
@@ -86,7 +87,7 @@ mod tests {
     /// engine dead.
     fn first_detection(beats: &[i64]) -> Option<usize> {
         let mut detector = FailureDetector::new(EVERY);
-        let started = Moment::now();
+        let started = Moment::default();
         beats.iter().zip(0..).position(|(beat, index)| {
             !detector.observe(started + EVERY * index, &heartbeat(*beat)).is_empty()
         })
@@ -102,7 +103,7 @@ mod tests {
     #[test]
     fn no_failure_is_declared_after_a_gap_in_observation() {
         let mut detector = FailureDetector::new(EVERY);
-        let started = Moment::now();
+        let started = Moment::default();
         assert!(detector.observe(started, &heartbeat(7)).is_empty());
         let back = started + Duration::from_secs(3_600);
         assert!(detector.observe(back, &heartbeat(7)).is_empty());

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tenure_store::SqlValue;
 
-use crate::clock::jittered;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::ids::{AtomicKey, EngineId};
+use crate::jitter::jittered;
 use crate::registry::{self, EngineState};
 use crate::row_permits::RowPermit;
 use crate::table::{self, RowState, RowUpdate, Table, Values};

@@ -43,6 +43,13 @@
 //! A statement without a response may have been executed, or may still be. The engine repeats it, which takes effect only
 //! if the first one did not, or it raises `atomic_key`, so that a late statement matches nothing.
 //!
+//! # Modules
+//!
+//! `engine` runs the heartbeat task: it writes through `registry` (the SQL of `tenure_engines`), and `failure_detector`
+//! decides without I/O which engines are dead. `rows` takes a row and returns a `held` one; both send the statements of
+//! `table`, and `row_permits` keeps two tasks of one engine from taking the same row. `migration`, `recovery` and `changes`
+//! serve the operator's commands and need no engine.
+//!
 //! # Guarantees
 //!
 //! 1. At most one engine at a time believes that it holds a row.
@@ -56,13 +63,13 @@
 
 mod catalogue;
 mod changes;
-mod clock;
 mod database;
 mod engine;
 mod error;
 mod failure_detector;
 mod held;
 mod ids;
+mod jitter;
 mod migration;
 mod recovery;
 mod registry;

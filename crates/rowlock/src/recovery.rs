@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::clock::Moment;
+use tenure_runtime::system_time;
+
 use crate::database::Database;
 use crate::error::Error;
 use crate::failure_detector::{FailureDetector, HeartbeatSample};
@@ -78,9 +79,9 @@ impl Database {
         let mut detector = FailureDetector::new(POLL_INTERVAL);
         let mut alive = BTreeSet::new();
         let first = self.selected_heartbeats(&is_selected).await?;
-        detector.observe(Moment::now(), &first);
+        detector.observe(system_time(), &first);
         if !first.is_empty() {
-            watching(first.len(), detector.time_left(Moment::now(), &first));
+            watching(first.len(), detector.time_left(system_time(), &first));
         }
         loop {
             let mut heartbeats = self.selected_heartbeats(&is_selected).await?;
@@ -95,7 +96,7 @@ impl Database {
             if heartbeats.is_empty() {
                 return Ok(alive);
             }
-            for silent in detector.observe(Moment::now(), &heartbeats) {
+            for silent in detector.observe(system_time(), &heartbeats) {
                 registry::declare_dead(&self.sql, &silent).await?;
             }
             tokio::time::sleep(POLL_INTERVAL).await;

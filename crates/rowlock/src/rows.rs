@@ -4,11 +4,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::{Moment, jittered};
+use tenure_runtime::system_time;
+
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::held::{HeldRow, text};
 use crate::ids::{AtomicKey, EngineId};
+use crate::jitter::jittered;
 use crate::registry::{self, EngineState};
 use crate::table::{RowState, RowUpdate, Table, Values};
 use crate::{Value, database, table, values};
@@ -280,13 +282,13 @@ impl<'a> Taking<'a> {
 
     async fn take(self) -> Result<Take, Error> {
         self.rows.table.check(&self.values)?;
-        let until = Moment::now() + self.wait;
+        let until = system_time() + self.wait;
         let mut delay = POLL_DELAY_MIN;
         loop {
             let take = self.rows.try_take(&self.id, self.at, &self.values).await?;
             let is_worth_waiting =
                 matches!(take, Take::No(Refusal::Held { state: EngineState::Live, .. }));
-            let left = until.since(Moment::now());
+            let left = until.since(system_time());
             if !is_worth_waiting || left.is_zero() {
                 return Ok(take);
             }

@@ -20,7 +20,7 @@ pub(crate) const ATOMIC_KEY: &str = "atomic_key";
 pub(crate) struct Table {
     dialect: Dialect,
     pub(crate) name: String,
-    /// The same for all spellings of the table's name.
+    /// Identifies the table, however its name is spelled.
     pub(crate) qualified_name: String,
     id: String,
     id_kind: IdKind,

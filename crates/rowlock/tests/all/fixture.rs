@@ -11,8 +11,8 @@ use tenure_test_databases::postgres::Postgres;
 
 /// Time limit for everything that a test waits for.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-/// A short time to live, for engines that are to die.
-pub(crate) const TTL: Duration = Duration::from_millis(600);
+/// A time to live that tests can wait for. An engine outlasts a stall of two thirds of it.
+pub(crate) const TTL: Duration = Duration::from_secs(3);
 
 pub(crate) static POSTGRES: LazyLock<Server> =
     LazyLock::new(|| Server::Postgres(Postgres::start(&[]).unwrap()));
@@ -206,7 +206,7 @@ pub(crate) fn ours(take: Take) -> HeldRow {
 }
 
 /// Polls until there is a result.
-pub(crate) async fn wait_for<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
+pub(crate) async fn eventually<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
         if let Some(answer) = ask().await {

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::fixture::{Fixture, Server, ours, resources, wait_for};
+use crate::fixture::{Fixture, Server, eventually, ours, resources};
 
 /// A time to live with which no heartbeat is sent during a test, because the proxy counts requests.
 const QUIET: Duration = Duration::from_secs(3_600);
@@ -108,7 +108,7 @@ impl ProxiedRows {
     /// Forwards all requests, and waits until the server has closed the connection.
     async fn let_go(&self) {
         self.proxy.let_go();
-        wait_for("the late statement was run", async || {
+        eventually("the late statement was run", async || {
             (!connections(&self.fixture).await.contains(&self.connection)).then_some(())
         })
         .await;
@@ -134,7 +134,7 @@ async fn a_take_that_arrives_after_the_row_was_settled_locks_nothing(server: &'s
     proxied.proxy.hold_after(0);
     let take = proxied.rows.take(id.clone()).at(AtomicKey::new(0)).await;
     assert!(matches!(take, Err(Error::Unknown(_))), "{take:?}");
-    let settled = wait_for("the row is settled", async || {
+    let settled = eventually("the row is settled", async || {
         // Only this engine can get a response about the row, and only after the outcome of its first take is
         // known.
         let asked = proxied.rows.take(id.clone()).at(AtomicKey::new(99)).await;
@@ -158,7 +158,7 @@ async fn a_take_over_that_arrives_after_the_row_was_settled_locks_nothing(server
     proxied.proxy.hold_after(2 * statements_of_read(server));
     let take = proxied.rows.take_over(two.clone()).await;
     assert!(matches!(take, Err(Error::Unknown(_))), "{take:?}");
-    let settled = wait_for("the row is settled", async || {
+    let settled = eventually("the row is settled", async || {
         let asked = proxied.rows.take(two.clone()).await;
         matches!(asked, Ok(Take::No(Refusal::Held { by, .. })) if by == dead_id).then_some(())
     });

@@ -7,7 +7,7 @@ use tenure_rowlock::{
     AtomicKey, Database, Engine, EngineState, Error, Refusal, Take, Value, Written,
 };
 
-use crate::fixture::{Fixture, MARIADB, POSTGRES, TTL, Transaction, ours, resources, wait_for};
+use crate::fixture::{Fixture, MARIADB, POSTGRES, TTL, Transaction, eventually, ours, resources};
 
 pub(crate) async fn one_of_many_concurrent_takes_succeeds(fixture: Fixture) {
     let mut takers = Vec::new();
@@ -103,7 +103,7 @@ fn paused(
             let late = row.release_with([("status", "LATE")]).await;
             assert!(matches!(late, Err(Error::Lost { .. })), "{late:?}");
             // It notices that it is dead, and returns the error for it.
-            wait_for("the engine knows", async || {
+            eventually("the engine knows", async || {
                 let take = resources(&engine).await.take(1).await;
                 matches!(take, Err(Error::Dead(_))).then_some(())
             })
@@ -119,7 +119,7 @@ pub(crate) async fn a_paused_engine_changes_nothing_after_a_take_over(fixture: F
     let first = tokio::task::spawn_blocking(move || engine_receiver.recv().unwrap()).await.unwrap();
     let second = Engine::register_as(&fixture.database, TTL, "it watches").await.unwrap();
     let rows = resources(&second).await;
-    let mut row = wait_for("the paused one is dead", async || {
+    let mut row = eventually("the paused one is dead", async || {
         match rows.take_over(id.clone()).await.unwrap() {
             Take::Ours(row) => {
                 assert_eq!(first.alive_for(), Duration::ZERO, "it still believes");
@@ -140,20 +140,25 @@ pub(crate) async fn a_paused_engine_changes_nothing_after_a_take_over(fixture: F
     assert_eq!(fixture.column("status").await[1].as_deref(), Some("SECOND"));
 }
 
+/// Whether each engine has sent the heartbeats of two TTLs, and has watched the others for as long.
+async fn have_outlived_their_ttl(fixture: &Fixture) -> bool {
+    fixture.texts("SELECT state FROM tenure_engines WHERE beat < 6").await.is_empty()
+}
+
 pub(crate) async fn rows_of_live_engines_cannot_be_taken_over(fixture: Fixture) {
     let one = Engine::register_as(&fixture.database, TTL, "one").await.unwrap();
     let two = Engine::register_as(&fixture.database, TTL, "two").await.unwrap();
     let mut row = ours(resources(&one).await.take(fixture.id(1)).await.unwrap());
     let others = resources(&two).await;
-    let begun = std::time::Instant::now();
-    while begun.elapsed() < TTL * 3 {
+    eventually("both have outlived their TTL", async || {
         let take = others.take_over(fixture.id(1)).await.unwrap();
         let Take::No(Refusal::Held { by, state: EngineState::Live }) = take else {
             panic!("{take:?}")
         };
         assert_eq!(by, *one.id());
-        tokio::time::sleep(TTL / 10).await;
-    }
+        have_outlived_their_ttl(&fixture).await.then_some(())
+    })
+    .await;
     assert!(others.orphans().await.unwrap().is_empty());
     row.release().await.unwrap();
     let take = others.take_over(fixture.id(1)).await.unwrap();
@@ -163,12 +168,12 @@ pub(crate) async fn rows_of_live_engines_cannot_be_taken_over(fixture: Fixture) 
 pub(crate) async fn wall_clock_jumps_kill_no_engine(fixture: Fixture) {
     let one = Engine::register_as(&fixture.database, TTL, "one").await.unwrap();
     let _two = Engine::register_as(&fixture.database, TTL, "two").await.unwrap();
-    let begun = std::time::Instant::now();
-    while begun.elapsed() < TTL * 2 {
+    eventually("both have outlived their TTL", async || {
         // As if the clock jumped back by half a century, and forward again with the next heartbeat.
         fixture.run("UPDATE tenure_engines SET beat_at = 0, registered_at = 0").await;
-        tokio::time::sleep(TTL / 10).await;
-    }
+        have_outlived_their_ttl(&fixture).await.then_some(())
+    })
+    .await;
     assert!(fixture.database.engines().await.unwrap().iter().all(|engine| !engine.is_dead));
     assert!(one.alive_for() > Duration::ZERO);
 }
@@ -229,7 +234,7 @@ pub(crate) async fn engine_that_was_declared_dead_notices_and_gets_no_row(fixtur
     let engine = Engine::register_as(&fixture.database, TTL, "it lives").await.unwrap();
     let rows = resources(&engine).await;
     fixture.run("UPDATE tenure_engines SET state = 'dead'").await;
-    wait_for("it hears", async || {
+    eventually("it hears", async || {
         matches!(rows.take(fixture.id(1)).await, Err(Error::Dead(_))).then_some(())
     })
     .await;
@@ -424,7 +429,7 @@ async fn engine_that_leaves_during_a_take_gets_no_row() {
     let asked = tokio::spawn(async move { rows.take(id).await });
     let waiting = "SELECT pid::text FROM pg_stat_activity \
                    WHERE datname = current_database() AND wait_event_type = 'Lock'";
-    wait_for("it waits for the row", async || fixture.texts(waiting).await.pop()).await;
+    eventually("it waits for the row", async || fixture.texts(waiting).await.pop()).await;
     engine.leave().await.unwrap();
     others.commit().await;
     let take = asked.await.unwrap();

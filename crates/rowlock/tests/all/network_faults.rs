@@ -7,7 +7,7 @@ use tenure_rowlock::{Database, Engine, Error, Refusal, Rows, Take};
 use tenure_store::SqlDatabase;
 use tenure_store::vet::Proxy;
 
-use crate::fixture::{Fixture, Server, TTL, ours, resources, wait_for};
+use crate::fixture::{Fixture, Server, TTL, eventually, ours, resources};
 
 pub(crate) async fn lock_wait_timeout_is_reported_as_not_executed(fixture: Fixture) {
     let database = Database::connect(&format!("{}?timeout=8", fixture.url)).await.unwrap();
@@ -77,7 +77,7 @@ async fn a_take_that_arrives_late_locks_nothing(server: &'static Server) {
     let mut row = ours(direct.take(fixture.id(1)).await.unwrap());
     row.release().await.unwrap();
     proxy.let_go();
-    let take = wait_for("the row is settled", async || {
+    let take = eventually("the row is settled", async || {
         // Until then the engine does not try to lock the row again.
         proxied_rows.take(fixture.id(1)).await.ok().and_then(Take::ours)
     });
@@ -92,13 +92,13 @@ async fn write_without_a_response_happens_once(server: &'static Server) {
     let lost = row.write([("status", "ONCE")]).await;
     assert!(matches!(lost, Err(Error::Unknown(_))), "{lost:?}");
     proxy.let_go();
-    wait_for("it is settled", async || row.write([("status", "ONCE")]).await.ok()).await;
+    eventually("it is settled", async || row.write([("status", "ONCE")]).await.ok()).await;
     assert_eq!(row.atomic_key().get(), 2);
     proxy.hold_answers();
     let lost = row.release_with([("status", "DONE")]).await;
     assert!(matches!(lost, Err(Error::Unknown(_))), "{lost:?}");
     proxy.let_go();
-    wait_for("it is released", async || row.release_with([("status", "DONE")]).await.ok()).await;
+    eventually("it is released", async || row.release_with([("status", "DONE")]).await.ok()).await;
     assert_eq!(fixture.column("atomic_key").await[1].as_deref(), Some("3"));
     assert_eq!(fixture.column("status").await[1].as_deref(), Some("DONE"));
 }
@@ -110,7 +110,7 @@ async fn invalid_value_is_rejected_after_an_unknown_outcome(server: &'static Ser
     let lost = row.write([("n", None::<i64>)]).await;
     assert!(matches!(lost, Err(Error::Unknown(_))), "{lost:?}");
     proxy.let_go();
-    wait_for("it is refused", async || {
+    eventually("it is refused", async || {
         let response = row.write([("n", None::<i64>)]).await;
         matches!(response, Err(Error::Refused(_))).then_some(())
     })
@@ -131,7 +131,7 @@ async fn engine_that_could_not_deregister_is_declared_dead(server: &'static Serv
     proxy.up();
     let others = resources(&watching).await;
     let taken =
-        wait_for("it is dead", async || others.take_over(fixture.id(1)).await.unwrap().ours());
+        eventually("it is dead", async || others.take_over(fixture.id(1)).await.unwrap().ours());
     taken.await.release().await.unwrap();
 }
 

@@ -14,12 +14,14 @@ use std::time::Duration;
 use tenure_rowlock::{Database, Engine, EngineState, Error, HeldRow, Refusal, Rows, Take, Value};
 use tenure_store::{SqlDatabase, SqlStatement};
 
-use crate::fixture::{Fixture, Server, TTL, resources};
+use crate::fixture::{Fixture, Server, resources};
 
 const ENGINES: usize = 6;
 const ROWS: usize = 4;
 /// Enough for every kind of fault, and done in seconds.
 const CYCLES: u64 = 300;
+/// Short, because many engines must die. One that a stall kills is only another fault.
+const TTL: Duration = Duration::from_millis(600);
 
 /// What happened, as the test knows it.
 struct Tally {
@@ -155,7 +157,7 @@ fn run_engine_once(tally: &Tally, url: &str, ids: &[Value]) {
                 Err(Error::Dead(_)) => return,
                 Ok(Take::No(_)) => continue,
                 Err(_) => {
-                    // Lets the runtime run the heartbeats that the engine needs.
+                    // Real time: the engine needs a heartbeat before it can take a row again.
                     tokio::time::sleep(Duration::from_millis(10)).await;
                     continue;
                 }
@@ -169,6 +171,7 @@ fn run_engine_once(tally: &Tally, url: &str, ids: &[Value]) {
                 }
                 Accident::Pause => {
                     tally.pauses.fetch_add(1, Ordering::Relaxed);
+                    // Real time: the pause is the fault.
                     std::thread::sleep(TTL * 2);
                 }
                 Accident::None => {}
