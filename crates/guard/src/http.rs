@@ -61,7 +61,7 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 pub struct GuardLayer {
     marks: Arc<dyn Fenced>,
     in_flight: InFlight,
-    patience: Duration,
+    wait_max: Duration,
     rejections: Rejections,
 }
 
@@ -70,13 +70,13 @@ impl GuardLayer {
     /// or a database, but each waits only for the requests in flight in its own process.
     pub fn new(marks: Arc<dyn Fenced>) -> Self {
         let (in_flight, rejections) = (InFlight::default(), Rejections::default());
-        GuardLayer { marks, in_flight, patience: PATIENCE, rejections }
+        GuardLayer { marks, in_flight, wait_max: PATIENCE, rejections }
     }
 
     /// How long a request waits for requests with lower tokens to finish. Set it longer than the service's
     /// own time limit.
-    pub fn patience(self, patience: Duration) -> Self {
-        GuardLayer { patience, ..self }
+    pub fn patience(self, wait_max: Duration) -> Self {
+        GuardLayer { wait_max, ..self }
     }
 
     /// The route `/metrics` with `tenure_fenced_rejections_total`, to be served on a separate listener.
@@ -95,7 +95,7 @@ impl GuardLayer {
             self.rejections.count();
         }
         accepted?;
-        tokio::time::timeout(self.patience, in_flight.wait_for_lower_tokens())
+        tokio::time::timeout(self.wait_max, in_flight.wait_for_lower_tokens())
             .await
             .map_err(|_| Refused::Busy)?;
         Ok(in_flight)

@@ -33,7 +33,12 @@
 //! - Guards detect late writes, not malicious ones: a client that may write can also send a high token.
 //! - Marks never expire, because a forgotten mark would admit every earlier holder. Each lock name takes about 50 bytes.
 
-#[cfg(feature = "file")]
+#[cfg(all(feature = "file", not(unix)))]
+compile_error!(
+    "the guard `file` needs Unix: use tenure-guard with `default-features = false` and the features of other guards"
+);
+
+#[cfg(all(feature = "file", unix))]
 pub mod file;
 #[cfg(feature = "http")]
 pub mod http;

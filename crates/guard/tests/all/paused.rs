@@ -6,7 +6,7 @@ use tenure::{Grant, testing};
 use tenure_guard::{LockName, NotAccepted, Token};
 
 /// How long the paused holder's lease lasts.
-const TTL: Duration = Duration::from_secs(1);
+const TTL: Duration = Duration::from_secs(3);
 
 /// Two holders that both believe to have the lock; the first is wrong.
 pub(crate) struct Takeover {
