@@ -11,6 +11,20 @@
 //! assert!(serde_json::from_str::<AcquireRequest>(r#"{"tll":"30s"}"#).is_err());
 //! # Ok::<(), serde_json::Error>(())
 //! ```
+//!
+//! # How the parts work together
+//!
+//! These types are the wire format, and those of `tenure-core` are the stored format. They are separate so that either
+//! can change without the other. A request passes through them in this order:
+//!
+//! 1. The server reads it into a type that ends in `Request` or `Query`. There is one module for each subject: `lock`,
+//!    `session`, `row` and so on. Names, notes and leases are checked while they are read (`wire`), and durations are
+//!    [`Seconds`].
+//! 2. `tenure-service` makes a command of it, and the rules return an answer.
+//! 3. `answer` and `view` convert that answer to the type of the response. A rejection becomes a [`Problem`], whose
+//!    [`Code`] tells the client what to do next.
+//!
+//! Streams carry a [`ChangeEvent`] for each change that their [`ChangeFilter`] lets through.
 
 mod answer;
 mod change;

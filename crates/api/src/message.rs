@@ -125,10 +125,10 @@ mod tests {
         let data =
             MessageData::new(r#"{"b":12345678901234567890123,"a":1.10}"#).expect("it is short");
         let event = MessageEvent::from(Message { topic: topic.clone(), data });
-        let told = serde_json::to_string(&event).expect("it is JSON");
+        let json = serde_json::to_string(&event).expect("it is JSON");
         let expected = r#"{"type":"message","channel":"my-first-channel","data":{"b":12345678901234567890123,"a":1.10},"pattern":null}"#;
-        assert_eq!(told, expected);
-        assert_eq!(serde_json::from_str::<MessageEvent>(&told).expect("it is one"), event);
+        assert_eq!(json, expected);
+        assert_eq!(serde_json::from_str::<MessageEvent>(&json).expect("it is one"), event);
         let subscribe =
             serde_json::to_value(MessageEvent::subscribe(topic, 2)).expect("it is JSON");
         let expected = serde_json::json!({

@@ -41,7 +41,7 @@ names! {
         Deleting = "DELETING",
         /// It was deleted.
         Gone = "GONE",
-        /// The last work on it failed.
+        /// The last operation on it failed.
         Error = "ERROR",
     }
 }
@@ -100,7 +100,7 @@ impl StatusName {
 pub struct BeginRequest {
     /// The operation.
     pub op: OperationName,
-    /// The handle of the session that will own the work. The header `Tenure-Session` has the same effect.
+    /// The handle of the session that will own the operation. The header `Tenure-Session` has the same effect.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub session: Option<SessionHandle>,
@@ -165,7 +165,7 @@ pub struct CommitRequest {
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub session: Option<SessionHandle>,
-    /// The token of the work.
+    /// The token of the operation.
     #[schema(value_type = u64)]
     pub token: Token,
     /// The new value. Absent: the value of the begin.
@@ -190,7 +190,7 @@ pub struct FailRequest {
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub session: Option<SessionHandle>,
-    /// The token of the work.
+    /// The token of the operation.
     #[schema(value_type = u64)]
     pub token: Token,
     /// Why it failed. Every reader of the resource sees it.
@@ -211,12 +211,12 @@ impl FailRequest {
     }
 }
 
-/// A work that is over.
+/// An operation that has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WorkSettled {
     /// The status of the resource after it.
     pub status: StatusName,
-    /// The new revision of the resource; after a deletion the token of the work.
+    /// The new revision of the resource; after a deletion the token of the operation.
     pub revision: u64,
 }
 
@@ -235,7 +235,7 @@ pub struct RenewWorkRequest {
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub session: Option<SessionHandle>,
-    /// The token of the work.
+    /// The token of the operation.
     #[schema(value_type = u64)]
     pub token: Token,
     /// The new note about its progress. Absent: the note stays.
@@ -244,7 +244,7 @@ pub struct RenewWorkRequest {
     pub note: Option<Note>,
 }
 
-/// A work that still belongs to its owner.
+/// An operation that still belongs to its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WorkRenewed {
     /// How long the owner may rely on that, counted from when it sent the request.
@@ -259,20 +259,20 @@ pub struct ClaimRequest {
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub session: Option<SessionHandle>,
-    /// The largest number of works, 1 to 1,000; 100 if absent. Claim no more than you can work on.
+    /// The largest number of operations, 1 to 1,000; 100 if absent. Claim no more than you can work on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
     /// Only resources after this one: `next` of the previous response.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub after: Option<RowKey>,
-    /// The request's id, for its retry. Without it the works in a lost response remain unknown.
+    /// The request's id, for its retry. Without it the operations in a lost response remain unknown.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>, min_length = 8, max_length = 128)]
     pub request_id: Option<RequestId>,
 }
 
-/// Works that were taken over from dead owners.
+/// Operations that were taken over from dead owners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Claimed {
     /// Each with its new token.
@@ -322,7 +322,7 @@ pub struct Resources {
     pub cursor: String,
 }
 
-/// A resource, and the work on it.
+/// A resource, and the operation on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ResourceView {
     /// Its kind.
@@ -335,13 +335,13 @@ pub struct ResourceView {
     pub status: StatusName,
     /// Its revision.
     pub revision: u64,
-    /// Its value, or the value that it gets when the work on it is done.
+    /// Its value, or the value that it gets when the operation on it is done.
     #[schema(value_type = serde_json::Value)]
     pub value: Json,
     /// The value before an update that is in progress or failed.
     #[schema(value_type = Option<serde_json::Value>)]
     pub previous: Option<Json>,
-    /// Why the last work failed.
+    /// Why the last operation failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub reason: Option<Reason>,
@@ -351,7 +351,7 @@ pub struct ResourceView {
     #[serde(default, with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub owner: Option<SessionId>,
-    /// The fencing token of the work.
+    /// The fencing token of the operation.
     #[schema(value_type = Option<u64>)]
     pub token: Option<Token>,
     /// The owner's note.
@@ -361,11 +361,11 @@ pub struct ResourceView {
     /// How long this owner has worked on it, by the date.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_for: Option<Seconds>,
-    /// The dead owner from which the work was taken over.
+    /// The dead owner from which the operation was taken over.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub from: Option<SessionId>,
-    /// Whether the owner's session has ended, so that the work can be claimed.
+    /// Whether the owner's session has ended, so that the operation can be claimed.
     pub orphaned: bool,
 }
 

@@ -30,7 +30,7 @@ impl Json {
         serde_json::from_str(self.as_str())
     }
 
-    /// A text that may be anything; null if it is not JSON.
+    /// Any string as JSON; null if it is not valid JSON.
     pub(crate) fn of_text(text: &str) -> Self {
         RawValue::from_string(text.to_owned()).map_or_else(|_| Value::Null.into(), Json)
     }
@@ -289,7 +289,7 @@ impl From<&RowChange> for ChangeEvent {
 }
 
 impl ChangeEvent {
-    /// The same change with the value before it.
+    /// Adds the value that the row had before this change.
     #[must_use]
     pub fn with_previous(mut self, change: &RowChange) -> Self {
         if let ChangeEvent::Row { previous, previous_left_out, .. } = &mut self {
@@ -314,12 +314,12 @@ mod tests {
 
     #[test]
     fn a_row_change_is_read_as_it_was_written() {
-        let told = r#"{"kind":"row","table":"t","key":"k","action":"set","revision":7,"topic":null,
+        let json = r#"{"kind":"row","table":"t","key":"k","action":"set","revision":7,"topic":null,
             "value":{"up":true},"by":null}"#;
-        let change: ChangeEvent = serde_json::from_str(told).expect("it is a change");
+        let change: ChangeEvent = serde_json::from_str(json).expect("it is a change");
         let ChangeEvent::Row { value: Some(value), .. } = &change else { panic!("{change:?}") };
         assert_eq!(value.as_str(), r#"{"up":true}"#);
-        assert!(!told.contains("previous"));
+        assert!(!json.contains("previous"));
         let again = serde_json::to_string(&change).expect("it is JSON");
         assert_eq!(serde_json::from_str::<ChangeEvent>(&again).expect("it is one"), change);
     }

@@ -1,4 +1,4 @@
-//! Reads and writes the text types of `tenure-core`. A text that breaks its rules is rejected when it is read.
+//! Reads and writes the text types of `tenure-core`. A string that breaks its rules is rejected when it is read.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -11,7 +11,7 @@ use tenure_core::{
     SessionHandle, SessionId, TableName, Topic,
 };
 
-/// Why a text is invalid.
+/// Why a string is invalid.
 pub(crate) enum Bad {
     /// Too short or too long.
     Length { bytes: usize, rule: String },
@@ -19,7 +19,7 @@ pub(crate) enum Bad {
     Form { found: String, rule: &'static str },
 }
 
-/// A type of `tenure-core` that is a text in JSON.
+/// A type of `tenure-core` that is a string in JSON.
 pub(crate) trait WireText: Sized {
     fn read(text: &str) -> Result<Self, Bad>;
     fn write(&self) -> Cow<'_, str>;

@@ -54,7 +54,7 @@ const OPENED: [&str; 18] = [
     "jdk.internal.util.jar",
     "sun.nio.ch",
 ];
-/// The same for other modules.
+/// Packages of other Java modules that Cassandra must be allowed to use.
 const EXPORTED: [&str; 5] = [
     "java.management.rmi/com.sun.jmx.remote.internal.rmi",
     "java.rmi/sun.rmi.registry",

@@ -1,7 +1,10 @@
 //! Real databases for tests and benchmarks. They run on free loopback ports, with their data in a temporary
 //! directory, and end with the process that started them, even if it is killed.
 //!
-//! Each database has one file, which names the packages it needs and how it is started.
+//! Each database has one file, which names the packages it needs and how it is started. A test that needs special
+//! settings uses that file's type, such as [`postgres::Postgres`]. Tools that treat all databases alike use [`DATABASES`] and
+//! [`CLUSTERS`], which return only a URL. Both start a [`Server`]: a process with its directory, and a supervisor that removes
+//! them when this process ends.
 
 pub mod cassandra;
 mod catalogue;

@@ -40,8 +40,8 @@ pub(crate) fn run(command: &mut Command) -> Result<String, ServerError> {
 
 /// A random password.
 pub(crate) fn password() -> Result<String, ServerError> {
-    let mut dice = [0; 16];
-    let read = File::open("/dev/urandom").and_then(|mut dice_cup| dice_cup.read_exact(&mut dice));
+    let mut random = [0; 16];
+    let read = File::open("/dev/urandom").and_then(|mut source| source.read_exact(&mut random));
     read.map_err(|error| ServerError::new("/dev/urandom", error))?;
-    Ok(dice.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
 }

@@ -1,5 +1,9 @@
 //! Stand-ins for databases that no package registry has. Each answers only the requests that its driver sends, and
 //! keeps its data in memory.
+//!
+//! The tests of `tenure-store` run the real driver against a stand-in. To show that a stand-in behaves like the real server,
+//! its `comparison` module sends each request of the conformance suite to both, and returns a [`Comparison`]. The program of
+//! this crate does that for a URL.
 
 pub mod ramcloud;
 pub mod rethinkdb;

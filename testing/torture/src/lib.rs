@@ -2,6 +2,11 @@
 //!
 //! How to use it and what it checks: `docs/design/testing.md`. It shares no code with the server: it starts the program
 //! and uses its HTTP API.
+//!
+//! A [`trial`] starts a `cluster` and runs `clients` through a `proxy`, while it injects one [`fault`] after the other.
+//! The clients record each call and its response in a [`history`]. When all have ended, [`check`] reads only that history
+//! and lists the guarantees that it breaks. A [`series`] runs many trials. [`cycles`] is a separate test: it kills and
+//! restarts a single node under load.
 
 pub mod check;
 mod clients;

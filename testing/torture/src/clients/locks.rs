@@ -41,7 +41,7 @@ impl Client {
         let Operation::Acquire { lock, request, wait, ttl, .. } = operation.clone() else {
             return None;
         };
-        let patience = Duration::from(wait) + Duration::from_secs(10);
+        let retry_limit = Duration::from(wait) + Duration::from_secs(10);
         let (begun, mut is_first) = (Instant::now(), true);
         loop {
             let answer = self.call_any_node(operation.clone()).await;
@@ -51,11 +51,11 @@ impl Client {
                 Answer::Granted { token, .. } => return Some(Held { lock, token, ttl, operation }),
                 Answer::Unavailable { .. } if is_nothing => return None,
                 Answer::Waiting if self.rng.u8(..100) > 2 => {}
-                Answer::Unavailable { .. } | Answer::Unsent if begun.elapsed() < patience => {
+                Answer::Unavailable { .. } | Answer::Unsent if begun.elapsed() < retry_limit => {
                     self.pause().await;
                 }
-                Answer::Unknown { .. } if begun.elapsed() < patience && self.rng.u8(..100) > 30 => {
-                }
+                Answer::Unknown { .. }
+                    if begun.elapsed() < retry_limit && self.rng.u8(..100) > 30 => {}
                 Answer::Refused { .. } | Answer::Lost { .. } | Answer::Invalid { .. } => {
                     return None;
                 }
