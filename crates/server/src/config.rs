@@ -37,6 +37,8 @@ pub struct Config {
     pub tls: Option<TlsFiles>,
     /// The data directory, as a full path.
     pub data: PathBuf,
+    /// Whether another working directory would mean another data directory.
+    pub is_data_relative: bool,
     /// The database; `None` for a log in the data directory.
     pub store: Option<StoreUrl>,
     /// The lowest epoch of new tokens, which makes them higher than those of earlier epochs. Set after a migration or

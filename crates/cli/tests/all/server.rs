@@ -159,6 +159,7 @@ impl Server {
 
     /// Waits for the exit of the server and returns its status.
     pub(crate) fn wait(&mut self) -> Option<i32> {
+        eventually("the server ends", || self.process.try_wait().unwrap().is_some());
         self.process.wait().unwrap().code()
     }
 
@@ -337,9 +338,14 @@ impl Process {
         self.lines.try_recv().ok().map(|line| line.trim_end().to_owned())
     }
 
-    /// Waits for a line with this text on standard error.
-    pub(crate) fn wait_for_error(&mut self, words: &str) {
-        while !self.errors.recv_timeout(STEP_TIMEOUT).expect("it says so").contains(words) {}
+    /// Waits for a line with this text on standard error, and returns it.
+    pub(crate) fn wait_for_error(&mut self, words: &str) -> String {
+        loop {
+            let line = self.errors.recv_timeout(STEP_TIMEOUT).expect("it says so");
+            if line.contains(words) {
+                return line.trim_end().to_owned();
+            }
+        }
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
@@ -355,17 +361,12 @@ impl Process {
         self.end_within(STEP_TIMEOUT)
     }
 
-    /// The same with another time limit.
+    /// Waits at most `span` for its end, and reads the rest.
     pub(crate) fn end_within(mut self, span: Duration) -> Done {
         use std::os::unix::process::ExitStatusExt;
         let give_up = Instant::now() + span;
-        let status = loop {
-            if let Some(status) = self.child.try_wait().unwrap() {
-                break status;
-            }
-            assert!(Instant::now() < give_up, "it did not end in time");
-            std::thread::sleep(POLL_INTERVAL);
-        };
+        assert!(wait_until(give_up, || self.has_ended()), "it did not end in time");
+        let status = self.child.wait().unwrap();
         let stdout = rest(&self.lines, give_up);
         let stderr = rest(&self.errors, give_up);
         let code = status.code().unwrap_or_else(|| -status.signal().unwrap());
@@ -408,12 +409,19 @@ impl Drop for Process {
 }
 
 /// Waits until the condition is true.
-pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let give_up = Instant::now() + STEP_TIMEOUT;
+pub(crate) fn eventually(what: &str, is_so: impl FnMut() -> bool) {
+    assert!(wait_until(Instant::now() + STEP_TIMEOUT, is_so), "never: {what}");
+}
+
+/// Polls a condition. Returns whether it became true before `give_up`.
+pub(crate) fn wait_until(give_up: Instant, mut is_so: impl FnMut() -> bool) -> bool {
     while !is_so() {
-        assert!(Instant::now() < give_up, "never: {what}");
+        if Instant::now() >= give_up {
+            return false;
+        }
         std::thread::sleep(POLL_INTERVAL);
     }
+    true
 }
 
 /// Signals a process by its id.

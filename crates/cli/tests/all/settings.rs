@@ -74,6 +74,23 @@ fn data_of_the_file_is_the_same_from_every_directory() {
 }
 
 #[test]
+fn new_data_that_depends_on_the_working_directory_causes_a_warning() {
+    let home = Home::new();
+    home.write("etc/tenure.toml", "");
+    let warning = |data| format!("starting with no locks in {}, which", home.path(data));
+    assert_has(&home.banner("work", &[]), &format!("warning: {}", warning("work/tenure-data")));
+    assert_has(&home.banner("work", &["--data", "a"]), &warning("work/a"));
+    for flags in [&[][..], &["--data", &home.path("b")], &["--data", "~/c"]] {
+        assert!(!home.banner("work", flags).contains("warning"), "{flags:?}");
+    }
+    let serve = ["serve", "--config", "/dev/null", "--listen", "127.0.0.1:0"];
+    let logged = Process::start(&mut home.tenure("other", &serve)).wait_for_error("data_new");
+    assert_has(&logged.to_lowercase(), "\"level\":\"warn\"");
+    assert_has(&logged, &warning("other/tenure-data"));
+    assert_has(&logged, "set --data or TENURE_DATA");
+}
+
+#[test]
 fn data_below_the_working_directory_is_still_found() {
     for (written, meant) in [("~/locks", "locks"), ("locks", "etc/locks")] {
         let home = Home::new();

@@ -9,6 +9,19 @@ use serde::de::{Deserializer, Error, Unexpected};
 
 use super::parse_duration;
 
+/// The first line of each section of [`File`].
+pub(super) const SECTIONS: [&str; 9] = [
+    "[server]",
+    "[tls]",
+    "[backend]",
+    "[limits]",
+    "[[keys]]",
+    "[doubledutch]",
+    "[log]",
+    "[cluster]",
+    "[zmq]",
+];
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct File {

@@ -135,10 +135,12 @@ impl Config {
             None => file::File::default(),
         };
         let mut flags = overrides.clone();
+        let is_data_relative = paths::is_data_relative(&flags, &file.backend);
         let warnings = paths::resolve(&mut flags, &mut file, path.as_deref())?;
         // Tables show the file as it was named.
         let path = path.map(|path| overrides.config.clone().unwrap_or(path));
-        Ok(Config { warnings, overrides: overrides.clone(), ..resolve(&flags, file, path)? })
+        let overrides = overrides.clone();
+        Ok(Config { warnings, overrides, is_data_relative, ..resolve(&flags, file, path)? })
     }
 }
 
@@ -157,7 +159,28 @@ fn parse(text: &str) -> Result<file::File, String> {
             return Err(format!("`{section}.{key}`: {what} is not in this version: remove it"));
         }
     }
-    toml::from_str(text).map_err(|error| in_one_line(text, &error))
+    toml::from_str(text).map_err(|error| match misplaced(text, &error) {
+        Some(advice) => advice,
+        None => in_one_line(text, &error),
+    })
+}
+
+/// The advice for a key that is unknown where it stands, but that other sections have.
+fn misplaced(text: &str, error: &toml::de::Error) -> Option<String> {
+    let unknown_key = |error: &toml::de::Error| {
+        let (key, _) = error.message().strip_prefix("unknown field `")?.split_once('`')?;
+        Some(key.to_owned())
+    };
+    let key = unknown_key(error)?;
+    // The format itself is asked, so that no second list of keys can differ from it.
+    let has_key = |section: &&str| {
+        let tried = toml::from_str::<file::File>(&format!("{section}\n{key:?} = 0"));
+        tried.err().is_none_or(|error| unknown_key(&error).is_none())
+    };
+    let sections: Vec<&str> = file::SECTIONS.into_iter().filter(has_key).collect();
+    let line = text.get(..error.span()?.start)?.matches('\n').count() + 1;
+    let advice = format!("line {line}: `{key}` belongs below the line {}", sections.join(" or "));
+    (!sections.is_empty()).then_some(advice)
 }
 
 /// Whether the value of an unsupported key turns its feature off.
@@ -210,6 +233,7 @@ fn resolve(
         insecure,
         tls: tls_files(flags, &file.tls)?,
         data,
+        is_data_relative: false,
         store,
         epoch: epoch(flags, &file.backend)?,
         cluster,

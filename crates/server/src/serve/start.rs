@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tenure_core::{Answer, Command};
-use tenure_database::{Database, Scope, SystemRuntime};
+use tenure_database::{Database, Scope};
 use tenure_log::{Cluster, Durability, Log, Observer};
+use tenure_runtime::SystemRuntime;
 use tenure_service::Backend;
 use tenure_store::StoreUrl;
 use tokio::net::TcpListener;
@@ -228,7 +229,12 @@ fn log_settings(config: &Config, tls: Option<&Tls>) -> bool {
         None if config.settings.durability == Durability::Memory => None,
         None => Some(config.data.as_path()).filter(|data| !tenure_log::has_log(data)),
     };
-    new.inspect(|path| tracing::info!(event = "data_new", path = %path.display())).is_some()
+    let Some(path) = new else { return false };
+    match super::startup_banner::new_data_warning(config) {
+        Some(warning) => tracing::warn!(event = "data_new", path = %path.display(), warning),
+        None => tracing::info!(event = "data_new", path = %path.display()),
+    }
+    true
 }
 
 async fn bind_listeners(config: &Config) -> Result<Vec<Listener>, StartError> {
@@ -351,7 +357,7 @@ async fn open_database(
     let options = tenure_database::Options {
         store,
         scope: Scope::All,
-        runtime: Arc::new(SystemRuntime::new()),
+        runtime: Arc::new(SystemRuntime::current()),
         observer: Some(observer),
     };
     let database = Database::open(options).await?;

@@ -40,6 +40,9 @@ fn text(config: &Config, service: &Service) -> String {
             "data in memory only: it is gone when this process ends\n".to_owned()
         }
     };
+    if let Some(warning) = new_data_warning(config).filter(|_| service.is_new()) {
+        text += &format!("warning: {warning}\n");
+    }
     if let Some(address) = service.zmq_address() {
         text += &format!("changes of rows at tcp://{address}\n");
     }
@@ -63,6 +66,17 @@ fn text(config: &Config, service: &Service) -> String {
         );
     }
     text
+}
+
+/// The warning for a new data directory that the operator may have got by starting in another working directory.
+pub(super) fn new_data_warning(config: &Config) -> Option<String> {
+    (config.store.is_none() && config.is_data_relative).then(|| {
+        format!(
+            "starting with no locks in {}, which depends on the working directory; to keep the locks and tokens of \
+             an earlier start, set --data or TENURE_DATA to the full path of its data",
+            config.data.display()
+        )
+    })
 }
 
 fn novelty(service: &Service) -> &'static str {

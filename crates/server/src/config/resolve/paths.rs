@@ -39,6 +39,14 @@ pub(super) fn resolve(
     Ok([here.into_warnings(), beside.into_warnings()].concat())
 }
 
+/// Whether the data directory, as it is written, starts at the working directory.
+pub(super) fn is_data_relative(flags: &Overrides, file: &file::BackendSection) -> bool {
+    match flags.data.as_ref().or(flags.default_data.as_ref()) {
+        Some(data) => data.is_relative() && !data.starts_with("~"),
+        None => file.data.is_none(),
+    }
+}
+
 /// Whether a server has used this directory. One that keeps its locks in memory leaves only its key there.
 fn has_data(directory: &Path) -> bool {
     tenure_log::has_log(directory) || directory.join("api-key").exists()

@@ -58,6 +58,18 @@ fn an_unknown_key_is_rejected_with_the_known_ones() {
 }
 
 #[test]
+fn a_misplaced_key_is_rejected_with_its_section() {
+    for (text, advice) in [
+        ("data = \"/srv\"", "line 1: `data` belongs below the line [backend]"),
+        ("[server]\ndata = \"/srv\"", "line 2: `data` belongs below the line [backend]"),
+        ("[backend]\nlisten = []", "line 2: `listen` belongs below the line [server]"),
+        ("sessions = 1", "line 1: `sessions` belongs below the line [limits] or [[keys]]"),
+    ] {
+        assert!(complaint(text).ends_with(advice), "{}", complaint(text));
+    }
+}
+
+#[test]
 fn keys_of_later_versions_have_an_error_of_their_own() {
     assert!(complaint("[backend]\nnode_ttl = \"10s\"").contains("`backend.node_ttl`"));
     assert!(complaint("[limits]\nrows = 7").contains("tables is not in this version"));
