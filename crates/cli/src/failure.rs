@@ -9,6 +9,9 @@ use tenure_api::Code;
 
 use crate::{connect_errors, output};
 
+/// Part of the server's error for a request without an API key.
+pub(crate) const NO_KEY: &str = "no API key";
+
 /// Exit statuses, from sysexits.h where it has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
@@ -104,6 +107,17 @@ impl Failure {
     }
 }
 
+/// Why the server rejected the API key, with the settings for another one. They replace the server's advice for a
+/// missing key, which is about an HTTP header.
+pub(crate) fn with_key_advice(detail: &str) -> String {
+    let what = if detail.contains(NO_KEY) { NO_KEY } else { detail };
+    format!(
+        "{what} (set TENURE_API_KEY_FILE to a file with the key, such as api-key in the server's data directory, or \
+         TENURE_API_KEY to the key itself{})",
+        crate::service_key::hint()
+    )
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
@@ -138,13 +152,7 @@ impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
         let detail = refusal.sentence();
         match refusal.code {
-            Code::Unauthenticated => Failure::new(
-                Exit::Refused,
-                format!(
-                    "{detail} (set TENURE_API_KEY, --api-key-file or client.toml{})",
-                    crate::service_key::hint()
-                ),
-            ),
+            Code::Unauthenticated => Failure::new(Exit::Refused, with_key_advice(&detail)),
             Code::Forbidden => Failure::new(
                 Exit::Refused,
                 format!("{detail} (use another key; an operator can create one: tenure keys add)"),

@@ -9,7 +9,7 @@ use tenure_store::PathResolver;
 
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
-use crate::failure::{Exit, Failure};
+use crate::failure::{Exit, Failure, NO_KEY, with_key_advice};
 use crate::output::clean;
 use crate::status_line::{self, StatusLine};
 
@@ -77,7 +77,8 @@ pub(crate) fn run(arguments: BenchArgs, global: &Global) -> Result<(), Failure> 
             BenchError::Io { .. } => Exit::Unavailable,
             BenchError::Answer { .. } => Exit::NotUnderstood,
         };
-        Failure::new(exit, error.to_string())
+        let why = error.to_string();
+        Failure::new(exit, if why.contains(NO_KEY) { with_key_advice(&why) } else { why })
     })?;
     let out = connection.out();
     if out.json { out.json(&report) } else { out.line(report.to_string().trim_end()) }

@@ -138,6 +138,17 @@ fn serve_names_the_problem_with_its_data() {
 }
 
 #[test]
+fn missing_key_is_explained_with_variables_and_not_with_a_header() {
+    let (server, elsewhere) = (Server::start(), tempfile::tempdir().unwrap());
+    for line in [&["lock", "x", "--", "true"][..], &["ls"], &["status"], &["watch"], &["bench"]] {
+        let mut command = server.tenure(line);
+        let done = run(command.env_remove("TENURE_API_KEY_FILE").current_dir(elsewhere.path()));
+        assert!(done.stderr.contains("no API key (set TENURE_API_KEY_FILE"), "{}", done.stderr);
+        assert!(!done.stderr.contains("Authorization"), "{}", done.stderr);
+    }
+}
+
+#[test]
 fn wrong_key_exits_with_77() {
     let server = Server::start();
     let mut line = server.tenure(["lock", "x", "--", "true"]);
