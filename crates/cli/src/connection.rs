@@ -213,8 +213,8 @@ impl Connection {
         }
     }
 
-    /// Runs `act`, which holds locks and returns the exit status. Then closes the session in any case, so that no lock
-    /// stays held and no request stays queued.
+    /// Runs `act`, which holds locks and returns the exit status. Then closes the session, so that no lock stays held
+    /// and no request stays queued.
     pub(crate) async fn hold(
         &self,
         act: impl AsyncFnOnce(&Tenure, &mut Signals) -> Result<u8, Failure>,
@@ -229,8 +229,13 @@ impl Connection {
         let done = act(&tenure, &mut signals).await;
         let unrenewed =
             self.reachability.of_renewals().filter(|outage| outage.lasts >= RENEWAL_DELAY_MAX);
-        // If this fails, the session expires by itself. The work of the program is done.
-        let _ = tokio::time::timeout(CLOSE_TIMEOUT, tenure.close()).await;
+        if unrenewed.is_some() && done.as_ref().is_err_and(|failure| failure.exit() == Exit::Lost) {
+            // The session is left to expire: a server that returned now would record its end as a normal release.
+            std::mem::forget(tenure);
+        } else {
+            // If this fails, the session expires by itself. The work of the program is done.
+            let _ = tokio::time::timeout(CLOSE_TIMEOUT, tenure.close()).await;
+        }
         let why = |failure: Failure| match &unrenewed {
             Some(outage) => failure.because(&connect_errors::simplify(&outage.why)),
             None => failure,

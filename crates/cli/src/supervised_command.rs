@@ -9,8 +9,9 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
-use tenure::{Grant, Loss, LossReason, Recall, ReleaseError, State};
-use tokio::time::MissedTickBehavior;
+use tenure::{Grant, GrantError, Loss, LossReason, Recall, ReleaseError, State, Tenure};
+use tenure_core::Note;
+use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::boottime::Boottime;
 use crate::failure::{Exit, Failure};
@@ -33,12 +34,16 @@ const SENTINEL_DELAY_MAX: Duration = Duration::from_millis(100);
 const EXIT_CHECKS_MAX: u32 = 25;
 /// Consecutive checks that must find the sentinel late: a wrapper that was frozen has unread messages first.
 const SENTINEL_DELAYS_MAX: u32 = 2;
+/// How long after the validity of a grant the wrapper tries to give it up.
+const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A command and how it is supervised.
 #[derive(Clone, Debug)]
 pub(crate) struct SupervisedCommand {
     /// The program and its arguments; not empty.
     pub(crate) command: Vec<OsString>,
+    /// The note of the grant, if it may be changed to show in the history that the command was stopped.
+    pub(crate) note: Option<Note>,
     /// Session TTL of the grant.
     pub(crate) ttl: Duration,
     /// Time between SIGTERM and SIGKILL.
@@ -68,6 +73,7 @@ pub(crate) fn default_grace(ttl: Duration) -> Duration {
 ///
 /// [`Exit::Lost`] if the grant was lost while the command ran, whatever its own status.
 pub(crate) async fn run(
+    tenure: &Tenure,
     grant: Grant,
     task: SupervisedCommand,
     signals: &mut Signals,
@@ -104,7 +110,7 @@ pub(crate) async fn run(
         delays: 0,
     };
     let ended = run.wait(signals).await;
-    run.finish(ended).await
+    run.finish(ended, tenure, signals).await
 }
 
 /// The variables for the command.
@@ -119,12 +125,7 @@ fn environment(grant: &Grant) -> Vec<(&'static str, OsString)> {
 fn deadline(grant: &Grant, task: &SupervisedCommand, ends_at: Option<Boottime>) -> Deadline {
     // The clock is read first, so that the result is never too late.
     let now = Boottime::now();
-    let promised = match grant.state() {
-        _ if !task.kill => Boottime::NEVER,
-        State::Held { for_sure } | State::Jeopardy { for_sure } => now.plus(for_sure),
-        // Lost, or a state that this program does not know: not valid.
-        _ => now,
-    };
+    let promised = if task.kill { now.plus(validity(grant)) } else { Boottime::NEVER };
     let by_grant = if promised == Boottime::NEVER {
         Deadline::NEVER
     } else {
@@ -134,6 +135,15 @@ fn deadline(grant: &Grant, task: &SupervisedCommand, ends_at: Option<Boottime>) 
     Deadline {
         terminate_at: by_grant.terminate_at.min(ends_at),
         kill_at: by_grant.kill_at.min(ends_at.plus(task.grace)),
+    }
+}
+
+/// How much longer the grant is certain to be valid.
+fn validity(grant: &Grant) -> Duration {
+    match grant.state() {
+        State::Held { for_sure } | State::Jeopardy { for_sure } => for_sure,
+        // Lost, or a state that this program does not know.
+        _ => Duration::ZERO,
     }
 }
 
@@ -316,7 +326,12 @@ impl Supervisor<'_> {
         CommandEnd::SentinelKilled
     }
 
-    async fn finish(self, ended: CommandEnd) -> Result<u8, Failure> {
+    async fn finish(
+        self,
+        ended: CommandEnd,
+        tenure: &Tenure,
+        signals: &mut Signals,
+    ) -> Result<u8, Failure> {
         let group = self.sentinel.group();
         if let Some(group) = group {
             self.foreground.take_back(group);
@@ -335,21 +350,29 @@ impl Supervisor<'_> {
             if is_late && !self.is_terminated && matches!(ended, CommandEnd::Exited(_)) {
                 return exit_status(ended);
             }
-            return Err(lost(messages::describe_loss(&loss.reason), describe_stop(group).await));
+            let then = describe_stop(group).await;
+            if loss.reason == LossReason::Unreachable {
+                give_up(tenure, self.grant, self.task.note).await;
+            }
+            return Err(lost(messages::describe_loss(&loss.reason), then));
         }
-        let by_at_most = self.ends_at.is_some_and(|at| Boottime::now() >= at);
-        let released = self.grant.release().await;
+        if self.is_terminated && self.ends_at.is_none_or(|at| Boottime::now() < at) {
+            let then = describe_stop(group).await;
+            let loss = give_up(tenure, self.grant, self.task.note).await;
+            let why = loss.map(|loss| messages::describe_loss(&loss.reason));
+            return Err(lost(why.unwrap_or("it could not be renewed in time".into()), then));
+        }
+        // Without a server, the release lasts as long as the grant, which can be minutes.
+        let released = tokio::select! {
+            biased;
+            released = self.grant.release() => released,
+            _ = signals.next_fatal() => Ok(()),
+        };
         match &released {
             Err(ReleaseError::Lost(loss)) => {
                 let by_itself = "the command ended by itself";
                 let then = if self.is_terminated { describe_stop(group).await } else { by_itself };
                 return Err(lost(messages::describe_loss(&loss.reason), then));
-            }
-            _ if self.is_terminated && !by_at_most => {
-                return Err(lost(
-                    "it could not be renewed in time".into(),
-                    describe_stop(group).await,
-                ));
             }
             Err(_) if !self.out.quiet => {
                 output::print_message(&format!(
@@ -362,6 +385,26 @@ impl Supervisor<'_> {
             output::print_message(&format!("{name}: command stopped after its time (--at-most)"));
         }
         exit_status(ended)
+    }
+}
+
+/// Releases a grant that could not be renewed in time, and that the server may still have. The note is changed first,
+/// so that the history does not look as if the command had finished. Returns the loss if the server reports one.
+async fn give_up(tenure: &Tenure, grant: Grant, note: Option<Note>) -> Option<Loss> {
+    let (raw, lease) = (tenure.raw(), grant.lease());
+    let limit = validity(&grant) + GIVE_UP_TIMEOUT;
+    // A dropped grant is released in the background, which could overtake the note.
+    std::mem::forget(grant);
+    let calls = async {
+        if let Some(note) = note {
+            let note = Note::cleaned(&format!("stopped, lock lost: {note}"));
+            raw.renew(lease, None, Some(note)).await?;
+        }
+        raw.release(lease).await
+    };
+    match timeout(limit, calls).await {
+        Ok(Err(GrantError::Lost(loss))) => Some(loss),
+        _ => None,
     }
 }
 

@@ -16,9 +16,6 @@ use crate::output::Cell;
 use crate::output_reader;
 use crate::supervised_command::{self, Signals, SupervisedCommand};
 
-/// Shortest session TTL of a leader.
-const TTL: Duration = Duration::from_secs(15);
-
 /// Run a command while being the leader, or follow the leader (-l)
 ///
 /// Waits until there is no other leader, then runs the command. It is stopped before another leader can start. When it
@@ -37,7 +34,10 @@ pub(crate) struct ElectArgs {
     /// What followers see, such as the address of the leader
     #[arg(long, value_name = "TEXT", value_parser = arguments::leaders_value, required_unless_present = "listen")]
     value: Option<Note>,
-    /// Time between SIGTERM and SIGKILL. If this program crashes, there is no leader for twice as long, 15s at least
+    /// Session TTL: if this program crashes, there is no leader for this long. It is at least twice --grace
+    #[arg(long, value_name = "DUR", value_parser = arguments::duration, default_value = "15s", env = "TENURE_TTL", hide_env = true)]
+    ttl: Duration,
+    /// Time between SIGTERM and SIGKILL [default: a quarter of --ttl, at most 5s]
     #[arg(long, value_name = "DUR", value_parser = arguments::duration, env = "TENURE_GRACE", hide_env = true)]
     grace: Option<Duration>,
     /// The command and its arguments; they are not passed to a shell
@@ -57,7 +57,7 @@ pub(crate) fn run(arguments: ElectArgs, global: &Global) -> Result<(), Failure> 
 
 /// Long enough to renew the session before SIGTERM is due.
 fn ttl(arguments: &ElectArgs) -> Duration {
-    arguments.grace.map_or(TTL, |grace| TTL.max(grace.saturating_mul(2)))
+    arguments.ttl.max(arguments.grace.unwrap_or_default().saturating_mul(2))
 }
 
 async fn lead(connection: &Connection, arguments: ElectArgs) -> Result<(), Failure> {
@@ -66,6 +66,8 @@ async fn lead(connection: &Connection, arguments: ElectArgs) -> Result<(), Failu
     let name = name.get();
     let task = SupervisedCommand {
         command,
+        // Followers read the note as the leader's value.
+        note: None,
         ttl,
         grace: grace.unwrap_or_else(|| supervised_command::default_grace(ttl)),
         kill: true,
@@ -80,7 +82,7 @@ async fn lead(connection: &Connection, arguments: ElectArgs) -> Result<(), Failu
     let act = async |tenure: &Tenure, signals: &mut Signals| {
         let names = std::slice::from_ref(&name);
         let grant = acquire::acquire_for_command(tenure, names, &options, signals, out).await?;
-        supervised_command::run(grant, task, signals, out).await
+        supervised_command::run(tenure, grant, task, signals, out).await
     };
     connection.hold(act).await
 }

@@ -75,8 +75,11 @@ pub(crate) struct LockArgs {
 /// Runs the command; this process exits with its status.
 pub(crate) fn run(arguments: LockArgs, global: &Global) -> Result<(), Failure> {
     let command = command(arguments.shell_line, arguments.command)?;
+    let process = acquire::note_for(&command[0]);
+    let note = arguments.note.unwrap_or_else(|| process.clone());
     let task = SupervisedCommand {
         command,
+        note: Some(note.clone()),
         ttl: arguments.ttl,
         grace: arguments.grace.unwrap_or_else(|| supervised_command::default_grace(arguments.ttl)),
         kill: !arguments.no_kill,
@@ -88,8 +91,6 @@ pub(crate) fn run(arguments: LockArgs, global: &Global) -> Result<(), Failure> {
             "--grace must be at most half of --ttl, or there is no time to renew the lock",
         ));
     }
-    let process = acquire::note_for(&task.command[0]);
-    let note = arguments.note.unwrap_or_else(|| process.clone());
     let connection = Connection::new(global)?.session_ttl(arguments.ttl).session_note(process);
     let options = AcquireOptions {
         mode: arguments.mode,
@@ -105,7 +106,7 @@ pub(crate) fn run(arguments: LockArgs, global: &Global) -> Result<(), Failure> {
         let act = async |tenure: &Tenure, signals: &mut Signals| {
             let grant =
                 acquire::acquire_for_command(tenure, &names, &options, signals, out).await?;
-            supervised_command::run(grant, task, signals, out).await
+            supervised_command::run(tenure, grant, task, signals, out).await
         };
         connection.hold(act).await
     })

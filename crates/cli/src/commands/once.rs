@@ -20,8 +20,9 @@ use crate::supervised_command::{self, Signals, SupervisedCommand};
 
 /// The next run is due after this part of the interval, because a cron job may start slightly early.
 const MIN_INTERVAL_FACTOR: f64 = 0.9;
-/// Session TTL.
-const TTL: Duration = Duration::from_secs(15);
+/// Bounds of the default session TTL. With the longest, a command outlasts an outage of six minutes, such as a reboot.
+const DEFAULT_TTL_MIN: Duration = Duration::from_secs(15);
+const DEFAULT_TTL_MAX: Duration = Duration::from_secs(600);
 /// Time limit for finding out why a run is skipped.
 const REASON_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -49,6 +50,10 @@ pub(crate) struct OnceArgs {
     /// Stop the command after this long
     #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
     at_most: Option<Duration>,
+    /// Session TTL: the command outlasts a server outage of about half of it, and after a crash of this program
+    /// starts are skipped for this long [default: 90 % of --every, at least 15s, at most 10m]
+    #[arg(long, value_name = "DUR", value_parser = arguments::duration, env = "TENURE_TTL", hide_env = true)]
+    ttl: Option<Duration>,
     /// Exit status of a skipped run
     #[arg(short = 'E', long = "conflict-exit-code", value_name = "CODE", default_value_t = 0)]
     conflict: u8,
@@ -63,22 +68,25 @@ pub(crate) struct OnceArgs {
 /// Runs the command; this process exits with its status.
 pub(crate) fn run(arguments: OnceArgs, global: &Global) -> Result<(), Failure> {
     let process = acquire::note_for(&arguments.command[0]);
+    let due_after = arguments.every.mul_f64(MIN_INTERVAL_FACTOR);
+    let ttl = arguments.ttl.unwrap_or_else(|| default_ttl(due_after));
     let options = AcquireOptions {
         wait: WaitLimit::None,
         note: arguments.note.unwrap_or_else(|| process.clone()),
-        at_least: Some(arguments.every.mul_f64(MIN_INTERVAL_FACTOR)),
+        at_least: Some(due_after),
         conflict: Exit::Given(arguments.conflict),
         ..AcquireOptions::default()
     };
     let task = SupervisedCommand {
         command: arguments.command,
-        ttl: TTL,
-        grace: supervised_command::default_grace(TTL),
+        note: Some(options.note.clone()),
+        ttl,
+        grace: supervised_command::default_grace(ttl),
         kill: true,
         on_recall: None,
         at_most: arguments.at_most,
     };
-    let connection = Connection::new(global)?.session_ttl(TTL).session_note(process);
+    let connection = Connection::new(global)?.session_ttl(ttl).session_note(process);
     if !connection.uses_server() {
         // Without a server nothing measures the time between two runs, and the second one would never be due.
         return Err(Failure::usage(
@@ -90,7 +98,7 @@ pub(crate) fn run(arguments: OnceArgs, global: &Global) -> Result<(), Failure> {
         let (names, out) = (std::slice::from_ref(&name), connection.out());
         let act = async |tenure: &Tenure, signals: &mut Signals| {
             match acquire::acquire_for_command(tenure, names, &options, signals, out).await {
-                Ok(grant) => supervised_command::run(grant, task, signals, out).await,
+                Ok(grant) => supervised_command::run(tenure, grant, task, signals, out).await,
                 // Skipping is the normal case, and cron sends mail for every output.
                 Err(skipped) if skipped.exit() == options.conflict && !out.verbose => {
                     report_skipped(tenure, &name, every, out).await;
@@ -101,6 +109,12 @@ pub(crate) fn run(arguments: OnceArgs, global: &Global) -> Result<(), Failure> {
         };
         connection.hold(act).await
     })
+}
+
+/// The lock is unavailable for `due_after` in any case. So a TTL of that length is within the `max_ttl` of the API key,
+/// and a crash costs at most one more run.
+fn default_ttl(due_after: Duration) -> Duration {
+    due_after.clamp(DEFAULT_TTL_MIN, DEFAULT_TTL_MAX)
 }
 
 /// Prints why a run was skipped, unless the server is slow to respond.

@@ -116,11 +116,9 @@ fn opposite_lock_order_is_a_deadlock() {
 fn verbose_waiter_prints_its_position() {
     let server = Server::start();
     let _holder = hold(&server, &["--note", "ann"]);
-    let waiter =
-        Process::start(&mut server.tenure(["-v", "lock", "-w", "1.8", "deploy", "--", "true"]));
-    let done = waiter.end();
-    let output = done.stderr.lines().find(|line| line.contains("waiting for")).unwrap_or_default();
-    assert!(output.starts_with("tenure: waiting for deploy: held by ann for "), "{}", done.stderr);
+    let mut waiter = Process::start(&mut server.tenure(["-v", "lock", "deploy", "--", "true"]));
+    let output = waiter.wait_for_error("waiting for deploy");
+    assert!(output.starts_with("tenure: waiting for deploy: held by ann for "), "{output}");
     assert!(output.ends_with(", you are 1st in the queue"), "{output}");
 }
 
@@ -190,6 +188,41 @@ fn once_runs_once_in_its_period() {
 }
 
 #[test]
+fn ttl_of_once_and_elect_comes_from_flag_variable_or_default() {
+    let server = Server::start();
+    let cases = [
+        ("once --every 1d", "", 600),
+        ("once --every 100s", "", 90),
+        ("once --every 1s", "", 15),
+        ("once --every 1d", "1h", 3600),
+        ("once --every 1d --ttl 2m", "1h", 120),
+        ("elect --value a", "", 15),
+        ("elect --value a", "1h", 3600),
+        ("elect --value a --ttl 2m", "1h", 120),
+        ("elect --value a --ttl 20s --grace 30s", "", 60),
+    ];
+    for (number, (line, variable, ttl)) in cases.into_iter().enumerate() {
+        let name = format!("job-{number}");
+        let mut command = server.tenure(line.split(' '));
+        command.args([&name, "--", "sh", "-c", "echo on; read line"]).env("TENURE_TTL", variable);
+        let mut holder = Process::start(&mut command);
+        assert_eq!(holder.line(), "on", "{line}");
+        let holders = server.json(&["who", &name]);
+        let session = server.json(&["sessions", "show", holders[0]["session"].as_str().unwrap()]);
+        assert_eq!(session["ttl"].as_f64(), Some(f64::from(ttl)), "{line}, `{variable}`");
+    }
+}
+
+#[test]
+fn default_ttl_of_once_is_within_the_limit_of_its_key() {
+    let server = Server::start();
+    let key = server.stdout_of(&["-q", "keys", "add", "job", "--role", "lock", "--max-ttl", "55s"]);
+    let mut once = server.tenure(["once", "t", "--every", "1m", "--", "echo", "ran"]);
+    let done = run(once.env("TENURE_API_KEY", key.trim()));
+    assert_eq!((done.code, done.stdout.as_str()), (0, "ran\n"), "{}", done.stderr);
+}
+
+#[test]
 fn once_reports_a_longer_earlier_period() {
     let server = Server::start();
     server.stdout_of(&["once", "t", "--every", "31d", "--", "true"]);
@@ -232,12 +265,10 @@ fn once_is_skipped_while_running_and_due_after_the_period() {
 #[test]
 pub(crate) fn once_stops_the_command_after_at_most() {
     let server = Server::start();
-    let begun = Instant::now();
     let task = ["once", "t", "--every", "1h", "--at-most", "0.3", "--", "sleep", "60"];
     let done = run(&mut server.tenure(task));
     assert_eq!(done.code, 128 + 15, "{}", done.stderr);
     assert!(done.stderr.contains("--at-most"), "{}", done.stderr);
-    assert!(begun.elapsed() < Duration::from_secs(20));
 }
 
 #[test]

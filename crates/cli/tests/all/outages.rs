@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::server::{Process, Server, TENURE, run};
+use crate::server::{Process, Server, TENURE, children, eventually, is_running, run};
 
 #[test]
 fn waiter_survives_a_server_restart() {
@@ -15,8 +15,8 @@ fn waiter_survives_a_server_restart() {
     server.await_waiters("x", 1);
     server.signal(Signal::TERM);
     server.wait();
-    // Longer than --connect-timeout, which applies only to a server that was never reached.
     waiter.wait_for_error("waiting for");
+    // Real time: the outage must outlast --connect-timeout, which applies only to a server that was never reached.
     std::thread::sleep(std::time::Duration::from_secs(2));
     assert!(!waiter.has_ended());
     server.start_again();
@@ -24,6 +24,60 @@ fn waiter_survives_a_server_restart() {
     assert_eq!(holder.end().code, 0);
     let done = waiter.end();
     assert_eq!((done.code, done.stdout.as_str()), (0, "mine\n"), "{}", done.stderr);
+}
+
+#[test]
+fn once_outlasts_a_reboot_of_a_single_node() {
+    let mut server = Server::start();
+    let line = ["once", "backup", "--every", "1d", "--", "sh", "-c", "echo on; read line"];
+    let mut job = Process::start(&mut server.tenure(line));
+    assert_eq!(job.line(), "on");
+    // With the default TTL of `lock`, which the outage outlasts.
+    let line = ["lock", "other", "--", "sh", "-c", "echo on; read line"];
+    let mut other = Process::start(&mut server.tenure(line));
+    assert_eq!(other.line(), "on");
+    server.kill();
+    assert_eq!(other.end().code, 75);
+    server.start_again();
+    job.write("\n");
+    let done = job.end();
+    assert_eq!(done.code, 0, "{}", done.stderr);
+    assert_eq!(server.json(&["why", "backup"])["history"][0]["ended"], "released");
+}
+
+#[test]
+fn history_shows_that_a_command_was_stopped() {
+    let mut server = Server::start();
+    let script = "trap 'echo stopped; exit' TERM; echo on; while :; do sleep 0.02; done";
+    let flags = ["--ttl", "20s", "--grace", "10s", "--note", "ann"];
+    let mut job = server.tenure(["lock", "backup"]);
+    let mut job = Process::start(job.args(flags).args(["--", "sh", "-c", script]));
+    assert_eq!(job.line(), "on");
+    server.kill();
+    assert_eq!(job.line(), "stopped");
+    // The server returns within the grace period, so it still has the grant.
+    server.start_again();
+    assert_eq!(job.end().code, 75);
+    let past = &server.json(&["why", "backup"])["history"][0];
+    assert_eq!(past["note"], "stopped, lock lost: ann", "{past}");
+}
+
+#[test]
+fn signal_ends_the_wait_for_a_release() {
+    let mut server = Server::start();
+    let line = ["once", "backup", "--every", "1d", "--", "sh", "-c", "echo on; read line"];
+    let mut job = Process::start(&mut server.tenure(line));
+    assert_eq!(job.line(), "on");
+    server.kill();
+    job.write("\n");
+    eventually("the command and its sentinel are gone", || {
+        children(job.id()).into_iter().all(|child| !is_running(child))
+    });
+    eventually("it ends long before its TTL", || {
+        job.signal(Signal::INT);
+        job.has_ended()
+    });
+    assert_eq!(job.end().code, 0);
 }
 
 #[test]
@@ -49,7 +103,7 @@ fn lock_lost_after_key_removal_names_the_key_file() {
     let server = Server::start();
     let key = server.stdout_of(&["-q", "keys", "add", "job", "--role", "lock"]);
     std::fs::write(server.file("job-key"), key).unwrap();
-    let line = ["lock", "--ttl", "3s", "x", "--", "sh", "-c", "echo in; sleep 60"];
+    let line = ["lock", "--ttl", "6s", "x", "--", "sh", "-c", "echo in; sleep 60"];
     let mut command = server.tenure(line);
     let mut holder = Process::start(command.env("TENURE_API_KEY_FILE", server.file("job-key")));
     assert_eq!(holder.line(), "in");
