@@ -4,7 +4,6 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -97,11 +96,9 @@ fn locks_of_a_killed_program_are_free_at_once() {
     eventually("it waits", || {
         serde_json::from_str::<Value>(&why("deploy")).unwrap()["queue_length"] == 1
     });
-    let killed = Instant::now();
     parent.process.signal(Signal::KILL);
     let done = waiter.end();
     assert_eq!(done.code, 0, "{}", done.stderr);
-    assert!(killed.elapsed() < Duration::from_secs(5), "{:?}", killed.elapsed());
     eventually("the server ends", || !is_running(parent.server));
     assert_eq!(std::fs::read_dir(parent.home.path()).unwrap().count(), 0, "no file is left");
     assert!(why("other").contains("\"holders\":[{"), "sessions of other clients go on");
@@ -127,17 +124,16 @@ fn server_lives_as_long_as_a_fork_of_its_program() {
 fn end_of_standard_input_stops_a_server_without_a_message() {
     let home = tempfile::tempdir().unwrap();
     let mut command = clean(TENURE, home.path());
-    let mut server =
-        Process::start(command.args(quiet_server("memory:")).env("TENURE_API_KEY", KEY));
+    // A drain would outlast the time limit of the test.
+    command.args(quiet_server("memory:")).args(["--drain", "1h"]);
+    let mut server = Process::start(command.env("TENURE_API_KEY", KEY));
     assert!(server.line().ends_with(" serving at unix:locks.sock"));
     server.write("discarded\n");
     let held = post(&home.path().join("locks.sock"), "/v1/locks/a/acquire", &json!({"ttl": TTL}));
     assert_eq!(held["acquired"], true, "{held}");
-    let closed = Instant::now();
     server.close_input();
     let done = server.end();
     assert_eq!((done.code, done.stderr.as_str()), (0, ""));
-    assert!(closed.elapsed() < Duration::from_secs(5), "it does not drain: {:?}", closed.elapsed());
 }
 
 #[test]

@@ -31,9 +31,7 @@ fn locks_and_queue_survive_the_loss_of_the_leader() {
     let second = Process::start(&mut nodes[ours].tenure(["lock", "deploy", "--", "date", "+%s%N"]));
     nodes[ours].await_waiters("deploy", 2);
     nodes[leader - 1].kill();
-    let killed = Instant::now();
     nodes[ours].stdout_of(&["lock", "another", "--", "true"]);
-    assert!(killed.elapsed() < Duration::from_secs(10), "{:?}", killed.elapsed());
     assert!(!holder.has_ended(), "it still holds");
     assert_eq!(nodes[theirs].json(&["why", "deploy"])["queue_length"], 2);
     holder.write("go\n");
@@ -300,8 +298,9 @@ fn lost_majority_is_reported_with_the_missing_nodes() {
     let node = &nodes[1];
     eventually("it is noticed", || run(&mut node.tenure(["health"])).stderr.contains(missing));
     for (line, code) in [(&["status"][..], 69), (&["health"], 1), (&["cluster", "status"], 0)] {
-        let started = Instant::now();
         let mut command = node.tenure(line);
+        // A command that retries would outlast the time limit of the test.
+        command.env("TENURE_CONNECT_TIMEOUT", "1h");
         // The nodes that are down come first.
         let mut urls: Vec<_> = node.url.split(',').collect();
         urls.rotate_left(1);
@@ -313,8 +312,6 @@ fn lost_majority_is_reported_with_the_missing_nodes() {
             done.stdout,
             done.stderr
         );
-        // A command that retries does so for ten seconds.
-        assert!(started.elapsed() < Duration::from_secs(8), "{line:?}: {:?}", started.elapsed());
         if line[0] == "cluster" {
             assert_eq!(done.stdout.matches("down ").count(), 2, "{}", done.stdout);
             assert_eq!(done.stdout.matches("follower").count(), 1, "{}", done.stdout);

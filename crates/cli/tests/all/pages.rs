@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -15,7 +15,7 @@ use tenure_test_databases::redis::Redis;
 use tenure_test_databases::{free_port, needed};
 
 use crate::examples::{self, Example, Kind, POSTGRES, Reader};
-use crate::server::{Process, STEP_TIMEOUT, TENURE, clean, eventually, run};
+use crate::server::{Process, STEP_TIMEOUT, TENURE, clean, eventually, run, wait_until};
 
 /// Commands that run until they are interrupted, and what they print once they have started.
 const LONG_RUNNING: [(&str, &str); 10] = [
@@ -424,10 +424,7 @@ impl Drop for Walkthrough {
         let (clients, servers) = (of(false), of(true));
         let clients = format!("[ -z '{clients}' ] || {{ kill {clients}; wait {clients}; }}");
         self.shell.write(&format!("{clients}\nkill -KILL {servers}\nexit\n"));
-        let give_up = Instant::now() + STEP_TIMEOUT;
-        while !self.shell.has_ended() && Instant::now() < give_up {
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        wait_until(Instant::now() + STEP_TIMEOUT, || self.shell.has_ended());
     }
 }
 

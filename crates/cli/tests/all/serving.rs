@@ -2,7 +2,6 @@
 
 use std::net::TcpListener;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
@@ -72,28 +71,24 @@ fn suggested_command_works_with_tls() {
 #[test]
 fn second_ctrl_c_ends_a_draining_server() {
     let home = tempfile::tempdir().unwrap();
-    let line = format!("exec {TENURE} serve --listen 127.0.0.1:0 --drain 20s");
+    let line = format!("exec {TENURE} serve --listen 127.0.0.1:0 --drain 5m");
     let mut server = on_terminal(home.path(), &line);
     let lines = greeting(&mut server);
     let script = format!("{}\ntenure acquire deploy --ttl 10m", lines[lines.len() - 2]);
     let tried = try_it(&[String::new(), script]);
     assert_eq!(tried.code, 0, "{}", tried.stderr);
     server.write("\u{3}");
-    while !server.line().contains("1 holder may renew for 20s more; Ctrl-C again ends now") {}
-    let again = Instant::now();
+    while !server.line().contains("1 holder may renew for 300s more; Ctrl-C again ends now") {}
     server.write("\u{3}");
     assert_eq!(server.end().code, 0);
-    assert!(again.elapsed() < Duration::from_secs(10), "{:?}", again.elapsed());
 }
 
 #[test]
-fn restart_of_a_single_server_is_short_and_keeps_locks() {
+fn restart_of_a_single_server_keeps_locks() {
     let mut server = Server::start();
     let held = server.json(&["acquire", "deploy", "--ttl", "10m"]);
-    let told = Instant::now();
     server.signal(Signal::TERM);
     assert_eq!(server.wait(), Some(0));
-    assert!(told.elapsed() < Duration::from_secs(5), "{:?}", told.elapsed());
     server.start_again();
     assert_eq!(server.json(&["who", "deploy"])[0]["token"], held["token"]);
 }

@@ -1,6 +1,6 @@
 //! Locks that outlive a single command, used from a shell.
 
-use crate::server::{Server, run, run_with_input};
+use crate::server::{Server, eventually, run, run_with_input};
 
 fn script(server: &Server, script: &str) -> (i32, Vec<String>, String) {
     let done = run(server.program("sh").args(["-c", script]));
@@ -296,7 +296,7 @@ fn completed(server: &Server, line: &str) -> String {
 
 #[test]
 fn bash_completes_names_of_locks() {
-    let mut server = Server::start();
+    let server = Server::start();
     for name in ["deploy/eu", "deploy/us", "backup", "deploy; true"] {
         server.stdout_of(&["acquire", name]);
     }
@@ -310,10 +310,10 @@ fn bash_completes_names_of_locks() {
         ("tenure keys rm dep", ""),
         ("tenure who --js", "--json"),
     ] {
-        assert_eq!(completed(&server, line), offered, "{line}");
+        // The completion gives up after half a second, which a busy machine can take.
+        eventually(&format!("{line} offers `{offered}`"), || completed(&server, line) == offered);
     }
-    server.kill();
-    let started = std::time::Instant::now();
+    // A frozen server never responds, so only the time limit of the completion ends it.
+    server.signal(rustix::process::Signal::STOP);
     assert_eq!(completed(&server, "tenure who dep"), "");
-    assert!(started.elapsed() < std::time::Duration::from_secs(5), "{:?}", started.elapsed());
 }

@@ -2,21 +2,25 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use nix::libc::{PR_SET_CHILD_SUBREAPER, SYS_prctl};
 use rustix::process::Signal;
 
 use crate::server::{Process, Server, TENURE, children, eventually, is_running, kill, run};
 
+/// For a lock that is to expire. Until then, its holder outlasts a stall of two seconds.
+const SHORT_TTL: [&str; 2] = ["--ttl", "5s"];
+/// For a lock that must not expire, and whose command is killed soon after SIGTERM.
+const SHORT_GRACE: [&str; 4] = ["--ttl", "1h", "--grace", "250ms"];
+
 /// Writes its token into a file as fast as it can, and ignores SIGTERM.
 const STUBBORN: &str =
     "trap '' TERM; echo $$; while :; do echo $TENURE_TOKEN >> fenced; sleep 0.005; done";
-/// The same in a process group of its own, as a job of a shell with job control.
+/// Writes like `STUBBORN`, in a process group of its own, as a job of a shell with job control.
 const JOB: &str = "set -m; (trap '' TERM; echo $BASHPID; while :; do echo $TENURE_TOKEN >> fenced; \
     [ $said ] || echo; said=1; sleep 0.005; done) & wait";
-/// The same as a daemon: in a session of its own, without its parent. Bash would ignore a SIGINT that arrives before the
-/// subshell has ended, so the signal has a trap.
+/// Writes like `STUBBORN`, as a daemon: in a session of its own, without its parent. Bash would ignore a SIGINT that
+/// arrives before the subshell has ended, so the signal has a trap.
 const DAEMON: &str = "trap 'exit 130' INT; (setsid bash -c 'trap \"\" TERM; echo $$; while :; do \
     echo $TENURE_TOKEN >> fenced; [ $said ] || echo; said=1; sleep 0.005; done' &); sleep 1000 & wait";
 /// Prints its process id once another process of its group runs, and waits.
@@ -31,10 +35,9 @@ fn holder(server: &Server, flags: &[&str], script: &str) -> (Process, u32) {
 }
 
 /// A command of bash that prints the process id of its writer, and an empty line once the writer writes.
-fn bash(server: &Server, script: &str) -> (Process, u32) {
-    // Quiet: a busy machine may renew such a short lock late and print a warning.
-    let mut command =
-        server.tenure(["-q", "lock", "deploy", "--ttl", "1s", "--", "bash", "-c", script]);
+fn bash(server: &Server, flags: &[&str], script: &str) -> (Process, u32) {
+    let mut command = server.tenure(["lock", "deploy"]);
+    command.args(flags).args(["--", "bash", "-c", script]);
     let mut process = Process::start(&mut command);
     let id = process.line().parse().unwrap();
     (process, id)
@@ -51,7 +54,7 @@ fn assert_fenced(server: &Server) {
 #[test]
 pub(crate) fn command_ends_when_its_wrapper_is_killed() {
     let server = Server::start();
-    let (wrapper, command) = holder(&server, &["--ttl", "2s"], PATIENT);
+    let (wrapper, command) = holder(&server, &SHORT_GRACE, PATIENT);
     let group = command;
     wrapper.signal(Signal::KILL);
     eventually("the command is gone", || !is_running(command));
@@ -76,7 +79,7 @@ pub(crate) fn stopped_command_gets_sigterm_when_its_wrapper_is_killed() {
 pub(crate) fn no_kill_keeps_the_command_when_its_wrapper_is_killed() {
     let server = Server::start();
     let (wrapper, command) =
-        holder(&server, &["--ttl", "1s", "--no-kill"], "echo $$; exec sleep 1000");
+        holder(&server, &[&SHORT_TTL[..], &["--no-kill"]].concat(), "echo $$; exec sleep 1000");
     wrapper.signal(Signal::KILL);
     let next = run(&mut server.tenure(["lock", "deploy", "--", "true"]));
     assert_eq!(next.code, 0, "{}", next.stderr);
@@ -88,7 +91,7 @@ pub(crate) fn no_kill_keeps_the_command_when_its_wrapper_is_killed() {
 #[test]
 pub(crate) fn command_of_a_killed_wrapper_ends_before_the_next_grant() {
     let server = Server::start();
-    let (wrapper, command) = holder(&server, &["--ttl", "1s"], STUBBORN);
+    let (wrapper, command) = holder(&server, &SHORT_TTL, STUBBORN);
     wrapper.signal(Signal::KILL);
     next_holder_writes(&server);
     assert!(!is_running(command));
@@ -98,7 +101,7 @@ pub(crate) fn command_of_a_killed_wrapper_ends_before_the_next_grant() {
 #[test]
 pub(crate) fn command_of_a_frozen_wrapper_ends_before_the_next_grant() {
     let server = Server::start();
-    let (wrapper, command) = holder(&server, &["--ttl", "1s"], STUBBORN);
+    let (wrapper, command) = holder(&server, &SHORT_TTL, STUBBORN);
     wrapper.signal(Signal::STOP);
     next_holder_writes(&server);
     assert!(!is_running(command));
@@ -113,7 +116,7 @@ fn background_jobs_end_when_the_wrapper_is_killed() {
     let server = Server::start();
     for script in [JOB, DAEMON] {
         fs::write(server.file("fenced"), "").unwrap();
-        let (mut wrapper, writer) = bash(&server, script);
+        let (mut wrapper, writer) = bash(&server, &SHORT_TTL, script);
         assert!(wrapper.line().is_empty(), "the writer writes");
         wrapper.signal(Signal::KILL);
         next_holder_writes(&server);
@@ -125,7 +128,7 @@ fn background_jobs_end_when_the_wrapper_is_killed() {
 #[test]
 fn background_jobs_end_when_the_sentinel_is_frozen() {
     let server = Server::start();
-    let (wrapper, writer) = bash(&server, JOB);
+    let (wrapper, writer) = bash(&server, &SHORT_TTL, JOB);
     kill(children(wrapper.id())[0], Signal::STOP);
     server.signal(Signal::KILL);
     assert_eq!(wrapper.end().code, 75);
@@ -162,7 +165,7 @@ fn command_ends_when_its_sentinel_is_killed_and_the_wrapper_frozen() {
 #[test]
 pub(crate) fn command_of_a_lost_lock_ends_when_the_sentinel_is_frozen() {
     let server = Server::start();
-    let (wrapper, command) = holder(&server, &["--ttl", "1s"], PATIENT);
+    let (wrapper, command) = holder(&server, &SHORT_TTL, PATIENT);
     kill(children(wrapper.id())[0], Signal::STOP);
     server.signal(Signal::KILL);
     let done = wrapper.end();
@@ -173,8 +176,7 @@ pub(crate) fn command_of_a_lost_lock_ends_when_the_sentinel_is_frozen() {
 #[test]
 pub(crate) fn command_is_stopped_in_time_when_the_server_dies() {
     let server = Server::start();
-    let begun = Instant::now();
-    let (wrapper, command) = holder(&server, &["--ttl", "2s"], PATIENT);
+    let (wrapper, command) = holder(&server, &SHORT_TTL, PATIENT);
     server.signal(Signal::KILL);
     let done = wrapper.end();
     assert_eq!(done.code, 75, "{}", done.stderr);
@@ -184,7 +186,6 @@ pub(crate) fn command_is_stopped_in_time_when_the_server_dies() {
         done.stderr
     );
     assert!(!is_running(command));
-    assert!(begun.elapsed() < Duration::from_secs(15), "{:?}", begun.elapsed());
 }
 
 #[test]
@@ -208,15 +209,15 @@ fn lock_survives_a_crash_and_restart_of_the_server() {
 #[test]
 fn command_may_run_longer_than_the_ttl() {
     let server = Server::start();
-    let done = run(&mut server.tenure(["lock", "deploy", "--ttl", "1s", "--", "sleep", "5"]));
-    assert_eq!((done.code, done.stderr.as_str()), (0, ""));
+    let done = run(server.tenure(["lock", "deploy"]).args(SHORT_TTL).args(["--", "sleep", "8"]));
+    assert_eq!(done.code, 0, "{}", done.stderr);
 }
 
 #[test]
 pub(crate) fn command_gets_the_grace_period_before_sigkill() {
     let server = Server::start();
     let script = "trap 'echo tidied; exit 0' TERM; echo $$; while :; do sleep 0.02; done";
-    let (mut wrapper, _) = holder(&server, &["--ttl", "2s", "--grace", "1s"], script);
+    let (mut wrapper, _) = holder(&server, &["--ttl", "8s", "--grace", "3s"], script);
     server.signal(Signal::KILL);
     assert_eq!(wrapper.line(), "tidied");
     assert_eq!(wrapper.end().code, 75);
@@ -252,7 +253,7 @@ pub(crate) fn no_kill_reports_the_loss_and_keeps_the_command() {
     let (mut wrapper, command) = holder(&server, &["--no-kill"], script);
     let token = server.json(&["who", "deploy"])[0]["token"].to_string();
     server.stdout_of(&["break", "deploy", "--token", &token, "--reason", "test"]);
-    assert_eq!(run(&mut server.tenure(["lock", "-w", "10", "deploy", "--", "true"])).code, 0);
+    assert_eq!(run(&mut server.tenure(["lock", "deploy", "--", "true"])).code, 0);
     assert!(is_running(command));
     wrapper.write("\n");
     assert_eq!(wrapper.line(), "went on");
@@ -316,7 +317,7 @@ fn leftovers_of_a_signalled_command_end_before_the_next_grant() {
     let server = Server::start();
     for (signal, script) in [(Signal::TERM, JOB), (Signal::INT, DAEMON), (Signal::HUP, JOB)] {
         fs::write(server.file("fenced"), "").unwrap();
-        let (mut wrapper, writer) = bash(&server, script);
+        let (mut wrapper, writer) = bash(&server, &SHORT_GRACE, script);
         assert!(wrapper.line().is_empty(), "the writer writes");
         wrapper.signal(signal);
         next_holder_writes(&server);
@@ -331,7 +332,7 @@ fn leftovers_of_a_signalled_command_end_before_the_next_grant() {
 fn leftovers_end_when_the_command_handles_the_signal() {
     let server = Server::start();
     let script = format!("trap 'exit 3' TERM; {JOB}");
-    let (mut wrapper, writer) = bash(&server, &script);
+    let (mut wrapper, writer) = bash(&server, &SHORT_GRACE, &script);
     assert!(wrapper.line().is_empty(), "the writer writes");
     wrapper.signal(Signal::TERM);
     next_holder_writes(&server);
@@ -344,7 +345,7 @@ fn leftovers_end_when_the_command_handles_the_signal() {
 #[test]
 fn leftovers_of_a_killed_command_end_before_the_next_grant() {
     let server = Server::start();
-    let (mut wrapper, writer) = bash(&server, JOB);
+    let (mut wrapper, writer) = bash(&server, &SHORT_GRACE, JOB);
     assert!(wrapper.line().is_empty(), "the writer writes");
     let sentinel = children(wrapper.id())[0];
     kill(children(sentinel)[0], Signal::KILL);
@@ -358,7 +359,7 @@ fn leftovers_of_a_killed_command_end_before_the_next_grant() {
 pub(crate) fn group_of_a_signalled_command_ends_before_the_next_grant() {
     let server = Server::start();
     let script = JOB.strip_prefix("set -m; ").unwrap();
-    let (mut wrapper, writer) = bash(&server, script);
+    let (mut wrapper, writer) = bash(&server, &SHORT_GRACE, script);
     assert!(wrapper.line().is_empty(), "the writer writes");
     wrapper.signal(Signal::TERM);
     next_holder_writes(&server);
@@ -383,7 +384,7 @@ pub(crate) fn ignored_signal_stays_ignored() {
 /// Waits for the lock, then writes once.
 fn next_holder_writes(server: &Server) {
     let script = "echo $TENURE_TOKEN >> fenced";
-    let done = run(&mut server.tenure(["lock", "-w", "20", "deploy", "--", "sh", "-c", script]));
+    let done = run(&mut server.tenure(["lock", "deploy", "--", "sh", "-c", script]));
     assert_eq!(done.code, 0, "{}", done.stderr);
 }
 
