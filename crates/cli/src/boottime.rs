@@ -2,13 +2,7 @@
 
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
-
-#[cfg(target_os = "linux")]
-const CLOCK: ClockId = ClockId::Boottime;
-// On macOS this clock counts sleep, unlike that of `Instant`.
-#[cfg(not(target_os = "linux"))]
-const CLOCK: ClockId = ClockId::Monotonic;
+use tenure_runtime::system_time;
 
 /// A point in time, in nanoseconds. All processes of a machine share this clock, so a value can be passed on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,10 +14,7 @@ impl Boottime {
 
     /// The current time.
     pub(crate) fn now() -> Self {
-        let now = clock_gettime(CLOCK);
-        let seconds = u64::try_from(now.tv_sec).expect("the time since boot is not negative");
-        let nanos = u64::try_from(now.tv_nsec).expect("nanoseconds are not negative");
-        Boottime(seconds * 1_000_000_000 + nanos)
+        Boottime(system_time().as_micros() * 1_000)
     }
 
     /// From nanoseconds since boot.

@@ -10,6 +10,6 @@ pub(crate) const VERSION: &str = if HAS_ALL_DATABASES {
     concat!(env!("CARGO_PKG_VERSION"), " (built without some databases)")
 };
 
-/// Hint for a command that may be missing for this reason.
+/// Hint for an unknown command, which a build without some databases may lack.
 pub(crate) const MISSING_COMMANDS_HINT: &str = "this program was built without some databases and their commands \
                                                 (all of them: cargo install --locked --path crates/cli)";

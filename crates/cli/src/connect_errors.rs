@@ -40,7 +40,7 @@ pub(crate) fn simplify(why: &str) -> String {
     }
 }
 
-/// The same with a hint, unless the reason contains one.
+/// The simplified reason with a hint, unless the reason contains one.
 pub(crate) fn with_hint(why: &str) -> String {
     let message = simplify(why);
     let is_refused_here = message.ends_with(": Connection refused") && is_loopback(&message);

@@ -265,7 +265,7 @@ pub(crate) fn clean_json(json: &str) -> String {
     shown
 }
 
-/// The same on one line.
+/// JSON that is safe for a terminal, on one line.
 pub(crate) fn json_line(json: &str) -> String {
     clean_json(json).replace(['\n', '\t'], " ")
 }

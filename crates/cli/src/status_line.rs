@@ -24,7 +24,7 @@ pub(crate) fn is_supported() -> bool {
 pub(crate) struct StatusLine {}
 
 impl StatusLine {
-    /// Shows a text in place of the previous one. The caller has escaped foreign text.
+    /// Shows a line in place of the previous one. The caller has escaped foreign text.
     pub(crate) fn show(&self, text: &str) {
         IS_SHOWN.store(true, Ordering::Relaxed);
         write(&format!("{CLEAR}{WRAP_OFF}{text}{WRAP_ON}"));

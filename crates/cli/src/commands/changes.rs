@@ -105,7 +105,7 @@ pub(super) async fn follow(changes: Changes, out: &Output) -> Result<(), Failure
     output_reader::run_until_closed(showing).await
 }
 
-/// The same for a consumer: the position after each printed change is stored.
+/// Prints changes for a consumer, and stores its position after each of them.
 async fn consume(
     changes: Changes,
     name: &str,

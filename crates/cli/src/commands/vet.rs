@@ -70,10 +70,14 @@ pub(crate) fn run(arguments: VetArgs, global: &Global) -> Result<(), Failure> {
     let runtime = Builder::new_multi_thread().enable_all().build();
     let runtime = runtime
         .map_err(|error| Failure::new(Exit::Unavailable, format!("cannot start: {error}")))?;
-    runtime.block_on(judge(Subject::new(url), &options, &out))
+    runtime.block_on(check_and_report(Subject::new(url), &options, &out))
 }
 
-async fn judge(subject: Subject, options: &Options, out: &Output) -> Result<(), Failure> {
+async fn check_and_report(
+    subject: Subject,
+    options: &Options,
+    out: &Output,
+) -> Result<(), Failure> {
     let cannot = |error| Failure::new(Exit::Unavailable, format!("cannot start: {error}"));
     let mut signals = Signals::listen().map_err(cannot)?;
     let (stop, stopped) = oneshot::channel::<()>();
