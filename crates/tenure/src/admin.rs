@@ -11,14 +11,14 @@ use tenure_api::{
 };
 use tenure_core::{KeyName, LockName, Permits, Reason, SessionId, Token};
 
-use crate::backend::call::{
+use crate::backup::Backup;
+use crate::error::{Error, Refusal};
+use crate::internal::ClientHandle;
+use crate::internal::calls::{
     AddKey, AddMember, Break, Drain, EndSession, GetCluster, GetInfo, GetReady, GetSession,
     GetStats, ListKeys, ListSessions, RecallHolders, RemoveKey, RemoveMember, Resize, RotateKey,
     Transfer,
 };
-use crate::backup::Backup;
-use crate::client::Client;
-use crate::error::{Error, Refusal};
 use crate::text::{IntoText, lock_name};
 
 /// Actions of an operator; see [`Tenure::admin`](crate::Tenure::admin). A server requires a key with the role
@@ -26,7 +26,7 @@ use crate::text::{IntoText, lock_name};
 /// [`Error::Unknown`] reports them.
 #[derive(Debug, Clone, Copy)]
 pub struct Admin<'a> {
-    client: &'a Arc<Client>,
+    client: &'a Arc<ClientHandle>,
 }
 
 /// Which grants of a lock to break.
@@ -39,7 +39,7 @@ pub enum Whose {
 }
 
 impl<'a> Admin<'a> {
-    pub(crate) fn new(client: &'a Arc<Client>) -> Self {
+    pub(crate) fn new(client: &'a Arc<ClientHandle>) -> Self {
         Admin { client }
     }
 
@@ -54,7 +54,7 @@ impl<'a> Admin<'a> {
     ) -> Result<usize, Error> {
         let body = RecallRequest { within: Seconds(within), reason: reason(why)?, token };
         let name = lock_name(name)?;
-        Ok(self.client.call_repeatable(RecallHolders { name, body }).await?.asked)
+        Ok(self.client.call(RecallHolders { name, body }).await?.asked)
     }
 
     /// Ends a grant. Its holder is notified, but a holder that is paused continues when it wakes up: only the token
@@ -71,7 +71,7 @@ impl<'a> Admin<'a> {
         };
         let body = BreakRequest { reason: reason(why)?, token, any };
         let name = lock_name(name)?;
-        self.client.call_at_most_once(Break { name, body }).await
+        self.client.call(Break { name, body }).await
     }
 
     /// Changes the number of permits of a semaphore until it is free. Returns how many waiters were granted because of
@@ -83,33 +83,33 @@ impl<'a> Admin<'a> {
     ) -> Result<usize, Error> {
         let body = ResizeRequest { permits: permits.get() };
         let name = lock_name(name)?;
-        Ok(self.client.call_at_most_once(Resize { name, body }).await?.granted)
+        Ok(self.client.call(Resize { name, body }).await?.granted)
     }
 
     /// A page of sessions.
     pub async fn sessions(&self, query: SessionsQuery) -> Result<Sessions, Error> {
-        self.client.call_repeatable(ListSessions(query)).await
+        self.client.call(ListSessions(query)).await
     }
 
     /// One session.
     pub async fn session(&self, id: SessionId) -> Result<SessionView, Error> {
-        self.client.call_repeatable(GetSession(id)).await
+        self.client.call(GetSession(id)).await
     }
 
     /// Ends a session, with all its grants and requests.
     pub async fn end_session(&self, id: SessionId, why: &str) -> Result<SessionEnded, Error> {
         let body = EndSessionRequest { session: None, reason: Some(reason(why)?) };
-        self.client.call_repeatable(EndSession { id, body }).await
+        self.client.call(EndSession { id, body }).await
     }
 
     /// The API keys that were made at run time.
     pub async fn keys(&self) -> Result<KeyList, Error> {
-        self.client.call_repeatable(ListKeys).await
+        self.client.call(ListKeys()).await
     }
 
     /// Makes an API key. Its secret is returned only here.
     pub async fn add_key(&self, key: KeyRequest) -> Result<KeySecret, Error> {
-        self.client.call_at_most_once(AddKey(key)).await
+        self.client.call(AddKey(key)).await
     }
 
     /// Replaces the secret of a key. The old one stays valid for `overlap`.
@@ -119,44 +119,44 @@ impl<'a> Admin<'a> {
         overlap: Option<Duration>,
     ) -> Result<KeySecret, Error> {
         let body = RotateRequest { overlap: overlap.map(Seconds) };
-        self.client.call_at_most_once(RotateKey { name, body }).await
+        self.client.call(RotateKey { name, body }).await
     }
 
     /// Removes an API key.
     pub async fn remove_key(&self, name: KeyName) -> Result<(), Error> {
-        self.client.call_at_most_once(RemoveKey(name)).await
+        self.client.call(RemoveKey(name)).await.map(drop)
     }
 
     /// Numbers of locks, waiters, sessions and so on.
     pub async fn stats(&self) -> Result<Stats, Error> {
-        self.client.call_repeatable(GetStats).await
+        self.client.call(GetStats()).await
     }
 
     /// Describes the server and the rights of this key.
     pub async fn info(&self) -> Result<Info, Error> {
-        self.client.call_repeatable(GetInfo).await
+        self.client.call(GetInfo()).await
     }
 
     /// The nodes of the cluster.
     pub async fn cluster(&self) -> Result<Cluster, Error> {
-        self.client.call_repeatable(GetCluster).await
+        self.client.call(GetCluster()).await
     }
 
     /// Adds a running node without data to the cluster. The other nodes reach it at `peer`. Returns when the node has a
     /// vote, which may take long, because it must receive all data first.
     pub async fn add_member(&self, id: u64, peer: impl Into<String>) -> Result<Cluster, Error> {
         let body = AddMemberRequest { id, peer: peer.into() };
-        self.client.call_at_most_once(AddMember(body)).await
+        self.client.call(AddMember(body)).await
     }
 
     /// Removes a node from the cluster, whether it runs or not. Its id can never be used again.
     pub async fn remove_member(&self, id: u64) -> Result<Cluster, Error> {
-        self.client.call_at_most_once(RemoveMember(id)).await
+        self.client.call(RemoveMember(id)).await
     }
 
     /// Makes another node the leader: `to`, or the one that is most up to date.
     pub async fn transfer(&self, to: Option<u64>) -> Result<Cluster, Error> {
-        self.client.call_at_most_once(Transfer(TransferRequest { to })).await
+        self.client.call(Transfer(TransferRequest { to })).await
     }
 
     /// A backup of the whole state at one moment, which contains everything acknowledged before. Clients continue
@@ -167,16 +167,15 @@ impl<'a> Admin<'a> {
 
     /// Whether the server serves requests. Sent once, without retries.
     pub async fn ready(&self) -> Result<(), Error> {
-        let transport = self.client.transport().clone();
-        let answer = async move { transport.call(GetReady).await.map_err(Error::from) };
-        self.client.run(answer).await?
+        self.client.start(|client| async move { client.send(&GetReady()).await }).await??;
+        Ok(())
     }
 
     /// Stops a server: it sends its clients to other servers, and holders may renew here for `within`. The default is
     /// the server's setting.
     pub async fn drain(&self, within: Option<Duration>) -> Result<DrainAnswer, Error> {
         let body = DrainRequest { within: within.map(Seconds) };
-        self.client.call_at_most_once(Drain(body)).await
+        self.client.call(Drain(body)).await
     }
 }
 

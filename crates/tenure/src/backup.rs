@@ -5,9 +5,9 @@ use std::fmt;
 use futures::StreamExt;
 use tokio::sync::mpsc;
 
-use crate::client::Client;
 use crate::error::{Error, SessionEnd};
-use crate::thread::Running;
+use crate::internal::ClientHandle;
+use crate::internal::thread::Running;
 
 /// Pieces that are buffered for the reader.
 const AHEAD_MAX: usize = 16;
@@ -22,11 +22,10 @@ pub struct Backup {
 }
 
 impl Backup {
-    pub(crate) fn start(client: &Client) -> Self {
+    pub(crate) fn start(client: &ClientHandle) -> Self {
         let (to, pieces) = mpsc::channel(AHEAD_MAX);
-        let transport = client.transport().clone();
-        let _reader = client.start(async move {
-            let mut from = transport.backup();
+        let _reader = client.start(|client| async move {
+            let mut from = client.backup();
             loop {
                 let piece = from.next().await.transpose().map_err(Error::from);
                 let is_last = !matches!(piece, Ok(Some(_)));

@@ -19,15 +19,13 @@ use tokio::sync::mpsc;
 pub use consumer::Consumer;
 pub use dispatch::DispatchError;
 
-use crate::backend::FeedEvent;
-use crate::backend::call::ListLocks;
-use crate::client::Client;
-use crate::dice;
 use crate::error::{Error, Refusal};
-use crate::retry;
+use crate::internal::ClientHandle;
+use crate::internal::FeedEvent;
+use crate::internal::calls::ListLocks;
+use crate::internal::retry::Backoff;
+use crate::internal::thread::Running;
 use crate::text::IntoText;
-use crate::thread::Running;
-use crate::transport::Transport;
 
 /// Changes that are buffered for the reader.
 const AHEAD_MAX: usize = 256;
@@ -116,7 +114,7 @@ impl Event {
 #[must_use = "nothing is read before `stream` or `consumer`"]
 #[derive(Debug, Clone)]
 pub struct Changes {
-    client: Arc<Client>,
+    client: Arc<ClientHandle>,
     locks: bool,
     rows: bool,
     table: Option<String>,
@@ -129,7 +127,7 @@ pub struct Changes {
 }
 
 impl Changes {
-    pub(crate) fn new(client: Arc<Client>) -> Self {
+    pub(crate) fn new(client: Arc<ClientHandle>) -> Self {
         Changes {
             client,
             locks: false,
@@ -214,11 +212,11 @@ impl Changes {
             return Ok(cursor.clone());
         }
         let query = LocksQuery { limit: Some(1), ..LocksQuery::default() };
-        Ok(Cursor(self.client.call_repeatable(ListLocks(query)).await?.cursor))
+        Ok(Cursor(self.client.call(ListLocks(query)).await?.cursor))
     }
 
     fn wanted(&self) -> Result<ChangeFilter, Refusal> {
-        let namespace = self.client.namespace();
+        let namespace = &self.client.namespace;
         let are_all = !self.locks && !self.rows && !self.resources;
         let wants = |kind: bool| kind || are_all;
         let full = |name: &Option<String>| -> Result<Option<TableName>, Refusal> {
@@ -250,7 +248,7 @@ pub struct ChangeStream {
     events: mpsc::Receiver<Result<FeedEvent, Error>>,
     _reader: Running<()>,
     // Keeps the connection open while the stream is read.
-    _client: Arc<Client>,
+    client: Arc<ClientHandle>,
 }
 
 impl fmt::Debug for ChangeStream {
@@ -260,10 +258,10 @@ impl fmt::Debug for ChangeStream {
 }
 
 impl ChangeStream {
-    fn start(client: Arc<Client>, wanted: ChangeFilter, from: Cursor) -> Self {
+    fn start(client: Arc<ClientHandle>, wanted: ChangeFilter, from: Cursor) -> Self {
         let (sender, events) = mpsc::channel(AHEAD_MAX);
-        let reader = client.start(read(client.transport().clone(), wanted, from.0, sender));
-        ChangeStream { events, _reader: reader, _client: client }
+        let reader = client.start(|client| read(client, wanted, from.0, sender));
+        ChangeStream { events, _reader: reader, client }
     }
 
     /// The next event; `None`: after an error, or when the connection was closed. Cancel-safe.
@@ -293,14 +291,14 @@ impl Stream for ChangeStream {
 }
 
 async fn read(
-    transport: Arc<Transport>,
+    client: Arc<crate::internal::Client>,
     wanted: ChangeFilter,
     mut from: String,
     to: mpsc::Sender<Result<FeedEvent, Error>>,
 ) {
-    let mut failures = 0;
+    let mut backoff = Backoff::default();
     loop {
-        let mut feed = transport.changes(&wanted, Some(from.clone()));
+        let mut feed = client.changes(wanted.clone(), from.clone());
         while let Some(received) = feed.next().await {
             let received = match received {
                 Ok(received) => received,
@@ -312,25 +310,24 @@ async fn read(
                 Err(_temporary) => break,
             };
             // A server that accepts connections and ends them must not cause a busy loop.
-            if !matches!(received, FeedEvent::Place(_)) {
-                failures = 0;
+            if !matches!(received, FeedEvent::Position(_)) {
+                backoff.reset();
             }
             from = position(&received).to_owned();
             if to.send(Ok(received)).await.is_err() {
                 return;
             }
         }
-        if transport.check_open().is_err() {
+        if client.check_open().is_err() {
             return;
         }
-        failures += 1;
-        tokio::time::sleep(retry::pause(failures, Default::default(), dice::die())).await;
+        client.back_off(&mut backoff, Default::default()).await;
     }
 }
 
 fn position(received: &FeedEvent) -> &str {
     match received {
-        FeedEvent::Change(cursor, _) | FeedEvent::Resync(cursor) | FeedEvent::Place(cursor) => {
+        FeedEvent::Change(cursor, _) | FeedEvent::Resync(cursor) | FeedEvent::Position(cursor) => {
             cursor
         }
     }
@@ -341,6 +338,6 @@ fn event(received: FeedEvent) -> Option<Event> {
     match received {
         FeedEvent::Change(cursor, change) => Some(Event::Change { cursor: Cursor(cursor), change }),
         FeedEvent::Resync(cursor) => Some(Event::Resync { cursor: Cursor(cursor) }),
-        FeedEvent::Place(_) => None,
+        FeedEvent::Position(_) => None,
     }
 }

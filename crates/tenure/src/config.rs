@@ -129,7 +129,7 @@ impl Settings {
 impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Settings")
-            .field("url", &self.url.as_deref().map(crate::url::redacted))
+            .field("url", &self.url.as_deref().map(crate::internal::url::redacted))
             .field("api_key", &self.api_key)
             .field("ca", &self.ca)
             .field("cert", &self.cert)
@@ -279,7 +279,7 @@ pub fn of_process(given: Settings) -> Result<Settings, ConfigError> {
 
 /// The URL for messages: only its scheme if it may contain a password.
 pub fn shown(url: &str) -> String {
-    crate::url::redacted(url)
+    crate::internal::url::redacted(url)
 }
 
 /// Reads a key from the first line of a file that is not empty.
@@ -377,7 +377,7 @@ fn full_path(written: &Path) -> PathBuf {
 /// The URL of a configuration file with full paths.
 fn url_beside(file: &Path, url: &str) -> Result<String, UnclearPath> {
     let mut resolver = PathResolver::beside(file);
-    let plain = crate::url::with_small_scheme(url);
+    let plain = crate::internal::url::with_small_scheme(url);
     let (base, query) = plain.split_at(plain.find('?').unwrap_or(plain.len()));
     let resolved = match base.strip_prefix("file:") {
         Some("" | "//") => plain.clone(),

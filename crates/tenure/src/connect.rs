@@ -5,24 +5,24 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use tenure_api::Code;
 use tenure_core::Note;
+use tenure_runtime::Runtime;
 
-use crate::backend::call::GetInfo;
-use crate::backend::{AnyBackend, Namespace};
-use crate::client::Client;
 use crate::config::{self, ApiKey, Settings, Way};
-use crate::connection::Connection;
 use crate::error::{ConnectError, Error, Refusal};
-use crate::reachability::{CallKind, Reachability};
-use crate::retry::RetryLimits;
-use crate::retry::rule::RetryRule;
+use crate::internal::call::CallKind;
+use crate::internal::calls::GetInfo;
+use crate::internal::client::ClientOptions;
+use crate::internal::connection::Connection;
+use crate::internal::retry::RetryLimits;
+use crate::internal::router::Router;
+use crate::internal::thread::{LibraryThread, Running};
+use crate::internal::url::{self, Location};
+use crate::internal::{Client, ClientHandle, Namespace};
+use crate::reachability::Reachability;
 use crate::tenure::Tenure;
 use crate::text::IntoText;
-use crate::thread::LibraryThread;
-use crate::transport::ConnectionOptions;
-use crate::url::{self, DatabaseAddress, Location, Target};
 
 /// How long the session lives without a keep-alive, unless [`Connect::session_ttl`] sets it.
 pub const SESSION_TTL_DEFAULT: Duration = Duration::from_secs(15);
@@ -51,6 +51,8 @@ pub struct Connect {
     )]
     way: Way,
     reachability: Option<Reachability>,
+    #[cfg(feature = "simulation")]
+    pub(crate) injected_bug: Option<crate::simulation::InjectedBug>,
 }
 
 impl Connect {
@@ -64,6 +66,8 @@ impl Connect {
             key_fault: None,
             way: Way::default(),
             reachability: None,
+            #[cfg(feature = "simulation")]
+            injected_bug: None,
         }
     }
 
@@ -148,112 +152,116 @@ impl Connect {
         if let Some(detail) = self.key_fault {
             return Err(Error::Refused(Refusal::field("api_key", detail)).into());
         }
-        let note = match self.note.clone() {
-            Some(note) => Some(note.map_err(Error::Refused)?),
-            None => Note::new(config::default_note()).ok(),
-        };
         let target = url::parse(&self.url)?;
-        let (thread, stop, ended) =
+        let (thread, runtime) =
             LibraryThread::start().map_err(|error| ConnectError::System(error.to_string()))?;
-        let connected = thread.run(self.start(target, note));
-        let connection = connected.await.unwrap_or_else(|| Err(closed()))?;
-        Ok(Tenure { client: Arc::new(Client::new(connection, thread, stop, ended)) })
+        let timeout = self.given.connect_timeout.unwrap_or(RETRY_DEFAULT);
+        let opening = Box::pin(self.clone().open(runtime.clone(), target.location, timeout));
+        let (router, timeout) = Running::start(&*runtime, opening).await??;
+        self.start(runtime, Some(thread), router, Namespace::new(target.prefix), timeout).await
     }
 
-    /// Runs on the library's thread.
-    fn start(
+    /// Starts a client on an open backend. `timeout`: the default for [`Connect::retry`].
+    pub(crate) async fn start(
         self,
-        target: Target,
-        note: Option<Note>,
-    ) -> BoxFuture<'static, Result<Arc<Connection>, ConnectError>> {
-        Box::pin(async move {
-            let reachability = self.reachability.clone();
-            let opening =
-                reachability.as_ref().map(|tracker| tracker.begin(CallKind::Calls, false));
-            let (backend, outage) = self.open(target.location).await?;
-            drop(opening);
-            let retry = RetryLimits {
-                outage: self.retry.unwrap_or(outage),
-                restart: self.retry.unwrap_or(RESTART_RETRY_DEFAULT.max(outage)),
-            };
-            let options = ConnectionOptions {
-                session_ttl: self.session_ttl,
-                note,
-                retry,
-                reachability: self.reachability,
-            };
-            let connection = Connection::start(backend, Namespace::new(target.prefix), options);
-            let info = connection.transport.retry(GetInfo, RetryRule::Repeatable).await;
-            let info = info.map_err(Error::of_repeatable);
-            info.map_err(|error| not_found(error, &url::redacted(&self.url)))?;
-            Ok(connection)
-        })
+        runtime: Arc<dyn Runtime>,
+        thread: Option<LibraryThread>,
+        router: Arc<Router>,
+        namespace: Namespace,
+        timeout: Duration,
+    ) -> Result<Tenure, ConnectError> {
+        self.reachability.iter().for_each(|reachability| reachability.use_clock_of(&runtime));
+        let note = self.note.transpose().map_err(Error::Refused)?;
+        let options = ClientOptions {
+            session_ttl: self.session_ttl,
+            note: note.or_else(|| Note::new(config::default_note()).ok()),
+            retry: RetryLimits {
+                outage: self.retry.unwrap_or(timeout),
+                restart: self.retry.unwrap_or(RESTART_RETRY_DEFAULT.max(timeout)),
+            },
+            reachability: self.reachability,
+            #[cfg(feature = "simulation")]
+            injected_bug: self.injected_bug,
+        };
+        let client = ClientHandle::new(Client::start(runtime, router, namespace, options), thread);
+        client
+            .call(GetInfo())
+            .await
+            .map_err(|error| not_found(error, &url::redacted(&self.url)))?;
+        Ok(Tenure { client })
     }
 
-    #[cfg(feature = "log")]
-    async fn open_log(directory: Option<PathBuf>) -> Result<AnyBackend, ConnectError> {
-        use crate::backend::embedded::Embedded;
-        Ok(AnyBackend::Embedded(Embedded::log(directory).await?))
-    }
-
-    #[cfg(not(feature = "log"))]
-    async fn open_log(_directory: Option<PathBuf>) -> Result<AnyBackend, ConnectError> {
-        Err(ConnectError::NotBuiltIn("log"))
-    }
-
-    async fn open(&self, location: Location) -> Result<(AnyBackend, Duration), ConnectError> {
+    /// Opens the backend, on the library's thread. Returns it with the time limit, which a server's settings may change.
+    async fn open(
+        self,
+        runtime: Arc<dyn Runtime>,
+        location: Location,
+        #[cfg_attr(
+            not(feature = "database"),
+            allow(unused_variables, reason = "only a database needs it")
+        )]
+        timeout: Duration,
+    ) -> Result<(Arc<Router>, Duration), ConnectError> {
+        #[cfg(any(feature = "log", feature = "database"))]
+        use crate::internal::embedded::Embedded;
+        self.reachability.iter().for_each(|reachability| reachability.use_clock_of(&runtime));
+        let _opening =
+            self.reachability.as_ref().map(|tracker| tracker.begin(CallKind::Read, false));
+        #[cfg(any(feature = "log", feature = "database"))]
+        let alone = |backend| Router::new(runtime.clone(), Connection::Embedded(backend), 1, None);
         match location {
-            Location::Memory => Ok((Self::open_log(None).await?, RETRY_DEFAULT)),
-            Location::Directory(path) => Ok((Self::open_log(Some(path)).await?, RETRY_DEFAULT)),
-            Location::Servers(servers) => self.open_remote(servers),
-            Location::Database(address) => self.open_database(&address).await,
+            #[cfg(feature = "log")]
+            Location::Memory => Ok((alone(Embedded::log(None).await?), RETRY_DEFAULT)),
+            #[cfg(feature = "log")]
+            Location::Directory(path) => {
+                Ok((alone(Embedded::log(Some(path)).await?), RETRY_DEFAULT))
+            }
+            #[cfg(not(feature = "log"))]
+            Location::Memory | Location::Directory(_) => Err(ConnectError::NotBuiltIn("log")),
+            #[cfg(feature = "remote")]
+            Location::Servers(servers) => self.open_servers(runtime, servers),
+            #[cfg(not(feature = "remote"))]
+            Location::Servers(_) => Err(ConnectError::NotBuiltIn("remote")),
+            #[cfg(feature = "database")]
+            Location::Database(address) if tenure_store::find_driver(address.driver).is_some() => {
+                Ok((
+                    alone(Embedded::database(runtime.clone(), &address.url, timeout).await?),
+                    timeout,
+                ))
+            }
+            Location::Database(address) => Err(ConnectError::NotBuiltIn(address.driver)),
         }
     }
 
     #[cfg(feature = "remote")]
-    fn open_remote(&self, servers: Vec<String>) -> Result<(AnyBackend, Duration), ConnectError> {
-        use crate::backend::remote::{Credentials, Remote, route};
+    fn open_servers(
+        &self,
+        runtime: Arc<dyn Runtime>,
+        servers: Vec<String>,
+    ) -> Result<(Arc<Router>, Duration), ConnectError> {
         use crate::config::FoundSettings;
+        use crate::internal::http::{Credentials, HttpConnection, HttpSettings, route};
         let settings = Settings { url: Some(servers.join(",")), ..self.given.clone() };
         let given = FoundSettings { settings, way: self.way.clone() };
         let found = config::find_now(given.clone())?;
         route(&found.way)?;
-        let timeout = found.settings.connect_timeout.unwrap_or(RETRY_DEFAULT);
+        let (count, timeout) =
+            (servers.len(), found.settings.connect_timeout.unwrap_or(RETRY_DEFAULT));
         // One attempt must not take longer than all retries together.
         let connect_max = self.retry.map_or(timeout, |retry| timeout.min(retry));
-        let credentials = move || {
-            let found = config::find_now(given.clone()).map_err(|error| error.to_string())?;
-            Credentials::read(found)
+        let read = move || {
+            Credentials::read(config::find_now(given.clone()).map_err(|error| error.to_string())?)
         };
-        let remote = Remote::new(servers, Arc::new(credentials), connect_max);
-        Ok((AnyBackend::Remote(remote.map_err(ConnectError::Tls)?), timeout))
-    }
-
-    #[cfg(feature = "database")]
-    async fn open_database(
-        &self,
-        address: &DatabaseAddress,
-    ) -> Result<(AnyBackend, Duration), ConnectError> {
-        use crate::backend::embedded::Embedded;
-        if tenure_store::find_driver(address.driver).is_none() {
-            return Err(ConnectError::NotBuiltIn(address.driver));
-        }
-        let timeout = self.given.connect_timeout.unwrap_or(RETRY_DEFAULT);
-        let database = Embedded::database(&address.url, timeout).await?;
-        Ok((AnyBackend::Embedded(database), timeout))
-    }
-
-    #[cfg(not(feature = "database"))]
-    async fn open_database(
-        &self,
-        address: &DatabaseAddress,
-    ) -> Result<(AnyBackend, Duration), ConnectError> {
-        Err(ConnectError::NotBuiltIn(address.driver))
-    }
-
-    #[cfg(not(feature = "remote"))]
-    fn open_remote(&self, _servers: Vec<String>) -> Result<(AnyBackend, Duration), ConnectError> {
-        Err(ConnectError::NotBuiltIn("remote"))
+        let settings = HttpSettings::new(runtime.clone(), servers, connect_max, Box::new(read));
+        let settings = settings.map_err(ConnectError::Tls)?;
+        let first = HttpConnection::new(&settings, 0, 0);
+        first.check().map_err(ConnectError::Tls)?;
+        let connector =
+            move |server, number| Connection::Http(HttpConnection::new(&settings, server, number));
+        Ok((
+            Router::new(runtime, Connection::Http(first), count, Some(Box::new(connector))),
+            timeout,
+        ))
     }
 }
 
@@ -274,8 +282,4 @@ fn not_found(error: Error, url: &str) -> Error {
         },
         other => other,
     }
-}
-
-fn closed() -> ConnectError {
-    ConnectError::System("the library's thread ended".into())
 }

@@ -10,14 +10,14 @@ use tenure_api::LockView;
 use tenure_core::{BadText, LockName, Note, Token};
 use tokio::sync::mpsc;
 
-use crate::backend::call::GetLock;
 use crate::changes::{Changes, Cursor};
-use crate::client::Client;
 use crate::error::{AcquireError, Error, GrantError, Refusal};
 use crate::grant::Grant;
+use crate::internal::ClientHandle;
+use crate::internal::calls::GetLock;
+use crate::internal::thread::Running;
 use crate::request::{Request, Wanted};
 use crate::text::IntoText;
-use crate::thread::Running;
 
 /// Leaders that are buffered for the reader.
 const AHEAD_MAX: usize = 16;
@@ -25,7 +25,7 @@ const AHEAD_MAX: usize = 16;
 /// A leader election; see [`Tenure::election`](crate::Tenure::election).
 #[derive(Debug, Clone)]
 pub struct Election {
-    client: Arc<Client>,
+    client: Arc<ClientHandle>,
     name: Result<LockName, Refusal>,
 }
 
@@ -71,7 +71,7 @@ impl Deref for Leadership {
 }
 
 impl Election {
-    pub(crate) fn new(client: Arc<Client>, name: Result<LockName, BadText>) -> Self {
+    pub(crate) fn new(client: Arc<ClientHandle>, name: Result<LockName, BadText>) -> Self {
         Election { client, name: name.map_err(|why| Refusal::text("name", &why)) }
     }
 
@@ -85,7 +85,7 @@ impl Election {
 
     /// The leader now; `None`: there is none.
     pub async fn leader(&self) -> Result<Option<Leader>, Error> {
-        Ok(leader_of(&self.client.call_repeatable(GetLock(self.name.clone()?)).await?))
+        Ok(leader_of(&self.client.call(GetLock(self.name.clone()?)).await?))
     }
 
     /// The leader now, and each later one; `None` while there is none. A leader that is replaced quickly may be left
@@ -93,7 +93,7 @@ impl Election {
     pub fn leaders(&self) -> Leaders {
         let (sender, leaders) = mpsc::channel(AHEAD_MAX);
         let election = self.clone();
-        let reader = self.client.start(async move {
+        let reader = self.client.start(|_| async move {
             if let Err(error) = election.send_leaders(&sender).await {
                 // The reader may be gone.
                 let _unread = sender.send(Err(error)).await;
@@ -110,7 +110,7 @@ impl Election {
         let mut last: Option<Option<Leader>> = None;
         let mut changes = None;
         loop {
-            let view = self.client.call_repeatable(GetLock(name.clone())).await?;
+            let view = self.client.call(GetLock(name.clone())).await?;
             let leader = leader_of(&view);
             if last.as_ref() != Some(&leader) {
                 if to.send(Ok(leader.clone())).await.is_err() {

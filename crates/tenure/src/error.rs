@@ -136,7 +136,7 @@ pub struct Force {
 
 impl Force {
     /// From the fields of an answer.
-    pub(crate) fn told(by: Option<impl ToString>, why: Option<impl ToString>) -> Self {
+    pub(crate) fn from_wire(by: Option<impl ToString>, why: Option<impl ToString>) -> Self {
         Force { by: by.map(|by| by.to_string()), why: why.map(|why| why.to_string()) }
     }
 }
@@ -312,7 +312,7 @@ pub enum LossReason {
 
 impl LossReason {
     /// The reason by its name on the wire.
-    pub(crate) fn told(name: LostName, force: Force) -> Self {
+    pub(crate) fn from_wire(name: LostName, force: Force) -> Self {
         match name {
             LostName::Expired => LossReason::Expired,
             LostName::SessionEnded if force.by.is_none() => LossReason::SessionEnded,
@@ -325,7 +325,7 @@ impl LossReason {
 
 impl From<&LostEvent> for LossReason {
     fn from(lost: &LostEvent) -> Self {
-        LossReason::told(lost.reason, Force::told(lost.by.as_ref(), lost.why.as_ref()))
+        LossReason::from_wire(lost.reason, Force::from_wire(lost.by.as_ref(), lost.why.as_ref()))
     }
 }
 
@@ -445,11 +445,11 @@ mod tests {
         let loss = Loss {
             name: LockName::new("deploy").unwrap(),
             token: Token::new(17),
-            reason: LossReason::Broken(Force::told(Some("ops"), Some("host died"))),
+            reason: LossReason::Broken(Force::from_wire(Some("ops"), Some("host died"))),
         };
         let text = "lock `deploy` is no longer ours (token 17): it was ended by ops: \"host died\"";
         assert_eq!(loss.to_string(), text);
-        assert_eq!(Force::told(Some("ops"), Some("")).to_string(), "ops");
+        assert_eq!(Force::from_wire(Some("ops"), Some("")).to_string(), "ops");
         assert_eq!(Force::default().to_string(), "an operator");
     }
 

@@ -2,39 +2,65 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::future::Future;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
-use tenure_api::{Mode, ReleaseRequest, RenewRequest};
-use tenure_core::{Lease, LockName, Note, Owner as OwnerText, SessionHandle, Token};
+use tenure_api::{Mode, ReleaseRequest, RenewRequest, Seconds};
+use tenure_core::{
+    KeyName, Lease, LockName, Note, Owner as OwnerText, Reason, RequestId, SessionHandle, Token,
+};
 
-use crate::backend::call::{Release, Renew};
-use crate::backend::{Denied, Failure};
-use crate::cleanup::CleanupTask;
-use crate::client::Client;
-use crate::clock::Moment;
 use crate::error::{Error, GrantError, Loss, LossReason, Refusal, ReleaseError};
-use crate::grant_record::Recall;
-use crate::promise::Promise;
+use crate::internal::acquire::Granted;
+use crate::internal::call::Call;
+use crate::internal::calls::{Release, Renew};
+use crate::internal::lease::{
+    GrantId, HeldGrant, LeaseKind, LeaseMachine, Phase, SharedLease, Validity, keeper,
+};
+use crate::internal::{ClientHandle, Denied, Failure, random};
 use crate::text::IntoText;
 
-pub(crate) mod acquire;
-pub(crate) mod calls;
+mod calls;
 pub(crate) mod handle;
-pub(crate) mod held;
-pub(crate) mod renewal;
 pub(crate) mod upgrade;
 
-use calls::Converted;
 use handle::GrantHandle;
-use held::{HeldGrant, Lifetime, State};
 use upgrade::UpgradeError;
 
-/// Longest time that a server holds one request: below the timeouts of common load balancers.
-pub(crate) const HOLD_MAX: Duration = Duration::from_secs(25);
+/// Whether a grant is still valid.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum State {
+    /// It is valid.
+    Held {
+        /// For at least this long, even if the server cannot be reached any more.
+        for_sure: Duration,
+    },
+    /// It is valid, but a renewal is overdue.
+    Jeopardy {
+        /// For at least this long, even if the server cannot be reached any more.
+        for_sure: Duration,
+    },
+    /// It is lost and stays lost.
+    Lost(Loss),
+}
+
+/// An operator's request to release a grant soon. The grant stays valid.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Recall {
+    /// How soon to release it, counted from when this program received the request.
+    pub within: Duration,
+    /// The operator's reason.
+    pub reason: String,
+    /// The name of the operator's key, if the server sent it.
+    pub by: Option<String>,
+}
+
+impl Recall {
+    pub(crate) fn new(within: Seconds, reason: &Reason, by: Option<&KeyName>) -> Self {
+        Recall { within: within.get(), reason: reason.to_string(), by: by.map(KeyName::to_string) }
+    }
+}
 
 /// One lock that this program holds, or several that were acquired together. The library keeps it valid. It may move
 /// to any thread. Dropping it releases it in the background; [`release`](Grant::release) also returns the result.
@@ -43,216 +69,299 @@ pub(crate) const HOLD_MAX: Duration = Duration::from_secs(25);
 /// [`token`](Grant::token) that is lower than the highest it has seen.
 #[must_use = "dropping a grant releases it in the background"]
 pub struct Grant {
+    name: LockName,
+    tokens: BTreeMap<LockName, Token>,
+    owner: OwnerText,
+    request: RequestId,
     held: Arc<HeldGrant>,
-    client: Arc<Client>,
-    is_released: bool,
+    client: Arc<ClientHandle>,
+    /// Whether the server may still have it.
+    needs_release: bool,
 }
 
 impl fmt::Debug for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, token) = (&self.held.name, &self.held.token);
-        f.debug_struct("Grant").field("name", name).field("token", token).finish_non_exhaustive()
+        f.debug_struct("Grant")
+            .field("name", &self.name)
+            .field("token", &self.token())
+            .finish_non_exhaustive()
     }
 }
 
 impl Grant {
-    pub(crate) fn new(client: Arc<Client>, held: Arc<HeldGrant>) -> Self {
-        Grant { held, client, is_released: false }
+    /// Keeps the locks of an answer valid from now on. `name` is one of them.
+    pub(crate) fn keep(
+        client: Arc<ClientHandle>,
+        granted: Granted,
+        name: LockName,
+        is_reentrant: bool,
+    ) -> Result<Self, Failure> {
+        let Granted { answer, validity, session, mut pending } = granted;
+        let tokens: BTreeMap<_, _> = answer.tokens().into_iter().collect();
+        let Some(secret) = answer.lease.filter(|_| tokens.contains_key(&name)) else {
+            return Err(Failure::NotUnderstood(
+                "a grant without its lease or without the requested lock".into(),
+            ));
+        };
+        pending.settle();
+        let lease = match &session {
+            Some(session) => session.lease.clone(),
+            None => SharedLease::new(
+                client.runtime.clone(),
+                LeaseKind::Grant,
+                answer.ttl.get(),
+                validity,
+            ),
+        };
+        let entry = lease.add(named_first(&name, &tokens), validity);
+        let release_id = is_reentrant.then(|| random::request_id(&*client.runtime));
+        let held = Arc::new(HeldGrant { entry, secret, release_id, session });
+        if held.session.is_none() {
+            client.grants_with_ttl.add(&held);
+            keeper::keep_grant(&client, &held);
+        }
+        let (owner, request) = (answer.owner, answer.request_id);
+        Ok(Grant { name, tokens, owner, request, held, client, needs_release: true })
     }
 
     /// The lock; of several the one named first.
     pub fn name(&self) -> &LockName {
-        &self.held.name
+        &self.name
     }
 
     /// The fencing token for the guarded resource. It is higher than those of all earlier grants of the lock.
     pub fn token(&self) -> Token {
-        self.held.token
+        self.tokens[&self.name]
     }
 
     /// The tokens of all its locks.
     pub fn tokens(&self) -> &BTreeMap<LockName, Token> {
-        &self.held.tokens
+        &self.tokens
     }
 
     /// The secret that proves ownership. A program that has it can release the lock.
     pub fn lease(&self) -> Lease {
-        self.held.lease
+        self.held.secret
     }
 
     /// The owner that the lock was acquired for; see [`Request::owner`](crate::Request::owner).
     pub fn owner(&self) -> &OwnerText {
-        &self.held.owner
+        &self.owner
     }
 
     /// The handle of its session; `None` if it has its own [ttl](crate::Request::ttl). The handle is a secret: a
     /// program that has it can act for the session.
     pub fn session(&self) -> Option<SessionHandle> {
-        match &self.held.lifetime {
-            Lifetime::Session(session) => Some(session.handle),
-            Lifetime::Own { .. } => None,
-        }
+        self.held.session.as_ref().map(|session| session.handle)
     }
 
     /// Whether it is valid now, and for how long at least. The library counts the time from when it sent the last
     /// request, with a clock that also runs while the machine sleeps. The grant ends slightly earlier here than at the
     /// server.
     pub fn state(&self) -> State {
-        self.held.state(Moment::now())
+        state_of(&self.held).expect("a grant is not released while its user has it")
     }
 
     /// Resolves when the grant is lost: as soon as the server reports it, and at the latest when the grant was not
     /// renewed in time. Never resolves if the grant is released before.
     pub fn lost(&self) -> impl Future<Output = Loss> + Send + 'static {
-        self.held.lost()
+        let held = self.held.clone();
+        async move { held.loss(held.entry.lost().await) }
     }
 
-    /// Resolves when an operator requests that the grant is released soon. The grant stays valid; release it when you
-    /// can.
+    /// Resolves when an operator requests that the grant is released soon, with the latest request. The grant stays
+    /// valid; release it when you can.
     pub fn recalled(&self) -> impl Future<Output = Recall> + Send + 'static {
-        self.held.recalled()
+        self.next_recall(None)
     }
 
-    /// Resolves after the next renewal or when the grant is lost, with the state after that.
+    /// Resolves when there is another request than `known`: a more urgent one, or one with another reason.
+    pub fn recalled_again(&self, known: &Recall) -> impl Future<Output = Recall> + Send + use<> {
+        self.next_recall(Some(known.clone()))
+    }
+
+    fn next_recall(&self, known: Option<Recall>) -> impl Future<Output = Recall> + Send + use<> {
+        let held = self.held.clone();
+        async move {
+            let is_new = |recall: &&Recall| Some(*recall) != known.as_ref();
+            held.entry
+                .wait_for(|lease, _| lease.latest_recall(held.entry.id).filter(is_new).cloned())
+                .await
+        }
+    }
+
+    /// Resolves after the next renewal or when the grant is lost, with the state after that. Never resolves if the grant
+    /// is released before.
     pub fn renewed(&self) -> impl Future<Output = State> + Send + 'static {
         let held = self.held.clone();
         async move {
-            held.renewed().await;
-            held.state(Moment::now())
+            tokio::select! {
+                biased;
+                _ = held.entry.lost() => {}
+                () = held.entry.lease.extended_beyond(held.entry.lease.validity()) => {}
+            }
+            match state_of(&held) {
+                Some(state) => state,
+                None => std::future::pending().await,
+            }
         }
     }
 
     /// Runs `work` while the grant is valid. If the grant is lost, `work` is dropped before another client can get
     /// the lock. This works only at an `await`: code that blocks its thread cannot be stopped.
     pub async fn protect<F: Future>(&self, work: F) -> Result<F::Output, Loss> {
-        let mut work = pin!(work);
-        let mut lost = pin!(self.lost());
-        std::future::poll_fn(|context| {
-            // Checked each time: after a pause of the program, `lost` may not have been notified yet.
-            if let Some(loss) = self.held.loss(Moment::now()) {
-                return Poll::Ready(Err(loss));
-            }
-            if let Poll::Ready(loss) = lost.as_mut().poll(context) {
-                return Poll::Ready(Err(loss));
-            }
-            work.as_mut().poll(context).map(Ok)
-        })
-        .await
+        self.held.entry.protect(work).await.map_err(|reason| self.held.loss(reason))
     }
 
     /// Replaces the note that others see, 1,024 bytes at most.
     pub async fn set_note(&self, note: impl IntoText<Note>) -> Result<(), GrantError> {
         let note = note.into_text().map_err(|why| Error::from(Refusal::text("note", &why)))?;
-        let lease = Some(self.held.lease);
+        let lease = Some(self.held.secret);
         let body = RenewRequest { lease, note: Some(note), ..RenewRequest::default() };
         self.call(Renew(body)).await?;
         Ok(())
     }
 
     /// Sends a call about this grant until it is answered or the grant is lost.
-    async fn call<C: crate::backend::call::Call>(&self, call: C) -> Result<C::Answer, GrantError> {
-        let (transport, held) = (self.client.transport().clone(), self.held.clone());
-        let answer = async move { calls::call_while_held(&transport, &held, call).await };
-        self.client.run(answer).await?
+    async fn call<C: Call>(&self, call: C) -> Result<C::Answer, GrantError> {
+        let held = self.held.clone();
+        let answer = self
+            .client
+            .start(|client| async move { calls::while_held(&client, &held, &call).await });
+        answer.await?.map_err(|failure| self.error(failure))
+    }
+
+    /// The error for the caller. If the failure means that the grant is lost, this records the loss.
+    fn error(&self, failure: Failure) -> GrantError {
+        match failure.loss_reason() {
+            Some(reason) => GrantError::Lost(self.held.lose(reason)),
+            None => GrantError::Other(failure.into()),
+        }
+    }
+
+    fn update(&self, input: impl FnOnce(&mut LeaseMachine, GrantId)) {
+        self.held.entry.lease.update(|lease, _| input(lease, self.held.entry.id));
     }
 
     /// Makes an exclusive grant shared, at once and with the same token. If this fails, the grant is released.
     pub async fn downgrade(self) -> Result<Grant, GrantError> {
         match self.convert(Mode::Shared, Duration::ZERO).await? {
-            Converted::Granted { .. } => Ok(self),
-            Converted::Denied(denied) => Err(GrantError::Other(Failure::denied(denied).into())),
-            Converted::Failed(error) => Err(error),
+            Ok(_) => Ok(self),
+            Err(failure) => Err(self.error(failure)),
         }
     }
 
     /// Makes a shared grant exclusive, with a new token. Waits up to `wait` for the other shared holders, ahead of
     /// the queue. Dropping the future releases the grant.
-    pub async fn upgrade(self, wait: Duration) -> Result<Grant, UpgradeError> {
-        match self.convert(Mode::Exclusive, wait).await.map_err(UpgradeError::Other)? {
-            Converted::Granted { tokens, promise } => Ok(self.with_tokens(tokens, promise)),
-            Converted::Denied(Denied::Held(held) | Denied::TimedOut(held)) => {
-                Err(UpgradeError::TimedOut { grant: self, held: Box::new(held) })
+    pub async fn upgrade(mut self, wait: Duration) -> Result<Grant, UpgradeError> {
+        #[cfg(feature = "simulation")]
+        crate::simulation::before_upgrade(&self.client, &self.held);
+        let failure =
+            match self.convert(Mode::Exclusive, wait).await.map_err(UpgradeError::Other)? {
+                Ok((answer, validity)) => {
+                    self.tokens.extend(answer.tokens());
+                    let (entry, tokens) = (&self.held.entry, named_first(&self.name, &self.tokens));
+                    entry.lease.update(|lease, now| lease.upgrade(entry.id, tokens, validity, now));
+                    return Ok(self);
+                }
+                Err(failure) => failure,
+            };
+        Err(match (failure.denial().cloned(), self.error(failure)) {
+            (Some(Denied::Held(held) | Denied::TimedOut(held)), _) => {
+                UpgradeError::TimedOut { grant: self, held: Box::new(held) }
             }
-            Converted::Denied(Denied::Deadlock(cycle)) => {
-                Err(UpgradeError::Deadlock { grant: self, cycle })
-            }
-            Converted::Denied(other) => Err(UpgradeError::Other(Failure::denied(other).into())),
-            Converted::Failed(GrantError::Lost(loss)) => Err(UpgradeError::Lost(loss)),
-            Converted::Failed(GrantError::Other(error)) => Err(UpgradeError::Other(error)),
-        }
+            (Some(Denied::Deadlock(cycle)), _) => UpgradeError::Deadlock { grant: self, cycle },
+            (_, GrantError::Lost(loss)) => UpgradeError::Lost(loss),
+            (_, GrantError::Other(error)) => UpgradeError::Other(error),
+        })
     }
 
-    async fn convert(&self, mode: Mode, wait: Duration) -> Result<Converted, Error> {
-        let (transport, held) = (self.client.transport().clone(), self.held.clone());
-        self.client.run(calls::convert(transport, held, mode, wait)).await
-    }
-
-    /// The same grant with the new tokens of an upgrade.
-    fn with_tokens(mut self, tokens: Vec<(LockName, Token)>, promise: Promise) -> Grant {
-        let old = &self.held;
-        old.begin_release();
-        let details = old.upgraded(tokens);
-        let held = match &old.lifetime {
-            Lifetime::Session(session) => HeldGrant::in_session(details, session, promise),
-            Lifetime::Own { ttl, promise: renewed } => {
-                // It was renewed while the upgrade waited.
-                let promise = promise.or(*renewed.borrow());
-                let connection = &self.client.connection;
-                self.client.enter(|| renewal::hold_with_ttl(connection, details, *ttl, promise))
-            }
-        };
-        self.is_released = true;
-        Grant::new(self.client.clone(), held)
+    async fn convert(
+        &self,
+        mode: Mode,
+        wait: Duration,
+    ) -> Result<Result<(tenure_api::Grant, Validity), Failure>, Error> {
+        self.client
+            .start(|client| {
+                calls::convert(client, self.held.clone(), self.name.clone(), mode, wait)
+            })
+            .await
     }
 
     /// Leaves the grant to another process, which continues it with [`Tenure::resume`](crate::Tenure::resume). From
     /// now on it is not renewed: it lasts for `good_for` (100 ms to 366 days), whatever happens to this program. A
     /// grant that belonged to a session leaves it and gets a new token. Dropping the future releases the grant.
     pub async fn into_handle(mut self, good_for: Duration) -> Result<GrantHandle, GrantError> {
-        self.held.begin_release();
-        let (transport, held) = (self.client.transport().clone(), self.held.clone());
-        let cleanup = self.client.connection.cleanup.clone();
-        let detached = calls::detach(transport, cleanup, held, good_for);
-        let (handle, mut pending) = self.client.run(detached).await??;
-        pending.settle();
-        self.is_released = true;
-        Ok(handle)
+        self.update(LeaseMachine::begin_release);
+        let (mut tokens, mut lease) = (self.tokens.clone(), self.held.secret);
+        if self.held.session.is_some() {
+            let locks = named_first(&self.name, &tokens);
+            let left = self
+                .client
+                .start(|client| calls::leave_session(client, self.held.clone(), locks, good_for));
+            let (answer, mut pending) = left.await?.map_err(|failure| self.error(failure))?;
+            let no_lease = || Error::NotUnderstood { why: "a grant without a lease".into() };
+            (lease, tokens) =
+                (answer.lease.ok_or_else(no_lease)?, answer.tokens().into_iter().collect());
+            pending.settle();
+        } else {
+            let ttl = Some(Seconds(good_for));
+            self.call(Renew(RenewRequest { lease: Some(lease), ttl, ..RenewRequest::default() }))
+                .await?;
+        }
+        self.needs_release = false;
+        Ok(GrantHandle::new(self.name.clone(), tokens, lease))
     }
 
     /// Releases the grant and waits for the answer, at most for as long as the grant could have lasted.
     /// [`ReleaseError::Lost`]: it was lost before. Dropping the future releases the grant in the background.
     pub async fn release(mut self) -> Result<(), ReleaseError> {
-        if let Some(loss) = self.held.loss(Moment::now()) {
-            return Err(ReleaseError::Lost(loss));
+        self.update(LeaseMachine::begin_release);
+        if let Phase::Lost(reason) = self.held.entry.phase() {
+            return Err(ReleaseError::Lost(self.held.loss(reason)));
         }
-        self.held.begin_release();
-        let (lease, request_id) = (Some(self.held.lease), self.held.release.clone());
+        let (lease, request_id) = (Some(self.held.secret), self.held.release_id.clone());
         let body = ReleaseRequest { lease, request_id, ..ReleaseRequest::default() };
-        match self.call(Release(body)).await {
-            Ok(_) => {
-                self.is_released = true;
-                Ok(())
-            }
-            Err(GrantError::Lost(loss)) if loss.reason == LossReason::Unreachable => {
-                Err(ReleaseError::Unknown(self.held.request.clone()))
-            }
-            Err(GrantError::Lost(loss)) => {
-                self.is_released = true;
+        let result = match self.call(Release(body)).await {
+            Ok(_) => Ok(()),
+            Err(GrantError::Lost(loss)) if loss.reason != LossReason::Unreachable => {
                 Err(ReleaseError::Lost(loss))
             }
             Err(GrantError::Other(Error::SessionEnded(end))) => {
                 Err(ReleaseError::Lost(self.held.lose((&end).into())))
             }
-            Err(GrantError::Other(_)) => Err(ReleaseError::Unknown(self.held.request.clone())),
-        }
+            Err(_) => return Err(ReleaseError::Unknown(self.request.clone())),
+        };
+        self.needs_release = false;
+        result
     }
 }
 
 impl Drop for Grant {
     fn drop(&mut self) {
-        if !self.is_released {
-            let task = CleanupTask::Release(self.held.pending_release());
-            self.client.connection.cleanup.add(task);
+        self.update(LeaseMachine::finish);
+        if self.needs_release {
+            self.client.release_later(&self.held);
         }
     }
+}
+
+/// `None`: it is released.
+fn state_of(grant: &HeldGrant) -> Option<State> {
+    let entry = &grant.entry;
+    let (phase, validity, now) =
+        entry.lease.read(|lease, now| (lease.phase(entry.id, now), lease.validity(), now));
+    match phase {
+        Phase::Released => None,
+        Phase::Lost(reason) => Some(State::Lost(grant.loss(reason))),
+        _ if now >= validity.overdue_at => Some(State::Jeopardy { for_sure: validity.left(now) }),
+        _ => Some(State::Held { for_sure: validity.left(now) }),
+    }
+}
+
+/// The locks and tokens, with the lock that the grant is named after first.
+fn named_first(name: &LockName, tokens: &BTreeMap<LockName, Token>) -> Vec<(LockName, Token)> {
+    let mut locks: Vec<_> = tokens.iter().map(|(name, token)| (name.clone(), *token)).collect();
+    locks.sort_by_key(|(lock, _)| lock != name);
+    locks
 }

@@ -40,46 +40,37 @@
 //!
 //! All types are `Send` and `Sync`, and work with any async executor. Each future may be dropped at any `await`:
 //! nothing that it has requested stays behind.
+//!
+//! For contributors: `src/internal.rs` explains how the parts work together.
 
 #[cfg(feature = "blocking")]
 pub mod blocking;
 pub mod config;
 pub mod raw;
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub mod simulation;
 #[cfg(feature = "testing")]
 pub mod testing;
 
 mod admin;
-mod backend;
 mod backup;
 mod changes;
-mod cleanup;
-mod client;
-mod clock;
 mod connect;
-mod connection;
-mod dice;
 mod election;
 mod error;
-#[cfg(feature = "testing")]
-mod faults;
 mod grant;
-mod grant_record;
+mod internal;
 mod once;
 mod owner;
-mod promise;
 mod reachability;
 mod request;
 mod resources;
-mod retry;
 mod session;
 mod table;
 mod tenure;
 mod text;
-mod thread;
 mod topics;
-mod transport;
-mod url;
-mod weak_list;
 
 pub use admin::{Admin, Whose};
 pub use backup::Backup;
@@ -92,11 +83,10 @@ pub use error::{
     AcquireError, ConnectError, Cycle, Error, Force, GrantError, Held, Loss, LossReason, Refusal,
     ReleaseError, RunError, SessionEnd,
 };
-pub use grant::Grant;
 pub use grant::handle::GrantHandle;
-pub use grant::held::State;
 pub use grant::upgrade::UpgradeError;
-pub use grant_record::Recall;
+pub use grant::{Grant, Recall, State};
+pub use internal::url::BadUrl;
 pub use once::{Once, Turn};
 pub use owner::Owner;
 pub use reachability::{Outage, Reachability};
@@ -110,7 +100,6 @@ pub use table::{Entry, Expected, Row, Rows, Sync, Table, TableCopy, Tables, Writ
 pub use tenure::Tenure;
 pub use text::IntoText;
 pub use topics::{Dispatch, Message, PublishError, Subscription, TopicEvent, Topics};
-pub use url::BadUrl;
 
 /// The JSON types of the HTTP API, which views, lists and operators' actions return.
 pub use tenure_api as api;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tenure_core::{BadText, LockName, Note};
 
-use crate::client::Client;
 use crate::error::{AcquireError, Error, Held, Refusal, RunError};
 use crate::grant::Grant;
+use crate::internal::ClientHandle;
 use crate::request::{Attempt, Request, Wanted};
 use crate::text::IntoText;
 
@@ -16,7 +16,7 @@ use crate::text::IntoText;
 #[must_use = "nothing runs before `run`"]
 #[derive(Debug, Clone)]
 pub struct Once<'a> {
-    client: &'a Arc<Client>,
+    client: &'a Arc<ClientHandle>,
     name: Result<LockName, Refusal>,
     every: Duration,
     note: Option<Result<Note, Refusal>>,
@@ -33,7 +33,7 @@ pub enum Turn<T> {
 
 impl<'a> Once<'a> {
     pub(crate) fn new(
-        client: &'a Arc<Client>,
+        client: &'a Arc<ClientHandle>,
         name: Result<LockName, BadText>,
         every: Duration,
     ) -> Self {

@@ -2,11 +2,8 @@
 
 use tenure_core::{Owner as Text, limits};
 
-use crate::dice;
 use crate::error::Refusal;
-
-/// Bytes of an owner besides the label: a dash and twelve letters.
-const UNIQUE_BYTES: usize = 13;
+use crate::internal::random::{UNIQUE_BYTES, UniqueNames};
 
 /// An owner of locks, such as a task that acquires several one after the other; see
 /// [`Tenure::owner`](crate::Tenure::owner). Each is unique, even if the labels are the same.
@@ -16,14 +13,14 @@ pub struct Owner {
 }
 
 impl Owner {
-    pub(crate) fn new(label: &str) -> Self {
+    pub(crate) fn new(names: &UniqueNames, label: &str) -> Self {
         let longest = limits::OWNER_BYTES_MAX - UNIQUE_BYTES;
         let text = match Text::new(label) {
             Err(why) => Err(Refusal::text("owner", &why)),
             Ok(_) if label.len() > longest => {
                 Err(Refusal::field("owner", format!("has more than {longest} bytes")))
             }
-            Ok(_) => Ok(dice::owner(label)),
+            Ok(_) => Ok(names.owner(label)),
         };
         Owner { text }
     }
@@ -39,14 +36,19 @@ mod tests {
 
     #[test]
     fn owners_with_the_same_label_are_different() {
-        assert_ne!(Owner::new("worker").text().unwrap(), Owner::new("worker").text().unwrap());
+        let names = UniqueNames::new(0);
+        assert_ne!(
+            Owner::new(&names, "worker").text().unwrap(),
+            Owner::new(&names, "worker").text().unwrap()
+        );
     }
 
     #[test]
     fn an_invalid_label_is_rejected() {
+        let names = UniqueNames::new(0);
         for label in ["", "a\nb", &"x".repeat(116)] {
-            assert!(Owner::new(label).text().is_err(), "{label:?}");
+            assert!(Owner::new(&names, label).text().is_err(), "{label:?}");
         }
-        assert!(Owner::new(&"x".repeat(115)).text().is_ok());
+        assert!(Owner::new(&names, &"x".repeat(115)).text().is_ok());
     }
 }

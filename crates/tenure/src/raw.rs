@@ -11,11 +11,12 @@ use tenure_api::{
 };
 use tenure_core::{Lease, LockName, Note, RequestId, Token};
 
-use crate::backend::call::{Call, Check, Release, Renew};
-use crate::backend::{Denied, Failure};
-use crate::client::Client;
-use crate::error::{AcquireError, Error, GrantError, Loss, LossReason};
-use crate::grant::acquire::{self, AcquireFailure};
+use crate::error::{AcquireError, Error, GrantError, Loss};
+use crate::internal::ClientHandle;
+use crate::internal::acquire::{self, Lifetime};
+use crate::internal::call::Call;
+use crate::internal::calls::{Check, Release, Renew};
+use crate::internal::{Denied, Failure};
 use crate::text::{IntoText, lock_name};
 
 /// Leases without automatic renewal, for programs that store them outside of memory, such as a shell script between
@@ -23,12 +24,12 @@ use crate::text::{IntoText, lock_name};
 /// for its `ttl` from when it was granted or last renewed.
 #[derive(Debug, Clone)]
 pub struct Raw<'a> {
-    client: &'a Arc<Client>,
+    client: &'a Arc<ClientHandle>,
     of: Option<LockName>,
 }
 
 impl<'a> Raw<'a> {
-    pub(crate) fn new(client: &'a Arc<Client>) -> Self {
+    pub(crate) fn new(client: &'a Arc<ClientHandle>) -> Self {
         Raw { client, of: None }
     }
 
@@ -45,8 +46,12 @@ impl<'a> Raw<'a> {
         request: AcquireRequest,
         wait: Option<Duration>,
     ) -> Result<Grant, AcquireError> {
-        let connection = self.client.connection.clone();
-        Ok(self.client.run(acquire::acquire_lease(connection, request, wait)).await??)
+        let lifetime = Lifetime::Raw(request.ttl.map(Seconds::get));
+        Ok(self
+            .client
+            .start(|client| acquire::acquire(client, request, lifetime, wait))
+            .await??
+            .into_answer())
     }
 
     /// Extends a grant to `ttl` from now; `None`: by its present ttl. Never shortens it. Replaces the note, if there
@@ -89,13 +94,14 @@ impl<'a> Raw<'a> {
         ttl: Option<Duration>,
     ) -> Result<Grant, GrantError> {
         let name = lock_name(name).map_err(Error::from)?;
-        let connection = self.client.connection.clone();
-        let handed_over = acquire::hand_over_lease(connection, name.clone(), lease, ttl);
-        match self.client.run(handed_over).await? {
-            Ok(grant) => Ok(grant),
-            Err(AcquireFailure::Denied(Denied::Lost(reason))) => Err(lost(Some(name), reason)),
-            Err(other) => Err(GrantError::Other(other.into())),
-        }
+        let taken_over =
+            |client| acquire::take_over(client, vec![name.clone()], lease, Lifetime::Raw(ttl));
+        Ok(self
+            .client
+            .start(taken_over)
+            .await?
+            .map_err(|failure| error(Some(name), failure))?
+            .into_answer())
     }
 
     /// Whether a token belongs to a grant that is valid now. For guarded resources.
@@ -105,31 +111,26 @@ impl<'a> Raw<'a> {
         token: Token,
     ) -> Result<CheckAnswer, Error> {
         let name = lock_name(name)?;
-        self.client.call_repeatable(Check { name, body: CheckRequest { token } }).await
+        self.client.call(Check { name, body: CheckRequest { token } }).await
     }
 
     async fn call<C: Call>(&self, call: C) -> Result<C::Answer, GrantError> {
-        let transport = self.client.transport().clone();
-        let timeout = transport.options.retry.outage;
-        let answer = async move { transport.retry_until(call, tokio::time::sleep(timeout)).await };
-        match self.client.run(answer).await? {
-            Some(Ok(answer)) => Ok(answer),
-            Some(Err(Failure::Denied(denied))) => match *denied {
-                Denied::Lost(reason) => Err(lost(None, reason)),
-                other => Err(GrantError::Other(Failure::denied(other).into())),
-            },
-            Some(Err(failure)) => Err(GrantError::Other(failure.into())),
-            // These calls may be repeated, so the caller needs no request id.
-            None => Err(GrantError::Other(Error::Unknown {
-                request_id: None,
-                why: format!("no answer within {} s", timeout.as_secs()),
-            })),
-        }
+        let timeout = self.client.options.retry.outage;
+        let answer = self.client.start(|client| async move {
+            client.retry_until(&call, client.runtime.sleep(timeout)).await
+        });
+        // These calls may be repeated, so the caller needs no request id.
+        let unanswered =
+            || Err(Failure::Unknown(format!("no answer within {} s", timeout.as_secs())));
+        answer.await?.unwrap_or_else(unanswered).map_err(|failure| error(None, failure))
     }
 }
 
-/// If the name and token are not known they are a dash and zero, which the text of the loss leaves out.
-fn lost(name: Option<LockName>, reason: LossReason) -> GrantError {
+/// If the name and token of a loss are not known they are a dash and zero, which its text leaves out.
+fn error(name: Option<LockName>, failure: Failure) -> GrantError {
+    let Some(Denied::Lost(reason)) = failure.denial().cloned() else {
+        return GrantError::Other(failure.into());
+    };
     let name = name.unwrap_or_else(|| LockName::new("-").expect("a dash is a name"));
     GrantError::Lost(Loss { name, token: Token::new(0), reason })
 }

@@ -1,13 +1,14 @@
 //! Records whether the server answers.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tenure_runtime::{Moment, Runtime};
 
-use crate::backend::Failure;
-use crate::clock::Moment;
+use crate::internal::Failure;
+use crate::internal::call::CallKind;
 
 /// A call that the server may hold, and that is open for this long, shows that the server is there.
 const HELD_BACK: Duration = Duration::from_millis(300);
@@ -15,7 +16,15 @@ const HELD_BACK: Duration = Duration::from_millis(300);
 /// Shows whether the server answers, for programs that show people why they wait. Pass it to
 /// [`Connect::reachability`](crate::Connect::reachability) and read it at any time. Clones share the record.
 #[derive(Clone, Debug, Default)]
-pub struct Reachability(Arc<Mutex<[OutageTracker; 2]>>);
+pub struct Reachability(Arc<Trackers>);
+
+#[derive(Debug, Default)]
+struct Trackers {
+    /// That of the first client that records here. All runtimes of a process have the same clock.
+    runtime: OnceLock<Arc<dyn Runtime>>,
+    requests: Mutex<OutageTracker>,
+    renewals: Mutex<OutageTracker>,
+}
 
 /// A server that does not answer, or cannot serve, while the library repeats its requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,13 +34,6 @@ pub struct Outage {
     pub lasts: Duration,
     /// Why the last attempt failed.
     pub why: String,
-}
-
-/// The calls whose outages are recorded separately.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum CallKind {
-    Calls = 0,
-    Renewals = 1,
 }
 
 #[derive(Debug, Default)]
@@ -53,36 +55,45 @@ pub(crate) struct TrackedCall<'a> {
 impl Reachability {
     /// The outage that this program's requests have now; `None`: they are answered.
     pub fn of_requests(&self) -> Option<Outage> {
-        self.outage(CallKind::Calls)
+        self.0.requests.lock().outage(self.now())
     }
 
     /// The outage that prevents renewals of locks and sessions now; `None`: they are answered.
     pub fn of_renewals(&self) -> Option<Outage> {
-        self.outage(CallKind::Renewals)
+        self.0.renewals.lock().outage(self.now())
     }
 
-    fn outage(&self, kind: CallKind) -> Option<Outage> {
-        self.0.lock()[kind as usize].outage(Moment::now())
+    /// Has to be called before anything is recorded.
+    pub(crate) fn use_clock_of(&self, runtime: &Arc<dyn Runtime>) {
+        self.0.runtime.get_or_init(|| runtime.clone());
+    }
+
+    fn now(&self) -> Moment {
+        self.0.runtime.get().map_or_else(Moment::default, |runtime| runtime.now())
+    }
+
+    fn tracker(&self, kind: CallKind) -> &Mutex<OutageTracker> {
+        if kind == CallKind::Renewal { &self.0.renewals } else { &self.0.requests }
     }
 
     pub(crate) fn begin(&self, kind: CallKind, may_be_held: bool) -> TrackedCall<'_> {
-        let tries = &mut self.0.lock()[kind as usize];
+        let tries = &mut self.tracker(kind).lock();
         let number = tries.next;
         tries.next += 1;
-        tries.under_way.insert(number, (Moment::now(), may_be_held));
+        tries.under_way.insert(number, (self.now(), may_be_held));
         TrackedCall { reachability: self, kind, number }
     }
 
-    /// Records the result of a call that was not tracked while it was open.
-    pub(crate) fn note(&self, kind: CallKind, failure: Option<&Failure>) {
-        self.0.lock()[kind as usize].note(Moment::now(), failure);
+    /// Records the result of a stream.
+    pub(crate) fn note(&self, failure: Option<&Failure>) {
+        self.0.requests.lock().note(self.now(), failure);
     }
 }
 
 impl TrackedCall<'_> {
     pub(crate) fn end(self, failure: Option<&Failure>) {
-        let tries = &mut self.reachability.0.lock()[self.kind as usize];
-        let now = Moment::now();
+        let tries = &mut self.reachability.tracker(self.kind).lock();
+        let now = self.reachability.now();
         let (began, may_be_held) =
             tries.under_way.get(&self.number).copied().unwrap_or((now, false));
         let was_held = may_be_held && now.since(began) >= HELD_BACK;
@@ -98,7 +109,7 @@ impl TrackedCall<'_> {
 /// A call whose caller no longer waits is not open any more.
 impl Drop for TrackedCall<'_> {
     fn drop(&mut self) {
-        self.reachability.0.lock()[self.kind as usize].under_way.remove(&self.number);
+        self.reachability.tracker(self.kind).lock().under_way.remove(&self.number);
     }
 }
 

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_api::{Mode, Wanted as WireWanted};
+use tenure_api::{AcquireRequest, Mode, Seconds, Wanted as WireWanted};
 use tenure_core::{Lease, LockName, Note, Permits, Weight};
 
-use crate::client::Client;
 use crate::error::{AcquireError, Error, Held, Refusal, ReleaseError, RunError};
 use crate::grant::Grant;
-use crate::grant::acquire::{self, AcquireFailure, RequestParams};
+use crate::internal::ClientHandle;
+use crate::internal::acquire::{Lifetime, acquire};
+use crate::internal::thread::Running;
+use crate::internal::{Denied, Failure};
 use crate::owner::Owner;
 use crate::session::Session;
 use crate::text::IntoText;
@@ -86,8 +88,17 @@ impl From<LockName> for Wanted {
 #[must_use = "nothing is sent before `acquire`, `try_acquire` or `run`"]
 #[derive(Debug, Clone)]
 pub struct Request<'a> {
-    client: &'a Arc<Client>,
+    client: &'a Arc<ClientHandle>,
     params: Result<RequestParams, Refusal>,
+}
+
+#[derive(Debug, Clone)]
+struct RequestParams {
+    /// It lacks what [`acquire`] adds, and has even a single lock in `locks`.
+    body: AcquireRequest,
+    session: Option<Session>,
+    /// `None`: without limit.
+    wait: Option<Duration>,
 }
 
 /// The result of [`Request::try_acquire`]. That a lock is held by others is a normal result, not an error.
@@ -111,24 +122,17 @@ impl Attempt {
 }
 
 impl<'a> Request<'a> {
-    pub(crate) fn new(client: &'a Arc<Client>, wanted: impl IntoIterator<Item = Wanted>) -> Self {
+    pub(crate) fn new(
+        client: &'a Arc<ClientHandle>,
+        wanted: impl IntoIterator<Item = Wanted>,
+    ) -> Self {
         let locks: Result<Vec<_>, _> = wanted.into_iter().map(|wanted| wanted.wire).collect();
         let params = locks.and_then(|locks| {
             if locks.is_empty() {
                 return Err(Refusal::field("locks", "must name 1 to 256 locks"));
             }
-            Ok(RequestParams {
-                locks,
-                session: None,
-                ttl: None,
-                wait: None,
-                owner: None,
-                under: None,
-                reentrant: false,
-                lock_delay: None,
-                at_least: None,
-                note: None,
-            })
+            let body = AcquireRequest { locks: Some(locks), ..AcquireRequest::default() };
+            Ok(RequestParams { body, session: None, wait: None })
         });
         Request { client, params }
     }
@@ -138,43 +142,42 @@ impl<'a> Request<'a> {
         self
     }
 
+    fn set(self, change: impl FnOnce(&mut RequestParams)) -> Self {
+        self.with(|params| {
+            change(params);
+            Ok(())
+        })
+    }
+
     /// Shares the lock with other shared holders. The default is exclusive.
     pub fn shared(self) -> Self {
-        self.with(|params| {
-            params.locks.iter_mut().for_each(|lock| lock.mode = Some(Mode::Shared));
-            Ok(())
+        self.set(|params| {
+            params.body.locks.iter_mut().flatten().for_each(|lock| lock.mode = Some(Mode::Shared))
         })
     }
 
     /// Takes this many permits of a semaphore instead of one.
     pub fn weight(self, weight: Weight) -> Self {
-        self.with(|params| {
-            params.locks.iter_mut().for_each(|lock| lock.weight = Some(weight.get()));
-            Ok(())
+        self.set(|params| {
+            params.body.locks.iter_mut().flatten().for_each(|lock| lock.weight = Some(weight.get()))
         })
     }
 
     /// Gives the grant a time of its own, 100 ms to 366 days, instead of the lifetime of the session. The library
     /// renews it as long as the [`Grant`] exists; without renewals it expires after `ttl`.
     pub fn ttl(self, ttl: Duration) -> Self {
-        self.with(|params| {
-            params.ttl = Some(ttl);
-            Ok(())
-        })
+        self.set(|params| params.body.ttl = Some(Seconds(ttl)))
     }
 
     /// How long [`acquire`](Request::acquire) waits at most. The default is to wait without limit.
     pub fn wait(self, at_most: Duration) -> Self {
-        self.with(|params| {
-            params.wait = Some(at_most);
-            Ok(())
-        })
+        self.set(|params| params.wait = Some(at_most))
     }
 
     /// The owner that acquires the locks; see [`Tenure::owner`](crate::Tenure::owner).
     pub fn owner(self, owner: &Owner) -> Self {
         self.with(|params| {
-            params.owner = Some(owner.text()?);
+            params.body.owner = Some(owner.text()?);
             Ok(())
         })
     }
@@ -182,73 +185,54 @@ impl<'a> Request<'a> {
     /// The lease of locks whose holder waits for this program, such as the command that started it. A request that
     /// would wait for these locks is refused as a deadlock.
     pub fn under(self, lease: Lease) -> Self {
-        self.with(|params| {
-            params.under = Some(lease);
-            Ok(())
-        })
+        self.set(|params| params.body.under = Some(lease))
     }
 
     /// Puts the grant into this session instead of the connection's own. Cannot be combined with [`ttl`](Request::ttl).
     pub fn in_session(self, session: &Session) -> Self {
         let session = session.clone();
-        self.with(|params| {
-            params.session = Some(session);
-            Ok(())
-        })
+        self.set(|params| params.session = Some(session))
     }
 
     /// Lets an owner acquire a lock again that it holds already. The lock is free after as many releases. Needs
     /// [`owner`](Request::owner).
     pub fn reentrant(self) -> Self {
-        self.with(|params| {
-            params.reentrant = true;
-            Ok(())
-        })
+        self.set(|params| params.body.reentrant = Some(true))
     }
 
     /// Keeps the lock closed for this time, 60 s at most, if the grant or its session *expires*. Use it if the guarded
     /// resource cannot check tokens: requests that the dead holder left under way have time to finish.
     pub fn lock_delay(self, delay: Duration) -> Self {
-        self.with(|params| {
-            params.lock_delay = Some(delay);
-            Ok(())
-        })
+        self.set(|params| params.body.lock_delay = Some(Seconds(delay)))
     }
 
     /// Keeps the lock closed until this time after it was granted, even if it is released earlier.
     pub fn at_least(self, span: Duration) -> Self {
-        self.with(|params| {
-            params.at_least = Some(span);
-            Ok(())
-        })
+        self.set(|params| params.body.at_least = Some(Seconds(span)))
     }
 
     /// A text for people who see or wait for the lock, 1,024 bytes at most. The default is the connection's note.
     pub fn note(self, text: impl IntoText<Note>) -> Self {
         self.with(|params| {
-            params.note = Some(text.into_text().map_err(|why| Refusal::text("note", &why))?);
+            params.body.note = Some(text.into_text().map_err(|why| Refusal::text("note", &why))?);
             Ok(())
         })
     }
 
     /// Acquires the locks if they are free, without waiting.
     pub async fn try_acquire(self) -> Result<Attempt, Error> {
-        let mut params = self.checked()?;
-        params.wait = Some(Duration::ZERO);
-        let client = self.client.clone();
-        match self.client.run(acquire::acquire(client, params)).await? {
+        match self.wait(Duration::ZERO).start()?.await? {
             Ok(grant) => Ok(Attempt::Granted(grant)),
-            Err(AcquireFailure::Held(held)) => Ok(Attempt::Held(held)),
-            Err(other) => Err(other.into()),
+            Err(failure) => match failure.denial() {
+                Some(Denied::Held(held)) => Ok(Attempt::Held(held.clone())),
+                _ => Err(failure.into()),
+            },
         }
     }
 
     /// Waits until the locks are acquired. Dropping the future gives the request up, whatever state it is in.
     pub async fn acquire(self) -> Result<Grant, AcquireError> {
-        let params = self.checked()?;
-        let client = self.client.clone();
-        let acquired = self.client.run(acquire::acquire(client, params)).await?;
-        acquired.map_err(AcquireError::from)
+        Ok(self.start()?.await??)
     }
 
     /// Acquires the locks, runs `work` and releases them. If the grant is lost, `work` is dropped as by
@@ -263,15 +247,30 @@ impl<'a> Request<'a> {
         }
     }
 
-    fn checked(&self) -> Result<RequestParams, Error> {
-        let mut params = self.params.clone()?;
-        if params.session.is_some() && params.ttl.is_some() {
-            return Err(Refusal::field("ttl", "cannot be combined with a session").into());
-        }
-        if params.reentrant && params.owner.is_none() {
+    fn start(self) -> Result<Running<Result<Grant, Failure>>, Error> {
+        let (RequestParams { mut body, session, wait }, client) =
+            (self.params?, self.client.clone());
+        let lifetime = match (session, body.ttl) {
+            (Some(_), Some(_)) => {
+                return Err(Refusal::field("ttl", "cannot be combined with a session").into());
+            }
+            (Some(session), None) => Lifetime::Session(session),
+            (None, Some(ttl)) => Lifetime::Ttl(ttl.get()),
+            (None, None) => Lifetime::DefaultSession,
+        };
+        let is_reentrant = body.reentrant.is_some();
+        if is_reentrant && body.owner.is_none() {
             return Err(Refusal::field("owner", "is needed for a re-entrant request").into());
         }
-        params.note = self.client.note_or_default(params.note);
-        Ok(params)
+        body.note = body.note.or_else(|| client.options.note.clone());
+        let first = body.locks.iter().flatten().next().expect("a request has a lock").clone();
+        if body.locks.take_if(|locks| locks.len() == 1).is_some() {
+            body.name = Some(first.name.clone());
+            (body.mode, body.permits, body.weight) = (first.mode, first.permits, first.weight);
+        }
+        Ok(self.client.start(|inner| {
+            let granted = acquire(inner, body, lifetime, wait);
+            async move { Grant::keep(client, granted.await?, first.name, is_reentrant) }
+        }))
     }
 }

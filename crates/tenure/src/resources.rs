@@ -21,11 +21,11 @@ pub use error::{BeginError, WorkError};
 pub use orphans::Orphans;
 pub use work::Work;
 
-use crate::backend::call::{GetResource, ListResources};
 use crate::changes::Changes;
-use crate::client::Client;
 pub use crate::error::Busy;
 use crate::error::{Error, Refusal};
+use crate::internal::ClientHandle;
+use crate::internal::calls::{GetResource, ListResources};
 use crate::table::Row;
 
 /// Resources of one kind, with values of one type, stored as JSON; see [`Tenure::resources`](crate::Tenure::resources).
@@ -51,7 +51,7 @@ use crate::table::Row;
 /// # }
 /// ```
 pub struct Resources<V> {
-    client: Arc<Client>,
+    client: Arc<ClientHandle>,
     kind: String,
     wait: Duration,
     _values: PhantomData<fn() -> V>,
@@ -93,7 +93,7 @@ pub struct Found<V> {
 }
 
 impl<V: Row> Resources<V> {
-    pub(crate) fn new(client: Arc<Client>, kind: String) -> Self {
+    pub(crate) fn new(client: Arc<ClientHandle>, kind: String) -> Self {
         Resources { client, kind, wait: Duration::ZERO, _values: PhantomData }
     }
 
@@ -105,7 +105,7 @@ impl<V: Row> Resources<V> {
 
     /// A resource; `None`: there is none with this id.
     pub async fn get(&self, id: &str) -> Result<Option<Found<V>>, Error> {
-        match self.client.call_repeatable(GetResource(self.name(id)?)).await {
+        match self.client.call(GetResource(self.name(id)?)).await {
             Ok(view) => self.found(view).map(Some),
             Err(Error::Refused(refusal)) if refusal.code == Code::NotFound => Ok(None),
             Err(error) => Err(error),
@@ -117,7 +117,7 @@ impl<V: Row> Resources<V> {
         let (mut all, mut query) = (Vec::new(), ResourcesQuery::default());
         loop {
             let call = ListResources { kind: self.full_kind()?, query: query.clone() };
-            let page = self.client.call_repeatable(call).await?;
+            let page = self.client.call(call).await?;
             for view in page.resources {
                 all.push(self.found(view)?);
             }
@@ -134,7 +134,7 @@ impl<V: Row> Resources<V> {
     }
 
     fn full_kind(&self) -> Result<TableName, Refusal> {
-        self.client.namespace().full_table(&self.kind)
+        self.client.namespace.full_table(&self.kind)
     }
 
     fn name(&self, id: &str) -> Result<Name, Refusal> {

@@ -8,15 +8,11 @@ use std::time::Duration;
 
 use tenure_core::SessionId;
 
-use crate::cleanup::{CleanupTask, GiveUpAt, PendingSessionEnd};
-use crate::client::Client;
-use crate::clock::Moment;
 use crate::error::{Error, SessionEnd};
+use crate::internal::ClientHandle;
+use crate::internal::cleanup::{CleanupTask, GiveUpAt, PendingSessionEnd};
 
-pub(crate) mod keeper;
-pub(crate) mod state;
-
-use state::SessionState;
+use crate::internal::lease::{SessionState, keeper};
 
 /// A lifetime that several grants and rows share; see [`Tenure::session`](crate::Tenure::session). All locks that
 /// were acquired [in it](crate::Request::in_session) are released when it ends. The library keeps it alive until the
@@ -28,7 +24,7 @@ pub struct Session {
 
 struct SharedSession {
     state: Arc<SessionState>,
-    client: Arc<Client>,
+    client: Arc<ClientHandle>,
     /// Whether the server has confirmed its end.
     is_closed: AtomicBool,
 }
@@ -40,16 +36,16 @@ impl fmt::Debug for Session {
 }
 
 impl Session {
-    pub(crate) async fn open(client: &Arc<Client>, ttl: Duration) -> Result<Self, Error> {
+    pub(crate) async fn open(client: &Arc<ClientHandle>, ttl: Duration) -> Result<Self, Error> {
         let its_client = client.clone();
         // Completed on the library's thread: if the caller no longer waits for it, it is dropped there and ends.
-        let open = async move {
-            let state = its_client.connection.open_session(ttl).await?;
+        let open = |inner: Arc<crate::internal::Client>| async move {
+            let state = inner.open_session(ttl, inner.now(), Some(Duration::ZERO)).await?;
             let is_closed = AtomicBool::new(false);
             let shared = SharedSession { state, client: its_client, is_closed };
             Ok(Session { shared: Arc::new(shared) })
         };
-        client.run(open).await?
+        client.start(open).await?
     }
 
     pub(crate) fn state(&self) -> Arc<SessionState> {
@@ -65,28 +61,36 @@ impl Session {
     pub fn for_sure(&self) -> Duration {
         match self.shared.state.ended() {
             Some(_) => Duration::ZERO,
-            None => self.shared.state.promise().left(Moment::now()),
+            None => self.shared.state.lease.read(|lease, now| lease.validity().left(now)),
         }
     }
 
     /// Sends a keep-alive now, besides the library's own. Returns the new [`for_sure`](Session::for_sure).
     pub async fn keep_alive(&self) -> Result<Duration, Error> {
-        let (transport, state) = (self.shared.client.transport().clone(), self.state());
-        let kept = async move { keeper::keep_alive_now(&transport, &state).await };
-        self.shared.client.run(kept).await??;
+        let state = self.state();
+        self.shared
+            .client
+            .start(|client| async move { keeper::keep_alive(&client, &state).await })
+            .await??;
         Ok(self.for_sure())
     }
 
     /// Resolves when it has ended, with the reason.
     pub fn ended(&self) -> impl Future<Output = SessionEnd> + Send + 'static {
         let state = self.state();
-        async move { state.over().await }
+        async move {
+            state.lease.over().await;
+            state.ended().expect("it is over")
+        }
     }
 
     /// Ends it, releases all that it holds, and waits for the server's answer.
     pub async fn close(self) -> Result<(), Error> {
-        let (connection, state) = (self.shared.client.connection.clone(), self.state());
-        self.shared.client.run(async move { connection.end_session(&state).await }).await??;
+        let state = self.state();
+        self.shared
+            .client
+            .start(|client| async move { client.end_session(&state).await })
+            .await??;
         self.shared.is_closed.store(true, Ordering::Release);
         Ok(())
     }
@@ -100,8 +104,9 @@ impl Drop for SharedSession {
             return;
         }
         self.state.end(SessionEnd::Closed);
-        let (session, give_up_at) = (self.state.handle, GiveUpAt::after(self.state.ttl));
+        let (session, give_up_at) =
+            (self.state.handle, GiveUpAt::after(self.client.now(), self.state.lease.ttl));
         let task = CleanupTask::EndSession(PendingSessionEnd { session, give_up_at });
-        self.client.connection.cleanup.add(task);
+        self.client.cleanup.add(task);
     }
 }

@@ -21,17 +21,17 @@ pub use error::WriteError;
 pub use rows::Rows;
 pub use sync::Sync;
 
-use crate::backend::Failure;
-use crate::backend::call::{
+use crate::changes::Changes;
+use crate::error::{Error, Refusal};
+use crate::internal::ClientHandle;
+use crate::internal::Failure;
+use crate::internal::calls::{
     DeleteRow, DropTable, GetRow, ListTables, MakeTable, PutRow, RowFound, TakeIds,
 };
-use crate::changes::Changes;
-use crate::cleanup::CleanupTask;
-use crate::cleanup::row::UncertainRow;
-use crate::client::Client;
-use crate::dice;
-use crate::error::{Error, Refusal};
-use crate::retry::rule::RetryRule;
+use crate::internal::cleanup::CleanupTask;
+use crate::internal::cleanup::row::UncertainRow;
+use crate::internal::random;
+use crate::internal::retry::rule::RetryRule;
 use crate::session::Session;
 use crate::text::IntoText;
 
@@ -84,7 +84,7 @@ pub enum Expected {
 /// # }
 /// ```
 pub struct Table<V> {
-    client: Arc<Client>,
+    client: Arc<ClientHandle>,
     name: String,
     topic: Result<Option<Topic>, Refusal>,
     session: Option<SessionHandle>,
@@ -110,7 +110,7 @@ impl<V> fmt::Debug for Table<V> {
 }
 
 impl<V: Row> Table<V> {
-    pub(crate) fn new(client: Arc<Client>, name: String) -> Self {
+    pub(crate) fn new(client: Arc<ClientHandle>, name: String) -> Self {
         Table { client, name, topic: Ok(None), session: None, _rows: PhantomData }
     }
 
@@ -175,7 +175,7 @@ impl<V: Row> Table<V> {
     /// A row; `None`: there is none with this key.
     pub async fn get(&self, key: &str) -> Result<Option<Entry<V>>, Error> {
         let name = self.row_name(key)?;
-        match self.client.call_repeatable(GetRow(name.clone())).await {
+        match self.client.call(GetRow(name.clone())).await {
             Ok(RowFound { value, revision, topic }) => {
                 let value = self.read(name.key(), value.as_str())?;
                 Ok(Some(Entry { key: name.key().clone(), value, revision, topic }))
@@ -192,7 +192,7 @@ impl<V: Row> Table<V> {
             Expected::Revision(revision) => Condition::At(revision),
         };
         let call = DeleteRow { name: self.row_name(key)?, condition };
-        let written = self.client.call(call, RetryRule::AtMostOnce).await??;
+        let written = self.client.retry(call, RetryRule::DuringOutage).await?;
         Ok(Revision(written.revision))
     }
 
@@ -209,9 +209,9 @@ impl<V: Row> Table<V> {
     /// A number that no other call returns for this table, not even after a crash or if the table is deleted and
     /// created again. Numbers may be skipped.
     pub async fn next_id(&self) -> Result<u64, Error> {
-        let body = IdsRequest { count: None, request_id: Some(dice::request_id()) };
-        // A lost answer only skips numbers, so the call may be repeated.
-        Ok(self.client.call_repeatable(TakeIds { table: self.full_name()?, body }).await?.id)
+        let body =
+            IdsRequest { count: None, request_id: Some(random::request_id(&*self.client.runtime)) };
+        Ok(self.client.call(TakeIds { table: self.full_name()?, body }).await?.id)
     }
 
     /// The changes of this table.
@@ -233,22 +233,21 @@ impl<V: Row> Table<V> {
             value: RowValue::new(json).map_err(|why| Refusal::text("value", &why))?,
             topic: self.topic.clone()?,
             session: self.session,
-            request: dice::request_id(),
+            request: random::request_id(&*self.client.runtime),
         };
-        let connection = self.client.connection.clone();
-        let written = async move {
-            let written = connection.transport.retry(call.clone(), RetryRule::Repeatable).await;
+        let written = self.client.start(|client| async move {
+            let written = client.retry(&call, RetryRule::DuringOutage).await;
             // After an unknown outcome the row must not appear later.
             if matches!(written, Err(Failure::Unknown(_))) && condition == Condition::Absent {
-                connection.cleanup.add(CleanupTask::DeleteRow(UncertainRow::new(call)));
+                client.cleanup.add(CleanupTask::DeleteRow(UncertainRow::new(call, client.now())));
             }
             written
-        };
-        Ok(Revision(self.client.run(written).await??.revision))
+        });
+        Ok(Revision(written.await??.revision))
     }
 
     fn full_name(&self) -> Result<TableName, Refusal> {
-        self.client.namespace().full_table(&self.name)
+        self.client.namespace.full_table(&self.name)
     }
 
     fn row_name(&self, key: &str) -> Result<RowName, Refusal> {
@@ -266,11 +265,11 @@ impl<V: Row> Table<V> {
 /// Lists, creates and deletes tables; see [`Tenure::tables`](crate::Tenure::tables).
 #[derive(Debug, Clone, Copy)]
 pub struct Tables<'a> {
-    client: &'a Arc<Client>,
+    client: &'a Arc<ClientHandle>,
 }
 
 impl<'a> Tables<'a> {
-    pub(crate) fn new(client: &'a Arc<Client>) -> Self {
+    pub(crate) fn new(client: &'a Arc<ClientHandle>) -> Self {
         Tables { client }
     }
 
@@ -279,26 +278,26 @@ impl<'a> Tables<'a> {
         let (mut all, mut after) = (Vec::new(), None);
         loop {
             let query = TablesQuery { after, limit: None };
-            let page = self.client.call_repeatable(ListTables(query)).await?;
+            let page = self.client.call(ListTables(query)).await?;
             all.extend(page.tables);
             after = page.next;
             if after.is_none() {
                 break;
             }
         }
-        let namespace = self.client.namespace();
+        let namespace = &self.client.namespace;
         Ok(all.into_iter().filter_map(|table| namespace.own_table(table)).collect())
     }
 
     /// Creates an empty table. This is optional: the first row creates its table, too.
     pub async fn create(&self, name: &str) -> Result<(), Error> {
-        let table = self.client.namespace().full_table(name)?;
-        self.client.call_repeatable(MakeTable(table)).await.map(drop)
+        let table = self.client.namespace.full_table(name)?;
+        self.client.call(MakeTable(table)).await.map(drop)
     }
 
     /// Deletes a table, and returns how many rows this call has deleted.
     pub async fn delete(&self, name: &str) -> Result<usize, Error> {
-        let table = self.client.namespace().full_table(name)?;
-        Ok(self.client.call_repeatable(DropTable(table)).await?.deleted)
+        let table = self.client.namespace.full_table(name)?;
+        Ok(self.client.call(DropTable(table)).await?.deleted)
     }
 }

@@ -7,15 +7,16 @@ use tenure_api::{LockView, Locks, LocksQuery};
 use tenure_core::{LockName, Permits, RequestId};
 
 use crate::admin::Admin;
-use crate::backend::call::{GetLock, ListLocks};
 use crate::changes::Changes;
-use crate::client::Client;
 use crate::connect::Connect;
 use crate::election::Election;
-use crate::error::{ConnectError, Error, GrantError, Refusal};
+use crate::error::{ConnectError, Error, GrantError, Loss, Refusal};
 use crate::grant::Grant;
-use crate::grant::acquire;
 use crate::grant::handle::GrantHandle;
+use crate::internal::ClientHandle;
+use crate::internal::Denied;
+use crate::internal::acquire::{self, Lifetime};
+use crate::internal::calls::{GetLock, ListLocks};
 use crate::once::Once;
 use crate::owner::Owner;
 use crate::raw::Raw;
@@ -33,7 +34,7 @@ use crate::topics::Topics;
 /// [`Tenure::close`] waits for that.
 #[derive(Clone)]
 pub struct Tenure {
-    pub(crate) client: Arc<Client>,
+    pub(crate) client: Arc<ClientHandle>,
 }
 
 impl std::fmt::Debug for Tenure {
@@ -83,7 +84,7 @@ impl Tenure {
     /// ([`Request::owner`]), so that a deadlock between owners is refused instead of waited for. Over a database, only
     /// deadlocks between owners of the same program or server are found. The label is for people.
     pub fn owner(&self, label: &str) -> Owner {
-        Owner::new(label)
+        Owner::new(&self.client.names, label)
     }
 
     /// A task that runs at most once per `every`, in whichever program tries first; see [`Once`].
@@ -124,20 +125,30 @@ impl Tenure {
     /// The holders, the queue and the recent history of a lock.
     pub async fn why(&self, name: impl IntoText<LockName>) -> Result<LockView, Error> {
         let name = name.into_text().map_err(|why| Refusal::text("name", &why))?;
-        self.client.call_repeatable(GetLock(name)).await
+        self.client.call(GetLock(name)).await
     }
 
     /// A page of the locks whose names begin with `prefix`, which replaces the prefix of the query.
     pub async fn list(&self, prefix: &str, query: LocksQuery) -> Result<Locks, Error> {
-        let full = self.client.namespace().full_prefix(prefix)?;
-        self.client.call_repeatable(ListLocks(LocksQuery { prefix: Some(full), ..query })).await
+        let full = self.client.namespace.full_prefix(prefix)?;
+        self.client.call(ListLocks(LocksQuery { prefix: Some(full), ..query })).await
     }
 
     /// Takes over a grant that another process has left with [`Grant::into_handle`]. The grant gets a new lease and a
     /// higher token, and belongs to this connection's session from now on; the lock is not free in between. Connect
     /// with the same URL as that process, including the prefix.
     pub async fn resume(&self, handle: GrantHandle) -> Result<Grant, GrantError> {
-        self.client.run(acquire::resume(self.client.clone(), handle)).await?
+        let (name, token, lease) = handle.open()?;
+        let names = [name.clone()].into_iter().chain(handle.other_names()).collect();
+        let (client, first) = (self.client.clone(), name.clone());
+        let taken_over = self.client.start(|inner| async move {
+            let granted = acquire::take_over(inner, names, lease, Lifetime::DefaultSession).await?;
+            Grant::keep(client, granted, first, false)
+        });
+        taken_over.await?.map_err(|failure| match failure.denial().cloned() {
+            Some(Denied::Lost(reason)) => GrantError::Lost(Loss { name, token, reason }),
+            _ => GrantError::Other(failure.into()),
+        })
     }
 
     /// Opens another session with a ttl of 100 ms to 366 days. All that is acquired in it is released when it ends.
@@ -148,11 +159,8 @@ impl Tenure {
     /// Gives up a request that has ended with [`Error::Unknown`] on this connection. When this returns, the request
     /// holds nothing and never will. For requests of other connections, use [`Raw::release_request`].
     pub async fn forget(&self, request: &RequestId) -> Result<(), Error> {
-        let (connection, request) = (self.client.connection.clone(), request.clone());
-        let given_up = async move {
-            connection.cleanup.give_up_unresolved(&connection.transport, &request).await
-        };
-        self.client.run(given_up).await?
+        let request = request.clone();
+        self.client.start(|client| async move { client.give_up(&request).await }).await?
     }
 
     /// Actions of an operator: recall and break locks, end sessions, manage keys, drain servers.

@@ -22,7 +22,7 @@ use std::time::Duration;
 use crate::admin::Whose;
 use crate::connect::Connect;
 use crate::error::{ConnectError, Error};
-use crate::faults::Faults;
+use crate::internal::faults::Faults;
 use crate::tenure::Tenure;
 
 /// Opens a new log in memory, with the script for its failures.
@@ -45,6 +45,13 @@ pub struct Script {
 }
 
 impl Script {
+    /// The script for a connection that [`simulation`](crate::simulation) has made.
+    #[cfg(feature = "simulation")]
+    #[doc(hidden)]
+    pub fn of(tenure: Tenure) -> Self {
+        Script { tenure }
+    }
+
     /// Breaks all grants of a lock, as an operator can.
     pub async fn lose(&self, name: &str) -> Result<(), Error> {
         self.tenure.admin().break_grant(name, Whose::Anyone, "a test took it").await.map(|_| ())
@@ -87,6 +94,6 @@ impl Script {
     }
 
     fn faults(&self) -> &Faults {
-        &self.tenure.client.transport().faults
+        &self.tenure.client.faults
     }
 }

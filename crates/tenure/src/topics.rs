@@ -15,11 +15,11 @@ pub use dispatch::Dispatch;
 pub use event::{Message, TopicEvent};
 pub use subscription::Subscription;
 
-use crate::backend::Failure;
-use crate::backend::call::Publish;
-use crate::client::Client;
 use crate::error::{Error, Refusal};
-use crate::retry::rule::RetryRule;
+use crate::internal::ClientHandle;
+use crate::internal::Failure;
+use crate::internal::calls::Publish;
+use crate::internal::retry::rule::RetryRule;
 use crate::text::IntoText;
 
 /// Default for [`Topics::tries`].
@@ -46,13 +46,13 @@ const TRIES_DEFAULT: u32 = 3;
 /// ```
 #[derive(Debug, Clone)]
 pub struct Topics {
-    client: Arc<Client>,
+    client: Arc<ClientHandle>,
     tries: u32,
     is_cleared_by_gaps: bool,
 }
 
 impl Topics {
-    pub(crate) fn new(client: Arc<Client>) -> Self {
+    pub(crate) fn new(client: Arc<ClientHandle>) -> Self {
         Topics { client, tries: TRIES_DEFAULT, is_cleared_by_gaps: false }
     }
 
@@ -76,7 +76,7 @@ impl Topics {
         data: &T,
     ) -> Result<Published, PublishError> {
         let call = self.call(topic.into_text(), serde_json::to_string(data))?;
-        Ok(self.client.call(call, RetryRule::Attempts(self.tries)).await??)
+        Ok(self.client.retry(call, RetryRule::Attempts(self.tries)).await?)
     }
 
     /// Subscribes to topics. All messages that are published after this returns are received, or a gap is reported.
@@ -97,7 +97,7 @@ impl Topics {
         let topic = topic.map_err(|why| Refusal::text("topic", &why))?;
         let json = json.map_err(|why| Refusal::field("data", why.to_string()))?;
         let data = MessageData::new(json).map_err(|why| Refusal::text("data", &why))?;
-        let topic = self.client.namespace().full_topic(&topic)?;
+        let topic = self.client.namespace.full_topic(&topic)?;
         Ok(Publish(tenure_core::Message { topic, data }))
     }
 }

@@ -8,16 +8,14 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_api::{Code, ConsumerRequest};
 use tenure_core::{Condition, Revision, RowKey};
+use tenure_runtime::Moment;
 use tokio::sync::{oneshot, watch};
 
 use super::{ChangeStream, Changes, Cursor, Event, event, position};
-use crate::backend::call::{GetConsumer, PutConsumer};
-use crate::backend::{Denied, Failure};
-use crate::clock::Moment;
-use crate::dice;
 use crate::error::{Error, Refusal, SessionEnd};
-use crate::retry::rule::RetryRule;
-use crate::transport::Transport;
+use crate::internal::calls::{GetConsumer, PutConsumer};
+use crate::internal::random;
+use crate::internal::retry::rule::RetryRule;
 
 /// Shortest time between two writes of the position. After a crash, at most the changes of this time are repeated.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
@@ -74,17 +72,16 @@ impl Changes {
     /// position of [`from`](Changes::from). A program that is running as the same consumer gets an error and ends.
     pub async fn consumer(self, name: &str) -> Result<Consumer, Error> {
         let client = self.client.clone();
-        let name = client.namespace().full_consumer(name)?;
+        let name = client.namespace.full_consumer(name)?;
         let (wanted, new) = (self.wanted()?, self.begin().await?);
-        let begun = begin(client.transport().clone(), name, new);
-        let (writer, from, is_new) = client.run(begun).await??;
+        let (writer, from, is_new) = client.start(|client| begin(client, name, new)).await??;
         let (committed, positions) = watch::channel(from.clone());
         let (result, has_ended) = oneshot::channel();
         let stored = from.clone();
-        client.run_in_background(async move {
+        client.runtime.spawn(Box::pin(async move {
             // After a drop there is no receiver for the result.
             let _unread = result.send(writer.run(stored, positions).await);
-        });
+        }));
         let changes = ChangeStream::start(self.client, wanted, from.clone());
         Ok(Consumer {
             changes,
@@ -92,7 +89,7 @@ impl Changes {
             returned: from,
             has_uncommitted: false,
             committed,
-            committed_at: Moment::now(),
+            committed_at: client.now(),
             writer_result: Some(has_ended),
         })
     }
@@ -129,7 +126,7 @@ impl Consumer {
             // The oldest change is a later one after some time, so a consumer that begins there needs a stored position
             // at once. After that it is rarely stored without events, because each write is a change, too.
             let is_first = was_oldest && self.returned != Cursor::oldest();
-            let is_due = Moment::now().since(self.committed_at) >= STORE_IDLE_INTERVAL;
+            let is_due = self.changes.client.now().since(self.committed_at) >= STORE_IDLE_INTERVAL;
             if !self.has_uncommitted && (is_first || is_due) {
                 self.commit();
             }
@@ -154,7 +151,7 @@ impl Consumer {
     }
 
     pub(super) fn commit_to(&mut self, cursor: Cursor) {
-        self.committed_at = Moment::now();
+        self.committed_at = self.changes.client.now();
         // The writer ends early only after an error, which `next` returns.
         let _ended = self.committed.send(cursor);
     }
@@ -163,15 +160,13 @@ impl Consumer {
 /// Reads the consumer's position, or creates it. It is written in any case, so that a program that is running as the
 /// same consumer has an old revision and fails.
 fn begin(
-    transport: Arc<Transport>,
+    client: Arc<crate::internal::Client>,
     name: RowKey,
     new: Cursor,
 ) -> BoxFuture<'static, Result<(PositionWriter, Cursor, bool), Error>> {
     Box::pin(async move {
         for _ in 0..STARTS_MAX {
-            let call = GetConsumer(name.clone());
-            let found = transport.retry(call, RetryRule::Repeatable).await;
-            let (from, condition) = match found.map_err(Error::of_repeatable) {
+            let (from, condition) = match client.call(&GetConsumer(name.clone())).await {
                 Ok(seen) => (Cursor(seen.cursor), Condition::At(Revision(seen.revision))),
                 Err(Error::Refused(refusal)) if refusal.code == Code::NotFound => {
                     (new.clone(), Condition::Absent)
@@ -180,15 +175,15 @@ fn begin(
             };
             let is_new = matches!(condition, Condition::Absent);
             let mut writer =
-                PositionWriter { transport: transport.clone(), name: name.clone(), condition };
-            match transport.retry(writer.call(&from), RetryRule::Repeatable).await {
+                PositionWriter { client: client.clone(), name: name.clone(), condition };
+            match client.retry(&writer.call(&from), RetryRule::DuringOutage).await {
                 Ok(written) => {
                     writer.condition = Condition::At(Revision(written.revision));
                     return Ok((writer, from, is_new));
                 }
                 // Another program started at the same moment.
-                Err(failure) if was_replaced(&failure) => {}
-                Err(failure) => return Err(Error::of_repeatable(failure)),
+                Err(failure) if failure.is_row_conflict() => {}
+                Err(failure) => return Err(failure.of_repeatable().into()),
             }
         }
         let why = format!("{STARTS_MAX} other programs started as this consumer");
@@ -196,14 +191,9 @@ fn begin(
     })
 }
 
-fn was_replaced(failure: &Failure) -> bool {
-    let Failure::Denied(denied) = failure else { return false };
-    matches!(**denied, Denied::RowExists(_) | Denied::RowAbsent | Denied::RowConflict(_))
-}
-
 /// Stores the position of a consumer.
 struct PositionWriter {
-    transport: Arc<Transport>,
+    client: Arc<crate::internal::Client>,
     name: RowKey,
     /// The revision that this program has written last.
     condition: Condition,
@@ -224,7 +214,7 @@ impl PositionWriter {
             stored = new;
             let gone = async { while positions.changed().await.is_ok() {} };
             // After both the loop checks the position again.
-            let _either = tokio::time::timeout(STORE_INTERVAL, gone).await;
+            let _either = self.client.runtime.until(self.client.now() + STORE_INTERVAL, gone).await;
         }
     }
 
@@ -234,18 +224,18 @@ impl PositionWriter {
         position: &Cursor,
         mut positions: watch::Receiver<Cursor>,
     ) -> Result<(), Error> {
-        let timeout = self.transport.options.retry.outage;
+        let timeout = self.client.options.retry.outage;
         let given_up = async {
             while positions.changed().await.is_ok() {}
-            tokio::time::sleep(timeout).await;
+            self.client.runtime.sleep(timeout).await;
         };
         let call = self.call(position);
         let mut given_up = pin!(given_up);
         let written = loop {
-            match self.transport.retry_until(call.clone(), given_up.as_mut()).await {
+            match self.client.retry_until(&call, given_up.as_mut()).await {
                 // A limit was exceeded at the moment.
                 Some(Err(failure)) if !failure.is_final() => {
-                    tokio::time::sleep(STORE_INTERVAL).await
+                    self.client.runtime.sleep(STORE_INTERVAL).await
                 }
                 written => break written,
             }
@@ -255,7 +245,7 @@ impl PositionWriter {
                 self.condition = Condition::At(Revision(written.revision));
                 Ok(())
             }
-            Some(Err(failure)) if was_replaced(&failure) => {
+            Some(Err(failure)) if failure.is_row_conflict() => {
                 let detail = "another program continues as this consumer";
                 Err(Refusal::new(Code::Conflict, detail).into())
             }
@@ -272,7 +262,7 @@ impl PositionWriter {
             consumer: self.name.clone(),
             body: ConsumerRequest { cursor: position.to_string() },
             condition: self.condition,
-            request: dice::request_id(),
+            request: random::request_id(&*self.client.runtime),
         }
     }
 }

@@ -40,9 +40,12 @@ impl GrantHandle {
         Ok((name, Token::new(token), lease))
     }
 
-    /// All locks of the grant.
-    pub(crate) fn names(&self) -> impl Iterator<Item = LockName> + '_ {
-        self.tokens.keys().filter_map(|name| LockName::new(name).ok())
+    /// The other locks of the grant.
+    pub(crate) fn other_names(&self) -> impl Iterator<Item = LockName> + '_ {
+        self.tokens
+            .keys()
+            .filter(|name| **name != self.name)
+            .filter_map(|name| LockName::new(name).ok())
     }
 }
 

@@ -8,19 +8,18 @@ use tenure_core::resource::Name;
 use tenure_core::{RowKey, TableName};
 
 use super::Raw;
-use crate::backend::call::{
-    BeginWork, Call, ClaimWorks, CommitWork, FailWork, GetResource, ListResources,
-};
-use crate::clock::Moment;
-use crate::dice;
 use crate::error::{Error, Refusal};
+use crate::internal::call::Call;
+use crate::internal::calls::{
+    BeginWork, ClaimWorks, CommitWork, FailWork, GetResource, ListResources,
+};
+use crate::internal::random;
+use crate::internal::retry::rule::RetryRule;
 use crate::resources::begin::begin_until;
 use crate::resources::{BeginError, WorkError};
-use crate::retry::rule::RetryRule;
 
 /// Works of a session that another program keeps alive, such as `tenure lock` around a script. Each request contains
 /// its session. The library ends none of these works.
-/// its session; nothing is ended by the library.
 impl Raw<'_> {
     /// Begins a work. A request without an id gets one, so that it is executed once.
     pub async fn begin_work(
@@ -30,12 +29,13 @@ impl Raw<'_> {
         mut body: BeginRequest,
     ) -> Result<ResourceView, BeginError> {
         let name = self.resource_name(kind, id)?;
-        body.request_id.get_or_insert_with(dice::request_id);
-        let transport = self.client.transport().clone();
-        let until = Moment::now() + body.wait.unwrap_or_default().get();
+        body.request_id.get_or_insert_with(|| random::request_id(&*self.client.runtime));
+        let until = self.client.now() + body.wait.unwrap_or_default().get();
         let call = BeginWork { name, body };
-        let begun = async move { begin_until(&transport, call, until).await };
-        let begun = self.client.run(begun).await??;
+        let begun = self
+            .client
+            .start(|client| async move { begin_until(&client, call, until).await })
+            .await??;
         Ok(self.without_prefix(begun))
     }
 
@@ -74,7 +74,7 @@ impl Raw<'_> {
         mut body: ClaimRequest,
     ) -> Result<Claimed, WorkError> {
         let kind = self.kind(kind).map_err(Error::from)?;
-        body.request_id.get_or_insert_with(dice::request_id);
+        body.request_id.get_or_insert_with(|| random::request_id(&*self.client.runtime));
         let claimed = self.call_with_id(ClaimWorks { kind, body }).await?;
         let resources =
             claimed.resources.into_iter().map(|view| self.without_prefix(view)).collect();
@@ -83,24 +83,24 @@ impl Raw<'_> {
 
     /// One resource and its present owner.
     pub async fn resource(&self, kind: &str, id: &str) -> Result<ResourceView, Error> {
-        let found = self.client.call_repeatable(GetResource(self.resource_name(kind, id)?)).await?;
+        let found = self.client.call(GetResource(self.resource_name(kind, id)?)).await?;
         Ok(self.without_prefix(found))
     }
 
     /// A page of resources and their present owners.
     pub async fn resources(&self, kind: &str, query: ResourcesQuery) -> Result<Resources, Error> {
         let call = ListResources { kind: self.kind(kind)?, query };
-        let page = self.client.call_repeatable(call).await?;
+        let page = self.client.call(call).await?;
         let resources = page.resources.into_iter().map(|view| self.without_prefix(view)).collect();
         Ok(Resources { resources, ..page })
     }
 
     async fn call_with_id<C: Call>(&self, call: C) -> Result<C::Answer, WorkError> {
-        Ok(self.client.call(call, RetryRule::Repeatable).await??)
+        Ok(self.client.retry(call, RetryRule::DuringOutage).await?)
     }
 
     fn kind(&self, kind: &str) -> Result<TableName, Refusal> {
-        self.client.namespace().full_table(kind)
+        self.client.namespace.full_table(kind)
     }
 
     fn resource_name(&self, kind: &str, id: &str) -> Result<Name, Refusal> {
@@ -109,7 +109,7 @@ impl Raw<'_> {
     }
 
     fn without_prefix(&self, view: ResourceView) -> ResourceView {
-        let namespace = self.client.namespace();
+        let namespace = &self.client.namespace;
         ResourceView { kind: namespace.short_table(view.kind), ..view }
     }
 }

@@ -7,26 +7,21 @@ use futures::future::BoxFuture;
 use tenure_api::{BeginRequest, Json, OperationName, ResourceView, Seconds};
 use tenure_core::resource::Name;
 use tenure_core::{Revision, limits};
+use tenure_runtime::Moment;
 
 use super::work::Ownership;
 use super::{BeginError, Resources, Work};
-use crate::backend::call::BeginWork;
-use crate::backend::{Denied, Failure};
-use crate::cleanup::CleanupTask;
-use crate::cleanup::work::{AbandonedWork, UnansweredBegin};
-use crate::clock::Moment;
-use crate::connection::Connection;
-use crate::dice;
-use crate::error::{Error, Refusal, SessionEnd};
-use crate::retry::waiting::{NextStep, RetryState};
-use crate::session::state::SessionState;
+use crate::error::{Error, Refusal};
+use crate::internal::calls::BeginWork;
+use crate::internal::cleanup::CleanupTask;
+use crate::internal::cleanup::work::{AbandonedWork, UnansweredBegin};
+use crate::internal::connection::HOLD_MAX;
+use crate::internal::retry::waiting::RetryState;
+use crate::internal::{Client, Failure, random};
 use crate::table::Row;
-use crate::transport::Transport;
 
 /// How many new sessions are opened for one begin or claim: the present one may have ended unnoticed.
 pub(super) const SESSIONS_MAX: usize = 3;
-/// Longest time that a server holds one request.
-const HOLD_MAX: Seconds = Seconds::from_secs(25);
 
 /// A creation, update or deletion of one resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,7 +66,6 @@ impl<V: Row> Resources<V> {
     pub async fn begin(&self, op: Op<V>) -> Result<Work<V>, BeginError> {
         let name = self.name(&op.id)?;
         let value = op.value.as_ref().map(|value| json(value)).transpose()?;
-        let connection = self.client.connection.clone();
         let body = BeginRequest {
             op: op.operation,
             session: None,
@@ -79,11 +73,11 @@ impl<V: Row> Resources<V> {
             if_revision: op.expected.map(|revision| revision.0),
             wait: None,
             hold: None,
-            note: connection.transport.options.note.clone(),
+            note: self.client.options.note.clone(),
             request_id: None,
         };
-        let begun = begin(connection, name, body, self.wait);
-        let (view, ownership) = self.client.run(begun).await??;
+        let (view, ownership) =
+            self.client.start(|client| begin(client, name, body, self.wait)).await??;
         Work::new(self, view, ownership)
     }
 }
@@ -95,28 +89,29 @@ pub(super) fn json<V: Row>(value: &V) -> Result<Json, Refusal> {
 
 /// Runs on the library's thread.
 fn begin(
-    connection: Arc<Connection>,
+    client: Arc<Client>,
     name: Name,
     body: BeginRequest,
     wait: Duration,
 ) -> BoxFuture<'static, Result<(ResourceView, Ownership), BeginError>> {
     Box::pin(async move {
-        let until = Moment::now() + wait.min(limits::WAIT_MAX);
+        let until = client.now() + wait.min(limits::WAIT_MAX);
         let mut sessions = 0;
         loop {
-            let session = connection.session().await?;
-            let request_id = Some(dice::request_id());
+            let session = client.session(Some(Duration::ZERO)).await?;
+            let request_id = Some(random::request_id(&*client.runtime));
             let body = BeginRequest { session: Some(session.handle), request_id, ..body.clone() };
             let call = BeginWork { name: name.clone(), body };
-            let mut pending = PendingBegin::new(connection.clone(), session.clone(), call);
-            let failure = match pending.send_until(until).await {
+            let begin = Some(UnansweredBegin::new(session.clone(), call.clone()));
+            let mut pending = PendingBegin { client: client.clone(), begin };
+            let failure = match begin_until(&client, call, until).await {
                 Ok(view) => {
                     pending.settle();
                     let Some(token) = view.token else {
                         let why = "a work without a token".to_owned();
                         return Err(Error::NotUnderstood { why }.into());
                     };
-                    return Ok((view, Ownership::new(connection, session, name, token)));
+                    return Ok((view, Ownership::new(client, session, name, token)));
                 }
                 Err(failure) => failure,
             };
@@ -137,71 +132,39 @@ fn begin(
 
 /// A begin without an answer yet. If this is dropped, it is given up in the background.
 struct PendingBegin {
-    connection: Arc<Connection>,
+    client: Arc<Client>,
     begin: Option<UnansweredBegin>,
 }
 
 impl PendingBegin {
-    fn new(connection: Arc<Connection>, session: Arc<SessionState>, call: BeginWork) -> Self {
-        PendingBegin { connection, begin: Some(UnansweredBegin::new(session, call)) }
-    }
-
     fn settle(&mut self) {
         self.begin = None;
-    }
-
-    async fn send_until(&self, until: Moment) -> Result<ResourceView, Failure> {
-        let begin = self.begin.as_ref().expect("it is pending until it is answered");
-        begin_until(&self.connection.transport, begin.call.clone(), until).await
     }
 }
 
 /// Sends the request until the wait is over, because a server holds one request for a shorter time.
 pub(crate) fn begin_until(
-    transport: &Transport,
-    mut call: BeginWork,
+    client: &Client,
+    call: BeginWork,
     until: Moment,
 ) -> BoxFuture<'_, Result<ResourceView, Failure>> {
     Box::pin(async move {
-        let began = Moment::now();
-        let mut retry_state =
-            RetryState::new(began, Some(until.since(began)), transport.options.retry);
-        loop {
-            let sent = Moment::now();
-            let left = Seconds(until.since(sent));
-            (call.body.wait, call.body.hold) = (Some(left), Some(left.min(HOLD_MAX)));
-            if transport.check_open().is_err() {
-                return Err(Failure::denied(Denied::SessionEnded(SessionEnd::Closed)));
-            }
-            let failure = match transport.call(call.clone()).await {
-                Ok(view) => return Ok(view),
-                Err(failure) => failure,
-            };
-            match retry_state.next(&failure, sent, Moment::now(), dice::die()) {
-                NextStep::RepeatNow => {}
-                NextStep::RepeatAfter(pause) => tokio::time::sleep(pause).await,
-                NextStep::Final => return Err(failure),
-                NextStep::GiveUp => return Err(may_have_happened(failure, &retry_state)),
-            }
-        }
+        let began = client.now();
+        let mut state = RetryState::new(began, Some(until.since(began)), client.options.retry);
+        let update = |call: &mut BeginWork, now| {
+            let left = until.since(now);
+            (call.body.wait, call.body.hold) =
+                (Some(Seconds(left)), Some(Seconds(left.min(HOLD_MAX))));
+        };
+        Ok(client.wait_for_answer(call, &mut state, update).await?.0)
     })
-}
-
-/// The last attempt was not executed, but an earlier one may have been.
-fn may_have_happened(failure: Failure, retry_state: &RetryState) -> Failure {
-    match failure {
-        Failure::Unavailable { why, .. } if retry_state.may_have_happened.0 => {
-            Failure::Unknown(why)
-        }
-        failure => failure,
-    }
 }
 
 impl Drop for PendingBegin {
     fn drop(&mut self) {
         if let Some(begin) = self.begin.take() {
             let task = CleanupTask::FailWork(AbandonedWork::Unanswered(begin));
-            self.connection.cleanup.add(task);
+            self.client.cleanup.add(task);
         }
     }
 }

@@ -12,10 +12,8 @@ use tenure_core::{Revision, Token};
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 
 use super::{BeginError, Op, Resources, Work, WorkError};
-use crate::clock::Moment;
-use crate::dice;
 use crate::error::Error;
-use crate::retry;
+use crate::internal::retry::{Backoff, jitter};
 use crate::table::Row;
 
 /// Default for [`Controller::parallel`].
@@ -103,7 +101,7 @@ pub struct Controller<V, B> {
     resources: Resources<V>,
     backend: B,
     parallel: usize,
-    places: Semaphore,
+    permits: Semaphore,
     turns: Turns,
     retry: Duration,
     policy: Policy,
@@ -116,7 +114,7 @@ impl<V: Row + Sync> Resources<V> {
             resources: self.clone(),
             backend,
             parallel: PARALLEL_DEFAULT,
-            places: Semaphore::new(PARALLEL_DEFAULT),
+            permits: Semaphore::new(PARALLEL_DEFAULT),
             turns: Turns::default(),
             retry: RETRY_DEFAULT,
             policy: Policy::default(),
@@ -128,7 +126,7 @@ impl<V: Row + Sync, B: Backend<V>> Controller<V, B> {
     /// Most calls to the other system at once. The default is 8.
     pub fn parallel(self, calls: usize) -> Self {
         let parallel = calls.max(1);
-        Controller { parallel, places: Semaphore::new(parallel), ..self }
+        Controller { parallel, permits: Semaphore::new(parallel), ..self }
     }
 
     /// How long an operation is repeated after temporary failures, with growing delays. Then it fails. The default is
@@ -160,7 +158,7 @@ impl<V: Row + Sync, B: Backend<V>> Controller<V, B> {
                 Err(Error::SessionEnded(end)) if end != crate::SessionEnd::Closed => {}
                 Err(error) => return error,
             }
-            self.pause(ADOPT_INTERVAL_MAX.mul_f64(0.5 + f64::from(dice::die()) / 510.0)).await;
+            self.pause(jitter(ADOPT_INTERVAL_MAX, self.resources.client.runtime.random())).await;
         }
     }
 
@@ -195,18 +193,18 @@ impl<V: Row + Sync, B: Backend<V>> Controller<V, B> {
     }
 
     async fn carry_out(&self, work: Work<V>) -> Result<Revision, ControlError> {
-        let _place = self.places.acquire().await.expect("places are never closed");
-        let (began, mut failures) = (Moment::now(), 0);
+        let _permit = self.permits.acquire().await.expect("permits are never closed");
+        let runtime = &self.resources.client.runtime;
+        let (began, mut backoff) = (runtime.now(), Backoff::default());
         loop {
             let why = match work.protect(self.call(&work)).await? {
                 Ok(Some(value)) => return Ok(work.commit_as(&value).await?),
                 Ok(None) => return Ok(work.commit().await?),
                 Err(why) => why,
             };
-            failures += 1;
-            let pause = retry::pause(failures, Duration::ZERO, dice::die());
+            let pause = backoff.next(Duration::ZERO, runtime.random());
             let is_final = matches!(why, BackendError::Final(_));
-            if is_final || Moment::now().since(began) + pause >= self.retry {
+            if is_final || runtime.now().since(began) + pause >= self.retry {
                 work.fail(&why.to_string()).await?;
                 return Err(ControlError::Failed(why.to_string()));
             }

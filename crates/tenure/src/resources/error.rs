@@ -3,8 +3,8 @@
 use tenure_api::StatusName;
 use tenure_core::Revision;
 
-use crate::backend::{Denied, Failure};
 use crate::error::{Busy, Error, LossReason, Refusal};
+use crate::internal::{Denied, Failure};
 
 /// A work could not begin.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -38,19 +38,14 @@ pub enum BeginError {
 
 impl From<Failure> for BeginError {
     fn from(failure: Failure) -> Self {
-        if let Failure::Denied(denied) = &failure {
-            match &**denied {
-                Denied::Owned(busy) => return BeginError::Owned(busy.clone()),
-                Denied::WrongState(status) => return BeginError::WrongState(*status),
-                Denied::RowExists(revision) => return BeginError::Exists { revision: *revision },
-                Denied::RowAbsent => return BeginError::Absent,
-                Denied::RowConflict(revision) => {
-                    return BeginError::Conflict { revision: *revision };
-                }
-                _ => {}
-            }
+        match failure.denial().cloned() {
+            Some(Denied::Owned(busy)) => BeginError::Owned(busy),
+            Some(Denied::WrongState(status)) => BeginError::WrongState(status),
+            Some(Denied::RowExists(revision)) => BeginError::Exists { revision },
+            Some(Denied::RowAbsent) => BeginError::Absent,
+            Some(Denied::RowConflict(revision)) => BeginError::Conflict { revision },
+            _ => BeginError::Other(failure.into()),
         }
-        BeginError::Other(failure.into())
     }
 }
 
@@ -79,12 +74,6 @@ impl From<Failure> for WorkError {
         if let Some(_end) = failure.session_end() {
             return WorkError::Lost(LossReason::SessionEnded);
         }
-        match &failure {
-            Failure::Denied(denied) => match &**denied {
-                Denied::Lost(reason) => WorkError::Lost(reason.clone()),
-                _ => WorkError::Other(failure.into()),
-            },
-            _ => WorkError::Other(failure.into()),
-        }
+        failure.loss_reason().map_or_else(|| WorkError::Other(failure.into()), WorkError::Lost)
     }
 }

@@ -13,12 +13,12 @@ use tokio::sync::oneshot;
 use super::begin::SESSIONS_MAX;
 use super::work::Ownership;
 use super::{Resources, Work};
-use crate::backend::call::ClaimWorks;
-use crate::backend::{Denied, Failure};
-use crate::connection::Connection;
-use crate::dice;
 use crate::error::{Error, SessionEnd};
-use crate::session::state::SessionState;
+use crate::internal::Client;
+use crate::internal::calls::ClaimWorks;
+use crate::internal::lease::SessionState;
+use crate::internal::random;
+use crate::internal::{Denied, Failure};
 use crate::table::Row;
 
 /// Works whose sessions have ended. Each is taken over when it is requested; see [`Resources::orphans`].
@@ -71,11 +71,11 @@ impl<V: Row> Orphans<V> {
     async fn claim(&self) -> Result<Claimed, Error> {
         let client = &self.resources.client;
         let (sender, receiver) = oneshot::channel();
-        let (connection, kind) = (client.connection.clone(), self.resources.full_kind()?);
+        let (own, kind): (Arc<Client>, _) = (Arc::clone(client), self.resources.full_kind()?);
         let after = self.after.clone();
-        client.run_in_background(async move {
-            let _not_awaited = sender.send(claim(connection, kind, after).await);
-        });
+        client.runtime.spawn(Box::pin(async move {
+            let _not_awaited = sender.send(claim(own, kind, after).await);
+        }));
         receiver.await.unwrap_or(Err(Error::SessionEnded(SessionEnd::Closed)))
     }
 }
@@ -86,32 +86,32 @@ struct Claimed {
 }
 
 fn claim(
-    connection: Arc<Connection>,
+    client: Arc<Client>,
     kind: TableName,
     after: Option<RowKey>,
 ) -> BoxFuture<'static, Result<Claimed, Error>> {
     Box::pin(async move {
         let mut sessions = 0;
         loop {
-            let session = connection.session().await?;
-            let (handle, request_id) = (Some(session.handle), Some(dice::request_id()));
+            let session = client.session(Some(Default::default())).await?;
+            let (handle, request_id) =
+                (Some(session.handle), Some(random::request_id(&*client.runtime)));
             // One at a time, so that a program owns no more than it works on.
             let body =
                 ClaimRequest { session: handle, limit: Some(1), after: after.clone(), request_id };
             let call = ClaimWorks { kind: kind.clone(), body };
-            let session_lost = async { drop(session.lost().await) };
             // If the server has taken a work over for this session, it does so until the session ends: repeat the
             // request until then.
-            let claimed = match connection.transport.retry_until(call, session_lost).await {
+            let claimed = match client.retry_until(&call, session.watch().lost()).await {
                 Some(claimed) => claimed,
                 None => Err(match session.ended() {
                     // Works that the session has taken over are orphans again.
-                    Some(end) => Failure::denied(Denied::SessionEnded(end)),
+                    Some(end) => Failure::from(Denied::SessionEnded(end)),
                     None => Failure::Unknown("no answer before the session ended".into()),
                 }),
             };
             match claimed {
-                Ok(claimed) => return Ok(Claimed::of(claimed, connection, session)),
+                Ok(claimed) => return Ok(Claimed::of(claimed, client, session)),
                 Err(failure) => match failure.session_end() {
                     Some(end) if sessions < SESSIONS_MAX => {
                         session.end(end);
@@ -125,10 +125,10 @@ fn claim(
 }
 
 impl Claimed {
-    fn of(answer: api::Claimed, connection: Arc<Connection>, session: Arc<SessionState>) -> Self {
+    fn of(answer: api::Claimed, client: Arc<Client>, session: Arc<SessionState>) -> Self {
         let work = answer.resources.into_iter().next().and_then(|view| {
             let name = Name::new(view.kind.clone(), view.id.clone()).ok()?;
-            let ownership = Ownership::new(connection, session, name, view.token?);
+            let ownership = Ownership::new(client, session, name, view.token?);
             Some((view, ownership))
         });
         Claimed { work, next: answer.next }

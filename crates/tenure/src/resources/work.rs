@@ -2,9 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
 
 use tenure_api::{CommitRequest, Json, OperationName, RenewWorkRequest, ResourceView, WorkSettled};
 use tenure_core::resource::Name;
@@ -12,15 +10,15 @@ use tenure_core::{Note, Revision, RowKey, SessionId, Token};
 
 use super::begin::json;
 use super::{Resources, WorkError};
-use crate::backend::Failure;
-use crate::backend::call::{ApiRequest, Call, CommitWork, RenewWork};
-use crate::cleanup::CleanupTask;
-use crate::cleanup::work::{AbandonedWork, fail_work};
-use crate::clock::Moment;
-use crate::connection::Connection;
-use crate::error::{Error, LossReason, Refusal};
-use crate::retry::rule::RetryRule;
-use crate::session::state::SessionState;
+use crate::error::{Error, Refusal};
+use crate::internal::Client;
+use crate::internal::Failure;
+use crate::internal::call::Call;
+use crate::internal::calls::{CommitWork, RenewWork};
+use crate::internal::cleanup::CleanupTask;
+use crate::internal::cleanup::work::{AbandonedWork, fail_work};
+use crate::internal::lease::SessionState;
+use crate::internal::retry::rule::RetryRule;
 use crate::table::Row;
 use crate::text::IntoText;
 
@@ -127,9 +125,9 @@ impl<V: Row> Work<V> {
 
     async fn end<C>(self, call: C) -> Result<Revision, WorkError>
     where
-        C: Call + ApiRequest<Answer = WorkSettled>,
+        C: Call<Answer = WorkSettled>,
     {
-        let ended = self.resources.client.call(call, RetryRule::UntilAccepted).await?;
+        let ended = self.resources.client.retry(call, RetryRule::UntilAccepted).await;
         self.ownership.ended(ended.map(|ended| ended.revision))
     }
 
@@ -140,35 +138,20 @@ impl<V: Row> Work<V> {
         let (session, note) = (Some(session.handle), Some(note));
         let body = RenewWorkRequest { session, token: *token, note };
         let call = RenewWork { name: name.clone(), body };
-        self.resources.client.call(call, RetryRule::Repeatable).await??;
+        self.resources.client.retry(call, RetryRule::DuringOutage).await?;
         Ok(())
     }
 
     /// Runs `act` while this program certainly owns the work. `act` is dropped before another program can take the work
     /// over. This works only at an `await`, and a call that is on its way is stopped only by the token.
     pub async fn protect<F: Future>(&self, act: F) -> Result<F::Output, WorkError> {
-        let session = &self.ownership.session;
-        let watched = session.clone();
-        let mut lost = pin!(self.resources.client.start(async move { watched.lost().await }));
-        let mut act = pin!(act);
-        std::future::poll_fn(|context| {
-            // Checked each time: after a pause of the program, `lost` may not have been notified yet.
-            if let Some(reason) = session.loss_at(Moment::now()) {
-                return Poll::Ready(Err(WorkError::Lost(reason)));
-            }
-            if let Poll::Ready(reason) = lost.as_mut().poll(context) {
-                let reason = reason.unwrap_or(LossReason::Unreachable);
-                return Poll::Ready(Err(WorkError::Lost(reason)));
-            }
-            act.as_mut().poll(context).map(Ok)
-        })
-        .await
+        self.ownership.session.watch().protect(act).await.map_err(WorkError::Lost)
     }
 }
 
 /// A work that belongs to this program until it has ended.
 pub(super) struct Ownership {
-    connection: Arc<Connection>,
+    client: Arc<Client>,
     session: Arc<SessionState>,
     name: Name,
     token: Token,
@@ -177,12 +160,12 @@ pub(super) struct Ownership {
 
 impl Ownership {
     pub(super) fn new(
-        connection: Arc<Connection>,
+        client: Arc<Client>,
         session: Arc<SessionState>,
         name: Name,
         token: Token,
     ) -> Self {
-        Ownership { connection, session, name, token, has_ended: false }
+        Ownership { client, session, name, token, has_ended: false }
     }
 
     /// After an unknown result the work is ended as failed in the background, which changes nothing if it had ended
@@ -199,7 +182,7 @@ impl Drop for Ownership {
         if !self.has_ended {
             let (name, session) = (self.name.clone(), self.session.clone());
             let work = AbandonedWork::Known { name, session, token: self.token, reason: DROPPED };
-            self.connection.cleanup.add(CleanupTask::FailWork(work));
+            self.client.cleanup.add(CleanupTask::FailWork(work));
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use tenure_core::Revision;
 
-use crate::backend::{Denied, Failure};
 use crate::error::{Error, Refusal};
+use crate::internal::{Denied, Failure};
 
 /// A row was not written, or may not have been.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -32,15 +32,12 @@ pub enum WriteError {
 
 impl From<Failure> for WriteError {
     fn from(failure: Failure) -> Self {
-        if let Failure::Denied(denied) = &failure {
-            match **denied {
-                Denied::RowExists(revision) => return WriteError::Exists { revision },
-                Denied::RowAbsent => return WriteError::Absent,
-                Denied::RowConflict(revision) => return WriteError::Conflict { revision },
-                _ => {}
-            }
+        match failure.denial() {
+            Some(&Denied::RowExists(revision)) => WriteError::Exists { revision },
+            Some(Denied::RowAbsent) => WriteError::Absent,
+            Some(&Denied::RowConflict(revision)) => WriteError::Conflict { revision },
+            _ => WriteError::Other(failure.into()),
         }
-        WriteError::Other(failure.into())
     }
 }
 

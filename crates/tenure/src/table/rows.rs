@@ -7,9 +7,9 @@ use tenure_api::{RowSeen, RowsQuery};
 use tenure_core::{Prefix, Revision, Topic};
 
 use super::{Entry, Row, Table};
-use crate::backend::call::ListRows;
 use crate::changes::Cursor;
 use crate::error::{Error, Refusal};
+use crate::internal::calls::ListRows;
 use crate::text::IntoText;
 
 /// The rows of a table, ordered by key and read page by page; see [`Table::rows`]. Rows that are written meanwhile may
@@ -85,7 +85,7 @@ impl<V: Row> Rows<V> {
     async fn read_page(&mut self) -> Result<(), Error> {
         let query = self.query.clone()?;
         let call = ListRows { table: self.table.full_name()?, query: query.clone() };
-        let page = self.table.client.call_repeatable(call).await?;
+        let page = self.table.client.call(call).await?;
         self.cursor.get_or_insert_with(|| page.cursor.into());
         (self.page, self.is_last) = (page.rows.into_iter(), page.next.is_none());
         self.query = Ok(RowsQuery { after: page.next, ..query });

@@ -10,9 +10,8 @@ use tenure_core::{Revision, Topic};
 use super::copy::{Difference, differences, is_news};
 use super::{Entry, Row, Table, TableCopy};
 use crate::changes::{Changes, Cursor, Event};
-use crate::dice;
 use crate::error::{Error, Refusal, SessionEnd};
-use crate::retry;
+use crate::internal::retry::Backoff;
 use crate::text::IntoText;
 
 /// Called with a new or changed row, and with what it was before.
@@ -119,7 +118,7 @@ impl<V: Row> Sync<V> {
             };
             match followed {
                 // A server that always reports a gap must not cause a busy loop.
-                Ok(()) => self.rows.pause(1, Duration::ZERO).await?,
+                Ok(()) => self.rows.pause(&mut Backoff::default(), Duration::ZERO).await?,
                 Err(Error::SessionEnded(SessionEnd::Closed)) => return Ok(()),
                 Err(error) => {
                     self.copy.end(Some(error.clone()));
@@ -199,7 +198,7 @@ impl<V: Row> RowSelection<V> {
 
     /// All rows. Repeated until the server answers.
     async fn list(&self) -> Result<(Vec<Entry<V>>, Cursor), Error> {
-        let mut failures = 0;
+        let mut backoff = Backoff::default();
         loop {
             let retry_after = match self.list_once().await {
                 Err(Error::Unavailable { retry_after, .. }) => retry_after,
@@ -208,13 +207,12 @@ impl<V: Row> RowSelection<V> {
                 }
                 settled => return settled,
             };
-            failures += 1;
-            self.pause(failures, retry_after).await?;
+            self.pause(&mut backoff, retry_after).await?;
         }
     }
 
-    async fn pause(&self, failures: u32, retry_after: Duration) -> Result<(), Error> {
-        self.table.client.sleep(retry::pause(failures, retry_after, dice::die())).await
+    async fn pause(&self, backoff: &mut Backoff, retry_after: Duration) -> Result<(), Error> {
+        self.table.client.sleep(backoff.next(retry_after, self.table.client.runtime.random())).await
     }
 
     async fn list_once(&self) -> Result<(Vec<Entry<V>>, Cursor), Error> {

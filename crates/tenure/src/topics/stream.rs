@@ -8,17 +8,14 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
 use tenure_core::{ListenerEvent, Topic};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{TopicEvent, Topics};
-use crate::backend::Failure;
-use crate::dice;
 use crate::error::{Error, SessionEnd};
-use crate::retry;
-use crate::thread::Running;
-use crate::transport::Transport;
+use crate::internal::retry::Backoff;
+use crate::internal::thread::Running;
+use crate::internal::{Events, Failure};
 
 /// Events that are buffered for the reader. If it is further behind, the backend reports a gap.
 const AHEAD_MAX: usize = 256;
@@ -35,13 +32,14 @@ impl TopicStream {
     /// Returns when the server has confirmed all topics.
     pub(super) fn open(of: &Topics, topics: BTreeSet<Topic>) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
-            let transport = of.client.transport().clone();
-            let full = topics.iter().map(|topic| transport.namespace().full_topic(topic));
+            let full = topics.iter().map(|topic| of.client.namespace.full_topic(topic));
             let full = full.collect::<Result<Vec<_>, _>>()?;
             let (to, events) = mpsc::channel(AHEAD_MAX);
             let (opened, is_open) = oneshot::channel();
-            let reader = Reader { transport, full, topics: topics.iter().cloned().collect(), to };
-            let _reader = of.client.start(reader.run(of.tries, opened));
+            let short = topics.iter().cloned().collect();
+            let _reader = of
+                .client
+                .start(|client| Reader { client, full, topics: short, to }.run(of.tries, opened));
             is_open.await.unwrap_or(Err(Error::SessionEnded(SessionEnd::Closed)))?;
             Ok(TopicStream { topics, events, _reader })
         })
@@ -65,10 +63,10 @@ impl TopicStream {
     }
 }
 
-type Stream = BoxStream<'static, Result<ListenerEvent, Failure>>;
+type Stream = Events<ListenerEvent>;
 
 struct Reader {
-    transport: Arc<Transport>,
+    client: Arc<crate::internal::Client>,
     /// The topics with the prefix of the URL.
     full: Vec<Topic>,
     /// The topics without it.
@@ -78,12 +76,15 @@ struct Reader {
 
 impl Reader {
     async fn run(self, tries: u32, result: oneshot::Sender<Result<(), Error>>) {
-        let timeout = self.transport.options.retry.outage;
-        let may_pass = |failure: &Failure| failure.is_passing().is_some();
-        let opened = tokio::time::timeout(timeout, self.open(tries, may_pass)).await;
-        let (mut stream, answer) = match opened.unwrap_or_else(|_| Err(not_confirmed(timeout))) {
+        let timeout = self.client.options.retry.outage;
+        let opened = self
+            .client
+            .runtime
+            .until(self.client.now() + timeout, self.open(tries, Failure::is_transient))
+            .await;
+        let (mut stream, answer) = match opened.unwrap_or_else(|| Err(not_confirmed(timeout))) {
             Ok(stream) => (Some(stream), Ok(())),
-            Err(failure) => (None, Err(Error::of_repeatable(failure))),
+            Err(failure) => (None, Err(failure.of_repeatable().into())),
         };
         // A caller that no longer waits does not read events either.
         let _unread = result.send(answer);
@@ -98,22 +99,21 @@ impl Reader {
         tries: u32,
         may_pass: impl Fn(&Failure) -> bool,
     ) -> Result<Stream, Failure> {
-        let mut failures = 0;
+        let mut backoff = Backoff::default();
         loop {
             let failure = match self.open_once().await {
                 Err(failure) if may_pass(&failure) => failure,
                 settled => return settled,
             };
-            failures += 1;
-            if failures >= tries || self.transport.check_open().is_err() {
+            if backoff.failures() + 1 >= tries || self.client.check_open().is_err() {
                 return Err(failure);
             }
-            tokio::time::sleep(retry::pause(failures, failure.retry_after(), dice::die())).await;
+            self.client.back_off(&mut backoff, failure.retry_after()).await;
         }
     }
 
     async fn open_once(&self) -> Result<Stream, Failure> {
-        let mut stream = self.transport.messages(&self.full);
+        let mut stream = self.client.messages(self.full.clone());
         let mut unconfirmed = self.full.len();
         while unconfirmed > 0 {
             match stream.next().await {

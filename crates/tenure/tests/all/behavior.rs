@@ -55,7 +55,6 @@ behaviors!(everywhere on embedded, server, server_over_a_store, sqlite, etcd, re
     renewal::grants_of_a_session_end_with_it,
     renewal::the_operator_and_reason_of_an_ended_session_are_reported,
     renewal::a_waiter_gets_an_error_if_its_session_ends,
-    renewal::a_blocked_executor_keeps_its_locks,
     owners::a_deadlock_is_refused_with_the_cycle,
     owners::an_owner_acquires_a_lock_again_only_if_reentrant,
     owners::tasks_without_an_owner_exclude_each_other,
@@ -123,4 +122,8 @@ behaviors!(over_a_database on server_over_a_store, sqlite, etcd: {
 
 behaviors!(without_a_server on sqlite, etcd: {
     owners::a_deadlock_of_two_programs_ends_with_a_timeout,
+});
+
+behaviors!(on_its_own_thread on embedded, server: {
+    renewal::a_blocked_executor_keeps_its_locks,
 });

@@ -1,14 +1,14 @@
 //! Clients of several servers over one database while one of the servers drains.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tenure::api::ActionName;
 use tenure::{Connect, State, Tenure};
 
-use crate::world::{Database, KEY, Server, soon, until, watch};
+use crate::world::{Database, KEY, Server, soon, until, wait_until, watch};
 
-/// A server without clients ends well before its time to drain, which is half a minute.
-const STOP_MAX: Duration = Duration::from_secs(8);
+/// Longer than any test, so a server ends only because no client needs it.
+const DRAIN: Option<Duration> = Some(Duration::from_secs(3600));
 
 /// Drains a server, and expects that it ends soon and that all grants and waits of its clients go on at another one,
 /// which `observer` is connected to.
@@ -22,25 +22,21 @@ pub(crate) async fn clients_move(
     let waiter = connect().connect().await.unwrap();
     let mut changes = watch(observer, "a").await;
     let with_session = holder.lock("a").acquire().await.unwrap();
-    let with_ttl = holder.lock("b").ttl(Duration::from_secs(6)).acquire().await.unwrap();
+    let with_ttl = holder.lock("b").ttl(Duration::from_secs(15)).acquire().await.unwrap();
     let token = with_session.token();
     let waiting = tokio::spawn(async move { waiter.lock("a").acquire().await.unwrap() });
     until(&mut changes, ActionName::Queued).await;
     // Leaves idle connections behind.
     soon(futures::future::join_all((0..8).map(|_| holder.why("a")))).await;
 
-    operator.admin().drain(None).await.unwrap();
+    operator.admin().drain(DRAIN).await.unwrap();
     operator.close().await.unwrap();
-    let began = Instant::now();
-    while !server.has_ended() {
-        assert!(began.elapsed() < STOP_MAX, "clients are still connected");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    wait_until(async || server.has_ended()).await;
 
     for grant in [&with_session, &with_ttl] {
         assert!(matches!(soon(grant.renewed()).await, State::Held { .. }));
     }
-    assert_eq!(observer.why("a").await.unwrap().queue_length, 1, "the place is kept");
+    assert_eq!(observer.why("a").await.unwrap().queue_length, 1, "the position is kept");
     with_session.release().await.unwrap();
     assert!(soon(waiting).await.unwrap().token() > token);
 }
@@ -61,9 +57,10 @@ async fn a_draining_server_stays_for_a_holder_that_knows_no_other() {
     let (first, _second) = (Server::start_over(&database.url), Server::start_over(&database.url));
     let (operator, holder) = (first.direct_client().await, first.direct_client().await);
     let grant = holder.lock("a").acquire().await.unwrap();
-    operator.admin().drain(None).await.unwrap();
+    operator.admin().drain(DRAIN).await.unwrap();
     operator.close().await.unwrap();
-    tokio::time::sleep(STOP_MAX).await;
+    // Real time: a server that no client needs ends after two seconds.
+    tokio::time::sleep(Duration::from_secs(8)).await;
     assert!(!first.has_ended(), "the holder still renews its lock there");
     grant.release().await.unwrap();
 }
@@ -78,13 +75,9 @@ async fn a_draining_server_does_not_stay_for_a_waiter() {
         let grant = holder.lock("a").acquire().await.unwrap();
         let waiting = tokio::spawn(async move { waiter.lock("a").acquire().await });
         until(&mut changes, ActionName::Queued).await;
-        operator.admin().drain(None).await.unwrap();
+        operator.admin().drain(DRAIN).await.unwrap();
         grant.release().await.unwrap();
-        let began = Instant::now();
-        while !server.has_ended() {
-            assert!(began.elapsed() < STOP_MAX, "it waits for a grant that nobody knows");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        wait_until(async || server.has_ended()).await;
         waiting.abort();
     }
 }

@@ -214,7 +214,8 @@ async fn a_renewed_certificate_is_accepted_while_the_client_runs() {
         std::fs::copy(new, old).unwrap();
     }
     server.run();
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    let refused = soon(tenure.admin().info()).await.unwrap_err().to_string();
+    assert!(refused.contains("certificate"), "{refused}");
     std::fs::copy(&renewed.ca, &ca).unwrap();
     // The server has lost its locks, which were in memory. The connection is what counts here.
     let info = soon(tenure.admin().info()).await.unwrap();

@@ -6,11 +6,13 @@
 mod behavior;
 mod drain;
 mod encrypted;
+mod failover;
 mod gaps;
 mod leftovers;
 mod messages;
 mod network;
 mod outages;
+mod paused;
 mod proxy;
 mod scripted;
 mod shared_connection;

@@ -203,7 +203,7 @@ async fn a_repeated_release_of_a_reentrant_lock_counts_once() {
 #[tokio::test]
 async fn keep_alives_deliver_events_if_streams_are_blocked() {
     let server = Server::start("memory");
-    let ttl = Duration::from_millis(1500);
+    let ttl = Duration::from_secs(6);
     let tenure = server.connect().session_ttl(ttl).connect().await.unwrap();
     let direct = server.direct_client().await;
     server.proxy.lose_answers_to("/events", usize::MAX);
@@ -274,7 +274,7 @@ async fn locks_are_renewed_at_the_next_server_when_the_first_freezes() {
     let database = Database::sqlite();
     let (first, second) = (Server::start_over(&database.url), Server::start_over(&database.url));
     let url = format!("{},{}", first.url(), second.url());
-    let connect = Tenure::at(&url).api_key(KEY).session_ttl(Duration::from_secs(6));
+    let connect = Tenure::at(&url).api_key(KEY).session_ttl(Duration::from_secs(12));
     let tenure = connect.connect().await.unwrap();
     let grant = tenure.lock("a").acquire().await.unwrap();
     // It accepts requests, but its answers never arrive.
@@ -344,9 +344,10 @@ async fn requests_that_need_a_session_fail_together_when_the_server_is_gone() {
     let retry_max = Duration::from_millis(300);
     let tenure = server.connect().retry(retry_max).connect().await.unwrap();
     server.stop();
-    let tries = (0..50).map(|_| tenure.lock("a").try_acquire());
+    // One after the other they would take minutes.
+    let tries = (0..500).map(|_| tenure.lock("a").try_acquire());
     let all = futures::future::join_all(tries);
-    let all = tokio::time::timeout(retry_max * 10, all).await.expect("not one after the other");
+    let all = soon(all).await;
     assert!(all.iter().all(|tried| matches!(tried, Err(Error::Unavailable { .. }))));
 }
 

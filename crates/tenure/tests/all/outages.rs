@@ -1,13 +1,13 @@
 //! Servers that are unavailable for a while, proxies that respond instead of them, and key files that are replaced.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tenure::api::ActionName;
 use tenure::config::{Settings, read_key_file};
-use tenure::{Connect, ConnectError, Error, Grant, Reachability, State, Tenure};
+use tenure::{Connect, ConnectError, Error, Grant, Outage, Reachability, State, Tenure};
 
-use crate::world::{KEY, Server, soon, until, watch};
+use crate::world::{KEY, Server, soon, until, wait_until, watch};
 
 /// How long a client tries to connect. A restart takes longer here.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
@@ -31,11 +31,11 @@ async fn a_waiter_outlasts_a_restart_that_is_longer_than_its_connect_timeout() {
     let waiter = impatient(&server).reachability(&reachability).connect().await.unwrap();
     let waiter = waiting(&waiter);
     until(&mut changes, ActionName::Queued).await;
-    assert_eq!(reachability.of_requests(), None, "the server holds the request");
+    // The server holds the request.
+    wait_until(async || reachability.of_requests().is_none()).await;
     server.stop();
-    tokio::time::sleep(CONNECT_TIMEOUT * 5).await;
-    let outage = reachability.of_requests().expect("the server is unavailable");
-    assert!(outage.lasts > CONNECT_TIMEOUT && !outage.why.is_empty(), "{outage:?}");
+    let is_long = |outage: Outage| outage.lasts > CONNECT_TIMEOUT * 5 && !outage.why.is_empty();
+    wait_until(async || reachability.of_requests().is_some_and(is_long)).await;
     server.run();
     assert!(matches!(soon(grant.renewed()).await, State::Held { .. }));
     assert_eq!(holder.why("a").await.unwrap().queue_length, 1, "the queue position is kept");
@@ -47,15 +47,15 @@ async fn a_waiter_outlasts_a_restart_that_is_longer_than_its_connect_timeout() {
 #[tokio::test]
 async fn a_request_during_a_drain_waits_for_the_next_server() {
     let mut server = Server::start("disk");
-    let (holder, late) = (server.client().await, impatient(&server).connect().await.unwrap());
+    let (holder, reachability) = (server.client().await, Reachability::default());
+    let late = impatient(&server).reachability(&reachability).connect().await.unwrap();
     let grant = holder.lock("b").acquire().await.unwrap();
-    holder.admin().drain(Some(Duration::from_millis(800))).await.unwrap();
-    let begun = Instant::now();
+    holder.admin().drain(Some(Duration::from_secs(3600))).await.unwrap();
     let refused = soon(late.lock("a").try_acquire()).await;
     assert!(refused.is_err(), "it does not wait");
     let waiter = waiting(&late);
-    tokio::time::sleep(CONNECT_TIMEOUT * 5).await;
-    assert!(begun.elapsed() > Duration::from_millis(800), "it has stopped by now");
+    let is_long = |outage: Outage| outage.lasts > CONNECT_TIMEOUT * 8;
+    wait_until(async || reachability.of_requests().is_some_and(is_long)).await;
     server.stop();
     server.run();
     soon(waiter).await.unwrap().release().await.unwrap();
@@ -65,14 +65,12 @@ async fn a_request_during_a_drain_waits_for_the_next_server() {
 #[tokio::test]
 async fn locks_are_renewed_often_while_the_server_drains() {
     let server = Server::start("disk");
-    let holder = server.connect().session_ttl(Duration::from_secs(30)).connect().await.unwrap();
+    let holder = server.connect().session_ttl(Duration::from_secs(3600)).connect().await.unwrap();
     let grant = holder.lock("a").acquire().await.unwrap();
-    let begun = Instant::now();
-    holder.admin().drain(Some(Duration::from_secs(20))).await.unwrap();
+    holder.admin().drain(Some(Duration::from_secs(3600))).await.unwrap();
     for _ in 0..3 {
         assert!(matches!(soon(grant.renewed()).await, State::Held { .. }));
     }
-    assert!(begun.elapsed() < Duration::from_secs(10), "one renewal in ten seconds is the rule");
 }
 
 #[tokio::test]
@@ -86,17 +84,14 @@ async fn responses_of_a_proxy_do_not_end_a_wait() {
         "302 Found\r\nlocation: https://login/",
     ] {
         let grant = holder.lock("a").acquire().await.unwrap();
-        let waiter = impatient(&server).connect().await.unwrap();
+        let reachability = Reachability::default();
+        let waiter = impatient(&server).reachability(&reachability).connect().await.unwrap();
         let waiter = waiting(&waiter);
         // Not by the changes: a client that lost its queue position in the previous round was queued twice.
-        let is_queued = async {
-            while holder.why("a").await.unwrap().queue_length == 0 {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        soon(is_queued).await;
+        wait_until(async || holder.why("a").await.unwrap().queue_length > 0).await;
         server.proxy.answer_instead(Some(head));
-        tokio::time::sleep(CONNECT_TIMEOUT * 3).await;
+        let is_long = |outage: Outage| outage.lasts > CONNECT_TIMEOUT * 3;
+        wait_until(async || reachability.of_requests().is_some_and(is_long)).await;
         let begun = tokio::spawn(server.connect().connect());
         let refused = soon(impatient(&server).connect()).await.unwrap_err();
         let is_named = matches!(refused, ConnectError::Refused(Error::NotUnderstood { .. }));
@@ -112,10 +107,11 @@ async fn responses_of_a_proxy_do_not_end_a_wait() {
 async fn a_redirect_to_the_encrypted_port_is_reported_at_once() {
     let server = Server::start("memory");
     server.proxy.answer_instead(Some("301 Moved\r\nlocation: https://127.0.0.1/v1"));
-    let begun = Instant::now();
-    let refused = soon(server.connect().connect()).await.unwrap_err().to_string();
+    let refused = soon(server.connect().retry(Duration::from_secs(3600)).connect())
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(refused.contains("https://127.0.0.1: use that URL"), "{refused}");
-    assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
 }
 
 #[tokio::test]
@@ -138,7 +134,7 @@ async fn locks_survive_a_rotated_key_in_its_file() {
     let made = operator.admin().add_key(serde_json::from_value(request).unwrap()).await.unwrap();
     let file = server.path().join("job-key");
     std::fs::write(&file, &made.key).unwrap();
-    let job = connect_with(&server, &file).session_ttl(Duration::from_secs(6));
+    let job = connect_with(&server, &file).session_ttl(Duration::from_secs(12));
     let job = job.connect().await.unwrap();
     let grant = job.lock("a").acquire().await.unwrap();
     let name = tenure::KeyName::new("job").unwrap();

@@ -184,6 +184,7 @@ async fn carry(mut client: TcpStream, server: SocketAddr, plan: &Plan) -> std::i
                     return Ok(());
                 }
                 let slow = *plan.slow.lock().unwrap();
+                // Real time: the delay of a network.
                 tokio::time::sleep(slow).await;
                 if let Some(last) = plan.before_cut(Direction::Responses, bytes) {
                     return client.write_all(last).await;

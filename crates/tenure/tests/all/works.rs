@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure::testing;
 use tenure::{
     Backend, BackendError, BeginError, ControlError, Op, Policy, Resources, StatusName, Tenure,
     Token, WorkError,
 };
 use tokio::sync::Notify;
 
+use crate::paused;
 use crate::world::{SOON, soon};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repeated_begin_or_commit_takes_effect_once() {
-    let (tenure, script) = testing::connect().await.unwrap();
+    let (tenure, script) = paused::connect(|it| it).await;
     let networks = tenure.resources::<u64>("network");
     for losses in 1..4 {
         let id = format!("n{losses}");
@@ -34,9 +34,9 @@ async fn a_repeated_begin_or_commit_takes_effect_once() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repeated_claim_gets_the_same_response() {
-    let (tenure, script) = testing::connect().await.unwrap();
+    let (tenure, script) = paused::connect(|it| it).await;
     let networks = tenure.resources::<u64>("network");
     let left = networks.begin(Op::create("n1", 1)).await.unwrap();
     let owner = networks.get("n1").await.unwrap().unwrap().owner.unwrap();
@@ -49,9 +49,9 @@ async fn a_repeated_claim_gets_the_same_response() {
     work.commit().await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_claim_is_repeated_in_a_new_session() {
-    let (tenure, script) = testing::connect().await.unwrap();
+    let (tenure, script) = paused::connect(|it| it).await;
     let networks = tenure.resources::<u64>("network");
     let left = networks.begin(Op::create("n1", 1)).await.unwrap();
     let end_owner = async |id| {
@@ -71,10 +71,10 @@ async fn a_claim_is_repeated_in_a_new_session() {
     assert!(work.expect("there is one").unwrap().token() > left.token());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unanswered_commit_leaves_no_owner() {
-    let impatient = Tenure::at("memory:").retry(Duration::from_millis(300));
-    let (tenure, script) = testing::with(impatient).await.unwrap();
+    let retry = Duration::from_millis(300);
+    let (tenure, script) = paused::connect(|it| it.retry(retry)).await;
     let networks = tenure.resources::<u64>("network");
     let work = networks.begin(Op::create("n1", 1)).await.unwrap();
     script.fail_next(usize::MAX);

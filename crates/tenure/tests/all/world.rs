@@ -345,6 +345,16 @@ pub(crate) async fn watch(tenure: &Tenure, name: &str) -> tenure::ChangeStream {
     tenure.changes().locks().prefix(name).stream().await.unwrap()
 }
 
+/// Waits until a condition holds that no event reports.
+pub(crate) async fn wait_until(mut condition: impl AsyncFnMut() -> bool) {
+    soon(async {
+        while !condition().await {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+}
+
 /// Fails if the future takes longer than [`SOON`].
 pub(crate) async fn soon<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(SOON, work).await.expect("it happens soon")

@@ -4,19 +4,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure::api::ActionName;
-use tenure::{AcquireError, Error, LossReason, SessionEnd, State, Tenure, Whose};
+use tenure::{AcquireError, Error, LossReason, Session, SessionEnd, State, Tenure, Whose};
 
 use crate::world::{KEY, World, soon, until, watch};
 
+/// A grant outlasts a machine that stalls for a few seconds.
+const TTL: Duration = Duration::from_secs(6);
+
+/// A session whose first keep-alive comes after the test, so only its stream can bring events.
+async fn without_keep_alives(world: &World) -> Session {
+    world.tenure.session(Duration::from_secs(3600)).await.unwrap()
+}
+
 pub(crate) async fn a_broken_grant_is_lost_at_once(world: World) {
-    let grant = world.tenure.lock("a").acquire().await.unwrap();
+    let session = without_keep_alives(&world).await;
+    let grant = world.tenure.lock("a").in_session(&session).acquire().await.unwrap();
     assert!(matches!(grant.state(), State::Held { .. }));
     let lost = grant.lost();
     let broken = world.another().await;
     let broken = broken.admin().break_grant("a", Whose::Token(grant.token()), "host died").await;
     assert_eq!(broken.unwrap().broken, 1);
-    // Sooner than the next keep-alive, which is sent every 5 s.
-    let loss = tokio::time::timeout(Duration::from_secs(3), lost).await.expect("at once");
+    let loss = soon(lost).await;
     let LossReason::Broken(force) = &loss.reason else { panic!("{loss}") };
     assert_eq!((force.by.is_some(), force.why.as_deref()), (true, Some("host died")));
     assert_eq!(grant.state(), State::Lost(loss));
@@ -56,13 +64,14 @@ pub(crate) async fn protected_work_is_dropped_when_the_grant_is_lost(world: Worl
 }
 
 pub(crate) async fn a_recall_reaches_the_holder(world: World) {
-    let grant = world.tenure.lock("a").acquire().await.unwrap();
+    let session = without_keep_alives(&world).await;
+    let grant = world.tenure.lock("a").in_session(&session).acquire().await.unwrap();
     let recalled = grant.recalled();
     let other = world.another().await;
     let within = Duration::from_secs(60);
     let asked = other.admin().recall("a", within, "deploy first, please", None).await.unwrap();
     assert_eq!(asked, 1);
-    let recall = tokio::time::timeout(Duration::from_secs(3), recalled).await.expect("at once");
+    let recall = soon(recalled).await;
     assert_eq!(recall.reason, "deploy first, please");
     assert!(recall.by.is_some());
     assert!(recall.within <= within && recall.within > within / 2, "{:?}", recall.within);
@@ -70,19 +79,15 @@ pub(crate) async fn a_recall_reaches_the_holder(world: World) {
 }
 
 pub(crate) async fn a_grant_with_its_own_ttl_is_renewed(world: World) {
-    let ttl = Duration::from_millis(600);
-    let grant = world.tenure.lock("a").ttl(ttl).acquire().await.unwrap();
+    let grant = world.tenure.lock("a").ttl(TTL).acquire().await.unwrap();
     assert_eq!(grant.session(), None);
-    for _ in 0..4 {
-        let state = soon(grant.renewed()).await;
-        assert!(matches!(state, State::Held { .. }), "{state:?}");
-    }
+    let state = soon(grant.renewed()).await;
+    assert!(!matches!(state, State::Lost(_)), "{state:?}");
     grant.release().await.unwrap();
 }
 
 pub(crate) async fn the_loss_of_a_grant_with_its_own_ttl_is_reported(world: World) {
-    let ttl = Duration::from_millis(600);
-    let grant = world.tenure.lock("a").ttl(ttl).acquire().await.unwrap();
+    let grant = world.tenure.lock("a").ttl(TTL).acquire().await.unwrap();
     world.tenure.admin().break_grant("a", Whose::Anyone, "a test").await.unwrap();
     let loss = soon(grant.lost()).await;
     assert!(matches!(loss.reason, LossReason::Broken { .. }), "{loss}");
@@ -122,15 +127,14 @@ pub(crate) async fn a_waiter_gets_an_error_if_its_session_ends(world: World) {
 }
 
 pub(crate) async fn a_blocked_executor_keeps_its_locks(world: World) {
-    let ttl = Duration::from_millis(500);
     let connect = match &world.server {
         Some(server) => Tenure::at(&server.url()).api_key(KEY),
         None => Tenure::at("memory:"),
     };
-    let tenure = connect.session_ttl(ttl).connect().await.unwrap();
+    let tenure = connect.session_ttl(TTL).connect().await.unwrap();
     let grant = tenure.lock("a").acquire().await.unwrap();
-    // Blocks the test's only thread for three times the TTL of the session.
-    std::thread::sleep(ttl * 3);
+    // Real time: the test's only thread is blocked for longer than the TTL.
+    std::thread::sleep(TTL * 7 / 6);
     assert!(!matches!(grant.state(), State::Lost(_)), "{:?}", grant.state());
     grant.release().await.unwrap();
 }

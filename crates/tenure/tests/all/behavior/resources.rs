@@ -169,7 +169,7 @@ pub(crate) async fn a_cancelled_begin_leaves_no_owner(world: World) {
 }
 
 pub(crate) async fn a_program_that_was_paused_past_its_ttl_has_lost_its_work(world: World) {
-    let ttl = Duration::from_millis(800);
+    let ttl = Duration::from_secs(3);
     let (paused, script) = world.scripted(ttl).await;
     let (ours, theirs) = (networks(&paused), networks(&world.tenure));
     let work = ours.begin(create("n1")).await.unwrap();

@@ -1,0 +1,56 @@
+//! How the library works. The modules beside this one are its public subjects; they build calls and read the answers.
+//!
+//! A call goes down through four types:
+//!
+//! | type | job |
+//! | --- | --- |
+//! | [`ClientHandle`] | the user's share of the client. It moves work to the library's thread, and closes the client when dropped |
+//! | [`Client`] | adds the URL's prefix, repeats failed calls, and owns sessions and cleanup |
+//! | [`router::Router`] | chooses the connection, and leaves one that is silent or cannot serve |
+//! | [`connection::Connection`] | carries the call out once: over HTTP, in this process, or in the simulation |
+//!
+//! [`calls`] is the one table of all calls. Each failed call is a [`Failure`] until a public method makes its own error
+//! of it.
+//!
+//! Three parts decide, and have no clock, socket or random numbers: [`lease::LeaseMachine`] whether a grant is valid
+//! and when to renew it, [`failover::Failover`] which server and connection to use, and [`retry`] whether and when to
+//! repeat a call. The code that acts on their decisions gets time, timers, random numbers and tasks from one
+//! [`Runtime`](tenure_runtime::Runtime). So the simulation runs this very code, and repeats a run by its seed. For
+//! that reason each `select!` is `biased`.
+//!
+//! A lock passes three stages. [`acquire`] sends one request under one ID until it is answered. The grant then is an
+//! entry in a lease, which [`lease::keeper`] renews. Whatever a caller drops on the way, answered or not, goes to
+//! [`cleanup`], which releases it in the background. `docs/design/clients.md` has the rules that all this follows.
+
+pub(crate) mod acquire;
+pub(crate) mod call;
+#[cfg_attr(not(feature = "remote"), allow(dead_code, reason = "some calls are a server's alone"))]
+pub(crate) mod calls;
+pub(crate) mod cleanup;
+pub(crate) mod client;
+mod client_handle;
+pub(crate) mod connection;
+#[cfg(feature = "embedded")]
+pub(crate) mod embedded;
+mod events;
+mod failover;
+mod failure;
+#[cfg(feature = "testing")]
+pub(crate) mod faults;
+#[cfg(feature = "remote")]
+pub(crate) mod http;
+pub(crate) mod lease;
+mod namespace;
+mod problem;
+pub(crate) mod random;
+pub(crate) mod retry;
+pub(crate) mod router;
+pub(crate) mod thread;
+pub(crate) mod url;
+mod weak_list;
+
+pub(crate) use client::Client;
+pub(crate) use client_handle::ClientHandle;
+pub(crate) use events::{Events, FeedEvent, SessionEvent};
+pub(crate) use failure::{Denied, Failure, Obstacle};
+pub(crate) use namespace::Namespace;

@@ -1,0 +1,328 @@
+//! The table of all calls. In each entry, `c` is the call and `b` a backend in this process.
+
+use std::time::Duration;
+
+#[cfg(feature = "embedded")]
+use futures::{FutureExt, TryFutureExt, future::BoxFuture};
+use tenure_api::*;
+use tenure_core::resource::Name;
+use tenure_core::{
+    Condition, KeyName, LockName, Message, RequestId, Revision, RowKey, RowName, RowValue,
+    SessionHandle, SessionId, TableName, Topic,
+};
+
+use super::Failure;
+use super::call::CallKind::{AtMostOnce, Read, Renewal, Repeatable};
+use super::call::{Call, CallKind, Rename, Shorten, calls};
+#[cfg(feature = "embedded")]
+use super::embedded::{Embedded, needs_server};
+#[cfg(feature = "remote")]
+use super::http::{HttpAnswer, HttpCall, paths};
+use crate::error::Refusal;
+
+/// Longest time of a membership change: a new node must catch up meanwhile.
+const MEMBERSHIP_CHANGE_MAX: Duration = Duration::from_secs(60);
+
+/// A row without its key.
+#[derive(Clone, Debug)]
+pub(crate) struct RowFound {
+    pub(crate) value: RowValue,
+    pub(crate) revision: Revision,
+    pub(crate) topic: Option<Topic>,
+}
+
+/// An answer whose body does not matter.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Done;
+
+/// The methods of a call that can wait; its request is this field.
+macro_rules! waits {
+    ($request:tt) => {
+        fn hold(&self) -> Duration {
+            self.$request.hold.unwrap_or_default().get()
+        }
+
+        fn set_hold(&mut self, hold: Option<Seconds>) {
+            self.$request.hold = hold;
+        }
+    };
+}
+
+/// The method of a call about one lock; its name is this field.
+macro_rules! names_one_lock {
+    ($name:tt) => {
+        fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
+            rename(&mut self.$name)
+        }
+    };
+}
+
+/// The method of a call whose answer is about the locks of a grant.
+macro_rules! answers_with_locks {
+    () => {
+        fn shorten(answer: &mut Self::Answer, shorten: Shorten<'_>) {
+            let several = answer.locks.iter_mut().flatten().map(|lock| &mut lock.name);
+            answer.name.iter_mut().chain(several).for_each(shorten);
+        }
+    };
+}
+
+fn shorten_session(session: &mut SessionView, shorten: Shorten<'_>) {
+    let held = session.grants.iter_mut().map(|grant| &mut grant.name);
+    session.waits.iter_mut().chain(held).for_each(shorten);
+}
+
+// Locks and sessions.
+calls! {
+    Acquire(AcquireRequest) -> Grant, |c, b| Repeatable,
+    HttpCall::post("/v1/acquire", &c.0), b.service.acquire(&b.identity, c.0), {
+        waits!(0);
+        answers_with_locks!();
+        fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
+            let several = self.0.locks.iter_mut().flatten().map(|wanted| &mut wanted.name);
+            self.0.name.iter_mut().chain(several).try_for_each(rename)
+        }
+    };
+
+    /// Changes the mode of a held lock.
+    Convert { name: LockName, body: ConvertRequest } -> Grant, |c, b| Repeatable,
+    HttpCall::post(paths::lock(&c.name, "/convert"), &c.body), b.service.convert(&b.identity, c.name, c.body), {
+        waits!(body);
+        names_one_lock!(name);
+        answers_with_locks!();
+    };
+
+    /// Takes a grant over under a new lease.
+    HandOver { name: LockName, body: HandOverRequest } -> Grant, |c, b| Repeatable,
+    HttpCall::post(paths::lock(&c.name, "/hand_over"), &c.body), b.service.hand_over(&b.identity, c.name, c.body), {
+        names_one_lock!(name);
+        answers_with_locks!();
+    };
+
+    /// With a note, it does not go to several servers: a late copy would bring an old note back.
+    Renew(RenewRequest) -> Renewed, |c, b| if c.0.note.is_some() { Repeatable } else { Renewal },
+    HttpCall::post("/v1/renew", &c.0), b.service.renew(&b.identity, c.0), {
+        answers_with_locks!();
+        fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
+            self.0.name.iter_mut().try_for_each(rename)
+        }
+    };
+
+    /// Releases a grant, or cancels a request.
+    Release(ReleaseRequest) -> Released, |c, b| Repeatable,
+    HttpCall::post("/v1/release", &c.0), b.service.release(&b.identity, c.0), {
+        fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
+            self.0.name.iter_mut().chain(&mut self.0.names).try_for_each(rename)
+        }
+    };
+
+    ReleaseMany(ReleaseRequest) -> Many, |c, b| Repeatable,
+    HttpCall::post("/v1/release", &c.0), b.service.release_many(&b.identity, c.0);
+
+    OpenSession(OpenSessionRequest) -> SessionOpened, |c, b| Repeatable,
+    HttpCall::post("/v1/sessions", &c.0), b.service.open_session(&b.identity, c.0);
+
+    KeepAlive(SessionHandle) -> KeptAlive, |c, b| Renewal,
+    HttpCall::post(format!("/v1/sessions/{}/keepalive", c.0.id), &KeepAliveRequest { session: Some(c.0) }),
+    b.service.keep_alive(&b.identity, c.0), {
+        fn shorten(kept: &mut KeptAlive, shorten: Shorten<'_>) {
+            kept.lost.iter_mut().map(|lost| &mut lost.name).for_each(shorten);
+            kept.recalled.iter_mut().map(|recalled| &mut recalled.name).for_each(shorten);
+        }
+    };
+
+    EndSession { id: SessionId, body: EndSessionRequest } -> SessionEnded, |c, b| Repeatable,
+    HttpCall::post(format!("/v1/sessions/{}/end", c.id), &c.body), b.service.end_session(&b.identity, c.id, c.body);
+
+    /// Checks a token.
+    Check { name: LockName, body: CheckRequest } -> CheckAnswer, |c, b| Read,
+    HttpCall::post(paths::lock(&c.name, "/check"), &c.body), b.service.check(&c.name, c.body), {
+        names_one_lock!(name);
+    };
+
+    GetLock(LockName) -> LockView, |c, b| Read,
+    HttpCall::get(paths::lock(&c.0, "")), b.service.lock(&c.0), {
+        names_one_lock!(0);
+        fn shorten(lock: &mut LockView, shorten: Shorten<'_>) {
+            shorten(&mut lock.name);
+        }
+    };
+
+    /// The query's prefix includes that of the URL.
+    ListLocks(LocksQuery) -> Locks, |c, b| Read,
+    HttpCall::get(paths::query("/v1/locks", &c.0)), b.service.locks(&b.identity, c.0), {
+        fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
+            self.0.after.iter_mut().try_for_each(rename)
+        }
+        fn shorten(page: &mut Locks, shorten: Shorten<'_>) {
+            page.locks.iter_mut().map(|lock| &mut lock.name).chain(&mut page.next).for_each(shorten);
+        }
+    };
+
+    GetSession(SessionId) -> SessionView, |c, b| Read,
+    HttpCall::get(format!("/v1/sessions/{}", c.0)), b.service.session(&b.identity, c.0), {
+        fn shorten(session: &mut SessionView, shorten: Shorten<'_>) {
+            shorten_session(session, shorten);
+        }
+    };
+
+    ListSessions(SessionsQuery) -> Sessions, |c, b| Read,
+    HttpCall::get(paths::query("/v1/sessions", &c.0)), b.service.sessions(&b.identity, c.0), {
+        fn shorten(page: &mut Sessions, shorten: Shorten<'_>) {
+            page.sessions.iter_mut().for_each(|session| shorten_session(session, shorten));
+        }
+    };
+}
+
+// Tables, consumers and messages. Their names include the prefix of the URL.
+calls! {
+    PutRow {
+        name: RowName,
+        condition: Condition,
+        value: RowValue,
+        topic: Option<Topic>,
+        session: Option<SessionHandle>,
+        request: RequestId,
+    } -> RowWritten, |c, b| Repeatable,
+    {
+        // The topic is not in a header, which would lose spaces at its ends.
+        let query = PutRowQuery { topic: c.topic.clone(), bound: c.session.map(|_| true) };
+        let put = HttpCall::put(paths::query(&paths::row(&c.name), &query)).json_text(c.value.as_str());
+        put.on_condition(c.condition).header("Idempotency-Key", c.request.as_str()).in_session(c.session)
+    },
+    b.put_row(c);
+
+    DeleteRow { name: RowName, condition: Condition } -> RowWritten, |c, b| AtMostOnce,
+    HttpCall::delete(paths::row(&c.name)).on_condition(c.condition),
+    b.service
+        .write_row(&b.identity, c.name, c.condition, tenure_core::Put::Nothing, None)
+        .map_ok(|row| RowWritten { revision: row.revision.0 });
+
+    GetRow(RowName) -> RowFound, |c, b| Read,
+    HttpCall::get(paths::row(&c.0)),
+    b.service.row(&c.0).map_ok(|row| RowFound { value: row.value, revision: row.revision, topic: row.topic });
+
+    ListRows { table: TableName, query: RowsQuery } -> Rows, |c, b| Read,
+    HttpCall::get(paths::query(&format!("/v1/tables/{}/rows", c.table), &c.query)),
+    b.service.rows(&b.identity, &c.table, c.query);
+
+    ListTables(TablesQuery) -> Tables, |c, b| Read,
+    HttpCall::get(paths::query("/v1/tables", &c.0)), b.service.tables(&b.identity, c.0);
+
+    MakeTable(TableName) -> TableMade, |c, b| Repeatable,
+    HttpCall::put(format!("/v1/tables/{}", c.0)),
+    b.service.create_table(&b.identity, c.0.clone()).map_ok(|_| TableMade { table: c.0 });
+
+    DropTable(TableName) -> TableDropped, |c, b| Repeatable,
+    HttpCall::delete(format!("/v1/tables/{}", c.0)), b.service.drop_table(&b.identity, c.0);
+
+    /// A lost answer only skips numbers.
+    TakeIds { table: TableName, body: IdsRequest } -> IdsTaken, |c, b| Repeatable,
+    HttpCall::post(format!("/v1/tables/{}/ids", c.table), &c.body), b.service.take_ids(&b.identity, c.table, c.body);
+
+    /// Reads a consumer's position.
+    GetConsumer(RowKey) -> ConsumerSeen, |c, b| Read,
+    HttpCall::get(paths::consumer(&c.0)), b.service.consumer(c.0);
+
+    /// Stores a consumer's position.
+    PutConsumer { consumer: RowKey, body: ConsumerRequest, condition: Condition, request: RequestId } -> RowWritten,
+    |c, b| Repeatable,
+    HttpCall::put(paths::consumer(&c.consumer))
+        .json(&c.body)
+        .on_condition(c.condition)
+        .header("Idempotency-Key", c.request.as_str()),
+    b.service
+        .put_consumer(&b.identity, c.consumer, c.condition, c.body, Some(c.request))
+        .map_ok(|row| RowWritten { revision: row.revision.0 });
+
+    Publish(Message) -> Published, |c, b| AtMostOnce,
+    HttpCall::publish(&c.0), b.publish(c.0);
+}
+
+// Resources.
+calls! {
+    BeginWork { name: Name, body: BeginRequest } -> ResourceView, |c, b| Repeatable,
+    HttpCall::post(paths::resource(&c.name, "/begin"), &c.body), b.service.begin_work(&b.identity, &c.name, c.body), {
+        waits!(body);
+    };
+
+    CommitWork { name: Name, body: CommitRequest } -> WorkSettled, |c, b| Repeatable,
+    HttpCall::post(paths::resource(&c.name, "/commit"), &c.body), b.service.commit_work(&b.identity, &c.name, c.body);
+
+    FailWork { name: Name, body: FailRequest } -> WorkSettled, |c, b| Repeatable,
+    HttpCall::post(paths::resource(&c.name, "/fail"), &c.body), b.service.fail_work(&b.identity, &c.name, c.body);
+
+    /// Stores the note of an operation.
+    RenewWork { name: Name, body: RenewWorkRequest } -> WorkRenewed, |c, b| Repeatable,
+    HttpCall::post(paths::resource(&c.name, "/renew"), &c.body), b.service.renew_work(&b.identity, &c.name, c.body);
+
+    /// Takes over the operations of dead owners.
+    ClaimWorks { kind: TableName, body: ClaimRequest } -> Claimed, |c, b| Repeatable,
+    HttpCall::post(format!("/v1/resources/{}/claim", c.kind), &c.body),
+    b.service.claim_works(&b.identity, &c.kind, c.body);
+
+    GetResource(Name) -> ResourceView, |c, b| Read,
+    HttpCall::get(paths::resource(&c.0, "")), b.service.resource(&c.0);
+
+    ListResources { kind: TableName, query: ResourcesQuery } -> Resources, |c, b| Read,
+    HttpCall::get(paths::query(&format!("/v1/resources/{}", c.kind), &c.query)),
+    b.service.resources(&b.identity, &c.kind, c.query);
+}
+
+// Operators.
+calls! {
+    RecallHolders { name: LockName, body: RecallRequest } -> RecallAnswer, |c, b| Repeatable,
+    HttpCall::post(paths::lock(&c.name, "/recall"), &c.body), b.service.recall(&b.identity, c.name, c.body), {
+        names_one_lock!(name);
+    };
+
+    Break { name: LockName, body: BreakRequest } -> BreakAnswer, |c, b| AtMostOnce,
+    HttpCall::post(paths::lock(&c.name, "/break"), &c.body), b.service.break_grant(&b.identity, c.name, c.body), {
+        names_one_lock!(name);
+    };
+
+    Resize { name: LockName, body: ResizeRequest } -> ResizeAnswer, |c, b| AtMostOnce,
+    HttpCall::post(paths::lock(&c.name, "/resize"), &c.body), b.service.resize(&b.identity, c.name, c.body), {
+        names_one_lock!(name);
+    };
+
+    GetStats() -> Stats, |c, b| Read,
+    HttpCall::get("/v1/stats"), b.service.stats(Rates::default()), {
+        fn shorten(stats: &mut Stats, shorten: Shorten<'_>) {
+            stats.top.iter_mut().map(|lock| &mut lock.name).for_each(shorten);
+        }
+    };
+
+    GetInfo() -> Info, |c, b| Read, HttpCall::get("/v1"), async { b.info() }.map(Ok::<_, Failure>);
+
+    GetReady() -> Done, |c, b| Read, HttpCall::get("/readyz"), async { b.check_ready() };
+
+    Drain(DrainRequest) -> DrainAnswer, |c, b| AtMostOnce, HttpCall::post("/v1/drain", &c.0), needs_server("drain");
+
+    ListKeys() -> KeyList, |c, b| Read, HttpCall::get("/v1/keys"), needs_server("keys");
+
+    AddKey(KeyRequest) -> KeySecret, |c, b| AtMostOnce, HttpCall::post("/v1/keys", &c.0), needs_server("keys");
+
+    RotateKey { name: KeyName, body: RotateRequest } -> KeySecret, |c, b| AtMostOnce,
+    HttpCall::post(paths::key(&c.name, "/rotate"), &c.body), needs_server("keys");
+
+    RemoveKey(KeyName) -> Done, |c, b| AtMostOnce, HttpCall::delete(paths::key(&c.0, "")), needs_server("keys");
+
+    GetCluster() -> Cluster, |c, b| Read, HttpCall::get("/v1/cluster"), needs_server("cluster");
+
+    AddMember(AddMemberRequest) -> Cluster, |c, b| AtMostOnce,
+    HttpCall::post("/v1/cluster/members", &c.0), needs_server("cluster"), {
+        fn hold(&self) -> Duration { MEMBERSHIP_CHANGE_MAX }
+    };
+
+    RemoveMember(u64) -> Cluster, |c, b| AtMostOnce,
+    HttpCall::delete(format!("/v1/cluster/members/{}", c.0)), needs_server("cluster"), {
+        fn hold(&self) -> Duration { MEMBERSHIP_CHANGE_MAX }
+    };
+
+    /// Transfers the leadership.
+    Transfer(TransferRequest) -> Cluster, |c, b| AtMostOnce,
+    HttpCall::post("/v1/cluster/transfer", &c.0), needs_server("cluster"), {
+        fn hold(&self) -> Duration { MEMBERSHIP_CHANGE_MAX }
+    };
+}

@@ -1,0 +1,150 @@
+//! Sends calls: once, or again by a rule. Callers use names without the URL's prefix.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use tenure_core::LockName;
+use tenure_runtime::Moment;
+
+use super::Client;
+use crate::error::Error;
+use crate::internal::Failure;
+use crate::internal::call::{Call, CallKind};
+use crate::internal::failover::LATE;
+use crate::internal::retry::Backoff;
+use crate::internal::retry::rule::RetryRule;
+use crate::internal::retry::waiting::{NextStep, RetryState};
+
+impl Client {
+    /// Sends a call, and repeats it during an outage as far as its kind allows.
+    pub(crate) async fn call<C: Call>(&self, call: &C) -> Result<C::Answer, Error> {
+        self.retry(call, RetryRule::DuringOutage).await.map_err(|failure| match call.kind() {
+            CallKind::AtMostOnce => failure.into(),
+            _ => failure.of_repeatable().into(),
+        })
+    }
+
+    /// Sends a call, and again after failures as `rule` allows it.
+    pub(crate) async fn retry<C: Call>(
+        &self,
+        call: &C,
+        rule: RetryRule,
+    ) -> Result<C::Answer, Failure> {
+        let give_up_at = self.now() + self.options.retry.outage;
+        let (mut backoff, mut may_have_happened) = (Backoff::default(), false);
+        loop {
+            self.check_open()?;
+            let failure = match self.send(call).await {
+                Ok(answer) => return Ok(answer),
+                Err(failure) => failure,
+            };
+            may_have_happened |= failure.may_have_happened();
+            let next = self.now() + backoff.next(failure.retry_after(), self.runtime.random());
+            if !rule.allows(call.kind(), &failure, backoff.failures(), next < give_up_at) {
+                // Without a time limit only an answer ends the loop, and the caller wants it as it is.
+                let is_uncertain = may_have_happened && rule != RetryRule::Unbounded;
+                return Err(if is_uncertain { failure.after_unknown_outcome() } else { failure });
+            }
+            self.runtime.sleep_until(next).await;
+        }
+    }
+
+    /// Sends a call until it is answered or `pointless` resolves, such as the loss of the grant that the call is about.
+    /// `None`: it was not answered in time.
+    pub(crate) async fn retry_until<C: Call>(
+        &self,
+        call: &C,
+        pointless: impl Future,
+    ) -> Option<Result<C::Answer, Failure>> {
+        tokio::select! {
+            biased;
+            answer = self.retry(call, RetryRule::Unbounded) => Some(answer),
+            _ = pointless => None,
+        }
+    }
+
+    /// Sends a request that may wait at the server, until `state` has the answer or gives up. `update` may change it
+    /// before each attempt. Returns the answer, and when the attempt that got it was sent.
+    pub(crate) async fn wait_for_answer<C: Call>(
+        &self,
+        mut call: C,
+        state: &mut RetryState,
+        update: impl Fn(&mut C, Moment),
+    ) -> Result<(C::Answer, Moment), Failure> {
+        loop {
+            self.check_open()?;
+            let sent = self.now();
+            update(&mut call, sent);
+            let failure = match self.send(&call).await {
+                Ok(answer) => return Ok((answer, sent)),
+                Err(failure) => failure,
+            };
+            match state.next(&failure, sent, self.now(), self.runtime.random()) {
+                NextStep::RepeatNow => {}
+                NextStep::RepeatAfter(delay) => self.runtime.sleep(delay).await,
+                NextStep::Final => return Err(failure),
+                NextStep::GiveUp if state.may_have_happened => {
+                    return Err(Failure::Unknown(failure.outage().unwrap_or_default()));
+                }
+                NextStep::GiveUp => return Err(failure),
+            }
+        }
+    }
+
+    /// Waits for the next delay of `backoff`.
+    pub(crate) async fn back_off(&self, backoff: &mut Backoff, retry_after: Duration) {
+        self.runtime.sleep(backoff.next(retry_after, self.runtime.random())).await;
+    }
+
+    /// Sends a call once; the router may try several connections for that.
+    pub(crate) fn send<C: Call>(
+        &self,
+        call: &C,
+    ) -> impl Future<Output = Result<C::Answer, Failure>> {
+        self.send_hedged(call, LATE)
+    }
+
+    /// Like [`Client::send`]. After `late`, a renewal or read goes to the next connection, too.
+    pub(crate) async fn send_hedged<C: Call>(
+        &self,
+        call: &C,
+        late: Duration,
+    ) -> Result<C::Answer, Failure> {
+        let mut call = Cow::Borrowed(call);
+        if !self.namespace.is_empty() {
+            let add_prefix =
+                |name: &mut LockName| self.namespace.full(name).map(|full| *name = full);
+            call.to_mut().rename(&add_prefix).map_err(Failure::Refused)?;
+        }
+        let reachability = self.options.reachability.as_ref();
+        let tracked =
+            reachability.map(|watched| watched.begin(call.kind(), !call.hold().is_zero()));
+        let mut answer = self.route(&*call, late).await;
+        if let Some(tracked) = tracked {
+            tracked.end(answer.as_ref().err());
+        }
+        match &mut answer {
+            _ if self.namespace.is_empty() => {}
+            Ok(answer) => C::shorten(answer, &|name| *name = self.namespace.short(name.clone())),
+            Err(failure) => self.namespace.shorten_failure(failure),
+        }
+        answer
+    }
+
+    #[cfg(not(feature = "testing"))]
+    fn route<C: Call>(
+        &self,
+        call: &C,
+        late: Duration,
+    ) -> impl Future<Output = Result<C::Answer, Failure>> {
+        self.router.send(call, late)
+    }
+
+    #[cfg(feature = "testing")]
+    async fn route<C: Call>(&self, call: &C, late: Duration) -> Result<C::Answer, Failure> {
+        self.faults.before(call.kind(), &*self.runtime).await?;
+        let answer = self.router.send(call, late).await;
+        self.faults.after(call.kind())?;
+        answer
+    }
+}

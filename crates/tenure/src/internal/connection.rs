@@ -1,0 +1,112 @@
+//! The kinds of connections. Each carries out calls once and opens streams; the layers above decide about repeating them.
+
+use std::time::Duration;
+
+use tenure_api::ChangeFilter;
+use tenure_core::{ListenerEvent, SessionHandle, Topic};
+
+use super::call::Call;
+use super::{Events, Failure, FeedEvent, SessionEvent};
+
+/// How long a response may take, beyond its requested delay. A live server on a log responds within five seconds.
+#[cfg(any(feature = "remote", feature = "simulation"))]
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(6);
+/// Longest time that a server holds one request: below the timeouts of common load balancers.
+pub(crate) const HOLD_MAX: Duration = Duration::from_secs(25);
+
+/// The way to one backend.
+pub(crate) enum Connection {
+    /// A log or a database in this process.
+    #[cfg(feature = "embedded")]
+    Embedded(super::embedded::Embedded),
+    /// A server.
+    #[cfg(feature = "remote")]
+    Http(super::http::HttpConnection),
+    /// A server in the simulation.
+    #[cfg(feature = "simulation")]
+    Simulated(crate::simulation::SimulatedConnection),
+}
+
+impl Connection {
+    pub(crate) async fn call<C: Call>(&self, call: &C) -> Result<C::Answer, Failure> {
+        match self {
+            #[cfg(feature = "embedded")]
+            Connection::Embedded(embedded) => {
+                let mut call = call.clone();
+                // No connection can break during a wait, so the response comes at its end.
+                call.set_hold(None);
+                call.execute(embedded).await
+            }
+            #[cfg(feature = "remote")]
+            Connection::Http(http) => http.call(call).await,
+            #[cfg(feature = "simulation")]
+            Connection::Simulated(simulated) => Box::pin(simulated.call(call.clone())).await,
+        }
+    }
+
+    /// The events of a session. Nothing is lost when the stream ends, because keep-alives return the same events.
+    pub(crate) async fn session_events(
+        &self,
+        session: SessionHandle,
+    ) -> Result<Events<SessionEvent>, Failure> {
+        match self {
+            #[cfg(feature = "embedded")]
+            Connection::Embedded(embedded) => Ok(embedded.session_events(session.id)),
+            #[cfg(feature = "remote")]
+            Connection::Http(http) => http.session_events(session).await,
+            #[cfg(feature = "simulation")]
+            Connection::Simulated(simulated) => Ok(simulated.session_events(session.id)),
+        }
+    }
+
+    /// The wanted changes after a cursor. When the stream ends, continue from the last cursor.
+    pub(crate) async fn changes(
+        &self,
+        wanted: ChangeFilter,
+        after: String,
+    ) -> Result<Events<FeedEvent>, Failure> {
+        match self {
+            #[cfg(feature = "embedded")]
+            Connection::Embedded(embedded) => embedded.changes(wanted, &after),
+            #[cfg(feature = "remote")]
+            Connection::Http(http) => http.changes(wanted, after).await,
+            #[cfg(feature = "simulation")]
+            Connection::Simulated(_) => Err(Failure::NotSupported("changes".into())),
+        }
+    }
+
+    /// The messages of topics. When the stream ends, listen again.
+    pub(crate) async fn messages(
+        &self,
+        topics: &[Topic],
+    ) -> Result<Events<ListenerEvent>, Failure> {
+        match self {
+            #[cfg(feature = "embedded")]
+            Connection::Embedded(embedded) => Ok(embedded.messages(topics)),
+            #[cfg(feature = "remote")]
+            Connection::Http(http) => http.messages(topics).await,
+            #[cfg(feature = "simulation")]
+            Connection::Simulated(_) => Err(Failure::NotSupported("messages".into())),
+        }
+    }
+
+    /// The bytes of a backup. Only servers make one: the directory of a closed log can be copied, and a database has
+    /// its own tools.
+    pub(crate) async fn backup(&self) -> Result<Events<Vec<u8>>, Failure> {
+        #[cfg(feature = "remote")]
+        #[allow(irrefutable_let_patterns, reason = "there may be no other kind")]
+        if let Connection::Http(http) = self {
+            return http.backup().await;
+        }
+        Err(Failure::NotSupported("backup".into()))
+    }
+
+    /// Stops a backend in this process.
+    pub(crate) async fn stop(&self) {
+        #[cfg(feature = "embedded")]
+        #[allow(irrefutable_let_patterns, reason = "there may be no other kind")]
+        if let Connection::Embedded(embedded) = self {
+            embedded.stop().await;
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! The TCP connections to one server, and the credentials that they use. Keys and certificates are replaced while a
+//! program runs, so their files are read again when a server rejects them.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use reqwest::header::CONTENT_TYPE;
+use reqwest::{Client, RequestBuilder};
+use tenure_runtime::Runtime;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::dns::Resolver;
+use super::websocket::{WebSocket, WebSocketSlot};
+use super::{Credentials, HttpCall, PING_INTERVAL, unsent};
+use crate::internal::Failure;
+use crate::internal::call::CallKind;
+
+/// Plain requests at once, for [`Pool::Calls`], [`Pool::Holds`] and [`Pool::Renewals`]. The sum is less than a server
+/// allows one address by default (256).
+const REQUESTS_MAX: [usize; 3] = [64, 96, 32];
+/// Longest life of an unused connection. It is below the server's 75 s, so that the client closes it first.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+
+/// Reads the credentials from their files.
+type ReadCredentials = dyn Fn() -> Result<Credentials, String> + Send + Sync;
+
+/// What the connections to all servers of a URL have in common.
+pub(crate) struct HttpSettings {
+    pub(super) runtime: Arc<dyn Runtime>,
+    servers: Vec<String>,
+    /// The longest time to make one connection.
+    connect_max: Duration,
+    resolver: Resolver,
+    read: Box<ReadCredentials>,
+    credentials: Mutex<Arc<Credentials>>,
+    /// Held while the files are read again.
+    reading: tokio::sync::Mutex<()>,
+}
+
+/// Each kind of plain request has its own connections, so that no kind waits for another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pool {
+    Calls,
+    /// Calls with delayed responses.
+    Holds,
+    Renewals,
+    /// For HTTP/1.1, the only version from which a connection can become a WebSocket.
+    Upgrades,
+}
+
+/// The connections to one server with one set of credentials.
+pub(super) struct Pools {
+    pub(super) settings: Arc<HttpSettings>,
+    server: usize,
+    number: u64,
+    credentials: Arc<Credentials>,
+    clients: [OnceLock<Result<Client, String>>; 4],
+    permits: [Semaphore; 3],
+    websocket: WebSocketSlot,
+}
+
+impl HttpSettings {
+    pub(crate) fn new(
+        runtime: Arc<dyn Runtime>,
+        servers: Vec<String>,
+        connect_max: Duration,
+        read: Box<ReadCredentials>,
+    ) -> Result<Arc<Self>, String> {
+        let (credentials, resolver) =
+            (Mutex::new(Arc::new(read()?)), Resolver::new(runtime.clone()));
+        let reading = tokio::sync::Mutex::default();
+        Ok(Arc::new(HttpSettings {
+            runtime,
+            servers,
+            connect_max,
+            resolver,
+            read,
+            credentials,
+            reading,
+        }))
+    }
+
+    fn is_encrypted(&self) -> bool {
+        self.servers.iter().any(|server| server.starts_with("https:"))
+    }
+
+    fn client(&self, credentials: &Credentials, pool: Pool, number: u64) -> Result<Client, String> {
+        let builder = Client::builder()
+            .user_agent(concat!("tenure/", env!("CARGO_PKG_VERSION")))
+            .redirect(reqwest::redirect::Policy::none())
+            .no_proxy()
+            .dns_resolver(self.resolver.for_connection(number))
+            .connect_timeout(self.connect_max)
+            .tcp_nodelay(true)
+            .pool_idle_timeout(IDLE_MAX)
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .http2_keep_alive_timeout(PING_INTERVAL);
+        let builder = if pool == Pool::Upgrades { builder.http1_only() } else { builder };
+        let client = credentials.apply(builder, self.is_encrypted())?.build();
+        client.map_err(|error| credentials.unfit(&error))
+    }
+
+    /// Reads the files, and keeps their credentials if they are new and can be used.
+    fn read_again(&self) -> Result<(), String> {
+        let credentials = (self.read)()?;
+        if credentials != **self.credentials.lock() {
+            self.client(&credentials, Pool::Calls, 0)?;
+            *self.credentials.lock() = Arc::new(credentials);
+        }
+        Ok(())
+    }
+}
+
+impl Pools {
+    pub(super) fn new(settings: &Arc<HttpSettings>, server: usize, number: u64) -> Arc<Self> {
+        Arc::new(Pools {
+            settings: settings.clone(),
+            server,
+            number,
+            credentials: settings.credentials.lock().clone(),
+            clients: Default::default(),
+            permits: REQUESTS_MAX.map(Semaphore::new),
+            websocket: WebSocketSlot::default(),
+        })
+    }
+
+    /// The server's URL.
+    pub(super) fn server(&self) -> &str {
+        &self.settings.servers[self.server]
+    }
+
+    /// Other pools, if the credentials have been replaced since these were made.
+    pub(super) async fn with_new_credentials(&self) -> Option<Arc<Self>> {
+        let are_replaced = || !Arc::ptr_eq(&self.settings.credentials.lock(), &self.credentials);
+        let _one_at_a_time = self.settings.reading.lock().await;
+        if !are_replaced() {
+            let settings = self.settings.clone();
+            // The disk may be slow, and keep-alives run on this thread.
+            if let Ok(Err(why)) = tokio::task::spawn_blocking(move || settings.read_again()).await {
+                tracing::warn!(event = "credentials_unreadable", %why);
+            }
+        }
+        are_replaced().then(|| Pools::new(&self.settings, self.server, self.number))
+    }
+
+    /// The WebSocket for a call, which is opened if necessary. `None`: the call has to do without it.
+    pub(super) async fn websocket(self: &Arc<Self>, kind: CallKind) -> Option<Arc<WebSocket>> {
+        self.websocket.get(self, kind).await
+    }
+
+    /// The pool for a plain request, with a permit. A request that may wait does not wait for one of [`Pool::Holds`].
+    pub(super) async fn permit(
+        &self,
+        kind: CallKind,
+        hold: Duration,
+    ) -> (Pool, SemaphorePermit<'_>) {
+        if !hold.is_zero()
+            && let Ok(permit) = self.permits[Pool::Holds as usize].try_acquire()
+        {
+            return (Pool::Holds, permit);
+        }
+        let pool = if kind == CallKind::Renewal { Pool::Renewals } else { Pool::Calls };
+        (pool, self.permits[pool as usize].acquire().await.expect("the semaphore is never closed"))
+    }
+
+    pub(super) fn client(&self, pool: Pool) -> Result<&Client, String> {
+        // Without TLS, all connections begin with HTTP/1.1.
+        let pool = if pool == Pool::Upgrades && !self.settings.is_encrypted() {
+            Pool::Calls
+        } else {
+            pool
+        };
+        let make = || self.settings.client(&self.credentials, pool, self.number);
+        self.clients[pool as usize].get_or_init(make).as_ref().map_err(String::clone)
+    }
+
+    /// The plain request for a call, with the key.
+    pub(super) fn request(&self, pool: Pool, call: &HttpCall) -> Result<RequestBuilder, Failure> {
+        let client = self.client(pool).map_err(unsent::of_settings)?;
+        let mut request =
+            client.request(call.method.clone(), format!("{}{}", self.server(), call.path));
+        if let Some(key) = &self.credentials.api_key {
+            request = request.bearer_auth(key.secret());
+        }
+        for (name, value) in &call.headers {
+            // As bytes, because the value may be UTF-8.
+            request = request.header(*name, value.as_bytes());
+        }
+        if let Some(body) = &call.body {
+            request = request.header(CONTENT_TYPE, "application/json").body(body.clone());
+        }
+        Ok(request)
+    }
+
+    /// Adds the file of a rejected key: it may be the wrong one.
+    pub(super) fn naming_the_key(&self, mut failure: Failure) -> Failure {
+        let file = self.credentials.api_key.as_ref().and_then(|key| key.file());
+        if let (true, Failure::Refused(refusal), Some(file)) =
+            (failure.is_of_key(), &mut failure, file)
+        {
+            refusal.detail = format!("{}; the key is that in {}", refusal.detail, file.display());
+        }
+        failure
+    }
+}

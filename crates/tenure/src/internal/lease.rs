@@ -1,0 +1,331 @@
+//! The life of a lease, as a state machine without I/O.
+//!
+//! A lease is the server's promise to keep grants for a TTL, which renewals extend. A session is a lease with any
+//! number of grants; a grant with its own TTL is a lease with one. Each grant is in one phase:
+//!
+//! ```text
+//! held ──► releasing ──► released
+//!   │          │
+//!   └──────────┴───────► lost
+//! ```
+//!
+//! The last two are final. In particular, a renewal that is answered after the validity has ended does not bring a grant
+//! back: the program may have been told that it is lost. An upgrade changes the tokens of a grant and nothing else.
+//!
+//! [`SharedLease`] puts the machine behind a lock and wakes those that wait for it; [`keeper`] sends the renewals.
+
+pub(crate) mod keeper;
+mod shared;
+mod validity;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use tenure_api::{LostEvent, RecalledEvent};
+use tenure_core::{LockName, Token};
+use tenure_runtime::Moment;
+
+pub(crate) use shared::{HeldGrant, SessionState, SharedLease};
+pub(crate) use validity::Validity;
+
+use crate::error::{LossReason, SessionEnd};
+use crate::grant::Recall;
+use crate::internal::retry::Backoff;
+
+/// Losses that are remembered for grants whose answers are still on their way.
+const RECENT_LOSSES_MAX: usize = 256;
+/// Longest delay before the next attempt if a renewal is overdue.
+const OVERDUE_DELAY_MAX: Duration = Duration::from_millis(500);
+/// Each renewal repeats a recall with the time that is left. Its deadline seems to vary by up to this.
+const RECALL_JITTER_MAX: Duration = Duration::from_secs(1);
+
+/// A grant in its lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct GrantId(u64);
+
+/// What a lease belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LeaseKind {
+    /// A session, which is renewed until it has ended.
+    Session,
+    /// One grant, which is renewed while it is held.
+    Grant,
+}
+
+/// The phase of a grant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    Held,
+    /// The program has asked the server to release it or to hand it over.
+    Releasing,
+    /// The program is done with it.
+    Released,
+    Lost(LossReason),
+}
+
+/// A lease and its grants.
+#[derive(Debug)]
+pub(crate) struct LeaseMachine {
+    kind: LeaseKind,
+    ttl: Duration,
+    validity: Validity,
+    renewal_due: Moment,
+    backoff: Backoff,
+    end: Option<SessionEnd>,
+    grants: BTreeMap<GrantId, GrantRecord>,
+    last_id: u64,
+    recent_losses: VecDeque<LostEvent>,
+    /// The grants that were lost or recalled since [`LeaseMachine::take_changed`].
+    changed: Vec<GrantId>,
+}
+
+#[derive(Debug)]
+struct GrantRecord {
+    /// The first is the lock that the grant is named after.
+    tokens: Vec<(LockName, Token)>,
+    phase: Phase,
+    /// The latest recall, with its deadline.
+    recall: Option<(Recall, Moment)>,
+}
+
+impl GrantRecord {
+    fn has(&self, name: &LockName, token: Token) -> bool {
+        self.tokens.iter().any(|(own_name, own_token)| *own_token == token && own_name == name)
+    }
+
+    fn is_active(&self) -> bool {
+        matches!(self.phase, Phase::Held | Phase::Releasing)
+    }
+}
+
+/// Inputs. [`LeaseMachine::advance`] comes before each of the others.
+impl LeaseMachine {
+    pub(crate) fn new(kind: LeaseKind, ttl: Duration, validity: Validity, now: Moment) -> Self {
+        LeaseMachine {
+            kind,
+            ttl,
+            validity,
+            // The answer that began it may have taken long.
+            renewal_due: now + (ttl / 3).min(validity.left(now) / 2),
+            backoff: Backoff::default(),
+            end: None,
+            grants: BTreeMap::new(),
+            last_id: 0,
+            recent_losses: VecDeque::new(),
+            changed: Vec::new(),
+        }
+    }
+
+    /// Time has passed. If the validity is over, all grants are lost.
+    pub(crate) fn advance(&mut self, now: Moment) {
+        if self.validity.is_over(now) {
+            self.lose_where(|_| true, &LossReason::Unreachable);
+        }
+    }
+
+    /// The server has granted locks. `validity` comes from its answer.
+    pub(crate) fn add_grant(
+        &mut self,
+        tokens: Vec<(LockName, Token)>,
+        validity: Validity,
+        now: Moment,
+    ) -> GrantId {
+        self.last_id += 1;
+        let id = GrantId(self.last_id);
+        self.extend(validity);
+        self.grants.insert(id, GrantRecord { tokens, phase: Phase::Held, recall: None });
+        self.apply_earlier_losses(id, now);
+        id
+    }
+
+    /// The server has upgraded a grant, which has these tokens now.
+    pub(crate) fn upgrade(
+        &mut self,
+        id: GrantId,
+        tokens: Vec<(LockName, Token)>,
+        validity: Validity,
+        now: Moment,
+    ) {
+        self.extend(validity);
+        self.grant_mut(id).tokens = tokens;
+        self.apply_earlier_losses(id, now);
+    }
+
+    /// The server has answered a renewal that was sent at `sent`.
+    pub(crate) fn renewed(&mut self, sent: Moment, valid_for: Duration) {
+        self.extend(Validity::of(sent, Duration::ZERO, valid_for));
+        self.backoff.reset();
+        self.renewal_due = self.renewal_due.max(sent + self.ttl / 3);
+    }
+
+    /// A renewal has failed. It is repeated well before the validity ends, whatever delay the server requests: work may
+    /// have to stop at any moment in the second half of the TTL.
+    pub(crate) fn renewal_failed(&mut self, retry_after: Duration, random: u64, now: Moment) {
+        let until_overdue = self.validity.overdue_at.since(now);
+        let delay_max = (until_overdue / 3).max(OVERDUE_DELAY_MAX).min(self.ttl / 6);
+        self.renewal_due = now + self.backoff.next(retry_after, random).min(delay_max);
+    }
+
+    /// The server has refused the renewal of a grant. During a release, that may be the release's own effect.
+    pub(crate) fn renewal_refused(&mut self, reason: &LossReason) {
+        self.lose_where(|grant| grant.phase == Phase::Held, reason);
+    }
+
+    /// The server reports a loss, perhaps before the answer that granted the lock.
+    pub(crate) fn report_loss(&mut self, lost: LostEvent) {
+        if self.recent_losses.contains(&lost) {
+            return;
+        }
+        let reason = LossReason::from(&lost);
+        let is_own_hand_over =
+            |grant: &GrantRecord| reason == LossReason::HandedOver && grant.phase != Phase::Held;
+        self.lose_where(|one| one.has(&lost.name, lost.token) && !is_own_hand_over(one), &reason);
+        if self.recent_losses.len() == RECENT_LOSSES_MAX {
+            self.recent_losses.pop_front();
+        }
+        self.recent_losses.push_back(lost);
+    }
+
+    /// The server reports the recall of a lock.
+    pub(crate) fn report_recall(&mut self, recalled: &RecalledEvent, now: Moment) {
+        for id in self.find(|grant| grant.has(&recalled.name, recalled.token)) {
+            let recall = Recall::new(recalled.within, &recalled.reason, recalled.by.as_ref());
+            self.recall(id, recall, now);
+        }
+    }
+
+    /// The server reports the recall of a grant. It counts unless it repeats the latest one.
+    pub(crate) fn recall(&mut self, id: GrantId, recall: Recall, now: Moment) {
+        let deadline = now + recall.within;
+        let latest = &mut self.grant_mut(id).recall;
+        let is_repeated = latest.as_ref().is_some_and(|(known, known_deadline)| {
+            (&known.reason, &known.by) == (&recall.reason, &recall.by)
+                && deadline + RECALL_JITTER_MAX > *known_deadline
+        });
+        if !is_repeated {
+            *latest = Some((recall, deadline));
+            self.changed.push(id);
+        }
+    }
+
+    /// A grant is lost, unless its phase is final.
+    pub(crate) fn lose(&mut self, id: GrantId, reason: LossReason) {
+        let grant = self.grant_mut(id);
+        if grant.is_active() {
+            grant.phase = Phase::Lost(reason);
+            self.changed.push(id);
+        }
+    }
+
+    /// The session has ended. The first reason stays.
+    pub(crate) fn end(&mut self, end: SessionEnd) {
+        let reason = LossReason::from(&*self.end.get_or_insert(end));
+        self.lose_where(|_| true, &reason);
+    }
+
+    /// The program begins to release a grant or to hand it over.
+    pub(crate) fn begin_release(&mut self, id: GrantId) {
+        self.change_phase(id, Phase::Releasing);
+    }
+
+    /// The program is done with a grant.
+    pub(crate) fn finish(&mut self, id: GrantId) {
+        self.change_phase(id, Phase::Released);
+    }
+
+    /// Nothing asks about a grant any more.
+    pub(crate) fn forget(&mut self, id: GrantId) {
+        self.grants.remove(&id);
+    }
+
+    fn change_phase(&mut self, id: GrantId, phase: Phase) {
+        let grant = self.grant_mut(id);
+        if grant.is_active() {
+            grant.phase = phase;
+        }
+    }
+
+    fn extend(&mut self, validity: Validity) {
+        self.validity = self.validity.or_longer(validity);
+    }
+
+    /// A loss, the end of the session and the end of the validity can all come before the answer that grants a lock.
+    fn apply_earlier_losses(&mut self, id: GrantId, now: Moment) {
+        let grant = &self.grants[&id];
+        let lost = self.recent_losses.iter().find(|lost| grant.has(&lost.name, lost.token));
+        if let Some(reason) = lost.map(LossReason::from).or(self.end.as_ref().map(LossReason::from))
+        {
+            self.lose(id, reason);
+        }
+        self.advance(now);
+    }
+
+    fn lose_where(&mut self, is_lost: impl Fn(&GrantRecord) -> bool, reason: &LossReason) {
+        for id in self.find(is_lost) {
+            self.lose(id, reason.clone());
+        }
+    }
+
+    fn find(&self, is_wanted: impl Fn(&GrantRecord) -> bool) -> Vec<GrantId> {
+        let wanted = self.grants.iter().filter(|(_, grant)| grant.is_active() && is_wanted(grant));
+        wanted.map(|(id, _)| *id).collect()
+    }
+
+    fn grant_mut(&mut self, id: GrantId) -> &mut GrantRecord {
+        self.grants.get_mut(&id).expect("a grant is known until it is forgotten")
+    }
+}
+
+/// Outputs.
+impl LeaseMachine {
+    /// The phase of a grant, also if [`LeaseMachine::advance`] is late.
+    pub(crate) fn phase(&self, id: GrantId, now: Moment) -> Phase {
+        match &self.grants[&id] {
+            grant if grant.is_active() && self.validity.is_over(now) => {
+                Phase::Lost(LossReason::Unreachable)
+            }
+            grant => grant.phase.clone(),
+        }
+    }
+
+    pub(crate) fn tokens(&self, id: GrantId) -> &[(LockName, Token)] {
+        &self.grants[&id].tokens
+    }
+
+    pub(crate) fn latest_recall(&self, id: GrantId) -> Option<&Recall> {
+        self.grants[&id].recall.as_ref().map(|(recall, _)| recall)
+    }
+
+    pub(crate) fn validity(&self) -> Validity {
+        self.validity
+    }
+
+    pub(crate) fn ended(&self) -> Option<&SessionEnd> {
+        self.end.as_ref()
+    }
+
+    /// When to send the next renewal; `None`: never.
+    pub(crate) fn renewal_due(&self) -> Option<Moment> {
+        let is_needed = match self.kind {
+            LeaseKind::Session => self.end.is_none(),
+            LeaseKind::Grant => self.grants.values().any(|grant| grant.phase == Phase::Held),
+        };
+        is_needed.then_some(self.renewal_due)
+    }
+
+    /// Whether nothing can change any more.
+    pub(crate) fn is_over(&self) -> bool {
+        match self.kind {
+            LeaseKind::Session => self.end.is_some(),
+            LeaseKind::Grant => !self.grants.values().any(GrantRecord::is_active),
+        }
+    }
+
+    /// The grants that were lost or recalled since the last call.
+    pub(crate) fn take_changed(&mut self) -> Vec<GrantId> {
+        std::mem::take(&mut self.changed)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,286 @@
+//! Sends each call on the routes that [`Failover`] chooses.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::{StreamExt, stream};
+use parking_lot::Mutex;
+use tenure_runtime::Runtime;
+use tokio::sync::Notify;
+
+use super::call::{Call, CallKind};
+use super::calls::GetReady;
+use super::connection::Connection;
+use super::failover::{self, Failover, LATE};
+use super::{Events, Failure, Obstacle};
+
+/// Most routes that one renewal or probe is sent on, unless there are more servers. A load balancer may choose the
+/// same bad node several times.
+const HEDGES_MAX: usize = 5;
+
+type Route = failover::Route<Arc<Connection>>;
+/// Makes a connection from a server's position in the URL and a number that rises. It connects when it is first used.
+pub(crate) type Connector = Box<dyn Fn(usize, u64) -> Connection + Send + Sync>;
+/// Sends a call once. The answer is stored elsewhere, so that the code here is compiled once and not for each call.
+type Attempt<'a> = dyn Fn(Arc<Connection>) -> BoxFuture<'a, Result<(), Failure>> + Sync + 'a;
+
+/// The connections of a client.
+pub(crate) struct Router {
+    runtime: Arc<dyn Runtime>,
+    servers: usize,
+    /// `None`: the backend is in this process, and there is no other route.
+    connector: Option<Connector>,
+    failover: Mutex<Failover<Arc<Connection>>>,
+    moved: Notify,
+    call_began: Notify,
+}
+
+/// Counts a call that depends on probes, until it is dropped.
+struct OpenCall<'a>(&'a Router);
+
+impl Drop for OpenCall<'_> {
+    fn drop(&mut self) {
+        self.0.failover.lock().call_ended();
+    }
+}
+
+impl Router {
+    /// `first` leads to the first of the servers.
+    pub(crate) fn new(
+        runtime: Arc<dyn Runtime>,
+        first: Connection,
+        servers: usize,
+        connector: Option<Connector>,
+    ) -> Arc<Self> {
+        let failover = Mutex::new(Failover::new(servers, Arc::new(first)));
+        let (moved, call_began) = (Notify::new(), Notify::new());
+        Arc::new(Router { runtime, servers, connector, failover, moved, call_began })
+    }
+
+    pub(crate) fn current(&self) -> Route {
+        self.failover.lock().current().clone()
+    }
+
+    /// Sends a call on the current route, and on others as its kind allows. `late`: when a renewal or read is sent on
+    /// the next route, too.
+    pub(crate) async fn send<C: Call>(
+        &self,
+        call: &C,
+        late: Duration,
+    ) -> Result<C::Answer, Failure> {
+        let answer = Mutex::new(None);
+        let attempt = |connection: Arc<Connection>| -> BoxFuture<'_, _> {
+            let answer = &answer;
+            Box::pin(async move {
+                let answered = connection.call(call).await?;
+                *answer.lock() = Some(answered);
+                Ok(())
+            })
+        };
+        self.route(call.kind(), late, &attempt).await?;
+        Ok(answer.lock().take().expect("a successful attempt has stored its answer"))
+    }
+
+    /// Opens a stream like a call of this kind. Unless it is [`CallKind::AtMostOnce`], it ends when the client moves.
+    pub(crate) fn stream<T: Send + 'static>(
+        self: &Arc<Self>,
+        kind: CallKind,
+        open: impl Fn(Arc<Connection>) -> BoxFuture<'static, Result<Events<T>, Failure>>
+        + Send
+        + Sync
+        + 'static,
+    ) -> Events<T> {
+        let router = self.clone();
+        let opened = async move {
+            let events = Mutex::new(None);
+            let attempt = |connection: Arc<Connection>| -> BoxFuture<'_, _> {
+                let (events, opening) = (&events, open(connection));
+                Box::pin(async move { opening.await.map(|opened| *events.lock() = Some(opened)) })
+            };
+            let (first, route) = match router.route(kind, LATE, &attempt).await {
+                Ok(numbers) => numbers,
+                Err(failure) => return stream::once(async { Err(failure) }).boxed(),
+            };
+            let events = events.lock().take().expect("a successful attempt has stored its stream");
+            events.take_until(async move { router.left(kind, first, route).await }).boxed()
+        };
+        stream::once(opened).flatten().boxed()
+    }
+
+    /// Probes the current route whenever [`Failover`] asks for it. Never ends.
+    pub(crate) async fn probe_when_due(&self) {
+        loop {
+            let (due, now) = (self.failover.lock().probe_due(), self.runtime.now());
+            match due {
+                None => self.call_began.notified().await,
+                // A new call may need a probe sooner, but not sooner than this.
+                Some(due) if now < due => self.runtime.sleep_until(due.min(now + LATE)).await,
+                Some(_) => {
+                    let attempt = |connection: Arc<Connection>| -> BoxFuture<'_, _> {
+                        Box::pin(async move { connection.call(&GetReady()).await.map(drop) })
+                    };
+                    let probe = self.route(CallKind::Renewal, LATE, &attempt);
+                    // Its only effect is that the client moves.
+                    let _ = self.runtime.until(now + LATE * HEDGES_MAX as u32, probe).await;
+                    self.failover.lock().checked(self.runtime.now());
+                }
+            }
+        }
+    }
+
+    /// Returns the numbers of the first route and of the one that answered.
+    async fn route(
+        &self,
+        kind: CallKind,
+        late: Duration,
+        attempt: &Attempt<'_>,
+    ) -> Result<(u64, u64), Failure> {
+        if self.connector.is_none() {
+            return attempt(self.current().connection).await.map(|()| (0, 0));
+        }
+        match kind {
+            CallKind::Read => Box::pin(self.hedge(self.servers.max(2), late, attempt)).await,
+            CallKind::Renewal => {
+                Box::pin(self.hedge(self.servers.max(HEDGES_MAX), late, attempt)).await
+            }
+            CallKind::Repeatable | CallKind::AtMostOnce => self.in_turn(kind, attempt).await,
+        }
+    }
+
+    /// Tries one route after the other, as long as the call was certainly not executed.
+    async fn in_turn(&self, kind: CallKind, attempt: &Attempt<'_>) -> Result<(u64, u64), Failure> {
+        let (mut route, _open) = self.begin_call();
+        let (first, mut tried, mut reported) = (route.number, 0, None::<Failure>);
+        loop {
+            let result = tokio::select! {
+                biased;
+                result = attempt(route.connection.clone()) => result,
+                () = self.left(kind, first, route.number) => {
+                    return Err(Failure::Unknown("no response; another connection is used now".into()));
+                }
+            };
+            let failure = match result {
+                Err(failure)
+                    if matches!(failure, Failure::Unavailable { .. }) || failure.is_of_key() =>
+                {
+                    failure
+                }
+                Err(failure) if failure.is_transient() => return Err(failure),
+                result => {
+                    // A server with too many waiters still serves those that it has.
+                    if !reported.is_some_and(|failure| failure.is_of(Obstacle::Overload)) {
+                        self.answered(first, &route);
+                    }
+                    return result.map(|()| (first, route.number));
+                }
+            };
+            tried += 1;
+            let goes_on = tried < self.routes_after(&failure);
+            let failure = worth_reporting(reported, failure);
+            match goes_on.then(|| self.next(&route, LATE)).flatten() {
+                Some(next) => (route, reported) = (next, Some(failure)),
+                None => return Err(failure),
+            }
+        }
+    }
+
+    /// Sends a call on the next route whenever one fails or those before are late, without giving them up.
+    /// The first answer counts.
+    async fn hedge(
+        &self,
+        routes_max: usize,
+        late: Duration,
+        attempt: &Attempt<'_>,
+    ) -> Result<(u64, u64), Failure> {
+        let mut last = self.current();
+        let (first, mut tried, mut reported) = (last.number, 1, None);
+        let mut open = vec![(last.clone(), attempt(last.connection.clone()))];
+        let mut late_at = self.runtime.now() + late;
+        while !open.is_empty() {
+            let tried_max = match self.runtime.until(late_at, first_result(&mut open)).await {
+                None => routes_max,
+                Some((_, Err(failure))) if failure.is_transient() || failure.rejects_client() => {
+                    let routes =
+                        if open.is_empty() { self.routes_after(&failure) } else { routes_max };
+                    reported = Some(worth_reporting(reported, failure));
+                    routes
+                }
+                Some((route, result)) => {
+                    self.answered(first, &route);
+                    return result.map(|()| (first, route.number));
+                }
+            };
+            if let Some(next) = (tried < tried_max).then(|| self.next(&last, late)).flatten() {
+                open.push((next.clone(), attempt(next.connection.clone())));
+                (last, tried) = (next, tried + 1);
+            }
+            late_at = self.runtime.now() + late;
+        }
+        Err(reported.expect("all attempts have failed"))
+    }
+
+    /// How many routes a call tries if all fail in this way: each server, and one address on a second connection.
+    fn routes_after(&self, failure: &Failure) -> usize {
+        if failure.rejects_client() { self.servers } else { self.servers.max(2) }
+    }
+
+    fn begin_call(&self) -> (Route, OpenCall<'_>) {
+        let mut failover = self.failover.lock();
+        if failover.call_began(self.runtime.now()) {
+            self.call_began.notify_one();
+        }
+        (failover.current().clone(), OpenCall(self))
+    }
+
+    fn next(&self, last: &Route, shared_for: Duration) -> Option<Route> {
+        let connector = self.connector.as_ref()?;
+        let connect = |server, number| Arc::new(connector(server, number));
+        self.failover.lock().next(last, shared_for, self.runtime.now(), connect)
+    }
+
+    fn answered(&self, first: u64, route: &Route) {
+        let moves = self.failover.lock().answered(first, route, self.runtime.now());
+        if moves {
+            tracing::debug!(event = "connection_changed", server = route.server);
+            self.moved.notify_waiters();
+        }
+    }
+
+    /// Resolves when a call has to be sent again on the current route; see [`Failover::has_left`].
+    async fn left(&self, kind: CallKind, first: u64, route: u64) {
+        loop {
+            let moved = self.moved.notified();
+            if kind != CallKind::AtMostOnce && self.failover.lock().has_left(first, route) {
+                return;
+            }
+            moved.await;
+        }
+    }
+}
+
+/// Removes the first attempt that has a result. Earlier routes come first, so that the client stays if it can.
+async fn first_result<T>(open: &mut Vec<(Route, BoxFuture<'_, T>)>) -> (Route, T) {
+    poll_fn(|context| {
+        for at in 0..open.len() {
+            if let Poll::Ready(result) = open[at].1.as_mut().poll(context) {
+                return Poll::Ready((open.remove(at).0, result));
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}
+
+/// The failure to report of two. That the client is rejected counts only if all servers reject it: one server with
+/// another key or certificate must not cost the client its locks.
+fn worth_reporting(before: Option<Failure>, now: Failure) -> Failure {
+    match before {
+        Some(before) if now.rejects_client() => before,
+        // A new connection may fail for a reason that says less.
+        Some(before) if before.is_of(Obstacle::Restart) => before,
+        _ => now,
+    }
+}

@@ -1,0 +1,45 @@
+//! A list that does not keep its members alive.
+
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+/// Weak references to values that are owned elsewhere.
+pub(crate) struct WeakList<T>(Mutex<Vec<Weak<T>>>);
+
+impl<T> Default for WeakList<T> {
+    fn default() -> Self {
+        WeakList(Mutex::default())
+    }
+}
+
+impl<T> WeakList<T> {
+    pub(crate) fn add(&self, one: &Arc<T>) {
+        let mut all = self.0.lock();
+        if all.len() == all.capacity() {
+            all.retain(|one| one.strong_count() > 0);
+            // Twice the room, so that the list is searched for dead members only as often as it doubles.
+            let living = all.len();
+            all.reserve(living + 1);
+        }
+        all.push(Arc::downgrade(one));
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<T>> {
+        self.0.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dropped_members_are_removed() {
+        let (living, stays) = (WeakList::default(), Arc::new(0));
+        living.add(&stays);
+        (1..10_000).for_each(|number| living.add(&Arc::new(number)));
+        assert_eq!(living.all(), [stays]);
+        assert!(living.0.lock().len() < 10, "they use memory");
+    }
+}
