@@ -9,7 +9,7 @@ mod prometheus_text;
 mod rates;
 mod render;
 pub(crate) mod scrape;
-mod timed_store;
+mod store_timer;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -23,7 +23,7 @@ use feed_lag::{FeedLag, ReaderId};
 use labels::{Mode, Outcome};
 use meters::Meters;
 use rates::Rates;
-use timed_store::TimedStore;
+use store_timer::StoreTimer;
 
 /// All metrics of a server; cheap to clone.
 #[derive(Clone)]
@@ -124,7 +124,7 @@ impl Metrics {
 
     /// Wraps a store to measure its requests.
     pub(crate) fn timed(&self, store: Arc<dyn Store>) -> Arc<dyn Store> {
-        Arc::new(TimedStore::new(store, &self.0.meters.store_seconds))
+        tenure_store::intercept(store, Arc::new(StoreTimer::new(&self.0.meters.store_seconds)))
     }
 
     /// Counts a delayed response until the guard is dropped.
