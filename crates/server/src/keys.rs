@@ -11,7 +11,6 @@ mod secrets;
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use http::{HeaderMap, header};
@@ -20,6 +19,7 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use tenure_core::{KeyName, KeyRecord, Quota, Role};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::config::KeyConfig;
 use crate::identity::{Identity, Limited, NotIdentified, Peer, Unauthenticated};
@@ -239,7 +239,7 @@ impl Keys {
         while let Some(valid_until) = self.validity(identity) {
             let ran_out = async {
                 match valid_until {
-                    Some(end) => tokio::time::sleep_until(end.into()).await,
+                    Some(end) => tokio::time::sleep_until(end).await,
                     None => std::future::pending().await,
                 }
             };

@@ -294,9 +294,10 @@ async fn a_lifetime_of_two_weeks_is_kept() {
 #[tokio::test]
 async fn an_expired_lock_goes_to_the_next_waiter() {
     let server = Server::new().await;
+    let asked = Instant::now();
     let token = server.token("lockname=a&lifetime=1").await;
-    server.refused("lockname=a&timeout=0").await;
     server.token("lockname=a&timeout=1").await;
+    assert!(asked.elapsed() >= Duration::from_secs(1));
     assert_eq!(server.release("a", &token).await.0, 400, "it was expired");
 }
 

@@ -1,7 +1,9 @@
 //! Limits the requests per second of one key.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 const SECOND: u64 = 1_000_000_000;
 

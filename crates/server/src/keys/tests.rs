@@ -99,7 +99,7 @@ fn an_old_secret_expires_with_its_key() {
     assert_eq!(keys.identify_secret(b"the-old-secret", &any_peer()), Err(wrong()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_open_response_ends_when_its_key_expires_or_loses_a_role() {
     let keys = keys(Vec::new());
     let mut key = record("ci", "secret");
@@ -117,8 +117,8 @@ async fn an_open_response_ends_when_its_key_expires_or_loses_a_role() {
     revoked.await.expect("nothing else tells of the end");
 }
 
-#[test]
-fn secrets_of_a_key_share_its_rate_and_a_new_rate_applies_at_once() {
+#[tokio::test(start_paused = true)]
+async fn secrets_of_a_key_share_its_rate_and_a_new_rate_applies_at_once() {
     let keys = keys(Vec::new());
     let mut key = record("ci", "the-new-secret");
     let old = Sha256::digest(b"the-old-secret").into();
@@ -166,8 +166,8 @@ fn a_certificate_identifies_a_key_without_a_secret() {
     assert_eq!(by("ops"), Err(Unauthenticated::UnknownSubject.into()));
 }
 
-#[test]
-fn requests_above_the_rate_get_a_retry_time() {
+#[tokio::test(start_paused = true)]
+async fn requests_above_the_rate_get_a_retry_time() {
     let mut slow = full_key(&name("slow"), "secret");
     slow.requests_per_second = Some(2);
     let keys = keys(vec![slow.clone()]);
@@ -179,7 +179,7 @@ fn requests_above_the_rate_get_a_retry_time() {
         panic!("the third request of the second is too many, also after a reload")
     };
     assert_eq!((limited.limit, limited.max), ("requests_per_second", 2));
-    assert!(limited.retry_after <= Duration::from_millis(500));
+    assert_eq!(limited.retry_after, Duration::from_millis(500));
 }
 
 #[test]
@@ -189,8 +189,8 @@ fn operators_on_public_addresses_keep_their_other_roles() {
     assert!(public.may(Role::Write) && !public.may(Role::Operator));
 }
 
-#[test]
-fn wrong_keys_are_limited_per_address() {
+#[tokio::test(start_paused = true)]
+async fn wrong_keys_are_limited_per_address() {
     let keys = keys(vec![full_key(&name("ops"), "secret")]);
     let peer = Peer { address: Some("192.0.2.1".parse().unwrap()), ..any_peer() };
     for _ in 0..FAILURES_PER_SECOND_MAX {

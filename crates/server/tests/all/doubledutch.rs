@@ -5,6 +5,7 @@
 mod server;
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tenure_core::{Action, Change};
@@ -246,7 +247,8 @@ async fn a_command_line_with_missing_files_does_not_start() {
 async fn an_expired_lock_goes_to_the_next_waiter_in_time() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path()).await;
+    let asked = Instant::now();
     server.token("lockname=a&lifetime=1").await;
-    server.refused("lockname=a&timeout=0").await;
     server.token("lockname=a&timeout=1").await;
+    assert!(asked.elapsed() >= Duration::from_secs(1));
 }

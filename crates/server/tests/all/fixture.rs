@@ -1,7 +1,7 @@
 //! Servers for tests.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use reqwest::{Client, Method, RequestBuilder, StatusCode};
@@ -15,6 +15,9 @@ use tokio::time::timeout;
 
 /// The API key of all test servers, with all roles.
 pub(crate) const KEY: &str = "a-key-for-tests-only";
+
+/// Time limit for each step of a test. It is below the default `idle_timeout`, so that no connection ends by chance.
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running server. It ends with the test.
 pub(crate) struct Server {
@@ -101,7 +104,7 @@ impl Server {
     /// Drains it and waits for its end; its directory can be used again.
     pub(crate) async fn stop(self, within: Duration) -> TempDir {
         self.service.app().drain.begin(within);
-        self.running.await.expect("the server ends without a panic");
+        soon(self.running).await.expect("the server ends without a panic");
         self.dir
     }
 }
@@ -116,7 +119,28 @@ async fn started(config: Config) -> Service {
             }
         }
     };
-    timeout(Duration::from_secs(10), starting).await.expect("the directory is free in the end")
+    soon(starting).await
+}
+
+/// Waits for something that must happen.
+pub(crate) async fn soon<T>(event: impl Future<Output = T>) -> T {
+    timeout(STEP_TIMEOUT, event).await.expect("it happens within the time limit of a step")
+}
+
+/// Stops the clock of the test's runtime, on which its servers measure time limits and rates. The clock moves only by
+/// [`tokio::time::advance`], until this is dropped or [`STEP_TIMEOUT`] has passed in real time. A log has its own clock.
+pub(crate) struct StoppedClock {
+    _dropped: mpsc::Sender<()>,
+}
+
+impl StoppedClock {
+    pub(crate) fn new() -> Self {
+        tokio::time::pause();
+        let (sender, dropped) = mpsc::channel();
+        // While such a task runs, tokio does not skip to the next timer when all tasks wait for sockets.
+        tokio::task::spawn_blocking(move || dropped.recv_timeout(STEP_TIMEOUT));
+        StoppedClock { _dropped: sender }
+    }
 }
 
 /// A configuration for tests: loopback, any port, in memory, [`KEY`]; `file` is its TOML.

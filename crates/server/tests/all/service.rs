@@ -12,41 +12,44 @@ mod metrics;
 mod websocket;
 mod zmq;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Time limit for each step of a test.
-const STEP_TIMEOUT: Duration = Duration::from_secs(20);
+use crate::fixture::{STEP_TIMEOUT, soon};
 
-/// Sends bytes, and reads until the server closes the connection or sends nothing more for a while.
+/// Sends bytes, and reads one response.
 async fn exchange(stream: &mut TcpStream, bytes: &[u8]) -> String {
     // The server may close the connection before it has read everything. Its response is what is tested.
     let _ = stream.write_all(bytes).await;
-    let mut answer = Vec::new();
-    let mut part = [0; 4096];
-    while let Ok(Ok(read)) = timeout(Duration::from_millis(1500), stream.read(&mut part)).await {
-        if read == 0 {
-            break;
-        }
-        answer.extend_from_slice(&part[..read]);
-    }
-    String::from_utf8_lossy(&answer).into_owned()
+    read_response(stream).await
 }
 
-/// How long until the server closes the connection.
-async fn closed_after(stream: &mut TcpStream) -> Duration {
-    let began = Instant::now();
-    let mut part = [0; 4096];
-    loop {
-        match timeout(STEP_TIMEOUT, stream.read(&mut part)).await {
-            Ok(Ok(0) | Err(_)) => return began.elapsed(),
-            Ok(Ok(_)) => {}
-            Err(_) => panic!("the server never closed the connection"),
+/// Reads one response with its body. It is incomplete if the connection ends early.
+async fn read_response(stream: &mut TcpStream) -> String {
+    read_until(stream, |received| {
+        let Some((head, body)) = received.split_once("\r\n\r\n") else { return false };
+        let bytes = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+        bytes.is_some_and(|bytes| body.len() >= bytes.parse().unwrap())
+    })
+    .await
+}
+
+/// Reads until the server closes the connection.
+async fn read_until_closed(stream: &mut TcpStream) -> String {
+    read_until(stream, |_| false).await
+}
+
+async fn read_until(stream: &mut TcpStream, is_complete: impl Fn(&str) -> bool) -> String {
+    let mut received = Vec::new();
+    while !is_complete(&String::from_utf8_lossy(&received)) {
+        if matches!(soon(stream.read_buf(&mut received)).await, Ok(0) | Err(_)) {
+            break;
         }
     }
+    String::from_utf8_lossy(&received).into_owned()
 }
 
 /// Waits until the condition is true.

@@ -8,12 +8,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tenure_server::{Exit, Service};
 use tenure_store::{Expected, Found, Key, StoreUrl};
-use tokio::time::timeout;
 
-use crate::fixture::{Answer, Server, answer, config};
-
-/// Time limit for each step of a test.
-const STEP_MAX: Duration = Duration::from_secs(20);
+use crate::fixture::{Answer, Server, answer, config, soon};
 
 /// A file that servers share.
 struct Shared(TempDir);
@@ -45,10 +41,6 @@ fn refused(answer: &Answer, status: u16, code: &str) {
         (status, &json!(code)),
         "{answer:?}"
     );
-}
-
-async fn soon<T>(work: impl Future<Output = T>) -> T {
-    timeout(STEP_MAX, work).await.expect("it happens soon")
 }
 
 #[tokio::test]

@@ -34,7 +34,7 @@ async fn listen(messages: &Messages, name: &str) -> Listener {
     listener
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_message_reaches_listeners_of_its_topic_in_every_process() {
     let store = store();
     let (one, other) = (over(&store), over(&store));
@@ -48,7 +48,7 @@ async fn a_message_reaches_listeners_of_its_topic_in_every_process() {
     assert_eq!(next(&mut elsewhere).await, ListenerEvent::Message(message("b", "2")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn topics_are_added_and_removed_while_others_are_heard() {
     let messages = over(&store());
     let mut listener = listen(&messages, "a").await;
@@ -62,7 +62,7 @@ async fn topics_are_added_and_removed_while_others_are_heard() {
     assert_eq!(next(&mut listener).await, ListenerEvent::Message(message("b", "2")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_last_listener_ends_the_subscription_and_the_next_one_begins_another() {
     let messages = over(&store());
     let topic_shard = messages.0.shard_of(&topic("a"));
@@ -77,7 +77,7 @@ async fn the_last_listener_ends_the_subscription_and_the_next_one_begins_another
     assert_eq!(next(&mut third).await, ListenerEvent::Message(message("a", "1")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn foreign_messages_in_our_channels_are_ignored() {
     let store = store();
     let messages = over(&store);

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tower::Service as _;
 
 use super::{Api, KEY, Reply, request};
+use crate::fixture::StoppedClock;
 
 async fn poll(api: &Api, key: &str, query: &str) -> Reply {
     let poll = request(Method::GET, &format!("/v1/changes{query}"), key)
@@ -154,10 +155,7 @@ async fn a_stream_without_changes_sends_comments() {
     let Ok(response) = api.router.clone().call(request).await;
     let mut chunks = response.into_body().into_data_stream();
     chunks.next().await.unwrap().unwrap();
-    tokio::time::pause();
-    // While such a task runs, tokio does not advance the paused clock by itself.
-    let (end, ended) = std::sync::mpsc::channel::<()>();
-    let standing_still = tokio::task::spawn_blocking(move || ended.recv());
+    let _clock = StoppedClock::new();
     let comment = tokio::spawn(async move { chunks.next().await.unwrap().unwrap() });
     for second in 0..20 {
         api.take(&format!("busy/{second}")).await;
@@ -165,8 +163,6 @@ async fn a_stream_without_changes_sends_comments() {
     }
     assert!(comment.is_finished(), "no comment for 20 s");
     assert!(comment.await.unwrap().starts_with(b": keep-alive\nid: "));
-    drop(end);
-    assert!(standing_still.await.unwrap().is_err());
 }
 
 #[tokio::test]

@@ -1,12 +1,11 @@
 //! Requests that wait in a queue: the response ends, the position is kept.
 
 use std::task::{Context, Waker};
-use std::time::Duration;
 
 use axum::body::Body;
+use futures::FutureExt;
 use http::{Method, header};
 use serde_json::{Value, json};
-use tenure_core::limits::WAITER_GRACE;
 use tenure_core::{Action, Change};
 use tenure_service::{Backend, Event};
 use tower::Service as _;
@@ -127,38 +126,28 @@ async fn a_deadlock_is_rejected_with_its_cycle() {
     assert_eq!((granted.status, &a["acquired"]), (200, &json!(true)));
 }
 
+/// Waits for the lock `a` and disconnects. Returns the length of the queue once the log has handled that.
+async fn queue_after_disconnect(api: &Api, body: Value) -> Value {
+    // The log handles everything in order, so it is done with all that came before this write.
+    let write = || api.post("/v1/locks/other/acquire", json!({}));
+    let mut waiting = Box::pin(api.post("/v1/locks/a/acquire", body));
+    tokio::select! {
+        reply = &mut waiting => panic!("it does not wait: {}", reply.text),
+        () = queued(api, "a", 1) => {}
+    }
+    write().await;
+    assert!(waiting.now_or_never().is_none());
+    write().await;
+    api.get("/v1/locks/a").await.json["queue_length"].clone()
+}
+
 #[tokio::test]
 async fn a_disconnected_client_leaves_the_queue_unless_it_can_return() {
     let api = Api::start().await;
     api.take("a").await;
-    let mut changes = api.service.app().backend.changes(None);
-    let mut router = api.router.clone();
-    let gone = router.call(posting(KEY, "/v1/locks/a/acquire", &json!({"wait": 60})));
-    let gone = tokio::time::timeout(Duration::from_millis(200), gone).await;
-    assert!(gone.is_err(), "it waits until its client disconnects");
-    let left = loop {
-        let Event::Changes(batch) = changes.next().await else { panic!("the feed ended") };
-        let left = |(_, change)| match change {
-            Change::Lock(change) if change.action == Action::Left => Some(change.micros),
-            _ => None,
-        };
-        if let Some(micros) = batch.into_iter().find_map(left) {
-            break Duration::from_micros(micros);
-        }
-    };
-    assert!(
-        left < WAITER_GRACE / 2,
-        "at once, without the grace period of clients that can return"
-    );
-
-    let body = json!({"wait": 60, "request_id": "request-1"});
-    let gone = router.call(posting(KEY, "/v1/locks/a/acquire", &body));
-    assert!(tokio::time::timeout(Duration::from_millis(200), gone).await.is_err());
-    assert_eq!(
-        api.get("/v1/locks/a").await.json["queue_length"],
-        1,
-        "a client that chose the request ID can return"
-    );
+    assert_eq!(queue_after_disconnect(&api, json!({"wait": 60})).await, 0);
+    let with_id = json!({"wait": 60, "request_id": "request-1"});
+    assert_eq!(queue_after_disconnect(&api, with_id).await, 1);
 }
 
 #[tokio::test]
@@ -273,7 +262,7 @@ async fn ask_and_leave(api: &Api, name: &str, body: &Value) {
 async fn an_undelivered_grant_is_released() {
     let api = Api::start().await;
     let mut changes = api.service.app().backend.changes(None);
-    ask_and_leave(&api, "a", &json!({"ttl": 1})).await;
+    ask_and_leave(&api, "a", &json!({"ttl": 30})).await;
     let mut actions = Vec::new();
     while actions.len() < 2 {
         let Event::Changes(batch) = changes.next().await else { panic!("the feed ended") };

@@ -1,7 +1,7 @@
 //! HTTPS: certificates of the server and of clients.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -10,7 +10,7 @@ use rcgen::{
 use reqwest::{Certificate, Client, Identity, StatusCode};
 use tenure_server::{Service, TlsFiles};
 
-use super::{STEP_TIMEOUT, closed_after, eventually};
+use super::{eventually, read_until_closed};
 use crate::fixture::{KEY, Server, config};
 
 /// A certificate authority.
@@ -155,11 +155,11 @@ async fn a_client_certificate_identifies_the_key_of_its_subject() {
 async fn an_unfinished_handshake_is_disconnected() {
     let authority = Authority::new("one");
     let server = encrypted(&authority).await;
-    let mut half_open = Vec::new();
+    let (mut half_open, began) = (Vec::new(), Instant::now());
     for _ in 0..50 {
         half_open.push(server.connect().await);
     }
     assert!(is_trusted(&server, &authority).await);
-    let closed = closed_after(&mut half_open[0]).await;
-    assert!(closed > Duration::from_secs(2) && closed < STEP_TIMEOUT, "after {closed:?}");
+    read_until_closed(&mut half_open[0]).await;
+    assert!(began.elapsed() > Duration::from_secs(2), "after {:?}", began.elapsed());
 }

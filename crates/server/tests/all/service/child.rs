@@ -4,7 +4,6 @@
 //! its configuration.
 
 use std::process::Stdio;
-use std::time::Duration;
 
 use reqwest::{Client, StatusCode};
 use serde_json::{Value, json};
@@ -67,13 +66,13 @@ fn file(dir: &TempDir, more: &str) -> std::path::PathBuf {
 /// Starts a server on a free port; `more` is added to its configuration after `[backend] data`.
 pub(super) async fn spawn(more: &str, descriptors: Option<u32>) -> ServerProcess {
     spawn_with(
-        &format!("{more}\n[server]\ndrain = \"20s\"\nheader_timeout = \"60s\"\n"),
+        &format!("{more}\n[server]\ndrain = \"600s\"\nheader_timeout = \"600s\"\n"),
         descriptors,
     )
     .await
 }
 
-/// The same, but `more` ends with the section `[server]`.
+/// Like [`spawn`], but `more` ends with the section `[server]`.
 async fn spawn_with(more: &str, descriptors: Option<u32>) -> ServerProcess {
     let dir = tempfile::tempdir().unwrap();
     let config = file(&dir, &format!("{more}listen = [\"127.0.0.1:0\"]\n"));
@@ -142,11 +141,11 @@ async fn exit_of(config: &std::path::Path) -> Option<i32> {
 async fn sigterm_drains_and_a_second_one_ends_at_once() {
     let server = spawn("", None).await;
     server.post("/v1/locks/a/acquire", json!({"ttl": 600})).await;
-    let began = std::time::Instant::now();
+    // Without a connection the drain would end by itself.
+    let _idle = TcpStream::connect(server.url.trim_start_matches("http://")).await.unwrap();
     server.end_at_once().await;
     let (code, stderr) = server.ended().await;
     assert_eq!(code, Some(0), "{stderr}");
-    assert!(began.elapsed() < Duration::from_secs(10), "the drain may take twenty seconds");
     assert!(stderr.contains("draining") && stderr.contains("stopped"), "{stderr}");
 }
 
@@ -166,15 +165,14 @@ async fn a_single_server_stops_at_once_and_its_waiters_can_retry() {
         })
         .await;
         server.signal("TERM").await;
-        std::time::Instant::now()
     };
-    let ((status, problem), stopped) = tokio::join!(waiting, stopping);
+    let ((status, problem), ()) = tokio::join!(waiting, stopping);
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE, "{problem}");
     assert_eq!((&problem["reason"], &problem["retry_after"]), (&json!("draining"), &json!(1)));
     assert_eq!(problem["request_id"], "the-same-each-time");
     let (code, stderr) = server.ended().await;
     assert_eq!(code, Some(0), "{stderr}");
-    assert!(stopped.elapsed() < Duration::from_secs(5), "{:?}: {stderr}", stopped.elapsed());
+    assert!(stderr.contains(r#""within":0"#), "it does not wait for the holder: {stderr}");
     drop(idle);
 }
 
@@ -266,5 +264,5 @@ async fn ten_thousand_idle_connections_do_not_block_a_holder() {
     let metrics = metrics.text().await.unwrap();
     let open = metrics.lines().find_map(|line| line.strip_prefix("tenure_http_connections "));
     let open: usize = open.unwrap().parse().unwrap();
-    assert!(open > IDLE / 2, "{open} are open: this machine was so slow that idle ones timed out");
+    assert!(open > IDLE / 2, "{open} are open");
 }

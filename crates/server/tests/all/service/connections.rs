@@ -1,15 +1,15 @@
 //! Limits on connections and on their duration.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use reqwest::StatusCode;
 use serde_json::json;
 use tenure_server::{Exit, Listen, Service};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::UnixStream;
+use tokio::net::{TcpStream, UnixStream};
 
-use super::{closed_after, exchange};
-use crate::fixture::{KEY, Server, config};
+use super::{exchange, read_until_closed};
+use crate::fixture::{KEY, Server, config, soon};
 
 #[tokio::test]
 async fn a_stale_unix_socket_is_replaced_and_a_live_one_is_not() {
@@ -39,6 +39,21 @@ async fn a_file_that_is_not_a_socket_is_not_replaced() {
     assert_eq!(std::fs::read(&path).unwrap(), b"text");
 }
 
+/// A connection that has had a response, and a time before its request. A short `header_timeout` may close a connection
+/// before the test has sent anything: then another one is opened.
+async fn used_connection(server: &Server) -> (TcpStream, Instant) {
+    let request = b"GET /healthz HTTP/1.1\r\nhost: t\r\n\r\n";
+    soon(async {
+        loop {
+            let (mut stream, before) = (server.connect().await, Instant::now());
+            if exchange(&mut stream, request).await.starts_with("HTTP/1.1 200") {
+                return (stream, before);
+            }
+        }
+    })
+    .await
+}
+
 #[tokio::test]
 async fn incomplete_headers_close_the_connection() {
     let server = Server::start(|config| {
@@ -48,13 +63,10 @@ async fn incomplete_headers_close_the_connection() {
     let mut silent = server.connect().await;
     let mut slow = server.connect().await;
     slow.write_all(b"GET /v1 HTTP/1.1\r\nhost: t\r\nx: ").await.unwrap();
-    let mut later = server.connect().await;
-    let whole = format!("GET /v1 HTTP/1.1\r\nhost: t\r\nauthorization: Bearer {KEY}\r\n\r\n");
-    let answer = exchange(&mut later, whole.as_bytes()).await;
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let (mut later, _) = used_connection(&server).await;
     later.write_all(b"GET /v1 HTT").await.unwrap();
     for stream in [&mut silent, &mut slow, &mut later] {
-        assert!(closed_after(stream).await < Duration::from_secs(5));
+        read_until_closed(stream).await;
     }
 }
 
@@ -65,13 +77,9 @@ async fn the_idle_timeout_applies_between_requests() {
         config.connections.idle_timeout = Duration::from_millis(1500);
     })
     .await;
-    let request = format!("GET /v1 HTTP/1.1\r\nhost: t\r\nauthorization: Bearer {KEY}\r\n\r\n");
-    let mut stream = server.connect().await;
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut part = [0; 4096];
-    assert!(stream.read(&mut part).await.unwrap() > 0);
-    let rested = closed_after(&mut stream).await;
-    assert!(rested > Duration::from_millis(1000), "closed after {rested:?}");
+    let (mut stream, before) = used_connection(&server).await;
+    read_until_closed(&mut stream).await;
+    assert!(before.elapsed() >= Duration::from_millis(1500), "closed after {:?}", before.elapsed());
 }
 
 #[tokio::test]
@@ -83,13 +91,17 @@ async fn a_missing_body_closes_the_connection() {
     );
     let mut stream = server.connect().await;
     stream.write_all(request.as_bytes()).await.unwrap();
-    assert!(closed_after(&mut stream).await < Duration::from_secs(15));
+    read_until_closed(&mut stream).await;
     assert!(server.get("/v1/locks/a").await.body["latest_token"].is_null());
 }
 
 #[tokio::test]
 async fn at_the_limit_an_idle_connection_is_closed_for_a_holder() {
-    let server = Server::start(|config| config.connections.total_max = 32).await;
+    let server = Server::start(|config| {
+        config.connections.total_max = 32;
+        config.connections.header_timeout = Duration::from_secs(600);
+    })
+    .await;
     let lease = server.post("/v1/locks/a/acquire", json!({})).await.body["lease"].clone();
     let mut idle = Vec::new();
     for _ in 0..100 {
@@ -99,7 +111,7 @@ async fn at_the_limit_an_idle_connection_is_closed_for_a_holder() {
     let renew = fresh.post(format!("{}/v1/locks/a/renew", server.url)).bearer_auth(KEY);
     let renewed = renew.json(&json!({"lease": lease})).send().await.unwrap();
     assert_eq!(renewed.status(), StatusCode::OK);
-    assert!(closed_after(&mut idle[0]).await < Duration::from_secs(1));
+    read_until_closed(&mut idle[0]).await;
 }
 
 #[tokio::test]

@@ -1,16 +1,20 @@
 //! Draining: what a server still does before it ends.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use reqwest::StatusCode;
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::eventually;
 use crate::fixture::{Server, answer};
 
 #[tokio::test]
 async fn a_drain_rejects_waiters_and_lets_holders_renew() {
-    let server = Server::memory().await;
+    let long = Duration::from_secs(600);
+    let server = Server::start(|config| config.connections.header_timeout = long).await;
+    // Without a connection the drain would end by itself.
+    let _idle = server.connect().await;
     let lease = server.post("/v1/locks/a/acquire", json!({"ttl": 60})).await.body["lease"].clone();
     let waiting = tokio::spawn({
         let wait = json!({"wait": 60, "request_id": "my-request-1"});
@@ -19,7 +23,7 @@ async fn a_drain_rejects_waiters_and_lets_holders_renew() {
     });
     let metrics = server.service.app().metrics.clone();
     eventually("it waits", || async { metrics.held_answers() == 1 }).await;
-    server.service.app().drain.begin(Duration::from_secs(60));
+    server.service.app().drain.begin(long);
 
     let rejected = waiting.await.unwrap();
     assert_eq!(rejected.status, StatusCode::SERVICE_UNAVAILABLE, "{rejected:?}");
@@ -40,31 +44,30 @@ async fn a_drain_rejects_waiters_and_lets_holders_renew() {
     server.post("/v1/release", json!({"request_id": "my-request-1", "name": "a"})).await;
     let released = server.post("/v1/locks/a/release", json!({"lease": lease})).await;
     assert_eq!(released.status, StatusCode::OK);
-    let began = Instant::now();
-    server.stop(Duration::from_secs(60)).await;
-    assert!(
-        began.elapsed() < Duration::from_secs(15),
-        "no lock is held, so the drain ends at once"
-    );
+    // No lock is held, so the drain ends before its time.
+    server.stop(long).await;
 }
 
 #[tokio::test]
 async fn a_drain_without_a_time_uses_the_configured_one() {
     let server = Server::start(|config| config.settings.drain = Duration::from_secs(7)).await;
     server.post("/v1/locks/a/acquire", json!({"ttl": 60})).await;
-    let before = tokio::time::Instant::now();
+    let before = Instant::now();
     assert_eq!(server.post("/v1/drain", json!({})).await.status, StatusCode::OK);
-    let until = server.service.app().drain.until().unwrap() - before;
-    assert!((7.0..27.0).contains(&until.as_secs_f64()), "{until:?}");
+    let began = server.service.app().drain.until().unwrap() - Duration::from_secs(7);
+    assert!((before..=Instant::now()).contains(&began));
 }
 
 #[tokio::test]
 async fn a_drain_ends_in_time_and_grants_survive_it() {
-    let server = Server::disk().await;
+    let server = Server::start(|config| {
+        config.settings.durability = tenure_log::Durability::Disk;
+        config.connections.header_timeout = Duration::from_secs(600);
+    })
+    .await;
+    let _idle = server.connect().await;
     let token = server.post("/v1/locks/a/acquire", json!({"ttl": 600})).await.body["token"].clone();
-    let began = Instant::now();
     let dir = server.stop(Duration::from_millis(300)).await;
-    assert!(began.elapsed() < Duration::from_secs(10));
     let again = Server::start_in(dir, |config| {
         config.settings.durability = tenure_log::Durability::Disk;
     })

@@ -2,8 +2,9 @@
 
 use reqwest::StatusCode;
 use serde_json::json;
+use tokio::io::AsyncWriteExt;
 
-use super::exchange;
+use super::{exchange, read_until, read_until_closed};
 use crate::fixture::{KEY, Server};
 
 fn status(answer: &str) -> &str {
@@ -42,7 +43,9 @@ async fn a_length_with_chunks_is_rejected_with_all_that_follows() {
             "POST /v1/locks/outer/acquire HTTP/1.1\r\nhost: t\r\nauthorization: Bearer {KEY}\r\n\
              content-type: application/json\r\n{first}\r\n{second}\r\n\r\n2\r\n{{}}\r\n0\r\n\r\n{hidden}"
         );
-        let answer = exchange(&mut server.connect().await, smuggled.as_bytes()).await;
+        let mut stream = server.connect().await;
+        stream.write_all(smuggled.as_bytes()).await.unwrap();
+        let answer = read_until_closed(&mut stream).await;
         assert_eq!(status(&answer), "400", "{answer}");
         assert_eq!(
             answer.matches("HTTP/1.1").count(),
@@ -162,8 +165,9 @@ async fn requests_in_one_packet_are_answered_in_order() {
     let one = |name: &str| {
         format!("GET /v1/locks/{name} HTTP/1.1\r\nhost: t\r\nauthorization: Bearer {KEY}\r\n\r\n")
     };
-    let both = one("first") + &one("second");
-    let answer = exchange(&mut server.connect().await, both.as_bytes()).await;
+    let mut stream = server.connect().await;
+    stream.write_all((one("first") + &one("second")).as_bytes()).await.unwrap();
+    let answer = read_until(&mut stream, |received| received.contains("\"second\"")).await;
     let (first, second) = (answer.find("\"first\""), answer.find("\"second\""));
     assert!(first.is_some() && first < second, "{answer}");
 }

@@ -6,7 +6,7 @@ use reqwest::{Method, StatusCode};
 use serde_json::json;
 use tenure_server::{Overrides, Service};
 
-use crate::fixture::{Answer, Server, answer, config};
+use crate::fixture::{Answer, Server, StoppedClock, answer, config};
 
 /// `printf %s KEY | sha256sum` of `reader-key-0123456`, `worker-key-0123456` and `slow-key-01234567`.
 const FILE: &str = r#"
@@ -120,6 +120,7 @@ async fn quota_and_longest_ttl_of_a_key_are_enforced() {
 #[tokio::test]
 async fn a_key_above_its_rate_gets_a_retry_time() {
     let server = server().await;
+    let _clock = StoppedClock::new();
     let mut statuses = Vec::new();
     for _ in 0..4 {
         let answer = get_as(&server, SLOW, "/v1").await;
@@ -136,6 +137,7 @@ async fn a_key_above_its_rate_gets_a_retry_time() {
 #[tokio::test]
 async fn wrong_keys_of_an_address_do_not_limit_valid_ones() {
     let server = Server::memory().await;
+    let _clock = StoppedClock::new();
     let mut slowed = false;
     for n in 0..30 {
         let tried = get_as(&server, &format!("a-wrong-key-{n:06}"), "/v1").await;

@@ -1,14 +1,13 @@
 //! Request bodies that arrive after the request was rejected.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sha2::{Digest, Sha256};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::io::AsyncWriteExt;
+use tokio::time::{Instant, timeout};
 
-use super::STEP_TIMEOUT;
-use crate::fixture::{KEY, Server, config};
+use super::{STEP_TIMEOUT, exchange, read_response};
+use crate::fixture::{KEY, Server, StoppedClock, config};
 
 const WORKER: &str = "worker-key-0123456";
 const SLOW: &str = "slow-key-01234567";
@@ -37,28 +36,10 @@ fn head(path: &str, key: &str, fields: &str) -> String {
     )
 }
 
-/// Reads one response with its body. It is incomplete if the connection ends early.
-async fn one(stream: &mut TcpStream) -> String {
-    let mut answer = String::new();
-    let mut part = [0; 4096];
-    while !is_whole(&answer) {
-        match timeout(STEP_TIMEOUT, stream.read(&mut part)).await.expect("the server answers") {
-            Ok(0) | Err(_) => break,
-            Ok(read) => answer += std::str::from_utf8(&part[..read]).unwrap(),
-        }
-    }
-    answer
-}
-
-fn is_whole(answer: &str) -> bool {
-    let Some((head, body)) = answer.split_once("\r\n\r\n") else { return false };
-    let bytes = head.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
-    body.len() == bytes.parse::<usize>().unwrap()
-}
-
 #[tokio::test]
 async fn a_body_after_its_error_response_keeps_the_connection_open() {
     let server = server().await;
+    let _clock = StoppedClock::new();
     let acquire = "/v1/locks/a/acquire";
     for (path, key, status) in [
         (acquire, "not-the-right-key", "401"),
@@ -73,19 +54,20 @@ async fn a_body_after_its_error_response_keeps_the_connection_open() {
                 // Uses up the limit of one request per second.
                 let mut stream = server.connect().await;
                 stream.write_all(head(path, key, "content-length: 0").as_bytes()).await.unwrap();
-                one(&mut stream).await;
+                read_response(&mut stream).await;
             }
             let mut stream = server.connect().await;
             stream.set_nodelay(true).unwrap();
             stream.write_all(head(path, key, length).as_bytes()).await.unwrap();
-            tokio::time::sleep(GAP).await;
+            // Real time: the server shows no sign that it has read the head. If it is later, less is tested.
+            tokio::task::spawn_blocking(|| std::thread::sleep(GAP)).await.unwrap();
             // If the connection is closed already, the response is missing, which is checked below.
             let _ = stream.write_all(body.as_bytes()).await;
-            let refused = one(&mut stream).await;
+            let refused = read_response(&mut stream).await;
             assert!(refused.starts_with(&format!("HTTP/1.1 {status} ")), "{status}: {refused}");
             assert!(!refused.contains("connection: close"), "{status}: {refused}");
             let _ = stream.write_all(head("/v1", KEY, "content-length: 0").as_bytes()).await;
-            let next = one(&mut stream).await;
+            let next = read_response(&mut stream).await;
             assert!(next.starts_with("HTTP/1.1 405 "), "{status}, {length}: {next:?}");
         }
     }
@@ -94,25 +76,24 @@ async fn a_body_after_its_error_response_keeps_the_connection_open() {
 #[tokio::test]
 async fn a_discarded_body_closes_the_connection_with_notice() {
     let server = Server::memory().await;
-    for (fields, at_once) in [
-        ("content-length: 2", false),
-        ("content-length: 1000000", true),
-        ("expect: 100-continue\r\ncontent-length: 2", true),
-    ] {
-        let mut stream = server.connect().await;
-        stream.write_all(head("/v1/nothing", KEY, fields).as_bytes()).await.unwrap();
-        let began = Instant::now();
-        let refused = one(&mut stream).await;
+    let time_until_response = async |fields| {
+        let (mut stream, began) = (server.connect().await, Instant::now());
+        let refused = exchange(&mut stream, head("/v1/nothing", KEY, fields).as_bytes()).await;
         assert!(refused.starts_with("HTTP/1.1 404 "), "{fields}: {refused}");
         assert!(refused.contains("connection: close"), "{fields}: {refused}");
-        let is_prompt = began.elapsed() < Duration::from_millis(900);
-        assert_eq!(is_prompt, at_once, "{fields}: {:?}", began.elapsed());
+        began.elapsed()
+    };
+    assert!(time_until_response("content-length: 2").await >= Duration::from_secs(1));
+    let _clock = StoppedClock::new();
+    for fields in ["content-length: 1000000", "expect: 100-continue\r\ncontent-length: 2"] {
+        assert_eq!(time_until_response(fields).await, Duration::ZERO, "{fields}");
     }
 }
 
 #[tokio::test]
 async fn a_client_that_sends_a_long_body_to_its_end_gets_the_response() {
     let server = Server::memory().await;
+    let _clock = StoppedClock::new();
     // More than the buffers of both sockets hold.
     let body = vec![b' '; 24 * 1024 * 1024];
     let length = format!("content-length: {}", body.len());
@@ -125,7 +106,7 @@ async fn a_client_that_sends_a_long_body_to_its_end_gets_the_response() {
         let mut stream = server.connect().await;
         stream.write_all((head("/v1/topics/t", key, fields) + begin).as_bytes()).await.unwrap();
         stream.write_all(&body).await.expect("the server reads on");
-        let refused = one(&mut stream).await;
+        let refused = read_response(&mut stream).await;
         assert!(refused.starts_with(&format!("HTTP/1.1 {status} ")), "{fields}: {refused}");
     }
 }

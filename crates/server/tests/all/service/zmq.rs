@@ -7,11 +7,11 @@ use reqwest::Method;
 use tenure_server::{Exit, Service, ZmqConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use zeromq::{Socket, SocketRecv, SubSocket};
 
 use super::STEP_TIMEOUT;
-use crate::fixture::{Server, config};
+use crate::fixture::{Server, StoppedClock, config, soon};
 
 type Members = [(&'static str, Option<&'static str>); 5];
 
@@ -151,14 +151,15 @@ async fn subscriber_that_stops_reading_does_not_delay_others() {
 async fn other_clients_are_disconnected() {
     let server = publishing().await;
     let address = server.service.zmq_address().unwrap();
+    let (_clock, began) = (StoppedClock::new(), Instant::now());
     let mut browser = TcpStream::connect(address).await.unwrap();
     browser
         .write_all(format!("GET / HTTP/1.1\r\nx: {}\r\n", "x".repeat(64)).as_bytes())
         .await
         .unwrap();
     let mut received = Vec::new();
-    let end = timeout(Duration::from_secs(5), browser.read_to_end(&mut received)).await;
-    let end = end.expect("it is not kept").map_err(|error| error.kind());
+    let end = soon(browser.read_to_end(&mut received)).await.map_err(|error| error.kind());
+    assert_eq!(began.elapsed(), Duration::ZERO, "it is not kept until a time limit");
     assert!(matches!(end, Ok(64) | Err(ErrorKind::ConnectionReset)), "{end:?}");
 }
 
