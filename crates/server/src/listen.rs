@@ -344,10 +344,18 @@ async fn serve_with_hyper(stream: UnreadStream, responder: Responder) {
         biased;
         // An error is a lost connection, or an invalid request to which hyper has responded.
         _ = connection.as_mut() => return,
+        () = state.closing_begun() => {}
+    }
+    if !state.may_finish() {
+        return;
+    }
+    connection.as_mut().graceful_shutdown();
+    tokio::select! {
+        biased;
+        _ = connection.as_mut() => return,
         () = state.close_requested() => {}
     }
     if state.may_finish() {
-        connection.as_mut().graceful_shutdown();
         // A client that does not read its last response in time is disconnected.
         let _ = timeout(CLOSE_TIMEOUT, connection).await;
     }

@@ -94,8 +94,7 @@ pub(crate) fn response<S: EventSource>(
     from: Cursor,
     source: S,
 ) -> Result<Response, Error> {
-    // A client whose stream ended because of the shutdown must open the next one at another server.
-    app.service.refuse_while_draining()?;
+    app.service.refuse_stream()?;
     let reader = Reader {
         counted: app.metrics.subscriber(S::HAS_ALL_CHANGES),
         ended: ended(app.clone(), caller).boxed(),
@@ -131,6 +130,7 @@ pub(crate) async fn ended(app: App, caller: Arc<Identity>) -> EndReason {
     tokio::select! {
         biased;
         () = app.drain.begun() => EndReason::Draining,
+        () = app.service.cut_off() => EndReason::Draining,
         () = app.keys.revoked(&caller) => EndReason::Unauthenticated,
     }
 }

@@ -4,7 +4,7 @@
 use futures::future::join_all;
 use tenure_core::{
     Command, GrantView, KeyName, KeyRecord, LockName, LockView, Page, SessionEnd, SessionHandle,
-    SessionId, SessionView, Stats, SubmitError, Token, Usage,
+    SessionId, SessionView, Stats, SubmitError, Token, Unready, Usage,
 };
 #[cfg(feature = "database")]
 use tenure_database::Database;
@@ -329,6 +329,22 @@ impl Backend {
             Backend::Log(log) => status_of_log(log),
             #[cfg(feature = "database")]
             Backend::Database(database) => status_of_database(database),
+        }
+    }
+
+    /// Resolves as soon as the backend is not ready, for a reason that `counts`.
+    pub(crate) async fn unready(&self, counts: fn(Unready) -> bool) {
+        // The wait cannot fail: the sender of the status lives as long as this handle.
+        match self {
+            #[cfg(feature = "log")]
+            Backend::Log(log) => {
+                let _ = log.watch_status().wait_for(|now| now.reason.is_some_and(counts)).await;
+            }
+            #[cfg(feature = "database")]
+            Backend::Database(database) => {
+                let mut status = database.watch_status();
+                let _ = status.wait_for(|now| now.reason.is_some_and(counts)).await;
+            }
         }
     }
 

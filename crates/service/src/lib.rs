@@ -13,10 +13,12 @@ mod identity;
 #[cfg(feature = "injected-bugs")]
 mod injected_bug;
 mod messages;
+mod outage;
 mod page;
 mod reply;
 mod requests;
 mod resources;
+mod runtime;
 mod service;
 mod status;
 mod tables;

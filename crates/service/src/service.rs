@@ -3,12 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tenure_core::{Answer, Command, Refusal};
+use tenure_core::{Answer, Command, Lease, Refusal};
+use tenure_runtime::Runtime;
 
 use crate::backend::Backend;
 use crate::error::Error;
 use crate::host::{CountedEvent, Host, InProcess};
 use crate::identity::Identity;
+use crate::runtime::ServiceRuntime;
 
 /// Carries out requests on a backend; a cheap handle. Each method takes a request as it is on the wire and the caller's
 /// identity. Whether the key has the role for the request is checked by the caller, before it reads the request.
@@ -16,6 +18,7 @@ use crate::identity::Identity;
 pub struct Service {
     pub(crate) backend: Backend,
     pub(crate) host: Arc<dyn Host>,
+    pub(crate) runtime: Arc<dyn Runtime>,
 }
 
 impl fmt::Debug for Service {
@@ -25,12 +28,17 @@ impl fmt::Debug for Service {
 }
 
 impl Service {
-    /// The service of a server.
+    /// The service of a server. Must be called within a tokio runtime.
     pub fn new(backend: Backend, host: Arc<dyn Host>) -> Self {
-        Service { backend, host }
+        Service::with_runtime(backend, host, Arc::new(ServiceRuntime::current()))
     }
 
-    /// The service of a program that serves only itself.
+    /// The service of a server whose timers and secrets come from `runtime`, as in the simulation.
+    pub fn with_runtime(backend: Backend, host: Arc<dyn Host>, runtime: Arc<dyn Runtime>) -> Self {
+        Service { backend, host, runtime }
+    }
+
+    /// The service of a program that serves only itself. Must be called within a tokio runtime.
     pub fn in_process(backend: Backend) -> Self {
         Service::new(backend, Arc::new(InProcess))
     }
@@ -58,6 +66,20 @@ impl Service {
             self.host.count(CountedEvent::LimitReached(denied.limit));
         }
         Error::refusal(refusal, identity)
+    }
+
+    /// A new random lease.
+    pub(crate) fn new_lease(&self) -> Lease {
+        Lease::from_random(self.random_bytes())
+    }
+
+    /// Random bytes that are fit for secrets.
+    pub(crate) fn random_bytes<const N: usize>(&self) -> [u8; N] {
+        let mut bytes = [0; N];
+        for part in bytes.chunks_mut(size_of::<u64>()) {
+            part.copy_from_slice(&self.runtime.random().to_le_bytes()[..part.len()]);
+        }
+        bytes
     }
 
     /// An error while the server is shutting down: clients are served by another one.

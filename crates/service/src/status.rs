@@ -55,6 +55,11 @@ impl BackendStatus {
         if self.store.is_some() { "database" } else { "log" }
     }
 
+    /// Whether other servers may have the same locks: those of a cluster, or over the same database.
+    pub fn is_shared(&self) -> bool {
+        self.cluster || self.store.is_some()
+    }
+
     /// Most waiters of one lock.
     pub fn queue_max(&self) -> usize {
         if self.store.is_some() { limits::RECORD_QUEUE_MAX } else { limits::QUEUE_MAX }

@@ -98,10 +98,12 @@ pub(super) struct ConnectionState {
 }
 
 const KEEP_OPEN: u8 = 0;
-/// Close after the responses in progress.
-const CLOSE_GRACEFULLY: u8 = 1;
+/// Close after the responses in progress, however long they take.
+const RETIRE: u8 = 1;
+/// Close after the responses in progress, which have a few seconds.
+const CLOSE_GRACEFULLY: u8 = 2;
 /// Close without waiting for them.
-const CLOSE_NOW: u8 = 2;
+const CLOSE_NOW: u8 = 3;
 
 /// The permission for one connection; released on drop.
 pub(super) struct ConnectionPermit {
@@ -198,6 +200,13 @@ impl ConnectionTracker {
         for state in self.open.lock().by_id.values() {
             state.request_close(CLOSE_GRACEFULLY);
         }
+    }
+
+    /// [Retires](ConnectionState::retire) all connections but those that wait for the head of a request, as new ones do.
+    pub(crate) fn retire_used(&self) {
+        let open = self.open.lock();
+        let used = open.by_id.values().filter(|state| state.head_since.load(Relaxed) == 0);
+        used.for_each(|state| state.retire());
     }
 
     /// Whether all connections are closed.
@@ -331,23 +340,39 @@ impl ConnectionState {
         self.between_requests.store(true, Relaxed);
     }
 
-    /// Whether the connection has to close.
+    /// Lets the connection finish its responses and then close, so that its client connects again, perhaps to another
+    /// server. There is no time limit: a client of DoubleDutch's routes would lose its place in the queue.
+    pub(super) fn retire(&self) {
+        self.request_close(RETIRE);
+    }
+
+    /// Whether the connection takes no more requests.
     pub(super) fn is_closing(&self) -> bool {
         self.closing.load(Acquire) != KEEP_OPEN
     }
 
-    /// Resolves when the connection has to close. Only one task can wait for that.
+    /// Resolves when the connection takes no more requests.
+    pub(super) async fn closing_begun(&self) {
+        self.closing_reached(RETIRE).await;
+    }
+
+    /// Resolves when the connection has to close, at once or within a few seconds.
     pub(super) async fn close_requested(&self) {
+        self.closing_reached(CLOSE_GRACEFULLY).await;
+    }
+
+    /// Only one task can wait here. It is woken at each step of the closing.
+    async fn closing_reached(&self, how: u8) {
         poll_fn(|context| {
             self.server.register(context.waker());
-            if self.is_closing() { Poll::Ready(()) } else { Poll::Pending }
+            if self.closing.load(Acquire) >= how { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
     }
 
     /// Whether the responses in progress are finished first.
     pub(super) fn may_finish(&self) -> bool {
-        self.closing.load(Relaxed) == CLOSE_GRACEFULLY
+        self.closing.load(Relaxed) != CLOSE_NOW
     }
 
     fn request_close(&self, how: u8) {
@@ -413,6 +438,8 @@ pub(crate) fn descriptors_for_connections() -> usize {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
 
     fn tracker(total_max: usize, per_address_max: usize) -> Arc<ConnectionTracker> {
@@ -516,6 +543,18 @@ mod tests {
         permit.state().request_close(CLOSE_NOW);
         tracker.close_all();
         assert!(!permit.state().may_finish());
+    }
+
+    #[test]
+    fn a_retired_connection_has_no_time_limit_and_a_new_one_is_not_retired() {
+        let tracker = tracker(10, 10);
+        let (new, used) = (tracker.admit(from(1)).unwrap(), tracker.admit(from(1)).unwrap());
+        let _request = used.state().begin_request(false);
+        tracker.retire_used();
+        assert!(used.state().is_closing() && !new.state().is_closing());
+        assert_eq!(used.state().close_requested().now_or_never(), None);
+        tracker.close_all();
+        assert_eq!(used.state().close_requested().now_or_never(), Some(()));
     }
 
     #[test]

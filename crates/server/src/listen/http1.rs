@@ -165,10 +165,7 @@ impl Http1Connection {
     /// Responds to a request. False if the connection has to close.
     async fn answer(&mut self, request: Request<Body>, responder: &Responder) -> io::Result<bool> {
         let in_progress = self.state.begin_request(false);
-        let mut response = self.while_connected(pin!(responder.respond(request))).await??;
-        if self.state.is_closing() {
-            super::responder::close(&mut response);
-        }
+        let response = self.while_connected(pin!(responder.respond(request))).await??;
         let is_last = response.headers().contains_key(header::CONNECTION);
         // A body of known size counts as sent at once, like with hyper.
         let _streams = response.body().size_hint().exact().is_none().then_some(in_progress);

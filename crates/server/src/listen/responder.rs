@@ -147,7 +147,10 @@ impl ConnectionContext {
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             response = self.switch_protocols(response);
         }
-        let is_last = self.state.reserve || self.app.drain.is_draining();
+        if self.app.service.outage().is_some() {
+            self.state.retire();
+        }
+        let is_last = self.state.reserve || self.state.is_closing() || self.app.drain.is_draining();
         if is_last && version != Version::HTTP_2 {
             close(&mut response);
         }

@@ -49,7 +49,7 @@ pub(super) async fn serve(upgrade: Upgrade, responder: &Responder) {
     tokio::select! {
         biased;
         () = serving.as_mut() => return,
-        () = state.close_requested() => {}
+        () = state.closing_begun() => {}
     }
     if state.may_finish() {
         // The rest is a client that does not read, or a stream without an end.

@@ -60,7 +60,7 @@ pub(super) async fn listen(call: Call) -> Result<Response, Error> {
                       send `Accept: text/event-stream`";
         return Err(Error::field("accept", BadReason::Range, detail));
     }
-    call.app.service.refuse_while_draining()?;
+    call.app.service.refuse_stream()?;
     let stream = MessageStream {
         listener: call.app.messages.listen(topics),
         counted: call.app.metrics.listener(),

@@ -8,6 +8,7 @@ use http::{HeaderValue, header};
 use tenure_api::{DrainAnswer, DrainRequest, Info, InfoKey, Problem, RoleName, Stats, Welcome};
 use tenure_core::{Role, Unready, limits};
 use tenure_service::{HOLD_MAX, duration_within};
+use tokio::time::timeout;
 
 use super::call::Call;
 use super::{cluster, dashboard, reply};
@@ -18,6 +19,9 @@ use crate::openapi;
 
 /// Longest drain.
 const DRAIN_MAX: Duration = Duration::from_secs(3600);
+/// How long `/readyz` waits for the names of the missing nodes. A disk that does not respond blocks the thread that knows
+/// them, and probes give up after a second.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// What this server can do beyond the first version.
 const FEATURES: &[&str] = &[
     "locks",
@@ -151,7 +155,7 @@ pub(super) async fn ready(call: Call) -> Result<Response, Error> {
         let reason = status.reason.unwrap_or(Unready::Starting);
         let mut error = Error::unavailable(reason);
         if reason == Unready::NoQuorum
-            && let Some(report) = call.app.backend.cluster().await
+            && let Ok(Some(report)) = timeout(REPORT_TIMEOUT, call.app.backend.cluster()).await
             && let Some(shortage) = cluster::shortage(&report)
         {
             error.detail = Some(shortage);

@@ -30,8 +30,9 @@ pub(crate) struct Upgrade {
 pub(super) async fn open_websocket(mut call: Call) -> Result<Response, Error> {
     call.identify()?;
     call.no_query()?;
-    if call.app.drain.is_draining() {
-        return Err(Error::draining(None));
+    call.app.service.refuse_while_draining()?;
+    if let Some(reason) = call.app.service.outage() {
+        return Err(Error::unavailable(reason));
     }
     let headers = &call.parts.headers;
     reject_other_origin(headers, &call.app.settings.cors_origins)?;

@@ -46,18 +46,15 @@ async fn sweep(app: App, connections: Arc<ConnectionTracker>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        if app.drain.is_draining() && has_other_servers(&app) {
+        if app.service.outage().is_some() {
+            connections.retire_used();
+        }
+        if app.drain.is_draining() && app.backend.status().is_shared() {
             connections.sweep_while_draining();
         } else {
             connections.sweep();
         }
     }
-}
-
-/// Whether clients of this server can continue at another one.
-fn has_other_servers(app: &App) -> bool {
-    let status = app.backend.status();
-    status.cluster || status.store.is_some()
 }
 
 async fn refresh_keys(app: App) {

@@ -9,6 +9,7 @@ mod keys;
 mod late_bodies;
 mod logs;
 mod metrics;
+mod outage;
 mod websocket;
 mod zmq;
 

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use tenure_api::{AcquireRequest, BadReason, Grant, Mode, Wanted};
 use tenure_core::{Acquire, Claim, LeaseRecord, Life, Want, Weight, limits};
 
-use super::fields::{GRANT_TTL_DEFAULT, HOLD_MAX, at_most, life, new_lease, permits, request_name};
+use super::fields::{GRANT_TTL_DEFAULT, HOLD_MAX, at_most, life, permits, request_name};
 use super::queue::{AcquireOutcome, Hold};
 use crate::host::CountedEvent;
 use crate::{Error, Identity, Service};
@@ -24,7 +24,7 @@ impl Service {
             let hold =
                 Hold { at_most: hold.unwrap_or_else(|| self.host.hold()), client_returns: true };
             let id = request.request_id.clone();
-            let acquire = command(identity, request, LeaseRecord::Plain(new_lease()?))?;
+            let acquire = command(identity, request, LeaseRecord::Plain(self.new_lease()))?;
             for want in &acquire.wants {
                 want.name.check_new().map_err(|why| Error::text("name", &why))?;
             }

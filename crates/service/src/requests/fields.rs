@@ -1,12 +1,9 @@
 //! Checks of fields that several requests have, and their defaults.
 
-use std::cell::RefCell;
 use std::time::Duration;
 
 use tenure_api::{BadReason, Seconds};
-use tenure_core::{
-    Lease, Life, Permits, RequestId, RequestName, SessionHandle, SessionSecret, limits,
-};
+use tenure_core::{Life, Permits, RequestId, RequestName, SessionHandle, limits};
 
 use crate::error::Error;
 use crate::identity::Identity;
@@ -117,50 +114,6 @@ pub(super) fn request_name(id: Option<RequestId>) -> RequestName {
     id.map_or(RequestName::Unnamed, RequestName::Client)
 }
 
-/// A new random lease.
-pub(super) fn new_lease() -> Result<Lease, Error> {
-    random().map(Lease::from_random)
-}
-
-/// The secret of a new session.
-pub(super) fn new_session_secret() -> Result<SessionSecret, Error> {
-    random().map(SessionSecret::from_random)
-}
-
-thread_local! {
-    static RANDOM_BYTES: RefCell<RandomBytes> =
-        const { RefCell::new(RandomBytes { buffer: [0; RANDOM_BYTES_READ], unused: 0 }) };
-}
-
-/// Random bytes that one system call reads. Each is used once.
-const RANDOM_BYTES_READ: usize = 512;
-
-struct RandomBytes {
-    buffer: [u8; RANDOM_BYTES_READ],
-    /// How many bytes at the start of the buffer have not been used.
-    unused: usize,
-}
-
-impl RandomBytes {
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], getrandom::Error> {
-        if self.unused < N {
-            getrandom::fill(&mut self.buffer)?;
-            self.unused = self.buffer.len();
-        }
-        self.unused -= N;
-        let mut taken = [0; N];
-        // What has been used is a secret of a client: no copy stays here.
-        taken.swap_with_slice(&mut self.buffer[self.unused..self.unused + N]);
-        Ok(taken)
-    }
-}
-
-/// Random bytes of the operating system.
-pub(super) fn random<const N: usize>() -> Result<[u8; N], Error> {
-    let taken = RANDOM_BYTES.with_borrow_mut(RandomBytes::take);
-    taken.map_err(|error| Error::bug(&format!("no random bytes: {error}")))
-}
-
 #[cfg(test)]
 mod tests {
     use tenure_core::{KeyName, Prefix, Role};
@@ -177,15 +130,6 @@ mod tests {
             sha256: None,
             operators_elsewhere: false,
         }
-    }
-
-    #[test]
-    fn random_bytes_are_used_once_and_not_kept() {
-        let mut bytes = RandomBytes { buffer: [0; RANDOM_BYTES_READ], unused: 0 };
-        let taken: Vec<[u8; 32]> = (0..40).map(|_| bytes.take().unwrap()).collect();
-        let distinct: std::collections::HashSet<_> = taken.iter().collect();
-        assert_eq!(distinct.len(), taken.len());
-        assert!(bytes.buffer[bytes.unused..].iter().all(|byte| *byte == 0));
     }
 
     #[test]

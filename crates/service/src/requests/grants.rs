@@ -13,7 +13,7 @@ use tenure_core::{
 };
 
 use super::acquire::claim_of_mode;
-use super::fields::{HOLD_MAX, at_most, life, new_lease, request_name, ttl};
+use super::fields::{HOLD_MAX, at_most, life, request_name, ttl};
 use super::queue::{AcquireOutcome, Hold};
 use crate::error::code_of;
 use crate::host::CountedEvent;
@@ -322,7 +322,7 @@ impl Service {
                 name: Some(lock),
                 lease: request.lease.hash(),
                 life: life(request.session, request.ttl, identity)?,
-                new_lease: LeaseRecord::Plain(new_lease()?),
+                new_lease: LeaseRecord::Plain(self.new_lease()),
                 request: request_name(id.clone()),
             };
             let submitted = self.backend.submit(Command::HandOver(Box::new(hand_over))).await;

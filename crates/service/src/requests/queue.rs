@@ -1,12 +1,11 @@
 //! Waiting for a lock. A waiting request is a future that holds no thread; its place in the queue is in the backend.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tenure_core::{
     Acquire, Answer, Caller, Claim, Command, Granted, Lease, LeaseRecord, Queued, Refusal, Release,
-    RequestName, Settled, SubmitError, Target, Unready,
+    RequestName, Settled, SubmitError, Superseded, Target, Unready,
 };
-use tokio::time::{sleep, timeout};
 
 use crate::backend::Backend;
 use crate::error::Error;
@@ -25,6 +24,14 @@ pub(super) struct Hold {
     pub(super) at_most: Duration,
     /// Whether the client can send the request again after that and get its place back.
     pub(super) client_returns: bool,
+}
+
+impl Hold {
+    /// How long the response to a request with this place is delayed.
+    fn delay(self, place: &Queued) -> Duration {
+        let wait_passes_first = self.at_most >= place.wait_left;
+        if wait_passes_first { place.wait_left + SETTLE_SLACK } else { self.at_most }
+    }
 }
 
 /// The end of an acquire or of a conversion.
@@ -111,7 +118,7 @@ impl Service {
     }
 
     /// Waits until the request is settled, the response cannot be delayed any more, the key is revoked, or the server
-    /// shuts down.
+    /// shuts down or has an outage.
     pub(super) async fn wait_in_queue(
         &self,
         identity: &Identity,
@@ -119,35 +126,29 @@ impl Service {
         place: Queued,
         hold: Hold,
     ) -> Result<AcquireOutcome, Error> {
-        let queued_at = Instant::now();
-        let wait_passes_first = hold.at_most >= place.wait_left;
-        let delay = if wait_passes_first { place.wait_left + SETTLE_SLACK } else { hold.at_most };
+        let queued_at = self.runtime.now();
+        let elapsed = || self.runtime.now().since(queued_at);
         let settled = tokio::select! {
             biased;
             () = self.host.key_revoked(identity) => {
                 outcome.leave(false);
                 return Err(key_revoked());
             }
-            settled = &mut outcome => settled,
+            settled = &mut outcome => Ok(settled),
             () = self.host.drain_begun() => {
                 outcome.leave(hold.client_returns);
                 return Err(Error::draining(Some(place.request)));
             }
-            () = sleep(delay) => match queue_position(&outcome).await {
-                QueuePosition::Waiting(now) => {
-                    outcome.leave(hold.client_returns);
-                    return Err(Error::waiting(&updated(&place, &now, queued_at.elapsed())));
-                }
-                // Settled at this very moment: the outcome is on its way, unless this node was just cut off.
-                QueuePosition::Settled => match timeout(SETTLE_SLACK, &mut outcome).await {
-                    Ok(settled) => settled,
-                    Err(_) => return Err(still_waiting(outcome, &place, queued_at, hold)),
-                },
-                QueuePosition::Unknown => {
-                    return Err(still_waiting(outcome, &place, queued_at, hold));
-                }
-            },
+            // The response is `waiting` and not `unavailable`, so that the client knows that it has a place to return to.
+            () = self.waiter_must_move(), if hold.client_returns => Err(place.clone()),
+            () = self.runtime.sleep(hold.delay(&place)) => {
+                self.settled_or_place(&mut outcome, &place).await
+            }
         };
+        let settled = settled.map_err(|latest| {
+            outcome.leave(hold.client_returns);
+            Error::waiting(&updated(&place, &latest, elapsed()))
+        })?;
         match settled {
             Ok(Settled::Granted(granted)) => {
                 // By the log's clock, which never runs ahead: a pause between the grant and the response must not make the
@@ -156,10 +157,29 @@ impl Service {
                 Ok(AcquireOutcome::Granted { granted, since_request, is_repeated: false })
             }
             Ok(Settled::Refused(refusal)) if *refusal != Refusal::Superseded => {
-                let waited = Some(place.waited + queued_at.elapsed());
+                let waited = Some(place.waited + elapsed());
                 Ok(AcquireOutcome::Refused { refusal, waited })
             }
             Ok(Settled::Refused(_)) | Err(_) => Err(Error::superseded(Some(place.request))),
+        }
+    }
+
+    /// The result of a request whose response is due, or else its latest place. A node that cannot read the queue returns
+    /// the `first` one: sent again, the request finds its place or its end.
+    async fn settled_or_place(
+        &self,
+        outcome: &mut Outcome,
+        first: &Queued,
+    ) -> Result<Result<Settled, Superseded>, Queued> {
+        match outcome.place().await {
+            Ok(Some(place)) => Err(place),
+            // Settled at this very moment: the outcome is on its way, unless this node was just cut off.
+            Ok(None) => tokio::select! {
+                biased;
+                settled = outcome => Ok(settled),
+                () = self.runtime.sleep(SETTLE_SLACK) => Err(first.clone()),
+            },
+            Err(_) => Err(first.clone()),
         }
     }
 }
@@ -169,33 +189,12 @@ pub(super) fn key_revoked() -> Error {
     NotIdentified::from(Unauthenticated::Wrong).into()
 }
 
-/// The response of a node that does not know better: sent again, the request finds its place or its end.
-fn still_waiting(outcome: Outcome, place: &Queued, queued_at: Instant, hold: Hold) -> Error {
-    outcome.leave(hold.client_returns);
-    Error::waiting(&updated(place, place, queued_at.elapsed()))
-}
-
 /// The place as it is `now`, with times that include those since it was taken: the log's clock advances with its entries
 /// and may be a second behind.
 fn updated(then: &Queued, now: &Queued, since: Duration) -> Queued {
     let waited = now.waited.max(then.waited + since);
     let wait_left = now.wait_left.min(then.wait_left.saturating_sub(since));
     Queued { waited, wait_left, ..now.clone() }
-}
-
-/// Where a request is in its queue.
-enum QueuePosition {
-    Waiting(Queued),
-    Settled,
-    Unknown,
-}
-
-async fn queue_position(outcome: &Outcome) -> QueuePosition {
-    match outcome.place().await {
-        Ok(Some(place)) => QueuePosition::Waiting(place),
-        Ok(None) => QueuePosition::Settled,
-        Err(_) => QueuePosition::Unknown,
-    }
 }
 
 /// Releases what a request may have been granted, if it is dropped before its response: the connection broke, or the

@@ -11,9 +11,8 @@ use tenure_api::{
 };
 use tenure_core::resource::{Begin, Claim, Name, Progress, Refusal, Resource, Settle, request_key};
 use tenure_core::{Answer, Command, RowKey, SessionHandle, TableName, limits};
-use tokio::time::Instant;
 
-use super::fields::{HOLD_MAX, at_most, page_limit, random, visible_prefixes_in};
+use super::fields::{HOLD_MAX, at_most, page_limit, visible_prefixes_in};
 use super::queue::key_revoked;
 use crate::service::unexpected;
 use crate::{Actor, Error, Identity, ResourcesPage, Service, resource_changed};
@@ -69,7 +68,7 @@ impl Service {
         hold: Duration,
     ) -> Result<Resource, Error> {
         let _delayed = self.delay_response(wait)?;
-        let began = Instant::now();
+        let began = self.runtime.now();
         let until = began + wait.min(hold);
         loop {
             // From before the attempt, so that no later change is missed. A program that observes no database must ask
@@ -80,19 +79,22 @@ impl Service {
                 Err(error) if error.code == Code::Owned => error,
                 settled => return settled,
             };
-            let now = Instant::now();
+            let now = self.runtime.now();
+            let still_owned = |waited| busy.of_wait_for_owner(waited, wait.saturating_sub(waited));
             if now >= until {
-                let waited = now - began;
-                return Err(busy.of_wait_for_owner(waited, wait.saturating_sub(waited)));
+                return Err(still_owned(now.since(began)));
             }
-            let [jitter] = random::<1>()?;
+            let [jitter] = self.random_bytes();
             let pause = RETRY_INTERVAL_MAX.mul_f64(0.5 + f64::from(jitter) / 510.0);
             tokio::select! {
                 biased;
                 () = self.host.key_revoked(identity) => return Err(key_revoked()),
                 () = self.host.drain_begun() => return Err(Error::draining(None)),
                 () = resource_changed(&mut changes, name) => {}
-                () = tokio::time::sleep_until(until.min(now + pause)) => {}
+                () = self.waiter_must_move() => {
+                    return Err(still_owned(self.runtime.now().since(began)));
+                }
+                () = self.runtime.sleep_until(until.min(now + pause)) => {}
             }
         }
     }

@@ -9,10 +9,10 @@ use tenure_api::{
 };
 use tenure_core::{
     Action, Answer, Change, Command, EndSession, EndedBy, LockChange, OpenSession, RecalledGrant,
-    Role, SessionHandle, SessionId,
+    Role, SessionHandle, SessionId, SessionSecret,
 };
 
-use super::fields::{new_session_secret, page_limit, request_name, ttl};
+use super::fields::{page_limit, request_name, ttl};
 use crate::backend::Backend;
 use crate::error::Error;
 use crate::host::CountedEvent;
@@ -40,7 +40,7 @@ impl Service {
                 ttl: ttl(request.ttl, identity)?.unwrap_or(default_ttl),
                 note: request.note,
                 request: request_name(id.clone()),
-                secret: new_session_secret()?,
+                secret: SessionSecret::from_random(self.random_bytes()),
             };
             let answer = self.submit(identity, Command::OpenSession(Box::new(open))).await;
             match answer.map_err(|error| error.with_request_id(id))? {

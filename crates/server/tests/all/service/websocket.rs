@@ -15,18 +15,18 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 use super::{STEP_TIMEOUT, eventually};
 use crate::fixture::{KEY, Server};
 
-struct Socket {
+pub(super) struct Socket {
     socket: WebSocketStream<TcpStream>,
     /// Responses that have been received and not been asked for.
     received: Vec<Value>,
 }
 
 impl Socket {
-    async fn open(server: &Server) -> Self {
+    pub(super) async fn open(server: &Server) -> Self {
         Self::try_open(server, KEY, None).await.unwrap()
     }
 
-    async fn try_open(
+    pub(super) async fn try_open(
         server: &Server,
         key: &str,
         origin: Option<&str>,
@@ -45,12 +45,12 @@ impl Socket {
         }
     }
 
-    async fn send(&mut self, requests: Value) {
+    pub(super) async fn send(&mut self, requests: Value) {
         self.socket.send(Message::text(requests.to_string())).await.unwrap();
     }
 
     /// The next response that is `wanted`.
-    async fn receive(&mut self, wanted: impl Fn(&Value) -> bool) -> Value {
+    pub(super) async fn receive(&mut self, wanted: impl Fn(&Value) -> bool) -> Value {
         loop {
             if let Some(place) = self.received.iter().position(&wanted) {
                 return self.received.remove(place);
@@ -62,12 +62,12 @@ impl Socket {
         }
     }
 
-    async fn answer(&mut self, id: u64) -> Value {
+    pub(super) async fn answer(&mut self, id: u64) -> Value {
         self.receive(|response| response["id"] == id).await
     }
 
     /// Why the server has closed the connection.
-    async fn close_reason(&mut self) -> String {
+    pub(super) async fn close_reason(&mut self) -> String {
         loop {
             match timeout(STEP_TIMEOUT, self.socket.next()).await.expect("it closes") {
                 Some(Ok(Message::Close(Some(frame)))) => return frame.reason.to_string(),
@@ -78,7 +78,7 @@ impl Socket {
     }
 }
 
-fn acquire(id: u64, lock: &str, body: Value) -> Value {
+pub(super) fn acquire(id: u64, lock: &str, body: Value) -> Value {
     json!({"id": id, "method": "POST", "path": format!("/v1/locks/{lock}/acquire"), "body": body})
 }
 
