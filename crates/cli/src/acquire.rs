@@ -17,8 +17,7 @@ use tenure_core::{LockName, Note, Permits, Weight};
 use crate::arguments::{Mode, WaitLimit};
 use crate::failure::{Exit, Failure};
 use crate::grant_variables;
-use crate::messages;
-use crate::output::{self, Output, shell_word};
+use crate::output::{self, Output, messages, shell_word};
 use crate::supervised_command::Signals;
 use position::report_position;
 

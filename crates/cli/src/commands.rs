@@ -45,7 +45,8 @@ use clap::{Parser, Subcommand};
 use crate::arguments::Global;
 use crate::build_info;
 use crate::failure::Failure;
-use crate::{flag_variables, help, output};
+use crate::flag_variables;
+use crate::output::{self, help};
 
 /// Distributed locks with fencing tokens, queues and sessions.
 #[derive(Parser, Debug)]

@@ -86,7 +86,7 @@ fn check_lock_name(name: &LockName) -> Result<(), Failure> {
     if tokens.contains_key(name.as_str()) {
         return Ok(());
     }
-    let theirs = crate::messages::join_names(tokens.keys());
+    let theirs = crate::output::messages::join_names(tokens.keys());
     Err(Failure::usage(format!(
         "{LEASE} is the lease of {theirs}, not of {name} (give the right one: --lease -)"
     )))

@@ -1,4 +1,17 @@
-//! The program `tenure`.
+//! The program `tenure`: a client for the shell that is built on the library, and the server (`commands::serve`).
+//!
+//! [`multicall`] first checks whether the executable was started as another program, such as the sentinel. Otherwise
+//! [`commands`] parses the command line, with the variables of [`flag_variables`], and calls one file of `commands/`. A
+//! client command gets its settings and its `Tenure` from a [`connection`], and prints through [`output`]. It never
+//! exits by itself: it returns a [`failure`], which is a message and an exit status.
+//!
+//! `lock`, `once` and `elect` differ only in their options, and take the same steps:
+//!
+//! 1. [`acquire`] waits for the grant, and reports the position in the queue.
+//! 2. [`supervised_command`] starts the [`sentinel`], a second process, which starts the user's command.
+//! 3. The library renews the grant. After each renewal, the sentinel gets a later deadline on the clock of [`boottime`].
+//! 4. If a deadline passes, the sentinel stops the command, even if this process is frozen or dead.
+//! 5. When the command has ended, the grant is released and the session is closed.
 
 mod acquire;
 mod arguments;
@@ -10,20 +23,14 @@ mod connection;
 mod failure;
 mod flag_variables;
 mod grant_variables;
-mod help;
 mod lease;
 mod lock_completion;
-mod man_page;
-mod messages;
 mod multicall;
 mod output;
-mod output_reader;
 mod parent_process;
 mod sentinel;
 mod service_key;
-mod status_line;
 mod supervised_command;
-mod terminal;
 
 // The allocator of glibc took a sixth of the server's CPU time, and that of musl is slower still. The feature `no_thp`
 // turns off huge pages, which waste an eighth of the memory with 100,000 locks.

@@ -1,5 +1,12 @@
 //! Output for people and programs: aligned tables, colours on a terminal only, and no control characters from foreign
-//! text.
+//! text. The modules below make the sentences and help texts, and handle the terminal.
+
+pub(crate) mod help;
+pub(crate) mod man_page;
+pub(crate) mod messages;
+pub(crate) mod reader;
+pub(crate) mod status_line;
+pub(crate) mod terminal;
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -8,7 +15,6 @@ use rustix::termios::tcgetwinsize;
 use serde::Serialize;
 
 use crate::failure::Failure;
-use crate::status_line;
 
 /// How text is highlighted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,12 +15,12 @@ use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::boottime::Boottime;
 use crate::failure::{Exit, Failure};
-use crate::output::{self, Output};
+use crate::grant_variables;
+use crate::output::{self, Output, messages};
 use crate::sentinel::{
     Deadline, FromSentinel, Launch, Sentinel, SentinelOptions, ToSentinel, end_group,
     explain_spawn_error, platform,
 };
-use crate::{grant_variables, messages};
 use foreground::Foreground;
 
 /// How often the validity of the grant is checked.

@@ -8,9 +8,8 @@ use tenure_api::{Code, LockView, Waiter};
 use tenure_core::{LockName, Note, Owner};
 
 use crate::connection::report_wait_after;
-use crate::messages;
-use crate::output::{self, Output};
-use crate::status_line::{self, StatusLine};
+use crate::output::status_line::{self, StatusLine};
+use crate::output::{self, Output, messages};
 
 /// Longest time between two requests for the position: on a terminal, where a user watches it.
 const TERMINAL_INTERVAL_MAX: Duration = Duration::from_secs(5);

@@ -11,7 +11,7 @@ use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure, NO_KEY, with_key_advice};
 use crate::output::clean;
-use crate::status_line::{self, StatusLine};
+use crate::output::status_line::{self, StatusLine};
 
 /// Measure a running server: throughput, latency, hand-off between clients, memory
 ///

@@ -8,8 +8,7 @@ use tenure_core::{LockName, Reason, Token};
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::output::{clean, count, format_duration};
-use crate::{messages, terminal};
+use crate::output::{clean, count, format_duration, messages, terminal};
 
 /// End a grant by force
 ///

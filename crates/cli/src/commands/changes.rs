@@ -7,8 +7,9 @@ use tenure_api::{ActionName, ChangeEvent, ChangesSeen, RowActionName, StatusName
 use crate::arguments::Global;
 use crate::connection::Connection;
 use crate::failure::Failure;
-use crate::output::{self, Cell, Output, Style, clean, format_duration, json_line};
-use crate::{messages, output_reader};
+use crate::output::{
+    self, Cell, Output, Style, clean, format_duration, json_line, messages, reader,
+};
 
 /// Print changes of locks, rows and resources in order
 #[derive(Args, Debug)]
@@ -102,7 +103,7 @@ pub(super) async fn follow(changes: Changes, out: &Output) -> Result<(), Failure
         }
         Ok(())
     };
-    output_reader::run_until_closed(showing).await
+    reader::run_until_closed(showing).await
 }
 
 /// Prints changes for a consumer, and stores its position after each of them.
@@ -126,7 +127,7 @@ async fn consume(
         }
         Ok(())
     };
-    let shown = output_reader::run_until_closed(showing).await;
+    let shown = reader::run_until_closed(showing).await;
     // Also if the pipe was closed: the position must still be stored.
     let closed = changes.close().await;
     shown?;

@@ -12,8 +12,7 @@ use crate::acquire::{self, AcquireOptions};
 use crate::arguments::{self, Global, Name};
 use crate::connection::Connection;
 use crate::failure::Failure;
-use crate::output::Cell;
-use crate::output_reader;
+use crate::output::{Cell, reader};
 use crate::supervised_command::{self, Signals, SupervisedCommand};
 
 /// Run a command while being the leader, or follow the leader (-l)
@@ -113,5 +112,5 @@ async fn follow(connection: &Connection, name: LockName) -> Result<(), Failure> 
         }
         Ok(())
     };
-    output_reader::run_until_closed(showing).await
+    reader::run_until_closed(showing).await
 }

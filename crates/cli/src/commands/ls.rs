@@ -8,8 +8,7 @@ use tenure_core::Prefix;
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
-use crate::messages;
-use crate::output::{Cell, Columns, Row, Style, format_duration};
+use crate::output::{Cell, Columns, Row, Style, format_duration, messages};
 
 /// Locks in one response.
 const PAGE: usize = 1_000;

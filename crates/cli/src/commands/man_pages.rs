@@ -7,7 +7,7 @@ use clap::{Args, Command, CommandFactory};
 
 use super::CommandLine;
 use crate::failure::{Exit, Failure};
-use crate::man_page;
+use crate::output::man_page;
 
 /// Write a manual page for each command into a directory
 #[derive(Args, Debug)]

@@ -14,8 +14,7 @@ use crate::acquire::{self, AcquireOptions};
 use crate::arguments::{self, Global, Name, WaitLimit};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::messages;
-use crate::output::{self, Output, clean, format_duration, shell_word};
+use crate::output::{self, Output, clean, format_duration, messages, shell_word};
 use crate::supervised_command::{self, Signals, SupervisedCommand};
 
 /// The next run is due after this part of the interval, because a cron job may start slightly early.

@@ -9,8 +9,7 @@ use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
 use crate::lease::{LeaseArgument, raw_calls};
-use crate::messages;
-use crate::output::{Cell, Style, format_duration};
+use crate::output::{Cell, Style, format_duration, messages};
 
 /// Extend a lock
 ///

@@ -132,7 +132,7 @@ pub(crate) fn run(arguments: ServeArgs, global: &Global) -> Result<(), Failure> 
     if check {
         tenure_server::check(&config)
             .map_err(|error| Failure::new(Exit::Given(error.exit().code()), error.to_string()))?;
-        tenure_server::doubts(&config)
+        tenure_server::warnings(&config)
             .iter()
             .for_each(|doubt| output::print_message(&format!("warning: {doubt}")));
         return show(&config, &Output::new(global.json, global.quiet, global.verbose));

@@ -8,8 +8,7 @@ use tenure_core::{Reason, SessionId};
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
-use crate::messages;
-use crate::output::{Cell, Columns, Output, Row, Style, count, format_duration};
+use crate::output::{Cell, Columns, Output, Row, Style, count, format_duration, messages};
 
 /// Sessions in one response.
 const PAGE: usize = 1_000;

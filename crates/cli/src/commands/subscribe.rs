@@ -9,8 +9,7 @@ use super::table;
 use crate::arguments::Global;
 use crate::connection::Connection;
 use crate::failure::Failure;
-use crate::output::{self, Cell, Output, Style, json_line};
-use crate::output_reader;
+use crate::output::{self, Cell, Output, Style, json_line, reader};
 
 /// Print the messages of topics, one line each (see: tenure publish)
 #[derive(Args, Debug)]
@@ -40,7 +39,7 @@ pub(crate) fn run(arguments: SubscribeArgs, global: &Global) -> Result<(), Failu
             }
             Ok(())
         };
-        output_reader::run_until_closed(showing).await
+        reader::run_until_closed(showing).await
     })
 }
 

@@ -15,8 +15,7 @@ use crate::arguments::Global;
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::grant_variables;
-use crate::output::{Cell, Columns, Output, Style, clean, clean_json, count, json_line};
-use crate::terminal;
+use crate::output::{Cell, Columns, Output, Style, clean, clean_json, count, json_line, terminal};
 
 /// Editors and shells of Windows write this before a text.
 const BYTE_ORDER_MARK: char = '\u{feff}';

@@ -11,8 +11,7 @@ use super::changes;
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
-use crate::messages;
-use crate::output::{Cell, Output, Style};
+use crate::output::{Cell, Output, Style, messages};
 
 /// Most current locks shown before the first change.
 const HOLDERS_SHOWN_MAX: usize = 20;

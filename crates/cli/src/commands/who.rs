@@ -7,8 +7,7 @@ use tenure_core::LockName;
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::messages;
-use crate::output::{self, Cell, Columns, Output, Row, Style, format_duration};
+use crate::output::{self, Cell, Columns, Output, Row, Style, format_duration, messages};
 
 /// Show the holders of a lock (with -q: exit 0 held, 1 free)
 #[derive(Args, Debug)]

@@ -8,8 +8,7 @@ use super::who;
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
-use crate::messages;
-use crate::output::{Cell, Columns, Output, Row, Style, format_duration};
+use crate::output::{Cell, Columns, Output, Row, Style, format_duration, messages};
 
 const QUEUE: Columns<'_> = Columns {
     piped: &["", "WAITER", "MODE", "WAITED", "GIVES UP IN", "EXPECTED IN"],

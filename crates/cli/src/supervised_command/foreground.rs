@@ -3,8 +3,8 @@
 use rustix::process::{Pid, Signal, getpgrp, getsid, kill_current_process_group};
 
 use super::signals::stop_this_process;
+use crate::output::terminal::Terminal;
 use crate::sentinel::platform;
-use crate::terminal::Terminal;
 
 /// The terminal, and whether the command was in its foreground.
 pub(super) struct Foreground {

@@ -7,8 +7,7 @@ use serde_json::{Value, json};
 use tenure_rowlock::{Cursor, Database, News, RowAction, RowChange};
 
 use crate::failure::Failure;
-use crate::output::{self, Cell, Output, Style};
-use crate::output_reader;
+use crate::output::{self, Cell, Output, Style, reader};
 
 /// How long one request waits for changes.
 const WAIT: Duration = Duration::from_secs(60);
@@ -46,7 +45,7 @@ pub(super) async fn follow(
             }
         }
     };
-    output_reader::run_until_closed(showing).await
+    reader::run_until_closed(showing).await
 }
 
 fn show(change: &RowChange, out: &Output) -> Result<(), Failure> {

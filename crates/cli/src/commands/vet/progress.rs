@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tenure_store::vet::{Finding, Options, ProgressEvent, Verdict};
 
+use crate::output::status_line::{self, StatusLine};
 use crate::output::{Output, format_duration, is_stderr_terminal, print_message};
-use crate::status_line::{self, StatusLine};
 
 /// How many checks are done, and how the progress is shown.
 pub(super) struct Progress {

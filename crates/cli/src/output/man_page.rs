@@ -3,7 +3,7 @@
 use clap::builder::StyledStr;
 use clap::{Arg, Command};
 
-use crate::help;
+use crate::output::help;
 
 /// The files on the page of the program itself.
 const FILES: [(&str, &str); 3] = [
