@@ -4,15 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tenure_core::{Acquire, Answer, Cancel, Command, Granted, Life, RequestId, SubmitError};
+use tenure_core::{
+    Acquire, Answer, Cancel, Command, Granted, Life, Refusal, RequestId, SubmitError,
+};
 use tenure_database::{Database, Scope};
 use tenure_store::{Expected, Found, Key, Store, StoreError};
 
-use crate::faults::servers::{fast_coordinator, wait_until};
-use crate::faulty_store::{FaultyStore, WriteFault};
+use crate::faulty_store::{WriteFault, with_write_faults};
 use crate::fixture::*;
-
-const LONG: Duration = Duration::from_secs(60);
 
 async fn holders(coordinator: &Database, lock: &str) -> usize {
     coordinator.lock(&name(lock)).await.unwrap().holders.len()
@@ -43,14 +42,14 @@ fn slow(
 ) -> (Arc<dyn Store>, Arc<AtomicU64>) {
     let millis = Arc::new(AtomicU64::new(0));
     let now = millis.clone();
-    let store = FaultyStore::over(store, move |key| match key.as_str().starts_with("locks/") {
+    let store = with_write_faults(store, move |key| match key.as_str().starts_with("locks/") {
         true => fault(Duration::from_millis(now.load(Ordering::Relaxed))),
         false => WriteFault::default(),
     });
     (store, millis)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn deadline_of_a_deleted_record_ends_nothing_in_the_next() {
     const LOCKS: usize = 100;
     let ttl = Duration::from_secs(3);
@@ -73,7 +72,7 @@ async fn deadline_of_a_deleted_record_ends_nothing_in_the_next() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn new_record_reuses_no_ticket_of_a_deleted_one() {
     let store = store();
     let mut tickets = Vec::new();
@@ -88,7 +87,7 @@ async fn new_record_reuses_no_ticket_of_a_deleted_one() {
     assert_ne!(tickets[0], tickets[1]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn grant_without_a_caller_is_released() {
     let (late, millis) = slow(&store(), |before| WriteFault { before, ..WriteFault::default() });
     let one = coordinator(&late, Scope::All).await;
@@ -101,7 +100,19 @@ async fn grant_without_a_caller_is_released() {
     acquire_or_wait(&one, "a").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+async fn request_whose_caller_left_is_executed_later_and_before_newer_ones() {
+    let (late, millis) = slow(&store(), |before| WriteFault { before, ..WriteFault::default() });
+    let one = coordinator(&late, Scope::All).await;
+    millis.store(300, Ordering::Relaxed);
+    let asked = Command::Acquire(Box::new(named(lasting("a", Duration::ZERO), "request-1")));
+    assert!(tokio::time::timeout(Duration::from_millis(5), one.submit(asked)).await.is_err());
+    assert_eq!(holders(&one, "a").await, 0, "a read does not wait for the write");
+    let refusal = refused(&one, acquire("a", Duration::ZERO)).await;
+    assert!(matches!(refusal, Refusal::Held(_)), "{refusal:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn grant_that_is_too_late_to_report_has_an_unknown_outcome() {
     let plain = store();
     let (late, millis) = slow(&plain, |after| WriteFault { after, ..WriteFault::default() });
@@ -125,7 +136,7 @@ async fn grant_that_is_too_late_to_report_has_an_unknown_outcome() {
     keep_alives.abort();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn client_that_returned_elsewhere_keeps_a_late_grant() {
     let plain = store();
     let (late, millis) = slow(&plain, |after| WriteFault { after, ..WriteFault::default() });
@@ -147,7 +158,7 @@ async fn client_that_returned_elsewhere_keeps_a_late_grant() {
     released.await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn late_copy_of_a_numbered_request_is_rejected() {
     let one = coordinator(&store(), Scope::All).await;
     let session = open(&one, LONG).await;
@@ -162,7 +173,7 @@ async fn late_copy_of_a_numbered_request_is_rejected() {
     refused(&one, asked()).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn numbered_request_that_was_cancelled_before_it_arrived_is_rejected() {
     let one = coordinator(&store(), Scope::All).await;
     let session = open(&one, LONG).await;
@@ -174,17 +185,17 @@ async fn numbered_request_that_was_cancelled_before_it_arrived_is_rejected() {
     refused(&one, named(in_session(acquire("a", Duration::ZERO), session), id)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn creation_of_a_record_is_not_retried_for_long() {
     let plain = store();
     let (cut_off, cut) = slow(&plain, |cut| {
         let error = (!cut.is_zero()).then(|| StoreError::Unknown("cut".into()));
         WriteFault { error, ..WriteFault::default() }
     });
-    let one = fast_coordinator(&cut_off, 600).await;
+    let one = coordinator(&cut_off, Scope::All).await;
     let other = coordinator(&plain, Scope::Own).await;
     cut.store(1, Ordering::Relaxed);
-    let asked = Command::Acquire(Box::new(acquire("a", Duration::ZERO)));
+    let asked = Command::Acquire(Box::new(named(lasting("a", Duration::ZERO), "request-1")));
     assert!(one.submit(asked).await.is_err());
     let mut last = 0;
     for _ in 0..40 {
@@ -193,10 +204,9 @@ async fn creation_of_a_record_is_not_retried_for_long() {
         release(&other, &held).await;
     }
     delete_record(&plain, "a").await;
-    // Ten minutes by its clock.
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    tokio::time::sleep(Duration::from_secs(600)).await;
     cut.store(0, Ordering::Relaxed);
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(holders(&other, "a").await, 0, "the creation was executed after all");
     let next = coordinator(&plain, Scope::Own).await;
     let token = acquire_or_wait(&next, "a").await.token().get();

@@ -1,9 +1,8 @@
 //! Faults of a real database, and how coordinators deal with them.
 
 mod connection_loss;
-mod foreign_records;
 mod outage;
-pub(crate) mod servers;
+mod servers;
 mod storage_full;
 mod stress;
 mod suspended_process;

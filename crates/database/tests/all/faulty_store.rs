@@ -3,13 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use bytes::Bytes;
-use futures::stream::BoxStream;
-use tenure_store::{
-    Capabilities, Change, Cursor, Event, Expected, Found, Key, Listed, Page, Prefix, Store,
-    StoreError, Topic, WatchError, Written,
-};
+use tenure_store::{Interceptor, Key, Request, Store, StoreError, intercept};
 
 /// The fault of a write.
 #[derive(Debug, Default)]
@@ -22,64 +16,34 @@ pub(crate) struct WriteFault {
     pub(crate) error: Option<StoreError>,
 }
 
-pub(crate) struct FaultyStore {
-    store: Arc<dyn Store>,
-    fault: Box<dyn Fn(&Key) -> WriteFault + Send + Sync>,
+/// Wraps `store`, so that each write has the fault that the function returns for its key.
+pub(crate) fn with_write_faults(
+    store: &Arc<dyn Store>,
+    fault: impl Fn(&Key) -> WriteFault + Send + Sync + 'static,
+) -> Arc<dyn Store> {
+    intercept(store.clone(), Arc::new(WriteFaults(fault)))
 }
 
-impl FaultyStore {
-    /// The same store, with a fault for each write.
-    pub(crate) fn over(
-        store: &Arc<dyn Store>,
-        fault: impl Fn(&Key) -> WriteFault + Send + Sync + 'static,
-    ) -> Arc<dyn Store> {
-        Arc::new(FaultyStore { store: store.clone(), fault: Box::new(fault) })
-    }
-}
+struct WriteFaults<G>(G);
 
-#[async_trait]
-impl Store for FaultyStore {
-    fn capabilities(&self) -> Capabilities {
-        self.store.capabilities()
-    }
-
-    async fn get(&self, key: &Key) -> Result<Found, StoreError> {
-        self.store.get(key).await
-    }
-
-    async fn write_if(
+impl<G: Fn(&Key) -> WriteFault + Send + Sync + 'static> Interceptor for WriteFaults<G> {
+    async fn execute<T: Send, F: Future<Output = Result<T, StoreError>> + Send>(
         &self,
-        key: &Key,
-        value: Option<Bytes>,
-        expected: Expected,
-    ) -> Result<Written, StoreError> {
-        let WriteFault { before, after, error } = (self.fault)(key);
+        request: Request<'_>,
+        send: impl Fn() -> F + Send,
+    ) -> Result<T, StoreError> {
+        let Request::Write { key, .. } = request else {
+            return send().await;
+        };
+        let WriteFault { before, after, error } = (self.0)(key);
+        // Paused clock.
         tokio::time::sleep(before).await;
         if let Some(error) = error {
             return Err(error);
         }
-        let written = self.store.write_if(key, value, expected).await;
+        let written = send().await;
+        // Paused clock.
         tokio::time::sleep(after).await;
         written
-    }
-
-    async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
-        self.store.list(prefix, page).await
-    }
-
-    fn watch(
-        &self,
-        prefix: Prefix,
-        from: Cursor,
-    ) -> BoxStream<'static, Result<Change, WatchError>> {
-        self.store.watch(prefix, from)
-    }
-
-    async fn publish(&self, topic: &Topic, message: Bytes) -> Result<(), StoreError> {
-        self.store.publish(topic, message).await
-    }
-
-    fn subscribe(&self, topics: Vec<Topic>) -> BoxStream<'static, Event> {
-        self.store.subscribe(topics)
     }
 }

@@ -8,20 +8,68 @@ use tenure_core::{
     OpenSession, Queued, Refusal, Release, RequestId, RequestName, SessionHandle, SessionSecret,
     Settled, Target, Want,
 };
-use tenure_database::{Database, Options, Outcome, Reply, Scope};
-use tenure_runtime::SystemRuntime;
-use tenure_store::{Memory, Store};
+use tenure_database::{Database, OpenError, Options, Outcome, Reply, Scope};
+use tenure_runtime::{Runtime, TokioRuntime};
+use tenure_store::{Interceptor, Memory, Request, Store, StoreError, intercept};
 
+/// The TTL of [`acquire`]. Too short for the real clock.
 pub(crate) const TTL: Duration = Duration::from_millis(600);
+/// The TTL of [`lasting`]: longer than any test.
+pub(crate) const LONG: Duration = Duration::from_secs(3_600);
+/// How long each request to [`store`] takes. A coordinator compares the time of a read with the arrival of a command, so
+/// time must pass between them, as it does with every database.
+pub(crate) const LATENCY: Duration = Duration::from_millis(1);
+/// The one limit for events that must happen. Far more than a busy machine needs.
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(120);
+/// The interval between two checks of a condition.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(crate) fn store() -> Arc<dyn Store> {
-    Arc::new(Memory::new())
+struct Latency;
+
+impl Interceptor for Latency {
+    async fn execute<T: Send, F: Future<Output = Result<T, StoreError>> + Send>(
+        &self,
+        _: Request<'_>,
+        send: impl Fn() -> F + Send,
+    ) -> Result<T, StoreError> {
+        // Paused clock.
+        tokio::time::sleep(LATENCY).await;
+        send().await
+    }
 }
 
+/// A store in memory, for tests on the paused clock.
+pub(crate) fn store() -> Arc<dyn Store> {
+    intercept(Arc::new(Memory::new()), Arc::new(Latency))
+}
+
+/// A coordinator on the clock of tokio.
 pub(crate) async fn coordinator(store: &Arc<dyn Store>, scope: Scope) -> Database {
-    let runtime = Arc::new(SystemRuntime::current());
-    let options = Options { store: store.clone(), scope, runtime, observer: None };
-    Database::open(options).await.expect("the store is empty or ours")
+    let opened = try_coordinator(store, scope, Arc::new(TokioRuntime::current())).await;
+    opened.expect("the store is empty or ours")
+}
+
+pub(crate) async fn try_coordinator(
+    store: &Arc<dyn Store>,
+    scope: Scope,
+    runtime: Arc<dyn Runtime>,
+) -> Result<Database, OpenError> {
+    Database::open(Options { store: store.clone(), scope, runtime, observer: None }).await
+}
+
+/// Waits for an event that must happen.
+pub(crate) async fn expect_soon<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(WAIT_MAX, future).await.expect("the event happens in time")
+}
+
+/// Waits until a condition holds.
+pub(crate) async fn wait_until(mut condition: impl AsyncFnMut() -> bool) {
+    expect_soon(async {
+        while !condition().await {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    })
+    .await;
 }
 
 pub(crate) fn random() -> [u8; 32] {
@@ -43,6 +91,10 @@ pub(crate) fn caller() -> Caller {
 pub(crate) fn acquire(lock: &str, wait: Duration) -> Acquire {
     let lease = LeaseRecord::Plain(lease());
     Acquire { wait, lease, ..Acquire::exclusive(lock, TTL) }
+}
+
+pub(crate) fn lasting(lock: &str, wait: Duration) -> Acquire {
+    Acquire { life: Life::Own(LONG), ..acquire(lock, wait) }
 }
 
 pub(crate) fn named(acquire: Acquire, id: &str) -> Acquire {
@@ -85,7 +137,7 @@ pub(crate) async fn queue(coordinator: &Database, acquire: Acquire) -> (Queued, 
 }
 
 pub(crate) async fn granted(outcome: Outcome) -> Granted {
-    match tokio::time::timeout(Duration::from_secs(20), outcome).await.expect("it is settled") {
+    match expect_soon(outcome).await {
         Ok(Settled::Granted(granted)) => *granted,
         other => panic!("not granted: {other:?}"),
     }

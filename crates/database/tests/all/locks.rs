@@ -9,10 +9,9 @@ use tenure_core::{
 };
 use tenure_database::Scope;
 
-use crate::faults::servers::{expect_soon, wait_until};
 use crate::fixture::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn released_lock_is_acquired_again_with_a_higher_token() {
     let coordinator = coordinator(&store(), Scope::All).await;
     let first = take(&coordinator, acquire("a", Duration::ZERO)).await;
@@ -22,7 +21,7 @@ async fn released_lock_is_acquired_again_with_a_higher_token() {
     assert!(second.token() > first.token());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn acquire_and_release_cost_two_writes_and_no_read() {
     let coordinator = coordinator(&store(), Scope::Own).await;
     let first = take(&coordinator, acquire("a", Duration::ZERO)).await;
@@ -36,7 +35,7 @@ async fn acquire_and_release_cost_two_writes_and_no_read() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn grant_without_a_renewal_ends_after_its_ttl() {
     let coordinator = coordinator(&store(), Scope::All).await;
     let begun = tokio::time::Instant::now();
@@ -44,10 +43,11 @@ async fn grant_without_a_renewal_ends_after_its_ttl() {
     let (_, outcome) = queue(&coordinator, acquire("a", Duration::from_secs(10))).await;
     granted(outcome).await;
     let waited = begun.elapsed();
-    assert!(waited >= TTL && waited < TTL * 3, "{waited:?}");
+    // The read before the grant, the write that ends it, and the timer's rounding.
+    assert!(waited >= TTL && waited <= TTL + 4 * LATENCY, "{waited:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn renewed_grant_stays() {
     let coordinator = coordinator(&store(), Scope::All).await;
     let held = take(&coordinator, acquire("a", Duration::ZERO)).await;
@@ -68,7 +68,7 @@ async fn renewed_grant_stays() {
     assert_eq!(view.holders[0].holder.token, held.token());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn waiters_are_served_in_order() {
     let coordinator = coordinator(&store(), Scope::All).await;
     let mut held = take(&coordinator, acquire("a", Duration::ZERO)).await;
@@ -86,18 +86,20 @@ async fn waiters_are_served_in_order() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn wait_times_out() {
     let coordinator = coordinator(&store(), Scope::All).await;
     take(&coordinator, acquire("a", Duration::ZERO)).await;
-    let (_, outcome) = queue(&coordinator, acquire("a", Duration::from_millis(200))).await;
+    let (begun, wait) = (tokio::time::Instant::now(), Duration::from_millis(200));
+    let (_, outcome) = queue(&coordinator, acquire("a", wait)).await;
     let settled = outcome.await;
+    assert_eq!(begun.elapsed(), wait + LATENCY, "the wait, and the write that ends it");
     let Ok(Settled::Refused(refusal)) = settled else { panic!("{settled:?}") };
     assert!(matches!(*refusal, Refusal::TimedOut(_)), "{refusal:?}");
     assert_eq!(coordinator.lock(&name("a")).await.expect("is read").queue_length, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn client_that_stops_waiting_leaves_the_queue() {
     let coordinator = coordinator(&store(), Scope::All).await;
     let held = take(&coordinator, acquire("a", Duration::ZERO)).await;
@@ -108,7 +110,7 @@ async fn client_that_stops_waiting_leaves_the_queue() {
     granted(next).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn repeated_request_is_granted_once() {
     let coordinator = coordinator(&store(), Scope::All).await;
     let asked = named(acquire("a", Duration::ZERO), "request-1");
@@ -119,7 +121,7 @@ async fn repeated_request_is_granted_once() {
     assert!(matches!(refused(&coordinator, asked).await, Refusal::RequestFinished { .. }));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn several_locks_are_acquired_together_or_not_at_all() {
     let coordinator = coordinator(&store(), Scope::All).await;
     let held = take(&coordinator, acquire("b", Duration::ZERO)).await;
@@ -138,7 +140,7 @@ async fn several_locks_are_acquired_together_or_not_at_all() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn several_locks_are_waited_for_one_after_the_other() {
     let coordinator = coordinator(&store(), Scope::All).await;
     let a = take(&coordinator, acquire("a", Duration::ZERO)).await;
@@ -150,7 +152,7 @@ async fn several_locks_are_waited_for_one_after_the_other() {
     assert_eq!(granted(outcome).await.locks.len(), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn waiters_beyond_the_limit_of_a_record_are_rejected() {
     let coordinator = coordinator(&store(), Scope::All).await;
     take(
@@ -177,7 +179,7 @@ async fn waiters_beyond_the_limit_of_a_record_are_rejected() {
     assert!(writes < 40, "concurrent requests share writes: {writes} writes");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn deadlock_is_rejected_with_its_cycle() {
     let coordinator = coordinator(&store(), Scope::All).await;
     let by = |lock: &str, owner: &str, wait: u64| Acquire {
@@ -202,14 +204,12 @@ async fn deadlock_is_rejected_with_its_cycle() {
     assert_eq!(coordinator.lock(&name("a")).await.expect("is read").queue_length, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn holder_can_renew_although_the_record_is_full() {
     let one = coordinator(&store(), Scope::All).await;
-    // No waiter may time out before the record is full, which takes more than a minute on a slow machine.
-    let long = Duration::from_secs(3600);
-    let held = take(&one, Acquire { life: Life::Own(long), ..acquire("a", Duration::ZERO) }).await;
+    let held = take(&one, lasting("a", Duration::ZERO)).await;
     let note = Note::new("n".repeat(1024)).unwrap();
-    let big = || Acquire { note: Some(note.clone()), ..acquire("a", long) };
+    let big = || Acquire { note: Some(note.clone()), ..acquire("a", LONG) };
     let mut waiting = Vec::new();
     // What arrives together is written together: one by one, the growing record would be written a thousand times.
     let mut together = 32;
@@ -238,7 +238,7 @@ async fn holder_can_renew_although_the_record_is_full() {
     assert!(matches!(refused.answer, Answer::Refused(_)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn quota_applies_to_all_locks_together() {
     let coordinator = coordinator(&store(), Scope::All).await;
     let limited = |lock: &str| {
@@ -253,7 +253,7 @@ async fn quota_applies_to_all_locks_together() {
     take(&coordinator, limited("c")).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn record_of_a_busy_lock_stays_small() {
     let store = store();
     let coordinator = coordinator(&store, Scope::All).await;
@@ -270,7 +270,7 @@ async fn record_of_a_busy_lock_stays_small() {
     assert!(row.value.len() < 1_900, "{} bytes", row.value.len());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lock_passes_a_waiter_whose_connection_broke() {
     let store = store();
     let (one, other) =
@@ -290,5 +290,5 @@ async fn lock_passes_a_waiter_whose_connection_broke() {
     })
     .await;
     release(&other, &held).await;
-    expect_soon(granted(next)).await;
+    granted(next).await;
 }

@@ -1,4 +1,5 @@
-//! Tests over the store in this process, with one coordinator and with several; and over real databases with faults.
+//! Tests with one coordinator and with several. Those in `faults` use real databases and the real clock. All others use
+//! a store in memory and the paused clock of tokio, which jumps to the next timer whenever all tasks wait.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -6,8 +7,10 @@ mod delays;
 mod faults;
 mod faulty_store;
 mod fixture;
+mod foreign_records;
 mod locks;
 mod multi_lock;
+mod outages;
 mod sessions;
 mod several_coordinators;
 mod tables;

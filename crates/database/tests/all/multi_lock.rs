@@ -10,10 +10,8 @@ use tenure_core::{
 use tenure_database::{Database, Scope};
 use tenure_store::StoreError;
 
-use crate::faulty_store::{FaultyStore, WriteFault};
+use crate::faulty_store::{WriteFault, with_write_faults};
 use crate::fixture::*;
-
-const LONG: Duration = Duration::from_secs(60);
 
 fn for_long(acquire: Acquire) -> Acquire {
     Acquire { life: Life::Own(LONG), ..acquire }
@@ -71,7 +69,7 @@ async fn hand_over(coordinator: &Database, of: &Granted, id: &str) -> Result<Gra
 
 /// A coordinator that cannot reach the record of `b`.
 async fn without_lock_b(store: &std::sync::Arc<dyn tenure_store::Store>) -> Database {
-    let without_lock_b = FaultyStore::over(store, |key| {
+    let without_lock_b = with_write_faults(store, |key| {
         let error = (key.as_str() == "locks/b").then(|| StoreError::Unavailable("cut".into()));
         WriteFault { error, ..WriteFault::default() }
     });
@@ -85,7 +83,7 @@ async fn break_one(coordinator: &Database, lock: &str) {
     coordinator.submit(Command::Break(Box::new(breaking))).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn session_of_a_client_that_died_in_the_queue_ends() {
     let store = store();
     let one = coordinator(&store, Scope::All).await;
@@ -97,7 +95,7 @@ async fn session_of_a_client_that_died_in_the_queue_ends() {
     assert!(one.session(session.id).await.unwrap().is_none());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn repeated_request_gets_all_locks_after_a_wait() {
     let store = store();
     let (one, other) =
@@ -114,7 +112,7 @@ async fn repeated_request_gets_all_locks_after_a_wait() {
     assert_eq!(granted(second).await.locks.len(), 3);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn refused_request_leaves_no_lock_held() {
     let one = coordinator(&store(), Scope::All).await;
     take(&one, for_long(acquire("b", Duration::ZERO))).await;
@@ -124,7 +122,7 @@ async fn refused_request_leaves_no_lock_held() {
     take(&one, acquire("a", Duration::ZERO)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn release_frees_the_remaining_locks_after_one_was_broken() {
     let one = coordinator(&store(), Scope::All).await;
     let granted = take(&one, both(None)).await;
@@ -134,7 +132,7 @@ async fn release_frees_the_remaining_locks_after_one_was_broken() {
     assert_eq!(holders(&one, "b").await, 0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn lease_is_renewed_completely_by_a_coordinator_that_observed_a_part() {
     let store = store();
     let one = coordinator(&store, Scope::All).await;
@@ -149,7 +147,7 @@ async fn lease_is_renewed_completely_by_a_coordinator_that_observed_a_part() {
     assert_eq!((holders(&one, "a").await, holders(&one, "b").await), (0, 0));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn late_attempt_does_not_undo_a_delivered_grant() {
     let store = store();
     let one = coordinator(&store, Scope::All).await;
@@ -160,7 +158,7 @@ async fn late_attempt_does_not_undo_a_delivered_grant() {
     assert_eq!((holders(&one, "a").await, holders(&one, "b").await), (1, 1));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn refused_request_does_not_release_earlier_locks_of_its_owner() {
     let one = coordinator(&store(), Scope::All).await;
     let owner = Some(Owner::new("worker").unwrap());
@@ -172,7 +170,7 @@ async fn refused_request_does_not_release_earlier_locks_of_its_owner() {
     assert_eq!(holders(&one, "a").await, 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn partial_transfer_is_completed_by_a_repeated_request() {
     let store = store();
     let (one, late) = (coordinator(&store, Scope::All).await, without_lock_b(&store).await);
@@ -185,7 +183,7 @@ async fn partial_transfer_is_completed_by_a_repeated_request() {
     assert_eq!((holders(&one, "a").await, holders(&one, "b").await), (0, 0));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn transferred_locks_can_be_transferred_again_by_another_coordinator() {
     let store = store();
     let (one, other) =
@@ -195,7 +193,7 @@ async fn transferred_locks_can_be_transferred_again_by_another_coordinator() {
     assert_eq!(hand_over(&other, &second, "request-3").await.unwrap().locks.len(), 2);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn remaining_locks_are_renewed_after_a_partial_release() {
     let store = store();
     let (one, other) =
@@ -217,7 +215,7 @@ async fn remaining_locks_are_renewed_after_a_partial_release() {
     assert_eq!((renew(&one, lease).await, renew(&other, lease).await), (1, 1));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn full_release_succeeds_after_a_failed_partial_release() {
     let store = store();
     let (one, late) = (coordinator(&store, Scope::All).await, without_lock_b(&store).await);
@@ -229,7 +227,7 @@ async fn full_release_succeeds_after_a_failed_partial_release() {
     assert_eq!((holders(&one, "a").await, holders(&one, "b").await), (0, 0));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn long_wait_for_the_first_lock_does_not_make_the_request_a_late_copy() {
     let one = coordinator(&store(), Scope::All).await;
     let session = open(&one, LONG).await;
@@ -246,7 +244,7 @@ async fn long_wait_for_the_first_lock_does_not_make_the_request_a_late_copy() {
     assert_eq!(granted(outcome).await.locks.len(), 2);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn cancel_frees_the_remaining_locks_after_one_was_broken() {
     let one = coordinator(&store(), Scope::All).await;
     take(&one, both(None)).await;

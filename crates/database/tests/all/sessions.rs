@@ -1,13 +1,15 @@
 //! Sessions.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{Answer, Command, EndSession, EndedBy, Refusal, SessionEnd};
 use tenure_database::Scope;
+use tenure_store::{Memory, Store};
 
 use crate::fixture::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lock_of_a_session_without_keep_alives_goes_to_the_next_waiter() {
     let coordinator = coordinator(&store(), Scope::All).await;
     let session = open(&coordinator, TTL).await;
@@ -19,7 +21,7 @@ async fn lock_of_a_session_without_keep_alives_goes_to_the_next_waiter() {
     assert!(matches!(refusal, Refusal::SessionEnded(SessionEnd::Expired)), "{refusal:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn session_lives_and_costs_one_write_for_each_keep_alive() {
     let coordinator = coordinator(&store(), Scope::All).await;
     let session = open(&coordinator, TTL).await;
@@ -37,7 +39,7 @@ async fn session_lives_and_costs_one_write_for_each_keep_alive() {
     assert_eq!(view.grants.len(), 20);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn closed_session_releases_all_its_locks() {
     let coordinator = coordinator(&store(), Scope::All).await;
     let session = open(&coordinator, Duration::from_secs(60)).await;
@@ -56,12 +58,13 @@ async fn closed_session_releases_all_its_locks() {
 #[test]
 fn session_views_do_not_block_changes_of_locks() {
     const LOCKS: usize = 4;
-    // Threads that wait for each other would also block the end of an asynchronous test.
+    // Real threads, and so the real clock. Threads that wait for each other would also block the end of an asynchronous test.
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let (sender, finished) = std::sync::mpsc::channel();
     runtime.spawn(async move {
-        let coordinator = coordinator(&store(), Scope::All).await;
-        let session = open(&coordinator, Duration::from_secs(600)).await;
+        let store: Arc<dyn Store> = Arc::new(Memory::new());
+        let coordinator = coordinator(&store, Scope::All).await;
+        let session = open(&coordinator, LONG).await;
         let mut tasks = Vec::new();
         for lock in 0..LOCKS {
             let coordinator = coordinator.clone();
@@ -79,7 +82,7 @@ fn session_views_do_not_block_changes_of_locks() {
         }
         sender.send(()).expect("the test waits");
     });
-    let result = finished.recv_timeout(Duration::from_secs(60));
+    let result = finished.recv_timeout(WAIT_MAX);
     runtime.shutdown_background();
     result.expect("the threads do not block each other");
 }

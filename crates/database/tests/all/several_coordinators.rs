@@ -1,17 +1,19 @@
 //! Several coordinators over one database: each serves any client.
 
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
+use futures::future::BoxFuture;
 use tenure_core::{
     Acquire, Answer, Break, Claim, Command, Convert, Life, NameScope, Reason, Refusal, Settled,
     Want,
 };
 use tenure_database::{Event, Scope};
+use tenure_runtime::{Moment, Runtime, TokioRuntime};
 
-use crate::faults::servers::{fast_coordinator, wait_until};
 use crate::fixture::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lock_held_at_one_coordinator_is_refused_at_another() {
     let store = store();
     let (one, other) =
@@ -26,7 +28,7 @@ async fn lock_held_at_one_coordinator_is_refused_at_another() {
     assert!(take(&one, acquire("a", Duration::ZERO)).await.token() > held.token());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn release_wakes_a_waiter_at_another_coordinator() {
     for scope in [Scope::All, Scope::Own] {
         let store = store();
@@ -37,14 +39,15 @@ async fn release_wakes_a_waiter_at_another_coordinator() {
             let begun = tokio::time::Instant::now();
             release(&one, &held).await;
             held = granted(outcome).await;
-            assert!(begun.elapsed() < Duration::from_millis(400), "{:?}", begun.elapsed());
+            // At most a conflict, a read and the release, and then the write that confirms the grant.
+            assert!(begun.elapsed() <= 6 * LATENCY, "{:?}", begun.elapsed());
             release(&other, &held).await;
             held = take(&one, acquire("a", Duration::ZERO)).await;
         }
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn waiter_of_a_stopped_coordinator_keeps_its_place_at_another() {
     let store = store();
     let (one, other) =
@@ -67,7 +70,7 @@ async fn waiter_of_a_stopped_coordinator_keeps_its_place_at_another() {
     assert!(granted(behind).await.token() > first.token());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn session_continues_at_another_coordinator() {
     let store = store();
     let (one, other) =
@@ -83,7 +86,7 @@ async fn session_continues_at_another_coordinator() {
     assert_eq!(view.holders[0].holder.token, held.token());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn grant_of_a_stopped_coordinator_expires() {
     let store = store();
     let (one, other) =
@@ -98,7 +101,7 @@ async fn grant_of_a_stopped_coordinator_expires() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn changes_of_another_coordinator_are_published_in_order() {
     let store = store();
     let (one, other) =
@@ -119,7 +122,7 @@ async fn changes_of_another_coordinator_are_published_in_order() {
     assert_eq!(rest[0].1, reported[1].1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn waiter_is_granted_the_lock_while_another_coordinator_gets_its_keep_alives() {
     let store = store();
     let (one, other) =
@@ -141,7 +144,7 @@ async fn waiter_is_granted_the_lock_while_another_coordinator_gets_its_keep_aliv
     assert!(reported.expires_in() >= TTL / 3, "{:?}", reported.expires_in());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn servers_that_start_together_raise_one_epoch() {
     let store = store();
     let (one, other) =
@@ -158,7 +161,7 @@ async fn servers_that_start_together_raise_one_epoch() {
     assert!(token.get() >= 5 << tenure_core::limits::TOKEN_BITS, "{token:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn server_reports_a_lock_that_was_broken_before_it_started() {
     let store = store();
     let one = coordinator(&store, Scope::All).await;
@@ -175,7 +178,7 @@ async fn server_reports_a_lock_that_was_broken_before_it_started() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn outdated_cycle_does_not_cause_a_rejection() {
     let store = store();
     let long = Duration::from_secs(60);
@@ -192,34 +195,36 @@ async fn outdated_cycle_does_not_cause_a_rejection() {
     drop(queue(&program, in_session(acquire("b", long), ours)).await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn idle_record_is_deleted_by_a_coordinator_that_only_observed_it() {
     let store = store();
-    let one = fast_coordinator(&store, 1).await;
+    let one = coordinator(&store, Scope::All).await;
     let held = take(&one, acquire("a", Duration::ZERO)).await;
     release(&one, &held).await;
     one.stop().await;
-    let _observer = fast_coordinator(&store, 3_600).await;
+    let _observer = coordinator(&store, Scope::All).await;
     let key = tenure_store::Key::new("locks/a").expect("is a key");
-    let gone = async {
-        while matches!(store.get(&key).await, Ok(tenure_store::Found::Row(_))) {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(20), gone).await.expect("it is deleted");
+    let exists = async || matches!(store.get(&key).await, Ok(tenure_store::Found::Row(_)));
+    tokio::time::sleep(Duration::from_secs(3_599)).await;
+    assert!(exists().await, "it is kept for an hour");
+    // The deletion has a jitter of up to two seconds.
+    tokio::time::sleep(Duration::from_millis(3_010)).await;
+    assert!(!exists().await);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn hold_time_includes_the_time_before_a_coordinator_started() {
     const BEFORE: Duration = Duration::from_millis(300);
     let store = store();
-    let asked = |wait| Acquire { life: Life::Own(Duration::from_secs(60)), ..acquire("a", wait) };
-    let held = take(&coordinator(&store, Scope::Own).await, asked(Duration::ZERO)).await;
+    let asked = |wait| lasting("a", wait);
+    // With one runtime, all coordinators have the same date.
+    let runtime = Arc::new(TokioRuntime::current());
+    let program = async || try_coordinator(&store, Scope::Own, runtime.clone()).await.unwrap();
+    let held = take(&program().await, asked(Duration::ZERO)).await;
     tokio::time::sleep(BEFORE).await;
     // It writes the record, and has no earlier knowledge of it.
-    let waiting =
-        queue(&coordinator(&store, Scope::Own).await, asked(Duration::from_secs(60))).await;
-    let next = coordinator(&store, Scope::Own).await;
+    let waiting = queue(&program().await, asked(Duration::from_secs(60))).await;
+    let next = program().await;
     let Refusal::Held(by) = refused(&next, asked(Duration::ZERO)).await else { panic!("held") };
     assert!(by.holders[0].held_for >= BEFORE, "{by:?}");
     let view = next.lock(&name("a")).await.unwrap();
@@ -229,11 +234,37 @@ async fn hold_time_includes_the_time_before_a_coordinator_started() {
     drop(waiting);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// A clock that is twice as fast as the others.
+struct FastClock(TokioRuntime);
+
+impl Runtime for FastClock {
+    fn now(&self) -> Moment {
+        Moment::from_micros(self.0.now().as_micros() * 2)
+    }
+
+    fn date(&self) -> SystemTime {
+        self.0.date()
+    }
+
+    fn random(&self) -> u64 {
+        self.0.random()
+    }
+
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        self.0.spawn(task);
+    }
+
+    fn sleep_until(&self, at: Moment) -> BoxFuture<'static, ()> {
+        self.0.sleep_until(Moment::from_micros(at.as_micros().div_ceil(2)))
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn upgrade_times_out_when_another_coordinator_ends_its_wait() {
     let store = store();
-    // The clock of the other one is twice as fast.
-    let (one, _other) = (coordinator(&store, Scope::All).await, fast_coordinator(&store, 2).await);
+    let one = coordinator(&store, Scope::All).await;
+    let fast = Arc::new(FastClock(TokioRuntime::current()));
+    let _other = try_coordinator(&store, Scope::All, fast).await.unwrap();
     let shared = || {
         let wants = vec![Want { name: name("a"), claim: Claim::Shared }];
         let life = Life::Own(Duration::from_secs(60));
@@ -251,4 +282,23 @@ async fn upgrade_times_out_when_another_coordinator_ends_its_wait() {
     let settled = reply.outcome.expect("it waits").await.unwrap();
     let Settled::Refused(refusal) = settled else { panic!("{settled:?}") };
     assert!(matches!(*refusal, Refusal::TimedOut(_)), "{refusal:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn client_that_moved_to_another_coordinator_keeps_its_lock() {
+    let store = store();
+    let (one, other) =
+        (coordinator(&store, Scope::All).await, coordinator(&store, Scope::All).await);
+    let held = take(&other, lasting("a", Duration::ZERO)).await;
+    let asked = named(lasting("a", LONG), "request-1");
+    let (_, mut left) = queue(&one, asked.clone()).await;
+    left.returning(true);
+    let (_, outcome) = queue(&other, asked).await;
+    release(&other, &held).await;
+    let next = granted(outcome).await;
+    // Only now the first coordinator notices that the connection is gone.
+    drop(left);
+    tokio::time::sleep(3 * tenure_core::limits::WAITER_GRACE).await;
+    let view = other.lock(&name("a")).await.expect("is read");
+    assert_eq!(view.holders[0].holder.token, next.token());
 }

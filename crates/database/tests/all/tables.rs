@@ -2,8 +2,6 @@
 
 mod store_faults;
 
-use std::time::Duration;
-
 use tenure_core::{
     Answer, Change, Command, Condition, Put, Refusal, RequestId, Revision, RowAction, RowKey,
     RowName, RowValue, SessionHandle, TableName, TakeIds, Topic, WriteRow,
@@ -51,7 +49,7 @@ fn refusal(answer: Answer) -> Refusal {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_of_several_writers_of_a_revision_wins() {
     let store = store();
     let coordinators =
@@ -79,7 +77,7 @@ async fn one_of_several_writers_of_a_revision_wins() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn write_with_a_known_revision_needs_no_read() {
     let store = store();
     let (one, other) =
@@ -100,7 +98,7 @@ async fn write_with_a_known_revision_needs_no_read() {
     assert_eq!(one.row(&name).await, Ok(None));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn row_of_an_expired_session_is_deleted_by_a_server() {
     let store = store();
     let (one, other) =
@@ -112,7 +110,9 @@ async fn row_of_an_expired_session_is_deleted_by_a_server() {
     let mut changes = other.changes(Some(Cursor::new("0")));
     let deleted = async {
         loop {
-            let Event::Changes(events) = changes.next().await else { continue };
+            let Event::Changes(events) = changes.next().await else {
+                continue;
+            };
             let gone = events.into_iter().find_map(|(_, change)| match change {
                 Change::Row(row) if row.action == RowAction::Deleted => Some(row),
                 _ => None,
@@ -122,14 +122,13 @@ async fn row_of_an_expired_session_is_deleted_by_a_server() {
             }
         }
     };
-    let gone =
-        tokio::time::timeout(Duration::from_secs(20), deleted).await.expect("the row is deleted");
+    let gone = expect_soon(deleted).await;
     assert_eq!((gone.name, gone.session), (name.clone(), Some(session.id)));
     assert_eq!(gone.topic, Topic::new("t-1").ok());
     assert_eq!(other.row(&name).await, Ok(None));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn row_of_an_expired_session_is_deleted_by_its_reader_without_a_server() {
     let store = store();
     let (one, other) =
@@ -144,7 +143,7 @@ async fn row_of_an_expired_session_is_deleted_by_its_reader_without_a_server() {
     assert!(written(&other, write(&name, Condition::Absent, put("1"))).await > first);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn repeated_write_is_recognised_by_another_coordinator() {
     let store = store();
     let (one, other) =
@@ -157,7 +156,7 @@ async fn repeated_write_is_recognised_by_another_coordinator() {
     assert_eq!(answer(&other, create).await, first);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_coordinators_never_return_the_same_id() {
     let store = store();
     let coordinators =

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::{Acquire, Answer, Command, Granted, Life, SubmitError};
+use tenure_core::{Acquire, Answer, Command, Granted, SubmitError};
 use tenure_database::Database;
 use tenure_store::vet::Proxy;
 
@@ -10,13 +10,10 @@ use super::servers::*;
 use super::test_over;
 use crate::fixture::*;
 
-const LONG: Duration = Duration::from_secs(300);
-
 test_over! {
     postgres: write_without_a_response_is_reported_correctly,
         delayed_write_does_not_grant_a_lock_twice,
-        requests_are_answered_while_a_write_is_unsettled,
-        client_that_moved_to_another_coordinator_keeps_its_lock;
+        requests_are_answered_while_a_write_is_unsettled;
     etcd: write_without_a_response_is_reported_correctly,
         delayed_write_does_not_grant_a_lock_twice,
         requests_are_answered_while_a_write_is_unsettled;
@@ -24,14 +21,15 @@ test_over! {
         delayed_write_does_not_grant_a_lock_twice;
 }
 
-fn lasting(lock: &str, wait: Duration) -> Acquire {
-    Acquire { life: Life::Own(LONG), ..acquire(lock, wait) }
-}
-
 /// A coordinator behind a proxy, and one with its own connection.
 async fn coordinators(server: &Server) -> (Proxy, Database, Database) {
     let (proxy, store) = server.store_behind_proxy().await;
-    (proxy, fast_coordinator(&store, 1).await, fast_coordinator(&server.store().await, 1).await)
+    (proxy, real_coordinator(&store).await, real_coordinator(&server.store().await).await)
+}
+
+/// How many writes the driver has given up.
+fn failed_writes(coordinator: &Database) -> u64 {
+    coordinator.metrics().writes_failed() + coordinator.metrics().unknown()
 }
 
 fn submit(
@@ -66,14 +64,15 @@ async fn write_without_a_response_is_reported_correctly(server: Server) {
         let lock = format!("a{round}");
         make_known(&wired, &lock).await;
         let asked = named(lasting(&lock, Duration::ZERO), "request-1");
+        let failures = failed_writes(&wired);
         proxy.hold_answers_to(&format!("locks/{lock}"));
         let submitted = submit(&wired, &asked);
         wait_until(async || holder(&direct, &lock).await.is_some()).await;
         if cuts {
             proxy.cut();
         } else {
-            // The driver waits for 2 s, and then repeats its request over another connection.
-            tokio::time::sleep(Duration::from_secs(3)).await;
+            // The driver gives up, and the write is repeated over another connection.
+            wait_until(async || failed_writes(&wired) > failures).await;
         }
         proxy.let_go();
         let told = expect_soon(submitted).await.unwrap();
@@ -96,12 +95,12 @@ async fn delayed_write_does_not_grant_a_lock_twice(server: Server) {
     let (proxy, wired, direct) = coordinators(&server).await;
     make_known(&wired, "a").await;
     let late = named(lasting("a", Duration::ZERO), "request-1");
+    let failures = failed_writes(&wired);
     proxy.hold_requests();
     let submitted = submit(&wired, &late);
-    tokio::time::sleep(Duration::from_millis(300)).await;
     let held = take(&direct, lasting("a", Duration::ZERO)).await;
-    // The driver has given up its first connection, but what it sent there arrives.
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    // The driver gives up its first connection, but what it sent there arrives.
+    wait_until(async || failed_writes(&wired) > failures).await;
     proxy.let_go();
     let told = expect_soon(submitted).await.unwrap();
     assert!(!matches!(told, Ok(Some(_))), "another client holds the lock: {told:?}");
@@ -132,21 +131,4 @@ async fn requests_are_answered_while_a_write_is_unsettled(server: Server) {
     wait_until(async || wired.submit(Command::KeepAlive { session }).await.is_ok()).await;
     let held = holder(&direct, "a").await;
     assert!(held.is_some(), "the lock is still held");
-}
-
-async fn client_that_moved_to_another_coordinator_keeps_its_lock(server: Server) {
-    let one = fast_coordinator(&server.store().await, 10).await;
-    let other = fast_coordinator(&server.store().await, 10).await;
-    let held = take(&other, lasting("a", Duration::ZERO)).await;
-    let asked = named(lasting("a", LONG), "request-1");
-    let (_, mut left) = queue(&one, asked.clone()).await;
-    left.returning(true);
-    let (_, outcome) = queue(&other, asked).await;
-    release(&other, &held).await;
-    let next = expect_soon(granted(outcome)).await;
-    // Only now the first coordinator notices that the connection is gone.
-    drop(left);
-    // Longer than a client has to return, by the coordinators' fast clocks.
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    assert_eq!(holder(&other, "a").await, Some(next.token()));
 }

@@ -1,23 +1,17 @@
-//! Database servers that tests may disturb, and coordinators with fast clocks.
+//! Database servers that tests may disturb, and coordinators on the real clock.
 
-use std::future::Future;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
 
-use futures::future::BoxFuture;
 use tenure_core::SubmitError;
-use tenure_database::{Database, Options, Scope};
-use tenure_runtime::{Moment, Runtime, SystemRuntime};
+use tenure_database::{Database, Scope};
+use tenure_runtime::SystemRuntime;
 use tenure_store::vet::Proxy;
 use tenure_store::{OpenError, Store};
 use tenure_test_databases::etcd::Etcd;
 use tenure_test_databases::postgres::Postgres;
 use tenure_test_databases::redis::Redis;
 
-/// How long an expected event may take on a busy machine.
-pub(crate) const COMES_WITHIN: Duration = Duration::from_secs(30);
-/// The interval between two checks.
-const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+use crate::fixture::try_coordinator;
 
 /// A server of its own for each test.
 pub(crate) enum Server {
@@ -113,7 +107,9 @@ impl Server {
 
     /// PostgreSQL reports a full disk or a missing permission, by a trigger, because a disk of its own needs root.
     fn reject_writes(&self, code: &str) {
-        let Server::Postgres { server, database } = self else { return };
+        let Server::Postgres { server, database } = self else {
+            return;
+        };
         let body = format!("BEGIN RAISE EXCEPTION 'not now' USING ERRCODE = '{code}'; END");
         let function = "CREATE FUNCTION public.not_now() RETURNS trigger LANGUAGE plpgsql AS";
         server.sql(database, &format!("{function} $$ {body} $$")).unwrap();
@@ -150,65 +146,9 @@ fn alarm(etcd: &Etcd, action: &str) {
     etcd.members[0].ask("POST", "/v3/maintenance/alarm", &body).unwrap();
 }
 
-/// The clock of this machine, `times` as fast: minutes pass in seconds.
-pub(crate) struct FastClock {
-    clock: SystemRuntime,
-    times: u32,
-}
-
-impl FastClock {
-    pub(crate) fn new(times: u32) -> Arc<Self> {
-        Arc::new(FastClock { clock: SystemRuntime::current(), times })
-    }
-}
-
-impl Runtime for FastClock {
-    fn now(&self) -> Moment {
-        Moment::from_micros(self.clock.now().as_micros() * u64::from(self.times))
-    }
-
-    fn date(&self) -> SystemTime {
-        self.clock.date()
-    }
-
-    fn random(&self) -> u64 {
-        self.clock.random()
-    }
-
-    fn spawn(&self, task: BoxFuture<'static, ()>) {
-        self.clock.spawn(task);
-    }
-
-    fn sleep_until(&self, at: Moment) -> BoxFuture<'static, ()> {
-        self.clock.sleep_until(Moment::from_micros(at.as_micros() / u64::from(self.times) + 1))
-    }
-}
-
-pub(crate) async fn try_coordinator(
-    store: &Arc<dyn Store>,
-    world: Arc<dyn Runtime>,
-) -> Result<Database, tenure_database::OpenError> {
-    let (store, scope) = (store.clone(), Scope::All);
-    Database::open(Options { store, scope, runtime: world, observer: None }).await
-}
-
-pub(crate) async fn fast_coordinator(store: &Arc<dyn Store>, times: u32) -> Database {
-    try_coordinator(store, FastClock::new(times)).await.unwrap()
-}
-
-/// Waits for an expected event.
-pub(crate) async fn expect_soon<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(COMES_WITHIN, future).await.expect("the event happens in time")
-}
-
-/// Waits until a condition holds.
-pub(crate) async fn wait_until(mut condition: impl AsyncFnMut() -> bool) {
-    expect_soon(async {
-        while !condition().await {
-            tokio::time::sleep(CHECK_INTERVAL).await;
-        }
-    })
-    .await;
+/// A coordinator of a server, on the clock of this machine.
+pub(crate) async fn real_coordinator(store: &Arc<dyn Store>) -> Database {
+    try_coordinator(store, Scope::All, Arc::new(SystemRuntime::current())).await.unwrap()
 }
 
 /// Whether the request was not executed, or its outcome is unknown.

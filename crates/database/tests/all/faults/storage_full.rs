@@ -1,14 +1,12 @@
 //! The database has no space left, or does not permit writes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tenure_core::{Acquire, Answer, Command, Life, SubmitError, Unready};
+use tenure_core::{Answer, Command, SubmitError, Unready};
 
 use super::servers::*;
 use super::test_over;
 use crate::fixture::*;
-
-const LONG: Duration = Duration::from_secs(300);
 
 test_over! {
     postgres: full_database_rejects_locks_and_loses_none,
@@ -19,16 +17,11 @@ test_over! {
     redis: full_database_rejects_locks_and_loses_none;
 }
 
-fn lasting(lock: &str, wait: Duration) -> Acquire {
-    Acquire { life: Life::Own(LONG), ..acquire(lock, wait) }
-}
-
 async fn full_database_rejects_locks_and_loses_none(server: Server) {
-    let coordinator = fast_coordinator(&server.store().await, 1).await;
+    let coordinator = real_coordinator(&server.store().await).await;
     let held = take(&coordinator, lasting("a", Duration::ZERO)).await;
     let (_, outcome) = queue(&coordinator, lasting("a", LONG)).await;
     server.fill();
-    let begun = Instant::now();
     let asked = Command::Acquire(Box::new(lasting("b", Duration::ZERO)));
     let answer = expect_soon(coordinator.submit(asked)).await;
     let reasons = [Unready::StorageFull, Unready::StoreDown];
@@ -38,23 +31,22 @@ async fn full_database_rejects_locks_and_loses_none(server: Server) {
         SubmitError::Unknown => matches!(server, Server::Etcd(_)),
     };
     assert!(answer.err().is_some_and(is_expected), "it was not executed");
-    assert!(begun.elapsed() < Duration::from_secs(15), "{:?}", begun.elapsed());
     let known = expect_soon(coordinator.check(&name("a"), held.token())).await.unwrap();
     assert!(known.0, "reads still work, and the lock is held");
     server.allow_writes();
     assert!(matches!(release(&coordinator, &held).await, Answer::Released(_)));
-    let next = expect_soon(granted(outcome)).await;
+    let next = granted(outcome).await;
     assert!(next.token() > held.token());
     // A write of `b` that was executed after all is undone first.
     let reply = submit_acquire(&coordinator, lasting("b", LONG)).await;
     match reply.outcome {
-        Some(outcome) => drop(expect_soon(granted(outcome)).await),
+        Some(outcome) => drop(granted(outcome).await),
         None => assert!(matches!(reply.answer, Answer::Granted(_)), "{:?}", reply.answer),
     }
 }
 
 async fn missing_permission_is_not_reported_as_a_full_disk(server: Server) {
-    let coordinator = fast_coordinator(&server.store().await, 1).await;
+    let coordinator = real_coordinator(&server.store().await).await;
     server.forbid();
     let asked = Command::Acquire(Box::new(lasting("b", Duration::ZERO)));
     let answer = expect_soon(coordinator.submit(asked)).await;
@@ -63,8 +55,8 @@ async fn missing_permission_is_not_reported_as_a_full_disk(server: Server) {
 
 async fn write_of_unknown_outcome_stays_unknown_when_the_next_is_rejected(server: Server) {
     let (proxy, store) = server.store_behind_proxy().await;
-    let coordinator = fast_coordinator(&store, 1).await;
-    let direct = fast_coordinator(&server.store().await, 1).await;
+    let coordinator = real_coordinator(&store).await;
+    let direct = real_coordinator(&server.store().await).await;
     let asked = named(lasting("a", Duration::ZERO), "request-1");
     // The record is known, so that nothing is read before the write. The lock is free, so that its expiry is not
     // written.

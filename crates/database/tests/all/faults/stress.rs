@@ -12,7 +12,7 @@ use tenure_core::{
     RequestName, SessionHandle, Settled, Superseded, Target, Token,
 };
 use tenure_database::Database;
-use tenure_runtime::{Moment, Runtime, SystemRuntime};
+use tenure_runtime::{Moment, system_time};
 use tenure_store::vet::Proxy;
 
 use super::servers::*;
@@ -29,9 +29,6 @@ const USES_MIN: u64 = 30;
 const SOAK_SECONDS: &str = "TENURE_SOAK_SECONDS";
 /// The TTL of grants and sessions.
 const SHORT: Duration = Duration::from_millis(1_500);
-/// How much later than its wait a request may be answered. Far more than a busy machine needs while connections are cut: a
-/// client that is stuck waits without end.
-const LATE_MAX: Duration = Duration::from_secs(60);
 
 test_over! {
     postgres: misbehaving_clients_cause_no_overlap_and_no_stuck_lock,
@@ -52,8 +49,8 @@ struct Guarded {
 
 impl Guarded {
     /// Uses the resource, unless the lock is no longer valid.
-    fn use_with(&mut self, token: Token, until: Moment, clock: &SystemRuntime) -> bool {
-        let now = clock.now();
+    fn use_with(&mut self, token: Token, until: Moment) -> bool {
+        let now = system_time();
         if now >= until {
             return false;
         }
@@ -75,7 +72,6 @@ impl Guarded {
 struct StressTest {
     coordinators: Vec<Database>,
     guarded: [Mutex<Guarded>; NAMES.len()],
-    clock: SystemRuntime,
     until: Moment,
 }
 
@@ -84,6 +80,7 @@ fn random_below(max: u32) -> u32 {
 }
 
 async fn pause(max_millis: u32) {
+    // Real time: random delays vary the order of the clients and the faults.
     tokio::time::sleep(Duration::from_millis(u64::from(random_below(max_millis) + 1))).await;
 }
 
@@ -93,8 +90,8 @@ impl StressTest {
     }
 
     fn is_over(&self) -> bool {
-        let now = self.clock.now();
-        now >= self.until && (self.uses() >= USES_MIN || now >= self.until + COMES_WITHIN)
+        let now = system_time();
+        now >= self.until && (self.uses() >= USES_MIN || now >= self.until + WAIT_MAX)
     }
 
     fn uses(&self) -> u64 {
@@ -151,11 +148,11 @@ impl StressTest {
     }
 
     async fn task(&self, request: String, session: Option<SessionHandle>) {
-        let place = random_below(NAMES.len() as u32) as usize;
+        let index = random_below(NAMES.len() as u32) as usize;
         let wait = Duration::from_millis(u64::from(random_below(3) * 700));
         let life = session.map_or(Life::Own(SHORT), Life::Session);
-        let asked = Acquire { life, ..named(acquire(NAMES[place], wait), &request) };
-        let begun = self.clock.now();
+        let asked = Acquire { life, ..named(acquire(NAMES[index], wait), &request) };
+        let begun = system_time();
         let coordinator = self.coordinator();
         let asking = coordinator.submit(Command::Acquire(Box::new(asked.clone())));
         let reply = match random_below(8) {
@@ -166,11 +163,13 @@ impl StressTest {
             },
             _ => asking.await,
         };
-        let Ok(reply) = reply else { return self.perhaps_cancel(&asked, session).await };
+        let Ok(reply) = reply else {
+            return self.perhaps_cancel(&asked, session).await;
+        };
         match (reply.answer, reply.outcome) {
-            (Answer::Granted(granted), _) => self.hold(place, *granted, begun).await,
+            (Answer::Granted(granted), _) => self.hold(index, *granted, begun).await,
             (Answer::Queued(_), Some(outcome)) => {
-                self.wait(place, &asked, session, outcome).await;
+                self.wait(index, &asked, session, outcome, begun).await;
             }
             (_, None) => {}
             (answer, Some(_)) => panic!("{answer:?} with an outcome"),
@@ -181,7 +180,9 @@ impl StressTest {
         if random_below(2) == 0 {
             return;
         }
-        let RequestName::Client(request) = &asked.request else { return };
+        let RequestName::Client(request) = &asked.request else {
+            return;
+        };
         let request = request.clone();
         let names = vec![asked.wants[0].name.clone()];
         let cancel = Cancel { caller: caller(), names, session, request };
@@ -190,10 +191,11 @@ impl StressTest {
 
     async fn wait(
         &self,
-        place: usize,
+        index: usize,
         asked: &Acquire,
         session: Option<SessionHandle>,
         mut outcome: tenure_database::Outcome,
+        begun: Moment,
     ) {
         outcome.returning(random_below(2) == 0);
         if random_below(3) == 0 {
@@ -201,11 +203,14 @@ impl StressTest {
             drop(outcome);
             return self.perhaps_cancel(asked, session).await;
         }
-        let settled = tokio::time::timeout(asked.wait + LATE_MAX, outcome).await;
+        let settled = tokio::time::timeout(asked.wait + WAIT_MAX, outcome).await;
         let settled = settled.unwrap_or_else(|_| panic!("{asked:?} is stuck"));
-        let told = self.clock.now();
         match settled {
-            Ok(Settled::Granted(granted)) => self.hold(place, *granted, told).await,
+            Ok(Settled::Granted(granted)) => {
+                // Not the time of the delivery, which can be any time later than the grant.
+                let since = begun + granted.waited;
+                self.hold(index, *granted, since).await;
+            }
             Ok(Settled::Refused(_)) => {}
             // The grant came too late. A client that still wants the lock repeats its request.
             Err(Superseded) => {}
@@ -213,12 +218,11 @@ impl StressTest {
     }
 
     /// Uses the resource while the lock is valid, then releases the lock, or does not.
-    async fn hold(&self, place: usize, granted: Granted, since: Moment) {
-        let (lock, token) = (NAMES[place], granted.token());
-        // The delivery to a waiter takes a moment.
-        let mut until = since + granted.expires_in().mul_f64(0.8);
+    async fn hold(&self, index: usize, granted: Granted, since: Moment) {
+        let (lock, token) = (NAMES[index], granted.token());
+        let mut until = since + granted.expires_in().mul_f64(0.99);
         for _ in 0..random_below(4) {
-            if !self.guarded[place].lock().use_with(token, until, &self.clock) {
+            if !self.guarded[index].lock().use_with(token, until) {
                 break;
             }
             pause(60).await;
@@ -226,7 +230,7 @@ impl StressTest {
                 until = self.renewed(&granted).await.unwrap_or(until);
             }
         }
-        self.guarded[place].lock().stop_using(token);
+        self.guarded[index].lock().stop_using(token);
         if random_below(6) != 0 {
             let release = Release {
                 caller: caller(),
@@ -247,30 +251,39 @@ impl StressTest {
             ttl: None,
             note: None,
         };
-        let begun = self.clock.now();
+        let begun = system_time();
         match self.coordinator().submit(Command::Renew(Box::new(renew))).await.ok()?.answer {
             Answer::Renewed(renewed) => Some(begun + renewed.expires_in.mul_f64(0.99)),
             _ => None,
         }
     }
 
+    /// Waits until every request of the clients is executed or has failed.
+    ///
+    /// A request whose caller has left stays in the queue of its coordinator, and can be granted after a read has shown
+    /// the lock as free. That queue keeps the order of arrival, so the answer to one more request ends the wait.
+    async fn finish_abandoned_requests(&self) {
+        for coordinator in &self.coordinators {
+            for lock in NAMES {
+                let last = || Command::Acquire(Box::new(acquire(lock, Duration::ZERO)));
+                wait_until(async || coordinator.submit(last()).await.is_ok()).await;
+            }
+        }
+    }
+
     /// At every coordinator all locks are free and can be acquired.
     async fn becomes_idle(&self) {
+        self.finish_abandoned_requests().await;
         for lock in NAMES {
             wait_until(async || {
-                let view = self.coordinators[0].lock(&name(lock)).await.expect("it is read");
-                view.holders.is_empty() && view.queue_length == 0
+                let view = self.coordinators[0].lock(&name(lock)).await;
+                view.is_ok_and(|view| view.holders.is_empty() && view.queue_length == 0)
             })
             .await;
             for coordinator in &self.coordinators {
-                // A request whose caller has left can still be executed, and its grant then expires.
-                wait_until(async || {
-                    let reply = submit_acquire(coordinator, acquire(lock, Duration::ZERO)).await;
-                    let Answer::Granted(held) = reply.answer else { return false };
-                    release(coordinator, &held).await;
-                    true
-                })
-                .await;
+                let held = take(coordinator, lasting(lock, Duration::ZERO)).await;
+                let released = release(coordinator, &held).await;
+                assert!(matches!(released, Answer::Released(_)), "{released:?}");
             }
         }
         for coordinator in &self.coordinators {
@@ -291,7 +304,7 @@ fn soak() -> Duration {
 async fn misbehaving_clients_cause_no_overlap_and_no_stuck_lock(server: Server) {
     let mut coordinators = Vec::new();
     for _ in 0..ENGINES {
-        coordinators.push(fast_coordinator(&server.store().await, 1).await);
+        coordinators.push(real_coordinator(&server.store().await).await);
     }
     run_clients(coordinators, &[]).await;
 }
@@ -300,7 +313,7 @@ async fn broken_connections_cause_no_overlap_and_no_stuck_lock(server: Server) {
     let (mut coordinators, mut proxies) = (Vec::new(), Vec::new());
     for _ in 0..ENGINES {
         let (proxy, store) = server.store_behind_proxy().await;
-        coordinators.push(fast_coordinator(&store, 1).await);
+        coordinators.push(real_coordinator(&store).await);
         proxies.push(proxy);
     }
     run_clients(coordinators, &proxies).await;
@@ -308,9 +321,8 @@ async fn broken_connections_cause_no_overlap_and_no_stuck_lock(server: Server) {
 
 /// Runs the clients, and interrupts connections now and then, with responses held back.
 async fn run_clients(coordinators: Vec<Database>, proxies: &[Proxy]) {
-    let clock = SystemRuntime::current();
-    let until = clock.now() + soak();
-    let test = Arc::new(StressTest { coordinators, guarded: Default::default(), clock, until });
+    let until = system_time() + soak();
+    let test = Arc::new(StressTest { coordinators, guarded: Default::default(), until });
     let clients = (0..CLIENTS).map(|number| {
         let test = test.clone();
         tokio::spawn(async move { test.client(number).await })
@@ -324,11 +336,11 @@ async fn run_clients(coordinators: Vec<Database>, proxies: &[Proxy]) {
             pause(100).await;
             proxy.cut();
             proxy.let_go();
-            // On a slow machine connecting takes long: leave time for several attempts between two interruptions.
             let begun = tokio::time::Instant::now();
             while test.coordinators[which].lock(&name(NAMES[0])).await.is_err() && !test.is_over() {
                 pause(10).await;
             }
+            // Real time: on a slow machine connecting takes long, and clients need several attempts between two cuts.
             tokio::time::sleep(4 * begun.elapsed()).await;
             pause(300).await;
         }

@@ -1,4 +1,4 @@
-//! A process with a coordinator is suspended for three times the TTL of its clients' locks.
+//! A process with a coordinator is suspended until the locks of its clients have expired.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command as Process, Stdio};
@@ -10,7 +10,7 @@ use tenure_core::{
     Acquire, Answer, Command, Granted, Life, Refusal, Renew, SessionHandle, SubmitError, Target,
 };
 use tenure_database::{Database, Outcome, Reply};
-use tenure_runtime::{Moment, Runtime, SystemRuntime};
+use tenure_runtime::{Moment, system_time};
 use tokio::sync::{Mutex, mpsc};
 
 use super::servers::*;
@@ -18,7 +18,6 @@ use super::test_over;
 use crate::fixture::*;
 
 const SHORT: Duration = Duration::from_secs(1);
-const LONG: Duration = Duration::from_secs(300);
 /// Each is suspended at another step of its work.
 const PROCESSES: u32 = 6;
 /// Passes the database and the prefix of the lock names to the other process.
@@ -35,14 +34,16 @@ test_over! {
 /// The other process. Does nothing when it runs as a test of its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn suspended_process() {
-    let (Ok(url), Ok(own)) = (std::env::var(URL), std::env::var(OWN)) else { return };
+    let (Ok(url), Ok(own)) = (std::env::var(URL), std::env::var(OWN)) else {
+        return;
+    };
     let store = tenure_store::open(&url.parse().unwrap()).await.unwrap();
-    let coordinator = fast_coordinator(&store, 1).await;
+    let coordinator = real_coordinator(&store).await;
     let (session, held, waits) = expect_soon(async {
         loop {
             match hold_and_wait(&coordinator, &own).await {
                 Some(ready) => return ready,
-                // Until the locks of this attempt have expired.
+                // Real time: the locks of this attempt must expire, and another attempt would take some of them again.
                 None => tokio::time::sleep(SHORT * 2).await,
             }
         }
@@ -82,7 +83,7 @@ async fn hold_and_wait(
 type Validity = Result<Option<Moment>, SubmitError>;
 
 async fn keep_alive(coordinator: &Database, session: SessionHandle) -> Validity {
-    let sent = SystemRuntime::current().now();
+    let sent = system_time();
     match coordinator.submit(Command::KeepAlive { session }).await?.answer {
         Answer::KeptAlive(kept) => Ok(Some(sent + kept.ttl)),
         Answer::Refused(refusal) => {
@@ -97,7 +98,7 @@ async fn renew(coordinator: &Database, held: &Granted) -> Validity {
     let target = Target::Lease(held.lease.expect("it is known").hash());
     let named = Some(held.locks[0].name.clone());
     let renew = Renew { caller: caller(), name: named, target, ttl: None, note: None };
-    let sent = SystemRuntime::current().now();
+    let sent = system_time();
     match coordinator.submit(Command::Renew(Box::new(renew))).await?.answer {
         Answer::Renewed(renewed) => Ok(Some(sent + renewed.expires_in)),
         Answer::Refused(refusal) => {
@@ -115,6 +116,7 @@ async fn report(what: &str, submit_acquire: impl AsyncFn() -> Validity) {
             Ok(None) => return println!("{MARK}{what} lost"),
             Err(_) => {}
         }
+        // Real time: the interval of the renewals.
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -169,7 +171,7 @@ impl Drop for Helper {
 }
 
 async fn suspended_process_confirms_no_lock_that_has_ended(server: Server) {
-    let coordinator = fast_coordinator(&server.store().await, 1).await;
+    let coordinator = real_coordinator(&server.store().await).await;
     let url = server.url(server.port());
     // One process starts after the other: the logins of all at once take longer than the store's timeout.
     let starting = Mutex::new(());
@@ -181,7 +183,7 @@ async fn suspended_process_confirms_no_lock_that_has_ended(server: Server) {
 async fn get(coordinator: &Database, asked: Acquire) {
     match submit_acquire(coordinator, asked).await {
         Reply { answer: Answer::Granted(_), .. } => {}
-        Reply { outcome: Some(outcome), .. } => drop(expect_soon(granted(outcome)).await),
+        Reply { outcome: Some(outcome), .. } => drop(granted(outcome).await),
         refused => panic!("{refused:?}"),
     }
 }
@@ -189,24 +191,23 @@ async fn get(coordinator: &Database, asked: Acquire) {
 async fn suspend_one(coordinator: &Database, url: &str, starting: &Mutex<()>, number: u32) {
     let own = format!("p{number}");
     let lock = |what: &str| format!("{own}-{what}");
-    let lasting = |what| Acquire { life: Life::Own(LONG), ..acquire(&lock(what), LONG) };
+    let lasting = |what| lasting(&lock(what), LONG);
     let turn = starting.lock().await;
     let waited_for = take(coordinator, lasting("c")).await;
     let mut helper = Helper::start(url, &own);
     while helper.line().await != "holds" {}
     drop(turn);
+    // Real time: each process is suspended at another step of its renewals.
     tokio::time::sleep(Duration::from_millis(300) + Duration::from_micros(3_700) * number).await;
     helper.signal(Signal::STOP);
-    let paused_at = tokio::time::Instant::now();
 
     let mut taken_at = Vec::new();
     for what in ["a", "b"] {
         get(coordinator, lasting(what)).await;
-        taken_at.push((what, SystemRuntime::current().now()));
+        taken_at.push((what, system_time()));
     }
     release(coordinator, &waited_for).await;
     get(coordinator, lasting("c")).await;
-    tokio::time::sleep_until(paused_at + SHORT * 3).await;
     helper.signal(Signal::CONT);
 
     let mut lost = Vec::new();

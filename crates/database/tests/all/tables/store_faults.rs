@@ -19,6 +19,7 @@ use tokio::sync::Notify;
 use super::{answer, put, refusal, row, write, written};
 use crate::fixture::*;
 
+/// A driver of its own, not an interceptor, because it invents responses.
 struct FaultyStore {
     store: Arc<dyn Store>,
     /// The first read after a write returns the state before it.
@@ -102,7 +103,7 @@ impl Store for FaultyStore {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn request_is_never_rejected_by_a_stale_read() {
     let store: Arc<dyn Store> = FaultyStore::new(&store(), true);
     let coordinator = coordinator(&store, Scope::Own).await;
@@ -125,7 +126,7 @@ async fn request_is_never_rejected_by_a_stale_read() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn row_write_without_a_response_is_executed_once() {
     let store = store();
     let faulty = FaultyStore::new(&store, false);
@@ -139,12 +140,8 @@ async fn row_write_without_a_response_is_executed_once() {
         let (one, create) = (one.clone(), Command::WriteRow(Box::new(create.clone())));
         tokio::spawn(async move { one.submit(create).await.map(|reply| reply.answer) })
     };
-    let first = loop {
-        match other.row(&name).await.unwrap() {
-            Some(row) => break row.revision,
-            None => tokio::task::yield_now().await,
-        }
-    };
+    wait_until(async || other.row(&name).await.unwrap().is_some()).await;
+    let first = other.row(&name).await.unwrap().unwrap().revision;
     // Another coordinator writes before the first writer gets a response.
     let next = written(&other, write(&name, Condition::At(first), put("2"))).await;
     faulty.resume.notify_one();
@@ -155,7 +152,7 @@ async fn row_write_without_a_response_is_executed_once() {
     assert_eq!(other.row(&name).await.unwrap().unwrap().value.as_str(), "2", "nothing is lost");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lost_write_is_not_mistaken_for_a_concurrent_one() {
     let faulty = FaultyStore::new(&store(), false);
     let faulty_store: Arc<dyn Store> = faulty.clone();
@@ -169,14 +166,10 @@ async fn lost_write_is_not_mistaken_for_a_concurrent_one() {
     };
     faulty.loses_write.store(true, Ordering::Relaxed);
     let lost = swap("2");
-    while faulty.loses_write.load(Ordering::Relaxed) {
-        tokio::task::yield_now().await;
-    }
+    wait_until(async || !faulty.loses_write.load(Ordering::Relaxed)).await;
     let other = swap("3");
     // Until it has written, or waits for the first write.
-    for _ in 0..100 {
-        tokio::task::yield_now().await;
-    }
+    tokio::time::sleep(10 * LATENCY).await;
     faulty.resume.notify_one();
     let answers = [lost.await.unwrap(), other.await.unwrap()];
     let won = answers.iter().filter(|answer| matches!(answer, Answer::Written(_))).count();
