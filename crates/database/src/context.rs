@@ -89,6 +89,21 @@ impl Context {
         self.runtime.spawn(Box::pin(task));
     }
 
+    /// Runs a task that is dropped when the coordinator stops, whatever it waits for.
+    pub(crate) fn spawn_until_stopped(
+        self: &Arc<Self>,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let context = self.clone();
+        self.spawn(async move {
+            tokio::select! {
+                biased;
+                () = context.health.stopped() => {}
+                () = task => {}
+            }
+        });
+    }
+
     /// A random duration between `span` and twice that, so that coordinators do not act in step.
     pub(crate) fn jitter(&self, span: Duration) -> Duration {
         let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX).max(1);

@@ -89,12 +89,11 @@ impl Coordinator {
     pub(crate) fn stop(&self) {
         self.context.health.stop();
         self.feed.close();
-        self.timers.wake();
     }
 
-    /// Handles locks and sessions when their timers expire, until the coordinator stops.
+    /// Handles locks and sessions when their timers expire. Never returns.
     pub(crate) async fn run_timers(self: Arc<Self>) {
-        while !self.context.health.is_stopping() {
+        loop {
             match self.timers.take_due(self.context.now()) {
                 Ok(due) => due.into_iter().for_each(|subject| self.handle_due(subject)),
                 Err(next) => self.timers.wait(next, &*self.context.runtime).await,

@@ -66,8 +66,12 @@ impl Database {
                 Scope::All => {
                     let from = coordinator.watcher.read_everything().await?;
                     coordinator.feed.restart(from.clone());
-                    coordinator.context.spawn(coordinator.watcher.clone().watch_everything(from));
-                    coordinator.context.spawn(coordinator.watcher.clone().check_database());
+                    coordinator
+                        .context
+                        .spawn_until_stopped(coordinator.watcher.clone().watch_everything(from));
+                    coordinator
+                        .context
+                        .spawn_until_stopped(coordinator.watcher.clone().check_database());
                 }
                 Scope::Own => {
                     let prefix = Prefix::new("").expect("the empty prefix is one");
@@ -77,7 +81,7 @@ impl Database {
                         .restart(coordinator.context.store.list(&prefix, page).await?.cursor);
                 }
             }
-            coordinator.context.spawn(coordinator.clone().run_timers());
+            coordinator.context.spawn_until_stopped(coordinator.clone().run_timers());
             let _shutdown = Arc::new(ShutdownOnDrop(coordinator.clone()));
             Ok(Database { coordinator, _shutdown })
         })

@@ -157,7 +157,7 @@ impl Feed {
     pub(crate) fn subscription(
         &self,
         at: u64,
-        direct: Option<BoxStream<'static, Event>>,
+        direct: Option<DirectReader>,
         observes: bool,
         session: Option<SessionId>,
     ) -> Subscription {
@@ -194,13 +194,21 @@ fn bytes_of(changes: &[Change]) -> usize {
     changes.iter().map(value).sum()
 }
 
+/// A watch of the database for one subscription.
+pub(crate) struct DirectReader {
+    /// Each event with the cursor after it. The stream has no end.
+    pub(crate) events: BoxStream<'static, (Event, Cursor)>,
+    /// The cursor after the last event.
+    pub(crate) at: Cursor,
+}
+
 /// A reader of changes.
 pub struct Subscription {
     buffer: Arc<Mutex<ChangeBuffer>>,
     signal: watch::Receiver<()>,
     at: u64,
-    /// Reads from the database, for a reader that needs changes older than the buffer.
-    direct: Option<BoxStream<'static, Event>>,
+    /// Reads from the database while the buffer lacks the changes: they are too old, or this coordinator observes none.
+    direct: Option<DirectReader>,
     /// Whether this coordinator adds all changes to the buffer.
     observes: bool,
     /// Restricts the changes to those that took something from one session.
@@ -216,25 +224,13 @@ impl Subscription {
     /// Waits for the next event. Cancel-safe.
     pub async fn next(&mut self) -> Event {
         loop {
-            if let Some(direct) = &mut self.direct {
-                match direct.next().await {
-                    Some(Event::Changes(changes)) => match self.filter_session(changes) {
-                        Some(event) => return event,
-                        None => continue,
-                    },
-                    Some(Event::Resync(_)) if self.observes => {
-                        self.direct = None;
-                        let buffer = self.buffer.lock();
-                        self.at = buffer.next();
-                        return Event::Resync(buffer.end());
-                    }
-                    Some(event) => return event,
-                    None => return Event::Stopping,
-                }
-            }
-            // Marked as seen before the buffer is read, so that a later change wakes this reader.
+            // Marked as seen before the buffer is read, so that a later change or the end wakes this reader.
             self.signal.borrow_and_update();
-            match self.read_buffer() {
+            let event = match self.read_buffer() {
+                None => self.wait().await,
+                event => event,
+            };
+            match event {
                 Some(Event::Changes(changes)) => match self.filter_session(changes) {
                     Some(event) => return event,
                     None => continue,
@@ -242,10 +238,30 @@ impl Subscription {
                 Some(event) => return event,
                 None => {}
             }
-            if self.signal.changed().await.is_err() {
-                return Event::Stopping;
-            }
         }
+    }
+
+    /// Waits for an event from the database, or for a change of the buffer (`None`).
+    async fn wait(&mut self) -> Option<Event> {
+        let from_database = async {
+            let Some(direct) = &mut self.direct else { return std::future::pending().await };
+            let (event, at) = direct.events.next().await.expect("the stream has no end");
+            direct.at = at;
+            event
+        };
+        let event = tokio::select! {
+            biased;
+            changed = self.signal.changed() => return changed.err().map(|_| Event::Stopping),
+            event = from_database => event,
+        };
+        if self.observes && matches!(event, Event::Resync(_)) {
+            let buffer = self.buffer.lock();
+            let (at, end) = (buffer.next(), buffer.end());
+            drop(buffer);
+            (self.direct, self.at) = (None, at);
+            return Some(Event::Resync(end));
+        }
+        Some(event)
     }
 
     fn filter_session(&self, mut changes: Vec<(Cursor, Change)>) -> Option<Event> {
@@ -255,10 +271,19 @@ impl Subscription {
         (!changes.is_empty()).then_some(Event::Changes(changes))
     }
 
+    /// The next event in the buffer. A reader of the database continues here as soon as it has reached the buffer's end.
     fn read_buffer(&mut self) -> Option<Event> {
         let buffer = self.buffer.lock();
         if buffer.closed {
             return Some(Event::Stopping);
+        }
+        if let Some(direct) = &self.direct {
+            if self.observes && buffer.end.as_ref() == Some(&direct.at) {
+                self.at = buffer.next();
+                drop(buffer);
+                self.direct = None;
+            }
+            return None;
         }
         if self.at < buffer.gap_at {
             self.at = buffer.next();

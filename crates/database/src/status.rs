@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use tenure_core::Unready;
 use tenure_store::{Capabilities, StoreError};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// Consecutive failed requests after which the database counts as unavailable.
 const FAILURES_MAX: u32 = 3;
@@ -29,6 +29,7 @@ pub(crate) struct Health {
     status: watch::Sender<DatabaseStatus>,
     failures: AtomicU32,
     stopping: AtomicBool,
+    stop_signal: Notify,
 }
 
 impl Health {
@@ -41,6 +42,7 @@ impl Health {
             status: watch::Sender::new(status),
             failures: AtomicU32::new(0),
             stopping: AtomicBool::new(false),
+            stop_signal: Notify::new(),
         }
     }
 
@@ -68,6 +70,16 @@ impl Health {
     pub(crate) fn stop(&self) {
         self.stopping.store(true, Ordering::Relaxed);
         self.set_reason(Some(Unready::Stopping));
+        self.stop_signal.notify_waiters();
+    }
+
+    /// Resolves once the coordinator stops.
+    pub(crate) async fn stopped(&self) {
+        // Created before the check, so that it receives a signal that is sent in between.
+        let signal = self.stop_signal.notified();
+        if !self.is_stopping() {
+            signal.await;
+        }
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

@@ -74,9 +74,4 @@ impl Timers {
             None => woken.await,
         }
     }
-
-    /// Wakes the task, so that it notices that the coordinator stops.
-    pub(crate) fn wake(&self) {
-        self.notify.notify_one();
-    }
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use futures::stream::{self, BoxStream};
+use futures::stream;
 use tenure_core::{Change, Revision as ChangeRevision, SessionId, SubmitError};
 use tenure_store::{Change as Row, Cursor, Page, Prefix, Revision, StoreError, WatchError};
 
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
-use crate::feed::{Event, Feed, Subscription};
+use crate::feed::{DirectReader, Event, Feed, Subscription};
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::record::{LOCKS, lock_changes, lock_of};
@@ -102,18 +102,12 @@ impl Watcher {
         }
     }
 
-    /// Observes all changes after `from` until the coordinator stops.
+    /// Observes all changes after `from`. Never returns.
     pub(crate) async fn watch_everything(self: Arc<Self>, mut from: Cursor) {
-        while !self.context.health.is_stopping() {
+        loop {
             let mut changes = self.context.store.watch(everything(), from.clone());
-            while let Some(change) = changes.next().await {
-                match change {
-                    Ok(row) => self.observe_change(row),
-                    Err(WatchError::Resync) => break,
-                }
-                if self.context.health.is_stopping() {
-                    return;
-                }
+            while let Some(Ok(row)) = changes.next().await {
+                self.observe_change(row);
             }
             tracing::info!(event = "watch_resync", "changes are missing: reading everything again");
             // A database that always reports missing changes must not be read without a pause.
@@ -121,7 +115,6 @@ impl Watcher {
             from = loop {
                 match self.read_everything().await {
                     Ok(cursor) => break cursor,
-                    Err(_) if self.context.health.is_stopping() => return,
                     Err(_) => self.context.sleep(self.context.jitter(RETRY_DELAY)).await,
                 }
             };
@@ -193,25 +186,25 @@ impl Watcher {
 
     /// The changes after a cursor, read from the database. After missing changes the stream continues from the
     /// current state.
-    fn direct(self: &Arc<Self>, from: Cursor, delay: Duration) -> BoxStream<'static, Event> {
-        let rows = self.context.store.watch_with_delay(everything(), from, delay);
+    fn direct(self: &Arc<Self>, from: Cursor, delay: Duration) -> DirectReader {
+        let rows = self.context.store.watch_with_delay(everything(), from.clone(), delay);
         let reading = (self.clone(), rows);
-        stream::unfold(reading, move |(watcher, mut rows)| async move {
+        let events = stream::unfold(reading, move |(watcher, mut rows)| async move {
             match rows.next().await {
                 Some(Ok(row)) => {
                     let changes = watcher.changes_of(&row).into_iter();
                     let changes = changes.map(|change| (row.cursor.clone(), change)).collect();
-                    Some((Event::Changes(changes), (watcher, rows)))
+                    Some(((Event::Changes(changes), row.cursor), (watcher, rows)))
                 }
                 Some(Err(WatchError::Resync)) | None => {
-                    let cursor = watcher.wait_for_cursor().await?;
+                    let cursor = watcher.wait_for_cursor().await;
                     let store = &watcher.context.store;
                     let rows = store.watch_with_delay(everything(), cursor.clone(), delay);
-                    Some((Event::Resync(cursor), (watcher, rows)))
+                    Some(((Event::Resync(cursor.clone()), cursor), (watcher, rows)))
                 }
             }
-        })
-        .boxed()
+        });
+        DirectReader { events: events.boxed(), at: from }
     }
 
     /// The cursor after the latest change in the database.
@@ -221,20 +214,19 @@ impl Watcher {
         Ok(listed.map_err(read_error)?.cursor)
     }
 
-    /// Like [`Watcher::current_cursor`], but retries. `None`: the coordinator is stopping.
-    async fn wait_for_cursor(&self) -> Option<Cursor> {
-        while !self.context.health.is_stopping() {
+    /// Like [`Watcher::current_cursor`], but retries.
+    async fn wait_for_cursor(&self) -> Cursor {
+        loop {
             match self.current_cursor().await {
-                Ok(cursor) => return Some(cursor),
+                Ok(cursor) => return cursor,
                 Err(_) => self.context.sleep(self.context.jitter(RETRY_DELAY)).await,
             }
         }
-        None
     }
 
-    /// Checks regularly whether the database responds, and deletes old records of deleted rows.
+    /// Checks regularly whether the database responds, and deletes old records of deleted rows. Never returns.
     pub(crate) async fn check_database(self: Arc<Self>) {
-        while !self.context.health.is_stopping() {
+        loop {
             self.context.sleep(self.context.jitter(PING_INTERVAL)).await;
             // The result is noted by `get`.
             let key = crate::record::meta_key();

@@ -53,7 +53,7 @@ impl Locks {
     /// Watches a single lock as long as clients of this program wait for it.
     pub(crate) fn watch_lock(self: &Arc<Self>, entry: &Arc<LockEntry>) {
         let (locks, entry) = (self.clone(), entry.clone());
-        self.context.spawn(async move {
+        self.context.spawn_until_stopped(async move {
             let key = lock_key(&entry.name);
             let prefix = Prefix::new(key.as_str()).expect("a key is a prefix");
             while locks.keeps_watching(&entry) {
@@ -96,13 +96,13 @@ impl Locks {
     }
 
     fn has_waiters(&self, entry: &LockEntry) -> bool {
-        !entry.state.lock().waiters.is_empty() && !self.context.health.is_stopping()
+        !entry.state.lock().waiters.is_empty()
     }
 
     /// Whether to continue watching. If not, the next waiter starts a new task.
     fn keeps_watching(&self, entry: &LockEntry) -> bool {
         let mut state = entry.state.lock();
-        state.watched = !state.waiters.is_empty() && !self.context.health.is_stopping();
+        state.watched = !state.waiters.is_empty();
         state.watched
     }
 }

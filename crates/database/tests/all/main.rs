@@ -13,5 +13,6 @@ mod multi_lock;
 mod outages;
 mod sessions;
 mod several_coordinators;
+mod subscriptions;
 mod tables;
 mod write_counts;

@@ -1,0 +1,89 @@
+//! Readers of changes, and the watches of the database that a coordinator opens.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use tenure_database::{Database, Event, Scope, Subscription};
+use tenure_store::Cursor;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep};
+
+use crate::fixture::*;
+
+/// Acquires a lock, which is one change.
+async fn change(coordinator: &Database, lock: &str) {
+    take(coordinator, lasting(lock, Duration::ZERO)).await;
+}
+
+/// The cursors of all changes that arrive until none has come for a second.
+async fn cursors(changes: &mut Subscription) -> Vec<Cursor> {
+    let mut cursors = Vec::new();
+    while let Ok(event) = tokio::time::timeout(Duration::from_secs(1), changes.next()).await {
+        let Event::Changes(more) = event else { panic!("{event:?}") };
+        cursors.extend(more.into_iter().map(|(cursor, _)| cursor));
+    }
+    cursors
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscription_ends_when_its_coordinator_stops() {
+    for scope in [Scope::All, Scope::Own] {
+        let store = store();
+        let earlier = coordinator(&store, Scope::All).await;
+        let old = earlier.cursor();
+        change(&earlier, "a").await;
+        let one = coordinator(&store, scope).await;
+        // Another spelling of the latest cursor, which the buffer does not know: its reader waits for the database.
+        let foreign = Cursor::new(format!("0{}", one.cursor().as_str()));
+        let mut readers = [None, Some(old), Some(foreign)].map(|after| one.changes(after));
+        for reader in &mut readers {
+            cursors(reader).await;
+        }
+        let begun = Instant::now();
+        let waiting = futures::future::join_all(readers.iter_mut().map(Subscription::next));
+        let (events, ()) = tokio::join!(biased; expect_soon(waiting), one.stop());
+        assert_eq!(events, [Event::Stopping, Event::Stopping, Event::Stopping], "{scope:?}");
+        assert_eq!(begun.elapsed(), Duration::ZERO);
+        for reader in &mut readers {
+            assert_eq!(reader.next().now_or_never(), Some(Event::Stopping));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stopped_coordinator_leaves_no_task_and_releases_its_store() {
+    for scope in [Scope::All, Scope::Own] {
+        let store = store();
+        let one = coordinator(&store, scope).await;
+        change(&one, "a").await;
+        // A program without a server watches the locks that it waits for.
+        let waiting = queue(&one, lasting("a", LONG)).await;
+        sleep(10 * LATENCY).await;
+        one.stop().await;
+        drop((one, waiting));
+        sleep(LATENCY).await;
+        assert_eq!(Handle::current().metrics().num_alive_tasks(), 0, "{scope:?}");
+        assert_eq!(Arc::strong_count(&store), 1, "{scope:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reader_with_an_old_cursor_returns_to_the_buffer_without_a_gap_or_a_repetition() {
+    let store = store();
+    let earlier = coordinator(&store, Scope::All).await;
+    let mut reference = earlier.changes(None);
+    let old = earlier.cursor();
+    change(&earlier, "a").await;
+    change(&earlier, "b").await;
+    let one = coordinator(&store, Scope::All).await;
+    change(&one, "c").await;
+    let mut reader = one.changes(Some(old));
+    assert!(reader.is_reading(), "the buffer lacks the first changes");
+    let mut received = cursors(&mut reader).await;
+    assert!(!reader.is_reading(), "it has caught up");
+    change(&one, "d").await;
+    received.extend(cursors(&mut reader).await);
+    assert_eq!(received.len(), 4);
+    assert_eq!(received, cursors(&mut reference).await);
+}
