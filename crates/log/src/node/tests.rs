@@ -20,7 +20,7 @@ use tenure_core::{SubmitError, Unready};
 const SEGMENT: u64 = 64 * 1024;
 const TTL: Duration = Duration::from_secs(30);
 /// Longer than any node may take to answer or to recover.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn start(disk: &FaultDisk) -> Node {
     start_with(disk, Options::memory()).await
@@ -52,7 +52,7 @@ pub(super) fn release(name: &str) -> Command {
     }))
 }
 
-// The same as `Log::submit`.
+// Does what `Log::submit` does, for a node on another disk.
 pub(super) async fn submit(node: &Node, command: Command) -> Result<Reply, SubmitError> {
     if let Some(reason) = node.monitor.health.flags().write_error(&command) {
         return Err(SubmitError::Unavailable(reason));
@@ -84,6 +84,15 @@ async fn in_flight(node: &Node, command: Command) -> PendingReply {
     };
     timeout(TIMEOUT, departs).await.expect("in bounded time");
     reply
+}
+
+async fn wait_until(condition: impl Fn() -> bool) {
+    let holds = async {
+        while !condition() {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(TIMEOUT, holds).await.expect("in bounded time");
 }
 
 pub(super) async fn granted(node: &Node, name: &str) {
@@ -284,12 +293,7 @@ async fn node_recovers_after_a_long_read() {
 // use.
 async fn fill_up(disk: &FaultDisk) {
     let segments = || disk.names().iter().filter(|name| segment_number(name).is_some()).count();
-    let has_two = async {
-        while segments() < 2 {
-            sleep(Duration::from_millis(1)).await;
-        }
-    };
-    timeout(TIMEOUT, has_two).await.expect("the next segment is prepared");
+    wait_until(|| segments() >= 2).await;
     disk.set(|faults| faults.nearly_full = true);
 }
 

@@ -1,4 +1,5 @@
-//! Several nodes in one process, with real connections that can be cut.
+//! Several nodes in one process, with real files and with connections in memory that can be cut. All tests but
+//! those of `fault_injection` run on the paused clock.
 
 mod copies;
 mod failures;
@@ -11,11 +12,13 @@ mod nodes;
 use tenure_core::{Answer, Command, Settled};
 use tenure_log::{Cursor, Event, Role};
 
+use crate::clock::PausedClock;
 use crate::commands::{acquire, granted, name, queued, release, submit, waiting};
 use nodes::Nodes;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn acknowledged_command_is_visible_on_every_node() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     for (random, id) in (0..30).zip([1, 2, 3].into_iter().cycle()) {
         let lock = format!("lock-{random}");
@@ -27,8 +30,9 @@ async fn acknowledged_command_is_visible_on_every_node() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn all_nodes_have_the_same_state() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     for random in 0..20 {
         granted(
@@ -53,8 +57,9 @@ async fn all_nodes_have_the_same_state() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn release_at_one_node_grants_the_lock_to_a_waiter_at_another() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     granted(submit(nodes.log(1), acquire("deploy", 1)).await);
     let waiter = submit(nodes.log(2), waiting("deploy", 2)).await;
@@ -65,8 +70,9 @@ async fn release_at_one_node_grants_the_lock_to_a_waiter_at_another() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn request_repeated_at_another_node_keeps_its_queue_position() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     granted(submit(nodes.log(1), acquire("deploy", 1)).await);
     let mut older = submit(nodes.log(2), waiting("deploy", 2)).await.outcome.unwrap();
@@ -78,8 +84,9 @@ async fn request_repeated_at_another_node_keeps_its_queue_position() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn cursor_is_valid_on_every_node() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     granted(submit(nodes.log(1), acquire("a", 1)).await);
     let cursor = nodes.log(1).cursor();
@@ -96,8 +103,9 @@ async fn cursor_is_valid_on_every_node() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn commands_of_one_call_stay_together_when_forwarded() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let follower = nodes.follower().await;
     let take = |random| Command::Acquire(Box::new(acquire("a", random)));
@@ -110,8 +118,9 @@ async fn commands_of_one_call_stay_together_when_forwarded() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_node_reports_all_members() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let leader = nodes.leader().await;
     for id in [1, 2, 3] {

@@ -20,7 +20,7 @@ pub(crate) fn acquire(name: &str, random: u32) -> Acquire {
     Acquire { lease: LeaseRecord::Plain(lease(random)), ..Acquire::exclusive(name, TTL) }
 }
 
-/// The same, but it waits.
+/// Like [`acquire`], with a wait and a request id.
 pub(crate) fn waiting(name: &str, random: u32) -> Acquire {
     let request = RequestName::Client(RequestId::new(format!("request-{random}")).unwrap());
     Acquire { wait: TTL, request, ..acquire(name, random) }

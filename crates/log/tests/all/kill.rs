@@ -96,7 +96,7 @@ fn run_and_kill(dir: &Path, round: u32, lines: u64, locks: &mut HashMap<u32, Loc
         let Some(Ok(line)) = output.next() else { break };
         count += u64::from(record_line(&line, locks));
     }
-    // A delay, so that the process is killed at any point, not just after printing a line.
+    // Real time: a delay, so that the process is killed at any point, not just after printing a line.
     std::thread::sleep(Duration::from_micros((lines * 37) % 1_500));
     child.kill().unwrap();
     child.wait().unwrap();

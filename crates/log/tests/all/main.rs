@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "also in functions that the tests share")]
 
 mod backup;
+mod clock;
 mod cluster;
 mod commands;
 mod feed;

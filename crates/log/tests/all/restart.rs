@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt;
 use tenure_core::{Answer, Command};
 use tenure_log::{Log, OpenError, Options, SubmitError, Unready};
 
+use crate::clock::PausedClock;
 use crate::commands::{acquire, granted, lease, name, open, release, submit};
 
 #[tokio::test]
@@ -112,7 +113,7 @@ async fn log_that_ends_before_its_snapshots_is_rejected() {
     drop(segment);
     let snapshots = snapshot_files(dir.path());
     refused_for(dir.path(), &snapshots[1]).await;
-    // The same if the newest snapshot cannot be read.
+    // The start is also refused if the newest snapshot cannot be read.
     std::fs::write(&snapshots[1], b"not a snapshot").unwrap();
     refused_for(dir.path(), &snapshots[1]).await;
 }
@@ -263,8 +264,9 @@ async fn clock_continues_after_a_restart() {
     assert!(left <= crate::commands::TTL);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn clean_stop_records_the_time() {
+    let _clock = PausedClock::install();
     let dir = tempfile::tempdir().unwrap();
     let log = open(dir.path()).await;
     granted(submit(&log, acquire("a", 1)).await);
@@ -277,8 +279,9 @@ async fn clean_stop_records_the_time() {
     assert!(now >= before + lived, "{before:?} and {lived:?} make {now:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn idle_log_without_locks_writes_no_ticks() {
+    let _clock = PausedClock::install();
     let log = Log::open(Options::memory()).await.unwrap();
     granted(submit(&log, acquire("a", 1)).await);
     log.submit(release(1)).await.unwrap();
@@ -289,5 +292,5 @@ async fn idle_log_without_locks_writes_no_ticks() {
     granted(submit(&log, acquire("a", 2)).await);
     tokio::time::sleep(std::time::Duration::from_millis(2_100)).await;
     let ticks = log.metrics().batch_commands().count - before - 1;
-    assert!((1..=3).contains(&ticks), "{ticks} ticks in two seconds");
+    assert_eq!(ticks, 3, "the first tick after the start, then one a second");
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tenure_core::{Acquire, Answer, Command, Life, RequestName, Settled};
 use tenure_log::{Log, Options, Superseded};
 
+use crate::clock::PausedClock;
 use crate::commands::{acquire, granted, name, open, queued, release, session, submit, waiting};
 
 #[tokio::test]
@@ -169,8 +170,9 @@ async fn waiters_in_sessions_count_as_disconnected_after_a_restart() {
     assert_eq!(absent, Ok(true));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn grant_ends_when_its_ttl_expires() {
+    let _clock = PausedClock::install();
     let log = Log::open(Options::memory()).await.unwrap();
     let short = Acquire {
         life: tenure_core::Life::Own(std::time::Duration::from_millis(100)),

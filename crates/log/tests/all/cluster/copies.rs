@@ -10,7 +10,8 @@ use tokio::time::{sleep, timeout};
 
 use super::loopback::Loopback;
 use super::members::{VOTE_LEASE, until_all_vote};
-use super::nodes::{Nodes, TIMEOUT, opened, submit_until_answered};
+use super::nodes::{Nodes, opened, submit_until_answered};
+use crate::clock::{PausedClock, TIMEOUT, eventually, wait_until};
 use crate::commands::{acquire, granted, open, release, submit};
 
 fn copy_of(dir: &Path) -> tempfile::TempDir {
@@ -52,8 +53,9 @@ async fn all_is_held(nodes: &Nodes, node: u64) {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn node_with_an_older_copy_of_its_data_catches_up() {
+    let _clock = PausedClock::install();
     let (mut nodes, [leader, node, third]) = with_a_rolled_back_node().await;
     nodes.open(vec![node]).await;
     nodes.kill(leader);
@@ -66,17 +68,13 @@ async fn start_without_entries(nodes: &mut Nodes, node: u64) -> JoinHandle<Resul
     let transport = nodes.node(node).transport.clone();
     transport.break_after(4_000);
     let starting = tokio::spawn(Log::open(nodes.options(node)));
-    let connected = async {
-        while !transport.has_sent() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(TIMEOUT, connected).await.expect("it connects to the leader");
+    wait_until("it connects to the leader", async || transport.has_sent()).await;
     starting
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rolled_back_node_votes_for_a_candidate_with_the_lost_entries() {
+    let _clock = PausedClock::install();
     let (mut nodes, [leader, node, third]) = with_a_rolled_back_node().await;
     nodes.open(vec![third]).await;
     assert_eq!(nodes.leader().await, leader, "it knows how far the node's log was");
@@ -88,8 +86,9 @@ async fn rolled_back_node_votes_for_a_candidate_with_the_lost_entries() {
     back.unwrap().unwrap().stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rolled_back_node_does_not_vote_for_a_candidate_without_the_lost_entries() {
+    let _clock = PausedClock::install();
     let (mut nodes, [leader, node, third]) = with_a_rolled_back_node().await;
     let starting = start_without_entries(&mut nodes, node).await;
     nodes.kill(leader);
@@ -119,8 +118,9 @@ async fn with_a_copy_of_the_single_node() -> (Nodes, tempfile::TempDir) {
     (nodes, older)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn copy_of_a_former_single_node_does_not_lead_beside_its_cluster() {
+    let _clock = PausedClock::install();
     let (mut nodes, older) = with_a_copy_of_the_single_node().await;
     nodes.node(1).dir = older;
     let starting = timeout(Duration::from_secs(6), Log::open(nodes.options(1))).await;
@@ -129,8 +129,9 @@ async fn copy_of_a_former_single_node_does_not_lead_beside_its_cluster() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn copy_that_granted_locks_stops_serving_when_it_meets_its_cluster() {
+    let _clock = PausedClock::install();
     let (mut nodes, older) = with_a_copy_of_the_single_node().await;
     nodes.node(1).dir = older;
     lead_alone_then_reconnect(&mut nodes).await;
@@ -145,18 +146,16 @@ async fn lead_alone_then_reconnect(nodes: &mut Nodes) {
     nodes.open(vec![1]).await;
     granted(submit(nodes.log(1), acquire("since", 3)).await);
     nodes.cut(1, false);
-    let meeting = async {
-        while nodes.log(1).status().ready {
-            sleep(Duration::from_millis(20)).await
-        }
-    };
-    timeout(TIMEOUT, meeting).await.expect("it notices that it is not a current member");
+    wait_until("it notices that it is not a current member", async || !nodes.log(1).status().ready)
+        .await;
+    // Paused clock.
     sleep(VOTE_LEASE).await;
     assert!(nodes.log(1).read(|machine| machine.revision()).await.is_err());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn copy_from_before_other_nodes_had_votes_leads_no_node_of_the_cluster() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::new(3);
     let single = open(nodes.node(1).dir.path()).await;
     single.stop().await;
@@ -180,18 +179,13 @@ async fn copy_from_before_other_nodes_had_votes_leads_no_node_of_the_cluster() {
 }
 
 async fn read_until_answered(nodes: &Nodes, id: u64) -> usize {
-    let reading = async {
-        loop {
-            if let Ok(held) = nodes.log(id).read(|machine| machine.grants().len()).await {
-                return held;
-            }
-        }
-    };
-    timeout(TIMEOUT, reading).await.expect("a majority serves")
+    let read = async || nodes.log(id).read(|machine| machine.grants().len()).await.ok();
+    eventually("a majority serves", read).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn node_with_entries_that_the_leader_lacks_does_not_serve() {
+    let _clock = PausedClock::install();
     let (mut nodes, [leader, node, third]) = with_a_rolled_back_node().await;
     nodes.kill(leader);
     // No running node knows what the first one has lost.
@@ -211,8 +205,9 @@ fn copied(nodes: &mut Nodes, node: u64) -> (tempfile::TempDir, Options) {
     (copy, options)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn second_copy_of_a_nodes_data_gets_no_vote() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::start(3).await;
     let (leader, node) = (nodes.leader().await, nodes.follower().await);
     nodes.log(node).stop().await;
@@ -224,8 +219,9 @@ async fn second_copy_of_a_nodes_data_gets_no_vote() {
     assert!(starting.is_err(), "the others reject the copy");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn second_copy_of_a_nodes_data_is_rejected() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::start(3).await;
     granted(submit(nodes.log(1), acquire("a", 1)).await);
     let node = nodes.follower().await;
@@ -239,8 +235,9 @@ async fn second_copy_of_a_nodes_data_is_rejected() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn node_that_lost_its_data_is_rejected_under_its_old_id() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::start(3).await;
     let (leader, wiped) = (nodes.leader().await, nodes.follower().await);
     nodes.log(wiped).stop().await;

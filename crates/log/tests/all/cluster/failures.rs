@@ -1,18 +1,20 @@
 //! Nodes that crash or are cut off while clients hold locks and wait for them.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tenure_core::{
     Acquire, Answer, Caller, Command, Condition, KeyName, Life, Put, RequestName, RowKey, RowName,
     RowValue, Settled, SubmitError, TableName, Unready, WriteRow, limits,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::nodes::{Nodes, TIMEOUT, submit_until_answered};
+use super::nodes::{Nodes, submit_until_answered};
+use crate::clock::{PausedClock, TIMEOUT, eventually, wait_until};
 use crate::commands::{acquire, granted, name, queued, release, submit, waiting};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn returning_node_does_not_make_the_leader_reject_requests() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let (leader, away) = (nodes.leader().await, nodes.follower().await);
     // The node tries to become the leader without any contact, for longer than a node waits before it rejects requests.
@@ -25,8 +27,9 @@ async fn returning_node_does_not_make_the_leader_reject_requests() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn locks_and_queue_positions_survive_a_crash_of_the_leader() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::start(3).await;
     let leader = nodes.leader().await;
     let others: Vec<u64> = [1, 2, 3].into_iter().filter(|id| *id != leader).collect();
@@ -45,8 +48,9 @@ async fn locks_and_queue_positions_survive_a_crash_of_the_leader() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn isolated_leader_acknowledges_nothing_and_the_others_continue() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let leader = nodes.leader().await;
     let others: Vec<u64> = [1, 2, 3].into_iter().filter(|id| *id != leader).collect();
@@ -72,24 +76,17 @@ async fn isolated_leader_acknowledges_nothing_and_the_others_continue() {
     granted(submit_until_answered(&nodes, others[0], acquire("b", 3)).await);
     nodes.log(others[1]).submit(release(1)).await.unwrap();
     nodes.cut(leader, false);
-    let holders = timeout(TIMEOUT, async {
-        loop {
-            let read = nodes.log(leader).read(|machine| machine.grants()).await;
-            if let Ok(grants) = read {
-                return grants;
-            }
-            sleep(Duration::from_millis(20)).await;
-        }
-    });
-    let holders = holders.await.expect("it comes back");
+    let read = async || nodes.log(leader).read(|machine| machine.grants()).await.ok();
+    let holders = eventually("it comes back", read).await;
     let names: Vec<_> = holders.iter().map(|grant| grant.name.as_str()).collect();
     assert_eq!(names, ["b"], "only what the others have acknowledged");
     assert_eq!(holders[0].lease, Some(crate::commands::lease(3)));
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn leader_without_a_majority_does_not_prevent_an_election() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::start(5).await;
     let leader = nodes.leader().await;
     let others: Vec<u64> = (1..=5).filter(|node| *node != leader).collect();
@@ -102,8 +99,9 @@ async fn leader_without_a_majority_does_not_prevent_an_election() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn leader_without_a_majority_votes_for_a_node_that_can_have_one() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::start(5).await;
     let leader = nodes.leader().await;
     let others: Vec<u64> = (1..=5).filter(|node| *node != leader).collect();
@@ -116,8 +114,9 @@ async fn leader_without_a_majority_votes_for_a_node_that_can_have_one() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn leader_continues_when_its_majority_returns() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let leader = nodes.leader().await;
     let others: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
@@ -132,8 +131,9 @@ async fn leader_continues_when_its_majority_returns() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn release_for_a_dead_client_survives_a_leader_change() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let leader = nodes.leader().await;
     let others: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
@@ -144,17 +144,16 @@ async fn release_for_a_dead_client_survives_a_leader_change() {
     nodes.log(leader).submit_later(release(1));
     nodes.leader_of(&others).await;
     nodes.cut(leader, false);
-    let free = async {
-        while nodes.log(others[0]).read(|machine| machine.grants().len()).await != Ok(0) {
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(TIMEOUT, free).await.expect("no other client can release it");
+    wait_until("no other client can release it", async || {
+        nodes.log(others[0]).read(|machine| machine.grants().len()).await == Ok(0)
+    })
+    .await;
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn large_row_is_replicated_over_a_slow_connection() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let leader = nodes.leader().await;
     // 2 MiB a second: longer than one heartbeat interval for a large row.
@@ -173,8 +172,9 @@ async fn large_row_is_replicated_over_a_slow_connection() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn isolated_follower_rejects_commands_as_not_executed() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let follower = nodes.follower().await;
     nodes.cut(follower, true);
@@ -191,8 +191,9 @@ async fn isolated_follower_rejects_commands_as_not_executed() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn node_with_an_unsent_request_releases_its_directory() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::start(3).await;
     let follower = nodes.follower().await;
     nodes.cut(follower, true);
@@ -204,8 +205,9 @@ async fn node_with_an_unsent_request_releases_its_directory() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn follower_that_cannot_reach_the_leader_rejects_commands() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let follower = nodes.follower().await;
     nodes.transport(follower).block(&nodes.address(nodes.leader().await));
@@ -218,8 +220,9 @@ async fn follower_that_cannot_reach_the_leader_rejects_commands() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn request_without_an_id_is_cancelled_with_its_connection() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     granted(submit(nodes.log(1), acquire("a", 1)).await);
     for id in [1, 2, 3] {
@@ -236,8 +239,9 @@ async fn request_without_an_id_is_cancelled_with_its_connection() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn waiter_on_an_isolated_node_gets_the_end_of_its_request() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let (leader, away) = (nodes.leader().await, nodes.follower().await);
     granted(submit(nodes.log(leader), acquire("a", 1)).await);
@@ -253,8 +257,9 @@ async fn waiter_on_an_isolated_node_gets_the_end_of_its_request() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn returning_node_does_not_depose_the_leader() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let (leader, follower) = (nodes.leader().await, nodes.follower().await);
     let before = nodes.log(leader).cluster().await.unwrap();
@@ -267,8 +272,9 @@ async fn returning_node_does_not_depose_the_leader() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ttls_are_paused_without_a_leader_and_do_not_restart() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::start(3).await;
     let leader = nodes.leader().await;
     let survivor = nodes.follower().await;
@@ -288,8 +294,9 @@ async fn ttls_are_paused_without_a_leader_and_do_not_restart() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lock_is_not_granted_to_a_waiter_on_a_crashed_node() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::start(3).await;
     let (leader, follower) = (nodes.leader().await, nodes.follower().await);
     let survivor = (1..=3).find(|id| ![leader, follower].contains(id)).unwrap();
@@ -300,37 +307,29 @@ async fn lock_is_not_granted_to_a_waiter_on_a_crashed_node() {
     nodes.kill(follower);
     // The outcome disappears with its process, without reporting a disconnect.
     std::mem::forget(gone);
-    let alone = async {
-        loop {
-            let waits =
-                nodes.log(survivor).read(|machine| machine.lock(&name("deploy")).queue_length);
-            if waits.await == Ok(1) {
-                return;
-            }
-            sleep(Duration::from_millis(100)).await;
-        }
-    };
-    timeout(TIMEOUT, alone)
-        .await
-        .expect("the leader notices the missing node and cancels its waiter");
+    wait_until("the leader notices the missing node and cancels its waiter", async || {
+        let waits = nodes.log(survivor).read(|machine| machine.lock(&name("deploy")).queue_length);
+        waits.await == Ok(1)
+    })
+    .await;
     nodes.log(leader).submit(release(1)).await.unwrap();
     assert!(matches!(next.outcome.unwrap().await, Ok(Settled::Granted(_))));
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reader_can_resume_on_a_node_that_is_behind() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let behind = nodes.follower().await;
     let ahead = nodes.leader().await;
     nodes.cut(behind, true);
     granted(submit_until_answered(&nodes, ahead, acquire("a", 1)).await);
-    let place = nodes.log(ahead).cursor();
-    assert!(place > nodes.log(behind).cursor(), "it is behind");
+    let cursor = nodes.log(ahead).cursor();
+    assert!(cursor > nodes.log(behind).cursor(), "it is behind");
     nodes.cut(behind, false);
-    let reached = async { while nodes.log(behind).reach(place).await.is_err() {} };
-    timeout(TIMEOUT, reached).await.expect("it catches up");
-    let mut changes = nodes.log(behind).changes(Some(place));
+    wait_until("it catches up", async || nodes.log(behind).reach(cursor).await.is_ok()).await;
+    let mut changes = nodes.log(behind).changes(Some(cursor));
     granted(submit_until_answered(&nodes, ahead, acquire("b", 2)).await);
     let next = timeout(TIMEOUT, changes.next()).await.expect("a change");
     assert!(matches!(next, tenure_log::Event::Changes(_)), "{next:?}");

@@ -1,4 +1,5 @@
-//! Fault injection: nodes are cut off, stopped and lose their leadership while clients acquire and release locks.
+//! Fault injection: nodes are cut off, stopped and lose their leadership while clients acquire and release locks. The
+//! nodes run on their own threads and on the real clock, as in a server.
 //!
 //! Each client releases every lock that it was granted, and cancels every request with an unknown outcome. So at the
 //! end no lock is held, unless a request was executed although the client was told otherwise.
@@ -14,11 +15,14 @@ use tenure_core::{
 use tenure_log::{ClusterChange, Log};
 use tokio::time::{sleep, timeout};
 
-use super::nodes::{Nodes, TIMEOUT};
+use super::nodes::Nodes;
+use crate::clock::{TIMEOUT, eventually};
 use crate::commands::{acquire, name, release};
 
 /// How long faults are injected. Can be set with `TENURE_BAD_SECONDS`.
 const FAULT_SECONDS: u64 = 10;
+/// How many grants make the test count. A slow machine continues until it has them.
+const GRANTS_MIN: u32 = 100;
 const CLIENTS: u32 = 6;
 const LOCKS: u32 = 3;
 
@@ -40,6 +44,13 @@ struct Observations {
     granted: u32,
     not_executed: u32,
     unknown: u32,
+}
+
+impl Observations {
+    fn is_over(&self, end: Instant) -> bool {
+        let now = Instant::now();
+        now >= end && (self.granted >= GRANTS_MIN || now >= end + TIMEOUT)
+    }
 }
 
 /// The nodes that clients can use. A stopped node rejects requests.
@@ -68,10 +79,15 @@ async fn submit_until_answered(logs: &Logs, random: &mut Random, command: Comman
             if let Ok(reply) = log.submit(command.clone()).await {
                 return reply.answer;
             }
-            sleep(Duration::from_millis(20)).await;
+            back_off(20).await;
         }
     };
     timeout(TIMEOUT, submitting).await.expect("a majority responds in the end")
+}
+
+async fn back_off(millis: u64) {
+    // Real time: the delay of a client before its next request.
+    sleep(Duration::from_millis(millis)).await;
 }
 
 fn pick(logs: &Logs, random: &mut Random) -> Log {
@@ -88,7 +104,7 @@ async fn client(
 ) {
     let mut random = Random(seed + u64::from(number));
     let mut count = 0;
-    while Instant::now() < end {
+    while !observed.lock().is_over(end) {
         count += 1;
         let (request_number, lock) =
             (number * 1_000_000 + count, format!("lock-{}", random.below(LOCKS)));
@@ -101,10 +117,10 @@ async fn client(
                     submit_until_answered(&logs, &mut random, release(request_number)).await;
                 assert!(matches!(released, Answer::Released(_)), "{released:?}");
             }
-            Ok(_) => sleep(Duration::from_millis(2)).await,
+            Ok(_) => back_off(2).await,
             Err(SubmitError::Unavailable(_)) => {
                 observed.lock().not_executed += 1;
-                sleep(Duration::from_millis(20)).await;
+                back_off(20).await;
             }
             Err(SubmitError::Unknown) => {
                 observed.lock().unknown += 1;
@@ -140,15 +156,17 @@ async fn inject_fault(nodes: &mut Nodes, random: &mut Random, logs: &Logs) {
             nodes.log(id).stop().await;
             nodes.kill(id);
             nodes.open(vec![id]).await;
-            let place = usize::try_from(id - 1).unwrap();
-            logs.lock()[place] = nodes.log(id).clone();
+            let index = usize::try_from(id - 1).unwrap();
+            logs.lock()[index] = nodes.log(id).clone();
         }
         _ => {
             nodes.cut(id, true);
+            // Real time: the length of the partition.
             sleep(span).await;
             nodes.cut(id, false);
         }
     }
+    // Real time: the interval between two faults.
     sleep(span / 2).await;
 }
 
@@ -165,25 +183,19 @@ async fn locks_stay_exclusive_and_outcomes_true_under_fault_injection() {
         .map(|number| tokio::spawn(client(number, seed, end, logs.clone(), observed.clone())))
         .collect();
     let mut random = Random(seed);
-    while Instant::now() < end {
+    while !observed.lock().is_over(end) {
         inject_fault(&mut nodes, &mut random, &logs).await;
     }
     for client in clients {
         client.await.expect("no client sees a broken guarantee");
     }
-    let left = timeout(TIMEOUT, async {
-        loop {
-            if let Ok(grants) = nodes.log(1).read(|machine| machine.grants()).await {
-                return grants;
-            }
-        }
-    });
-    let left = left.await.expect("there is a leader again");
+    let read = async || nodes.log(1).read(|machine| machine.grants()).await.ok();
+    let left = eventually("there is a leader again", read).await;
     nodes.stop().await;
     let Observations { granted, not_executed, unknown, .. } = &*observed.lock();
     println!("{granted} granted, {not_executed} not executed, {unknown} unknown");
     assert!(left.is_empty(), "reported as not executed, but held: {left:?}");
-    assert!(*granted > 100, "only {granted} grants: the test did not run");
+    assert!(*granted >= GRANTS_MIN, "only {granted} grants: the test did not run");
 }
 
 fn rand() -> u64 {

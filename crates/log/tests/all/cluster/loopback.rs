@@ -1,28 +1,36 @@
-//! Connections between the nodes of one process, without authentication, that can be cut.
+//! Connections in memory between the nodes of one process, without authentication, that can be cut. With sockets, the
+//! paused clock would jump while data is on its way.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::net::{Shutdown, SocketAddr, TcpStream as StdStream};
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_log::{Accepting, Opening, Stream, Transport};
-use tokio::io::{AsyncReadExt, AsyncWrite, join};
-use tokio::net::tcp::OwnedWriteHalf;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::OnceCell;
-use tokio::time::{Sleep, sleep};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, copy, duplex, join, split};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::task::AbortHandle;
+use tokio::time::sleep;
 
-/// A slow connection transfers this many bytes at once.
-pub(super) const SLOW_BYTES: usize = 16 * 1024;
+/// A connection transfers this many bytes at once.
+const PACKET_BYTES: usize = 16 * 1024;
+
+/// The ports of all tests, by their addresses.
+static PORTS: Mutex<BTreeMap<String, UnboundedSender<Incoming>>> = Mutex::new(BTreeMap::new());
 
 /// The port and the connections of one node.
 pub(super) struct Loopback {
-    port: std::net::TcpListener,
-    listener: OnceCell<TcpListener>,
+    address: String,
+    /// Connections that were not accepted yet. They also arrive while the node is down.
+    backlog: Arc<tokio::sync::Mutex<UnboundedReceiver<Incoming>>>,
     state: Arc<Mutex<State>>,
+}
+
+struct Incoming {
+    from: String,
+    stream: DuplexStream,
+    relay: AbortHandle,
 }
 
 #[derive(Default)]
@@ -33,51 +41,47 @@ struct State {
     /// Whether the node sent anything after the handshake, on a connection that it opened.
     has_sent: bool,
     /// Addresses that cannot be reached.
-    unreachable: Vec<SocketAddr>,
-    /// The delay after each [`SLOW_BYTES`] on connections that the node opened.
+    unreachable: Vec<String>,
+    /// The delay after each full packet on connections that the node opened.
     delay: Option<Duration>,
-    streams: Vec<StdStream>,
+    /// The task of each connection, with the address to which the node opened it. `None`: it accepted it.
+    relays: Vec<(Option<String>, AbortHandle)>,
 }
 
 impl Loopback {
     pub(super) fn new() -> Self {
-        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        port.set_nonblocking(true).unwrap();
-        Loopback { port, listener: OnceCell::new(), state: Arc::default() }
+        let mut ports = PORTS.lock();
+        let address = format!("loopback:{}", ports.len() + 1);
+        let (port, backlog) = unbounded_channel();
+        ports.insert(address.clone(), port);
+        Loopback { address, backlog: Arc::new(backlog.into()), state: Arc::default() }
     }
 
-    /// The same port for another start of the node.
+    /// A transport with this one's port, for another start of the node.
     pub(super) fn restarted(&self) -> Self {
-        let port = self.port.try_clone().unwrap();
-        Loopback { port, listener: OnceCell::new(), state: Arc::default() }
+        Loopback { address: self.address(), backlog: self.backlog.clone(), state: Arc::default() }
     }
 
     pub(super) fn address(&self) -> String {
-        self.port.local_addr().unwrap().to_string()
+        self.address.clone()
     }
 
     /// Closes all connections and rejects new ones, or accepts them again.
     pub(super) fn cut(&self, cut: bool) {
         let mut state = self.state.lock();
         state.cut = cut;
-        for stream in state.streams.drain(..) {
-            // The other side may have closed it already.
-            let _ = stream.shutdown(Shutdown::Both);
-        }
+        state.relays.drain(..).for_each(|(_, relay)| relay.abort());
     }
 
     /// Closes the connections to one address and prevents new ones.
     pub(super) fn block(&self, address: &str) {
-        let address: SocketAddr = address.parse().unwrap();
         let mut state = self.state.lock();
-        state.unreachable.push(address);
-        for stream in state.streams.iter().filter(|s| s.peer_addr().ok() == Some(address)) {
-            // The other side may have closed it already.
-            let _ = stream.shutdown(Shutdown::Both);
-        }
+        state.unreachable.push(address.to_owned());
+        let relays = state.relays.iter().filter(|(to, _)| to.as_deref() == Some(address));
+        relays.for_each(|(_, relay)| relay.abort());
     }
 
-    /// Delays each [`SLOW_BYTES`] that this node sends on connections that it opened.
+    /// Delays each [`PACKET_BYTES`] that this node sends on connections that it opened.
     pub(super) fn slow_down(&self, pace: Duration) {
         self.state.lock().delay = Some(pace);
     }
@@ -93,90 +97,62 @@ impl Loopback {
     }
 }
 
-/// The sending side of a connection that the node opened.
-struct OutgoingStream {
-    stream: OwnedWriteHalf,
-    writes: usize,
-    state: Arc<Mutex<State>>,
-    /// On a slow connection: until the last bytes are transferred.
-    transfer: Option<Pin<Box<Sleep>>>,
-}
-
-impl AsyncWrite for OutgoingStream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        if let Some(transfer) = &mut self.transfer {
-            ready!(transfer.as_mut().poll(cx));
-            self.transfer = None;
-        }
-        let delay = self.state.lock().delay;
-        let most = if delay.is_some() { SLOW_BYTES } else { bytes.len() };
-        let some = &bytes[..bytes.len().min(most)];
-        let written = ready!(Pin::new(&mut self.stream).poll_write(cx, some));
-        // The first write is the handshake. A write that is still pending does not count.
-        self.writes += 1;
-        self.state.lock().has_sent |= self.writes > 1;
-        if let Some(pace) = delay.filter(|_| some.len() == SLOW_BYTES) {
-            self.transfer = Some(Box::pin(sleep(pace)));
-        }
-        Poll::Ready(written)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-}
-
-impl State {
-    fn admit(&mut self, stream: StdStream) -> io::Result<TcpStream> {
-        if self.cut {
-            return Err(io::ErrorKind::ConnectionRefused.into());
-        }
-        stream.set_nonblocking(true)?;
-        stream.set_nodelay(true)?;
-        self.streams.push(stream.try_clone()?);
-        TcpStream::from_std(stream)
-    }
-}
-
 impl Transport for Loopback {
     fn open(&self, address: &str) -> Opening {
-        let (address, state) = (address.to_owned(), self.state.clone());
+        let (from, to, shared) = (self.address(), address.to_owned(), self.state.clone());
         Box::pin(async move {
-            if state.lock().unreachable.iter().any(|unreachable| unreachable.to_string() == address)
-            {
+            let mut state = shared.lock();
+            if state.cut || state.unreachable.contains(&to) {
                 return Err(io::ErrorKind::HostUnreachable.into());
             }
-            let stream = TcpStream::connect(address).await?.into_std()?;
-            let (reader, stream) = state.lock().admit(stream)?.into_split();
-            let writer = OutgoingStream { stream, writes: 0, state, transfer: None };
-            Ok(Box::new(join(reader, writer)) as Box<dyn Stream>)
+            let ((own, caller), (stream, callee)) = (duplex(PACKET_BYTES), duplex(PACKET_BYTES));
+            let relay = tokio::spawn(relay(caller, callee, shared.clone())).abort_handle();
+            state.relays.push((Some(to.clone()), relay.clone()));
+            let sent = PORTS.lock()[&to].send(Incoming { from, stream, relay });
+            sent.map_err(|_| io::ErrorKind::ConnectionRefused)?;
+            Ok(Box::new(own) as Box<dyn Stream>)
         })
     }
 
     fn accept(&self) -> Accepting<'_> {
         Box::pin(async {
-            let listener = || async { TcpListener::from_std(self.port.try_clone()?) };
-            let listener = self.listener.get_or_try_init(listener).await?;
-            let (stream, address) = listener.accept().await?;
+            let incoming = self.backlog.lock().await.recv().await;
+            let Incoming { from, stream, relay } = incoming.expect("ports are never removed");
             let state = self.state.clone();
-            let open_blocking: Opening = Box::pin(async move {
-                let (stream, incoming_bytes_max) = {
-                    let mut state = state.lock();
-                    (state.admit(stream.into_std()?)?, state.incoming_bytes_max)
-                };
-                let (reader, writer) = stream.into_split();
-                let reader = reader.take(incoming_bytes_max.unwrap_or(u64::MAX));
+            let opening: Opening = Box::pin(async move {
+                let mut state = state.lock();
+                if state.cut {
+                    return Err(io::ErrorKind::ConnectionRefused.into());
+                }
+                state.relays.push((None, relay));
+                let (reader, writer) = split(stream);
+                let reader = reader.take(state.incoming_bytes_max.unwrap_or(u64::MAX));
                 Ok(Box::new(join(reader, writer)) as Box<dyn Stream>)
             });
-            Ok((address.to_string(), open_blocking))
+            Ok((from, opening))
         })
+    }
+}
+
+/// Copies the bytes of one connection until one side closes it. `state` is that of the caller.
+async fn relay(caller: DuplexStream, callee: DuplexStream, state: Arc<Mutex<State>>) {
+    let ((mut from_caller, mut to_caller), (mut from_callee, mut to_callee)) =
+        (split(caller), split(callee));
+    let requests = async {
+        let (mut packet, mut is_handshake) = (vec![0; PACKET_BYTES], true);
+        while let Ok(length @ 1..) = from_caller.read(&mut packet).await {
+            state.lock().has_sent |= !std::mem::take(&mut is_handshake);
+            // If the callee has closed the connection, its last response is still delivered.
+            let _ = to_callee.write_all(&packet[..length]).await;
+            let delay = state.lock().delay.filter(|_| length == PACKET_BYTES);
+            if let Some(delay) = delay {
+                // Paused clock.
+                sleep(delay).await;
+            }
+        }
+    };
+    tokio::select! {
+        () = requests => {}
+        _ = copy(&mut from_callee, &mut to_caller) => {}
     }
 }

@@ -6,8 +6,9 @@ use tenure_core::Acquire;
 use tenure_log::{ChangeError, ClusterChange, Log, OpenError, Options, Role, restore};
 use tokio::time::{sleep, timeout};
 
-use super::nodes::{Nodes, TIMEOUT, opened, submit_until_answered};
+use super::nodes::{Nodes, opened, submit_until_answered};
 use crate::backup::back_up;
+use crate::clock::{PausedClock, TIMEOUT, wait_until};
 use crate::commands::{acquire, granted, name, open, release, submit, waiting};
 
 /// A leader that has led for this long can transfer its leadership, and a node that was cut off this long ago is known
@@ -16,8 +17,9 @@ pub(super) const VOTE_LEASE: Duration = Duration::from_millis(1_500);
 /// The TTL of a holder whose time must stand still.
 const SHORT_TTL: Duration = Duration::from_secs(2);
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn single_node_becomes_a_cluster_and_keeps_its_locks() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::new(3);
     let single = open(nodes.node(1).dir.path()).await;
     let before = granted(submit(&single, acquire("deploy", 1)).await);
@@ -37,8 +39,9 @@ async fn single_node_becomes_a_cluster_and_keeps_its_locks() {
     assert!(matches!(refused, OpenError::Cluster { .. }), "{refused}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn backup_from_a_follower_is_complete_and_starts_a_new_cluster() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let (leader, follower) = (nodes.leader().await, nodes.follower().await);
     for random in 0..20 {
@@ -65,23 +68,19 @@ async fn backup_from_a_follower_is_complete_and_starts_a_new_cluster() {
 
 /// Waits until this many nodes have votes and all of them know it.
 pub(super) async fn until_all_vote(nodes: &Nodes, count: usize) {
-    let voting = async {
-        loop {
-            let report = nodes.log(1).cluster().await.unwrap();
-            let voters = report.members.iter().filter(|member| member.role != Role::Learner);
-            // Until the others have the second step, the first node alone is a majority of the old members.
-            let all_know = report.members.iter().all(|member| member.lag == Some(0));
-            if voters.count() == count && !report.changing && all_know {
-                return;
-            }
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(TIMEOUT, voting).await.expect("all nodes join");
+    wait_until("all nodes join", async || {
+        let report = nodes.log(1).cluster().await.unwrap();
+        let voters = report.members.iter().filter(|member| member.role != Role::Learner);
+        // Until the others have the second step, the first node alone is a majority of the old members.
+        let all_know = report.members.iter().all(|member| member.lag == Some(0));
+        voters.count() == count && !report.changing && all_know
+    })
+    .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn node_that_was_down_for_long_catches_up_by_a_snapshot() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::new(3).with_snapshots(16 * 1024);
     nodes.open(vec![1, 2, 3]).await;
     let away = nodes.follower().await;
@@ -102,8 +101,9 @@ async fn node_that_was_down_for_long_catches_up_by_a_snapshot() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn interrupted_membership_change_is_completed() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(5).await;
     let (leader, follower) = (nodes.leader().await, nodes.follower().await);
     let others: Vec<u64> = (1..=5).filter(|node| ![leader, follower].contains(node)).collect();
@@ -114,17 +114,16 @@ async fn interrupted_membership_change_is_completed() {
     // The task on the leader ends with the connection, before the first step is committed.
     nodes.cut(follower, true);
     others.iter().chain([&follower]).for_each(|node| nodes.cut(*node, false));
-    let ending = async {
-        while nodes.log(leader).cluster().await.unwrap().changing {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(TIMEOUT, ending).await.expect("the leader completes it");
+    wait_until("the leader completes it", async || {
+        !nodes.log(leader).cluster().await.unwrap().changing
+    })
+    .await;
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn leadership_can_be_transferred() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let (leader, successor) = (nodes.leader().await, nodes.follower().await);
     granted(submit(nodes.log(leader), acquire("a", 1)).await);
@@ -142,8 +141,9 @@ async fn leadership_can_be_transferred() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn leader_continues_after_an_interrupted_transfer() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let (leader, follower) = (nodes.leader().await, nodes.follower().await);
     let successor = 6 - leader - follower;
@@ -165,8 +165,9 @@ async fn leader_continues_after_an_interrupted_transfer() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn leader_accepts_commands_while_its_successor_does_not_respond() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let (leader, away) = (nodes.leader().await, nodes.follower().await);
     nodes.cut(away, true);
@@ -181,8 +182,9 @@ async fn leader_accepts_commands_while_its_successor_does_not_respond() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn transfer_without_a_target_chooses_a_responsive_node() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let leader = nodes.leader().await;
     for away in (1..=3).filter(|node| *node != leader) {
@@ -202,8 +204,9 @@ async fn transfer_without_a_target_chooses_a_responsive_node() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn removed_node_can_join_again_with_its_data() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     granted(submit(nodes.log(1), acquire("a", 1)).await);
     let (leader, node) = (nodes.leader().await, nodes.follower().await);
@@ -214,8 +217,9 @@ async fn removed_node_can_join_again_with_its_data() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn member_can_be_replaced() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::new(4);
     // The fourth node is not among the founders. It knows the addresses of the others and waits to be added.
     let address = nodes.address(4);
@@ -241,8 +245,9 @@ async fn member_can_be_replaced() {
     futures::future::join_all(logs.iter().chain([&fourth]).map(Log::stop)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn restored_node_does_not_serve_beside_the_old_cluster() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::start(3).await;
     let short = Acquire { lease: acquire("a", 1).lease, ..Acquire::exclusive("a", SHORT_TTL) };
     granted(submit(nodes.log(2), short).await);
@@ -264,8 +269,9 @@ async fn restored_node_does_not_serve_beside_the_old_cluster() {
     restored.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn restored_node_grants_no_lock_once_the_old_cluster_is_back() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::start(3).await;
     let long = 4 * SHORT_TTL;
     let short = Acquire { lease: acquire("a", 1).lease, ..Acquire::exclusive("a", long) };
@@ -284,8 +290,9 @@ async fn restored_node_grants_no_lock_once_the_old_cluster_is_back() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn member_without_a_vote_gets_one_with_the_next_change() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::new(4);
     let mut options = nodes.options(1);
     options.cluster.as_mut().unwrap().peers.remove(&4);
@@ -297,26 +304,20 @@ async fn member_without_a_vote_gets_one_with_the_next_change() {
     let [second, fourth] = [2, 4].map(|id| tokio::spawn(Log::open(nodes.options(id))));
     let second = timeout(TIMEOUT, second).await.expect("it is let in").unwrap().unwrap();
     let add = ClusterChange::Add { id: 4, peer: nodes.address(4) };
-    while first.change_cluster(add.clone()).await.is_err() {
-        sleep(VOTE_LEASE).await;
-    }
-    let voting = async {
-        loop {
-            let members = first.cluster().await.unwrap().members;
-            let voters = members.iter().filter(|member| member.role != Role::Learner);
-            if voters.map(|member| member.id).eq([1, 2, 4]) {
-                return;
-            }
-            sleep(VOTE_LEASE / 10).await;
-        }
-    };
-    timeout(TIMEOUT, voting).await.expect("all running nodes have votes");
+    wait_until("it is added", async || first.change_cluster(add.clone()).await.is_ok()).await;
+    wait_until("all running nodes have votes", async || {
+        let members = first.cluster().await.unwrap().members;
+        let voters = members.iter().filter(|member| member.role != Role::Learner);
+        voters.map(|member| member.id).eq([1, 2, 4])
+    })
+    .await;
     let fourth = timeout(TIMEOUT, fourth).await.unwrap().unwrap().unwrap();
     futures::future::join_all([first, second, fourth].iter().map(Log::stop)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn removal_that_would_leave_no_majority_is_rejected() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::start(3).await;
     let (leader, dead) = (nodes.leader().await, nodes.follower().await);
     nodes.kill(dead);
@@ -329,8 +330,9 @@ async fn removal_that_would_leave_no_majority_is_rejected() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn removal_is_rejected_while_a_remaining_voter_is_far_behind() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::start(3).await;
     let (leader, late) = (nodes.leader().await, nodes.follower().await);
     nodes.kill(late);
@@ -352,8 +354,9 @@ async fn removal_is_rejected_while_a_remaining_voter_is_far_behind() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn concurrent_removals_never_leave_the_cluster_without_a_majority() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::start(4).await;
     let (leader, dead) = (nodes.leader().await, nodes.follower().await);
     nodes.kill(dead);
@@ -366,8 +369,9 @@ async fn concurrent_removals_never_leave_the_cluster_without_a_majority() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn new_nodes_other_than_node_1_form_no_cluster() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::new(3);
     let starting = [2, 3].map(|id| {
         let mut options = nodes.options(id);
@@ -380,8 +384,9 @@ async fn new_nodes_other_than_node_1_form_no_cluster() {
     assert!(begun.await.is_err(), "they wait to be added");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn joining_node_catches_up_after_a_broken_connection() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::new(2);
     let single = open(nodes.node(1).dir.path()).await;
     for random in 0..600 {

@@ -1,14 +1,14 @@
 //! Topic messages between nodes.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tenure_core::{Message, MessageData, SubmitError, Topic, Unready};
 use tenure_log::{Log, RemoteMessage};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use super::nodes::{Nodes, TIMEOUT};
+use super::nodes::Nodes;
+use crate::clock::{PausedClock, TIMEOUT, eventually, wait_until};
 
 fn message(data: &str) -> Message {
     let data = MessageData::new(data).unwrap();
@@ -32,15 +32,12 @@ impl Receiver {
     /// Publishes a message at a node until it is received here, because the nodes may not be connected yet. Ignores
     /// gaps.
     async fn wait_for_connection(&mut self, log: &Log, text: &str) {
-        loop {
+        wait_until("the nodes connect", async || {
             log.broadcast(&message(text)).unwrap();
-            sleep(Duration::from_millis(20)).await;
-            while let Ok(received) = self.0.try_recv() {
-                if received == RemoteMessage::Message(message(text)) {
-                    return;
-                }
-            }
-        }
+            let mut received = std::iter::from_fn(|| self.0.try_recv().ok());
+            received.any(|received| received == RemoteMessage::Message(message(text)))
+        })
+        .await;
     }
 }
 
@@ -67,8 +64,9 @@ async fn receivers(nodes: &Nodes) -> Vec<Receiver> {
     receivers
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_other_node_gets_each_message_once_and_in_order() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let mut receivers = receivers(&nodes).await;
     for number in 0..500 {
@@ -83,8 +81,9 @@ async fn every_other_node_gets_each_message_once_and_in_order() {
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn disconnected_node_delays_no_other_and_is_notified_of_the_gap() {
+    let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
     let mut receivers = receivers(&nodes).await;
     let away = nodes.follower().await;
@@ -106,22 +105,18 @@ async fn disconnected_node_delays_no_other_and_is_notified_of_the_gap() {
         }
         assert_eq!(received, RemoteMessage::Message(missed(number)));
     }
-    let refused = async {
-        while nodes.log(away).broadcast(&message("from a minority")).is_ok() {
-            sleep(Duration::from_millis(50)).await;
-        }
-        nodes.log(away).broadcast(&message("from a minority"))
-    };
-    let refused = timeout(TIMEOUT, refused).await.unwrap();
-    assert_eq!(refused, Err(SubmitError::Unavailable(Unready::NoQuorum)));
+    let publish = async || nodes.log(away).broadcast(&message("from a minority")).err();
+    let refused = eventually("it notices that it has no majority", publish).await;
+    assert_eq!(refused, SubmitError::Unavailable(Unready::NoQuorum));
     nodes.cut(away, false);
     assert_eq!(receivers[index(away)].next().await, RemoteMessage::Missing);
     receivers[index(away)].wait_for_connection(nodes.log(sending), "back").await;
     nodes.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn crash_of_a_node_is_reported_as_a_possible_gap() {
+    let _clock = PausedClock::install();
     let mut nodes = Nodes::start(3).await;
     let mut receivers = receivers(&nodes).await;
     nodes.kill(3);

@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tempfile::TempDir;
-use tenure_core::{Acquire, Command, SubmitError};
+use tenure_core::{Acquire, Command};
 use tenure_log::{Cluster, Log, OpenError, Options, Reply};
 use tokio::time::{sleep, timeout};
 
 use super::loopback::Loopback;
-
-/// Longer than any leader change takes, even on a busy machine.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::clock::{TIMEOUT, eventually};
 
 /// Nodes with the ids 1, 2, 3 …
 pub(super) struct Nodes {
@@ -117,20 +115,12 @@ impl Nodes {
 
     /// The leader, once these nodes agree on it.
     pub(super) async fn leader_of(&self, ids: &[u64]) -> u64 {
-        let agreeing = async {
-            loop {
-                let leaders: Vec<_> = ids.iter().map(|id| self.log(*id).status().leader).collect();
-                match leaders[0] {
-                    Some(leader)
-                        if ids.contains(&leader) && leaders.iter().all(|s| *s == leaders[0]) =>
-                    {
-                        return leader;
-                    }
-                    _ => tokio::time::sleep(Duration::from_millis(10)).await,
-                }
-            }
-        };
-        timeout(TIMEOUT, agreeing).await.expect("there is a leader")
+        eventually("there is a leader", async || {
+            let leader_at = |id: &u64| self.log(*id).status().leader;
+            let leader = leader_at(&ids[0]).filter(|leader| ids.contains(leader))?;
+            ids.iter().all(|id| leader_at(id) == Some(leader)).then_some(leader)
+        })
+        .await
     }
 
     /// A node that does not lead.
@@ -153,26 +143,19 @@ impl Nodes {
 
 /// Opens a node on a directory that its predecessor may not have released yet.
 pub(super) async fn opened(options: Options) -> Log {
-    loop {
-        match Log::open(options.clone()).await {
-            Err(OpenError::InUse { .. }) => tokio::task::yield_now().await,
-            opened => return opened.unwrap(),
+    eventually("the node starts", async move || match Log::open(options.clone()).await {
+        Err(OpenError::InUse { .. }) => {
+            // Paused clock. The attempt has blocked this thread for half a second, in which the predecessor had no time.
+            sleep(Duration::from_millis(500)).await;
+            None
         }
-    }
+        opened => Some(opened.unwrap()),
+    })
+    .await
 }
 
 /// Repeats a request until there is a reply: it may be rejected during an election.
 pub(super) async fn submit_until_answered(nodes: &Nodes, id: u64, request: Acquire) -> Reply {
-    let submitting = async {
-        loop {
-            let command = Command::Acquire(Box::new(request.clone()));
-            match nodes.log(id).submit(command).await {
-                Ok(reply) => return reply,
-                Err(SubmitError::Unavailable(_) | SubmitError::Unknown) => {
-                    sleep(Duration::from_millis(20)).await;
-                }
-            }
-        }
-    };
-    timeout(TIMEOUT, submitting).await.expect("a majority serves")
+    let command = Command::Acquire(Box::new(request));
+    eventually("a majority serves", async || nodes.log(id).submit(command.clone()).await.ok()).await
 }
