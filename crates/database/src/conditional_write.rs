@@ -44,13 +44,13 @@ pub(crate) struct ConditionalWrite<'a> {
 }
 
 impl Context {
-    /// Writes until the outcome is known. `judge` inspects the bytes of a changed record for an earlier attempt of
+    /// Writes until the outcome is known. `authorship_of` inspects the bytes of a changed record for an earlier attempt of
     /// this write. `on_timeout` is called when callers have waited long enough and need an error; the write
     /// continues.
     pub(crate) async fn write(
         &self,
         write: ConditionalWrite<'_>,
-        judge: impl Fn(&[u8]) -> Authorship,
+        authorship_of: impl Fn(&[u8]) -> Authorship,
         mut on_timeout: impl FnMut(SubmitError),
     ) -> WriteOutcome {
         let started_at = self.now();
@@ -80,7 +80,7 @@ impl Context {
                 Ok(Written::At(revision)) => return WriteOutcome::Written(revision),
                 Ok(Written::Conflict) if !unsettled => return WriteOutcome::Conflict,
                 Ok(Written::Conflict) => {
-                    if let Some(outcome) = self.resolve_conflict(&write, &judge).await {
+                    if let Some(outcome) = self.resolve_conflict(&write, &authorship_of).await {
                         return outcome;
                     }
                 }
@@ -118,11 +118,11 @@ impl Context {
     pub(crate) async fn write_with_timeout(
         &self,
         write: ConditionalWrite<'_>,
-        judge: impl Fn(&[u8]) -> Authorship,
+        authorship_of: impl Fn(&[u8]) -> Authorship,
     ) -> WriteOutcome {
         tokio::select! {
             biased;
-            outcome = self.write(write, judge, |_| {}) => outcome,
+            outcome = self.write(write, authorship_of, |_| {}) => outcome,
             () = self.sleep(SETTLE_TIMEOUT) => WriteOutcome::Unknown,
         }
     }
@@ -131,12 +131,12 @@ impl Context {
     async fn resolve_conflict(
         &self,
         write: &ConditionalWrite<'_>,
-        judge: &impl Fn(&[u8]) -> Authorship,
+        authorship_of: &impl Fn(&[u8]) -> Authorship,
     ) -> Option<WriteOutcome> {
         match self.get(write.key).await {
             // A stale read returned the state before our write, which proves nothing.
             Ok(Found::Row(row)) if is_stale(write.expected, row.revision) => None,
-            Ok(Found::Row(row)) => Some(match judge(&row.value) {
+            Ok(Found::Row(row)) => Some(match authorship_of(&row.value) {
                 Authorship::Ours => WriteOutcome::Overwritten,
                 Authorship::NotOurs => WriteOutcome::Conflict,
                 Authorship::Forgotten => WriteOutcome::Unknown,

@@ -18,7 +18,7 @@ use crate::status::Health;
 /// How long a request is tried before its caller gets an error.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the queue positions of waiters without a session are extended.
-pub(crate) const KEEP_PLACES_INTERVAL: Duration = Duration::from_millis(3_300);
+pub(crate) const GRACE_EXTENSION_INTERVAL: Duration = Duration::from_millis(3_300);
 /// The first token of a record is at least this many times the revision at which the record was created.
 const TOKENS_PER_REVISION: u64 = 16;
 
@@ -138,8 +138,8 @@ impl Context {
             let _ = self.unreachable_since.compare_exchange(0, now.as_micros(), Relaxed, Relaxed);
         } else if self.unreachable_since.load(Relaxed) != 0 {
             let since = Moment::from_micros(self.unreachable_since.swap(0, Relaxed));
-            // During a shorter outage every waiter can still extend its place in time.
-            if now.since(since) >= KEEP_PLACES_INTERVAL {
+            // During a shorter outage every waiter can still extend its queue position in time.
+            if now.since(since) >= GRACE_EXTENSION_INTERVAL {
                 self.reachable_again_at.store(now.as_micros(), Relaxed);
             }
         }

@@ -93,20 +93,6 @@ impl Database {
         Box::pin(self.coordinator.submit(command))
     }
 
-    /// Executes commands in order. Commands of others may be executed in between.
-    pub fn submit_all(
-        &self,
-        commands: Vec<Command>,
-    ) -> BoxFuture<'_, Result<Vec<Reply>, SubmitError>> {
-        Box::pin(async move {
-            let mut replies = Vec::with_capacity(commands.len());
-            for command in commands {
-                replies.push(self.submit(command).await?);
-            }
-            Ok(replies)
-        })
-    }
-
     /// Executes a command in the background and ignores the answer.
     pub fn submit_later(&self, command: Command) {
         let coordinator = self.coordinator.clone();
@@ -178,7 +164,7 @@ impl Database {
     }
 
     /// Checks a session's handle. The inner error says how the session ended.
-    pub fn knows<'a>(
+    pub fn verify_session<'a>(
         &'a self,
         handle: &'a SessionHandle,
     ) -> BoxFuture<'a, Result<Result<(), SessionEnd>, SubmitError>> {
@@ -281,7 +267,7 @@ impl Database {
     }
 
     /// The cursor after the latest change in the database. Reads it if this handle does not observe all records.
-    pub fn place(&self) -> BoxFuture<'_, Result<Cursor, SubmitError>> {
+    pub fn latest_cursor(&self) -> BoxFuture<'_, Result<Cursor, SubmitError>> {
         Box::pin(async move {
             match self.coordinator.context.scope {
                 Scope::All => Ok(self.cursor()),
@@ -300,7 +286,7 @@ impl Database {
         self.coordinator.context.health.status()
     }
 
-    /// The same, updated whenever it changes.
+    /// The status, updated whenever it changes.
     pub fn watch_status(&self) -> watch::Receiver<DatabaseStatus> {
         self.coordinator.context.health.watch()
     }

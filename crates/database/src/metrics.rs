@@ -55,7 +55,7 @@ impl Metrics {
         self.verdicts.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn judged(&self, ended: usize) {
+    pub(crate) fn count_expired(&self, ended: usize) {
         self.verdicts.fetch_add(ended as u64, Ordering::Relaxed);
     }
 

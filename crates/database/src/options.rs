@@ -59,15 +59,3 @@ impl Default for Settings {
         Settings { changes_kept: CHANGES_KEPT_MAX, injected_bug: None }
     }
 }
-
-/// Makes the runtime for a caller that does not depend on `tenure-runtime`.
-#[derive(Debug)]
-pub enum SystemRuntime {}
-
-impl SystemRuntime {
-    /// Returns [`tenure_runtime::SystemRuntime::current`].
-    #[expect(clippy::new_ret_no_self, reason = "the type only names this function")]
-    pub fn new() -> tenure_runtime::SystemRuntime {
-        tenure_runtime::SystemRuntime::current()
-    }
-}

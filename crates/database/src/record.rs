@@ -72,9 +72,9 @@ pub(crate) struct Author {
 
 impl Author {
     /// Whether this write was executed, by the bytes of a record that begins with its authors.
-    pub(crate) fn judge(self, bytes: &[u8]) -> Authorship {
+    pub(crate) fn authorship_in(self, bytes: &[u8]) -> Authorship {
         match decode_beginning::<Authors>(bytes) {
-            Ok(authors) => authors.judge(self),
+            Ok(authors) => authors.authorship_of(self),
             Err(_) => Authorship::Forgotten,
         }
     }
@@ -108,7 +108,7 @@ impl Authors {
     }
 
     /// Whether a write is among those that were executed.
-    pub(crate) fn judge(&self, author: Author) -> Authorship {
+    pub(crate) fn authorship_of(&self, author: Author) -> Authorship {
         match self.0.iter().find(|one| one.writer == author.writer) {
             Some(last) if last.serial >= author.serial => Authorship::Ours,
             Some(_) => Authorship::NotOurs,
@@ -145,9 +145,9 @@ mod tests {
     #[test]
     fn write_is_recognised_after_writes_of_others() {
         let authors = Authors::default().with(author(1, 4)).with(author(2, 1));
-        assert_eq!(authors.judge(author(1, 4)), Authorship::Ours);
-        assert_eq!(authors.judge(author(1, 5)), Authorship::NotOurs);
-        assert_eq!(authors.judge(author(3, 1)), Authorship::NotOurs);
+        assert_eq!(authors.authorship_of(author(1, 4)), Authorship::Ours);
+        assert_eq!(authors.authorship_of(author(1, 5)), Authorship::NotOurs);
+        assert_eq!(authors.authorship_of(author(3, 1)), Authorship::NotOurs);
     }
 
     #[test]
@@ -156,8 +156,8 @@ mod tests {
         for writer in 0..=WRITERS_MAX as u64 {
             authors = authors.with(author(writer, 1));
         }
-        assert_eq!(authors.judge(author(0, 1)), Authorship::Forgotten);
-        assert_eq!(authors.judge(author(1, 1)), Authorship::Ours);
+        assert_eq!(authors.authorship_of(author(0, 1)), Authorship::Forgotten);
+        assert_eq!(authors.authorship_of(author(1, 1)), Authorship::Ours);
     }
 
     #[test]

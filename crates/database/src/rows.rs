@@ -237,7 +237,8 @@ impl Rows {
         }
         let (expected, floor) = (seen.expected, Some(seen.order));
         let write = ConditionalWrite { key, value: Some(record.encode()), expected, floor };
-        let outcome = self.context.write_with_timeout(write, |bytes| author.judge(bytes)).await;
+        let outcome =
+            self.context.write_with_timeout(write, |bytes| author.authorship_in(bytes)).await;
         if let WriteOutcome::Written(revision) = outcome {
             self.index.observe(
                 key,

@@ -138,7 +138,7 @@ impl Sessions {
         })
     }
 
-    /// The same, but reads the record of a live session again.
+    /// Like [`Self::status`], but reads the record of a live session again.
     pub(crate) async fn fresh_status(&self, id: SessionId) -> Result<SessionStatus, SubmitError> {
         let known = self.status(id).await?;
         if matches!(known, SessionStatus::Ended(..))
@@ -234,7 +234,7 @@ impl Sessions {
         let (key, author) = (session_key(id), record.author);
         let write =
             ConditionalWrite { key: &key, value: Some(record.encode()), expected, floor: None };
-        self.context.write_with_timeout(write, |bytes| authorship(bytes, author)).await
+        self.context.write_with_timeout(write, |bytes| authorship_in_record(bytes, author)).await
     }
 
     /// Stores a newer state of a session's record.
@@ -262,7 +262,7 @@ impl Sessions {
     }
 }
 
-fn authorship(bytes: &[u8], author: Author) -> Authorship {
+fn authorship_in_record(bytes: &[u8], author: Author) -> Authorship {
     match SessionRecord::decode(bytes) {
         Ok(record) if record.author == author => Authorship::Ours,
         // Only the last author is stored. Another write may have followed ours.

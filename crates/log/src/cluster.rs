@@ -1,5 +1,23 @@
-//! A cluster of nodes that replicate one log: connections, forwarding of commands to the leader, linearizable reads,
-//! elections and membership. `docs/design/cluster.md` describes the failures that each part handles.
+//! A cluster of nodes that replicate one log. openraft replicates entries and counts votes; this module adds everything
+//! around that. `tasks` starts the parts, and they share one `context`.
+//!
+//! - **Start.** `bootstrap` forms a new cluster, waits to be added to one, or resumes as a member.
+//! - **Connections.** A node keeps a `peer_connection` to each other node, which carries concurrent calls. The `dialer` opens it
+//!   over the caller's `transport`. At the other end, the `acceptor` reads the `handshake`, `admission` checks that the caller is
+//!   a member with the data that it joined with, and `rpc_handlers` answers its requests.
+//! - **Writes.** Each node accepts commands. Its `forwarder` sends one batch at a time to the `leader_inbox`, where the leader
+//!   adds the time and proposes it. The leader sends no answers: each node applies the committed entry and replies to its own
+//!   clients. A batch belongs to one term, so after a change of leader the log shows whether it was executed.
+//! - **Reads.** A node asks the leader how far the log is committed, and waits until it has applied that much. The rest of the
+//!   process makes such requests through the `handle`.
+//! - **Failures.** The `failure_detector` decides whether a majority responds, and which nodes are gone with their clients. A
+//!   node that has lost its leader asks for a `pre_vote` before it starts an election, so that a node which was cut off
+//!   cannot depose a working leader. The `rollback_detector` notices a node that runs on an older copy of its data.
+//! - **Operators.** `membership_change` adds and removes nodes, `leadership_transfer` moves the leader, and `report` shows the
+//!   state.
+//! - **Topics.** Their messages are not in the log. `broadcast` sends them directly to all other nodes.
+//!
+//! `docs/design/cluster.md` describes the failures that each part handles.
 
 mod acceptor;
 mod admission;

@@ -20,6 +20,35 @@
 //! # }
 //! ```
 //!
+//! # The way of a command
+//!
+//! 1. [`Log::submit`] puts the command into the `queue`. Everything after that runs on the log's own thread.
+//! 2. The `proposer` drains the queue into one batch, adds the time (`clock`), and proposes it as one Raft entry. A single node
+//!    is a cluster of one. In a larger `cluster`, each node forwards its batches to the leader.
+//! 3. The Raft library, openraft, calls the adapters in `raft`. The log store appends the entry to the write-ahead log (`wal`)
+//!    and syncs it.
+//! 4. Once the entry is committed, the state machine applies it to the rules, sends the replies, resolves the [`Outcome`]s of
+//!    waiters, and appends the changes to the `feed`.
+//!
+//! Time passes only by entries. While anything has a deadline, the proposer writes a tick at that deadline, and at least once a
+//! second. [`Log::read`] writes nothing: it reads the applied state.
+//!
+//! From time to time the whole state is written as a `snapshot`, and old segments of the log are freed. A start reads the newest
+//! snapshot and replays the rest. A second thread, the `monitor`, fails pending requests when the disk hangs.
+//!
+//! Time, tasks and random numbers come only from `runtime`, and files only from `disk`, so tests and the simulation can replace
+//! them.
+//!
+//! # When a waiter disconnects
+//!
+//! Dropping an [`Outcome`] becomes a command, because all nodes must decide alike:
+//!
+//! | the client | single node | cluster |
+//! | --- | --- | --- |
+//! | cannot return | `Detach` ends the request | `Detach` ends the request |
+//! | is in a session, and its connection broke | `Absent` lets others overtake it, and releases an undelivered grant | `Absent`, but the grant stays: another node may have delivered it |
+//! | can return otherwise | `Detach` with `returning` keeps the request for the client | `AnnounceListeners` reports that this node has lost the client |
+//!
 //! `docs/design/log.md` describes the files and what a crash may leave in them.
 
 mod backup;

@@ -107,8 +107,8 @@ impl Log {
 
     /// Waits until this node has applied the log up to a cursor from another node. Without that, a reader that resumes
     /// on a node that is behind would get a `Resync`.
-    pub async fn reach(&self, place: Cursor) -> Result<(), SubmitError> {
-        if self.is_in_cluster() && place > self.cursor() {
+    pub async fn catch_up_to(&self, cursor: Cursor) -> Result<(), SubmitError> {
+        if self.is_in_cluster() && cursor > self.cursor() {
             self.read(|_| ()).await?;
         }
         Ok(())

@@ -89,7 +89,7 @@ impl Monitor {
         }
     }
 
-    /// The same as a task, for a simulation, where a thread could not wait.
+    /// Does the work of [`Self::watch`] as a task, for a simulation, where a thread could not wait.
     pub(crate) async fn watch_simulated(&self) {
         while !self.is_stopping() {
             sleep(CHECK_INTERVAL).await;

@@ -297,7 +297,7 @@ mod tests {
         let (mut waiters, queue) = (Waiters::default(), Arc::new(CommandQueue::default()));
         drop(waiters.attach(TICKET, &queue));
         let disconnects = queue.take_disconnects(10);
-        let place = Queued {
+        let queued = Queued {
             ticket: TICKET,
             request: RequestId::new("request-1").unwrap(),
             position: 1,
@@ -305,7 +305,7 @@ mod tests {
             waited: Duration::ZERO,
             wait_left: Duration::ZERO,
         };
-        waiters.answered_elsewhere(&Answer::Queued(place));
+        waiters.answered_elsewhere(&Answer::Queued(queued));
         assert!(!waiters.disconnect(&disconnects[0]));
     }
 

@@ -32,7 +32,7 @@ use identity::IdentityFile;
 use index::{Index, Slot};
 use record::{EntryId, Record, Step};
 use recover::{Link, Tip};
-use segment::{Durable, HEADER_BYTES, Header, Identity, encode_header, segment_name};
+use segment::{HEADER_BYTES, Header, Identity, LogMetadata, encode_header, segment_name};
 use segment_allocator::{AllocationResult, SegmentAllocator, is_full};
 
 /// The size of a new segment.
@@ -54,7 +54,7 @@ pub(crate) struct Wal {
     monitor: Arc<Monitor>,
     identity: Identity,
     identity_file: IdentityFile,
-    durable: Durable,
+    durable: LogMetadata,
     index: Index,
     next_sequence: u64,
     chain: VecDeque<Link>,
@@ -139,7 +139,7 @@ impl Wal {
     }
 
     /// The state of the log apart from its entries.
-    pub(crate) fn durable(&self) -> &Durable {
+    pub(crate) fn durable(&self) -> &LogMetadata {
         &self.durable
     }
 

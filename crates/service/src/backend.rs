@@ -206,7 +206,7 @@ impl Backend {
             #[cfg(feature = "log")]
             Backend::Log(log) => log.read(|machine| machine.verify_session(handle)).await,
             #[cfg(feature = "database")]
-            Backend::Database(database) => database.knows(handle).await,
+            Backend::Database(database) => database.verify_session(handle).await,
         }
     }
 
@@ -266,7 +266,7 @@ impl Backend {
     pub async fn reach(&self, cursor: &Cursor) -> Result<(), SubmitError> {
         match self {
             #[cfg(feature = "log")]
-            Backend::Log(log) => log.reach(in_log(cursor.clone())).await,
+            Backend::Log(log) => log.catch_up_to(in_log(cursor.clone())).await,
             #[cfg(feature = "database")]
             Backend::Database(_) => Ok(()),
         }
@@ -302,7 +302,7 @@ impl Backend {
             #[cfg(feature = "log")]
             Backend::Log(log) => Ok(Cursor::Log(log.cursor())),
             #[cfg(feature = "database")]
-            Backend::Database(database) => database.place().await.map(Cursor::Database),
+            Backend::Database(database) => database.latest_cursor().await.map(Cursor::Database),
         }
     }
 

@@ -58,7 +58,7 @@ impl Outcome {
                 log.read(|machine| machine.place(*ticket)).await
             }
             #[cfg(feature = "database")]
-            BackendOutcome::Database(outcome) => Box::pin(outcome.place()).await,
+            BackendOutcome::Database(outcome) => Box::pin(outcome.queue_position()).await,
         }
     }
 }

@@ -43,9 +43,9 @@ pub(crate) struct BatchInput {
     pub(crate) due: Vec<Deadline>,
     pub(crate) listeners: Vec<Listener>,
     /// Whether to extend the queue positions of listeners without a session.
-    pub(crate) keep_places: bool,
+    pub(crate) extend_grace: bool,
     /// Queue positions that expired during an outage of the database. They could not be extended, and get more time.
-    pub(crate) overdue_places: Vec<TicketId>,
+    pub(crate) overdue_waiters: Vec<TicketId>,
 }
 
 impl BatchInput {
@@ -96,10 +96,10 @@ pub(crate) fn decide(
         machine.attach_ended_session(&validity.session, now);
         metadata.restore_numbers(&mut machine, validity.session.id);
     }
-    if input.keep_places {
-        extend_places(&mut machine, &input.listeners, now);
+    if input.extend_grace {
+        extend_grace_periods(&mut machine, &input.listeners, now);
     }
-    for ticket in &input.overdue_places {
+    for ticket in &input.overdue_waiters {
         machine.extend_grace(*ticket, now + limits::WAITER_GRACE);
     }
     for deadline in &input.due {
@@ -119,7 +119,7 @@ pub(crate) fn decide(
     let commands =
         commands.map(|command| adapt_command(&machine, &metadata, input, command)).collect();
     let second = machine.apply(&Batch { now, wall, commands });
-    start_places(&mut machine, &input.commands, &second.answers, now);
+    start_grace_periods(&mut machine, &input.commands, &second.answers, now);
     metadata.record_steps(&machine, &input.steps, &second.answers);
     let settled: Vec<(TicketId, Settled)> =
         first.settled.into_iter().chain(second.settled).collect();
@@ -165,14 +165,14 @@ fn adapt_command(
 }
 
 /// Extends the queue positions of connected clients, however long this process was suspended.
-fn extend_places(machine: &mut Machine, listeners: &[Listener], now: Time) {
+fn extend_grace_periods(machine: &mut Machine, listeners: &[Listener], now: Time) {
     for listener in listeners.iter().filter(|one| is_sessionless(one.asked.as_ref())) {
         machine.extend_grace(listener.ticket, now + limits::WAITER_GRACE);
     }
 }
 
 /// Starts the time of new queue positions without a session.
-fn start_places(machine: &mut Machine, commands: &[Command], answers: &[Answer], now: Time) {
+fn start_grace_periods(machine: &mut Machine, commands: &[Command], answers: &[Answer], now: Time) {
     for (command, answer) in commands.iter().zip(answers) {
         let Answer::Queued(queued) = answer else { continue };
         if is_sessionless(acquire_of(command)) {

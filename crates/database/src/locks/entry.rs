@@ -54,7 +54,7 @@ pub(crate) struct Disconnect {
     /// Whether the client may return.
     pub(crate) may_return: bool,
     /// Whether the client was asked to return. If not, its connection broke.
-    pub(crate) was_told_to_return: bool,
+    pub(crate) asked_to_retry: bool,
 }
 
 /// A connected client that waits for a ticket.
@@ -99,7 +99,7 @@ pub(crate) struct EntryState {
     /// Whether there is something for the worker to do.
     pub(crate) dirty: bool,
     /// When the queue positions of waiters must be extended.
-    pub(crate) keep_places_at: Option<Moment>,
+    pub(crate) extend_grace_at: Option<Moment>,
     /// When the record must be read again, whatever was observed.
     pub(crate) reread_at: Option<Moment>,
     /// When the record has been idle long enough to be deleted.
@@ -188,7 +188,7 @@ impl LockEntry {
         let mut state = self.state.lock();
         let mut commands = Vec::new();
         for disconnect in disconnects {
-            let Disconnect { ticket, generation, may_return, was_told_to_return } = *disconnect;
+            let Disconnect { ticket, generation, may_return, asked_to_retry } = *disconnect;
             let latest = match state.waiters.get(&ticket) {
                 Some(waiter) => Some(waiter.generation),
                 None => state.delivered.get(&ticket).copied(),
@@ -199,7 +199,7 @@ impl LockEntry {
             let waited = state.waiters.remove(&ticket);
             // In a session, the queue position stays. The client returns at once, and each detach would cost two
             // writes.
-            if was_told_to_return
+            if asked_to_retry
                 && waited.is_some_and(|waited| !is_sessionless(waited.request.as_ref()))
             {
                 continue;
@@ -275,7 +275,7 @@ impl EntryState {
         let waits = self.waiters.values().map(|waiter| waiter.until).min();
         let observed = observes_all || !self.waiters.is_empty();
         let deadlines = self.deadlines.next(|deadline| observed && !self.has_waiter_for(deadline));
-        let own = [self.keep_places_at, self.reread_at, self.delete_at];
+        let own = [self.extend_grace_at, self.reread_at, self.delete_at];
         let next = own.into_iter().chain([waits, deadlines]).flatten().min()?;
         Some(next.max(self.retry_at.unwrap_or_default()))
     }

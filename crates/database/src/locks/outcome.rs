@@ -16,8 +16,8 @@ use crate::locks::Locks;
 use crate::locks::entry::Disconnect;
 
 /// Reads of the queue position of a multi-lock request while it moves from one lock to the next.
-const PLACE_READS_MAX: u32 = 10;
-const PLACE_READ_INTERVAL: Duration = Duration::from_millis(5);
+const POSITION_READS_MAX: u32 = 10;
+const POSITION_READ_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The reply to a command.
 pub type Reply = tenure_core::Reply<Outcome>;
@@ -32,7 +32,7 @@ pub struct Outcome {
     /// `None`: the backend has stopped. The record keeps the queue position.
     receiver: Option<Receiver>,
     may_return: bool,
-    was_told_to_return: bool,
+    asked_to_retry: bool,
     resolved: bool,
 }
 
@@ -61,7 +61,7 @@ impl Outcome {
             target,
             receiver,
             may_return: false,
-            was_told_to_return: false,
+            asked_to_retry: false,
             resolved: false,
         }
     }
@@ -74,28 +74,28 @@ impl Outcome {
 
     /// Stops waiting; see [`Outcome::returning`]. A client that can return was asked to.
     pub fn leave(mut self, returning: bool) {
-        (self.may_return, self.was_told_to_return) = (returning, returning);
+        (self.may_return, self.asked_to_retry) = (returning, returning);
     }
 
     /// The current queue position. `None`: the request is settled, and the outcome is about to resolve.
-    pub async fn place(&self) -> Result<Option<Queued>, SubmitError> {
+    pub async fn queue_position(&self) -> Result<Option<Queued>, SubmitError> {
         match &self.target {
-            WaitTarget::Lock { name, ticket, .. } => self.locks.place(name, *ticket).await,
-            WaitTarget::Several(progress) => self.place_in_several(progress).await,
+            WaitTarget::Lock { name, ticket, .. } => self.locks.queue_position(name, *ticket).await,
+            WaitTarget::Several(progress) => self.position_in_several(progress).await,
         }
     }
 
     /// Between two locks the request is in no queue for a moment.
-    async fn place_in_several(
+    async fn position_in_several(
         &self,
         progress: &MultiLockProgress,
     ) -> Result<Option<Queued>, SubmitError> {
-        for _ in 0..PLACE_READS_MAX {
+        for _ in 0..POSITION_READS_MAX {
             let (name, ticket) = progress.at.lock().clone();
-            if let Some(place) = self.locks.place(&name, ticket).await? {
-                return Ok(Some(place));
+            if let Some(queued) = self.locks.queue_position(&name, ticket).await? {
+                return Ok(Some(queued));
             }
-            self.locks.context.sleep(PLACE_READ_INTERVAL).await;
+            self.locks.context.sleep(POSITION_READ_INTERVAL).await;
         }
         Ok(None)
     }
@@ -112,8 +112,8 @@ impl Outcome {
         match &self.target {
             WaitTarget::Lock { name, ticket, generation, .. } => {
                 let (ticket, generation) = (*ticket, *generation);
-                let (may_return, was_told_to_return) = (self.may_return, self.was_told_to_return);
-                let disconnect = Disconnect { ticket, generation, may_return, was_told_to_return };
+                let (may_return, asked_to_retry) = (self.may_return, self.asked_to_retry);
+                let disconnect = Disconnect { ticket, generation, may_return, asked_to_retry };
                 self.locks.disconnect(name, disconnect);
             }
             WaitTarget::Several(progress) => {

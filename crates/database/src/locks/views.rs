@@ -25,8 +25,8 @@ impl Locks {
         Some(machine)
     }
 
-    /// The same for people: including the time that passed, by date, before the record was seen here.
-    fn machine_for_people(&self, entry: &LockEntry) -> Option<Machine> {
+    /// Like [`Self::machine_of`], but its clock includes the time that passed, by date, before the record was seen here.
+    fn machine_for_display(&self, entry: &LockEntry) -> Option<Machine> {
         let age = entry.state.lock().last_snapshot()?.age;
         let mut machine = self.machine_of(entry)?;
         machine.set_read_time(machine.now() + age);
@@ -65,7 +65,7 @@ impl Locks {
         self: &Arc<Self>,
         name: &LockName,
     ) -> Result<LockView, SubmitError> {
-        let machine = self.read_machine(name, Self::machine_for_people).await?;
+        let machine = self.read_machine(name, Self::machine_for_display).await?;
         let mut view = machine.unwrap_or_default().lock(name);
         if let Some(entry) = self.known_entry(name) {
             self.correct_dates(&entry, &mut view);
@@ -73,7 +73,7 @@ impl Locks {
         Ok(view)
     }
 
-    pub(crate) async fn place(
+    pub(crate) async fn queue_position(
         self: &Arc<Self>,
         name: &LockName,
         ticket: TicketId,
@@ -101,7 +101,7 @@ impl Locks {
             if !name.starts_with(page.prefix) || is_before_page {
                 continue;
             }
-            let Some(machine) = self.machine_for_people(&entry) else { continue };
+            let Some(machine) = self.machine_for_display(&entry) else { continue };
             let page_of_one = Page { prefix: "", after: "", limit: 1, sort: Sort::Name, ..*page };
             let mut found = machine.locks(&page_of_one);
             found.iter_mut().for_each(|view| self.correct_dates(&entry, view));

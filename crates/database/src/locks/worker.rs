@@ -41,7 +41,7 @@ struct CommandBatch {
     /// The record must have been read at this time or later.
     fresh_from: Option<Moment>,
     /// Whether to extend the queue positions of waiters.
-    keep_places: bool,
+    extend_grace: bool,
 }
 
 impl CommandBatch {
@@ -108,11 +108,11 @@ impl Locks {
         let (pending, sessions) = self.check_sessions(items.commands).await;
         let started_at = self.context.now();
         let is_due = |at: Option<Moment>| at.is_some_and(|at| at <= started_at);
-        let (fresh_from, keep_places) = {
+        let (fresh_from, extend_grace) = {
             let state = entry.state.lock();
-            (is_due(state.reread_at).then_some(started_at), is_due(state.keep_places_at))
+            (is_due(state.reread_at).then_some(started_at), is_due(state.extend_grace_at))
         };
-        let mut batch = CommandBatch { pending, detaches, sessions, fresh_from, keep_places };
+        let mut batch = CommandBatch { pending, detaches, sessions, fresh_from, extend_grace };
         if self.delete_if_idle(entry, &batch).await {
             return;
         }
@@ -124,9 +124,9 @@ impl Locks {
             self.planned.lock().remove(&entry.name);
             match outcome {
                 BatchOutcome::Decided { decision, at } => {
-                    let places_extended = batch.keep_places;
+                    let grace_extended = batch.extend_grace;
                     self.send_replies(entry, batch, *decision, at);
-                    return self.schedule(entry, places_extended);
+                    return self.schedule(entry, grace_extended);
                 }
                 BatchOutcome::Failed(error) => {
                     batch.pending.into_iter().for_each(|mut pending| pending.fail(error));

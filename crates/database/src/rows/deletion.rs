@@ -73,7 +73,7 @@ impl Rows {
         ended
     }
 
-    /// The same in the background, so that all rows are deleted even if the caller disconnects.
+    /// Deletes the rows of an ended session in a task of its own, which continues if the caller disconnects.
     pub(crate) async fn end_rows_detached(self: &Arc<Self>, id: SessionId) -> usize {
         let (rows, (sender, receiver)) = (self.clone(), oneshot::channel());
         self.context.spawn(async move {

@@ -47,7 +47,7 @@ pub(super) fn row_of(key: &Key) -> Option<RowName> {
 /// The record of a row. The order of the fields is part of the format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RowRecord {
-    // Must be the first field, for `Author::judge`.
+    // Must be the first field, for `Author::authorship_in`.
     pub(super) authors: Authors,
     /// Whether this write changed the row. If not, it only confirmed it.
     pub(super) is_change: bool,
@@ -125,7 +125,7 @@ pub(crate) fn row_written(key: &Key, value: &[u8]) -> Option<(Revision, Option<R
 /// A table's own record. The order of the fields is part of the format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TableRecord {
-    // Must be the first field, for `Author::judge`.
+    // Must be the first field, for `Author::authorship_in`.
     pub(super) authors: Authors,
     /// Whether the table exists even without rows.
     pub(super) made: bool,

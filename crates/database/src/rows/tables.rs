@@ -95,7 +95,8 @@ impl Rows {
                 drop(self.context.store.write_if(&key, write.value, expected).await);
                 return Ok(Ok(done));
             }
-            match self.context.write_with_timeout(write, |bytes| author.judge(bytes)).await {
+            match self.context.write_with_timeout(write, |bytes| author.authorship_in(bytes)).await
+            {
                 WriteOutcome::Written(_) | WriteOutcome::Overwritten => return Ok(Ok(done)),
                 WriteOutcome::Conflict => {
                     self.context.sleep(self.context.jitter(CONFLICT_RETRY_DELAY)).await

@@ -71,7 +71,7 @@ impl Sessions {
         let written = self.write_record(id, &record, Expected::Revision(revision)).await;
         match written {
             WriteOutcome::Written(revision) => {
-                self.context.metrics.judged(usize::from(end == SessionEnd::Expired));
+                self.context.metrics.count_expired(usize::from(end == SessionEnd::Expired));
                 self.observe(id, revision, record);
                 Some(end)
             }

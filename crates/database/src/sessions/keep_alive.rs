@@ -33,7 +33,7 @@ impl Sessions {
         }
     }
 
-    /// The same for a client that has proved its identity by something other than the session's secret.
+    /// Like [`Self::extend`], for a client that has proved its identity by something other than the session's secret.
     pub(crate) async fn extend_unchecked(
         &self,
         id: SessionId,
@@ -92,7 +92,7 @@ impl Sessions {
         validity.ok_or(RECORD_CHANGED)
     }
 
-    /// The same for a client that has proved its identity by something other than the session's secret.
+    /// Like [`Self::ensure_alive`], for a client that has proved its identity by something other than the session's secret.
     pub(crate) async fn ensure_alive_unchecked(
         &self,
         id: SessionId,

@@ -25,7 +25,7 @@ const PENDING_HANDSHAKES_MAX: usize = 64;
 const CONCURRENT_CALLS_MAX: usize = 256;
 /// Pause after the system refused a connection, usually for want of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The same rejection is logged again after this time.
+/// How long a repeated rejection is not logged again.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// Different rejections that are logged in that time.
 const REFUSALS_MAX: usize = 20;

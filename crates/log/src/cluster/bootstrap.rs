@@ -47,7 +47,7 @@ pub(super) async fn run(context: Arc<ClusterContext>, peers: BTreeMap<u64, Strin
         tokio::select! {
             biased;
             () = invite_peers(&context, &peers) => {}
-            never = watch_for_rivals(&context, &peers) => match never {},
+            never = watch_for_other_clusters(&context, &peers) => match never {},
         }
         // The node may have gone on standby while the last peer joined.
         context.is_on_standby.store(false, Ordering::Release);
@@ -169,7 +169,10 @@ fn log_standby_reason(is_old: bool, rival: Option<&NodeInfo>) {
 
 /// Goes on standby from now on whenever a peer of another cluster serves clients. A peer that does not is no danger
 /// while this node does.
-async fn watch_for_rivals(context: &ClusterContext, peers: &BTreeMap<u64, String>) -> Infallible {
+async fn watch_for_other_clusters(
+    context: &ClusterContext,
+    peers: &BTreeMap<u64, String>,
+) -> Infallible {
     loop {
         stand_by(context, peers, |other| other.is_serving).await;
         context.state_machine.monitor.health.change(|flags| flags.starting = false);

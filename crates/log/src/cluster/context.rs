@@ -26,7 +26,7 @@ use crate::wal::record::EntryId;
 /// After this time without a majority a node rejects requests: as long as two elections. Until then clients wait,
 /// because there is usually a new leader soon.
 pub(super) const NO_QUORUM_AFTER: Duration = Duration::from_secs(4);
-/// A node that responds does so to every heartbeat of its leader, and there are two in this time.
+/// Two heartbeat intervals. A node that is silent for longer is unresponsive.
 const RESPONSIVE_WITHIN: Duration = Duration::from_millis(600);
 /// A leader without responses from a majority for this long stops its heartbeats. On an open connection there is a
 /// message every second.

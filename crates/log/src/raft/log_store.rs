@@ -23,7 +23,7 @@ use crate::metrics::Metrics;
 use crate::runtime::{after_ready_tasks, spawn};
 use crate::wal::position::LogPosition;
 use crate::wal::record::Step;
-use crate::wal::segment::Durable;
+use crate::wal::segment::LogMetadata;
 use crate::wal::{Stopped, Wal};
 
 /// Bytes of entries that are cached, for the state machine and for peers that have nearly caught up.
@@ -52,7 +52,7 @@ struct StoreState {
     // `None` for a log in memory.
     wal: Option<Wal>,
     // A copy of the write-ahead log's own record, if there is one.
-    durable: Durable,
+    durable: LogMetadata,
     cache: Cache,
     // So many entries at the end of the cache are not written yet.
     unwritten: usize,
@@ -77,10 +77,10 @@ impl LogStore {
 
     /// A log in memory. Keeps the entries that are not applied, and some more.
     pub(crate) fn in_memory(metrics: Arc<Metrics>) -> Self {
-        Self::new(None, Durable::default(), metrics)
+        Self::new(None, LogMetadata::default(), metrics)
     }
 
-    fn new(wal: Option<Wal>, durable: Durable, metrics: Arc<Metrics>) -> Self {
+    fn new(wal: Option<Wal>, durable: LogMetadata, metrics: Arc<Metrics>) -> Self {
         let cache = Cache::default();
         let inner = StoreState { wal, durable, cache, unwritten: 0, member: None, metrics };
         LogStore {

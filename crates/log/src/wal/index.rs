@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::record::EntryId;
 
-/// The place of one entry.
+/// Where one entry is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Slot {
     /// The number of the segment.
@@ -15,7 +15,7 @@ pub(crate) struct Slot {
     pub(crate) position: u32,
 }
 
-/// The places of all entries that are not purged, in 16 bytes each. Terms are stored once for each leader.
+/// The locations of all entries that are not purged, in 16 bytes each. Terms are stored once for each leader.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     first: u64,

@@ -15,7 +15,8 @@ use super::frame::{Salt, frame_at, later_frame};
 use super::index::{Index, Slot};
 use super::record::{self, EntryId, Payload, Record, Step};
 use super::segment::{
-    Durable, FirstPage, HEADER_BYTES, Header, Identity, read_header, segment_name, segment_number,
+    FirstPage, HEADER_BYTES, Header, Identity, LogMetadata, read_header, segment_name,
+    segment_number,
 };
 use crate::disk::Disk;
 use crate::error::OpenError;
@@ -25,8 +26,8 @@ use crate::proposal;
 #[derive(Debug, Default)]
 pub(crate) struct Recovered {
     /// The state of the log apart from its entries.
-    pub(crate) durable: Durable,
-    /// The places of the entries.
+    pub(crate) durable: LogMetadata,
+    /// The locations of the entries.
     pub(crate) index: Index,
     /// The sequence number of the next frame.
     pub(crate) next_sequence: u64,

@@ -48,12 +48,12 @@ pub(crate) struct Header {
     /// sync failed was written again at the start of this segment.
     pub(crate) previous: Option<(u64, u64)>,
     /// The state of the log at that time.
-    pub(crate) durable: Durable,
+    pub(crate) durable: LogMetadata,
 }
 
 /// The state of a log apart from its entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Durable {
+pub(crate) struct LogMetadata {
     /// The last vote.
     pub(crate) vote: Option<Ballot>,
     /// The last entry that is known to be committed.
@@ -181,9 +181,9 @@ mod tests {
     const IDENTITY: Identity = Identity { log: 9, node: 1 };
 
     fn header() -> Header {
-        let durable = Durable {
+        let durable = LogMetadata {
             vote: Some(Ballot { term: 1, node: 1, committed: true }),
-            ..Durable::default()
+            ..LogMetadata::default()
         };
         Header {
             identity: IDENTITY,

@@ -53,8 +53,10 @@ impl Locks {
             pending.iter_mut().for_each(|pending| pending.fail(error));
             self.fail_overdue(entry);
         };
-        let outcome =
-            self.context.write(write, |bytes| authorship(bytes, author), on_timeout).await;
+        let outcome = self
+            .context
+            .write(write, |bytes| authorship_in_record(bytes, author), on_timeout)
+            .await;
         match outcome {
             WriteOutcome::Written(revision) => {
                 let at = if self.context.has(InjectedBug::PromisesFromAnswer) {
@@ -64,7 +66,7 @@ impl Locks {
                 };
                 self.observe(entry, own_snapshot(record, revision, at), decision.summary.clone());
                 self.context.metrics.combined(decision.answers.len());
-                self.context.metrics.judged(expired_grants(&decision.changes));
+                self.context.metrics.count_expired(expired_grants(&decision.changes));
                 self.sessions.record_lost_grants(&decision.changes).await;
                 BatchOutcome::Decided { decision: Box::new(decision), at }
             }
@@ -137,7 +139,11 @@ impl Locks {
         self.invalidate(entry);
         let read_at = self.context.now();
         let on_timeout = |_| self.fail_overdue(entry);
-        match self.context.write(write, |bytes| authorship(bytes, author), on_timeout).await {
+        match self
+            .context
+            .write(write, |bytes| authorship_in_record(bytes, author), on_timeout)
+            .await
+        {
             WriteOutcome::Written(revision) => {
                 if let Ok((snapshot, summary)) =
                     self.snapshot_of(Some(record.encode()), Ok(revision), read_at)
@@ -211,9 +217,9 @@ fn expired_grants(changes: &[Change]) -> usize {
     changes.iter().filter(is_expiry).count()
 }
 
-fn authorship(bytes: &[u8], author: Author) -> Authorship {
+fn authorship_in_record(bytes: &[u8], author: Author) -> Authorship {
     match LockRecord::decode(bytes) {
-        Ok(record) => record.authors.judge(author),
+        Ok(record) => record.authors.authorship_of(author),
         Err(_) => Authorship::Forgotten,
     }
 }

@@ -29,8 +29,11 @@ impl Locks {
         }
         let listeners = entry.listeners(self.context.now());
         let mut due = self.due(entry);
-        let overdue_places =
-            if self.context.was_unreachable_recently() { extract_places(&mut due) } else { vec![] };
+        let overdue_waiters = if self.context.was_unreachable_recently() {
+            extract_grace_deadlines(&mut due)
+        } else {
+            vec![]
+        };
         let commands =
             batch.pending.iter().map(|pending| self.with_remaining_quota(entry, &pending.command));
         let commands = commands.chain(batch.detaches.iter().cloned()).collect();
@@ -45,8 +48,8 @@ impl Locks {
             ended_sessions,
             due,
             listeners,
-            keep_places: batch.keep_places,
-            overdue_places,
+            extend_grace: batch.extend_grace,
+            overdue_waiters,
         })
     }
 
@@ -84,12 +87,12 @@ impl Locks {
 }
 
 /// Removes queue positions from the expired deadlines and returns them.
-fn extract_places(due: &mut Vec<Deadline>) -> Vec<TicketId> {
+fn extract_grace_deadlines(due: &mut Vec<Deadline>) -> Vec<TicketId> {
     let ticket_of = |deadline: &Deadline| match deadline {
         Deadline::Grace(ticket) => Some(*ticket),
         _ => None,
     };
-    let places = due.iter().filter_map(ticket_of).collect();
+    let tickets = due.iter().filter_map(ticket_of).collect();
     due.retain(|deadline| ticket_of(deadline).is_none());
-    places
+    tickets
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenure_core::{Acquire, Answer, Command, SubmitError, TicketId};
 use tenure_runtime::Moment;
 
-use crate::context::KEEP_PLACES_INTERVAL;
+use crate::context::GRACE_EXTENSION_INTERVAL;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::decide::{BatchResult, acquire_of, age_answer, is_sessionless};
@@ -52,12 +52,7 @@ impl Locks {
                     let generation = entry.mark_delivered(ticket);
                     self.disconnect(
                         &entry.name,
-                        Disconnect {
-                            ticket,
-                            generation,
-                            may_return: false,
-                            was_told_to_return: false,
-                        },
+                        Disconnect { ticket, generation, may_return: false, asked_to_retry: false },
                     );
                 }
                 _ => {}
@@ -93,15 +88,15 @@ impl Locks {
     }
 
     /// Sets when the record must be looked at again.
-    pub(super) fn schedule(self: &Arc<Self>, entry: &Arc<LockEntry>, places_extended: bool) {
+    pub(super) fn schedule(self: &Arc<Self>, entry: &Arc<LockEntry>, grace_extended: bool) {
         let now = self.context.now();
         let mut state = entry.state.lock();
         state.retry_at = None;
         let waits = !state.waiters.is_empty();
-        state.keep_places_at = match state.keep_places_at {
+        state.extend_grace_at = match state.extend_grace_at {
             _ if !state.waiters.values().any(|w| is_sessionless(w.request.as_ref())) => None,
-            Some(at) if !places_extended => Some(at),
-            _ => Some(now + KEEP_PLACES_INTERVAL),
+            Some(at) if !grace_extended => Some(at),
+            _ => Some(now + GRACE_EXTENSION_INTERVAL),
         };
         state.reread_at = waits.then(|| now + self.context.jitter(REREAD_INTERVAL));
         let watch = waits

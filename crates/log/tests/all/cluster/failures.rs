@@ -328,7 +328,7 @@ async fn reader_can_resume_on_a_node_that_is_behind() {
     let cursor = nodes.log(ahead).cursor();
     assert!(cursor > nodes.log(behind).cursor(), "it is behind");
     nodes.cut(behind, false);
-    wait_until("it catches up", async || nodes.log(behind).reach(cursor).await.is_ok()).await;
+    wait_until("it catches up", async || nodes.log(behind).catch_up_to(cursor).await.is_ok()).await;
     let mut changes = nodes.log(behind).changes(Some(cursor));
     granted(submit_until_answered(&nodes, ahead, acquire("b", 2)).await);
     let next = timeout(TIMEOUT, changes.next()).await.expect("a change");
