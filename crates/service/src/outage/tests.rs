@@ -67,12 +67,13 @@ impl Server {
         Server { service: Service::new(backend, Arc::new(Reconnecting)), link }
     }
 
-    /// Takes the store away, and returns when the server has noticed it.
+    /// Takes the store away, and fails as many requests as the server needs to notice it.
     async fn lose_store(&self) {
         self.link.is_down.store(true, Ordering::Relaxed);
-        while self.service.outage().is_none() {
-            self.service.backend.keys().await.unwrap_err();
+        for _ in 0..3 {
+            self.service.backend.lock(&LockName::new("other").unwrap()).await.unwrap_err();
         }
+        assert_eq!(self.service.outage(), Some(Unready::StoreDown));
     }
 }
 
@@ -168,7 +169,6 @@ async fn a_wait_that_begins_during_an_outage_is_not_repeated_without_a_pause() {
 async fn streams_outlast_an_outage_of_the_database() {
     let [failing, _] = Server::pair().await;
     failing.lose_store().await;
-    assert_eq!(failing.service.outage(), Some(Unready::StoreDown));
     assert_eq!(failing.service.refuse_stream(), Ok(()));
     assert!(timeout(60 * SECOND, failing.service.cut_off()).await.is_err());
 }

@@ -1,4 +1,4 @@
-//! Requests that programs used to get different responses for, by the way they came in.
+//! Defaults and checks of requests, which are the same with and without a server.
 
 use tenure_api::{
     AcquireRequest, BreakRequest, Code, EndSessionRequest, LocksQuery, Mode, OpenSessionRequest,
@@ -105,4 +105,12 @@ async fn a_session_is_ended_by_its_client_or_by_an_operator_and_not_by_both() {
     let reason = Some(Reason::new("r").unwrap());
     let both = EndSessionRequest { session: Some(opened.session), reason };
     assert_eq!(wrong_field(service.end_session(&ops, opened.id, both).await), "reason");
+}
+
+#[tokio::test]
+async fn a_single_node_that_is_not_ready_has_no_outage() {
+    let service = service().await;
+    service.backend().stop().await;
+    assert!(!service.backend().status().ready);
+    assert_eq!(service.outage(), None);
 }
