@@ -63,11 +63,11 @@ impl Host for ServerHost {
     }
 
     fn delayed_responses(&self) -> usize {
-        self.metrics.held_answers()
+        self.metrics.delayed_responses()
     }
 
     fn delay_response(&self) -> Box<dyn Send> {
-        Box::new(self.metrics.held_answer())
+        Box::new(self.metrics.delay_response())
     }
 
     fn count(&self, event: CountedEvent<'_>) {

@@ -15,18 +15,13 @@ pub struct Peer {
     /// Whether it connected to `admin_listen`.
     pub admin: bool,
     /// Whether operator routes, `/metrics` and the dashboard are served to it: there is no `admin_listen`, or it connected there.
-    pub operators_welcome: bool,
+    pub allows_operators: bool,
     /// Whether the connection is encrypted.
     pub tls: bool,
 }
 
 impl Peer {
     /// The other end of a connection that this server did not accept, as in a test of the routes.
-    pub(crate) const UNKNOWN: Peer = Peer {
-        address: None,
-        certificate: None,
-        admin: false,
-        operators_welcome: true,
-        tls: false,
-    };
+    pub(crate) const UNKNOWN: Peer =
+        Peer { address: None, certificate: None, admin: false, allows_operators: true, tls: false };
 }

@@ -204,7 +204,7 @@ impl Keys {
             let max = u64::from(rate.per_second());
             return Err(Limited { limit: "requests_per_second", max, retry_after }.into());
         }
-        Ok(if peer.operators_welcome { &entry.identity } else { &entry.public }.clone())
+        Ok(if peer.allows_operators { &entry.identity } else { &entry.public }.clone())
     }
 
     /// The error for a wrong key, or for too many wrong keys from its address. Valid keys are not limited with their

@@ -1,7 +1,30 @@
-//! The Tenure server: HTTP(S) API, API keys, connection limits, metrics, startup and shutdown.
+//! The Tenure server: HTTP, API keys, connection limits, metrics, start and shutdown. It has no lock logic: requests are
+//! carried out by `tenure-service`.
 //!
-//! [`serve()`] opens the log or the database, accepts connections and returns an [`Exit`] when the server has
-//! stopped. Request handlers use [`App`]; the rights of a request are in its [`Identity`].
+//! # The life of a server
+//!
+//! [`serve()`] takes a [`Config`], which `config` has merged from flags, environment and file. [`Service::start`] binds the
+//! addresses, opens the log or the database, and puts what all requests share into an [`App`]. A signal begins the drain
+//! (`drain.rs`): waiters are sent away, holders may still renew, and then the server stops with an [`Exit`].
+//!
+//! # The way of a request
+//!
+//! 1. `listen` accepts a connection, if its `ConnectionTracker` has room for it.
+//! 2. `listen/http1.rs` reads short HTTP/1.1 requests, which are nearly all. At the first other request hyper takes the
+//!    connection over, and after a handshake `listen/websocket.rs`. All three pass each request to the `Responder`.
+//! 3. `routes.rs` finds the handler. It gets an [`Identity`] from `keys`, reads the body strictly (`body`), and calls the
+//!    service. `doubledutch` and the dashboard have routes of their own.
+//! 4. The response is JSON, text, or a `stream` of events. The `Responder` counts it in `metrics`.
+//!
+//! # How connections end
+//!
+//! The tracker decides, and the task of the connection acts:
+//!
+//! | cause | responses in progress |
+//! | --- | --- |
+//! | the server is not ready, and others may be | are finished; a WebSocket has a few seconds for them |
+//! | the connection is idle, or the server stops | have a few seconds |
+//! | a head is late, the client does not read, or a new connection needs the room | are dropped |
 
 mod app;
 mod body;
@@ -38,4 +61,4 @@ pub use keys::{new_secret, weakness};
 pub use logging::print_notices;
 pub use restore::{RestoreFailed, check_backup, restore};
 pub use routes::router;
-pub use serve::{Exit, Service, StartError, check, doubts, serve};
+pub use serve::{Exit, Service, StartError, check, serve, warnings};

@@ -174,7 +174,7 @@ impl Listener {
             address,
             certificate: None,
             admin: self.admin,
-            operators_welcome: self.admin || !context.has_admin_listener,
+            allows_operators: self.admin || !context.has_admin_listener,
             tls: false,
         };
         tokio::spawn(serve_incoming(context.clone(), incoming, permit, peer));

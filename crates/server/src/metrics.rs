@@ -128,14 +128,14 @@ impl Metrics {
     }
 
     /// Counts a delayed response until the guard is dropped.
-    pub fn held_answer(&self) -> HeldAnswer {
-        self.0.meters.held_answers.inc();
-        HeldAnswer(self.clone())
+    pub fn delay_response(&self) -> DelayedResponse {
+        self.0.meters.delayed_responses.inc();
+        DelayedResponse(self.clone())
     }
 
     /// The number of delayed responses.
-    pub fn held_answers(&self) -> usize {
-        usize::try_from(self.0.meters.held_answers.get()).unwrap_or(0)
+    pub fn delayed_responses(&self) -> usize {
+        usize::try_from(self.0.meters.delayed_responses.get()).unwrap_or(0)
     }
 
     /// Counts a reader of changes until the guard is dropped. Its lag is measured only if it gets all changes.
@@ -200,11 +200,11 @@ impl Metrics {
 }
 
 /// Counts a delayed response until it is dropped.
-pub struct HeldAnswer(Metrics);
+pub struct DelayedResponse(Metrics);
 
-impl Drop for HeldAnswer {
+impl Drop for DelayedResponse {
     fn drop(&mut self) {
-        self.0.0.meters.held_answers.dec();
+        self.0.0.meters.delayed_responses.dec();
     }
 }
 

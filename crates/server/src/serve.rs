@@ -79,7 +79,7 @@ pub enum StartError {
     Listen {
         /// The address.
         address: String,
-        /// Why.
+        /// The error of the system.
         error: std::io::Error,
     },
     /// The log cannot be opened.
@@ -148,7 +148,7 @@ pub fn check(config: &Config) -> Result<(), StartError> {
 }
 
 /// Warnings about a configuration with which a server can start.
-pub fn doubts(config: &Config) -> Vec<String> {
+pub fn warnings(config: &Config) -> Vec<String> {
     let tls = Tls::load(config).ok().flatten();
     [secret::warnings(config), tls.map(|tls| tls.warnings()).unwrap_or_default()].concat()
 }
@@ -349,7 +349,7 @@ impl Service {
 
     /// Logs the drain. On a terminal, prints why the server does not stop at once, and how to stop it.
     fn report_drain(&self, holders: Option<usize>) {
-        let held_answers = self.app().metrics.held_answers();
+        let held_answers = self.app().metrics.delayed_responses();
         let until = self.app().drain.until().unwrap_or_else(Instant::now);
         // Rounded, because counting the holders took a moment.
         let left = until.saturating_duration_since(Instant::now()) + Duration::from_millis(500);

@@ -1,4 +1,4 @@
-//! Event streams (`text/event-stream`): a reader gets all changes in order, or is told that some are missing.
+//! Event streams (`text/event-stream`): a reader gets all changes in order, or a `resync` if some are missing.
 
 pub(crate) mod texts;
 

@@ -12,7 +12,7 @@ use tenure_database::Database;
 use tenure_log::Log;
 
 #[cfg(feature = "database")]
-use crate::feed::Groups;
+use crate::feed::DatabaseSubscription;
 use crate::feed::{Cursor, InvalidCursor, OLDEST, Subscription};
 use crate::page;
 use crate::reply::{self, Reply};
@@ -198,7 +198,7 @@ impl Backend {
     }
 
     /// Whether a handle belongs to an open session, and if not, why.
-    pub async fn knows(
+    pub async fn verify_session(
         &self,
         handle: &SessionHandle,
     ) -> Result<Result<(), SessionEnd>, SubmitError> {
@@ -257,13 +257,16 @@ impl Backend {
             #[cfg(feature = "database")]
             Backend::Database(database) => {
                 let after = after.map_or_else(|| database.cursor(), in_database);
-                Subscription::Database(Groups::new(database.changes(Some(after.clone())), after))
+                Subscription::Database(DatabaseSubscription::new(
+                    database.changes(Some(after.clone())),
+                    after,
+                ))
             }
         }
     }
 
     /// Waits until this node knows a cursor of another node of the cluster.
-    pub async fn reach(&self, cursor: &Cursor) -> Result<(), SubmitError> {
+    pub async fn catch_up_to(&self, cursor: &Cursor) -> Result<(), SubmitError> {
         match self {
             #[cfg(feature = "log")]
             Backend::Log(log) => log.catch_up_to(in_log(cursor.clone())).await,
@@ -281,7 +284,7 @@ impl Backend {
             Backend::Database(database) => {
                 let after = in_database(after);
                 let changes = database.session_changes(id, Some(after.clone()));
-                Subscription::Database(Groups::new(changes, after))
+                Subscription::Database(DatabaseSubscription::new(changes, after))
             }
         }
     }
@@ -297,7 +300,7 @@ impl Backend {
     }
 
     /// The cursor after the last change. A process that does not observe the whole database asks the database for it.
-    pub async fn place(&self) -> Result<Cursor, SubmitError> {
+    pub async fn latest_cursor(&self) -> Result<Cursor, SubmitError> {
         match self {
             #[cfg(feature = "log")]
             Backend::Log(log) => Ok(Cursor::Log(log.cursor())),

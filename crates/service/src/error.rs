@@ -64,7 +64,7 @@ impl Error {
         error
     }
 
-    /// A text does not follow its rules.
+    /// A string does not follow its rules.
     pub fn text(field: &str, why: &BadText) -> Self {
         let reason = match why {
             BadText::TooShort { .. } | BadText::TooLong { .. } | BadText::TooDeep { .. } => {
@@ -306,7 +306,7 @@ fn status_and_title(code: Code) -> (u16, &'static str) {
     }
 }
 
-/// At most [`REPEATED_BYTES_MAX`] bytes of a text that may come from the client.
+/// At most [`REPEATED_BYTES_MAX`] bytes of a string that may come from the client.
 fn cut(mut text: String) -> String {
     if text.len() > REPEATED_BYTES_MAX {
         let end = (0..=REPEATED_BYTES_MAX).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0);

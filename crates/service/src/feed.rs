@@ -37,7 +37,7 @@ impl Cursor {
 
 #[cfg(feature = "database")]
 impl Cursor {
-    /// A text that may be a cursor of a database. It becomes a line of event streams, so it must be one word.
+    /// A string that may be a cursor of a database. It becomes a line of event streams, so it must be one word.
     pub(crate) fn of_database(text: &str) -> Result<Self, InvalidCursor> {
         let is_word = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         if is_word && text.len() <= CURSOR_BYTES_MAX {
@@ -88,7 +88,7 @@ pub enum Subscription {
     Log(tenure_log::Subscription),
     /// Of a database.
     #[cfg(feature = "database")]
-    Database(Groups),
+    Database(DatabaseSubscription),
 }
 
 impl Subscription {
@@ -98,7 +98,7 @@ impl Subscription {
             #[cfg(feature = "log")]
             Subscription::Log(_) => false,
             #[cfg(feature = "database")]
-            Subscription::Database(groups) => groups.subscription.is_reading(),
+            Subscription::Database(changes) => changes.subscription.is_reading(),
         }
     }
 
@@ -108,7 +108,7 @@ impl Subscription {
             #[cfg(feature = "log")]
             Subscription::Log(subscription) => of_log(subscription.next().await),
             #[cfg(feature = "database")]
-            Subscription::Database(groups) => groups.next().await,
+            Subscription::Database(changes) => changes.next().await,
         }
     }
 }
@@ -118,19 +118,19 @@ impl Subscription {
 /// reader gets some changes twice and misses none.
 #[cfg(feature = "database")]
 #[derive(Debug)]
-pub struct Groups {
+pub struct DatabaseSubscription {
     subscription: tenure_database::Subscription,
     at: tenure_store::Cursor,
 }
 
 #[cfg(feature = "database")]
-impl Groups {
+impl DatabaseSubscription {
     /// Begins at `at`.
     pub(crate) fn new(
         subscription: tenure_database::Subscription,
         at: tenure_store::Cursor,
     ) -> Self {
-        Groups { subscription, at }
+        DatabaseSubscription { subscription, at }
     }
 
     async fn next(&mut self) -> Event {
@@ -187,8 +187,9 @@ mod tests {
         let changes = ["a", "b", "b", "b", "c"].map(|at| (StoreCursor::new(at), change()));
         let mut at = StoreCursor::new("0");
         let with_cursors = with_cursors(changes.to_vec(), &mut at);
-        let places: Vec<String> = with_cursors.iter().map(|(place, _)| place.to_string()).collect();
-        assert_eq!(places, ["a", "a", "a", "b", "c"]);
+        let cursors: Vec<String> =
+            with_cursors.iter().map(|(cursor, _)| cursor.to_string()).collect();
+        assert_eq!(cursors, ["a", "a", "a", "b", "c"]);
         assert_eq!(at, StoreCursor::new("c"));
     }
 

@@ -65,12 +65,12 @@ impl Identity {
         if self.prefixes.is_empty() { Ok(()) } else { Err(Forbidden { needs: Needs::Prefix }) }
     }
 
-    /// The names it may change, for the rules.
-    pub fn reach(&self) -> NameScope {
+    /// The names that a command of this identity may change.
+    pub fn scope(&self) -> NameScope {
         NameScope::of(&self.prefixes)
     }
 
-    /// The key, for the rules.
+    /// This identity as the [`Caller`] of a command.
     pub fn caller(&self) -> Caller {
         Caller { key: self.name.clone(), quota: self.quota.clone().map(Box::new) }
     }

@@ -1,9 +1,34 @@
-//! Carries out requests: the part that the HTTP server, the embedded library and the DoubleDutch routes share.
+//! Carries out requests: the part that the HTTP server, the library without a server and the simulation share.
 //!
-//! - [`Service`] takes a request of the wire and the caller's [`Identity`], and returns a response of the wire or an
-//!   [`Error`], which is a problem of the wire. What only a server has (limits, counters, a shutdown) is its [`Host`].
-//! - [`Backend`] below it is a log of our own or a database. The variant is chosen once, at the start; what only one of
-//!   them has (the log's term, a database's warnings) is in [`BackendStatus`] or behind the variant itself.
+//! # The way of a request
+//!
+//! 1. The caller has read a request of `tenure-api`, and found the [`Identity`] of its key.
+//! 2. A method of [`Service`] (in `requests/`, a file for each subject) checks the fields against their bounds and the
+//!    key's prefixes, adds defaults and secrets, and makes a command of `tenure-core`. It does not check whether a lock
+//!    is free: only the rules decide that.
+//! 3. [`Backend`] passes the command to a log or to a database. Which of them is chosen once, at the start; what only one
+//!    of them has is in [`BackendStatus`].
+//! 4. The answer of the rules becomes a response of `tenure-api`, or an [`Error`]. `error.rs` has all status codes.
+//!
+//! # Waiting
+//!
+//! The place of a waiter is stored in the backend; its request here is only a future that awaits an [`Outcome`]
+//! (`requests/queue.rs`, which every acquire passes). The response can therefore end before the wait does, and the client
+//! repeats the request under the same id, at any server:
+//!
+//! | the response ends because | the client gets | its place |
+//! | --- | --- | --- |
+//! | the request is granted or refused | the result | has ended |
+//! | `hold` has passed, or the server has an [outage](Service::outage) | 409 `waiting` | is kept |
+//! | the server shuts down | 503 `draining` | is kept |
+//! | the key is revoked | 401 | is given up |
+//! | the future is dropped | nothing | is kept for some seconds, if the client chose the id |
+//!
+//! # Around the service
+//!
+//! What only a server has (limits, counters, revocable keys, a shutdown) is its [`Host`]. Timers and secrets come from a
+//! [`Runtime`](tenure_runtime::Runtime). Changes are read with a [`Subscription`], and [`Messages`] passes messages to
+//! their listeners. Resources are rows that `resources.rs` reads and writes conditionally, so they work on any backend.
 
 mod backend;
 mod error;
@@ -26,7 +51,7 @@ mod tables;
 pub use backend::Backend;
 pub use error::Error;
 #[cfg(feature = "database")]
-pub use feed::Groups;
+pub use feed::DatabaseSubscription;
 pub use feed::{Cursor, Event, InvalidCursor, Subscription};
 pub use host::{CountedEvent, Host};
 pub use identity::{

@@ -24,7 +24,7 @@ const TRIES_MAX: usize = 32;
 /// The result of an operation, or the rule's refusal, or an error of the backend.
 type Ruling<T> = Result<Result<T, Refusal>, SubmitError>;
 
-/// The caller of an operation: the key, and the session that owns the work or is to own it.
+/// The caller of an operation: the key, and the session that owns the operation or is to own it.
 #[derive(Clone, Debug)]
 pub struct Actor {
     /// The key.
@@ -34,7 +34,7 @@ pub struct Actor {
 }
 
 impl Backend {
-    /// Begins to work on a resource. Returns the resource with its work.
+    /// Begins to work on a resource. Returns the resource with its operation.
     pub async fn begin_work(&self, actor: &Actor, name: &Name, begin: &Begin) -> Ruling<Resource> {
         #[cfg(feature = "injected-bugs")]
         let begin = &*self.with_bug(begin);
@@ -42,7 +42,7 @@ impl Backend {
         Ok(self.apply(actor, name, rule).await?.map(there))
     }
 
-    /// Ends a work. A repeated request gets the first response, also if its session has ended meanwhile.
+    /// Ends an operation. A repeated request gets the first response, also if its session has ended meanwhile.
     pub async fn settle_work(
         &self,
         actor: &Actor,
@@ -65,7 +65,7 @@ impl Backend {
         })
     }
 
-    /// The end of a work before its session ended.
+    /// The end of an operation before its session ended.
     async fn settled_before(
         &self,
         actor: &Actor,
@@ -83,7 +83,7 @@ impl Backend {
         Err(SubmitError::Unavailable(Unready::Overloaded))
     }
 
-    /// Notes the progress of a work, if it still belongs to the actor.
+    /// Notes the progress of an operation, if it still belongs to the actor.
     pub async fn note_progress(
         &self,
         actor: &Actor,
@@ -94,15 +94,15 @@ impl Backend {
         Ok(self.apply(actor, name, rule).await?.map_err(lost_with_session).map(there))
     }
 
-    /// Takes over works of dead owners, and returns those that the same request took over before. A page may be shorter
-    /// than its limit although more works follow.
+    /// Takes over operations of dead owners, and returns those that the same request took over before. A page may be shorter
+    /// than its limit although more operations follow.
     pub async fn claim_works(
         &self,
         actor: &Actor,
         page: &ResourcesPage<'_>,
         claim: &Claim,
     ) -> Ruling<ResourcesView> {
-        if let Err(end) = self.knows(&actor.session).await? {
+        if let Err(end) = self.verify_session(&actor.session).await? {
             return Ok(Err(RowRefusal::SessionEnded(end).into()));
         }
         let mut claimed = ResourcesView::default();
@@ -194,7 +194,7 @@ impl Backend {
         for _ in 0..TRIES_MAX {
             let found = self.read_resource(name).await?;
             // After the read: a session that is alive now was alive at the read, so no work was taken from it before.
-            if let Err(end) = self.knows(&actor.session).await? {
+            if let Err(end) = self.verify_session(&actor.session).await? {
                 return Ok(Err(RowRefusal::SessionEnded(end).into()));
             }
             let is_orphaned = match &found {
@@ -323,7 +323,7 @@ fn begins_a_work(found: Option<&Resource>, ruled: &Result<Decision, Refusal>) ->
 
 fn put(resource: &Resource, session: SessionId) -> Put {
     let json = serde_json::to_string(resource).expect("a resource is JSON");
-    // Two values, two notes and some ended works fit: see `VALUE_BYTES_MAX`.
+    // Two values, two notes and some ended operations fit: see `VALUE_BYTES_MAX`.
     let value = RowValue::new(json).expect("a resource fits into a row");
     Put::Value { value, topic: Some(about(session)), session: None }
 }
@@ -342,11 +342,11 @@ fn damaged(row: &RowView) -> SubmitError {
 fn there(ruled: Decision) -> Resource {
     match ruled {
         Decision::Unchanged(resource) | Decision::Write(resource) => *resource,
-        other => unreachable!("only an end of a work ends in {other:?}"),
+        other => unreachable!("only an end of an operation ends in {other:?}"),
     }
 }
 
-/// A session that has ended has lost its works.
+/// A session that has ended has lost its operations.
 fn lost_with_session(refusal: Refusal) -> Refusal {
     match refusal {
         Refusal::Other(RowRefusal::SessionEnded(end)) => Refusal::Lost(Some(end)),

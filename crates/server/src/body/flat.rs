@@ -1,4 +1,4 @@
-//! Forms and query strings: names with texts, nothing nested. Each name once, nothing unknown, UTF-8 only.
+//! Forms and query strings: names with strings, nothing nested. Each name once, nothing unknown, UTF-8 only.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -16,36 +16,36 @@ use crate::error::Error;
 
 /// What is wrong with a form or query string, and at which name.
 #[derive(Debug)]
-pub(super) struct Wrong {
+pub(super) struct FormError {
     field: Option<String>,
     reason: Option<BadReason>,
     message: String,
 }
 
-impl fmt::Display for Wrong {
+impl fmt::Display for FormError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Wrong {}
+impl std::error::Error for FormError {}
 
-impl de::Error for Wrong {
+impl de::Error for FormError {
     fn custom<T: fmt::Display>(message: T) -> Self {
-        Wrong { field: None, reason: None, message: message.to_string() }
+        FormError { field: None, reason: None, message: message.to_string() }
     }
 }
 
-impl From<Wrong> for Error {
-    fn from(wrong: Wrong) -> Self {
-        let (named, reason) = of_message(&wrong.message);
-        let field = named.map(str::to_owned).or(wrong.field).unwrap_or_default();
-        Error::field(&field, wrong.reason.unwrap_or(reason), wrong.message)
+impl From<FormError> for Error {
+    fn from(error: FormError) -> Self {
+        let (named, reason) = of_message(&error.message);
+        let field = named.map(str::to_owned).or(error.field).unwrap_or_default();
+        Error::field(&field, error.reason.unwrap_or(reason), error.message)
     }
 }
 
 /// Reads `name=value&…` as `T`.
-pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<T, Wrong> {
+pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<T, FormError> {
     let pairs = text.split('&').filter(|pair| !pair.is_empty());
     T::deserialize(Flat { pairs, value: None })
 }
@@ -73,8 +73,8 @@ pub(crate) fn decoded(text: &str, plus: bool) -> Result<String, &'static str> {
     String::from_utf8(clear).map_err(|_| "it is not UTF-8")
 }
 
-fn part(text: &str, field: Option<&str>) -> Result<String, Wrong> {
-    decoded(text, true).map_err(|why| Wrong {
+fn part(text: &str, field: Option<&str>) -> Result<String, FormError> {
+    decoded(text, true).map_err(|why| FormError {
         field: Some(field.unwrap_or(text).to_owned()),
         reason: Some(BadReason::Encoding),
         message: why.to_owned(),
@@ -87,9 +87,9 @@ struct Flat<'a, I> {
 }
 
 impl<'de, 'a, I: Iterator<Item = &'a str>> Deserializer<'de> for Flat<'a, I> {
-    type Error = Wrong;
+    type Error = FormError;
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, FormError> {
         visitor.visit_map(self)
     }
 
@@ -100,34 +100,34 @@ impl<'de, 'a, I: Iterator<Item = &'a str>> Deserializer<'de> for Flat<'a, I> {
 }
 
 impl<'de, 'a, I: Iterator<Item = &'a str>> MapAccess<'de> for Flat<'a, I> {
-    type Error = Wrong;
+    type Error = FormError;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(
         &mut self,
         seed: K,
-    ) -> Result<Option<K::Value>, Wrong> {
+    ) -> Result<Option<K::Value>, FormError> {
         let Some(pair) = self.pairs.next() else { return Ok(None) };
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let name = part(name, None)?;
-        let key: StrDeserializer<'_, Wrong> = name.as_str().into_deserializer();
+        let key: StrDeserializer<'_, FormError> = name.as_str().into_deserializer();
         let key = seed.deserialize(key)?;
         self.value = Some((name, value));
         Ok(Some(key))
     }
 
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Wrong> {
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, FormError> {
         let (name, value) = self.value.take().expect("a value is asked for after its name");
         let value = part(value, Some(&name))?;
         let read = seed.deserialize(Value(Cow::Owned(value)));
-        read.map_err(|wrong| Wrong { field: wrong.field.or(Some(name)), ..wrong })
+        read.map_err(|error| FormError { field: error.field.or(Some(name)), ..error })
     }
 }
 
-/// One value: a text that may be a number or a truth value if one is wanted.
+/// One value: a string that may be a number or a truth value if one is wanted.
 struct Value<'a>(Cow<'a, str>);
 
 impl Value<'_> {
-    fn number<T: std::str::FromStr>(&self, wanted: &dyn de::Expected) -> Result<T, Wrong> {
+    fn number<T: std::str::FromStr>(&self, wanted: &dyn de::Expected) -> Result<T, FormError> {
         let is_number = !self.0.is_empty() && self.0.bytes().all(|b| b.is_ascii_digit());
         match self.0.parse() {
             Ok(number) if is_number => Ok(number),
@@ -139,7 +139,7 @@ impl Value<'_> {
 
 macro_rules! numbers {
     ($($method:ident $visit:ident $type:ty;)+) => {$(
-        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, FormError> {
             let number: $type = self.number(&visitor)?;
             visitor.$visit(number)
         }
@@ -147,17 +147,17 @@ macro_rules! numbers {
 }
 
 impl<'de> Deserializer<'de> for Value<'_> {
-    type Error = Wrong;
+    type Error = FormError;
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, FormError> {
         visitor.visit_str(&self.0)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, FormError> {
         visitor.visit_some(self)
     }
 
-    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, FormError> {
         match &*self.0 {
             "true" => visitor.visit_bool(true),
             "false" => visitor.visit_bool(false),
@@ -169,7 +169,7 @@ impl<'de> Deserializer<'de> for Value<'_> {
         self,
         _: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Wrong> {
+    ) -> Result<V::Value, FormError> {
         visitor.visit_newtype_struct(self)
     }
 
@@ -178,8 +178,8 @@ impl<'de> Deserializer<'de> for Value<'_> {
         _: &'static str,
         _: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Wrong> {
-        let variant: StrDeserializer<'_, Wrong> = (*self.0).into_deserializer();
+    ) -> Result<V::Value, FormError> {
+        let variant: StrDeserializer<'_, FormError> = (*self.0).into_deserializer();
         visitor.visit_enum(variant)
     }
 

@@ -134,7 +134,7 @@ pub(super) struct LogSection {
     pub(super) access: Option<bool>,
 }
 
-/// A list of texts, or one text alone.
+/// A list of strings, or one string alone.
 fn texts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "expected a text in quotes, or a list of such texts")]
@@ -152,7 +152,7 @@ fn one_or_many<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>
     texts(from).map(Some)
 }
 
-/// A duration: a number of seconds, or a text with units.
+/// A duration: a number of seconds, or a string with units.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span(pub(super) Duration);
 

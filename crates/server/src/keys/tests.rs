@@ -15,7 +15,7 @@ fn keys(fixed: Vec<KeyConfig>) -> Keys {
 }
 
 fn any_peer() -> Peer {
-    Peer { operators_welcome: true, ..Peer::default() }
+    Peer { allows_operators: true, ..Peer::default() }
 }
 
 fn record(key: &str, secret: &str) -> KeyRecord {

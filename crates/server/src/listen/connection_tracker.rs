@@ -102,7 +102,7 @@ const KEEP_OPEN: u8 = 0;
 const RETIRE: u8 = 1;
 /// Close after the responses in progress, which have a few seconds.
 const CLOSE_GRACEFULLY: u8 = 2;
-/// Close without waiting for them.
+/// Close without waiting for the responses in progress.
 const CLOSE_NOW: u8 = 3;
 
 /// The permission for one connection; released on drop.

@@ -21,7 +21,7 @@ use tokio::time::{Sleep, sleep, timeout};
 
 /// Longest unread body in bytes that is discarded to keep the connection open.
 const DISCARD_BYTES_MAX: u64 = 64 * 1024;
-/// Time limit to receive it.
+/// Time limit to receive a body that is discarded.
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
 /// Longest time for which a closing connection is still read.
 const LINGER_TIME_MAX: Duration = Duration::from_secs(2);

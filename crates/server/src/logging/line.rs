@@ -63,7 +63,7 @@ fn text(now: SystemTime, level: Level, name: &Value, fields: &Fields) -> String 
     line
 }
 
-/// A text, in quotation marks only if it needs them.
+/// A string, in quotation marks only if it needs them.
 fn bare(value: &Value) -> String {
     match value {
         Value::String(text) if !text.is_empty() && text.chars().all(is_plain) => text.clone(),

@@ -19,7 +19,7 @@ pub(crate) const METHODS: &str = "GET, HEAD";
 /// Handles a scrape: with a key that may read, or without one on `admin_listen`.
 pub(crate) async fn scrape(app: &App, request: &Parts) -> Result<Response, Error> {
     let peer = request.extensions.get::<Peer>().cloned().unwrap_or_default();
-    if !peer.operators_welcome {
+    if !peer.allows_operators {
         return Err(Error::not_found("route"));
     }
     if request.method != Method::GET && request.method != Method::HEAD {

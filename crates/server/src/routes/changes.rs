@@ -122,7 +122,7 @@ pub(super) async fn start_cursor(
     };
     let cursor = call.app.backend.read_cursor(text);
     let cursor = cursor.map_err(|why| Error::field(field, BadReason::Syntax, why.to_string()))?;
-    call.app.backend.reach(&cursor).await?;
+    call.app.backend.catch_up_to(&cursor).await?;
     Ok(Some(cursor))
 }
 

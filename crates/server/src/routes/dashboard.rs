@@ -85,7 +85,7 @@ pub(super) async fn dashboard_file(call: Call) -> Result<Response, Error> {
 }
 
 fn is_served(call: &Call) -> bool {
-    call.app.settings.dashboard && call.peer.operators_welcome
+    call.app.settings.dashboard && call.peer.allows_operators
 }
 
 /// `text/html` in the first place is not enough: Java's `HttpURLConnection` sends that by default. Browsers list XHTML, too.

@@ -103,14 +103,14 @@ impl MessageStream {
         let text = tokio::select! {
             biased;
             reason = ended(self.app.clone(), self.caller.clone()) => self.end(reason),
-            heard = self.listener.next() => self.event(heard),
+            received = self.listener.next() => self.event(received),
             () = tokio::time::sleep(KEEP_ALIVE) => ": keep-alive\n\n".to_owned(),
         };
         Some(text.into())
     }
 
-    fn event(&mut self, heard: ListenerEvent) -> String {
-        match heard {
+    fn event(&mut self, received: ListenerEvent) -> String {
+        match received {
             ListenerEvent::Listening(topic) => {
                 self.topics += 1;
                 event("subscribe", &MessageEvent::subscribe(topic, self.topics))

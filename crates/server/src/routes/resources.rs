@@ -28,7 +28,7 @@ pub(super) async fn begin(mut call: Call) -> Result<Response, Error> {
     call.ok(&call.app.service.begin_work(&caller, &name, request).await?)
 }
 
-/// Ends a work that is done.
+/// Ends an operation that is done.
 #[utoipa::path(
     post, path = "/v1/resources/{kind}/{id}/commit", tag = "resources",
     params(("kind" = String, Path, description = "What it is"), ("id" = String, Path, description = "Which of them")),
@@ -41,7 +41,7 @@ pub(super) async fn commit(mut call: Call) -> Result<Response, Error> {
     call.ok(&call.app.service.commit_work(&caller, &name, request).await?)
 }
 
-/// Ends a work that failed.
+/// Ends an operation that failed.
 #[utoipa::path(
     post, path = "/v1/resources/{kind}/{id}/fail", tag = "resources",
     params(("kind" = String, Path, description = "What it is"), ("id" = String, Path, description = "Which of them")),
@@ -54,7 +54,7 @@ pub(super) async fn fail(mut call: Call) -> Result<Response, Error> {
     call.ok(&call.app.service.fail_work(&caller, &name, request).await?)
 }
 
-/// Notes the progress of a work, and keeps its owner's session alive.
+/// Notes the progress of an operation, and keeps its owner's session alive.
 #[utoipa::path(
     post, path = "/v1/resources/{kind}/{id}/renew", tag = "resources",
     params(("kind" = String, Path, description = "What it is"), ("id" = String, Path, description = "Which of them")),
@@ -67,7 +67,7 @@ pub(super) async fn renew(mut call: Call) -> Result<Response, Error> {
     call.ok(&call.app.service.renew_work(&caller, &name, request).await?)
 }
 
-/// Takes over the works of dead owners.
+/// Takes over the operations of dead owners.
 #[utoipa::path(
     post, path = "/v1/resources/{kind}/claim", tag = "resources",
     params(("kind" = String, Path, description = "What they are")),

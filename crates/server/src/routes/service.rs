@@ -127,7 +127,7 @@ pub(super) async fn drain(mut call: Call) -> Result<Response, Error> {
     let within = duration_within("within", request.within, Duration::ZERO, DRAIN_MAX)?;
     // A server that cannot read its data can be stopped as well.
     let holders_left = call.app.backend.stats().await.ok().map(|stats| stats.grants);
-    let waiters_moved = call.app.metrics.held_answers();
+    let waiters_moved = call.app.metrics.delayed_responses();
     let within = within.unwrap_or(call.app.settings.drain);
     call.app.drain.begin(within);
     tracing::warn!(event = "drain_begun", within = within.as_secs_f64(), by = %caller.name);

@@ -103,7 +103,7 @@ pub(super) async fn events(call: Call) -> Result<Response, Error> {
     // The subscription begins before the session is read, so that its end cannot fall between the two.
     let from = after.unwrap_or_else(|| call.app.backend.cursor());
     let changes = call.app.backend.session_changes(id, from.clone());
-    let known = call.app.backend.knows(&session).await?;
+    let known = call.app.backend.verify_session(&session).await?;
     known.map_err(|end| Error::refusal(Refusal::SessionEnded(end), &caller))?;
     let backend = call.app.backend.clone();
     stream::response(call.app, caller, changes, from, SessionEvents { backend, id })

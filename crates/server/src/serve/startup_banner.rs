@@ -70,7 +70,8 @@ fn text(config: &Config, service: &Service) -> String {
 
 /// The warning for a new data directory that the operator may have got by starting in another working directory.
 pub(super) fn new_data_warning(config: &Config) -> Option<String> {
-    (config.store.is_none() && config.is_data_relative).then(|| {
+    // The user of a program that starts a server of its own cannot set its flags.
+    (config.store.is_none() && config.is_data_relative && !config.exit_with_stdin).then(|| {
         format!(
             "starting with no locks in {}, which depends on the working directory; to keep the locks and tokens of \
              an earlier start, set --data or TENURE_DATA to the full path of its data",

@@ -33,16 +33,16 @@ impl Texts {
         change: ChangeEvent,
         write: impl FnOnce(&ChangeEvent) -> Option<String>,
     ) -> Option<Arc<str>> {
-        let place = usize::try_from(revision.0 % TEXTS_MAX).expect("there are few places");
-        let place = &self.0[place];
-        if let Some(text) = &*place.lock()
+        let slot = usize::try_from(revision.0 % TEXTS_MAX).expect("there are few slots");
+        let slot = &self.0[slot];
+        if let Some(text) = &*slot.lock()
             && text.change == change
         {
             return Some(text.data.clone());
         }
         let data: Arc<str> = write(&change)?.into();
         if data.len() <= TEXT_BYTES_MAX {
-            *place.lock() = Some(Text { change, data: data.clone() });
+            *slot.lock() = Some(Text { change, data: data.clone() });
         }
         Some(data)
     }
@@ -73,7 +73,7 @@ mod tests {
         };
         let first = of(7, "a");
         assert_eq!((of(7, "a"), of(7, "a"), written.get()), (first.clone(), first, 1));
-        // Over a database two locks may have changes of one revision, and one place has many revisions.
+        // Over a database two locks may have changes of one revision, and one slot has many revisions.
         assert!(of(7, "b").contains("\"b\"") && of(7, "a").contains("\"a\""));
         assert!(of(7 + TEXTS_MAX, "a").contains(&format!(":{},", 7 + TEXTS_MAX)));
     }
@@ -83,6 +83,6 @@ mod tests {
         let texts = Texts::default();
         let long = |_: &ChangeEvent| Some("x".repeat(TEXT_BYTES_MAX + 1));
         assert!(texts.of(Revision(7), change(7, "a"), long).is_some());
-        assert!(texts.0.iter().all(|place| place.lock().is_none()));
+        assert!(texts.0.iter().all(|slot| slot.lock().is_none()));
     }
 }

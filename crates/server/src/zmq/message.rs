@@ -84,7 +84,7 @@ fn dictionary(values: [Option<&str>; 5]) -> BytesMut {
     packed
 }
 
-/// Adds a text in a form that all versions of MessagePack read: those from before 2013 do not know the short one for 32 to
+/// Adds a string in a form that all versions of MessagePack read: those from before 2013 do not know the short one for 32 to
 /// 255 bytes.
 fn put_text(packed: &mut BytesMut, text: &str) {
     match text.len() {

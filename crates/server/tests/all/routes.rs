@@ -103,12 +103,12 @@ impl Api {
     async fn session(&self) -> (String, String) {
         let opened = self.post("/v1/sessions", json!({"ttl": 60})).await;
         assert_eq!(opened.status, 201, "{}", opened.text);
-        let text = |field: &str| opened.json[field].as_str().expect("a text").to_owned();
+        let text = |field: &str| opened.json[field].as_str().expect("a string").to_owned();
         (text("id"), text("session"))
     }
 
     /// The cursor after the last change: a rejected request must not move it.
-    fn place(&self) -> String {
+    fn cursor(&self) -> String {
         self.service.app().backend.cursor().to_string()
     }
 }

@@ -257,7 +257,7 @@ async fn an_upgrade_continues_at_another_server() {
     broken_off.abort();
     let answers = &one.service.app().metrics;
     soon(async {
-        while answers.held_answers() > 0 {
+        while answers.delayed_responses() > 0 {
             tokio::task::yield_now().await
         }
     })

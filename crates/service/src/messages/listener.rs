@@ -54,9 +54,9 @@ impl Listener {
     /// Waits for the next event. Cancel-safe.
     pub async fn next(&mut self) -> ListenerEvent {
         loop {
-            let heard = self.queue.backlog.lock().pop();
-            match heard {
-                Some(heard) => return heard,
+            let received = self.queue.backlog.lock().pop();
+            match received {
+                Some(received) => return received,
                 None => self.queue.news.notified().await,
             }
         }

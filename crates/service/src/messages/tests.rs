@@ -25,7 +25,7 @@ fn message(name: &str, json: &str) -> Message {
 }
 
 async fn next(listener: &mut Listener) -> ListenerEvent {
-    timeout(Duration::from_secs(20), listener.next()).await.expect("there is something to hear")
+    timeout(Duration::from_secs(20), listener.next()).await.expect("an event arrives")
 }
 
 async fn listen(messages: &Messages, name: &str) -> Listener {
@@ -49,7 +49,7 @@ async fn a_message_reaches_listeners_of_its_topic_in_every_process() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn topics_are_added_and_removed_while_others_are_heard() {
+async fn topics_are_added_and_removed_while_others_get_messages() {
     let messages = over(&store());
     let mut listener = listen(&messages, "a").await;
     listener.add(topic("b"));

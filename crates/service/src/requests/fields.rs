@@ -99,7 +99,7 @@ pub fn visible_prefixes(identity: &Identity, requested: &str) -> Result<Vec<Stri
     Ok(common)
 }
 
-/// The same for names below `parent`, such as the keys of a table: without `parent` itself.
+/// Like [`visible_prefixes`], for names below `parent`, such as the keys of a table: without `parent` itself.
 pub(super) fn visible_prefixes_in(
     identity: &Identity,
     parent: &str,
@@ -109,7 +109,7 @@ pub(super) fn visible_prefixes_in(
     Ok(names.iter().filter_map(|name| name.strip_prefix(parent).map(str::to_owned)).collect())
 }
 
-/// The name of a client's request, for the rules.
+/// The name under which the rules recognise a repeated request.
 pub(super) fn request_name(id: Option<RequestId>) -> RequestName {
     id.map_or(RequestName::Unnamed, RequestName::Client)
 }

@@ -40,7 +40,7 @@ impl Service {
                 waited: query.state == Some(StateFilter::Waited),
                 sort: sort.into(),
             };
-            let cursor = self.backend.place().await?.to_string();
+            let cursor = self.backend.latest_cursor().await?.to_string();
             let locks = self.backend.locks(&page, &prefixes).await?;
             let has_more = sort == SortName::Name && locks.len() == limit;
             let next = locks.last().map(|lock| lock.name.clone()).filter(|_| has_more);

@@ -53,7 +53,7 @@ impl Service {
             };
             let end = Break {
                 caller: identity.caller(),
-                scope: identity.reach(),
+                scope: identity.scope(),
                 name: lock,
                 reason: request.reason,
                 token,

@@ -48,7 +48,7 @@ pub enum AcquireOutcome {
     },
     /// The request got nothing.
     Refused {
-        /// Why.
+        /// The reason of the rules.
         refusal: Box<Refusal>,
         /// How long it stood in the queue, if it did.
         waited: Option<Duration>,

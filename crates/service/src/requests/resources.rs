@@ -73,8 +73,8 @@ impl Service {
         loop {
             // From before the attempt, so that no later change is missed. A program that observes no database must ask
             // for that position: from the last one that it knows it would get the same change again and again.
-            let place = self.backend.place().await?;
-            let mut changes = self.backend.changes(Some(place));
+            let cursor = self.backend.latest_cursor().await?;
+            let mut changes = self.backend.changes(Some(cursor));
             let busy = match self.try_begin(identity, actor, name, begin).await {
                 Err(error) if error.code == Code::Owned => error,
                 settled => return settled,
@@ -99,7 +99,7 @@ impl Service {
         }
     }
 
-    /// Ends a work that is done.
+    /// Ends an operation that is done.
     pub fn commit_work<'a>(
         &'a self,
         identity: &'a Identity,
@@ -113,7 +113,7 @@ impl Service {
         })
     }
 
-    /// Ends a work that failed.
+    /// Ends an operation that failed.
     pub fn fail_work<'a>(
         &'a self,
         identity: &'a Identity,
@@ -139,7 +139,7 @@ impl Service {
         settled.map(WorkSettled::from).map_err(|refusal| self.resource_refused(refusal, identity))
     }
 
-    /// Notes the progress of a work, and keeps its owner's session alive.
+    /// Notes the progress of an operation, and keeps its owner's session alive.
     pub fn renew_work<'a>(
         &'a self,
         identity: &'a Identity,
@@ -162,7 +162,7 @@ impl Service {
         })
     }
 
-    /// Takes over the works of dead owners.
+    /// Takes over the operations of dead owners.
     pub fn claim_works<'a>(
         &'a self,
         identity: &'a Identity,
@@ -239,7 +239,7 @@ impl Service {
     }
 }
 
-/// The key with the session that owns the work, or is to own it.
+/// The key with the session that owns the operation, or is to own it.
 fn actor(identity: &Identity, session: Option<SessionHandle>) -> Result<Actor, Error> {
     let session = session.ok_or_else(|| Error::missing("session"))?;
     Ok(Actor { caller: identity.caller(), session })

@@ -95,7 +95,7 @@ impl Service {
                 (Some(session), None) => EndedBy::Itself(session.secret),
                 (None, Some(reason)) => {
                     identity.require(Role::Operator)?;
-                    EndedBy::Operator { reason, scope: identity.reach() }
+                    EndedBy::Operator { reason, scope: identity.scope() }
                 }
                 (None, None) => return Err(Error::missing("session")),
             };

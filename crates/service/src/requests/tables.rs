@@ -113,7 +113,7 @@ impl Service {
         })
     }
 
-    /// The same page without values.
+    /// A page of rows without their values.
     pub fn row_keys<'a>(
         &'a self,
         identity: &'a Identity,
@@ -142,7 +142,7 @@ impl Service {
             limit: page_limit(query.limit)?,
         };
         // Taken before the read: a stream from here may repeat what the page shows, but misses nothing.
-        let cursor = self.backend.place().await?.to_string();
+        let cursor = self.backend.latest_cursor().await?.to_string();
         Ok((self.backend.rows(&page, &prefixes).await?, cursor))
     }
 

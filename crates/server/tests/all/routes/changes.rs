@@ -54,7 +54,7 @@ async fn a_poll_returns_the_changes_after_its_cursor() {
 #[tokio::test]
 async fn a_poll_returns_at_the_next_change() {
     let api = Api::start().await;
-    let after = api.place();
+    let after = api.cursor();
     let reader = async { poll(&api, KEY, &format!("?after={after}&hold=60&prefix=b")).await };
     let writer = async {
         api.take("a").await;
@@ -68,7 +68,7 @@ async fn a_poll_returns_at_the_next_change() {
 async fn a_key_gets_only_changes_under_its_prefixes() {
     let api = Api::start().await;
     let ci = api.key("ci", &["read"], &["ci/"]).await;
-    let after = api.place();
+    let after = api.cursor();
     for name in ["prod/1", "ci/1", "prod/2"] {
         api.take(name).await;
     }
@@ -133,7 +133,7 @@ async fn a_reader_from_the_oldest_change_gets_a_cursor_without_changes() {
     let mut chunks = response.into_body().into_data_stream();
     assert_eq!(chunks.next().await.unwrap().unwrap(), ": connected\nid: 0\n\n");
     let told = chunks.next().await.unwrap().unwrap();
-    assert!(told.ends_with(format!("\nid: {}\n\n", api.place()).as_bytes()), "{told:?}");
+    assert!(told.ends_with(format!("\nid: {}\n\n", api.cursor()).as_bytes()), "{told:?}");
 }
 
 #[tokio::test]
@@ -195,7 +195,7 @@ async fn a_removed_keys_streams_and_polls_end() {
         chunks.next().await.unwrap().unwrap();
         streams.push(chunks);
     }
-    let after = api.place();
+    let after = api.cursor();
     let reader = async { poll(&api, &gone, &format!("?after={after}&hold=60")).await };
     let remover = async {
         let remove = request(Method::DELETE, "/v1/keys/gone", KEY).body(Body::empty()).unwrap();

@@ -19,17 +19,17 @@ async fn keep(api: &Api, condition: (&str, &str), cursor: &str) -> Reply {
 async fn a_cursor_moves_only_on_its_condition() {
     for api in [Api::start().await, over_a_database().await] {
         assert_eq!(api.get(BILLING).await.code(), (404, "not_found"));
-        let places = [api.place(), "0".to_owned()];
+        let cursors = [api.cursor(), "0".to_owned()];
         let without = json!({"cursor": "0"}).to_string();
         let without = send(&api, Method::PUT, BILLING, &[], &without).await;
         assert_eq!(without.code(), (428, "condition_required"));
 
-        let first = keep(&api, ("if-none-match", "*"), &places[0]).await;
+        let first = keep(&api, ("if-none-match", "*"), &cursors[0]).await;
         assert_eq!(first.status, 201, "{}", first.text);
         let first = first.header("etag").to_owned();
-        let second = keep(&api, ("if-match", &first), &places[1]).await;
+        let second = keep(&api, ("if-match", &first), &cursors[1]).await;
         assert_eq!(second.status, 200, "{}", second.text);
-        let late = keep(&api, ("if-match", &first), &places[0]).await;
+        let late = keep(&api, ("if-match", &first), &cursors[0]).await;
         assert_eq!(late.code(), (412, "conflict"), "a late request does not move it back");
 
         let seen = api.get(BILLING).await;
@@ -38,7 +38,7 @@ async fn a_cursor_moves_only_on_its_condition() {
             (&seen.json["consumer"], &seen.json["cursor"]),
             (&json!("billing/eu"), &json!("0"))
         );
-        assert_eq!(keep(&api, ("if-match", "*"), &places[0]).await.status, 200, "`*` allows it");
+        assert_eq!(keep(&api, ("if-match", "*"), &cursors[0]).await.status, 200, "`*` allows it");
         assert_eq!(send(&api, Method::DELETE, BILLING, &[("if-match", "*")], "").await.status, 200);
         assert_eq!(api.get(BILLING).await.status, 404);
         assert_eq!(api.get("/v1/tables").await.json["tables"], json!([]));

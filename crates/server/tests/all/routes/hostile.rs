@@ -11,14 +11,14 @@ const LEASE: &str = "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx";
 /// Sends requests that must be rejected, and checks that nothing changed.
 struct Hostile {
     api: Api,
-    place: String,
+    cursor: String,
 }
 
 impl Hostile {
     async fn start() -> Self {
         let api = Api::start().await;
-        let place = api.place();
-        Hostile { api, place }
+        let cursor = api.cursor();
+        Hostile { api, cursor }
     }
 
     async fn refused(&self, path: &str, body: Value, field: &str, reason: &str) {
@@ -29,7 +29,7 @@ impl Hostile {
         assert_eq!(refused.json["field"], field, "{path} {shown}: {}", refused.text);
         assert_eq!(refused.json["reason"], reason, "{path} {shown}: {}", refused.text);
         assert_eq!(refused.json["acquired"] == json!(false), path.ends_with("acquire"), "{path}");
-        assert_eq!(self.api.place(), self.place, "{path} {shown} changed something");
+        assert_eq!(self.api.cursor(), self.cursor, "{path} {shown} changed something");
     }
 }
 
@@ -234,7 +234,7 @@ async fn a_bad_parameter_is_named() {
     }
     let refused = hostile.api.post("/v1/locks/a/acquire?wait=5", json!({})).await;
     assert_eq!((refused.code(), &refused.json["field"]), ((400, "bad_request"), &json!("wait")));
-    assert_eq!(hostile.api.place(), hostile.place);
+    assert_eq!(hostile.api.cursor(), hostile.cursor);
 }
 
 #[tokio::test]
@@ -294,7 +294,7 @@ async fn invalid_bodies_are_rejected_on_every_route() {
             .body(Body::from("{}"));
         assert_eq!(hostile.api.send(large.unwrap()).await.code(), (413, "too_large"), "{path}");
     }
-    assert_eq!(hostile.api.place(), hostile.place, "nothing changed");
+    assert_eq!(hostile.api.cursor(), hostile.cursor, "nothing changed");
 }
 
 #[tokio::test]
@@ -332,7 +332,7 @@ async fn a_bad_header_is_named() {
         let refused = send(twice, &[b"Bearer a", b"Bearer b"]).await;
         assert!([400, 401, 415].contains(&refused.status), "{twice}: {}", refused.text);
     }
-    assert_eq!(hostile.api.place(), hostile.place);
+    assert_eq!(hostile.api.cursor(), hostile.cursor);
 }
 
 #[tokio::test]

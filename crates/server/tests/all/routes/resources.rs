@@ -294,7 +294,7 @@ async fn a_key_sees_the_resources_under_its_prefixes(api: Api) {
 async fn invalid_requests_are_rejected_by_field_and_change_nothing(api: Api) {
     let (_, session) = api.session().await;
     let long = format!("{}/a/begin", "k".repeat(128));
-    let place = api.place();
+    let cursor = api.cursor();
     for (path, body, field) in [
         ("net/a/begin", json!({}), "op"),
         ("net/a/begin", json!({"op": "make"}), "op"),
@@ -328,5 +328,5 @@ async fn invalid_requests_are_rejected_by_field_and_change_nothing(api: Api) {
     assert_eq!((nobody.code(), &nobody.json["field"]), ((400, "bad_request"), &json!("session")));
     let status = api.get("/v1/resources/net?status=GONE").await;
     assert_eq!((status.code(), &status.json["field"]), ((400, "bad_request"), &json!("status")));
-    assert_eq!(api.place(), place);
+    assert_eq!(api.cursor(), cursor);
 }

@@ -156,7 +156,7 @@ async fn the_limit_of_connections_per_address_is_enforced() {
         stream.write_all(wait.as_bytes()).await.unwrap();
     }
     let held = server.service.app().metrics.clone();
-    super::eventually("both wait", || async { held.held_answers() == 2 }).await;
+    super::eventually("both wait", || async { held.delayed_responses() == 2 }).await;
     let answer = exchange(&mut server.connect().await, b"").await;
     assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
     assert!(answer.contains("connections_per_address") && answer.contains("retry-after: 1"));

@@ -22,7 +22,7 @@ async fn a_drain_rejects_waiters_and_lets_holders_renew() {
         answer(request)
     });
     let metrics = server.service.app().metrics.clone();
-    eventually("it waits", || async { metrics.held_answers() == 1 }).await;
+    eventually("it waits", || async { metrics.delayed_responses() == 1 }).await;
     server.service.app().drain.begin(long);
 
     let rejected = waiting.await.unwrap();

@@ -180,7 +180,7 @@ async fn requests_and_grants_are_counted() {
         tokio::spawn(crate::fixture::answer(request))
     };
     let counters = server.service.app().metrics.clone();
-    super::eventually("it waits", || async { counters.held_answers() == 1 }).await;
+    super::eventually("it waits", || async { counters.delayed_responses() == 1 }).await;
     assert_eq!(value(&metrics(&server).await, "tenure_waiters "), 1.0);
     server.post("/v1/locks/a/acquire", json!({})).await;
     server.post("/v1/locks/a/release", json!({"lease": lease})).await;
