@@ -6,6 +6,7 @@ mod signals;
 pub(crate) use signals::{Signals, reap_adopted};
 
 use std::ffi::OsString;
+use std::pin::Pin;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
@@ -181,8 +182,8 @@ struct Supervisor<'a> {
 impl Supervisor<'_> {
     async fn wait(&mut self, signals: &mut Signals) -> CommandEnd {
         let lost = self.grant.lost();
-        let recalled = self.grant.recalled();
-        tokio::pin!(lost, recalled);
+        tokio::pin!(lost);
+        let mut recalled: Pin<Box<dyn Future<Output = Recall>>> = Box::pin(self.grant.recalled());
         let every = (self.task.ttl / 50).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX);
         let mut check = tokio::time::interval(every);
         check.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -200,7 +201,10 @@ impl Supervisor<'_> {
                 },
                 signal = signals.next() => self.forward_signal(signal),
                 loss = &mut lost, if self.lost.is_none() => self.handle_loss(loss),
-                recall = &mut recalled, if !self.recalled => self.handle_recall(&recall),
+                recall = &mut recalled => {
+                    self.handle_recall(&recall);
+                    recalled = Box::pin(self.grant.recalled_again(&recall));
+                }
                 _ = check.tick() => {
                     self.send_deadline();
                     self.warn_of_outage();
@@ -260,8 +264,9 @@ impl Supervisor<'_> {
         self.lost = Some(loss);
     }
 
+    /// Prints each recall, but sends the signal only once: many programs take a second one as the order to exit at once.
     fn handle_recall(&mut self, recall: &Recall) {
-        self.recalled = true;
+        let is_first = !std::mem::replace(&mut self.recalled, true);
         if !self.out.quiet {
             output::print_message(&format!(
                 "{}: release requested {}",
@@ -269,7 +274,7 @@ impl Supervisor<'_> {
                 messages::describe_recall(recall.within, recall.by.as_deref(), &recall.reason)
             ));
         }
-        if let Some(signal) = self.task.on_recall {
+        if let Some(signal) = self.task.on_recall.filter(|_| is_first) {
             self.sentinel.send(ToSentinel::Signal(signal.as_raw()));
         }
     }

@@ -307,6 +307,16 @@ pub(crate) fn recall_sends_the_configured_signal() {
 }
 
 #[test]
+fn more_urgent_recall_is_printed() {
+    let server = Server::start();
+    let mut holder = hold(&server, &[]);
+    for (within, reason) in [("1h", "tomorrow"), ("1m", "now")] {
+        server.stdout_of(&["recall", "deploy", "--within", within, "--reason", reason]);
+        holder.wait_for_error(reason);
+    }
+}
+
+#[test]
 pub(crate) fn standard_input_reaches_the_command_unchanged() {
     let server = Server::start();
     let text = "one\ntwo words\n\u{1F512} three".repeat(2_000);
