@@ -45,12 +45,12 @@ impl Home {
 
     /// What a server with `etc/tenure.toml` prints at its start.
     fn banner(&self, directory: &str, flags: &[&str]) -> String {
-        let serve = ["serve", "--exit-with-stdin", "--listen", "127.0.0.1:0"];
+        let serve = ["serve", "--listen", "127.0.0.1:0"];
         let mut command = self.tenure(directory, &serve);
         let mut server = Process::start(command.arg("--config=~/etc/tenure.toml").args(flags));
         let lines = std::iter::repeat_with(|| server.line());
         let lines: Vec<_> = lines.take_while(|line| !line.starts_with("try it")).collect();
-        server.close_input();
+        server.signal(rustix::process::Signal::TERM);
         assert_eq!(server.end().code, 0);
         lines.join("\n")
     }
