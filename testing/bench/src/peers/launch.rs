@@ -145,6 +145,7 @@ mod tests {
         // It has no memory any more, but stays in the process table until this process ends.
         while process.resident_bytes().is_some() {
             assert!(began.elapsed() < LISTENING_MAX, "it goes on");
+            // Real time: the end of a process that is not reaped can only be polled for.
             std::thread::sleep(POLL);
         }
         std::fs::remove_dir_all(data).unwrap();
