@@ -4,7 +4,7 @@
 //! directory. Data that is where the operating system would look for the same text (below the working directory, with
 //! `~` as a name) stays in use with a warning: otherwise locks would be forgotten and tokens issued twice.
 
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use percent_encoding::percent_decode_str;
 
@@ -81,7 +81,7 @@ impl PathResolver {
     /// The full path of a file or directory that is created if it is missing.
     ///
     /// # Errors
-    /// Both places have data, or a directory would get a name such as `~ann`.
+    /// Both places have data, or a directory would get a name such as `~ann` or `$HOME`.
     pub fn data(
         &mut self,
         written: &Path,
@@ -101,6 +101,10 @@ impl PathResolver {
             (false, false) if is_unexpanded => Err(UnclearPath(format!(
                 "the home directory in `{text}` is not known: write the full path, or ./{text} for a name that \
                  begins with ~"
+            ))),
+            (false, false) if self.has_unexpanded_variable(written) => Err(UnclearPath(format!(
+                "variables are not expanded in `{text}`: write ~ for the home directory, or the full path, or \
+                 ./{text} for a name that begins with $"
             ))),
             (false, _) => Ok(full),
         }
@@ -143,6 +147,15 @@ impl PathResolver {
         }
     }
 
+    /// Whether the path begins with `$NAME` or `${NAME}`, and nothing of that name exists.
+    fn has_unexpanded_variable(&self, written: &Path) -> bool {
+        let Some(first) = written.iter().next() else { return false };
+        let text = first.to_string_lossy();
+        let name = text.strip_prefix("${").or(text.strip_prefix('$')).unwrap_or_default();
+        name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+            && !self.base.join(first).exists()
+    }
+
     fn use_literal(&mut self, written: &Path, full: &Path, literal: PathBuf) -> PathBuf {
         self.warnings.push(format!(
             "`{}` means {}, but {} exists and is used instead: write its full path, or move it",
@@ -181,11 +194,28 @@ fn is_sqlite_file(path: &str) -> bool {
     !path.is_empty() && !["//", ":", "file:"].iter().any(|special| path.starts_with(special))
 }
 
+/// The path without `.`, and without `..` where that keeps its meaning.
 fn joined(directory: &Path, path: &Path) -> PathBuf {
     if path.as_os_str().is_empty() {
         return PathBuf::new();
     }
-    directory.join(path).components().collect()
+    let mut joined = PathBuf::new();
+    for component in directory.join(path).components() {
+        if component == Component::ParentDir && is_plain_directory(&joined) {
+            joined.pop();
+        } else {
+            joined.push(component);
+        }
+    }
+    joined
+}
+
+/// Whether `..` after this path leads to the directory that is written before its last name. After a symbolic link, it leads
+/// to the parent of the link's target.
+fn is_plain_directory(path: &Path) -> bool {
+    path.is_absolute()
+        && !path.ends_with("..")
+        && path.symlink_metadata().is_ok_and(|found| found.is_dir())
 }
 
 fn is_same(one: &Path, other: &Path) -> bool {
@@ -270,6 +300,48 @@ mod tests {
         assert!(homeless.data(Path::new("~/locks"), Path::exists).is_err());
         let literal = create(root.path().join("work/~/locks"));
         assert_eq!(homeless.data(Path::new("~/locks"), Path::exists), Ok(literal));
+    }
+
+    #[test]
+    fn a_directory_named_like_a_variable_is_used_but_not_created() {
+        for written in ["$HOME/locks", "${HOME}/locks", "$STATE_DIRECTORY"] {
+            for directory in ["etc", "work"] {
+                let root = tempfile::tempdir().unwrap();
+                let (mut resolver, path) = (resolver(root.path()), Path::new(written));
+                let refused = resolver.data(path, Path::exists).unwrap_err().to_string();
+                assert!(refused.contains("not expanded") && refused.contains('~'), "{refused}");
+                assert!(resolver.url(&format!("sqlite:{written}")).is_err());
+                assert!(resolver.data(&Path::new(".").join(path), Path::exists).is_ok());
+                let existing = create(root.path().join(directory).join(path));
+                assert_eq!(resolver.data(path, Path::exists), Ok(existing));
+            }
+        }
+        let root = tempfile::tempdir().unwrap();
+        let mut resolver = resolver(root.path());
+        create(root.path().join("etc/$HOME"));
+        for written in ["$HOME/new", "$/locks", "$5/locks", "a/$HOME"] {
+            assert!(resolver.data(Path::new(written), Path::exists).is_ok(), "{written}");
+        }
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn dots_are_removed_where_that_keeps_the_meaning() {
+        let root = tempfile::tempdir().unwrap();
+        let [etc, target] = ["etc", "far/away"].map(|name| create(root.path().join(name)));
+        std::os::unix::fs::symlink(target, etc.join("link")).unwrap();
+        for (written, full) in [
+            ("../conf", "conf"),
+            ("./a/./b", "etc/a/b"),
+            ("../far/away/../../a", "a"),
+            ("link/../a", "etc/link/../a"),
+            ("link/../../a", "etc/link/../../a"),
+            ("missing/../a", "etc/missing/../a"),
+        ] {
+            // Paths are compared without `.`, so compare their text.
+            let found = resolver(root.path()).full(Path::new(written));
+            assert_eq!(found.as_os_str(), root.path().join(full).as_os_str(), "{written}");
+        }
     }
 
     #[cfg(unix)]
