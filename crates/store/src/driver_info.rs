@@ -19,7 +19,7 @@ pub struct DriverInfo {
     pub options: &'static [&'static str],
     /// The oldest supported version.
     pub oldest: &'static str,
-    /// The tested versions.
+    /// The versions that CI tests.
     pub tested: &'static str,
     /// The database notifies clients of changes, as in [`Capabilities`](crate::Capabilities).
     pub native_watch: bool,
@@ -33,9 +33,9 @@ pub struct DriverInfo {
     pub survives: Survives,
     /// Largest value in bytes.
     pub value_bytes_max: usize,
-    /// Settings that the driver rejects.
+    /// Settings that the driver rejects, separated by semicolons.
     pub refused: &'static str,
-    /// Settings with which locks save duplicate work, but protect nothing.
+    /// Settings with which locks save duplicate work, but protect nothing, separated by semicolons.
     pub efficiency_only: &'static str,
 }
 

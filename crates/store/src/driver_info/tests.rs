@@ -72,7 +72,15 @@ fn facts(info: &DriverInfo) -> String {
         ("Efficiency only", info.efficiency_only),
     ];
     let facts = facts.iter().filter(|(_, text)| !text.is_empty());
-    facts.map(|(label, text)| format!("- **{label}**: {text}\n")).collect::<Vec<_>>().concat()
+    facts.map(|(label, text)| item(label, text)).collect()
+}
+
+/// An item of a list. Several cases become a list of their own.
+fn item(label: &str, text: &str) -> String {
+    match text.contains("; ") {
+        true => format!("- **{label}**:\n  - {}\n", text.replace("; ", "\n  - ")),
+        false => format!("- **{label}**: {text}\n"),
+    }
 }
 
 fn quoted(texts: &[&str]) -> String {

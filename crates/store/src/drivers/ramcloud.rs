@@ -44,7 +44,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     port: Some(PORT),
     options: &["timeout", "discover"],
     oldest: "commit b1866af1",
-    tested: "a stand-in; outside of CI, that commit with sleeps in its polling loops, with one server and three",
+    tested: "only a stand-in, no real server",
     native_watch: false,
     native_publish: false,
     total_order: false,

@@ -45,7 +45,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     port: Some(PORT),
     options: &["timeout", "tls", "ca", "cert", "key"],
     oldest: "2.3",
-    tested: "a stand-in; outside of CI, commit 8de19b35 (after 2.4.4), with one server and three",
+    tested: "only a stand-in, no real server",
     native_publish: false,
     total_order: false,
     refused: "RethinkDB before 2.3; a table with `durability: soft`, `write_acks: single` or \
