@@ -154,6 +154,7 @@ mod tests {
             let (made, good_from) = (self.made.clone(), self.good_from);
             async move {
                 let number = made.fetch_add(1, Ordering::Relaxed);
+                // Paused clock.
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 if number < good_from { Err(number) } else { Ok(number) }
             }

@@ -1,7 +1,6 @@
 //! Cassandra: the fixture of the conformance suite, and failures of servers and networks.
 
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use futures::StreamExt;
 use scylla::client::session::Session;
@@ -12,11 +11,10 @@ use tenure_store::{
     Event, Expected, Found, OpenError, StoreError, Survives, Topic, WatchError, Written,
 };
 use tenure_test_databases::cassandra::{Cassandra, FIRST_USER};
-use tokio::time::Instant;
 
 use crate::operations::{
-    WAIT_MAX, create, current_cursor, in_time, key, next_change_of, open, read, text, try_open,
-    value, watch, write_until_resolved,
+    create, current_cursor, eventually, in_time, key, next_change_of, open, read, text, try_open,
+    value, wait_until, watch, write_until_resolved,
 };
 
 /// The server for all tests that do not break it.
@@ -158,12 +156,11 @@ async fn a_paused_server_causes_a_timeout() {
     let first = create(&*store, "a").await;
     let mut watch = watch(&*store).await;
     servers.nodes[0].server.pause().unwrap();
-    let begun = Instant::now();
-    let written = store.write_if(&key("a"), value("late"), Expected::Revision(first)).await;
+    let written =
+        in_time(store.write_if(&key("a"), value("late"), Expected::Revision(first))).await;
     assert!(matches!(written, Err(StoreError::Unknown(_))), "{written:?}");
-    let found = store.get(&key("b")).await;
+    let found = in_time(store.get(&key("b"))).await;
     assert!(matches!(found, Err(StoreError::Unavailable(_))), "{found:?}");
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
     let opened = in_time(try_open(&url_of(&servers.addresses(), "pause", "?timeout=2"))).await;
     assert!(matches!(opened, Err(OpenError::Unavailable { .. })), "{:?}", opened.err());
     servers.nodes[0].server.resume().unwrap();
@@ -180,13 +177,7 @@ async fn authentication_and_tls_are_required() {
     let trusted = format!("?ca={}", servers.certificate().display());
     let right = format!("cassandra://{FIRST_USER}:{FIRST_USER}@{address}/locked{trusted}");
     // The first user is created a moment after the server accepts connections.
-    let begun = Instant::now();
-    let store = loop {
-        match try_open(&right).await {
-            Ok(store) => break store,
-            Err(error) => assert!(begun.elapsed() < WAIT_MAX, "{error}"),
-        }
-    };
+    let store = eventually(async || try_open(&right).await).await;
     create(&*store, "a").await;
     let wrong = right.replace(&format!(":{FIRST_USER}@"), ":wrong@");
     let Err(OpenError::Credentials { url, .. }) = try_open(&wrong).await else {
@@ -299,12 +290,7 @@ async fn an_unannounced_write_is_detected() {
 async fn know_each_other(servers: &Cassandra) {
     for node in &servers.nodes {
         let address = format!("{}:{}", node.host, servers.port);
-        in_time(async {
-            while nodes_of(&address).await < servers.nodes.len() {
-                tokio::time::sleep(Duration::from_millis(200)).await;
-            }
-        })
-        .await;
+        wait_until(async || nodes_of(&address).await >= servers.nodes.len()).await;
     }
 }
 

@@ -391,9 +391,10 @@ async fn idle_connections_send_no_pings() {
     });
     let store = open(&format!("etcd://{address}")).await;
     create(&*store, "k").await;
-    // By then, HTTP/2 has finished everything that belongs to the last answer.
+    // Real time: by then, HTTP/2 has finished everything that belongs to the last answer.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let before = sent.load(Ordering::Relaxed);
+    // Real time: the silence of an idle connection is the subject.
     tokio::time::sleep(Duration::from_secs(11)).await;
     assert_eq!(sent.load(Ordering::Relaxed), before);
     assert_eq!(text(&*store, "k").await, "first");

@@ -16,8 +16,8 @@ use tenure_store::{
 use tenure_test_databases::nats::{Nats, User};
 
 use crate::operations::{
-    all, certificate, create, current_cursor, in_time, key, open, open_error, revision_of, text,
-    try_open, value, values_until, write_until_stored,
+    all, certificate, create, current_cursor, eventually, in_time, key, open, open_error,
+    revision_of, text, try_open, value, values_until, write_until_stored,
 };
 
 pub(crate) async fn fixture() -> Fixture {
@@ -44,19 +44,13 @@ async fn replicas(server: &Nats) -> usize {
 
 /// Opens the store as soon as the servers have found each other.
 pub(crate) async fn open_when_ready(url: &str) -> Arc<dyn Store> {
-    let opening = async {
-        loop {
-            match try_open(url).await {
-                Ok(store) => return store,
-                Err(OpenError::Unavailable { .. }) => {}
-                // Waits for all servers.
-                Err(OpenError::Unfit { why, .. }) if why.contains("room for a copy") => {}
-                Err(error) => panic!("{error}"),
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    in_time(opening).await
+    eventually(async || match try_open(url).await {
+        // Waits for all servers.
+        Err(OpenError::Unfit { why, .. }) if why.contains("room for a copy") => Err(why),
+        Err(error @ OpenError::Unavailable { .. }) => Err(error.to_string()),
+        opened => Ok(opened.unwrap()),
+    })
+    .await
 }
 
 fn url(server: &Nats) -> String {
@@ -184,10 +178,10 @@ async fn a_paused_server_causes_a_timeout() {
     server.server.pause().unwrap();
     let k = key("k");
     let write = store.write_if(&k, value("second"), Expected::Revision(first));
-    let write = tokio::time::timeout(Duration::from_secs(10), write).await.expect("no hang");
+    let write = in_time(write).await;
     assert!(matches!(write, Err(StoreError::Unknown(_))), "{write:?}");
-    let read = tokio::time::timeout(Duration::from_secs(10), store.get(&key("k"))).await;
-    assert!(matches!(read, Ok(Err(StoreError::Unavailable(_)))), "{read:?}");
+    let read = in_time(store.get(&key("k"))).await;
+    assert!(matches!(read, Err(StoreError::Unavailable(_))), "{read:?}");
     server.server.resume().unwrap();
     write_until_stored(&*store, "k", "third").await;
 }
@@ -238,15 +232,9 @@ async fn replicas_require_a_version_with_safe_conditional_writes() {
 
 /// The error for a new cluster, after its servers have found each other.
 async fn refusal_of_cluster(url: &str) -> OpenError {
-    in_time(async {
-        loop {
-            match open_error(url).await {
-                OpenError::Unavailable { .. } => {
-                    tokio::time::sleep(Duration::from_millis(100)).await
-                }
-                refused => return refused,
-            }
-        }
+    eventually(async || match open_error(url).await {
+        error @ OpenError::Unavailable { .. } => Err(error),
+        refused => Ok(refused),
     })
     .await
 }
@@ -347,9 +335,8 @@ async fn documented_permissions_suffice_and_missing_ones_are_named() {
         let rest: Vec<&str> =
             publish.iter().filter(|subject| !missing.contains(subject)).copied().collect();
         let server = Nats::start_limited(&user, &rest, &subscribe).unwrap();
-        let refused =
-            tokio::time::timeout(Duration::from_secs(5), open_error(&place(&server))).await;
-        let refused = refused.expect("the error comes before the time limit");
+        // The error must not wait for the driver's time limit, which is longer than the test's here.
+        let refused = in_time(open_error(&format!("{}?timeout=600", place(&server)))).await;
         let subject = missing[0].trim_end_matches('>');
         assert!(refused.to_string().contains(subject), "{refused}");
     }

@@ -1,5 +1,6 @@
 //! Helper functions for the tests.
 
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,50 +55,52 @@ pub(crate) async fn create(store: &dyn Store, name: &str) -> Revision {
 
 /// Repeats a write until its outcome is known, as callers must do after `Unknown`.
 pub(crate) async fn write_until_resolved(store: &dyn Store, name: &str, over: Expected) -> Written {
-    let begun = Instant::now();
-    loop {
-        match store.write_if(&key(name), value("settled"), over).await {
-            Ok(written) => return written,
-            Err(StoreError::Refused(why)) => panic!("refused: {why}"),
-            Err(error) => assert!(begun.elapsed() < WAIT_MAX, "still {error}"),
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
+    eventually(async || match store.write_if(&key(name), value("settled"), over).await {
+        Err(StoreError::Refused(why)) => panic!("refused: {why}"),
+        written => written,
+    })
+    .await
 }
 
 /// Writes this value over any other until it is stored; reads it after an unknown outcome.
 pub(crate) async fn write_until_stored(store: &dyn Store, name: &str, last: &str) {
-    in_time(async {
-        loop {
-            let expected = match store.get(&key(name)).await {
-                Ok(Found::Row(row)) if row.value == last => return,
-                Ok(Found::Row(row)) => Some(Expected::Revision(row.revision)),
-                Ok(Found::Absent { .. }) => Some(Expected::Absent),
-                Err(_) => None,
-            };
-            if let Some(expected) = expected {
-                // The next read tells the outcome.
-                let _ = store.write_if(&key(name), value(last), expected).await;
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
+    eventually(async || {
+        let expected = match store.get(&key(name)).await.map_err(|error| error.to_string())? {
+            Found::Row(row) if row.value == last => return Ok(()),
+            Found::Row(row) => Expected::Revision(row.revision),
+            Found::Absent { .. } => Expected::Absent,
+        };
+        // The next read tells the outcome.
+        let written = store.write_if(&key(name), value(last), expected).await;
+        Err(format!("not read after {written:?}"))
     })
     .await;
 }
 
 /// Repeats a read until it succeeds.
 pub(crate) async fn read(store: &dyn Store, name: &str) -> Found {
+    eventually(async || match store.get(&key(name)).await {
+        found @ (Ok(_) | Err(StoreError::Unavailable(_))) => found,
+        Err(error) => panic!("a read failed: {error}"),
+    })
+    .await
+}
+
+/// Repeats an attempt until it succeeds.
+pub(crate) async fn eventually<T, E: Display>(mut attempt: impl AsyncFnMut() -> Result<T, E>) -> T {
     let begun = Instant::now();
     loop {
-        match store.get(&key(name)).await {
-            Ok(found) => return found,
-            Err(StoreError::Unavailable(why)) => {
-                assert!(begun.elapsed() < WAIT_MAX, "still {why}");
-            }
-            Err(error) => panic!("a read failed: {error}"),
+        match in_time(attempt()).await {
+            Ok(result) => return result,
+            Err(error) => assert!(begun.elapsed() < WAIT_MAX, "still {error}"),
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
+}
+
+/// Waits until a condition holds.
+pub(crate) async fn wait_until(mut condition: impl AsyncFnMut() -> bool) {
+    eventually(async || condition().await.then_some(()).ok_or("false")).await;
 }
 
 /// The text stored at a key.
@@ -158,7 +161,7 @@ pub(crate) fn certificate() -> (String, String) {
     (made.cert.pem(), made.signing_key.serialize_pem())
 }
 
-/// The same as files in a temporary directory.
+/// A self-signed certificate and its key, as files in a temporary directory.
 pub(crate) struct Certificate {
     pub(crate) certificate: PathBuf,
     pub(crate) key: PathBuf,

@@ -2,7 +2,6 @@
 //! stand-in.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::join_all;
@@ -17,7 +16,7 @@ use tenure_store::{
 
 use crate::operations::{
     Certificate, WAIT_MAX, create, current_cursor, in_time, key, open, open_error, text, value,
-    watch,
+    wait_until, watch,
 };
 
 pub(crate) async fn fixture() -> Fixture {
@@ -147,16 +146,12 @@ async fn a_server_without_the_primary_replica_is_left() {
 #[tokio::test]
 async fn unused_changefeeds_are_stopped() {
     let (server, store) = start().await;
-    let await_changefeeds = async |count| {
-        while server.changefeeds() != count {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
+    let await_changefeeds = async |count| wait_until(async || server.changefeeds() == count).await;
     join_all((0..4).map(|_| current_cursor(&*store))).await;
     store.subscribe(vec![Topic::new("t").unwrap()]).next().await;
-    in_time(await_changefeeds(1)).await;
+    await_changefeeds(1).await;
     drop(store);
-    in_time(await_changefeeds(0)).await;
+    await_changefeeds(0).await;
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::StreamExt;
 use tenure_store::vet::Proxy;
@@ -11,7 +11,7 @@ use tenure_store::{
 };
 
 use crate::operations::{
-    self, WAIT_MAX, all, create, current_cursor, in_time, key, read, text, write_until_resolved,
+    self, all, create, current_cursor, in_time, key, read, text, wait_until, write_until_resolved,
 };
 
 /// Delay before a retry.
@@ -100,6 +100,7 @@ pub(crate) async fn check_disconnect<D: Database>(server: &D) {
     let publishing = async {
         loop {
             direct.publish(&topic, "news".into()).await.unwrap();
+            // Real time: the interval of a publisher that runs until a message arrives.
             tokio::time::sleep(RETRY_DELAY).await;
         }
     };
@@ -151,12 +152,7 @@ pub(crate) async fn check_late_write<D: Database>(server: &D) {
     let written = direct.write_if(&one, Some("in time".into()), over).await.unwrap();
     let Written::At(newest) = written else { panic!("there was no other writer") };
     proxy.let_go();
-    in_time(async {
-        while text(&*direct, "left").await != "late" {
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
-    })
-    .await;
+    wait_until(async || text(&*direct, "left").await == "late").await;
     let over = Expected::Revision(newest);
     let written = direct.write_if(&one, Some("still".into()), over).await.unwrap();
     assert!(matches!(written, Written::At(_)), "a delayed write changed a resolved key");
@@ -176,11 +172,10 @@ pub(crate) async fn check_silent_server<D: Database>(server: &D) {
         (new_database_with_tables(server).await, Proxy::to(server.port()).await.unwrap());
     let store = open(server, proxy.port(), &database, "?timeout=2").await;
     proxy.hold_answers();
-    let begun = Instant::now();
-    assert!(matches!(store.get(&key("k")).await, Err(StoreError::Unavailable(_))));
-    let opened = tenure_store::open(&url(server, proxy.port(), &database, "?timeout=2")).await;
+    assert!(matches!(in_time(store.get(&key("k"))).await, Err(StoreError::Unavailable(_))));
+    let opened =
+        in_time(tenure_store::open(&url(server, proxy.port(), &database, "?timeout=2"))).await;
     assert!(matches!(opened, Err(OpenError::Unavailable { .. })));
-    assert!(begun.elapsed() < WAIT_MAX / 4, "it took {:?}", begun.elapsed());
     proxy.let_go();
     write_until_resolved(&*store, "after", Expected::Absent).await;
 }
@@ -237,14 +232,8 @@ pub(crate) async fn check_trimmed_cursor<D: Database>(server: &D) {
     }
     let late = current_cursor(&*store).await;
     // The first trim runs some seconds after the store was opened.
-    in_time(async {
-        loop {
-            let mut watch = store.watch(all(), early.clone());
-            match watch.next().await.unwrap() {
-                Err(WatchError::Resync) => break,
-                Ok(_) => tokio::time::sleep(RETRY_DELAY).await,
-            }
-        }
+    wait_until(async || {
+        store.watch(all(), early.clone()).next().await == Some(Err(WatchError::Resync))
     })
     .await;
     let mut watch = store.watch(all(), late);

@@ -12,7 +12,7 @@ use tenure_store::{
     Expected, Found, OpenError, Page, Prefix, Store, StoreError, StoreUrl, WatchError, Written,
 };
 
-use crate::operations::{all, current_cursor, in_time, key};
+use crate::operations::{all, current_cursor, in_time, key, wait_until};
 
 async fn try_open(path: &Path, options: &str) -> Result<Arc<dyn Store>, OpenError> {
     let url: StoreUrl = format!("sqlite:{}{options}", path.display()).parse().unwrap();
@@ -76,6 +76,7 @@ async fn opening_waits_for_another_writer() {
             .await;
     let opened = try_open(&path, "");
     let written = async {
+        // Real time: SQLite does not show that a connection waits for the lock.
         tokio::time::sleep(Duration::from_millis(200)).await;
         drop(writer);
     };
@@ -134,16 +135,10 @@ async fn a_cursor_before_trimmed_changes_causes_a_resync() {
     }
     let late = current_cursor(&*store).await;
     // The first trim runs some seconds after the store was opened.
-    let resync = async {
-        loop {
-            let mut watch = store.watch(all(), early.clone());
-            match watch.next().await.unwrap() {
-                Err(WatchError::Resync) => break,
-                Ok(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-            }
-        }
-    };
-    in_time(resync).await;
+    wait_until(async || {
+        store.watch(all(), early.clone()).next().await == Some(Err(WatchError::Resync))
+    })
+    .await;
     let mut watch = store.watch(all(), late);
     store.write_if(&key("new"), Some("v".into()), Expected::Absent).await.unwrap();
     let change = in_time(watch.next()).await.unwrap().unwrap();

@@ -118,10 +118,10 @@ async fn a_paused_server_causes_a_timeout() {
     server.members[0].server.pause().unwrap();
     let k = key("k");
     let write = store.write_if(&k, value("second"), Expected::Revision(first));
-    let write = tokio::time::timeout(Duration::from_secs(10), write).await.expect("no hang");
+    let write = in_time(write).await;
     assert!(matches!(write, Err(StoreError::Unknown(_))), "{write:?}");
-    let read = tokio::time::timeout(Duration::from_secs(10), store.get(&key("k"))).await;
-    assert!(matches!(read, Ok(Err(StoreError::Unavailable(_)))), "{read:?}");
+    let read = in_time(store.get(&key("k"))).await;
+    assert!(matches!(read, Err(StoreError::Unavailable(_))), "{read:?}");
     server.members[0].server.resume().unwrap();
     write_until_stored(&*store, "k", "third").await;
 }
@@ -217,6 +217,7 @@ async fn an_expired_session_is_replaced() {
     let store = open(&format!("zookeeper://127.0.0.1:{}?timeout=2", proxy.port())).await;
     revision_of(store.write_if(&key("k"), value("first"), Expected::Absent).await);
     proxy.down();
+    // Real time: the server ends the session by its own clock.
     tokio::time::sleep(Duration::from_secs(8)).await;
     proxy.up();
     let reads = futures::future::join_all((0..200).map(|_| text(&*store, "k")));
