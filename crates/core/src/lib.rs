@@ -15,6 +15,32 @@
 //! let Answer::Granted(grant) = &machine.apply(&batch).answers[0] else { panic!("a free lock is granted") };
 //! assert_eq!(grant.token(), Token::new(1));
 //! ```
+//!
+//! # How a batch is applied
+//!
+//! A batch carries the [`Time`]. The machine first ends whatever is due by then: grants, sessions, waits and delays. Then it
+//! executes the commands in order. No timer runs in between, so a backend that wants a grant to expire applies a batch, if
+//! need be with only [`Command::Tick`].
+//!
+//! The result, [`Applied`], has three parts:
+//!
+//! - One [`Answer`] for each command. A [`Refusal`] is an answer, not an error.
+//! - A [`Settled`] for each earlier request whose wait has ended.
+//! - The [`Change`]s, for the feed.
+//!
+//! Each request that holds or waits has a *ticket* ([`TicketId`]). If its locks are not free, the answer is [`Queued`] and the
+//! ticket stands in the queue of each of them. Whatever frees a lock grants the next waiters in the same step, each with a higher
+//! [`Token`]. The backend keeps the connection of a waiter, and delivers the `Settled` of its ticket there. Such a connection is a
+//! *listener*. The backend reports the loss of a listener with a command, because the machine cannot see it.
+//!
+//! # The two backends
+//!
+//! - `tenure-log` has one machine for everything. It applies the batches of its log, and stores snapshots of the machine.
+//! - `tenure-database` stores each lock as a record. For each write it opens a machine with only that lock
+//!   ([`Machine::open`]), applies a batch, and writes the result of [`Machine::close`].
+//!
+//! The rules of rows and of [`resource`]s are pure functions of one stored row, and need no machine.
+//! Commands and state are stored, so their encoding must not change: `tests/written` has samples of it.
 
 pub mod limits;
 pub mod resource;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits;
 
-/// Why a text is invalid.
+/// Why a string is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadText {
     /// Too short.
@@ -57,7 +57,7 @@ fn is_not_word_character(c: char) -> bool {
     !(c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'))
 }
 
-/// Checks the characters of a text.
+/// Checks the characters of a string.
 type Rule = fn(&str) -> Result<(), BadText>;
 
 fn clean(text: &str) -> Result<(), BadText> {
@@ -65,7 +65,7 @@ fn clean(text: &str) -> Result<(), BadText> {
     if is_printable_ascii { Ok(()) } else { without(text, is_forbidden) }
 }
 
-/// A text that can be a segment of a URL path.
+/// A string that can be a segment of a URL path.
 fn segment(text: &str) -> Result<(), BadText> {
     if matches!(text, "." | "..") { Err(BadText::Dots) } else { clean(text) }
 }

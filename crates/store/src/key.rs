@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::limits::KEY_BYTES_MAX;
 
-/// Why a text is not a valid key, prefix or topic.
+/// Why a string is not a valid key, prefix or topic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadKey {
     /// Keys and topics must not be empty.

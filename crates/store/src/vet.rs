@@ -143,7 +143,7 @@ pub fn run<'a>(
     run_until(subject, options, on_progress, Box::pin(stop))
 }
 
-/// The same without a generic parameter, so that it is compiled in this crate and not in the caller's.
+/// Runs the checks until `stop` completes. It is not generic, so that it is compiled in this crate and not in the caller's.
 fn run_until<'a>(
     subject: Subject,
     options: &'a Options,
@@ -235,7 +235,7 @@ impl Runner<'_> {
         self.fixture_with(self.store.clone(), part)
     }
 
-    /// The same with another first connection.
+    /// Like [`Self::fixture`], with `store` as the first connection.
     fn fixture_with(&self, store: Arc<dyn Store>, part: &str) -> Fixture {
         Fixture::new(store, self.other.clone(), &format!("{}/{part}", self.namespace.name()))
     }

@@ -67,9 +67,9 @@ impl Machine {
             lock.and_then(|lock| lock.resized()) == Some(Permits::ONE)
         };
         let mut adapted = Cow::Borrowed(request);
-        for (place, want) in request.wants.iter().enumerate() {
+        for (index, want) in request.wants.iter().enumerate() {
             if want.claim == Claim::Exclusive && has_one_permit(want) {
-                adapted.to_mut().wants[place].claim =
+                adapted.to_mut().wants[index].claim =
                     Claim::Permits { permits: Permits::ONE, weight: Weight::ONE };
             }
         }

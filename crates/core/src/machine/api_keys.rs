@@ -3,7 +3,7 @@
 use super::Machine;
 use super::checks::{RuleResult, limit, refuse};
 use super::state::api_key::StoredKey;
-use super::state::deadlines::NamedDue;
+use super::state::deadlines::NamedDeadline;
 use crate::answer::{Answer, Refusal};
 use crate::command::KeyRecord;
 use crate::limits;
@@ -38,14 +38,14 @@ impl Machine {
     pub(super) fn index_key(&mut self, name: &KeyName) {
         let Some(stored) = self.state.keys.get(name) else { return };
         for at in stored.deadlines() {
-            self.index.deadlines.add_named(at, NamedDue::Key(name.clone()));
+            self.index.deadlines.add_named(at, NamedDeadline::KeyExpires(name.clone()));
         }
     }
 
     fn unindex_key(&mut self, name: &KeyName) {
         let Some(stored) = self.state.keys.get(name) else { return };
         for at in stored.deadlines() {
-            self.index.deadlines.remove_named(at, NamedDue::Key(name.clone()));
+            self.index.deadlines.remove_named(at, NamedDeadline::KeyExpires(name.clone()));
         }
     }
 

@@ -203,12 +203,12 @@ impl Machine {
         if let Some(upgrade) = lock.upgrade() {
             walk.add(upgrade, (at, name.clone()), None);
         }
-        let place =
+        let position =
             walk.steps[at].waiting.and_then(|id| lock.position(id)).unwrap_or(lock.queue().len());
         let visited = walk.visited.get_mut(name).expect("the holders are visited first");
         let from = visited.queue;
-        visited.queue = from.max(place);
-        for ahead in lock.queue().take(place).skip(from) {
+        visited.queue = from.max(position);
+        for ahead in lock.queue().take(position).skip(from) {
             walk.add(ahead, (at, name.clone()), None);
         }
     }

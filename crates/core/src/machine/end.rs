@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::state::deadlines::{Due, NamedDue};
+use super::state::deadlines::{Due, NamedDeadline};
 use super::state::ended_leases::EndedLease;
 use super::state::lock::PastGrant;
 use super::state::ticket::{PASSED_OVER, Ticket, TicketLife};
@@ -124,8 +124,8 @@ impl Machine {
             return;
         }
         lock.set_opens_at(until);
-        self.index.deadlines.remove_named(before, NamedDue::Opens(name.clone()));
-        self.index.deadlines.add_named(until, NamedDue::Opens(name.clone()));
+        self.index.deadlines.remove_named(before, NamedDeadline::LockOpens(name.clone()));
+        self.index.deadlines.add_named(until, NamedDeadline::LockOpens(name.clone()));
     }
 
     /// Ends the delay that keeps a lock unavailable, if there is one.
@@ -135,7 +135,7 @@ impl Machine {
         let before = lock.opens_at();
         if before > now {
             lock.set_opens_at(now);
-            self.index.deadlines.remove_named(before, NamedDue::Opens(name.clone()));
+            self.index.deadlines.remove_named(before, NamedDeadline::LockOpens(name.clone()));
             self.record_lock_change(name, Action::Opened, attribution);
         }
     }

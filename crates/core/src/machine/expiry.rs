@@ -1,6 +1,6 @@
 //! Everything that ends by time: sessions, grants, waits, grace periods, delays and API keys.
 
-use super::state::deadlines::{Due, NamedDue};
+use super::state::deadlines::{Due, NamedDeadline};
 use super::{Attribution, Machine};
 use crate::answer::{Ended, Refusal, SessionEnd};
 use crate::change::Settled;
@@ -39,10 +39,10 @@ impl Machine {
         }
     }
 
-    fn end_named_due(&mut self, due: NamedDue) {
+    fn end_named_due(&mut self, due: NamedDeadline) {
         match due {
-            NamedDue::Opens(name) => self.grant_waiters([name]),
-            NamedDue::Key(name) => self.expire_key(&name),
+            NamedDeadline::LockOpens(name) => self.grant_waiters([name]),
+            NamedDeadline::KeyExpires(name) => self.expire_key(&name),
         }
     }
 

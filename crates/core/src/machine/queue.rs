@@ -102,9 +102,9 @@ impl Machine {
     pub(super) fn grant(&mut self, id: TicketId) {
         let now = self.state.now;
         let parts = self.ticket(id).parts.as_slice().len();
-        for place in 0..parts {
+        for index in 0..parts {
             let token = self.next_token();
-            let part = &mut self.ticket_mut(id).parts.as_mut_slice()[place];
+            let part = &mut self.ticket_mut(id).parts.as_mut_slice()[index];
             part.token = token;
             let (name, claim) = (part.name.clone(), part.claim);
             self.add_holder(&name, claim, token, id);
@@ -119,8 +119,8 @@ impl Machine {
             cold.wait_until = None;
         }
         self.index_ticket(id);
-        for place in 0..parts {
-            let name = self.ticket(id).parts.as_slice()[place].name.clone();
+        for index in 0..parts {
+            let name = self.ticket(id).parts.as_slice()[index].name.clone();
             self.record_change(id, &name, Action::Granted, Attribution::default());
         }
     }
@@ -184,12 +184,12 @@ impl Machine {
     pub(super) fn queued(&self, id: TicketId) -> Queued {
         let ticket = self.ticket(id);
         let now = self.state.now;
-        let places = ticket.parts.as_slice().iter().map(|part| {
+        let positions = ticket.parts.as_slice().iter().map(|part| {
             let lock = self.known_lock(&part.name);
             let ahead = lock.position(id).unwrap_or(0) + usize::from(lock.upgrade().is_some());
             (ahead + 1, lock.queue_length())
         });
-        let (position, queue_length) = places.max().unwrap_or((1, 1));
+        let (position, queue_length) = positions.max().unwrap_or((1, 1));
         Queued {
             ticket: id,
             request: self.request_id(id),

@@ -227,8 +227,8 @@ impl Machine {
         ticket.depth -= 1;
         let (depth, held_for) = (ticket.depth, ticket.held_for(now));
         let requests = &mut ticket.cold_mut().requests;
-        if let Some(place) = requests.iter().rposition(|request| *request == key) {
-            requests.remove(place);
+        if let Some(index) = requests.iter().rposition(|request| *request == key) {
+            requests.remove(index);
         }
         let by = ticket.key.clone();
         self.state.requests.end(key, Ended::Cancelled, None, now, &by);

@@ -14,7 +14,7 @@ use std::time::Duration;
 use super::acquire::{owner_key_of, owner_name};
 use super::snapshot::BadSnapshot;
 use super::state::State;
-use super::state::deadlines::{Due, NamedDue};
+use super::state::deadlines::{Due, NamedDeadline};
 use super::state::lock::Lock;
 use super::state::requests::{RequestState, request_key};
 use super::state::sequences::Sequences;
@@ -356,7 +356,7 @@ impl Machine {
             let before = lock.opens_at();
             if before > now {
                 lock.set_opens_at(now);
-                let due = NamedDue::Opens(name);
+                let due = NamedDeadline::LockOpens(name);
                 self.index.deadlines.remove_named(before, due.clone());
                 self.index.deadlines.add_named(now, due);
             }
@@ -391,9 +391,9 @@ impl Machine {
     /// Number of grants and of waiting requests of a session.
     pub fn tickets_of_session(&self, id: SessionId) -> (usize, usize) {
         let tickets = self.state.tickets.values().filter(|ticket| ticket.session() == Some(id));
-        tickets.fold((0, 0), |(grants, places), ticket| match ticket.is_granted() {
-            true => (grants + 1, places),
-            false => (grants, places + 1),
+        tickets.fold((0, 0), |(grants, waiters), ticket| match ticket.is_granted() {
+            true => (grants + 1, waiters),
+            false => (grants, waiters + 1),
         })
     }
 

@@ -2,7 +2,7 @@
 
 use super::Machine;
 use super::state::State;
-use super::state::deadlines::NamedDue;
+use super::state::deadlines::NamedDeadline;
 use super::state::nested::Nested;
 use super::state::tables::Tables;
 use crate::id::{SessionId, TicketId};
@@ -94,7 +94,9 @@ impl Machine {
             self.index.waited_locks += usize::from(lock.queue_length() > 0);
             self.index.idle_locks += usize::from(lock.idle_since().is_some());
             if lock.opens_at() > now {
-                self.index.deadlines.add_named(lock.opens_at(), NamedDue::Opens(name.clone()));
+                self.index
+                    .deadlines
+                    .add_named(lock.opens_at(), NamedDeadline::LockOpens(name.clone()));
             }
         }
     }

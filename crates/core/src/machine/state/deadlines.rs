@@ -13,7 +13,7 @@ use crate::time::Time;
 pub(crate) struct Deadlines {
     numbered: PackedMap<(Time, PackedDue), ()>,
     /// Stored apart from the others, so that those take less memory.
-    named: BTreeSet<(Time, NamedDue)>,
+    named: BTreeSet<(Time, NamedDeadline)>,
 }
 
 /// A deadline of a session or ticket. At the same time, they take effect in this order.
@@ -56,10 +56,13 @@ impl PackedDue {
     }
 }
 
+/// A deadline of something that has a name instead of a number.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum NamedDue {
-    Opens(LockName),
-    Key(KeyName),
+pub(crate) enum NamedDeadline {
+    /// The delay of a lock ends, so that it can be granted again.
+    LockOpens(LockName),
+    /// An API key expires.
+    KeyExpires(KeyName),
 }
 
 impl Deadlines {
@@ -71,11 +74,11 @@ impl Deadlines {
         self.numbered.remove(&(at, PackedDue::new(due)));
     }
 
-    pub(crate) fn add_named(&mut self, at: Time, due: NamedDue) {
+    pub(crate) fn add_named(&mut self, at: Time, due: NamedDeadline) {
         self.named.insert((at, due));
     }
 
-    pub(crate) fn remove_named(&mut self, at: Time, due: NamedDue) {
+    pub(crate) fn remove_named(&mut self, at: Time, due: NamedDeadline) {
         self.named.remove(&(at, due));
     }
 
@@ -98,7 +101,7 @@ impl Deadlines {
         Some(due)
     }
 
-    pub(crate) fn pop_named(&mut self, now: Time) -> Option<NamedDue> {
+    pub(crate) fn pop_named(&mut self, now: Time) -> Option<NamedDeadline> {
         let (at, _) = self.named.first()?;
         if *at > now {
             return None;

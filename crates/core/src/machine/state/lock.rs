@@ -239,8 +239,8 @@ impl Lock {
     }
 
     pub(crate) fn dequeue(&mut self, ticket: TicketId) {
-        if let Some(place) = self.position(ticket) {
-            self.cold_mut().queue.remove(place);
+        if let Some(position) = self.position(ticket) {
+            self.cold_mut().queue.remove(position);
         }
     }
 

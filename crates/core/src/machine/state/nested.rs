@@ -10,7 +10,7 @@ use crate::id::TicketId;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Nested {
     parents: BTreeMap<TicketId, TicketId>,
-    /// The same relation as pairs of parent and child.
+    /// The entries of `parents` as pairs of parent and child, to find the children of a ticket.
     children: BTreeSet<(TicketId, TicketId)>,
 }
 

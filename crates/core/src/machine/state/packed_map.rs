@@ -37,7 +37,7 @@ pub(crate) struct PackedMap<K, V> {
 #[derive(Debug, Default)]
 struct SearchHint {
     run: AtomicUsize,
-    place: AtomicUsize,
+    index: AtomicUsize,
 }
 
 impl Clone for SearchHint {
@@ -73,16 +73,16 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (run, place) = self.find(key);
-        Some(&self.runs[run][place.ok()?].1)
+        let (run, index) = self.find(key);
+        Some(&self.runs[run][index.ok()?].1)
     }
 
     pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
     {
-        let (run, place) = self.find(key);
-        Some(&mut self.runs[run][place.ok()?].1)
+        let (run, index) = self.find(key);
+        Some(&mut self.runs[run][index.ok()?].1)
     }
 
     pub(crate) fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
@@ -97,20 +97,20 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
     where
         V: Default,
     {
-        let (run, place) = self.find(key);
-        let (run, place) = match place {
-            Ok(place) => (run, place),
-            Err(place) => self.put(run, place, (key.clone(), V::default())),
+        let (run, index) = self.find(key);
+        let (run, index) = match index {
+            Ok(index) => (run, index),
+            Err(index) => self.put(run, index, (key.clone(), V::default())),
         };
-        &mut self.runs[run][place].1
+        &mut self.runs[run][index].1
     }
 
     pub(crate) fn insert(&mut self, key: K, value: V) {
-        let (run, place) = self.find(&key);
-        match place {
-            Ok(place) => self.runs[run][place].1 = value,
-            Err(place) => {
-                self.put(run, place, (key, value));
+        let (run, index) = self.find(&key);
+        match index {
+            Ok(index) => self.runs[run][index].1 = value,
+            Err(index) => {
+                self.put(run, index, (key, value));
             }
         }
     }
@@ -119,9 +119,9 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (at, place) = self.find(key);
+        let (at, index) = self.find(key);
         let run = &mut self.runs[at];
-        let (_, value) = run.remove(place.ok()?);
+        let (_, value) = run.remove(index.ok()?);
         self.len -= 1;
         if run.len() + 2 * Self::CAPACITY_STEP <= run.capacity() {
             run.shrink_to(run.len() + Self::CAPACITY_STEP);
@@ -168,21 +168,21 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
         self.runs[first][skipped..].iter().chain(rest).map(|(key, value)| (key, value))
     }
 
-    /// The run of a key, and its place there or where it would be inserted.
+    /// The run of a key, and its index there or where it would be inserted.
     fn find<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
     where
         K: Borrow<Q>,
     {
         let hint = &self.last_search;
-        let (run, at) = (hint.run.load(Relaxed), hint.place.load(Relaxed));
+        let (run, at) = (hint.run.load(Relaxed), hint.index.load(Relaxed));
         let hinted = self.runs.get(run).and_then(|run| run.get(at));
         if hinted.is_some_and(|(hinted, _)| hinted.borrow() == key) {
             return (run, Ok(at));
         }
         let run = self.run_of(key);
-        let found @ (Ok(at) | Err(at)) = place(&self.runs[run], key);
+        let found @ (Ok(at) | Err(at)) = search_run(&self.runs[run], key);
         hint.run.store(run, Relaxed);
-        hint.place.store(at, Relaxed);
+        hint.index.store(at, Relaxed);
         (run, found)
     }
 
@@ -195,38 +195,38 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
         found.map_or_else(|run| run, |floor| floor + 1)
     }
 
-    /// Inserts an entry. Returns its run and place.
-    fn put(&mut self, run: usize, place: usize, entry: (K, V)) -> (usize, usize) {
+    /// Inserts an entry. Returns its run and index.
+    fn put(&mut self, run: usize, index: usize, entry: (K, V)) -> (usize, usize) {
         self.len += 1;
-        let (run, place) = self.make_room(run, place, &entry.0);
+        let (run, index) = self.make_room(run, index, &entry.0);
         let entries = &mut self.runs[run];
         if entries.len() == entries.capacity() {
             entries.reserve_exact(Self::CAPACITY_STEP.min(Self::RUN_MAX - entries.len()));
         }
-        entries.insert(place, entry);
-        (run, place)
+        entries.insert(index, entry);
+        (run, index)
     }
 
-    /// Makes room in a full run. Returns the run and place for the new entry. Keys that arrive in nearly
+    /// Makes room in a full run. Returns the run and index for the new entry. Keys that arrive in nearly
     /// ascending order should leave full runs behind: an entry for the end goes to the next run, and a run is
     /// split at the new entry if that is near the end.
-    fn make_room(&mut self, run: usize, place: usize, key: &K) -> (usize, usize) {
+    fn make_room(&mut self, run: usize, index: usize, key: &K) -> (usize, usize) {
         if self.runs[run].len() < Self::RUN_MAX {
-            return (run, place);
+            return (run, index);
         }
         let next_has_room = self.runs.get(run + 1).is_some_and(|next| next.len() < Self::RUN_MAX);
-        if place == Self::RUN_MAX && next_has_room {
+        if index == Self::RUN_MAX && next_has_room {
             self.floors[run] = key.clone();
             return (run + 1, 0);
         }
-        let near_end = place >= Self::RUN_MAX - Self::CAPACITY_STEP;
-        let at = if near_end { place } else { Self::RUN_MAX / 2 };
+        let near_end = index >= Self::RUN_MAX - Self::CAPACITY_STEP;
+        let at = if near_end { index } else { Self::RUN_MAX / 2 };
         let after = self.runs[run].split_off(at);
         self.runs[run].shrink_to_fit();
-        let floor = if place == at { key.clone() } else { after[0].0.clone() };
+        let floor = if index == at { key.clone() } else { after[0].0.clone() };
         self.runs.insert(run + 1, after);
         self.floors.insert(run, floor);
-        if place < at { (run, place) } else { (run + 1, place - at) }
+        if index < at { (run, index) } else { (run + 1, index - at) }
     }
 
     /// Merges a small run with the next one if both fit into half a run. Removes an empty run at the end.
@@ -249,8 +249,8 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
     }
 }
 
-fn place<K: Borrow<Q>, V, Q: Ord + ?Sized>(run: &[(K, V)], key: &Q) -> Result<usize, usize> {
-    search(run.len(), |place| run[place].0.borrow().cmp(key))
+fn search_run<K: Borrow<Q>, V, Q: Ord + ?Sized>(run: &[(K, V)], key: &Q) -> Result<usize, usize> {
+    search(run.len(), |index| run[index].0.borrow().cmp(key))
 }
 
 /// Binary search: the position of the key, or where it would be inserted. The standard search is branch-free

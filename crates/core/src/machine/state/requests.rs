@@ -149,8 +149,8 @@ impl Requests {
     /// Removes a request as if it had never arrived.
     pub(crate) fn erase(&mut self, key: &RequestKey) {
         self.known.remove(key);
-        let Some(place) = self.ended.iter().position(|(_, ended, _)| ended == key) else { return };
-        if let Some((.., by)) = self.ended.remove(place) {
+        let Some(index) = self.ended.iter().position(|(_, ended, _)| ended == key) else { return };
+        if let Some((.., by)) = self.ended.remove(index) {
             self.count_down(&by);
         }
     }

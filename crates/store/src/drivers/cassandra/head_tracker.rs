@@ -19,7 +19,7 @@ use crate::drivers::options::jittered;
 
 /// Interval between reads of the announcements while there are new ones.
 const POLL_DELAY_MIN: Duration = Duration::from_millis(20);
-/// The same interval when nothing was written for a while.
+/// Interval between reads of the announcements when nothing was written for a while.
 const POLL_DELAY_MAX: Duration = Duration::from_millis(500);
 /// Interval between reads of all heads.
 const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(10);

@@ -267,9 +267,9 @@ const FIND_KEYSPACE: &str =
 const FIND_COPIES: &str = "SELECT replication FROM system_schema.keyspaces WHERE keyspace_name = ?";
 
 fn random_id() -> String {
-    let mut dice = [0; 4];
-    getrandom::fill(&mut dice).expect("the system provides random numbers");
-    format!("{:08x}", u32::from_le_bytes(dice))
+    let mut random = [0; 4];
+    getrandom::fill(&mut random).expect("the system provides random numbers");
+    format!("{:08x}", u32::from_le_bytes(random))
 }
 
 /// Accepts versions such as `4.1.3` and `5.0-rc1`.

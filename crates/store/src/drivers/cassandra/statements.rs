@@ -282,7 +282,7 @@ impl Statements {
         self.read_changes(&self.changes, bucket, after).await
     }
 
-    /// The same, after completing pending writes.
+    /// Like [`Self::changes`], but completes pending writes first.
     pub(super) async fn changes_serial(
         &self,
         bucket: Bucket,

@@ -227,8 +227,8 @@ mod tests {
     fn the_position_advances_after_the_last_write_of_a_transaction() {
         let write = |mod_revision| (KeyValue { mod_revision, ..KeyValue::default() }, false);
         let written = with_positions(vec![write(5), write(7), write(7), write(8)], 1);
-        let places: Vec<i64> = written.iter().map(|written| written.position.revision).collect();
-        assert_eq!(places, [5, 6, 7, 8]);
+        let revisions: Vec<i64> = written.iter().map(|written| written.position.revision).collect();
+        assert_eq!(revisions, [5, 6, 7, 8]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ macro_rules! role {
         "CAST(CONCAT_WS(' ', @@global.read_only, @@global.innodb_read_only) AS CHAR)"
     };
 }
-/// The same as an SQL condition.
+/// An SQL condition that holds if the server accepts writes.
 macro_rules! is_primary {
     () => {
         concat!(role!(), " IN ('0 0', 'OFF 0', '0 OFF', 'OFF OFF')")

@@ -68,12 +68,12 @@ impl Subjects {
     }
 }
 
-/// Encodes a text as a subject. Each part between slashes becomes a token, so that a prefix can be a filter.
+/// Encodes a string as a subject. Each part between slashes becomes a token, so that a prefix can be a filter.
 fn subject(text: &str) -> String {
     text.split('/').map(token).collect::<Vec<_>>().join(".")
 }
 
-/// Encodes a text as one token; an empty text becomes `=`.
+/// Encodes a string as one token; an empty string becomes `=`.
 fn token(text: &str) -> String {
     if text.is_empty() {
         return "=".into();

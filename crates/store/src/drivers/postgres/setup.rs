@@ -97,8 +97,8 @@ async fn check_own_session(
 ) -> Result<(), OpenError> {
     let mut two = hosts.connect().await.map_err(|error| open_error(url, error))?;
     let mut seen = [0; 4];
-    for (place, seen) in seen.iter_mut().enumerate() {
-        let connection = if place % 2 == 0 { &mut *one } else { &mut two };
+    for (index, seen) in seen.iter_mut().enumerate() {
+        let connection = if index % 2 == 0 { &mut *one } else { &mut two };
         *seen = statements::backend_pid(connection).await.map_err(|error| failed(url, error))?;
     }
     // The connection is not needed any more, so errors do not matter.

@@ -215,7 +215,7 @@ pub(super) fn required_field<'a>(info: &'a str, name: &str) -> Result<&'a str, C
     })
 }
 
-/// A text in an answer.
+/// A string in an answer.
 pub(super) fn text_of(value: &Value) -> Option<&str> {
     match value {
         Value::BulkString(bytes) => std::str::from_utf8(bytes).ok(),

@@ -19,7 +19,7 @@ const ALLOW_FULL: &str = "#!lua flags=allow-oom";
 pub(super) const FORMAT: &str = "1";
 /// Approximate number of changes kept for each tag. Older cursors need a resync.
 const CHANGES_MAX: usize = 1_000;
-/// The same for tags with large values.
+/// Approximate number of changes kept for a tag with large values.
 const LARGE_CHANGES_MAX: usize = 128;
 /// The size from which a value counts as large.
 const LARGE_BYTES: usize = 32 * 1024;
@@ -199,7 +199,7 @@ impl ScriptCall {
     }
 }
 
-/// A text as an argument.
+/// A string as an argument.
 pub(super) fn text(text: impl AsRef<str>) -> Bytes {
     Bytes::copy_from_slice(text.as_ref().as_bytes())
 }

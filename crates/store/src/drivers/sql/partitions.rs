@@ -27,7 +27,7 @@ pub(super) fn cursor(id: &str, positions: &[u64]) -> Cursor {
 pub(super) fn read(cursor: &Cursor, id: &str, partitions: usize) -> Option<Vec<u64>> {
     let (of, positions) = cursor.as_str().split_once(':')?;
     let positions: Vec<u64> =
-        positions.split('.').map(|place| place.parse().ok()).collect::<Option<_>>()?;
+        positions.split('.').map(|position| position.parse().ok()).collect::<Option<_>>()?;
     (of == id && positions.len() == partitions).then_some(positions)
 }
 

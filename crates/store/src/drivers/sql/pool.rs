@@ -119,7 +119,7 @@ impl QueryError {
         })
     }
 
-    /// The same for a result; `None`: the request can be repeated on another server at once.
+    /// Converts the result of a read. `None`: the request can be repeated on another server at once.
     #[cfg(any(feature = "mysql", feature = "postgres"))]
     pub(crate) fn classify<T>(result: Result<T, QueryError>) -> Option<Result<T, StoreError>> {
         match result {

@@ -26,10 +26,10 @@ pub(crate) fn unfit(url: &StoreUrl, why: impl Into<String>) -> OpenError {
 
 /// A random id for new tables.
 pub(crate) fn new_id() -> Result<String, StoreError> {
-    let mut dice = [0; 8];
-    let no_dice = |error| StoreError::Unavailable(format!("no random numbers: {error}"));
-    getrandom::fill(&mut dice).map_err(no_dice)?;
-    Ok(format!("{:016x}", u64::from_be_bytes(dice)))
+    let mut random = [0; 8];
+    let unavailable = |error| StoreError::Unavailable(format!("no random numbers: {error}"));
+    getrandom::fill(&mut random).map_err(unavailable)?;
+    Ok(format!("{:016x}", u64::from_be_bytes(random)))
 }
 
 /// Logs that the tables for locks were just created in a database that has `tenure_engines`, the table of row locks.

@@ -97,8 +97,9 @@ impl Tree {
         let Some(stat) = asked.await? else { return Ok(()) };
         let numbers: Vec<u32> = (0..entries_of(&stat)).collect();
         for numbers in numbers.chunks(READS_AT_ONCE) {
-            let places = numbers.iter().map(|number| FeedPosition { segment, number: *number });
-            let paths: Vec<String> = places.map(|position| self.layout.entry(position)).collect();
+            let positions = numbers.iter().map(|number| FeedPosition { segment, number: *number });
+            let paths: Vec<String> =
+                positions.map(|position| self.layout.entry(position)).collect();
             let gone = self.deletions(&paths).await?;
             for keys in gone.chunks(KEYS_AT_ONCE) {
                 self.remove_keys(keys).await?;

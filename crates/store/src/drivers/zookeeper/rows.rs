@@ -96,7 +96,7 @@ impl Tree {
         Ok(fits.then_some(WriteBase::Node { order, tag }))
     }
 
-    /// The same if it is known without a read.
+    /// The state that a write builds on, as far as it is known without a read.
     fn known_base(&self, key: &Key, expected: Expected) -> WriteBase {
         match expected {
             Expected::Revision(revision) => {
