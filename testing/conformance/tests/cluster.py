@@ -1,0 +1,223 @@
+"""Real nodes, their faults, and the requests of an operator and of a second client."""
+
+import asyncio
+import contextlib
+import json
+import os
+import secrets
+import signal
+import socket
+import subprocess
+from collections.abc import Mapping
+from contextlib import AsyncExitStack
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import relay
+import wire
+from waiting import log, wait_until
+
+ROOT = Path(__file__).resolve().parents[3]
+PROGRAM = os.environ.get("TENURE_BIN", str(ROOT / "target/debug/tenure"))
+API_KEY = "key-of-the-conformance-suite"
+PEER_SECRET = "secret-of-the-nodes-of-the-conformance-suite"
+AUTHORIZATION = {"authorization": f"Bearer {API_KEY}"}
+# Seconds after which a request of the suite is sent again.
+RESPONSE_MAX = 10.0
+
+Fields = dict[str, Any]
+
+
+def environment(settings: Mapping[str, str]) -> dict[str, str]:
+    """The variables for a program: those of this process, with no other settings of Tenure than these."""
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith("TENURE_")}
+    return {**inherited, "TENURE_API_KEY": API_KEY, **settings}
+
+
+class Node:
+    """One process of `tenure serve`."""
+
+    def __init__(self, cleanup: AsyncExitStack, directory: Path, number: int) -> None:
+        self.number = number
+        self.port, self.peer_port = _reserve_port(cleanup), _reserve_port(cleanup)
+        self.url = f"http://127.0.0.1:{self.port}"
+        self.is_faulty = False
+        self.is_relayed = False
+        self.is_cut_off = False
+        self._directory = directory
+        self._log = directory / f"node{number}.log"
+
+    def start(self, peers: Mapping[int, int]) -> None:
+        """`peers` has the port at which each node is called."""
+        command = [PROGRAM, "serve", "--exit-with-stdin", f"--listen=127.0.0.1:{self.port}", f"--data={self.number}"]
+        settings = {"TENURE_CONFIG": os.devnull}
+        if len(peers) > 1:
+            addresses = ",".join(f"{number}=127.0.0.1:{port}" for number, port in peers.items())
+            command += [f"--node-id={self.number}", f"--peer-listen=127.0.0.1:{self.peer_port}", f"--peers={addresses}"]
+            settings["TENURE_PEER_SECRET"] = PEER_SECRET
+        with self._log.open("ab") as output:
+            self._process = subprocess.Popen(
+                command,
+                cwd=self._directory,
+                env=environment(settings),
+                stdin=subprocess.PIPE,
+                stdout=output,
+                stderr=output,
+            )
+        self.is_faulty = False
+
+    def kill(self) -> None:
+        self._begin_fault("is killed")
+        self._process.kill()
+        self._process.communicate()
+
+    def silence(self) -> None:
+        """Its connections stay open and new ones are accepted, but nothing is answered."""
+        self._begin_fault("is silent")
+        self._process.send_signal(signal.SIGSTOP)
+
+    def cut_off(self) -> None:
+        """Clients reach it, but its traffic with other nodes is lost."""
+        if not self.is_relayed:
+            raise RuntimeError("the test needs `is_relayed=True`")
+        self._begin_fault("is cut off")
+        self.is_cut_off = True
+
+    def close(self) -> None:
+        self._process.kill()
+        self._process.communicate()
+        events = [line for line in self._log.read_text().splitlines() if line.startswith("{")]
+        print(f"--- node {self.number}", *events[-10:], sep="\n")
+
+    async def is_ready(self) -> bool:
+        if self._process.poll() is not None:
+            raise RuntimeError(f"node {self.number} has ended: {self._log.read_text().splitlines()[-1:]}")
+        try:
+            status, _ = await wire.send(self.port, wire.encode_request("GET", "/readyz", {}, None), RESPONSE_MAX)
+        except (*wire.DISCONNECTED, asyncio.TimeoutError):
+            return False
+        return status == 200
+
+    def has_socket(self, inode: int) -> bool:
+        for descriptor in Path(f"/proc/{self._process.pid}/fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                if os.readlink(descriptor) == f"socket:[{inode}]":
+                    return True
+        return False
+
+    def _begin_fault(self, fault: str) -> None:
+        log("suite", f"node {self.number} {fault}")
+        self.is_faulty = True
+
+
+class Cluster:
+    """The nodes of one test."""
+
+    def __init__(self, cleanup: AsyncExitStack, directory: Path, size: int) -> None:
+        self.nodes = [Node(cleanup, directory, number) for number in range(1, size + 1)]
+        """After the start, the leader is the last."""
+        self._cleanup = cleanup
+        self._peers = {node.number: node.peer_port for node in self.nodes}
+
+    async def relay_traffic(self) -> None:
+        """Before the start: lets the traffic between the nodes pass through this process, which can then cut one off
+        without privileges."""
+        for node in self.nodes:
+            self._peers[node.number] = await relay.listen(self._cleanup, partial(self._forward, node))
+            node.is_relayed = True
+
+    async def start(self) -> None:
+        for node in self.nodes:
+            node.start(self._peers)
+            self._cleanup.callback(node.close)
+        for node in self.nodes:
+            await wait_until(f"node {node.number} is ready", node.is_ready)
+        leader = await wait_until("all nodes vote", self._find_leader)
+        self.nodes.sort(key=lambda node: node.number == leader)
+
+    async def restart(self, outage: float) -> None:
+        """Kills all nodes, and starts them again after so many seconds."""
+        for node in self.nodes:
+            node.kill()
+        # Real time: the length of the outage is the subject.
+        await asyncio.sleep(outage)
+        for node in self.nodes:
+            node.start(self._peers)
+
+    async def call(self, method: str, path: str, body: Fields | None = None) -> Fields:
+        """Sends a request to a node without a fault, again until the response is final. It must be a success."""
+        request = wire.encode_request(method, path, AUTHORIZATION, body)
+
+        async def attempt() -> tuple[int, Fields] | None:
+            for node in (node for node in self.nodes if not node.is_faulty):
+                with contextlib.suppress(*wire.DISCONNECTED, asyncio.TimeoutError):
+                    status, content = await wire.send(node.port, request, RESPONSE_MAX)
+                    if status < 500:
+                        fields = json.loads(content)
+                        return None if fields.get("code") == "waiting" else (status, fields)
+            return None
+
+        status, fields = await wait_until(f"the final response to {method} {path}", attempt)
+        if status >= 300:
+            raise RuntimeError(f"{method} {path}: {fields}")
+        return fields
+
+    async def acquire(self, name: str) -> Fields:
+        """Waits for a lock as a second client, without a session."""
+        body = {"ttl": 600, "wait": 600, "hold": RESPONSE_MAX / 2, "request_id": secrets.token_hex(8)}
+        return await self.call("POST", f"/v1/locks/{name}/acquire", body)
+
+    async def release(self, grant: Fields) -> None:
+        await self.call("POST", "/v1/release", {"lease": grant["lease"]})
+
+    async def break_lock(self, name: str) -> None:
+        await self.call("POST", f"/v1/locks/{name}/break", {"any": True, "reason": "test"})
+
+    async def view(self, name: str) -> Fields:
+        return await self.call("GET", f"/v1/locks/{name}")
+
+    async def tokens(self, name: str) -> list[int]:
+        """Those of the holders."""
+        return [holder["token"] for holder in (await self.view(name))["holders"]]
+
+    async def wait_for_queue(self, name: str, length: int) -> None:
+        async def has_length() -> bool:
+            return bool((await self.view(name))["queue_length"] == length)
+
+        await wait_until(f"the queue has {length} waiters", has_length)
+
+    async def wait_until_free(self, name: str) -> None:
+        async def is_free() -> bool:
+            return not await self.tokens(name)
+
+        await wait_until("the lock is free", is_free)
+
+    async def _find_leader(self) -> int | None:
+        status = await self.call("GET", "/v1/cluster")
+        voters = [member for member in status["members"] if member["role"] != "learner"]
+        return status["leader"] if len(voters) == len(self.nodes) and not status["changing"] else None
+
+    async def _forward(self, callee: Node, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        # The traffic is encrypted, so only the socket shows which node calls.
+        inode = relay.inode_of_other_end(writer)
+
+        def is_cut() -> bool:
+            return any(node is callee or node.has_socket(inode) for node in self.nodes if node.is_cut_off)
+
+        async def copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
+            while data := await source.read(1 << 16):
+                if not is_cut():
+                    sink.write(data)
+
+        from_callee, to_callee = await asyncio.open_connection("127.0.0.1", callee.peer_port)
+        with contextlib.closing(to_callee):
+            await relay.run_until_first_ends(copy(reader, to_callee), copy(from_callee, writer))
+
+
+def _reserve_port(cleanup: AsyncExitStack) -> int:
+    """A socket that is bound and does not listen keeps other tests from the port, but lets a node listen on it."""
+    reservation = cleanup.enter_context(socket.socket())
+    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reservation.bind(("127.0.0.1", 0))
+    return int(reservation.getsockname()[1])

@@ -1,0 +1,36 @@
+import os
+import resource
+import shlex
+import sys
+from pathlib import Path
+
+import pytest
+
+pytest.register_assert_rewrite("scenarios")
+
+from cluster import PROGRAM, ROOT  # noqa: E402
+
+DRIVERS = ROOT / "testing/conformance/drivers"
+REFERENCE = [sys.executable, str(DRIVERS / "reference_driver.py")]
+CLIENTS = {
+    "python": ["env", f"PYTHONPATH={ROOT / 'python/src'}", sys.executable, str(DRIVERS / "python_driver.py")],
+    "rust": [os.environ.get("TENURE_RUST_DRIVER", str(Path(PROGRAM).parent / "examples/conformance_driver"))],
+    "reference": REFERENCE,
+}
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--driver", help="command line of a driver, to test in place of the clients of this repository")
+
+
+def pytest_configure() -> None:
+    # A thousand waiters can have a connection each. Nodes and drivers inherit the limit.
+    _, highest = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (highest, highest))
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    if "command" in metafunc.fixturenames:
+        given = metafunc.config.getoption("driver")
+        clients = {"driver": shlex.split(given)} if given else CLIENTS
+        metafunc.parametrize("command", clients.values(), ids=list(clients))

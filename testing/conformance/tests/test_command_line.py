@@ -1,0 +1,96 @@
+"""`tenure lock` and `tenure once`, with their default settings, keep their commands running through faults."""
+
+import asyncio
+from collections.abc import Callable
+
+import pytest
+
+from cluster import PROGRAM, Node
+from driver import Program
+from fixture import Fixture, run
+from scenarios import MOVE_MAX, OUTAGE
+from waiting import LIMIT
+
+DEFAULT_TTL = 15.0
+# It shows that it has started, and ends with its input.
+COMMAND = ["--", "sh", "-c", "echo started; exec cat"]
+
+each_fault = pytest.mark.parametrize("fault", [Node.cut_off, Node.silence])
+
+
+@each_fault
+def test_commands_behind_one_address_outlast_a_bad_node(fault: Callable[[Node], None]) -> None:
+    async def test(fixture: Fixture) -> None:
+        holders = await start_holders(fixture, await fixture.one_address())
+        fault(fixture.cluster.nodes[0])
+        await expect_success(holders, after=DEFAULT_TTL)
+
+    run(test, [PROGRAM], is_relayed=True)
+
+
+def test_commands_outlast_two_silent_nodes_of_five() -> None:
+    async def test(fixture: Fixture) -> None:
+        holders = await start_holders(fixture, fixture.addresses_without_proxy())
+        for node in fixture.cluster.nodes[:2]:
+            node.silence()
+        await expect_success(holders, after=DEFAULT_TTL)
+
+    run(test, [PROGRAM], nodes=5)
+
+
+@each_fault
+def test_waiter_at_a_bad_node_starts_its_command_soon(fault: Callable[[Node], None]) -> None:
+    async def test(fixture: Fixture) -> None:
+        blocker = await fixture.cluster.acquire("busy")
+        waiter = await start(fixture, fixture.addresses_without_proxy(), "lock", "busy")
+        await fixture.cluster.wait_for_queue("busy", 1)
+        fault(fixture.cluster.nodes[0])
+        await fixture.cluster.release(blocker)
+        await expect_start(waiter, MOVE_MAX)
+        await expect_success([waiter], after=0)
+
+    run(test, [PROGRAM], is_relayed=True)
+
+
+@pytest.mark.parametrize("flags", [[], ["--ttl", "45s"]], ids=["default", "ttl"])
+def test_once_outlasts_a_restart_of_a_single_node(flags: list[str]) -> None:
+    async def test(fixture: Fixture) -> None:
+        job = await start(fixture, fixture.addresses_without_proxy(), "once", "report", "--every", "1d", *flags)
+        await expect_start(job)
+        await fixture.cluster.restart(OUTAGE)
+        await expect_success([job], after=DEFAULT_TTL - OUTAGE)
+
+    run(test, [PROGRAM], nodes=1)
+
+
+def test_command_runs_behind_a_proxy_that_passes_on_101_and_then_nothing() -> None:
+    async def test(fixture: Fixture) -> None:
+        fixture.proxy.after_upgrade = "discard"
+        await expect_success(await start_holders(fixture, await fixture.one_address()), after=0)
+
+    run(test, [PROGRAM])
+
+
+async def start(fixture: Fixture, url: str, *arguments: str) -> Program:
+    return await fixture.start_program([*arguments, *COMMAND], {"TENURE_URL": url})
+
+
+async def start_holders(fixture: Fixture, url: str) -> list[Program]:
+    holders = [await start(fixture, url, "lock", f"job{number}") for number in range(4)]
+    for holder in holders:
+        await expect_start(holder)
+    return holders
+
+
+async def expect_start(program: Program, limit: float = LIMIT) -> None:
+    assert await asyncio.wait_for(program.output.readline(), limit) == b"started\n"
+
+
+async def expect_success(programs: list[Program], after: float) -> None:
+    """Lets the commands end after so many seconds."""
+    # Real time: the subject is that no command is stopped in this time.
+    await asyncio.sleep(after)
+    for program in programs:
+        program.input.close()
+    statuses = [await asyncio.wait_for(program.process.wait(), LIMIT) for program in programs]
+    assert statuses == [0] * len(programs)
