@@ -1,12 +1,13 @@
 //! `cargo xtask`: commands for contributors.
 //!
 //! Each command is a module that runs other programs through `step`, and returns an [`Outcome`]. `ci` calls the others
-//! in the order of their cost: `tidy`, clippy, the Rust tests (`suite`), `python`, `dashboard` and `packages`. The last three
-//! use the program that `suite` has built, so that nothing is compiled twice.
+//! in the order of their cost: `tidy`, clippy, the Rust tests (`suite`), `python`, `conformance`, `dashboard` and `packages`.
+//! The last four use the program that `suite` has built, so that nothing is compiled twice.
 
 mod bench;
 mod ci;
 mod clusters;
+mod conformance;
 mod cross;
 mod dashboard;
 mod demo;
@@ -27,8 +28,9 @@ usage: cargo xtask COMMAND
 
   demo [--listen ADDRESS]   build a small program, start a server and take a lock; the server runs until Ctrl-C
   test                      run the unit tests, in seconds
-  ci                        run all checks: format, clippy, tidy, tests, documentation, Python package, dashboard, packages
+  ci                        run all checks: format, clippy, tidy, tests, documentation, Python package, clients, dashboard, packages
   python                    check the Python package: format, linter, types, and tests with the built program
+  conformance [DRIVER...]   test the clients and the command line under faults; or another client, by the command of its driver
   dashboard [--screenshots] check the dashboard: format, linter, types, and tests in Chromium; or take screenshots of it
   packages [PROGRAM]        make all packages from this program or the debug one, try them, and print their sizes
   tidy                      check the house rules that the compiler and clippy do not know
@@ -62,6 +64,7 @@ fn main() -> ExitCode {
         ["ci"] => ci::run(&root()),
         ["test"] => ci::run_unit_tests(&root()),
         ["python"] => python::check(&root()),
+        ["conformance", driver @ ..] => conformance::run(&root(), driver),
         ["dashboard", rest @ ..] => dashboard::run(&root(), rest),
         ["packages", rest @ ..] => packages::run(&root(), rest),
         ["tidy"] => tidy::run(&root()),
