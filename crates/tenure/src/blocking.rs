@@ -229,7 +229,7 @@ impl Request<'_> {
         Request { inner: self.inner.at_least(span) }
     }
 
-    /// A text for people who see or wait for the lock.
+    /// A note for people who see or wait for the lock.
     pub fn note(self, text: impl IntoText<Note>) -> Self {
         Request { inner: self.inner.note(text) }
     }

@@ -269,7 +269,7 @@ impl ChangeStream {
         StreamExt::next(self).await
     }
 
-    /// The same, and positions without a change for this filter.
+    /// The next event, or a position without a change for this filter.
     async fn next_event_or_position(&mut self) -> Option<Result<FeedEvent, Error>> {
         self.events.recv().await
     }

@@ -33,7 +33,7 @@ pub const DEFAULT_DATA: &str = "./tenure-data";
 pub const KEY_FILE: &str = "api-key";
 /// Largest configuration or key file.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
-/// Editors and shells of Windows write this before a text.
+/// Editors and shells of Windows write this before text.
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// An API key. `Debug` hides it.
@@ -47,7 +47,7 @@ pub struct ApiKey {
 }
 
 impl ApiKey {
-    /// A key from the first line of a text that is not empty, without surrounding blanks. `None`: there is none, or it
+    /// A key from the first line that is not empty, without surrounding blanks. `None`: there is none, or it
     /// cannot be sent in a header.
     pub fn new(text: impl AsRef<str>) -> Option<Self> {
         Self::parse(text.as_ref()).ok()
@@ -296,7 +296,7 @@ pub fn default_note() -> String {
     note_of(std::process::id(), &program)
 }
 
-/// The same for another process of the same user.
+/// The default note of another process of the same user.
 pub fn note_of(process: u32, program: &str) -> String {
     let (user, host) = (process::user_name(), process::host_name());
     let note = format!("{user}@{host}:{process} {program}");

@@ -127,7 +127,7 @@ impl Connect {
         self
     }
 
-    /// A text that others see with this program's locks. The default is [`config::default_note`].
+    /// The note that others see with this program's locks. The default is [`config::default_note`].
     pub fn note(mut self, note: impl IntoText<Note>) -> Self {
         self.note = Some(note.into_text().map_err(|why| Refusal::text("note", &why)));
         self

@@ -4,7 +4,7 @@
 //!
 //! | type | job |
 //! | --- | --- |
-//! | [`ClientHandle`] | the user's share of the client. It moves work to the library's thread, and closes the client when dropped |
+//! | [`ClientHandle`] | moves work to the library's thread, and closes the client when the user drops it |
 //! | [`Client`] | adds the URL's prefix, repeats failed calls, and owns sessions and cleanup |
 //! | [`router::Router`] | chooses the connection, and leaves one that is silent or cannot serve |
 //! | [`connection::Connection`] | carries the call out once: over HTTP, in this process, or in the simulation |

@@ -41,7 +41,7 @@ impl<'a> Once<'a> {
         Once { client, name, every, note: None }
     }
 
-    /// A text for people who look at the lock, 1,024 bytes at most.
+    /// A note for people who look at the lock, 1,024 bytes at most.
     pub fn note(mut self, text: impl IntoText<Note>) -> Self {
         self.note = Some(text.into_text().map_err(|why| Refusal::text("note", &why)));
         self

@@ -211,7 +211,7 @@ impl<'a> Request<'a> {
         self.set(|params| params.body.at_least = Some(Seconds(span)))
     }
 
-    /// A text for people who see or wait for the lock, 1,024 bytes at most. The default is the connection's note.
+    /// A note for people who see or wait for the lock, 1,024 bytes at most. The default is the connection's note.
     pub fn note(self, text: impl IntoText<Note>) -> Self {
         self.with(|params| {
             params.body.note = Some(text.into_text().map_err(|why| Refusal::text("note", &why))?);

@@ -84,7 +84,7 @@ pub struct Found<V> {
     pub previous: Option<V>,
     /// The revision of its last change, for [`Op::at`].
     pub revision: Revision,
-    /// Why the last work has failed.
+    /// Why the last operation has failed.
     pub reason: Option<String>,
     /// The session that works on it now.
     pub owner: Option<SessionId>,

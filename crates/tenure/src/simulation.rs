@@ -33,11 +33,11 @@ pub trait Network: Send + Sync + 'static {
 pub trait Link: Send + Sync {
     /// Carries a request to the server, runs `work` there, and carries the response back. It may never resolve.
     /// Dropping the future cancels the request, which may arrive nevertheless.
-    fn exchange(&self, work: Work) -> BoxFuture<'static, Result<(), LinkError>>;
+    fn exchange(&self, work: ServerTask) -> BoxFuture<'static, Result<(), LinkError>>;
 }
 
 /// What a request does at its server.
-pub type Work = Box<dyn FnOnce(Service) -> BoxFuture<'static, ()> + Send>;
+pub type ServerTask = Box<dyn FnOnce(Service) -> BoxFuture<'static, ()> + Send>;
 
 /// Why an exchange has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -126,7 +126,7 @@ impl<V: Row> Table<V> {
         self.bound_to_handle(session.state().handle)
     }
 
-    /// The same with the handle of a session that another program keeps alive.
+    /// Binds the rows that it writes to a session that another program keeps alive.
     pub fn bound_to_handle(mut self, session: SessionHandle) -> Self {
         self.session = Some(session);
         self

@@ -21,7 +21,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug)]
 pub(crate) struct Route<C> {
     /// The server's position in the URL.
-    pub(crate) server: usize,
+    server: usize,
     /// Rises with each new connection.
     pub(crate) number: u64,
     pub(crate) connection: C,

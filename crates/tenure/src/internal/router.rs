@@ -14,14 +14,13 @@ use tokio::sync::Notify;
 use super::call::{Call, CallKind};
 use super::calls::GetReady;
 use super::connection::Connection;
-use super::failover::{self, Failover, LATE};
+use super::failover::{Failover, LATE, Route};
 use super::{Events, Failure, Obstacle};
 
 /// Most routes that one renewal or probe is sent on, unless there are more servers. A load balancer may choose the
 /// same bad node several times.
 const HEDGES_MAX: usize = 5;
 
-type Route = failover::Route<Arc<Connection>>;
 /// Makes a connection from a server's position in the URL and a number that rises. It connects when it is first used.
 pub(crate) type Connector = Box<dyn Fn(usize, u64) -> Connection + Send + Sync>;
 /// Sends a call once. The answer is stored elsewhere, so that the code here is compiled once and not for each call.
@@ -60,7 +59,7 @@ impl Router {
         Arc::new(Router { runtime, servers, connector, failover, moved, call_began })
     }
 
-    pub(crate) fn current(&self) -> Route {
+    pub(crate) fn current(&self) -> Route<Arc<Connection>> {
         self.failover.lock().current().clone()
     }
 
@@ -227,7 +226,7 @@ impl Router {
         if failure.rejects_client() { self.servers } else { self.servers.max(2) }
     }
 
-    fn begin_call(&self) -> (Route, OpenCall<'_>) {
+    fn begin_call(&self) -> (Route<Arc<Connection>>, OpenCall<'_>) {
         let mut failover = self.failover.lock();
         if failover.call_began(self.runtime.now()) {
             self.call_began.notify_one();
@@ -235,16 +234,19 @@ impl Router {
         (failover.current().clone(), OpenCall(self))
     }
 
-    fn next(&self, last: &Route, shared_for: Duration) -> Option<Route> {
+    fn next(
+        &self,
+        last: &Route<Arc<Connection>>,
+        shared_for: Duration,
+    ) -> Option<Route<Arc<Connection>>> {
         let connector = self.connector.as_ref()?;
         let connect = |server, number| Arc::new(connector(server, number));
         self.failover.lock().next(last, shared_for, self.runtime.now(), connect)
     }
 
-    fn answered(&self, first: u64, route: &Route) {
+    fn answered(&self, first: u64, route: &Route<Arc<Connection>>) {
         let moves = self.failover.lock().answered(first, route, self.runtime.now());
         if moves {
-            tracing::debug!(event = "connection_changed", server = route.server);
             self.moved.notify_waiters();
         }
     }
@@ -262,7 +264,9 @@ impl Router {
 }
 
 /// Removes the first attempt that has a result. Earlier routes come first, so that the client stays if it can.
-async fn first_result<T>(open: &mut Vec<(Route, BoxFuture<'_, T>)>) -> (Route, T) {
+async fn first_result<T>(
+    open: &mut Vec<(Route<Arc<Connection>>, BoxFuture<'_, T>)>,
+) -> (Route<Arc<Connection>>, T) {
     poll_fn(|context| {
         for at in 0..open.len() {
             if let Poll::Ready(result) = open[at].1.as_mut().poll(context) {

@@ -1,4 +1,4 @@
-//! Works on resources for callers that keep the session and the token themselves.
+//! Operations on resources for callers that keep the session and the token themselves.
 
 use tenure_api::{
     BeginRequest, ClaimRequest, Claimed, CommitRequest, FailRequest, ResourceView, Resources,
@@ -18,10 +18,10 @@ use crate::internal::retry::rule::RetryRule;
 use crate::resources::begin::begin_until;
 use crate::resources::{BeginError, WorkError};
 
-/// Works of a session that another program keeps alive, such as `tenure lock` around a script. Each request contains
-/// its session. The library ends none of these works.
+/// Operations of a session that another program keeps alive, such as `tenure lock` around a script. Each request contains
+/// its session. The library ends none of these operations.
 impl Raw<'_> {
-    /// Begins a work. A request without an id gets one, so that it is executed once.
+    /// Begins an operation. A request without an id gets one, so that it is executed once.
     pub async fn begin_work(
         &self,
         kind: &str,
@@ -39,7 +39,7 @@ impl Raw<'_> {
         Ok(self.without_prefix(begun))
     }
 
-    /// Ends a successful work.
+    /// Ends a successful operation.
     pub async fn commit_work(
         &self,
         kind: &str,
@@ -53,7 +53,7 @@ impl Raw<'_> {
         .await
     }
 
-    /// Ends a failed work.
+    /// Ends a failed operation.
     pub async fn fail_work(
         &self,
         kind: &str,
@@ -67,7 +67,7 @@ impl Raw<'_> {
         .await
     }
 
-    /// Takes over works whose sessions have ended. A request without an id gets one.
+    /// Takes over operations whose sessions have ended. A request without an id gets one.
     pub async fn claim_works(
         &self,
         kind: &str,

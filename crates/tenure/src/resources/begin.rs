@@ -1,4 +1,4 @@
-//! Begins works on resources.
+//! Begins operations on resources.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use super::{BeginError, Resources, Work};
 use crate::error::{Error, Refusal};
 use crate::internal::calls::BeginWork;
 use crate::internal::cleanup::CleanupTask;
-use crate::internal::cleanup::work::{AbandonedWork, UnansweredBegin};
+use crate::internal::cleanup::work::{AbandonedWork, UncertainBegin};
 use crate::internal::connection::HOLD_MAX;
 use crate::internal::retry::waiting::RetryState;
 use crate::internal::{Client, Failure, random};
@@ -61,7 +61,7 @@ impl<V> Op<V> {
 }
 
 impl<V: Row> Resources<V> {
-    /// Begins a work on a resource. From now on all programs see its status, and none of them can begin another work on
+    /// Begins an operation on a resource. From now on all programs see its status, and none of them can begin another operation on
     /// it. Dropping the future gives the work up, whatever state it is in.
     pub async fn begin(&self, op: Op<V>) -> Result<Work<V>, BeginError> {
         let name = self.name(&op.id)?;
@@ -102,7 +102,7 @@ fn begin(
             let request_id = Some(random::request_id(&*client.runtime));
             let body = BeginRequest { session: Some(session.handle), request_id, ..body.clone() };
             let call = BeginWork { name: name.clone(), body };
-            let begin = Some(UnansweredBegin::new(session.clone(), call.clone()));
+            let begin = Some(UncertainBegin::new(session.clone(), call.clone()));
             let mut pending = PendingBegin { client: client.clone(), begin };
             let failure = match begin_until(&client, call, until).await {
                 Ok(view) => {
@@ -133,7 +133,7 @@ fn begin(
 /// A begin without an answer yet. If this is dropped, it is given up in the background.
 struct PendingBegin {
     client: Arc<Client>,
-    begin: Option<UnansweredBegin>,
+    begin: Option<UncertainBegin>,
 }
 
 impl PendingBegin {
@@ -163,7 +163,7 @@ pub(crate) fn begin_until(
 impl Drop for PendingBegin {
     fn drop(&mut self) {
         if let Some(begin) = self.begin.take() {
-            let task = CleanupTask::FailWork(AbandonedWork::Unanswered(begin));
+            let task = CleanupTask::FailWork(AbandonedWork::Uncertain(begin));
             self.client.cleanup.add(task);
         }
     }

@@ -68,7 +68,7 @@ pub enum BackendError {
     Final(String),
 }
 
-/// What to do with works whose sessions have ended.
+/// What to do with operations whose sessions have ended.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Policy {
     /// Complete them.
@@ -135,7 +135,7 @@ impl<V: Row + Sync, B: Backend<V>> Controller<V, B> {
         Controller { retry: at_most, ..self }
     }
 
-    /// What to do with works whose sessions have ended. The default is [`Policy::Resume`].
+    /// What to do with operations whose sessions have ended. The default is [`Policy::Resume`].
     pub fn on_orphan(self, policy: Policy) -> Self {
         Controller { policy, ..self }
     }
@@ -148,7 +148,7 @@ impl<V: Row + Sync, B: Backend<V>> Controller<V, B> {
         self.carry_out(work).await
     }
 
-    /// Adopts orphaned works for as long as it is polled. Returns the first error that a retry does not solve.
+    /// Adopts orphaned operations for as long as it is polled. Returns the first error that a retry does not solve.
     pub async fn run(&self) -> Error {
         loop {
             match self.adopt().await {
@@ -162,8 +162,8 @@ impl<V: Row + Sync, B: Backend<V>> Controller<V, B> {
         }
     }
 
-    /// Adopts the works that are orphaned now, by the [policy](Controller::on_orphan), and returns their number. After
-    /// an error it stops searching, but completes the works that it has begun.
+    /// Adopts the operations that are orphaned now, by the [policy](Controller::on_orphan), and returns their number. After
+    /// an error it stops searching, but completes the operations that it has begun.
     pub async fn adopt(&self) -> Result<usize, Error> {
         let orphans = self.resources.orphans().stream();
         let followed = orphans.map(|work| async move {
@@ -212,7 +212,7 @@ impl<V: Row + Sync, B: Backend<V>> Controller<V, B> {
         }
     }
 
-    /// Calls the other system once. An orphaned work may have to be undone instead.
+    /// Calls the other system once. An orphaned operation may have to be undone instead.
     async fn call(&self, work: &Work<V>) -> Result<Option<V>, BackendError> {
         let (id, value, token) = (work.id().as_str(), work.value(), work.token());
         let is_undone = self.policy == Policy::RollBack && work.from().is_some();

@@ -1,4 +1,4 @@
-//! Errors of works on resources.
+//! Errors of operations on resources.
 
 use tenure_api::StatusName;
 use tenure_core::Revision;
@@ -6,7 +6,7 @@ use tenure_core::Revision;
 use crate::error::{Busy, Error, LossReason, Refusal};
 use crate::internal::{Denied, Failure};
 
-/// A work could not begin.
+/// An operation could not begin.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BeginError {
@@ -55,7 +55,7 @@ impl From<Refusal> for BeginError {
     }
 }
 
-/// The result of a work could not be stored.
+/// The result of an operation could not be stored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WorkError {

@@ -1,4 +1,4 @@
-//! Works whose sessions have ended.
+//! Operations whose sessions have ended.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::internal::random;
 use crate::internal::{Denied, Failure};
 use crate::table::Row;
 
-/// Works whose sessions have ended. Each is taken over when it is requested; see [`Resources::orphans`].
+/// Operations whose sessions have ended. Each is taken over when it is requested; see [`Resources::orphans`].
 #[must_use = "nothing is taken over before `next`"]
 pub struct Orphans<V> {
     resources: Resources<V>,
@@ -36,15 +36,15 @@ impl<V> fmt::Debug for Orphans<V> {
 }
 
 impl<V: Row> Resources<V> {
-    /// The works whose sessions have ended by now. Each belongs to this program when it is returned, under a new token.
-    /// Works of living sessions are never taken over.
+    /// The operations whose sessions have ended by now. Each belongs to this program when it is returned, under a new token.
+    /// Operations of living sessions are never taken over.
     pub fn orphans(&self) -> Orphans<V> {
         Orphans { resources: self.clone(), after: None, is_last: false }
     }
 }
 
 impl<V: Row> Orphans<V> {
-    /// Takes over the next work; `None`: there are no more.
+    /// Takes over the next operation; `None`: there are no more.
     pub async fn next(&mut self) -> Option<Result<Work<V>, Error>> {
         while !self.is_last {
             let claimed = match self.claim().await {
@@ -62,12 +62,12 @@ impl<V: Row> Orphans<V> {
         None
     }
 
-    /// The same as a stream.
+    /// The remaining operations as a stream.
     pub fn stream(self) -> impl Stream<Item = Result<Work<V>, Error>> + Send {
         stream::unfold(self, |mut orphans| async move { Some((orphans.next().await?, orphans)) })
     }
 
-    /// Completes even if the future is dropped. A work that was taken over and has no receiver is ended as failed.
+    /// Completes even if the future is dropped. An operation that was taken over and has no receiver is ended as failed.
     async fn claim(&self) -> Result<Claimed, Error> {
         let client = &self.resources.client;
         let (sender, receiver) = oneshot::channel();
@@ -100,12 +100,12 @@ fn claim(
             let body =
                 ClaimRequest { session: handle, limit: Some(1), after: after.clone(), request_id };
             let call = ClaimWorks { kind: kind.clone(), body };
-            // If the server has taken a work over for this session, it does so until the session ends: repeat the
+            // If the server has taken an operation over for this session, it does so until the session ends: repeat the
             // request until then.
             let claimed = match client.retry_until(&call, session.watch().lost()).await {
                 Some(claimed) => claimed,
                 None => Err(match session.ended() {
-                    // Works that the session has taken over are orphans again.
+                    // Operations that the session has taken over are orphans again.
                     Some(end) => Failure::from(Denied::SessionEnded(end)),
                     None => Failure::Unknown("no answer before the session ended".into()),
                 }),

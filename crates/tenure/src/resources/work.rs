@@ -1,4 +1,4 @@
-//! Works on resources, as their owner has them.
+//! Operations on resources, as their owner has them.
 
 use std::fmt;
 use std::future::Future;
@@ -22,10 +22,10 @@ use crate::internal::retry::rule::RetryRule;
 use crate::table::Row;
 use crate::text::IntoText;
 
-/// The reason that others see for a dropped work.
+/// The reason that others see for a dropped operation.
 const DROPPED: &str = "the work was dropped before it was done";
 
-/// A work on a resource, which only this program can do now. It lasts as long as the connection's session.
+/// An operation on a resource, which only this program can do now. It lasts as long as the connection's session.
 ///
 /// Dropping it ends it as failed in the background. If the program dies, another one can take the work over
 /// ([`Resources::orphans`]).
@@ -77,7 +77,7 @@ impl<V: Row> Work<V> {
         self.operation
     }
 
-    /// The fencing token for the other system. It is higher than those of all earlier works on this resource.
+    /// The fencing token for the other system. It is higher than those of all earlier operations on this resource.
     pub fn token(&self) -> Token {
         self.ownership.token
     }
@@ -103,7 +103,7 @@ impl<V: Row> Work<V> {
         self.commit_json(None).await
     }
 
-    /// The same, with the value that the other system has made of it.
+    /// Like [`commit`](Work::commit), with the value that the other system has made of it.
     pub async fn commit_as(self, value: &V) -> Result<Revision, WorkError> {
         let value = json(value).map_err(Error::from)?;
         self.commit_json(Some(value)).await
@@ -149,7 +149,7 @@ impl<V: Row> Work<V> {
     }
 }
 
-/// A work that belongs to this program until it has ended.
+/// An operation that belongs to this program until it has ended.
 pub(super) struct Ownership {
     client: Arc<Client>,
     session: Arc<SessionState>,

@@ -72,7 +72,7 @@ impl<V: Row> Rows<V> {
         Ok(all)
     }
 
-    /// The same as a stream.
+    /// The remaining rows as a stream.
     pub fn stream(self) -> impl Stream<Item = Result<Entry<V>, Error>> + Send {
         stream::unfold(self, |mut rows| async move { Some((rows.next().await?, rows)) })
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tenure::simulation::{self, Link, LinkError, Network, Work};
+use tenure::simulation::{self, Link, LinkError, Network, ServerTask};
 use tenure::{State, Tenure};
 use tenure_service::Service;
 use tokio::time::{Instant, sleep};
@@ -43,7 +43,7 @@ impl Network for Nodes {
 }
 
 impl Link for NodeLink {
-    fn exchange(&self, work: Work) -> BoxFuture<'static, Result<(), LinkError>> {
+    fn exchange(&self, work: ServerTask) -> BoxFuture<'static, Result<(), LinkError>> {
         let (node, service, silent) = (self.node, self.service.clone(), self.silent.clone());
         Box::pin(async move {
             let is_silent = || node < silent.load(Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Works on resources that this program has dropped, or has begun without receiving the answer.
+//! Operations on resources that this program has dropped, or has begun without receiving the answer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,23 +15,23 @@ use crate::internal::lease::SessionState;
 /// For how long the library checks whether an unanswered begin was executed after all. No server and no database has a
 /// request on its way for longer.
 const BEGIN_CHECK_MAX: Duration = Duration::from_secs(15);
-/// The reason that others see for a work whose begin was given up.
+/// The reason that others see for an operation whose begin was given up.
 const BEGIN_GIVEN_UP: &str = "given up before the work began";
 
-/// A work to be ended as failed, as long as its session lives.
+/// An operation to be ended as failed, as long as its session lives.
 #[derive(Clone)]
 pub(crate) enum AbandonedWork {
     /// It belongs to this program.
     Known { name: Name, session: Arc<SessionState>, token: Token, reason: &'static str },
     /// It belongs to this program if the begin was executed.
-    Unanswered(UnansweredBegin),
+    Uncertain(UncertainBegin),
 }
 
 impl AbandonedWork {
     fn session(&self) -> &SessionState {
         match self {
             AbandonedWork::Known { session, .. } => session,
-            AbandonedWork::Unanswered(begin) => &begin.session,
+            AbandonedWork::Uncertain(begin) => &begin.session,
         }
     }
 
@@ -41,7 +41,7 @@ impl AbandonedWork {
             return None;
         }
         let work = match self {
-            AbandonedWork::Unanswered(begin) => begin.check(client).await?,
+            AbandonedWork::Uncertain(begin) => begin.check(client).await?,
             known => known,
         };
         let AbandonedWork::Known { name, session, token, reason } = &work else {
@@ -52,18 +52,18 @@ impl AbandonedWork {
     }
 }
 
-/// A begin whose caller no longer waits. If it was executed, this session owns a work that no task does.
+/// A begin whose caller no longer waits. If it was executed, this session owns an operation that no task does.
 #[derive(Clone)]
-pub(crate) struct UnansweredBegin {
+pub(crate) struct UncertainBegin {
     session: Arc<SessionState>,
     pub(crate) call: BeginWork,
     /// When the checks end; `None`: they have not begun.
     until: Option<Moment>,
 }
 
-impl UnansweredBegin {
+impl UncertainBegin {
     pub(crate) fn new(session: Arc<SessionState>, call: BeginWork) -> Self {
-        UnansweredBegin { session, call, until: None }
+        UncertainBegin { session, call, until: None }
     }
 
     /// Checks once whether the work has begun. Returns the work, or this if it has to be checked again.
@@ -82,14 +82,14 @@ impl UnansweredBegin {
             }
             // The original request may still be on its way, even after a refusal.
             Err(failure) if !failure.is_final() || client.now() < until => {
-                Some(AbandonedWork::Unanswered(self))
+                Some(AbandonedWork::Uncertain(self))
             }
             Err(_) => None,
         }
     }
 }
 
-/// The call that ends a work as failed.
+/// The call that ends an operation as failed.
 pub(crate) fn fail_work(
     name: &Name,
     session: &SessionState,

@@ -24,7 +24,7 @@ impl CleanupTask {
     /// Whether a flush waits for it. It does not wait for begins that may never have been executed: they end with the
     /// session.
     fn is_flushed(&self) -> bool {
-        !matches!(self, CleanupTask::FailWork(AbandonedWork::Unanswered(_)))
+        !matches!(self, CleanupTask::FailWork(AbandonedWork::Uncertain(_)))
     }
 }
 

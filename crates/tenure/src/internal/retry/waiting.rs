@@ -8,7 +8,7 @@ use super::{Backoff, RetryLimits, jitter};
 use crate::internal::{Denied, Failure, Obstacle};
 
 /// Delay before the next request if an answer "still waiting" comes at once. Well below the time for which the server
-/// keeps a place in the queue without requests.
+/// keeps a position in the queue without requests.
 const POLL_DELAY: Duration = Duration::from_millis(500);
 
 /// The state of a request that is repeated under the same id until it is answered.
