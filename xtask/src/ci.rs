@@ -16,7 +16,7 @@ const LIBRARY_FEATURES: [&str; 3] = ["log,file", "remote,http", "sqlite"];
 const DRIVERS_WITH_STAND_INS: [&str; 2] = ["ramcloud", "rethinkdb"];
 
 /// Features for the simulation, which the released program must not have.
-const TEST_FEATURES: [&str; 2] = ["simulated", "injected-bugs"];
+const TEST_FEATURES: [&str; 3] = ["simulated", "simulation", "injected-bugs"];
 
 /// Runs all checks, the quick ones first.
 pub(crate) fn run(root: &Path) -> Outcome {
