@@ -183,7 +183,7 @@ calls! {
         topic: Option<Topic>,
         session: Option<SessionHandle>,
         request: RequestId,
-    } -> RowWritten, |c, b| Repeatable,
+    } -> RowWritten, |c, b| CallKind::of_write(Some(c.value.as_str())),
     {
         // The topic is not in a header, which would lose spaces at its ends.
         let query = PutRowQuery { topic: c.topic.clone(), bound: c.session.map(|_| true) };
@@ -241,15 +241,18 @@ calls! {
 
 // Resources.
 calls! {
-    BeginWork { name: Name, body: BeginRequest } -> ResourceView, |c, b| Repeatable,
+    BeginWork { name: Name, body: BeginRequest } -> ResourceView,
+    |c, b| CallKind::of_write(c.body.value.as_ref().map(Json::as_str)),
     HttpCall::post(paths::resource(&c.name, "/begin"), &c.body), b.service.begin_work(&b.identity, &c.name, c.body), {
         waits!(body);
     };
 
-    CommitWork { name: Name, body: CommitRequest } -> WorkSettled, |c, b| Repeatable,
+    CommitWork { name: Name, body: CommitRequest } -> WorkSettled,
+    |c, b| CallKind::of_write(c.body.value.as_ref().map(Json::as_str)),
     HttpCall::post(paths::resource(&c.name, "/commit"), &c.body), b.service.commit_work(&b.identity, &c.name, c.body);
 
-    FailWork { name: Name, body: FailRequest } -> WorkSettled, |c, b| Repeatable,
+    FailWork { name: Name, body: FailRequest } -> WorkSettled,
+    |c, b| CallKind::of_write(c.body.value.as_ref().map(Json::as_str)),
     HttpCall::post(paths::resource(&c.name, "/fail"), &c.body), b.service.fail_work(&b.identity, &c.name, c.body);
 
     /// Stores the note of an operation.

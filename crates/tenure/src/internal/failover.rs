@@ -5,7 +5,8 @@
 //! connection: behind a load balancer, the one address leads to another node only that way.
 //!
 //! A renewal or a read that is late is sent on the next route, too. Other calls must not be sent twice at once, and the
-//! server may hold some of them for long. While those are open, a probe checks the route in their place.
+//! server may hold some of them for long. While those are open, and after one has failed with an unknown outcome, a probe
+//! checks the route instead.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,6 +17,8 @@ use tenure_runtime::Moment;
 pub(crate) const LATE: Duration = Duration::from_secs(1);
 /// The time between two probes while the server holds calls and nothing else is answered.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
+/// The shortest time between two probes while calls fail.
+const PROBE_DELAY_MIN: Duration = Duration::from_millis(250);
 
 /// One connection to one server.
 #[derive(Clone, Debug)]
@@ -41,6 +44,8 @@ pub(crate) struct Failover<C> {
     checked_at: Moment,
     /// When the first call since then was sent.
     asked_at: Option<Moment>,
+    /// Whether a call has failed on it since then, with an unknown outcome.
+    has_failed: bool,
 }
 
 impl<C: Clone> Failover<C> {
@@ -54,6 +59,7 @@ impl<C: Clone> Failover<C> {
             open_calls: 0,
             checked_at: Moment::default(),
             asked_at: None,
+            has_failed: false,
         }
     }
 
@@ -117,13 +123,21 @@ impl<C: Clone> Failover<C> {
         }
     }
 
+    /// A call on the route with this number has failed, and may have been executed. So it has tried no other route.
+    pub(crate) fn call_failed(&mut self, route: u64) {
+        self.has_failed |= route == self.current.number;
+    }
+
     /// The current route has answered, or a probe has ended.
     pub(crate) fn checked(&mut self, now: Moment) {
-        (self.checked_at, self.asked_at) = (now, None);
+        (self.checked_at, self.asked_at, self.has_failed) = (now, None, false);
     }
 
     /// When to send a probe; `None`: no call needs one.
     pub(crate) fn probe_due(&self) -> Option<Moment> {
+        if self.has_failed {
+            return Some(self.checked_at + PROBE_DELAY_MIN);
+        }
         let due = self.asked_at.map_or(self.checked_at + PROBE_INTERVAL, |asked| asked + LATE);
         (self.open_calls > 0).then_some(due)
     }

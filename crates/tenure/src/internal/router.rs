@@ -34,7 +34,7 @@ pub(crate) struct Router {
     connector: Option<Connector>,
     failover: Mutex<Failover<Arc<Connection>>>,
     moved: Notify,
-    call_began: Notify,
+    probe_needed: Notify,
 }
 
 /// Counts a call that depends on probes, until it is dropped.
@@ -55,8 +55,8 @@ impl Router {
         connector: Option<Connector>,
     ) -> Arc<Self> {
         let failover = Mutex::new(Failover::new(servers, Arc::new(first)));
-        let (moved, call_began) = (Notify::new(), Notify::new());
-        Arc::new(Router { runtime, servers, connector, failover, moved, call_began })
+        let (moved, probe_needed) = (Notify::new(), Notify::new());
+        Arc::new(Router { runtime, servers, connector, failover, moved, probe_needed })
     }
 
     pub(crate) fn current(&self) -> Route<Arc<Connection>> {
@@ -114,7 +114,7 @@ impl Router {
         loop {
             let (due, now) = (self.failover.lock().probe_due(), self.runtime.now());
             match due {
-                None => self.call_began.notified().await,
+                None => self.probe_needed.notified().await,
                 // A new call may need a probe sooner, but not sooner than this.
                 Some(due) if now < due => self.runtime.sleep_until(due.min(now + LATE)).await,
                 Some(_) => {
@@ -145,7 +145,9 @@ impl Router {
             CallKind::Renewal => {
                 Box::pin(self.hedge(self.servers.max(HEDGES_MAX), late, attempt)).await
             }
-            CallKind::Repeatable | CallKind::AtMostOnce => self.in_turn(kind, attempt).await,
+            CallKind::Repeatable | CallKind::Upload | CallKind::AtMostOnce => {
+                self.in_turn(kind, attempt).await
+            }
         }
     }
 
@@ -167,7 +169,11 @@ impl Router {
                 {
                     failure
                 }
-                Err(failure) if failure.is_transient() => return Err(failure),
+                Err(failure) if failure.is_transient() => {
+                    self.failover.lock().call_failed(route.number);
+                    self.probe_needed.notify_one();
+                    return Err(failure);
+                }
                 result => {
                     // A server with too many waiters still serves those that it has.
                     if !reported.is_some_and(|failure| failure.is_of(Obstacle::Overload)) {
@@ -229,7 +235,7 @@ impl Router {
     fn begin_call(&self) -> (Route<Arc<Connection>>, OpenCall<'_>) {
         let mut failover = self.failover.lock();
         if failover.call_began(self.runtime.now()) {
-            self.call_began.notify_one();
+            self.probe_needed.notify_one();
         }
         (failover.current().clone(), OpenCall(self))
     }
@@ -255,7 +261,7 @@ impl Router {
     async fn left(&self, kind: CallKind, first: u64, route: u64) {
         loop {
             let moved = self.moved.notified();
-            if kind != CallKind::AtMostOnce && self.failover.lock().has_left(first, route) {
+            if kind.moves_with_client() && self.failover.lock().has_left(first, route) {
                 return;
             }
             moved.await;

@@ -1,10 +1,11 @@
-//! How soon a client leaves silent nodes, on the paused clock.
+//! How soon a client leaves nodes that fail, on the paused clock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tenure::simulation::{self, Link, LinkError, Network, ServerTask};
 use tenure::{State, Tenure};
 use tenure_service::Service;
@@ -14,20 +15,31 @@ use crate::paused;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Nodes with the same locks, of which the first ones can fall silent.
+/// What is wrong with a node.
+#[derive(Clone, Copy, PartialEq)]
+enum Fault {
+    Silent,
+    /// It accepts connections and closes them, as a proxy without a backend does.
+    Closing,
+    /// Each request needs three seconds to reach it.
+    Slow,
+}
+
+/// Nodes with the same locks.
 struct Nodes {
     service: Service,
     count: usize,
     /// Whether they have one address, which leads each new connection to the next node.
     is_balanced: bool,
     connections: AtomicUsize,
-    silent: Arc<AtomicUsize>,
+    /// Those of the first nodes.
+    faults: Arc<Mutex<Vec<Fault>>>,
 }
 
 struct NodeLink {
     node: usize,
     service: Service,
-    silent: Arc<AtomicUsize>,
+    faults: Arc<Mutex<Vec<Fault>>>,
 }
 
 impl Network for Nodes {
@@ -38,30 +50,35 @@ impl Network for Nodes {
     fn connect(&self, server: usize) -> Box<dyn Link> {
         let number = self.connections.fetch_add(1, Ordering::Relaxed);
         let node = if self.is_balanced { number % self.count } else { server };
-        Box::new(NodeLink { node, service: self.service.clone(), silent: self.silent.clone() })
+        Box::new(NodeLink { node, service: self.service.clone(), faults: self.faults.clone() })
     }
 }
 
 impl Link for NodeLink {
     fn exchange(&self, work: ServerTask) -> BoxFuture<'static, Result<(), LinkError>> {
-        let (node, service, silent) = (self.node, self.service.clone(), self.silent.clone());
+        let (node, service, faults) = (self.node, self.service.clone(), self.faults.clone());
         Box::pin(async move {
-            let is_silent = || node < silent.load(Ordering::Relaxed);
-            if !is_silent() {
-                work(service).await;
+            let fault = || faults.lock().get(node).copied();
+            match fault() {
+                Some(Fault::Silent) => std::future::pending().await,
+                Some(Fault::Closing) => return Err(LinkError::Broken),
+                // Paused clock.
+                Some(Fault::Slow) => sleep(SECOND * 3).await,
+                None => {}
             }
-            if is_silent() { std::future::pending().await } else { Ok(()) }
+            work(service).await;
+            if fault() == Some(Fault::Silent) { std::future::pending().await } else { Ok(()) }
         })
     }
 }
 
-/// A client of five nodes, and one that is not affected by their silence.
+/// A client of five nodes, and one that is not affected by their faults.
 async fn clients(is_balanced: bool) -> (Arc<Nodes>, Tenure, Tenure) {
-    let (service, connections, silent) =
+    let (service, connections, faults) =
         (paused::service().await, AtomicUsize::new(0), Arc::default());
     let other =
         simulation::embed(Tenure::at(""), paused::runtime(), service.clone()).await.unwrap();
-    let nodes = Arc::new(Nodes { service, count: 5, is_balanced, connections, silent });
+    let nodes = Arc::new(Nodes { service, count: 5, is_balanced, connections, faults });
     let tenure = simulation::connect(Tenure::at(""), paused::runtime(), nodes.clone(), None).await;
     (nodes, tenure.unwrap(), other)
 }
@@ -77,7 +94,7 @@ async fn a_renewal_passes_each_silent_node_within_a_second() {
                 .await
                 .unwrap();
             let began = Instant::now();
-            nodes.silent.store(2, Ordering::Relaxed);
+            *nodes.faults.lock() = vec![Fault::Silent; 2];
             assert!(matches!(grant.renewed().await, State::Held { .. }));
             assert_eq!(began.elapsed().as_secs_f64().round(), 5.0 + 2.0, "{is_balanced} {ttl:?}");
             grant.release().await.unwrap();
@@ -94,7 +111,7 @@ async fn a_waiter_at_a_silent_node_learns_of_its_grant_within_seconds() {
         // It has no session, and so no keep-alive that could notice the silence.
         let waiter = tokio::spawn(async move { tenure.lock("a").ttl(SECOND * 60).acquire().await });
         sleep(SECOND * 10).await;
-        nodes.silent.store(1, Ordering::Relaxed);
+        *nodes.faults.lock() = vec![Fault::Silent];
         let (began, token) = (Instant::now(), holder.token());
         holder.release().await.unwrap();
         assert!(waiter.await.unwrap().unwrap().token() > token);
@@ -106,7 +123,7 @@ async fn a_waiter_at_a_silent_node_learns_of_its_grant_within_seconds() {
 #[tokio::test(start_paused = true)]
 async fn a_new_request_passes_two_silent_nodes_within_its_wait() {
     let (nodes, tenure, _other) = clients(false).await;
-    nodes.silent.store(2, Ordering::Relaxed);
+    *nodes.faults.lock() = vec![Fault::Silent; 2];
     let began = Instant::now();
     let _grant = tenure.lock("a").wait(SECOND * 5).acquire().await.unwrap();
     assert!(began.elapsed() < SECOND * 4, "{:?}", began.elapsed());
@@ -118,4 +135,26 @@ async fn a_client_keeps_a_connection_that_works() {
     let _holder = other.lock("a").acquire().await.unwrap();
     tenure.lock("a").wait(SECOND * 100).acquire().await.unwrap_err();
     assert_eq!(nodes.connections.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_fails_at_once_with_an_unknown_outcome_is_left_without_a_renewal() {
+    for is_balanced in [false, true] {
+        let (nodes, tenure, _other) = clients(is_balanced).await;
+        let grant = tenure.lock("a").ttl(SECOND * 600).acquire().await.unwrap();
+        *nodes.faults.lock() = vec![Fault::Closing; 2];
+        let began = Instant::now();
+        grant.release().await.unwrap();
+        assert!(began.elapsed() < SECOND * 5, "{:?}", began.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_write_is_not_given_up_because_it_delays_a_probe() {
+    let (nodes, tenure, _other) = clients(true).await;
+    *nodes.faults.lock() = vec![Fault::Slow];
+    let began = Instant::now();
+    tenure.table("t").create("large", &"x".repeat(100_000)).await.unwrap();
+    assert_eq!(began.elapsed().as_secs(), 3, "its first attempt was answered");
+    assert_eq!(nodes.connections.load(Ordering::Relaxed), 2, "other calls have moved");
 }

@@ -17,6 +17,8 @@ use crate::internal::{Client, Denied, Failure, Obstacle, SessionEvent};
 
 /// Longest wait for the answer to one renewal.
 const RENEWAL_MAX: Duration = Duration::from_secs(10);
+/// A renewal is never late before this. A distant server would otherwise cost a connection for each one.
+const LATE_MIN: Duration = Duration::from_millis(250);
 /// Longest delay before the events of a draining server are requested again. The server ends early if no client has
 /// been connected for two seconds.
 const DRAIN_DELAY_MAX: Duration = Duration::from_secs(1);
@@ -115,9 +117,9 @@ fn renew_grant<'a>(client: &'a Client, grant: &'a HeldGrant) -> Renewal<'a> {
     })
 }
 
-/// Sends a renewal, for a third of the TTL at most. That is enough for three connections or more.
+/// Sends a renewal, for a third of the TTL at most.
 async fn send<C: Call>(client: &Client, call: &C, ttl: Duration) -> Result<C::Answer, Failure> {
-    let (late, at_most) = ((ttl / 9).min(LATE), (ttl / 3).min(RENEWAL_MAX));
+    let (late, at_most) = ((ttl / 9).clamp(LATE_MIN, LATE), (ttl / 3).min(RENEWAL_MAX));
     #[cfg(feature = "simulation")]
     let (late, at_most) = match client.options.injected_bug {
         Some(crate::simulation::InjectedBug::WaitsForEachServer) => (ttl / 3, ttl),
