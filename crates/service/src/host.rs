@@ -4,7 +4,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tenure_core::{Claim, Granted, Refusal};
+use tenure_core::{Answer, Claim, Command, Granted, Refusal, SubmitError};
 
 use crate::identity::Identity;
 
@@ -58,6 +58,12 @@ pub trait Host: Send + Sync + 'static {
 
     /// Counts an event.
     fn count(&self, _event: CountedEvent<'_>) {}
+
+    /// The only command of a request about locks or sessions goes to the backend. The simulation checks it.
+    fn submitting(&self, _command: &Command) {}
+
+    /// The backend has answered that command.
+    fn answered(&self, _answer: Result<&Answer, &SubmitError>) {}
 }
 
 /// An event that servers count.

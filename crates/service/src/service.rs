@@ -3,13 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tenure_core::{Answer, Command, Lease, Refusal};
+use tenure_core::{Answer, Command, Lease, Refusal, SubmitError};
 use tenure_runtime::Runtime;
 
 use crate::backend::Backend;
 use crate::error::Error;
 use crate::host::{CountedEvent, Host, InProcess};
 use crate::identity::Identity;
+use crate::reply::Reply;
 use crate::runtime::ServiceRuntime;
 
 /// Carries out requests on a backend; a cheap handle. Each method takes a request as it is on the wire and the caller's
@@ -48,13 +49,21 @@ impl Service {
         &self.backend
     }
 
+    /// Submits a command to the backend, and shows it and its answer to the host.
+    pub(crate) async fn execute(&self, command: Command) -> Result<Reply, SubmitError> {
+        self.host.submitting(&command);
+        let reply = self.backend.submit(command).await;
+        self.host.answered(reply.as_ref().map(|reply| &reply.answer));
+        reply
+    }
+
     /// Carries out a command that never waits.
     pub(crate) async fn submit(
         &self,
         identity: &Identity,
         command: Command,
     ) -> Result<Answer, Error> {
-        match self.backend.submit(command).await?.answer {
+        match self.execute(command).await?.answer {
             Answer::Refused(refusal) => Err(self.refused(*refusal, identity)),
             answer => Ok(answer),
         }

@@ -57,7 +57,7 @@ impl Service {
         target: Target,
     ) -> Result<Renewed, Error> {
         let renew = renewal(identity, request, lock, target)?;
-        match self.backend.submit(Command::Renew(Box::new(renew))).await?.answer {
+        match self.execute(Command::Renew(Box::new(renew))).await?.answer {
             Answer::Renewed(renewed) => {
                 self.host.count(CountedEvent::Renewed { is_lost: false });
                 Ok(renewed.into())
@@ -147,7 +147,7 @@ impl Service {
         target: Target,
     ) -> Result<tenure_core::Released, Error> {
         let release = Command::Release(Box::new(release(identity, request, lock, target)));
-        let submitted = self.backend.submit(release).await;
+        let submitted = self.execute(release).await;
         let reply = submitted
             .map_err(|error| Error::from(error).with_request_id(request.request_id.clone()))?;
         self.released(identity, reply.answer)
@@ -171,7 +171,7 @@ impl Service {
             session,
             request: id.clone(),
         };
-        let submitted = self.backend.submit(Command::Cancel(Box::new(cancel))).await;
+        let submitted = self.execute(Command::Cancel(Box::new(cancel))).await;
         let reply = submitted.map_err(|error| Error::from(error).with_request_id(Some(id)))?;
         self.released(identity, reply.answer).map(Released::from)
     }
@@ -281,7 +281,7 @@ impl Service {
                 wait,
             };
             let _delayed = (!wait.is_zero()).then(|| self.host.delay_response());
-            let reply = self.backend.submit(Command::Convert(Box::new(convert))).await?;
+            let reply = self.execute(Command::Convert(Box::new(convert))).await?;
             let outcome = match (reply.answer, reply.outcome) {
                 // How long the upgrade waited is not in the grant: the promise is counted from the request.
                 (Answer::Granted(granted), _) => {
@@ -325,7 +325,7 @@ impl Service {
                 new_lease: LeaseRecord::Plain(self.new_lease()),
                 request: request_name(id.clone()),
             };
-            let submitted = self.backend.submit(Command::HandOver(Box::new(hand_over))).await;
+            let submitted = self.execute(Command::HandOver(Box::new(hand_over))).await;
             let with_id = |error: Error| error.with_request_id(id.clone());
             let Reply { answer, .. } = submitted.map_err(|error| with_id(error.into()))?;
             match answer {

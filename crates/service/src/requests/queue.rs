@@ -72,7 +72,7 @@ impl Service {
         // The client of a named request can cancel it, or get the same grant again.
         let mut release = (!is_named)
             .then(|| ReleaseOnDrop::new(&self.backend, acquire.caller.clone(), acquire.lease));
-        let submitted = self.backend.submit(Command::acquire(acquire, under)).await;
+        let submitted = self.execute(Command::acquire(acquire, under)).await;
         if !matches!(submitted, Err(SubmitError::Unknown)) {
             release.iter_mut().for_each(ReleaseOnDrop::disarm);
         }

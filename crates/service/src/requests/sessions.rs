@@ -68,7 +68,7 @@ impl Service {
         session: SessionHandle,
     ) -> BoxFuture<'a, Result<KeptAlive, Error>> {
         Box::pin(async move {
-            match self.backend.submit(Command::KeepAlive { session }).await?.answer {
+            match self.execute(Command::KeepAlive { session }).await?.answer {
                 Answer::KeptAlive(kept) => {
                     self.host.count(CountedEvent::Renewed { is_lost: false });
                     Ok(kept.into())
