@@ -14,6 +14,7 @@ use crate::error::{ConnectError, Error, Refusal};
 use crate::internal::call::CallKind;
 use crate::internal::calls::GetInfo;
 use crate::internal::client::ClientOptions;
+#[cfg(any(feature = "log", feature = "database", feature = "remote"))]
 use crate::internal::connection::Connection;
 use crate::internal::retry::RetryLimits;
 use crate::internal::router::Router;

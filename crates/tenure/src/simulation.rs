@@ -53,7 +53,7 @@ pub enum LinkError {
 pub enum InjectedBug {
     /// The client never makes a second connection to one address.
     KeepsItsConnection,
-    /// A renewal waits a third of the TTL for each server.
+    /// A renewal goes to the next server only when its call to the one before has timed out.
     WaitsForEachServer,
     /// An upgraded grant with its own TTL is reported lost when its validity from before the upgrade ends.
     KeepsOldValidityAfterUpgrade,

@@ -122,7 +122,7 @@ async fn send<C: Call>(client: &Client, call: &C, ttl: Duration) -> Result<C::An
     let (late, at_most) = ((ttl / 9).clamp(LATE_MIN, LATE), (ttl / 3).min(RENEWAL_MAX));
     #[cfg(feature = "simulation")]
     let (late, at_most) = match client.options.injected_bug {
-        Some(crate::simulation::InjectedBug::WaitsForEachServer) => (ttl / 3, ttl),
+        Some(crate::simulation::InjectedBug::WaitsForEachServer) => (ttl, ttl),
         _ => (late, at_most),
     };
     let answer = client.runtime.until(client.now() + at_most, client.send_hedged(call, late)).await;
