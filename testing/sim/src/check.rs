@@ -5,6 +5,7 @@
 
 mod belief;
 mod fairness;
+mod liveness;
 mod promise;
 mod request;
 mod resources;
@@ -16,8 +17,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tenure::{Loss, LossReason};
 use tenure_core::{
-    Action, Answer, Command, Owner, RowChange, RowName, RowView, SessionEnd, SessionId, SubmitError,
+    Action, Answer, Command, LockName, Owner, RowChange, RowName, RowView, SessionEnd, SessionId,
+    SubmitError, Token,
 };
 
 pub use belief::Belief;
@@ -29,6 +32,7 @@ use crate::engine::record::{Inspected, LockRecord, RecordDecoder, RowRecord};
 use crate::store::Commit;
 use crate::world::World;
 use belief::Beliefs;
+use liveness::Liveness;
 use promise::Promises;
 use request::Requests;
 use resources::Resources;
@@ -36,6 +40,7 @@ use tables::Tables;
 use token::Tokens;
 use violation::{Finding, violated};
 
+pub(crate) use request::RequestKey;
 pub(crate) use resources::OperationId;
 pub(crate) use tables::SubmissionId;
 
@@ -55,15 +60,17 @@ struct CheckerState {
     free_since: BTreeMap<String, Option<u64>>,
     sessions: BTreeMap<SessionId, SessionEnd>,
     beliefs: Beliefs,
+    liveness: Liveness,
     tokens: Tokens,
     promises: Promises,
     requests: Requests,
     tables: Tables,
     resources: Resources,
-    /// By lock and new owner of a transferred grant: the owner that requested it.
-    original_owners: BTreeMap<(String, Owner), Owner>,
+    /// By lock and token of a transferred grant: the owner that requested it.
+    original_owners: BTreeMap<(String, Token), Owner>,
     /// Whether a request for several locks gets all of them in one write.
     all_at_once: bool,
+    reads_may_be_stale: bool,
     violation: Option<Violation>,
 }
 
@@ -76,6 +83,11 @@ impl Checker {
     /// From now on grants and sessions must end soon after their time, because there are no faults.
     pub fn expect_punctuality(&self) {
         self.state.lock().promises.expect_punctuality();
+    }
+
+    /// From now on clients must be served, because a majority serves and they can reach it.
+    pub fn expect_liveness(&self) {
+        self.state.lock().liveness.expect();
     }
 
     /// From now on requests for several locks must get all of them in one write, or none.
@@ -169,7 +181,42 @@ impl Checker {
     /// A client learned that it holds a lock, or for how much longer.
     pub fn believe(&self, belief: Belief) {
         self.world.log(|| format!("believes {belief:?}"));
-        self.check(|state, now| state.beliefs.begin(belief, now));
+        self.check(|state, now| {
+            state.liveness.idle_ends(&belief.name, belief.token, now)?;
+            state.beliefs.begin(belief, now)
+        });
+    }
+
+    /// A client asked the library to release these locks.
+    pub fn given_back(&self, tokens: &BTreeMap<LockName, Token>) {
+        self.check(|state, now| {
+            for (name, token) in tokens {
+                let record = state.locks.get(name.as_str());
+                if record.is_some_and(|record| record.has_token(*token)) {
+                    state.liveness.idle_begins(name.as_str(), token.get(), now);
+                }
+            }
+            Ok(())
+        });
+    }
+
+    /// The library told a client that its grant of these locks is lost.
+    pub fn lost(&self, client: usize, tokens: &BTreeMap<LockName, Token>, loss: &Loss) {
+        self.check(|state, now| {
+            // A server that does not find a lease in a stale read reports it as unknown; see docs/databases.md.
+            if state.reads_may_be_stale && loss.reason == LossReason::Unknown {
+                tokens
+                    .iter()
+                    .for_each(|(name, token)| state.beliefs.end(name.as_str(), token.get()));
+            }
+            state.beliefs.lose(tokens, loss, now)?;
+            state.liveness.not_served(client, loss)
+        });
+    }
+
+    /// A call of the library failed.
+    pub fn call_failed(&self, client: usize, error: &dyn std::error::Error) {
+        self.check(|state, _| state.liveness.not_served(client, error));
     }
 
     /// A client learned that its session was extended, and with it all its grants in that session.
@@ -195,8 +242,8 @@ impl Checker {
     }
 
     /// A request for this many locks reached an engine.
-    pub fn submitted(&self, owner: &str, locks: usize) {
-        self.state.lock().requests.submitted(owner, locks);
+    pub(crate) fn submitted(&self, owner: &str, key: RequestKey, locks: usize) {
+        self.state.lock().requests.submitted(owner, key, locks);
     }
 
     /// An engine returned an error for a request.
@@ -215,11 +262,8 @@ impl Checker {
     }
 
     /// An engine confirmed that a request is cancelled.
-    pub fn given_up(&self, owner: &str) {
-        self.check(|state, _| {
-            state.requests.given_up(owner);
-            Ok(())
-        });
+    pub(crate) fn given_up(&self, key: RequestKey) {
+        self.state.lock().requests.given_up(key);
     }
 
     /// An engine returned a grant: it must not expire before `until`, in true time.
@@ -242,7 +286,7 @@ impl Checker {
         });
     }
 
-    /// An engine extended a grant.
+    /// An engine extended, converted or transferred a grant.
     pub fn prolonged(&self, name: &str, token: u64, until: u64) {
         self.check(|state, _| state.promises.grant(name, token, until));
     }
@@ -252,9 +296,11 @@ impl Checker {
         self.check(|state, _| state.promises.session(session, until));
     }
 
-    /// Reads of tables may return data that is this many microseconds old.
+    /// Reads may return data that is this many microseconds old.
     pub(crate) fn expect_reads_behind(&self, micros: u64) {
-        self.state.lock().tables.expect_reads_behind(micros);
+        let mut state = self.state.lock();
+        state.reads_may_be_stale = micros > 0;
+        state.tables.expect_reads_behind(micros);
     }
 
     /// A command reached an engine. Returns `None` if it is not about tables.
@@ -341,7 +387,8 @@ impl CheckerState {
             if !self.waits_for_all(&record) {
                 fairness::no_lock_is_left_free(name, &record)?;
             }
-            self.ended(name, &before, &record, now)
+            self.ended(name, &before, &record, now)?;
+            self.note_idle_grants(name, &before, &record, now)
         })();
         let is_free = record.holders.is_empty() && record.queue.is_empty() && !record.is_shut;
         let was_free = before.holders.is_empty() && before.queue.is_empty() && !before.is_shut;
@@ -358,25 +405,43 @@ impl CheckerState {
 
     /// Replaces the new owner of a transferred grant by the owner that requested it.
     fn restore_original_owners(&mut self, name: &str, record: &mut LockRecord) {
-        for place in 0..record.changes.len() {
-            let before = place.checked_sub(1).map(|before| &record.changes[before]);
-            let change = &record.changes[place];
-            if let Some(before) = before.filter(|before| before.action == Action::HandedOver)
-                && let (Some(first), Some(heir)) = (&before.owner, &change.owner)
-            {
-                self.original_owners.insert((name.to_owned(), heir.clone()), first.clone());
+        let mut handing_over = None;
+        for change in &mut record.changes {
+            let Some(token) = change.token else { continue };
+            let key = (name.to_owned(), token);
+            if let Some(first) = handing_over.take() {
+                self.original_owners.insert(key.clone(), first);
             }
-            let original_owner =
-                change.owner.as_ref().map(|owner| self.original_owner(name, owner));
-            record.changes[place].owner = original_owner;
+            if let Some(first) = self.original_owners.get(&key) {
+                change.owner = Some(first.clone());
+            }
+            if change.action == Action::HandedOver {
+                handing_over.clone_from(&change.owner);
+            }
         }
         for holder in &mut record.holders {
-            holder.owner = self.original_owner(name, &holder.owner);
+            if let Some(first) = self.original_owners.get(&(name.to_owned(), holder.token)) {
+                holder.owner = first.clone();
+            }
         }
     }
 
-    fn original_owner(&self, name: &str, owner: &Owner) -> Owner {
-        self.original_owners.get(&(name.to_owned(), owner.clone())).unwrap_or(owner).clone()
+    /// A new grant is idle until its client learns of it. A transferred one is not: it may be meant to wait for the next
+    /// process.
+    fn note_idle_grants(
+        &mut self,
+        name: &str,
+        before: &LockRecord,
+        after: &LockRecord,
+        now: u64,
+    ) -> Finding {
+        for new in after.holders.iter().filter(|holder| !before.has_token(holder.token)) {
+            if !self.original_owners.contains_key(&(name.to_owned(), new.token)) {
+                self.liveness.idle_begins(name, new.token.get(), now);
+            }
+        }
+        let mut gone = before.holders.iter().filter(|holder| !after.has_token(holder.token));
+        gone.try_for_each(|holder| self.liveness.idle_ends(name, holder.token.get(), now))
     }
 
     /// Whether the first waiter gets several locks at once, or none.
@@ -412,8 +477,7 @@ impl CheckerState {
                 self.beliefs.excuse(name, token.get());
             }
         }
-        let stays = |token| after.holders.iter().any(|holder| holder.token == token);
-        for gone in before.holders.iter().filter(|holder| !stays(holder.token)) {
+        for gone in before.holders.iter().filter(|holder| !after.has_token(holder.token)) {
             let token = gone.token.get();
             let change = after.changes.iter().rev().find(|change| {
                 change.token == Some(gone.token)
@@ -423,7 +487,13 @@ impl CheckerState {
             let forced = change.is_some_and(|change| {
                 change.is_forced || matches!(change.action, Action::Broken | Action::HandedOver)
             });
-            if forced {
+            // An upgrade replaces the token, but its client holds the lock all the time.
+            let is_upgraded = after.changes.iter().any(|change| {
+                change.action == Action::Converted
+                    && change.owner.as_ref() == Some(&gone.owner)
+                    && change.token != Some(gone.token)
+            });
+            if forced || is_upgraded {
                 self.beliefs.excuse(name, token);
                 continue;
             }

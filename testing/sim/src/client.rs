@@ -1,11 +1,12 @@
-//! A client. It acquires locks, holds them, and releases or forgets them; or it writes rows, works on resources, or
-//! follows the changes of either. It repeats requests that got no response.
+//! A client. It takes locks with the Rust library; or it writes rows, works on resources, or follows the changes of either.
 //!
-//! It counts the lifetime of a grant by its own clock from when it sent the request, as `docs/guarantees.md` says.
+//! The clients of rows and resources send commands themselves. They repeat requests that got no response, and count the
+//! lifetime of a session by their own clock from when they sent the request, as `docs/guarantees.md` says.
 
 mod changes;
-mod grant;
-pub(crate) mod lock_task;
+mod lock_task;
+mod locks;
+mod raw_lease;
 mod resources;
 mod rows;
 
@@ -14,21 +15,27 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::{
-    Acquire, Answer, Cancel, Command, EndSession, EndedBy, Granted, Lease, LeaseRecord, Life,
-    OpenSession, Owner, Refusal, RequestId, RequestName, SessionHandle, SessionSecret, TableName,
+    Answer, Command, EndSession, EndedBy, OpenSession, Refusal, RequestName, SessionHandle,
+    SessionSecret, SubmitError, TableName,
 };
 
 pub use changes::Progress;
-pub use lock_task::{Ending, GrantLifetime, LockTask};
+pub use lock_task::{Ending, GrantLifetime, LockTask, TaskLimits};
 pub(crate) use lock_task::{LOCKS, POOL, lock};
 pub use resources::ResourceJournal;
 pub(crate) use resources::tables as tables_of_resources;
 pub(crate) use rows::tables as tables_of_rows;
+pub use tenure::simulation::InjectedBug as LibraryBug;
 
-use crate::check::Belief;
-use crate::deployment::{ClientRequest, Deployment, Response, caller, sure};
+use crate::deployment::{Deployment, Url, caller, sure};
 use crate::world::Node;
-use grant::Held;
+
+/// Every bug that can be injected into the library.
+pub const LIBRARY_BUGS: [LibraryBug; 3] = [
+    LibraryBug::KeepsItsConnection,
+    LibraryBug::WaitsForEachServer,
+    LibraryBug::KeepsOldValidityAfterUpgrade,
+];
 
 /// Attempts of one request before a client stops.
 const TRIES_MAX: usize = 12;
@@ -42,8 +49,12 @@ pub struct Client {
     pub node: Node,
     /// The servers that it uses.
     pub deployment: Deployment,
-    /// The server that it uses; `None` for any.
-    pub home: Option<usize>,
+    /// How it reaches them. Only clients of locks use the load balancer.
+    pub url: Url,
+    /// The limits of its lock tasks.
+    pub limits: TaskLimits,
+    /// The bug that is injected into its library.
+    pub bug: Option<LibraryBug>,
     /// Its journal, which survives a crash.
     pub journal: Arc<Mutex<ClientJournal>>,
 }
@@ -77,9 +88,7 @@ pub struct ClientJournal {
     pub progress: Progress,
     /// The lock task in progress.
     pub task: Option<LockTask>,
-    /// The session in which it began that task.
-    pub task_session: Option<SessionHandle>,
-    /// Its session.
+    /// Its session for rows and resources.
     pub session: Option<SessionHandle>,
     /// The TTL of that session.
     pub session_ttl: Duration,
@@ -89,8 +98,6 @@ pub struct ClientJournal {
     pub rest: Option<(u32, Duration)>,
     /// Tasks that are left.
     pub tasks_left: u32,
-    /// Whether it may request several locks at once.
-    pub many: bool,
     /// Tasks so far.
     pub tasks: u32,
     /// Whether it has finished.
@@ -103,8 +110,8 @@ impl Client {
         let node = self.node.clone();
         let known = {
             let mut journal = self.journal.lock();
-            // A request without an id cannot be repeated.
-            journal.task = journal.task.take().filter(|task| task.is_named);
+            // A request can be repeated only if the client knows its id.
+            journal.task = journal.task.take().filter(|task| task.life == GrantLifetime::Raw);
             journal.command = journal.command.take().filter(rows::is_repeatable);
             journal.session
         };
@@ -124,47 +131,30 @@ impl Client {
         }
     }
 
-    async fn take_locks(&self) {
-        loop {
-            self.take_long_rest().await;
-            let Some(task) = self.next_task() else { break };
-            let rest = self.with_rng(|rng| rng.span(Duration::ZERO, Duration::from_secs(2)));
-            self.node.sleep(rest).await;
-            self.deployment.world.log(|| format!("client {} begins {task:?}", self.number));
-            self.go(&task).await;
-            self.journal.lock().task = None;
+    /// The engine of its own program, if it has one.
+    pub fn home(&self) -> Option<usize> {
+        match self.url {
+            Url::One(server) => Some(server),
+            Url::All | Url::Balancer => None,
         }
-        self.close_session().await;
-        self.journal.lock().is_done = true;
+    }
+
+    /// The true time at which its long rest ends, if that rest is due.
+    fn end_of_due_rest(&self) -> Option<Duration> {
+        let journal = self.journal.lock();
+        let is_free = journal.task.is_none() && journal.command.is_none();
+        let (_, until) = journal.rest.filter(|(left, _)| journal.tasks_left <= *left && is_free)?;
+        Some(until)
     }
 
     /// Does nothing for a long time, if that is due.
     async fn take_long_rest(&self) {
-        let due = {
-            let journal = self.journal.lock();
-            let is_free = journal.task.is_none() && journal.command.is_none();
-            journal.rest.filter(|(left, _)| journal.tasks_left <= *left && is_free)
-        };
-        let Some((_, until)) = due else { return };
+        let Some(until) = self.end_of_due_rest() else { return };
         self.deployment.world.count("long rests");
         self.close_session().await;
         let until = u64::try_from(until.as_micros()).expect("a span of a run");
         self.deployment.world.sleep_until(until).await;
         self.journal.lock().rest = None;
-    }
-
-    /// Returns the task from its journal, or a new one.
-    fn next_task(&self) -> Option<LockTask> {
-        let written_down = self.journal.lock().task.clone();
-        if written_down.is_some() {
-            return written_down;
-        }
-        let name = self.begin_task()?;
-        let mut journal = self.journal.lock();
-        journal.task_session = None;
-        let task = self.with_rng(|rng| LockTask::draw(rng, name, journal.many));
-        journal.task = Some(task.clone());
-        Some(task)
     }
 
     /// Returns the name of a new task, or `None` if all are done.
@@ -173,115 +163,6 @@ impl Client {
         journal.tasks_left = journal.tasks_left.checked_sub(1)?;
         journal.tasks += 1;
         Some(format!("request-{}-{}", self.number, journal.tasks))
-    }
-
-    async fn go(&self, task: &LockTask) {
-        let life = match task.life {
-            GrantLifetime::Own(ttl) => Life::Own(ttl),
-            GrantLifetime::Session => match self.session().await {
-                // The same id in another session is another request.
-                Some(session) if self.may_go_on(session) => Life::Session(session),
-                _ => return,
-            },
-        };
-        if let Some(held) = self.acquire(task, life).await {
-            self.hold(task, held).await;
-        }
-    }
-
-    /// Whether it began the current task in this session, or has not begun it.
-    fn may_go_on(&self, session: SessionHandle) -> bool {
-        let mut journal = self.journal.lock();
-        *journal.task_session.get_or_insert(session) == session
-    }
-
-    /// Requests the locks until the response is final.
-    async fn acquire(&self, task: &LockTask, life: Life) -> Option<Held> {
-        let mut id = task.is_named.then(|| task.id());
-        for _ in 0..TRIES_MAX {
-            let sent = self.node.now();
-            let command = Command::Acquire(Box::new(self.request(task, life, id.clone())));
-            let response = self.ask(command, Some(&task.name), task.hold).await;
-            match response {
-                Response::Answer { answer: Answer::Granted(granted), since_request } => {
-                    return Some(self.believe(&granted, sent + sure(since_request)));
-                }
-                Response::Answer { answer: Answer::Refused(refusal), .. } => {
-                    self.note_refusal(&refusal);
-                    return None;
-                }
-                Response::Answer { answer, .. } => {
-                    let what = format!("an acquire was answered with {answer:?}");
-                    self.deployment.checker.report("G11", what);
-                    return None;
-                }
-                Response::Waiting(request) => id = Some(request),
-                Response::Unknown if id.is_none() => return None,
-                Response::Unknown | Response::Unavailable => {}
-            }
-            if task.is_named && self.with_rng(|rng| rng.chance(task.gives_up)) {
-                self.cancel(task, life).await;
-                return None;
-            }
-            self.pause().await;
-        }
-        None
-    }
-
-    fn request(&self, task: &LockTask, life: Life, id: Option<RequestId>) -> Acquire {
-        let mut acquire = Acquire::exclusive("unused", Duration::from_secs(1));
-        acquire.wants.clone_from(&task.wants);
-        acquire.caller = caller();
-        acquire.life = life;
-        acquire.wait = task.wait;
-        acquire.owner = Some(Owner::new(&task.name).expect("a short text"));
-        acquire.lock_delay = task.lock_delay;
-        acquire.lease = LeaseRecord::Plain(self.lease());
-        acquire.request = id.map_or(RequestName::Unnamed, RequestName::Client);
-        acquire
-    }
-
-    /// Believes in a grant, based on the response and the time from which that counts.
-    fn believe(&self, granted: &Granted, from: u64) -> Held {
-        let until = from + sure(granted.expires_in());
-        for lock in &granted.locks {
-            self.deployment.checker.believe(Belief {
-                client: self.number,
-                name: lock.name.as_str().to_owned(),
-                token: lock.token.get(),
-                claim: lock.claim,
-                session: granted.session,
-                until: self.node.clock().true_time(until),
-            });
-        }
-        Held {
-            locks: granted.locks.clone(),
-            lease: granted.lease.expect("a new grant contains its lease"),
-            ttl: granted.ttl,
-            session: granted.session,
-        }
-    }
-
-    /// Cancels a request, and repeats that until there is a response.
-    async fn cancel(&self, task: &LockTask, life: Life) {
-        let session = match life {
-            Life::Session(session) => Some(session),
-            Life::Own(_) => None,
-        };
-        self.journal.lock().task = None;
-        for _ in 0..TRIES_MAX {
-            let command = Command::Cancel(Box::new(Cancel {
-                caller: caller(),
-                names: task.wants.iter().map(|want| want.name.clone()).collect(),
-                session,
-                request: task.id(),
-            }));
-            if let Response::Answer { .. } = self.ask(command, None, Duration::ZERO).await {
-                self.deployment.world.count("cancels");
-                return;
-            }
-            self.pause().await;
-        }
     }
 
     /// Returns its session, or opens one.
@@ -299,13 +180,12 @@ impl Client {
             secret: SessionSecret::from_random(self.random()),
         }));
         let sent = self.node.now();
-        match self.ask(command, None, Duration::ZERO).await {
-            Response::Answer { answer: Answer::Opened(opened), .. } => {
+        match self.ask(command).await {
+            Ok(Answer::Opened(opened)) => {
                 let mut journal = self.journal.lock();
                 journal.session_sure_until = sent + sure(opened.expires_in);
                 (journal.session, journal.session_ttl) = (Some(opened.session), opened.ttl);
                 drop(journal);
-                self.deployment.world.count("sessions");
                 self.clone().keep_alive(opened.session);
                 Some(opened.session)
             }
@@ -321,19 +201,14 @@ impl Client {
             while self.journal.lock().session == Some(session) {
                 let sent = self.node.now();
                 let command = Command::KeepAlive { session };
-                match self.ask(command, None, Duration::ZERO).await {
-                    Response::Answer { answer: Answer::KeptAlive(kept), .. } => {
-                        for lost in &kept.lost {
-                            self.deployment
-                                .checker
-                                .disbelieve(lost.name.as_str(), lost.token.get());
-                        }
+                match self.ask(command).await {
+                    Ok(Answer::KeptAlive(kept)) => {
                         let until = sent + sure(kept.ttl);
                         self.note_sure(session, until);
                         let until = self.node.clock().true_time(until);
                         self.deployment.checker.believe_session(session.id, until);
                     }
-                    Response::Answer { answer: Answer::Refused(refusal), .. } => {
+                    Ok(Answer::Refused(refusal)) => {
                         self.note_refusal(&refusal);
                         return;
                     }
@@ -357,7 +232,6 @@ impl Client {
         if let Refusal::SessionEnded(_) = refusal {
             let session = self.journal.lock().session.take();
             if let Some(session) = session {
-                self.deployment.world.count("sessions lost");
                 self.deployment.checker.disbelieve_session(session.id);
             }
         }
@@ -370,29 +244,27 @@ impl Client {
             let by = EndedBy::Itself(session.secret);
             let end = EndSession { caller: caller(), id: session.id, by };
             let command = Command::EndSession(Box::new(end));
-            if let Response::Answer { .. } = self.ask(command, None, Duration::ZERO).await {
+            if self.ask(command).await.is_ok() {
                 return;
             }
             self.pause().await;
         }
     }
 
-    async fn ask(&self, command: Command, owner: Option<&str>, hold: Duration) -> Response {
+    async fn ask(&self, command: Command) -> Result<Answer, SubmitError> {
         let to = self.any_server();
-        let owner = owner.map(str::to_owned);
-        let patience = self.patience(hold);
-        self.deployment.ask(&self.node, to, ClientRequest { command, owner, hold, patience }).await
+        self.deployment.ask(&self.node, to, self.patience(), command).await
     }
 
-    /// How long it waits for a response that may be held back for `hold`.
-    fn patience(&self, hold: Duration) -> Duration {
-        hold + self.with_rng(|rng| *rng.pick(&[1, 3, 10])) * Duration::from_secs(1)
+    /// How long it waits for a response.
+    fn patience(&self) -> Duration {
+        Duration::from_secs(self.with_rng(|rng| *rng.pick(&[1, 3, 10])))
     }
 
     /// Its own engine, or any server.
     fn any_server(&self) -> usize {
         let servers = self.deployment.servers() as u64;
-        self.home.unwrap_or_else(|| {
+        self.home().unwrap_or_else(|| {
             usize::try_from(self.with_rng(|rng| rng.below(servers))).expect("below a length")
         })
     }
@@ -400,10 +272,6 @@ impl Client {
     async fn pause(&self) {
         let span = self.with_rng(|rng| rng.span(Duration::ZERO, Duration::from_millis(600)));
         self.node.sleep(span).await;
-    }
-
-    fn lease(&self) -> Lease {
-        Lease::from_random(self.random())
     }
 
     fn random(&self) -> [u8; 32] {

@@ -1,24 +1,32 @@
 //! Servers, the network between them and their clients, and how a request is handled.
 
-mod answer;
+mod balancer;
+mod connection;
+mod host;
 pub(crate) mod operation;
 mod resources;
 pub(crate) mod table_state;
 mod tables;
 
+use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::{Either, select};
 use parking_lot::Mutex;
-use tenure_core::{Answer, Caller, Command, KeyName, RequestId};
-use tokio::sync::oneshot;
+use tenure_core::{Answer, Caller, Command, KeyName, SubmitError, Unready};
+use tenure_service::{Backend, Host as _};
+use tokio::sync::{oneshot, watch};
 
 use crate::check::Checker;
-use crate::engine::Engine;
 use crate::rng::Rng;
 use crate::world::{Node, World};
+use balancer::Balancer;
+use host::RequestHost;
 
+pub use connection::Url;
 pub use operation::{ResourceAction, ResourceOperation};
 
 /// Connects clients and servers; clones share it.
@@ -28,9 +36,17 @@ pub struct Deployment {
     pub world: World,
     /// The checker, which gets every response.
     pub checker: Checker,
+    /// Whether nodes are ever paused.
+    pub has_pauses: bool,
     servers: Arc<Vec<Mutex<Server>>>,
+    /// How many of them have an address. The others, which come last, are programs with an engine of their own.
+    shared_servers: usize,
+    balancer: Arc<Balancer>,
+    last_used: Arc<AtomicUsize>,
+    /// The servers that no packet reaches or leaves.
+    silent: watch::Sender<BTreeSet<usize>>,
     client_network: Arc<Mutex<ClientNetwork>>,
-    /// Whether no node is ever paused. Then the remaining time in a response is still correct when it arrives.
+    /// Whether the remaining time in an answer is still correct when the server gets it.
     exact: bool,
     /// Whether reads are always fresh. Otherwise a lock may be refused that is free again.
     fresh: bool,
@@ -41,7 +57,7 @@ pub struct Server {
     /// The node that it runs on.
     pub node: Node,
     /// Its engine; `None` while it is down or starting.
-    pub engine: Option<Arc<dyn Engine>>,
+    pub engine: Option<Backend>,
     /// Whether a task is restarting it, so that no other one may.
     pub is_restarting: bool,
 }
@@ -79,52 +95,31 @@ impl ClientNetwork {
     }
 }
 
-/// A request of a client.
-pub struct ClientRequest {
-    /// The command.
-    pub command: Command,
-    /// The owner, for an acquire or a transfer.
-    pub owner: Option<String>,
-    /// How long the server may hold the answer back.
-    pub hold: Duration,
-    /// How long the client waits for the response, by its own clock.
-    pub patience: Duration,
-}
-
-/// What a client gets.
-#[derive(Debug)]
-pub enum Response {
-    /// A response.
-    Answer {
-        /// The answer.
-        answer: Answer,
-        /// How much later than the sending of the request a promise in the answer begins, because the request was
-        /// queued.
-        since_request: Duration,
-    },
-    /// The request is still queued: repeat it with this id.
-    Waiting(RequestId),
-    /// It was not executed.
-    Unavailable,
-    /// It may have been executed.
-    Unknown,
-}
-
 /// Why there is no result from a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoResponse {
     /// The server is down: nothing was executed.
     ServerDown,
     /// It may have been executed.
-    TimedOut,
+    Unknown,
+}
+
+impl From<NoResponse> for SubmitError {
+    fn from(why: NoResponse) -> Self {
+        match why {
+            NoResponse::ServerDown => SubmitError::Unavailable(Unready::Starting),
+            NoResponse::Unknown => SubmitError::Unknown,
+        }
+    }
 }
 
 impl Deployment {
-    /// Creates a deployment of these servers.
+    /// Creates a deployment of these servers, of which the first `shared_servers` have an address.
     pub fn new(
         world: World,
         checker: Checker,
         nodes: Vec<Node>,
+        shared_servers: usize,
         client_network: ClientNetwork,
     ) -> Self {
         let servers = nodes
@@ -134,21 +129,31 @@ impl Deployment {
         Deployment {
             world,
             checker,
+            has_pauses: true,
             servers,
+            shared_servers,
+            balancer: Arc::default(),
+            last_used: Arc::default(),
+            silent: watch::Sender::default(),
             client_network: Arc::new(Mutex::new(client_network)),
             exact: false,
             fresh: true,
         }
     }
 
-    /// `exact` says that no node is ever paused, `fresh` that reads are never stale.
-    pub fn with(self, exact: bool, fresh: bool) -> Self {
-        Deployment { exact, fresh, ..self }
+    /// Tells it what the checks may assume in this run; see the fields.
+    pub fn with(self, has_pauses: bool, exact: bool, fresh: bool) -> Self {
+        Deployment { has_pauses, exact, fresh, ..self }
     }
 
     /// The number of servers.
     pub fn servers(&self) -> usize {
         self.servers.len()
+    }
+
+    /// The number of servers that have an address. They come first.
+    pub fn shared_servers(&self) -> usize {
+        self.shared_servers
     }
 
     /// The server with this number.
@@ -161,17 +166,44 @@ impl Deployment {
         *self.client_network.lock() = client_network;
     }
 
-    /// Sends a request over the network, and waits for the response.
-    pub async fn ask(&self, from: &Node, to: usize, request: ClientRequest) -> Response {
-        let (deployment, patience) = (self.clone(), request.patience);
-        let answering = move |node: Node, engine: Arc<dyn Engine>| async move {
-            deployment.answer(&node, engine, request).await
+    /// The engine of a server; `None` while it is down or starting.
+    pub fn backend(&self, server: usize) -> Option<Backend> {
+        self.server(server).lock().engine.clone()
+    }
+
+    /// The server at which the last request arrived.
+    pub fn last_used(&self) -> usize {
+        self.last_used.load(Ordering::Relaxed)
+    }
+
+    /// Whether a server would pass a health check.
+    pub fn is_ready(&self, server: usize) -> bool {
+        !self.is_silent(server) && self.backend(server).is_some_and(|it| it.status().ready)
+    }
+
+    /// From now on exactly these servers are silent for clients.
+    pub fn silence(&self, servers: BTreeSet<usize>) {
+        self.world.log(|| format!("silent servers: {servers:?}"));
+        self.silent.send_replace(servers);
+    }
+
+    /// Sends a command that never waits to a server, and waits for the answer for `patience`.
+    pub async fn ask(
+        &self,
+        from: &Node,
+        to: usize,
+        patience: Duration,
+        command: Command,
+    ) -> Result<Answer, SubmitError> {
+        let deployment = self.clone();
+        let answering = move |node: Node, backend: Backend| async move {
+            let host = RequestHost::new(deployment, node);
+            host.submitting(&command);
+            let answer = backend.submit(command).await.map(|reply| reply.answer);
+            host.answered(answer.as_ref());
+            answer
         };
-        match self.visit(from, to, patience, answering).await {
-            Ok(response) => response,
-            Err(NoResponse::ServerDown) => Response::Unavailable,
-            Err(NoResponse::TimedOut) => Response::Unknown,
-        }
+        self.visit(from, to, patience, answering).await?
     }
 
     /// Runs `work` at a server, over the network, and waits for its result, by the clock of `from`.
@@ -180,21 +212,38 @@ impl Deployment {
         from: &Node,
         to: usize,
         patience: Duration,
-        work: impl FnOnce(Node, Arc<dyn Engine>) -> F + Send + 'static,
+        work: impl FnOnce(Node, Backend) -> F + Send + 'static,
+    ) -> Result<T, NoResponse>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+    {
+        let patience = from.sleep(patience);
+        match select(pin!(self.exchange(from, to, work)), patience).await {
+            Either::Left((done, _)) => done,
+            Either::Right(_) => Err(NoResponse::Unknown),
+        }
+    }
+
+    /// Like [`Self::visit`], without a time limit.
+    async fn exchange<T, F>(
+        &self,
+        from: &Node,
+        to: usize,
+        work: impl FnOnce(Node, Backend) -> F + Send + 'static,
     ) -> Result<T, NoResponse>
     where
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
         let (sender, receiver) = oneshot::channel();
-        let patience = from.sleep(patience);
         let deployment = self.clone();
         // A program uses its own engine without a network.
         if self.is_at(from, to) {
             deployment.arrive(to, work, sender, false);
         } else {
             self.world.spawn(async move {
-                if deployment.travel().await {
+                if deployment.travel(to).await {
                     deployment.arrive(to, work, sender, true);
                 } else {
                     // Nothing comes back from a lost message, not even that the connection is closed.
@@ -203,10 +252,17 @@ impl Deployment {
                 }
             });
         }
-        match select(receiver, patience).await {
-            Either::Left((Ok(done), _)) => done,
-            Either::Left((Err(_), _)) | Either::Right(_) => Err(NoResponse::TimedOut),
-        }
+        receiver.await.unwrap_or(Err(NoResponse::Unknown))
+    }
+
+    fn is_silent(&self, server: usize) -> bool {
+        self.silent.borrow().contains(&server)
+    }
+
+    /// Waits while a server is silent.
+    async fn end_of_silence(&self, server: usize) {
+        // The wait cannot fail: the sender is this deployment's own.
+        let _ = self.silent.subscribe().wait_for(|silent| !silent.contains(&server)).await;
     }
 
     /// Whether a server runs on this node.
@@ -214,11 +270,12 @@ impl Deployment {
         self.server(server).lock().node.id() == node.id()
     }
 
-    /// Waits while a message travels in one direction. Returns false if it is lost.
-    async fn travel(&self) -> bool {
+    /// Waits while a message travels to or from a server. Returns false if it is lost.
+    async fn travel(&self, server: usize) -> bool {
         let client_network = self.client_network.lock().clone();
         let (lost, delay) = self.world.with_rng(|rng| client_network.delay(rng));
         self.world.sleep(delay).await;
+        self.end_of_silence(server).await;
         if lost {
             self.world.count("messages lost");
         }
@@ -228,7 +285,7 @@ impl Deployment {
     fn arrive<T, F>(
         &self,
         to: usize,
-        work: impl FnOnce(Node, Arc<dyn Engine>) -> F + Send + 'static,
+        work: impl FnOnce(Node, Backend) -> F + Send + 'static,
         sender: oneshot::Sender<Result<T, NoResponse>>,
         far: bool,
     ) where
@@ -243,10 +300,11 @@ impl Deployment {
         };
         let node = server.node.clone();
         drop(server);
+        self.last_used.store(to, Ordering::Relaxed);
         let deployment = self.clone();
         node.clone().spawn(Box::pin(async move {
             let (mut back, came) = oneshot::channel();
-            deployment.bring_back(came, sender, far);
+            deployment.bring_back(to, came, sender, far);
             let attentive = deployment.world.with_rng(|rng| rng.chance(500));
             let working = work(node, engine);
             futures::pin_mut!(working);
@@ -267,6 +325,7 @@ impl Deployment {
     /// Returns the result to the client, or that the connection is closed.
     fn bring_back<T: Send + 'static>(
         &self,
+        server: usize,
         came: oneshot::Receiver<T>,
         mut sender: oneshot::Sender<Result<T, NoResponse>>,
         far: bool,
@@ -276,9 +335,9 @@ impl Deployment {
             let done = match select(came, Box::pin(sender.closed())).await {
                 Either::Left((done, _)) => done,
                 // The client disconnected. Dropping `came` informs the server.
-                Either::Right(_) => return,
+                Either::Right((_, _came)) => return deployment.end_of_silence(server).await,
             };
-            let arrives = !far || deployment.travel().await;
+            let arrives = !far || deployment.travel(server).await;
             if let (true, Ok(done)) = (arrives, done) {
                 let _ = sender.send(Ok(done));
             } else if !arrives {

@@ -1,8 +1,15 @@
-//! Runs both backends in a deterministic simulation.
+//! Runs both backends and the Rust library in a deterministic simulation.
 //!
-//! Engines run on simulated nodes, over a simulated database or as a cluster, and serve simulated clients. One seed
-//! determines everything that happens, so every failure can be replayed. The [`check`]s know what no engine knows: true
-//! time, the order of commits, and what each client believes. How to use it: `docs/design/testing.md`.
+//! One seed determines everything that happens, so every failure can be replayed. How to use it:
+//! `docs/design/testing.md`. A [`run()`] puts these parts together:
+//!
+//! - The [`world`] runs all tasks on one thread, and owns time and random numbers. Its nodes can be paused and can crash.
+//! - An [`engine`] is a real backend on a node: the log, with a [`network`] to the other nodes of its cluster, or the
+//!   database backend over a simulated [`store`].
+//! - The [`deployment`] carries requests from clients to engines and responses back, directly or through a load balancer.
+//! - A [`client`] of locks is a program that uses the real library, whose calls the real `Service` executes at a server.
+//!   Clients of rows and resources send commands themselves.
+//! - The [`check`]s know what no part knows: true time, the order of commits, and what each client believes.
 
 pub mod check;
 pub mod client;
@@ -16,4 +23,4 @@ pub mod store;
 pub mod world;
 
 pub use check::Violation;
-pub use run::{Plan, Report, run};
+pub use run::{FaultLevel, Plan, Report, run};

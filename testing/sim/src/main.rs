@@ -3,11 +3,12 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use tenure_sim::client::LIBRARY_BUGS;
 use tenure_sim::engine::{
     CLUSTER_BUGS, ClusterBug, Clusters, Databases, EngineFactory, InjectedBug, LOCK_BUGS,
     RESOURCE_BUGS, TABLE_BUGS,
 };
-use tenure_sim::{Plan, Report, run};
+use tenure_sim::{FaultLevel, Plan, Report, run};
 
 /// Lines of the trace that a replay shows without `--all-lines`.
 const SHOWN: usize = 120;
@@ -22,18 +23,19 @@ struct Arguments {
     lines: usize,
 }
 
-const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--clocks-apart N] [--calm] [--single] [--tables] [--resources] [--cluster NODES] [--injected-bug NAME] [--all-lines]
+const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--clocks-apart N] [--calm | --minority] [--single] [--tables] [--resources] [--cluster NODES] [--injected-bug NAME] [--all-lines]
 
   --seed N              replays one seed and shows the end of its trace
   --seeds COUNT         runs this many seeds, beginning with --seed or 0
   --stale               the database may return stale reads
   --clocks-apart N      largest error of a clock's rate, in millionths; the rules allow for 5000
   --calm                no faults
+  --minority            only a minority of the servers fails, and clients must be served all the time
   --single              no client requests several locks at once
   --tables              clients write rows and follow their changes, instead of taking locks
   --resources           clients work on resources
   --cluster NODES       the servers are nodes of one cluster, without a database
-  --injected-bug NAME   the engine has this bug
+  --injected-bug NAME   the engine or the library has this bug
   --all-lines           shows the whole stored trace";
 
 fn main() -> ExitCode {
@@ -66,7 +68,8 @@ fn arguments(mut words: impl Iterator<Item = String>) -> Result<Arguments, Strin
             "--seeds" => arguments.seeds = number()?,
             "--clocks-apart" => arguments.plan.clocks_apart = number()?,
             "--stale" => arguments.plan.stale_reads = true,
-            "--calm" => arguments.plan.faults_enabled = false,
+            "--calm" => arguments.plan.faults = FaultLevel::None,
+            "--minority" => arguments.plan.faults = FaultLevel::Minority,
             "--single" => arguments.plan.many = false,
             "--tables" => arguments.plan.tables = true,
             "--resources" => (arguments.plan.tables, arguments.plan.resources) = (true, true),
@@ -81,17 +84,22 @@ fn arguments(mut words: impl Iterator<Item = String>) -> Result<Arguments, Strin
 
 fn select_bug(arguments: &mut Arguments, name: &str) -> Result<(), String> {
     let known = [LOCK_BUGS.as_slice(), TABLE_BUGS.as_slice(), RESOURCE_BUGS.as_slice()].concat();
-    let in_cluster = CLUSTER_BUGS;
-    arguments.injected_bug =
-        known.iter().find(|injected_bug| format!("{injected_bug:?}") == name).copied();
-    arguments.in_cluster =
-        in_cluster.iter().find(|injected_bug| format!("{injected_bug:?}") == name).copied();
-    if arguments.injected_bug.is_none() && arguments.in_cluster.is_none() {
+    arguments.injected_bug = named(&known, name);
+    arguments.in_cluster = named(&CLUSTER_BUGS, name);
+    arguments.plan.library_bug = named(&LIBRARY_BUGS, name);
+    if let (None, None, None) =
+        (arguments.injected_bug, arguments.in_cluster, arguments.plan.library_bug)
+    {
         return Err(format!(
-            "`{name}` is not a bug of the database engine, {known:?}, or of a cluster, {in_cluster:?}"
+            "`{name}` is not a bug of the database engine, {known:?}, of a cluster, {CLUSTER_BUGS:?}, or of the library, \
+             {LIBRARY_BUGS:?}"
         ));
     }
     Ok(())
+}
+
+fn named<B: Copy + std::fmt::Debug>(bugs: &[B], name: &str) -> Option<B> {
+    bugs.iter().find(|bug| format!("{bug:?}") == name).copied()
 }
 
 fn run_seed(arguments: &Arguments, seed: u64, traced: bool) -> Report {

@@ -34,6 +34,8 @@ struct Inner {
 struct State {
     listening: BTreeMap<u64, mpsc::UnboundedSender<End>>,
     cut: BTreeSet<(u64, u64)>,
+    /// Nodes with all links cut.
+    silent: BTreeSet<u64>,
     /// Whether all links are cut.
     is_dark: bool,
     slow: Duration,
@@ -86,6 +88,11 @@ impl Network {
         self.0.state.lock().cut = links;
     }
 
+    /// Cuts all links of these nodes, and ends the silence of all others.
+    pub fn silence(&self, nodes: BTreeSet<u64>) {
+        self.0.state.lock().silent = nodes;
+    }
+
     /// Cuts all links, or opens those again that are not cut individually.
     pub fn darken(&self, is_dark: bool) {
         self.0.world.log(|| format!("all links are cut: {is_dark}"));
@@ -125,7 +132,8 @@ impl Network {
 
     fn is_cut(&self, from: u64, to: u64) -> bool {
         let state = self.0.state.lock();
-        state.is_dark || state.cut.contains(&(from, to))
+        let is_silent = state.silent.contains(&from) || state.silent.contains(&to);
+        state.is_dark || is_silent || state.cut.contains(&(from, to))
     }
 
     /// Transports what is sent until there is nothing left.

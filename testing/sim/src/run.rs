@@ -5,21 +5,21 @@ mod final_checks;
 mod nemesis;
 mod plan;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::check::{Checker, Violation};
 use crate::client::{Client, ClientJournal, WorkloadKind, tables_of_resources, tables_of_rows};
-use crate::deployment::{ClientNetwork, Deployment};
+use crate::deployment::{ClientNetwork, Deployment, Url};
 use crate::engine::{EngineFactory, Scope};
 use crate::log_capture::LogCapture;
 use crate::store::{Faults, SimStore};
 use crate::world::{Node, Pauses, World};
 use parking_lot::Mutex;
 
-pub use plan::Plan;
+pub use plan::{FaultLevel, Plan};
 
 /// How long clients may take to finish after the end of the faults, in true time: the longest wait, and several TTLs.
 const REST_MAX: Duration = Duration::from_secs(120);
@@ -47,8 +47,10 @@ pub struct Report {
 pub fn run(seed: u64, factory: Arc<dyn EngineFactory>, plan: &Plan, traced: bool) -> Report {
     let world = World::new(seed, traced);
     let checker = Checker::new(world.clone(), factory.clone());
-    if !plan.faults_enabled {
-        checker.expect_punctuality();
+    match plan.faults {
+        FaultLevel::None => checker.expect_punctuality(),
+        FaultLevel::Minority => checker.expect_liveness(),
+        FaultLevel::All => {}
     }
     factory.enter(&world, &checker);
     let state = (world.clone(), checker.clone(), factory.clone());
@@ -105,12 +107,15 @@ impl RunState {
         let nodes: Vec<Node> = (0..drawn.scopes.len())
             .map(|n| world.add_node(&format!("server {n}"), drawn.clock(&world)))
             .collect();
+        let has_pauses = drawn.pauses.one_in > 0;
         // A cluster responds some time after the moment that the log records.
-        let exact = drawn.pauses.one_in == 0 && factory.cluster().is_none();
-        let fresh = faults.stale_by.is_zero();
-        let deployment =
-            Deployment::new(world.clone(), checker.clone(), nodes, drawn.client_network.clone());
-        let deployment = deployment.with(exact, fresh);
+        let exact = !has_pauses && factory.cluster().is_none();
+        let (shared, network) = (drawn.shared_servers(), drawn.client_network.clone());
+        let deployment = Deployment::new(world.clone(), checker.clone(), nodes, shared, network);
+        let deployment = deployment.with(has_pauses, exact, faults.stale_by.is_zero());
+        if let Some(interval) = drawn.balancer {
+            deployment.start_balancer(interval);
+        }
         let behind = u64::try_from(faults.stale_by.as_micros()).expect("a span of a run");
         checker.expect_reads_behind(behind);
         let mut state = RunState {
@@ -138,11 +143,12 @@ impl RunState {
     /// Adds the clients of the servers, and one client in each program with its own engine.
     fn add_clients(&mut self, drawn: &plan::Drawn) {
         let own = (0..self.scopes.len()).filter(|n| self.scopes[*n] == Scope::Own);
-        let homes: Vec<Option<usize>> = own.map(Some).chain(vec![None; drawn.clients]).collect();
-        for (number, home) in homes.into_iter().enumerate() {
-            let node = match home {
-                Some(server) => self.deployment.server(server).lock().node.clone(),
-                None => self.world.add_node(&format!("client {number}"), drawn.clock(&self.world)),
+        let shared = drawn.balancer.map_or(Url::All, |_| Url::Balancer);
+        let urls: Vec<Url> = own.map(Url::One).chain(vec![shared; drawn.clients]).collect();
+        for (number, url) in urls.into_iter().enumerate() {
+            let node = match url {
+                Url::One(server) => self.deployment.server(server).lock().node.clone(),
+                _ => self.world.add_node(&format!("client {number}"), drawn.clock(&self.world)),
             };
             let rest = drawn.long_rest.map(|until| (drawn.tasks / 2, until));
             let workload = drawn.workload(&self.world, number);
@@ -153,14 +159,14 @@ impl RunState {
                 followed,
                 tasks_left: drawn.tasks,
                 rest,
-                many: drawn.many,
                 // Readers never finish, so the run does not wait for them.
                 is_done: workload == WorkloadKind::Changes,
                 ..ClientJournal::default()
             };
             let journal = Arc::new(Mutex::new(journal));
-            let client =
-                Client { number, node, deployment: self.deployment.clone(), home, journal };
+            let (deployment, limits) = (self.deployment.clone(), drawn.limits.clone());
+            let bug = drawn.library_bug;
+            let client = Client { number, node, deployment, url, limits, bug, journal };
             self.clients.push(Arc::new(Mutex::new(client.clone())));
             client.start();
         }
@@ -210,6 +216,7 @@ impl RunState {
         self.world.set_pauses(Pauses::default());
         self.store.set_faults(self.faults.ended());
         self.deployment.set_client_network(ClientNetwork::good());
+        nemesis::silence::set(&self.deployment, &*self.factory, BTreeSet::new());
         if let Some(cluster) = self.factory.cluster() {
             cluster.network().set_breaks(0);
         }

@@ -48,6 +48,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 18] = [
             "tenure-database",
             "tenure-log",
             "tenure-service",
+            "tenure",
         ],
     ),
     (

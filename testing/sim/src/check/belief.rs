@@ -1,8 +1,12 @@
 //! Tracks which clients believe to hold which locks, in true time (G1).
+//!
+//! A client of locks believes what the library tells it. So this also checks `Grant`: it is valid for as long as its state
+//! said, and once it is lost it stays lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenure_core::{Claim, SessionId};
+use tenure::Loss;
+use tenure_core::{Claim, LockName, SessionId, Token};
 
 use super::violation::{Finding, violated};
 
@@ -32,11 +36,16 @@ pub(super) struct Beliefs {
     /// Grants that an operator ended. Their holders may believe in them until they learn of it.
     excused: BTreeSet<(String, u64)>,
     excused_sessions: BTreeSet<SessionId>,
+    /// Grants that the library has reported as lost.
+    lost: BTreeSet<(String, u64)>,
 }
 
 impl Beliefs {
     pub(super) fn begin(&mut self, belief: Belief, now: u64) -> Finding {
         let (name, key) = (belief.name.clone(), (belief.name.clone(), belief.token));
+        if self.lost.contains(&key) {
+            return violated("G1", format!("a grant that was lost is valid again: {belief:?}"));
+        }
         let by_session = belief.session.is_some_and(|id| self.excused_sessions.contains(&id));
         if by_session || self.excused.contains(&key) {
             return Ok(());
@@ -69,7 +78,31 @@ impl Beliefs {
         self.held.remove(&(name.to_owned(), token));
     }
 
-    /// An operator ended a grant.
+    /// The library reports the loss of a grant. It must not do so while the grant is valid by its own earlier word, unless
+    /// an operator has ended one of its locks.
+    pub(super) fn lose(
+        &mut self,
+        tokens: &BTreeMap<LockName, Token>,
+        loss: &Loss,
+        now: u64,
+    ) -> Finding {
+        let mut left = u64::MAX;
+        for (name, token) in tokens {
+            let key = (name.as_str().to_owned(), token.get());
+            left =
+                left.min(self.held.remove(&key).map_or(0, |held| held.until.saturating_sub(now)));
+            self.lost.insert(key);
+        }
+        if left == 0 {
+            return Ok(());
+        }
+        violated(
+            "G3",
+            format!("a grant is reported lost {left} µs before its promised time: {loss}"),
+        )
+    }
+
+    /// An operator ended a grant, or it was replaced by one with a new token.
     pub(super) fn excuse(&mut self, name: &str, token: u64) {
         self.end(name, token);
         self.excused.insert((name.to_owned(), token));

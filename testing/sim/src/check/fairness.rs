@@ -27,12 +27,7 @@ pub(super) fn no_lock_is_left_free(name: &str, record: &LockRecord) -> Finding {
 pub(super) fn could_be_granted(record: &LockRecord) -> bool {
     let Some(first) = record.queue.first().filter(|first| !first.absent) else { return false };
     let claims = record.holders.iter().map(|holder| holder.claim).chain([first.claim]);
-    !record.is_shut && fits(claims) && !has_upgrade(record)
-}
-
-/// A holder that waits for an upgrade is ahead of the queue.
-fn has_upgrade(record: &LockRecord) -> bool {
-    record.queue.iter().any(|waiter| record.holders.iter().any(|h| h.owner == waiter.owner))
+    !record.is_shut && fits(claims) && !record.has_upgrade
 }
 
 /// Checks that waiters keep their order, that no connected waiter is overtaken, and that new waiters go to the end

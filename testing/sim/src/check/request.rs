@@ -2,13 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenure_core::Action;
+use tenure_core::{Action, SessionId};
 
 use super::violation::{Finding, violated};
-use crate::engine::record::LockRecord;
+use crate::engine::record::{ChangeRecord, LockRecord};
 
 /// Ended requests that the record of a lock remembers.
 const REMEMBERED: usize = 16;
+
+/// A request as a cancellation names it. Numbered ids are unique only within their session.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RequestKey {
+    pub(crate) session: Option<SessionId>,
+    pub(crate) id: String,
+}
 
 #[derive(Debug, Default)]
 struct Request {
@@ -21,7 +28,8 @@ struct Request {
     /// effect.
     is_of_many: bool,
     given_up: bool,
-    is_handed_over: bool,
+    /// Whether a transfer or an upgrade has given it a new token.
+    has_new_token: bool,
     /// The token of each lock, as returned to the client.
     returned_tokens: BTreeMap<String, u64>,
     /// The token of each lock, as committed. A lock must not have two.
@@ -30,38 +38,49 @@ struct Request {
     forgotten_after: BTreeMap<String, usize>,
 }
 
-/// All requests by owner: in a run, each request has its own.
+/// All requests.
 #[derive(Debug, Default)]
-pub(super) struct Requests(BTreeMap<String, Request>);
+pub(super) struct Requests {
+    /// In a run, each request has its own owner.
+    by_owner: BTreeMap<String, Request>,
+    owners: BTreeMap<RequestKey, String>,
+    /// Requests that were cancelled before they arrived.
+    given_up_early: BTreeSet<RequestKey>,
+}
 
 impl Requests {
-    pub(super) fn submitted(&mut self, owner: &str, locks: usize) {
-        let request = self.0.entry(owner.to_owned()).or_default();
+    pub(super) fn submitted(&mut self, owner: &str, key: RequestKey, locks: usize) {
+        let request = self.by_owner.entry(owner.to_owned()).or_default();
         request.possible += 1;
         request.is_of_many |= locks > 1;
+        request.given_up |= self.given_up_early.remove(&key);
+        self.owners.insert(key, owner.to_owned());
     }
 
     /// Whether it is for several locks.
     pub(super) fn is_of_many(&self, owner: &str) -> bool {
-        self.0.get(owner).is_some_and(|request| request.is_of_many)
+        self.by_owner.get(owner).is_some_and(|request| request.is_of_many)
     }
 
     pub(super) fn did_not_happen(&mut self, owner: &str) -> Finding {
-        let request = self.0.entry(owner.to_owned()).or_default();
+        let request = self.by_owner.entry(owner.to_owned()).or_default();
         request.possible = request.possible.saturating_sub(1);
         request.check(owner)
     }
 
-    pub(super) fn given_up(&mut self, owner: &str) {
-        self.0.entry(owner.to_owned()).or_default().given_up = true;
+    pub(super) fn given_up(&mut self, key: RequestKey) {
+        match self.owners.get(&key) {
+            Some(owner) => self.by_owner.entry(owner.clone()).or_default().given_up = true,
+            None => drop(self.given_up_early.insert(key)),
+        }
     }
 
     /// A grant is returned to a client. For several locks, each may be acquired, released and acquired again before
     /// that.
     pub(super) fn returned(&mut self, owner: &str, name: &str, token: u64) -> Finding {
-        let request = self.0.entry(owner.to_owned()).or_default();
+        let request = self.by_owner.entry(owner.to_owned()).or_default();
         let first = *request.returned_tokens.entry(name.to_owned()).or_insert(token);
-        if first == token || request.is_handed_over {
+        if first == token || request.has_new_token {
             return Ok(());
         }
         violated("G6", format!("{owner} got two grants of `{name}`: {first}, {token}"))
@@ -82,10 +101,10 @@ impl Requests {
         let (old, new) = (there(before), there(after));
         self.note_ends(name, old.difference(&new).count());
         for owner in old.difference(&new) {
-            self.0.entry(owner.clone()).or_default().there.remove(name);
+            self.by_owner.entry(owner.clone()).or_default().there.remove(name);
         }
         for owner in new.difference(&old) {
-            let request = self.0.entry(owner.clone()).or_default();
+            let request = self.by_owner.entry(owner.clone()).or_default();
             request.is_committed = true;
             request.there.insert(name.to_owned());
             request.check(owner)?;
@@ -99,18 +118,19 @@ impl Requests {
     }
 
     fn granted(&mut self, name: &str, after: &LockRecord) -> Finding {
-        let handed = after.changes.iter().filter(|change| change.action == Action::HandedOver);
-        for owner in handed.filter_map(|change| change.owner.as_ref()) {
-            self.0.entry(owner.as_str().to_owned()).or_default().is_handed_over = true;
+        let replaces_token = |change: &&ChangeRecord| {
+            matches!(change.action, Action::HandedOver | Action::Converted)
+        };
+        let replaced = after.changes.iter().filter(replaces_token);
+        let replaced: Vec<_> = replaced.filter_map(|change| change.owner.as_ref()).collect();
+        for owner in &replaced {
+            self.by_owner.entry(owner.as_str().to_owned()).or_default().has_new_token = true;
         }
         for holder in &after.holders {
-            let request = self.0.entry(holder.owner.as_str().to_owned()).or_default();
+            let request = self.by_owner.entry(holder.owner.as_str().to_owned()).or_default();
             let token = holder.token.get();
             let first = *request.granted.entry(name.to_owned()).or_insert(token);
-            let handed_over = after.changes.iter().any(|change| {
-                change.action == Action::HandedOver && change.owner.as_ref() == Some(&holder.owner)
-            });
-            if handed_over {
+            if replaced.contains(&&holder.owner) {
                 request.granted.insert(name.to_owned(), token);
                 continue;
             }
@@ -131,7 +151,7 @@ impl Requests {
             return;
         }
         for request in
-            self.0.values_mut().filter(|request| request.is_committed || request.given_up)
+            self.by_owner.values_mut().filter(|request| request.is_committed || request.given_up)
         {
             *request.forgotten_after.entry(name.to_owned()).or_default() += ends;
         }

@@ -22,9 +22,14 @@ impl Tokens {
         after: &LockRecord,
     ) -> Finding {
         let given = self.given.entry(name.to_owned()).or_default();
-        let had = |token| before.holders.iter().any(|holder| holder.token == token);
+        let had = |token| before.has_token(token);
         let held = after.holders.iter().map(|holder| holder.token).filter(|token| !had(*token));
-        let granted = after.changes.iter().filter(|change| change.action == Action::Granted);
+        let granted = after.changes.iter().filter(|change| match change.action {
+            Action::Granted => true,
+            // An upgrade has a new token, a downgrade does not.
+            Action::Converted => change.token.is_some_and(|token| !had(token)),
+            _ => false,
+        });
         let new: BTreeSet<u64> = held
             .chain(granted.filter_map(|change| change.token))
             .map(|token| token.get())

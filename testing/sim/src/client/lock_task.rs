@@ -1,8 +1,10 @@
 //! The task of a client that uses locks.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use tenure_core::{Claim, LockName, Permits, RequestId, Want, Weight};
+use tenure::SESSION_TTL_DEFAULT;
+use tenure_core::{Claim, LockName, Permits, Want, Weight};
 
 use crate::rng::Rng;
 
@@ -11,31 +13,57 @@ pub(crate) const LOCKS: [&str; 3] = ["a", "b", "c"];
 /// The semaphore of a run, and its permits.
 pub(crate) const POOL: (&str, u32) = ("pool", 3);
 
+/// The limits within which the tasks of a run are drawn.
+#[derive(Clone, Debug)]
+pub struct TaskLimits {
+    /// The TTLs of sessions and grants.
+    pub ttls: RangeInclusive<Duration>,
+    /// The longest time that a client holds a lock.
+    pub holds_for: Duration,
+    /// Whether a task may request several locks at once.
+    pub many: bool,
+}
+
+impl TaskLimits {
+    /// TTLs that many faults outlast.
+    pub fn short(many: bool) -> Self {
+        let seconds = Duration::from_secs;
+        TaskLimits { ttls: seconds(1)..=seconds(6), holds_for: seconds(5), many }
+    }
+
+    /// The default TTL of the library, and tasks that outlast it.
+    pub fn long(many: bool) -> Self {
+        let ttl = SESSION_TTL_DEFAULT;
+        TaskLimits { ttls: ttl..=ttl, holds_for: ttl * 2, many }
+    }
+
+    /// Returns a random TTL.
+    pub fn ttl(&self, rng: &mut Rng) -> Duration {
+        rng.span(*self.ttls.start(), *self.ttls.end())
+    }
+}
+
 /// One acquire, and what follows.
 #[derive(Clone, Debug)]
 pub struct LockTask {
-    /// The name of the request, which is also its owner.
+    /// Its name, which is unique in the run.
     pub name: String,
     /// The locks that it requests.
     pub wants: Vec<Want>,
     /// What keeps the grant alive.
     pub life: GrantLifetime,
+    /// The TTL of the grant whenever it is not in a session.
+    pub ttl: Duration,
     /// How long it waits in the queue at most.
     pub wait: Duration,
-    /// How long a server may hold back the response.
-    pub hold: Duration,
-    /// Whether it has a request id, so that it can be repeated.
-    pub is_named: bool,
-    /// Whether that id is a number within its session.
-    pub is_numbered: bool,
+    /// When the client drops the future of the acquire, if it is still pending.
+    pub gives_up_after: Option<Duration>,
     /// How long the client holds the locks.
     pub holds_for: Duration,
-    /// Whether it renews a grant with its own TTL.
-    pub renews: bool,
+    /// Whether the client upgrades a shared lock, or downgrades an exclusive one, while it holds it.
+    pub converts: bool,
     /// See [`tenure_core::Acquire::lock_delay`].
     pub lock_delay: Duration,
-    /// How many of a thousand attempts without a response make the client cancel the request.
-    pub gives_up: u64,
     /// How the client ends the grant.
     pub ending: Ending,
 }
@@ -45,8 +73,10 @@ pub struct LockTask {
 pub enum GrantLifetime {
     /// The client's session.
     Session,
-    /// Its own TTL.
-    Own(Duration),
+    /// The library renews its own TTL.
+    Renewed,
+    /// Nothing: it is a lease of [`tenure::Raw`]. The client repeats its request after a crash.
+    Raw,
 }
 
 /// How a client ends a grant.
@@ -54,21 +84,22 @@ pub enum GrantLifetime {
 pub enum Ending {
     /// It releases it.
     Release,
-    /// It forgets it.
+    /// It lets it expire.
     Forget,
     /// Another process takes it over, and releases it.
     HandOver,
-    /// It cancels the request that was granted.
+    /// It drops the grant, or cancels the request of a raw lease.
     GiveUp,
 }
 
 impl LockTask {
     /// Returns a random task.
-    pub fn draw(rng: &mut Rng, name: String, many: bool) -> Self {
+    pub fn draw(rng: &mut Rng, name: String, limits: &TaskLimits) -> Self {
         let millis = Duration::from_millis;
-        let life = match rng.chance(500) {
-            true => GrantLifetime::Session,
-            false => GrantLifetime::Own(rng.span(millis(1_000), millis(6_000))),
+        let life = match rng.below(10) {
+            0..=3 => GrantLifetime::Session,
+            4..=6 => GrantLifetime::Renewed,
+            _ => GrantLifetime::Raw,
         };
         let ending = match rng.below(10) {
             0 => Ending::Forget,
@@ -76,45 +107,29 @@ impl LockTask {
             2 => Ending::GiveUp,
             _ => Ending::Release,
         };
+        let wants = wants(rng, limits.many);
+        let converts = match wants.as_slice() {
+            [Want { claim: Claim::Shared, .. }] => rng.chance(500),
+            [Want { claim: Claim::Exclusive, .. }] => rng.chance(100),
+            _ => false,
+        };
         LockTask {
             name,
-            wants: wants(rng, many),
+            wants,
             life,
+            ttl: limits.ttl(rng),
             wait: *rng.pick(&[Duration::ZERO, millis(3_000), millis(10_000), millis(30_000)]),
-            hold: *rng.pick(&[millis(500), millis(5_000), millis(30_000)]),
-            is_named: life == GrantLifetime::Session || rng.chance(700),
-            is_numbered: life == GrantLifetime::Session && rng.chance(500),
-            holds_for: rng.span(Duration::ZERO, millis(5_000)),
-            renews: rng.chance(700),
+            gives_up_after: rng.chance(200).then(|| {
+                // Either the request is still on its way, or it waits.
+                let longest = *rng.pick(&[millis(50), millis(5_000)]);
+                rng.span(Duration::ZERO, longest)
+            }),
+            holds_for: rng.span(Duration::ZERO, limits.holds_for),
+            converts,
             lock_delay: if rng.chance(100) { millis(1_500) } else { Duration::ZERO },
-            gives_up: *rng.pick(&[0, 100, 400]),
             ending,
         }
     }
-}
-
-impl LockTask {
-    /// Its request id.
-    pub(crate) fn id(&self) -> RequestId {
-        let text = match (self.is_numbered, numbers_of(&self.name)) {
-            (true, Some((client, task))) => format!("seq-{}", 1_000 * (client + 1) + task),
-            _ => self.name.clone(),
-        };
-        RequestId::new(text).expect("a text of that length")
-    }
-
-    /// The name of the task with this request id.
-    pub(crate) fn named_by(id: &RequestId) -> String {
-        let number = id.as_str().strip_prefix("seq-").and_then(|number| number.parse::<u64>().ok());
-        let Some(number) = number else { return id.as_str().to_owned() };
-        format!("request-{}-{}", number / 1_000 - 1, number % 1_000)
-    }
-}
-
-/// The client and the number of a task.
-fn numbers_of(name: &str) -> Option<(u64, u64)> {
-    let (client, task) = name.strip_prefix("request-")?.split_once('-')?;
-    Some((client.parse().ok()?, task.parse().ok()?))
 }
 
 fn wants(rng: &mut Rng, many: bool) -> Vec<Want> {
@@ -138,17 +153,4 @@ fn wants(rng: &mut Rng, many: bool) -> Vec<Want> {
 /// A lock's name.
 pub(crate) fn lock(name: &str) -> LockName {
     LockName::new(name).expect("is a lock name")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn task_is_found_by_its_request_id() {
-        for seed in 0..20 {
-            let task = LockTask::draw(&mut Rng::new(seed), "request-3-7".to_owned(), true);
-            assert_eq!(LockTask::named_by(&task.id()), "request-3-7");
-        }
-    }
 }

@@ -138,7 +138,7 @@ impl Client {
     /// Sends a request until there is a response, and records it.
     async fn retry(&self, operation: &ResourceOperation) {
         for _ in 0..TRIES_MAX {
-            let patience = self.patience(Duration::ZERO);
+            let patience = self.patience();
             match self
                 .deployment
                 .run_operation(&self.node, self.any_server(), patience, operation)

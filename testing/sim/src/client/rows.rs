@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tenure_core::{
     Answer, Command, Condition, Put, RequestId, Revision, RowKey, RowName, RowValue, RowView,
-    TableName, TakeIds, Topic, WriteRow,
+    SubmitError, TableName, TakeIds, Topic, WriteRow,
 };
 
 use super::{Client, TRIES_MAX};
-use crate::deployment::{Response, caller};
+use crate::deployment::caller;
 use crate::rng::Rng;
 
 /// The tables of a run, and the keys in each.
@@ -82,15 +82,11 @@ impl Client {
     /// repeated.
     async fn carry_out(&self, command: &Command) {
         for _ in 0..TRIES_MAX {
-            match self.ask(command.clone(), None, Duration::ZERO).await {
-                Response::Answer { answer: Answer::Refused(refusal), .. } => {
-                    return self.note_refusal(&refusal);
-                }
-                Response::Answer { .. } => return,
-                Response::Unknown if !is_repeatable(command) => return,
-                Response::Unknown | Response::Unavailable | Response::Waiting(_) => {
-                    self.pause().await
-                }
+            match self.ask(command.clone()).await {
+                Ok(Answer::Refused(refusal)) => return self.note_refusal(&refusal),
+                Ok(_) => return,
+                Err(SubmitError::Unknown) if !is_repeatable(command) => return,
+                Err(_) => self.pause().await,
             }
         }
     }

@@ -1,17 +1,14 @@
 //! Requests about resources, sent through the interface that the server uses, too.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::resource::Name;
-use tenure_core::{SubmitError, Unready};
 use tenure_service::{Actor, Backend, ResourcesPage};
 
 use super::operation::{
     OwnWork, ResourceAction, ResourceOperation, ResourceResponse, ResourceResult,
 };
-use super::{Deployment, NoResponse, caller};
-use crate::engine::Engine;
+use super::{Deployment, caller};
 use crate::world::Node;
 
 impl Deployment {
@@ -24,18 +21,13 @@ impl Deployment {
         operation: &ResourceOperation,
     ) -> ResourceResult {
         let (deployment, operation) = (self.clone(), operation.clone());
-        let acting = move |_: Node, engine: Arc<dyn Engine>| async move {
-            let backend = engine.backend().ok_or(SubmitError::Unavailable(Unready::Starting))?;
+        let acting = move |_: Node, backend: Backend| async move {
             let id = deployment.checker.operation_submitted(&operation);
             let result = carry_out(&backend, &operation).await;
             deployment.checker.operation_answered(id, &result);
             result
         };
-        match self.visit(from, to, patience, acting).await {
-            Ok(result) => result,
-            Err(NoResponse::ServerDown) => Err(SubmitError::Unavailable(Unready::Starting)),
-            Err(NoResponse::TimedOut) => Err(SubmitError::Unknown),
-        }
+        self.visit(from, to, patience, acting).await?
     }
 }
 

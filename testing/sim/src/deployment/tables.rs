@@ -1,6 +1,5 @@
 //! What clients of tables request besides commands: a row, a whole table, and the feed of changes.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{RowName, RowView, RowsPage, TableName};
@@ -9,7 +8,6 @@ use tokio::sync::mpsc;
 
 use super::Deployment;
 use super::table_state::TableState;
-use crate::engine::Engine;
 use crate::world::Node;
 
 /// How long a client waits for a read.
@@ -26,9 +24,9 @@ impl Deployment {
         name: &RowName,
     ) -> Option<Option<RowView>> {
         let (deployment, name) = (self.clone(), name.clone());
-        let reading = move |_: Node, engine: Arc<dyn Engine>| async move {
+        let reading = move |_: Node, backend: Backend| async move {
             let began = deployment.world.now();
-            let row = engine.backend()?.row(&name).await.ok()?;
+            let row = backend.row(&name).await.ok()?;
             deployment.checker.row_read(&name, row.as_ref(), began);
             Some(row)
         };
@@ -44,9 +42,9 @@ impl Deployment {
         limit: usize,
     ) -> Option<TableState> {
         let (deployment, table) = (self.clone(), table.clone());
-        let reading = move |_: Node, engine: Arc<dyn Engine>| async move {
+        let reading = move |_: Node, backend: Backend| async move {
             let began = deployment.world.now();
-            let rows = all_rows(&engine.backend()?, &table, limit).await?;
+            let rows = all_rows(&backend, &table, limit).await?;
             let state = TableState { table, span: began..=deployment.world.now(), rows };
             deployment.checker.table_read(&state);
             Some(state)
@@ -63,11 +61,10 @@ impl Deployment {
         after: Option<Cursor>,
     ) -> Option<(Cursor, mpsc::Receiver<Event>)> {
         let (deployment, far) = (self.clone(), !self.is_at(from, to));
-        let opening = move |node: Node, engine: Arc<dyn Engine>| async move {
-            let backend = engine.backend()?;
+        let opening = move |node: Node, backend: Backend| async move {
             let after = after.unwrap_or_else(|| backend.cursor());
             let (sender, receiver) = mpsc::channel(ON_THE_WAY_MAX);
-            let telling = deployment.send_changes(backend, after.clone(), sender, far);
+            let telling = deployment.send_changes(to, backend, after.clone(), sender, far);
             node.spawn(Box::pin(telling));
             Some((after, receiver))
         };
@@ -76,6 +73,7 @@ impl Deployment {
 
     async fn send_changes(
         self,
+        server: usize,
         backend: Backend,
         after: Cursor,
         sender: mpsc::Sender<Event>,
@@ -90,7 +88,7 @@ impl Deployment {
                 event = changes.next() => event,
             };
             let is_last = matches!(event, Event::Slow | Event::Stopping);
-            let arrives = !far || self.travel().await;
+            let arrives = !far || self.travel(server).await;
             if !arrives || sender.send(event).await.is_err() || is_last {
                 return;
             }

@@ -5,17 +5,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tenure_core::{Change, Command, Machine, SubmitError, WallTime};
+use tenure_core::{Change, Machine, WallTime};
 use tenure_log::{Cluster, FaultDisk, InjectedBug, Log, OpenError, Options, Simulation, Sleep};
 use tenure_service::Backend;
 
 use super::entry_history::EntryHistory;
 use super::record::RecordDecoder;
-use super::{Engine, EngineFactory, Outcome, Replied, Scope};
+use super::{EngineFactory, Scope};
 use crate::check::Checker;
 use crate::network::Network;
 use crate::store::SimStore;
@@ -116,19 +115,14 @@ impl EngineFactory for Clusters {
         *self.state.lock() = None;
     }
 
-    fn open(
-        &self,
-        node: Node,
-        _: SimStore,
-        _: Scope,
-    ) -> BoxFuture<'static, Option<Arc<dyn Engine>>> {
+    fn open(&self, node: Node, _: SimStore, _: Scope) -> BoxFuture<'static, Option<Backend>> {
         let (state, size) = (self.state(), self.size);
         async move { state.open(&node, size).await }.boxed()
     }
 }
 
 impl ClusterState {
-    async fn open(&self, node: &Node, size: u64) -> Option<Arc<dyn Engine>> {
+    async fn open(&self, node: &Node, size: u64) -> Option<Backend> {
         let Member { number, disk } = self.after_crash(node.id());
         let cluster = Cluster {
             node: number,
@@ -142,7 +136,7 @@ impl ClusterState {
             ..Options::disk("simulated")
         };
         match Log::open_simulated(disk, SEGMENT_BYTES, options).await {
-            Ok(log) => Some(Arc::new(log)),
+            Ok(log) => Some(Backend::Log(log)),
             Err(error @ (OpenError::Damaged { .. } | OpenError::Foreign { .. })) => {
                 self.checker.report("G4", format!("node {number} rejects its own data: {error}"));
                 None
@@ -224,24 +218,5 @@ impl Simulation for ClusterRuntime {
         if self.history.applied(id, machine, changes) {
             self.world.count("entries skipped by a snapshot");
         }
-    }
-}
-
-#[async_trait]
-impl Engine for Log {
-    async fn submit(&self, command: Command) -> Result<Replied, SubmitError> {
-        let reply = Log::submit(self, command).await?;
-        let outcome = reply.outcome.map(|outcome| Box::new(outcome) as Box<dyn Outcome>);
-        Ok(Replied { answer: reply.answer, outcome })
-    }
-
-    fn backend(&self) -> Option<Backend> {
-        Some(Backend::Log(self.clone()))
-    }
-}
-
-impl Outcome for tenure_log::Outcome {
-    fn returning(&mut self, returning: bool) {
-        tenure_log::Outcome::returning(self, returning);
     }
 }

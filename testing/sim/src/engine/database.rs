@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use tenure_core::{Command, Row, RowKey, RowName, SubmitError, TableName};
+use tenure_core::{Row, RowKey, RowName, TableName};
 use tenure_database::{Database, InjectedBug, Options, Settings};
 use tenure_service::Backend;
 
 use super::record::{Inspected, LockRecord, RecordDecoder, RowContent, RowRecord};
-use super::{Engine, EngineFactory, Outcome, Replied, Scope};
+use super::{EngineFactory, Scope};
 use crate::store::SimStore;
 use crate::world::Node;
 
@@ -74,7 +73,7 @@ impl EngineFactory for Databases {
         node: Node,
         store: SimStore,
         scope: Scope,
-    ) -> BoxFuture<'static, Option<Arc<dyn Engine>>> {
+    ) -> BoxFuture<'static, Option<Backend>> {
         let options = Options {
             store: Arc::new(store),
             scope: match scope {
@@ -87,7 +86,7 @@ impl EngineFactory for Databases {
         let settings = Settings { changes_kept: CHANGES_KEPT, injected_bug: self.injected_bug };
         async move {
             let database = Database::open_with(options, settings).await.ok()?;
-            Some(Arc::new(database) as Arc<dyn Engine>)
+            Some(Backend::Database(database))
         }
         .boxed()
     }
@@ -120,23 +119,4 @@ impl RecordDecoder for Databases {
 
 fn content_of(row: Row) -> RowContent {
     RowContent { value: row.value.as_str().to_owned(), topic: row.topic, session: row.session }
-}
-
-#[async_trait]
-impl Engine for Database {
-    async fn submit(&self, command: Command) -> Result<Replied, SubmitError> {
-        let reply = Database::submit(self, command).await?;
-        let outcome = reply.outcome.map(|outcome| Box::new(outcome) as Box<dyn Outcome>);
-        Ok(Replied { answer: reply.answer, outcome })
-    }
-
-    fn backend(&self) -> Option<Backend> {
-        Some(Backend::Database(self.clone()))
-    }
-}
-
-impl Outcome for tenure_database::Outcome {
-    fn returning(&mut self, returning: bool) {
-        tenure_database::Outcome::returning(self, returning);
-    }
 }

@@ -67,6 +67,8 @@ pub struct LockRecord {
     pub holders: Vec<HolderRecord>,
     /// The waiters, next one first.
     pub queue: Vec<WaiterRecord>,
+    /// Whether a holder waits for an upgrade. It is ahead of the queue, and not part of it here.
+    pub has_upgrade: bool,
     /// Whether a delay keeps it closed.
     pub is_shut: bool,
     /// What this write changed.
@@ -109,6 +111,11 @@ pub struct ChangeRecord {
 }
 
 impl LockRecord {
+    /// Whether a holder has this token.
+    pub fn has_token(&self, token: Token) -> bool {
+        self.holders.iter().any(|holder| holder.token == token)
+    }
+
     /// The state of a lock, and what one write changed in it.
     pub(super) fn of(view: &LockView, changes: &[Change]) -> Self {
         let holders = view.holders.iter().map(|held| HolderRecord {
@@ -116,7 +123,9 @@ impl LockRecord {
             token: held.holder.token,
             claim: held.holder.claim,
         });
-        let queue = view.queue.iter().map(|waiter| WaiterRecord {
+        let holds = |owner: &Owner| view.holders.iter().any(|held| held.holder.owner == *owner);
+        let waiters = view.queue.iter().filter(|waiter| !holds(&waiter.owner));
+        let queue = waiters.map(|waiter| WaiterRecord {
             owner: waiter.owner.clone(),
             claim: waiter.claim,
             absent: waiter.absent,
@@ -124,6 +133,7 @@ impl LockRecord {
         LockRecord {
             holders: holders.collect(),
             queue: queue.collect(),
+            has_upgrade: view.queue.iter().any(|waiter| holds(&waiter.owner)),
             is_shut: view.opens_in > Duration::ZERO,
             changes: changes.iter().filter_map(change_of).collect(),
         }

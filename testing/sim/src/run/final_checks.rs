@@ -4,18 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{
-    Acquire, Answer, Claim, Command, LeaseRecord, LostReason, Owner, Permits, Refusal, Release,
-    Target, Weight,
-};
+use tenure::{AcquireError, Error, LossReason, Permits, ReleaseError, Tenure, Weight};
 
 use super::RunState;
-use crate::client::{LOCKS, POOL, lock};
-use crate::deployment::{ClientRequest, Deployment, Response, caller};
-use crate::world::{Clock, Node};
+use crate::client::{LOCKS, POOL};
+use crate::deployment::Url;
+use crate::world::{Clock, World};
 
 /// How long it may take then until an unused lock is granted, in true time.
 const PROBE_MAX: Duration = Duration::from_secs(30);
+/// The TTL of the grants that show it.
+const PROBE_TTL: Duration = Duration::from_secs(5);
 /// How long it may take until every reader has all changes, and all rows of ended sessions are gone, in true time.
 const SETTLED_MAX: Duration = Duration::from_secs(60);
 
@@ -24,8 +23,7 @@ impl RunState {
     pub(super) fn locks_are_free(&self) {
         let failed = || self.checker.violation().is_some();
         let found = Arc::new(Mutex::new(None));
-        let probe = self.probe(found.clone());
-        self.deployment.server(0).lock().node.spawn(Box::pin(probe));
+        self.start_probe(found.clone());
         self.run_for(10 * PROBE_MAX, || failed() || found.lock().is_some());
         match found.lock().take() {
             _ if failed() => {}
@@ -50,24 +48,24 @@ impl RunState {
         }
     }
 
-    /// Acquires each lock once, when no client needs it any more.
-    fn probe(
-        &self,
-        found: Arc<Mutex<Option<Result<(), String>>>>,
-    ) -> impl Future<Output = ()> + use<> {
+    /// Acquires each lock once, when no client needs it any more. It takes each from another server, and gives the library
+    /// only that one: otherwise the library would hide a server that never recovers.
+    fn start_probe(&self, found: Arc<Mutex<Option<Result<(), String>>>>) {
         let deployment = self.deployment.clone();
         let node = self.world.add_node("the probe", Clock::TRUE);
         // Nodes may still be paused, or have just been replaced. With a database, everything is at rest.
         let grace = self.factory.cluster().map_or(Duration::ZERO, |_| PROBE_MAX);
-        async move {
+        node.clone().spawn(Box::pin(async move {
             let mut stuck = Ok(());
-            for name in LOCKS.iter().chain([&POOL.0]) {
+            let servers = (0..deployment.shared_servers()).cycle();
+            for (name, server) in LOCKS.iter().chain([&POOL.0]).zip(servers) {
                 if stuck.is_ok() {
-                    stuck = probe_one(&deployment, &node, name, grace).await;
+                    let tenure = deployment.connect(&node, Url::One(server), PROBE_TTL, None).await;
+                    stuck = probe_one(&deployment.world, &tenure, name, grace).await;
                 }
             }
             *found.lock() = Some(stuck);
-        }
+        }));
     }
 
     /// Checks that no record has a holder or a waiter.
@@ -80,75 +78,40 @@ impl RunState {
     }
 }
 
-/// Acquires and releases a lock, or returns why that failed. Requests without a response are repeated for `grace`.
+/// Acquires all of a lock and releases it, or returns why that failed. Calls without an answer are repeated for `grace`.
 async fn probe_one(
-    deployment: &Deployment,
-    node: &Node,
+    world: &World,
+    tenure: &Tenure,
     name: &str,
     grace: Duration,
 ) -> Result<(), String> {
-    let request =
-        |command, owner, hold| ClientRequest { command, owner, hold, patience: PROBE_MAX * 2 };
-    while deployment.server(0).lock().engine.is_none() {
-        deployment.world.sleep(Duration::from_millis(100)).await;
-    }
-    let (began, mut attempt) = (deployment.world.now(), 0);
-    let response = loop {
-        let owner = format!("probe-{attempt}-of-{name}");
-        let acquire = Command::Acquire(Box::new(acquire(deployment, name, &owner)));
-        let response = deployment.ask(node, 0, request(acquire, Some(owner), PROBE_MAX)).await;
-        let patient = Duration::from_micros(deployment.world.now() - began) < grace;
-        if !(patient && matches!(response, Response::Unavailable | Response::Unknown)) {
-            break response;
-        }
-        deployment.world.sleep(Duration::from_millis(500)).await;
-        attempt += 1;
-    };
-    let Response::Answer { answer: Answer::Granted(granted), .. } = response else {
-        let micros = deployment.world.now() - began;
-        return Err(format!(
-            "`{name}` is not used, but after {micros} µs an acquire got {response:?}"
-        ));
-    };
-    let release = Command::Release(Box::new(Release {
-        caller: caller(),
-        name: Some(lock(name)),
-        target: Target::Lease(granted.lease.expect("a new grant contains its lease").hash()),
-        names: Vec::new(),
-        request: None,
-    }));
-    loop {
-        let patient = Duration::from_micros(deployment.world.now() - began) < grace;
-        match deployment.ask(node, 0, request(release.clone(), None, Duration::ZERO)).await {
-            Response::Answer { answer: Answer::Released(_), .. } => return Ok(()),
-            // A late command of an operator broke the grant, or this release came too late.
-            Response::Answer { answer: Answer::Refused(why), .. } if is_over(&why) => return Ok(()),
-            Response::Unavailable | Response::Unknown if patient => {}
-            response => return Err(format!("a release of `{name}` got {response:?}")),
-        }
-    }
-}
-
-fn is_over(why: &Refusal) -> bool {
-    let over = |reason: &LostReason| matches!(reason, LostReason::Broken(_) | LostReason::Expired);
-    matches!(why, Refusal::Lost(lost) if over(&lost.reason))
-}
-
-/// A request for all permits of a lock, for a moment.
-fn acquire(deployment: &Deployment, name: &str, owner: &str) -> Acquire {
-    let random: [u8; 32] =
-        deployment.world.with_rng(|rng| std::array::from_fn(|_| rng.next_u64().to_le_bytes()[0]));
-    let mut acquire = Acquire::exclusive(name, Duration::from_secs(5));
-    acquire.caller = caller();
-    acquire.wait = PROBE_MAX;
-    acquire.owner = Some(Owner::new(owner).expect("a short text"));
-    acquire.lease = LeaseRecord::Plain(tenure_core::Lease::from_random(random));
+    let began = world.now();
+    let elapsed = || Duration::from_micros(world.now() - began);
+    let mut request = tenure.lock(name);
     if name == POOL.0 {
-        let (permits, weight) = (Permits::new(POOL.1), Weight::new(POOL.1));
-        acquire.wants[0].claim = permits
-            .zip(weight)
-            .and_then(|(all, of_it)| Claim::permits(all, of_it))
-            .expect("all of it");
+        let (permits, weight) = Permits::new(POOL.1).zip(Weight::new(POOL.1)).expect("a few");
+        request = tenure.semaphore(name, permits).weight(weight);
     }
-    acquire
+    let request = request.ttl(PROBE_TTL).wait(PROBE_MAX);
+    let grant = loop {
+        match request.clone().acquire().await {
+            Ok(grant) => break grant,
+            Err(AcquireError::Other(Error::Unavailable { .. } | Error::Unknown { .. }))
+                if elapsed() < grace => {}
+            Err(error) => {
+                let elapsed = elapsed();
+                return Err(format!(
+                    "`{name}` is not used, but after {elapsed:?} an acquire got: {error}"
+                ));
+            }
+        }
+    };
+    match grant.release().await {
+        Ok(()) => Ok(()),
+        // A late command of an operator broke the grant.
+        Err(ReleaseError::Lost(loss)) if matches!(loss.reason, LossReason::Broken(_)) => Ok(()),
+        // The grant expires. Whether it does is checked afterwards.
+        Err(_) if !grace.is_zero() => Ok(()),
+        Err(error) => Err(format!("a release of `{name}` got: {error}")),
+    }
 }

@@ -1,7 +1,9 @@
 //! The nemesis: tasks of the world that cause crashes and outages, and act as operators.
 
 mod members;
+mod minority;
 mod partitions;
+pub(super) mod silence;
 
 use std::time::Duration;
 
@@ -9,10 +11,10 @@ use tenure_core::{
     Break, Command, EndSession, EndedBy, LockName, NameScope, Reason, RecallHolders, SessionId,
 };
 
-use super::plan::Drawn;
+use super::plan::{Drawn, FaultLevel};
 use super::{RunState, start_server};
 use crate::client::{LOCKS, POOL, lock};
-use crate::deployment::{ClientRequest, Deployment, caller};
+use crate::deployment::{Deployment, caller};
 use crate::engine::Scope;
 use crate::world::{Clock, World};
 
@@ -23,6 +25,12 @@ const OUTAGE_MAX: Duration = Duration::from_secs(15);
 
 /// Starts everything that was drawn for this run.
 pub(super) fn start(state: &RunState, drawn: &Drawn) {
+    if drawn.level == FaultLevel::Minority {
+        minority::fail(state);
+    }
+    if let Some(longest) = drawn.silences {
+        silence::repeat(state, drawn.clone(), longest);
+    }
     if let Some(longest) = drawn.crashes {
         crash_servers(state, drawn.clone(), longest);
     }
@@ -61,7 +69,7 @@ fn crash_servers(state: &RunState, drawn: Drawn, longest: Duration) {
     let (world, deployment, store) =
         (state.world.clone(), state.deployment.clone(), state.store.clone());
     let (factory, faults_enabled) = (state.factory.clone(), state.faults_enabled.clone());
-    let servers = state.scopes.iter().filter(|scope| **scope == Scope::All).count() as u64;
+    let servers = drawn.shared_servers() as u64;
     state.world.spawn(async move {
         loop {
             rest(&world, &drawn, longest).await;
@@ -111,12 +119,13 @@ fn crash_clients(state: &RunState, drawn: Drawn, longest: Duration) {
             world.count("client crashes");
             let before = client.lock().clone();
             deployment.checker.client_died(before.number);
-            let engine = before.home.and_then(|home| deployment.server(home).lock().engine.take());
+            let engine =
+                before.home().and_then(|home| deployment.server(home).lock().engine.take());
             let next = before.node.crash();
             drop(engine);
             client.lock().node = next.clone();
             rest(&world, &drawn, DOWN_MAX).await;
-            if let Some(home) = before.home {
+            if let Some(home) = before.home() {
                 deployment.server(home).lock().node = next.clone();
                 start_server(&deployment, &store, &factory, home, Scope::Own);
             }
@@ -167,11 +176,8 @@ fn interfere(state: &RunState, drawn: Drawn, longest: Duration) {
             };
             let servers = deployment.servers() as u64;
             let to = usize::try_from(world.with_rng(|rng| rng.below(servers))).expect("a few");
-            let (hold, patience) = (Duration::ZERO, Duration::from_secs(5));
             // The outcome does not matter: the operator continues later.
-            let _ = deployment
-                .ask(&operator, to, ClientRequest { command, owner: None, hold, patience })
-                .await;
+            let _ = deployment.ask(&operator, to, Duration::from_secs(5), command).await;
         }
     });
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use tenure_sim::engine::{CLUSTER_BUGS, ClusterBug, Clusters};
-use tenure_sim::{Plan, Report};
+use tenure_sim::{FaultLevel, Plan, Report};
 
 use crate::seeds::{all_happen, all_hold_by, run_all_by, seeds};
 
@@ -39,7 +39,9 @@ fn locks_in_a_cluster_survive_faults() {
             "cancels",
             "client crashes",
             "entries skipped by a snapshot",
+            "connections through the load balancer",
             "grants",
+            "grants lost",
             "grants broken",
             "grants ended with sessions",
             "grants expired",
@@ -58,6 +60,8 @@ fn locks_in_a_cluster_survive_faults() {
             "streams between nodes broken",
             "answered unavailable",
             "answered unknown",
+            "silences",
+            "upgrades",
             "waits",
         ],
     );
@@ -83,7 +87,7 @@ fn resources_in_a_cluster_survive_faults() {
 
 #[test]
 fn cluster_without_faults_returns_no_errors() {
-    let plan = Plan { faults_enabled: false, ..plan(3) };
+    let plan = Plan { faults: FaultLevel::None, ..plan(3) };
     let reports = run_all(seeds(100), &plan);
     all_hold(&reports, &plan, "--calm ");
     let refused = |report: &&Report| {
@@ -94,8 +98,8 @@ fn cluster_without_faults_returns_no_errors() {
     assert!(first.is_none(), "{:?}", first.map(|report| (report.seed, &report.counts)));
     // Even without faults, one message in two hundred takes as long as the shortest sessions live.
     let count = |what| reports.iter().filter_map(|report| report.counts.get(what)).sum::<u64>();
-    let (lost, opened) = (count("sessions lost"), count("sessions"));
-    assert!(100 * lost < opened, "{lost} of {opened} sessions are lost");
+    let (lost, opened) = (count("sessions lost") + count("grants lost"), count("sessions"));
+    assert!(100 * lost < opened, "{lost} losses in {opened} sessions");
 }
 
 #[test]

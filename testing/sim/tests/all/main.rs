@@ -1,9 +1,8 @@
 //! Runs of the simulation.
 
-mod checks;
 mod cluster;
 mod injected_bug;
+mod liveness;
 mod resources;
 mod seeds;
 mod tables;
-mod toy;

@@ -1,6 +1,6 @@
 //! Runs resources on the database engine with many seeds.
 
-use tenure_sim::Plan;
+use tenure_sim::{FaultLevel, Plan};
 
 use crate::seeds::{all_happen, all_hold, run_all, seeds, unanswered};
 
@@ -10,7 +10,7 @@ pub(crate) fn plan() -> Plan {
 
 #[test]
 fn resources_survive_faults() {
-    let reports = run_all(seeds(1_000), &plan(), None);
+    let reports = run_all(seeds(1_000), &plan());
     all_hold(&reports, &plan(), "--resources ");
     all_happen(
         &reports,
@@ -36,13 +36,13 @@ fn resources_survive_faults() {
 #[test]
 fn resources_survive_stale_reads() {
     let plan = Plan { stale_reads: true, ..plan() };
-    all_hold(&run_all(seeds(300), &plan, None), &plan, "--resources --stale ");
+    all_hold(&run_all(seeds(300), &plan), &plan, "--resources --stale ");
 }
 
 #[test]
 fn resources_without_faults_cause_no_errors() {
-    let plan = Plan { faults_enabled: false, ..plan() };
-    let reports = run_all(seeds(100), &plan, None);
+    let plan = Plan { faults: FaultLevel::None, ..plan() };
+    let reports = run_all(seeds(100), &plan);
     all_hold(&reports, &plan, "--resources --calm ");
     let first = reports.iter().find(|report| unanswered(report));
     assert!(first.is_none(), "{:?}", first.map(|report| (report.seed, &report.counts)));
@@ -50,7 +50,7 @@ fn resources_without_faults_cause_no_errors() {
 
 #[test]
 fn seed_determines_the_run_of_resources() {
-    let (once, again) = (run_all(25, &plan(), None), run_all(25, &plan(), None));
+    let (once, again) = (run_all(25, &plan()), run_all(25, &plan()));
     for (one, two) in once.iter().zip(&again) {
         assert_eq!(one.fingerprint, two.fingerprint, "seed {}", one.seed);
         assert_eq!(one.counts, two.counts, "seed {}", one.seed);

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use tenure_sim::engine::{Databases, EngineFactory, InjectedBug};
-use tenure_sim::{Plan, Report, run};
+use tenure_sim::engine::{Databases, EngineFactory};
+use tenure_sim::{FaultLevel, Plan, Report, run};
 
 /// Lines of the trace that a failure shows.
 const SHOWN: usize = 60;
@@ -20,8 +20,8 @@ pub(crate) fn seeds(usual: u64) -> u64 {
 }
 
 /// Runs seeds on all cores, over a database.
-pub(crate) fn run_all(seeds: u64, plan: &Plan, injected_bug: Option<InjectedBug>) -> Vec<Report> {
-    run_all_by(0..seeds, plan, || Arc::new(Databases { injected_bug }))
+pub(crate) fn run_all(seeds: u64, plan: &Plan) -> Vec<Report> {
+    run_all_by(0..seeds, plan, || Arc::new(Databases::default()))
 }
 
 /// Runs seeds on all cores, each with engines of its own factory.
@@ -98,14 +98,20 @@ pub(crate) fn all_happen(reports: &[Report], must_happen: &[&str]) {
 
 /// Whether a client got an error.
 pub(crate) fn unanswered(report: &Report) -> bool {
-    let strange = ["answered unavailable", "answered unknown", "sessions lost"];
+    let strange = [
+        "answered unavailable",
+        "answered unknown",
+        "sessions lost",
+        "grants lost",
+        "calls failed",
+    ];
     strange.iter().any(|what| report.counts.contains_key(what))
 }
 
 #[test]
 fn locks_survive_faults() {
     let plan = Plan::default();
-    let reports = run_all(seeds(1_500), &plan, None);
+    let reports = run_all(seeds(1_500), &plan);
     all_hold(&reports, &plan, "");
     all_happen(
         &reports,
@@ -114,7 +120,9 @@ fn locks_survive_faults() {
             "cancels",
             "client crashes",
             "conflicts",
+            "connections through the load balancer",
             "grants",
+            "grants lost",
             "grants broken",
             "grants ended with sessions",
             "grants forgotten",
@@ -128,6 +136,8 @@ fn locks_survive_faults() {
             "sessions lost",
             "answered unavailable",
             "answered unknown",
+            "silences",
+            "upgrades",
             "waits",
             "watches cut off",
         ],
@@ -137,13 +147,13 @@ fn locks_survive_faults() {
 #[test]
 fn locks_survive_stale_reads() {
     let plan = Plan { stale_reads: true, ..Plan::default() };
-    all_hold(&run_all(seeds(300), &plan, None), &plan, "--stale ");
+    all_hold(&run_all(seeds(300), &plan), &plan, "--stale ");
 }
 
 #[test]
 fn locks_without_faults_cause_no_errors() {
-    let plan = Plan { faults_enabled: false, ..Plan::default() };
-    let reports = run_all(seeds(150), &plan, None);
+    let plan = Plan { faults: FaultLevel::None, ..Plan::default() };
+    let reports = run_all(seeds(150), &plan);
     all_hold(&reports, &plan, "--calm ");
     let first = reports.iter().find(|report| unanswered(report));
     assert!(first.is_none(), "{:?}", first.map(|report| (report.seed, &report.counts)));
@@ -152,7 +162,7 @@ fn locks_without_faults_cause_no_errors() {
 #[test]
 fn seed_determines_the_run() {
     let plan = Plan::default();
-    let (once, again) = (run_all(25, &plan, None), run_all(25, &plan, None));
+    let (once, again) = (run_all(25, &plan), run_all(25, &plan));
     for (one, two) in once.iter().zip(&again) {
         assert_eq!(one.fingerprint, two.fingerprint, "seed {}", one.seed);
         assert_eq!(one.counts, two.counts, "seed {}", one.seed);
@@ -162,7 +172,7 @@ fn seed_determines_the_run() {
 #[test]
 fn clocks_beyond_the_safety_margin_are_found() {
     let plan = Plan { clocks_apart: 100_000, ..Plan::default() };
-    let reports = run_all(seeds(300), &plan, None);
+    let reports = run_all(seeds(300), &plan);
     let found = reports.iter().filter(|report| report.violation.is_some()).count();
     println!("clocks that differ by a fifth: {found} of {} seeds", reports.len());
     assert!(found > 0);

@@ -69,7 +69,7 @@ async fn ask(deployment: &Deployment, change: ClusterChange) -> bool {
         let server = deployment.server(place).lock();
         (server.node.clone(), server.engine.clone())
     };
-    let Some(Backend::Log(log)) = engine.and_then(|engine| engine.backend()) else { return false };
+    let Some(Backend::Log(log)) = engine else { return false };
     let (sender, receiver) = tokio::sync::oneshot::channel();
     node.spawn(Box::pin(async move {
         // The caller may have stopped waiting.

@@ -11,7 +11,8 @@ use crate::rng::Rng;
 /// The longest time that a link is cut.
 const CUT_MAX: Duration = Duration::from_secs(15);
 
-type Links = BTreeSet<(u64, u64)>;
+/// Links between nodes, each in one direction.
+pub(super) type Links = BTreeSet<(u64, u64)>;
 
 /// Cuts links between nodes, and breaks their connections.
 pub(super) fn cut(state: &RunState, drawn: Drawn, longest: Duration, network: Network) {

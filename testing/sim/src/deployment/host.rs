@@ -1,0 +1,177 @@
+//! The server around one request. It reports each command, and the promises in its answer, to the checker.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tenure_core::{
+    Answer, Command, Granted, GrantedLock, Life, Refusal, RequestName, SessionEnd, SessionId,
+    SubmitError,
+};
+use tenure_service::{CountedEvent, Host};
+
+use super::{Deployment, sure};
+use crate::check::{RequestKey, SubmissionId};
+use crate::world::Node;
+
+/// The host of one request.
+pub(super) struct RequestHost {
+    deployment: Deployment,
+    node: Node,
+    /// When the request arrived, in true time.
+    arrived: u64,
+    subject: Mutex<Subject>,
+}
+
+/// What a command is about, as far as its answer does not contain that.
+#[derive(Clone)]
+enum Subject {
+    Acquire {
+        owner: String,
+        /// The lock, if it is only one.
+        lock: Option<String>,
+    },
+    /// An acquire in the queue, which had waited for this long when this request arrived.
+    Queued {
+        owner: String,
+        waited: Duration,
+    },
+    KeepAlive(SessionId),
+    Cancel(RequestKey),
+    Table(SubmissionId),
+    Other,
+}
+
+impl Host for RequestHost {
+    fn clients_reconnect(&self) -> bool {
+        true
+    }
+
+    fn submitting(&self, command: &Command) {
+        let checker = &self.deployment.checker;
+        *self.subject.lock() = match command {
+            Command::Acquire(acquire) => {
+                let owner = acquire.owner.as_ref().expect("the library names an owner").to_string();
+                let RequestName::Client(id) = &acquire.request else {
+                    panic!("the library names its requests")
+                };
+                let session = match acquire.life {
+                    Life::Session(session) => Some(session.id),
+                    Life::Own(_) => None,
+                };
+                let key = RequestKey { session, id: id.as_str().to_owned() };
+                checker.submitted(&owner, key, acquire.wants.len());
+                let lock = match acquire.wants.as_slice() {
+                    [only] => Some(only.name.as_str().to_owned()),
+                    _ => None,
+                };
+                Subject::Acquire { owner, lock }
+            }
+            Command::KeepAlive { session } => Subject::KeepAlive(session.id),
+            Command::Cancel(cancel) => Subject::Cancel(RequestKey {
+                session: cancel.session.map(|session| session.id),
+                id: cancel.request.as_str().to_owned(),
+            }),
+            _ => checker.table_command_submitted(command).map_or(Subject::Other, Subject::Table),
+        };
+        self.log(|| format!("submits {command:?}"));
+    }
+
+    fn answered(&self, answer: Result<&Answer, &SubmitError>) {
+        self.log(|| format!("answers {answer:?}"));
+        let checker = &self.deployment.checker;
+        let subject = self.subject.lock().clone();
+        match (subject, answer) {
+            (Subject::Table(id), _) => checker.table_command_answered(id, answer),
+            (Subject::Acquire { owner, .. }, Err(error)) => checker.unanswered(&owner, *error),
+            (_, Err(_)) => {}
+            (subject, Ok(answer)) => self.report(subject, answer),
+        }
+    }
+
+    fn count(&self, event: CountedEvent<'_>) {
+        let subject = self.subject.lock().clone();
+        if let (CountedEvent::Granted(granted), Subject::Queued { owner, waited }) =
+            (event, subject)
+        {
+            self.log(|| format!("answers {granted:?}"));
+            self.report_grant(&owner, granted, granted.waited.saturating_sub(waited));
+        }
+    }
+}
+
+impl RequestHost {
+    /// The host of a request that arrives at this node now.
+    pub(super) fn new(deployment: Deployment, node: Node) -> Self {
+        let arrived = deployment.world.now();
+        RequestHost { deployment, node, arrived, subject: Mutex::new(Subject::Other) }
+    }
+
+    fn report(&self, subject: Subject, answer: &Answer) {
+        let Deployment { checker, world, fresh, .. } = &self.deployment;
+        match (subject, answer) {
+            (Subject::Acquire { owner, .. }, Answer::Granted(granted)) => {
+                self.report_grant(&owner, granted, Duration::ZERO);
+            }
+            (Subject::Acquire { owner, .. }, Answer::Queued(place)) => {
+                *self.subject.lock() = Subject::Queued { owner, waited: place.waited };
+            }
+            (Subject::Acquire { owner, lock: Some(lock) }, Answer::Refused(refusal))
+                if *fresh && matches!(**refusal, Refusal::Held(_)) =>
+            {
+                checker.refused(&owner, &lock, self.arrived);
+            }
+            (_, Answer::Granted(granted)) => {
+                self.report_renewal(&granted.locks, granted.expires_in())
+            }
+            (_, Answer::Renewed(renewed)) => {
+                self.report_renewal(&renewed.locks, renewed.expires_in)
+            }
+            (_, Answer::Opened(opened)) => {
+                world.count("sessions");
+                let until = self.promised_until(Duration::ZERO, opened.expires_in);
+                checker.promised_session(opened.session.id, until);
+            }
+            (Subject::KeepAlive(id), Answer::KeptAlive(kept)) => {
+                checker.promised_session(id, self.arrived + sure(kept.ttl));
+            }
+            (Subject::KeepAlive(_), Answer::Refused(refusal))
+                if **refusal != Refusal::SessionEnded(SessionEnd::Closed) =>
+            {
+                world.count("sessions lost");
+            }
+            (Subject::Cancel(key), Answer::Released(_)) => {
+                world.count("cancels");
+                checker.given_up(key);
+            }
+            _ => {}
+        }
+    }
+
+    /// `since`: how long after the arrival of the request the grant was made.
+    fn report_grant(&self, owner: &str, granted: &Granted, since: Duration) {
+        let until = self.promised_until(since, granted.expires_in());
+        for lock in &granted.locks {
+            self.deployment.checker.promised(owner, lock.name.as_str(), lock.token.get(), until);
+        }
+    }
+
+    fn report_renewal(&self, locks: &[GrantedLock], left: Duration) {
+        let until = self.promised_until(Duration::ZERO, left);
+        for lock in locks {
+            self.deployment.checker.prolonged(lock.name.as_str(), lock.token.get(), until);
+        }
+    }
+
+    /// The true time that an answer promises. Clocks differ, so the last hundredth of a duration does not count.
+    fn promised_until(&self, since: Duration, left: Duration) -> u64 {
+        let counted = self.arrived + sure(since + left);
+        match self.deployment.exact && !left.is_zero() {
+            true => counted.max(self.deployment.world.now() + sure(left)),
+            false => counted,
+        }
+    }
+
+    fn log(&self, line: impl FnOnce() -> String) {
+        self.deployment.world.log(|| format!("server {} {}", self.node.id().0, line()));
+    }
+}
