@@ -23,7 +23,11 @@ impl TokioRuntime {
     ///
     /// Outside of a tokio runtime.
     pub fn current() -> Self {
-        TokioRuntime { system: SystemRuntime::current(), started: Instant::now(), started_on: SystemTime::now() }
+        TokioRuntime {
+            system: SystemRuntime::current(),
+            started: Instant::now(),
+            started_on: SystemTime::now(),
+        }
     }
 }
 
