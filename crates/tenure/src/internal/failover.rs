@@ -16,7 +16,7 @@ use tenure_runtime::Moment;
 /// After this time without an answer, the next route is tried.
 pub(crate) const LATE: Duration = Duration::from_secs(1);
 /// The time between two probes while the server holds calls and nothing else is answered.
-const PROBE_INTERVAL: Duration = Duration::from_secs(3);
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// The shortest time between two probes while calls fail.
 const PROBE_DELAY_MIN: Duration = Duration::from_millis(250);
 

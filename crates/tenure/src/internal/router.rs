@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use super::call::{Call, CallKind};
 use super::calls::GetReady;
 use super::connection::Connection;
-use super::failover::{Failover, LATE, Route};
+use super::failover::{Failover, LATE, PROBE_INTERVAL, Route};
 use super::{Events, Failure, Obstacle};
 
 /// Most routes that one renewal or probe is sent on, unless there are more servers. A load balancer may choose the
@@ -156,11 +156,17 @@ impl Router {
         let (mut route, _open) = self.begin_call();
         let (first, mut tried, mut reported) = (route.number, 0, None::<Failure>);
         loop {
+            // A server with too many waiters still serves those that it has, so the client stays there.
+            let is_overflow = reported.as_ref().is_some_and(|it| it.is_of(Obstacle::Overload));
+            let is_detour = route.number != first && kind.moves_with_client() && !is_overflow;
             let result = tokio::select! {
                 biased;
                 result = attempt(route.connection.clone()) => result,
                 () = self.left(kind, first, route.number) => {
                     return Err(Failure::Unknown("no response; another connection is used now".into()));
+                }
+                () = self.not_probed(route.number), if is_detour => {
+                    return Err(Failure::Unknown("no response; another connection is in use".into()));
                 }
             };
             let failure = match result {
@@ -175,8 +181,7 @@ impl Router {
                     return Err(failure);
                 }
                 result => {
-                    // A server with too many waiters still serves those that it has.
-                    if !reported.is_some_and(|failure| failure.is_of(Obstacle::Overload)) {
+                    if !is_overflow {
                         self.answered(first, &route);
                     }
                     return result.map(|()| (first, route.number));
@@ -254,6 +259,15 @@ impl Router {
         let moves = self.failover.lock().answered(first, route, self.runtime.now());
         if moves {
             self.moved.notify_waiters();
+        }
+    }
+
+    /// Resolves if `route` is not the current one after a while. Probes check only that one, so a call that waits on
+    /// another would not notice that its server falls silent.
+    async fn not_probed(&self, route: u64) {
+        self.runtime.sleep(PROBE_INTERVAL).await;
+        if self.current().number == route {
+            std::future::pending().await
         }
     }
 
