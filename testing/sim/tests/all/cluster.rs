@@ -127,7 +127,9 @@ fn is_found(bug: ClusterBug) -> bool {
     use ClusterBug::{AcceptsBatchesTwice, HidesGaps, ReadsStaleState, ReadsWithoutMajority};
     let tables =
         matches!(bug, HidesGaps | ReadsStaleState | ReadsWithoutMajority | AcceptsBatchesTwice);
-    let plan = Plan { tables, ..plan(3) };
+    // This bug only delays expiry. With faults, an expiry may be late anyway.
+    let faults = if bug == ClusterBug::NeverTicks { FaultLevel::None } else { FaultLevel::All };
+    let plan = Plan { tables, faults, ..plan(3) };
     (0..ROUNDS_MAX).any(|round| {
         let seeds = round * SEEDS_AT_ONCE..(round + 1) * SEEDS_AT_ONCE;
         let mut reports = run_all_of(seeds, &plan, Some(bug));
