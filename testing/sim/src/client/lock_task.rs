@@ -75,7 +75,7 @@ pub enum GrantLifetime {
     Session,
     /// The library renews its own TTL.
     Renewed,
-    /// Nothing: it is a lease of [`tenure::Raw`]. The client repeats its request after a crash.
+    /// Nothing: it is a lease of [`tenure::raw::Raw`]. The client repeats its request after a crash.
     Raw,
 }
 
