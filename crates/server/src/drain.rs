@@ -1,11 +1,21 @@
 //! Graceful shutdown (drain): waiters get an error and can retry, holders may still renew, then the server stops.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tenure_core::{LockName, Token};
+use tenure_service::Backend;
+use tokio::sync::OnceCell;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
+
+/// Time limit for reading the grants, which a server without its database or its majority cannot do.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Grants by their locks and tokens.
+pub(crate) type Grants = HashSet<(LockName, Token)>;
 
 /// The state of a server's shutdown. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -16,6 +26,7 @@ struct DrainState {
     begun: CancellationToken,
     stopped: CancellationToken,
     until: Mutex<Option<Instant>>,
+    first_grants: OnceCell<Option<Grants>>,
 }
 
 impl Drain {
@@ -48,6 +59,11 @@ impl Drain {
         *self.0.until.lock()
     }
 
+    /// The grants that the server stays for. The first call reads them, after the drain has begun.
+    pub(crate) async fn first_grants(&self, backend: &Backend) -> &Option<Grants> {
+        self.0.first_grants.get_or_init(|| read_grants(backend)).await
+    }
+
     /// Ends the drain at once: connections close after the responses in progress.
     pub fn stop(&self) {
         self.begin(Duration::ZERO);
@@ -58,6 +74,12 @@ impl Drain {
     pub async fn stopped(&self) {
         self.0.stopped.cancelled().await;
     }
+}
+
+/// All grants; `None` if they cannot be read.
+pub(crate) async fn read_grants(backend: &Backend) -> Option<Grants> {
+    let grants = timeout(READ_TIMEOUT, backend.grants()).await.ok()?.ok()?;
+    Some(grants.into_iter().map(|grant| (grant.name, grant.token)).collect())
 }
 
 #[cfg(test)]

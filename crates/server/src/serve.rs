@@ -7,20 +7,19 @@ mod start;
 mod startup_banner;
 mod tasks;
 
-use std::collections::HashSet;
 use std::convert::Infallible;
 use std::io::{self, IsTerminal};
 use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tenure_core::{LockName, Token};
 use tenure_log::OpenError;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, ConfigError};
+use crate::drain::{Grants, read_grants};
 use crate::logging::{self, LogHandle};
 use crate::notify;
 use crate::tls::{Tls, TlsError};
@@ -36,8 +35,6 @@ const STARTUP_FILTER_MAX: Duration = Duration::from_secs(2);
 const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A draining server stops after this time without any connection.
 const UNCONNECTED_MAX: Duration = Duration::from_secs(2);
-/// Time limit for counting the holders, which a server without its database or its majority cannot do.
-const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for connections to close after the drain.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(6);
 
@@ -327,8 +324,8 @@ impl Service {
             let drain = &self.app().drain;
             drain.begun().await;
             notify::report(notify::ServiceState::Stopping);
-            let held = self.grants().await;
-            self.report_drain(held.as_ref().map(HashSet::len));
+            let held = drain.first_grants(&self.app().backend).await.clone();
+            self.report_drain(held.as_ref().map(Grants::len));
             tokio::select! {
                 () = self.drained(held) => {}
                 () = drain.stopped() => {}
@@ -360,25 +357,18 @@ impl Service {
         }
     }
 
-    /// All grants; `None` if they cannot be read.
-    async fn grants(&self) -> Option<HashSet<(LockName, Token)>> {
-        let grants = timeout(COUNT_TIMEOUT, self.app().backend.grants()).await;
-        let grants = grants.ok()?.ok()?;
-        Some(grants.into_iter().map(|grant| (grant.name, grant.token)).collect())
-    }
-
     /// Resolves when the time for the drain is over, no lock is `held` any more, or no client has connected for a while.
     ///
     /// A lock that is released goes to the next waiter, which this server does not answer any more. So the server stays
     /// only for the grants that it had when the drain began.
-    async fn drained(&self, mut held: Option<HashSet<(LockName, Token)>>) {
+    async fn drained(&self, mut held: Option<Grants>) {
         let (mut unconnected_since, mut admitted) = (None, 0);
         let mut reading_took = Duration::ZERO;
         loop {
             sleep(DRAIN_CHECK_INTERVAL.max(reading_took * 10)).await;
             let now = Instant::now();
             let is_over = self.app().drain.until().is_some_and(|end| end <= now);
-            let current = self.grants().await;
+            let current = read_grants(&self.app().backend).await;
             reading_took = now.elapsed();
             let is_released = current.is_some_and(|current| {
                 held.get_or_insert_with(|| current.clone()).is_disjoint(&current)
