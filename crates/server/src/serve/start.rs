@@ -4,9 +4,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tenure_core::{Answer, Command};
+use tenure_core::{Answer, Command, KeyRecord, SubmitError, Unready};
 use tenure_database::{Database, Scope};
 use tenure_log::{Cluster, Durability, Log, Observer};
 use tenure_runtime::SystemRuntime;
@@ -70,13 +71,13 @@ impl Service {
             let listeners = bind_listeners(&config).await?;
             let zmq_listener = config.zmq.as_ref().map(bind_zmq).transpose()?;
             let metrics = Metrics::new();
-            let opening = open(&config, &metrics);
-            let (backend, audit_events) =
+            let opening = async {
+                let (backend, audit_events) = open(&config, &metrics).await?;
+                let run_time_keys = prepare(&backend, &config).await?;
+                Ok::<_, StartError>((backend, audit_events, run_time_keys))
+            };
+            let (backend, audit_events, run_time_keys) =
                 respond_while_starting(&listeners, tls.as_ref(), opening).await?;
-            if let Some(epoch) = config.epoch {
-                begin_epoch(&backend, epoch).await?;
-            }
-            let run_time_keys = backend.keys().await?;
             let (fixed, secret) = secret::keys(&config, !run_time_keys.is_empty())?;
             let keys = Keys::new(fixed, metrics.clone());
             keys.replace_run_time(run_time_keys);
@@ -319,9 +320,43 @@ async fn open(
     Ok((backend, audit_events))
 }
 
+/// Begins the configured epoch, and returns the stored keys.
+async fn prepare(backend: &Backend, config: &Config) -> Result<Vec<KeyRecord>, SubmitError> {
+    let attempt = || async {
+        if let Some(epoch) = config.epoch {
+            begin_epoch(backend, epoch).await?;
+        }
+        backend.keys().await
+    };
+    if config.cluster.is_none() {
+        return attempt().await;
+    }
+    tokio::select! {
+        biased;
+        keys = with_majority(attempt) => keys,
+        () = backend.ended() => Err(SubmitError::Unavailable(Unready::Stopping)),
+    }
+}
+
+/// Repeats a call until a majority answers it. A node that has just found the others may lose them again, and then
+/// waits for them as it did before.
+async fn with_majority<T, F: Future<Output = Result<T, SubmitError>>>(
+    call: impl Fn() -> F,
+) -> Result<T, SubmitError> {
+    const RETRY_DELAY: Duration = Duration::from_millis(200);
+    loop {
+        match call().await {
+            Err(SubmitError::Unknown | SubmitError::Unavailable(Unready::NoQuorum)) => {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            result => return result,
+        }
+    }
+}
+
 /// Begins an epoch, whose tokens are higher than those of all earlier ones. The current epoch continues if it is not
 /// lower.
-async fn begin_epoch(backend: &Backend, epoch: u64) -> Result<(), StartError> {
+async fn begin_epoch(backend: &Backend, epoch: u64) -> Result<(), SubmitError> {
     let answer = backend.submit(Command::RaiseEpoch { epoch }).await?.answer;
     if !matches!(answer, Answer::Refused(_)) {
         tracing::info!(event = "epoch_begun", epoch);
@@ -373,4 +408,23 @@ fn router(app: &App) -> axum::Router {
         return router;
     }
     router.merge(doubledutch_routes::router(app.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_starting_node_waits_only_for_a_majority() {
+        let [no_majority, full] =
+            [Unready::NoQuorum, Unready::StorageFull].map(SubmitError::Unavailable);
+        let results =
+            RefCell::new(vec![Ok(()), Err(full), Err(SubmitError::Unknown), Err(no_majority)]);
+        assert_eq!(
+            with_majority(|| async { results.borrow_mut().pop().unwrap() }).await,
+            Err(full)
+        );
+    }
 }
