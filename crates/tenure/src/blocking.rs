@@ -42,8 +42,8 @@ use crate::{
 
 pub use table::Table;
 
-/// Blocks the thread until the future is ready. Needs no executor, because all communication runs on the library's
-/// thread.
+/// Blocks the thread until the future is ready. Needs no executor, because sockets and timers belong to the
+/// library's thread.
 fn wait_for<T>(work: impl Future<Output = T>) -> T {
     struct Unpark(Thread);
     impl Wake for Unpark {
@@ -53,7 +53,8 @@ fn wait_for<T>(work: impl Future<Output = T>) -> T {
     }
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
     let mut context = Context::from_waker(&waker);
-    let mut work = pin!(work);
+    // Inside a tokio task, the work would otherwise wait for that task to yield.
+    let mut work = pin!(tokio::task::coop::unconstrained(work));
     loop {
         match work.as_mut().poll(&mut context) {
             Poll::Ready(done) => return done,

@@ -84,3 +84,12 @@ fn threads_read_and_write_rows() {
     assert_eq!(table.get("a"), Ok(None));
     assert_eq!(changes.by_ref().take(3).filter(|change| change.is_ok()).count(), 3);
 }
+
+#[tokio::test]
+async fn blocking_calls_do_not_use_up_the_budget_of_a_tokio_task() {
+    let tenure = tenure::blocking::Tenure::connect("memory:").unwrap();
+    // Tokio lets a task complete 128 operations before it has to yield, which these calls cannot do.
+    for _ in 0..200 {
+        tenure.lock("a").acquire().unwrap().release().unwrap();
+    }
+}
