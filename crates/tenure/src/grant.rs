@@ -227,7 +227,7 @@ impl Grant {
         let held = self.held.clone();
         let answer = self
             .client
-            .start(|client| async move { calls::while_held(&client, &held, &call).await });
+            .start_inline(|client| async move { calls::while_held(&client, &held, &call).await });
         answer.await?.map_err(|failure| self.error(failure))
     }
 

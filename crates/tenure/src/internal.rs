@@ -4,7 +4,7 @@
 //!
 //! | type | job |
 //! | --- | --- |
-//! | [`ClientHandle`] | moves work to the library's thread, and closes the client when the user drops it |
+//! | [`ClientHandle`] | moves work to the library's thread ([`inline`]: a little later), and closes the client when the user drops it |
 //! | [`Client`] | adds the URL's prefix, repeats failed calls, and owns sessions and cleanup |
 //! | [`router::Router`] | chooses the connection, and leaves one that is silent or cannot serve |
 //! | [`connection::Connection`] | carries the call out once: over HTTP, in this process, or in the simulation |
@@ -39,6 +39,7 @@ mod failure;
 pub(crate) mod faults;
 #[cfg(feature = "remote")]
 pub(crate) mod http;
+pub(crate) mod inline;
 pub(crate) mod lease;
 mod namespace;
 mod problem;

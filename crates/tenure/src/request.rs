@@ -10,7 +10,7 @@ use crate::error::{AcquireError, Error, Held, Refusal, ReleaseError, RunError};
 use crate::grant::Grant;
 use crate::internal::ClientHandle;
 use crate::internal::acquire::{Lifetime, acquire};
-use crate::internal::thread::Running;
+use crate::internal::inline::InlineCall;
 use crate::internal::{Denied, Failure};
 use crate::owner::Owner;
 use crate::session::Session;
@@ -247,7 +247,7 @@ impl<'a> Request<'a> {
         }
     }
 
-    fn start(self) -> Result<Running<Result<Grant, Failure>>, Error> {
+    fn start(self) -> Result<InlineCall<Result<Grant, Failure>>, Error> {
         let (RequestParams { mut body, session, wait }, client) =
             (self.params?, self.client.clone());
         let lifetime = match (session, body.ttl) {
@@ -268,7 +268,7 @@ impl<'a> Request<'a> {
             body.name = Some(first.name.clone());
             (body.mode, body.permits, body.weight) = (first.mode, first.permits, first.weight);
         }
-        Ok(self.client.start(|inner| {
+        Ok(self.client.start_inline(|inner| {
             let granted = acquire(inner, body, lifetime, wait);
             async move { Grant::keep(client, granted.await?, first.name, is_reentrant) }
         }))

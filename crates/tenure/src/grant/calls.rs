@@ -1,4 +1,4 @@
-//! Calls about a grant, which are repeated while it lasts. They run on the library's thread.
+//! Calls about a grant, which are repeated while it lasts.
 
 use std::sync::Arc;
 use std::time::Duration;

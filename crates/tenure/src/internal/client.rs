@@ -13,6 +13,7 @@ use tenure_runtime::{Moment, Runtime};
 use tokio::sync::{Mutex, oneshot, watch};
 
 use super::cleanup::{Cleanup, CleanupTask};
+use super::inline::InlineCalls;
 use super::lease::{HeldGrant, Phase, SessionState};
 use super::random::UniqueNames;
 use super::retry::RetryLimits;
@@ -39,12 +40,13 @@ pub(crate) struct ClientOptions {
     pub(crate) injected_bug: Option<crate::simulation::InjectedBug>,
 }
 
-/// A client of one backend. Its futures need the timers and sockets of its runtime, so they run there.
+/// A client of one backend. Its futures run on its runtime, unless [`Client::is_remote`].
 pub(crate) struct Client {
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) namespace: Namespace,
     pub(crate) options: ClientOptions,
     pub(crate) cleanup: Cleanup,
+    pub(crate) inline_calls: InlineCalls,
     pub(crate) names: UniqueNames,
     /// The grants that belong to no session.
     pub(crate) grants_with_ttl: WeakList<HeldGrant>,
@@ -75,6 +77,7 @@ impl Client {
             namespace,
             options,
             cleanup,
+            inline_calls: InlineCalls::default(),
             grants_with_ttl: WeakList::default(),
             #[cfg(feature = "testing")]
             faults: Default::default(),
@@ -91,6 +94,7 @@ impl Client {
                 biased;
                 _ = is_closed.changed() => {}
                 () = own.router.probe_when_due() => {}
+                () = own.inline_calls.move_when_due(&*own.runtime) => {}
                 () = super::cleanup::run(&own, tasks) => {}
             }
         }));
@@ -99,6 +103,11 @@ impl Client {
 
     pub(crate) fn now(&self) -> Moment {
         self.runtime.now()
+    }
+
+    /// Whether the backend is a server. Then calls work in any executor.
+    pub(crate) fn is_remote(&self) -> bool {
+        self.router.is_remote()
     }
 
     /// A failure after [`Client::close`].
@@ -128,6 +137,8 @@ impl Client {
             let ends = join_all(sessions.iter().map(|session| self.end_session(session)));
             let ended = self.runtime.until(deadline, ends).await;
             self.is_closed.send_replace(true);
+            // They end with the runtime, whose timers they use. Later calls fail before they need one.
+            self.inline_calls.move_all(&*self.runtime);
             self.router.current().connection.stop().await;
             let why = format!("not released within {} s", CLOSE_MAX.as_secs());
             let late = Error::Unavailable { retry_after: Duration::ZERO, why };

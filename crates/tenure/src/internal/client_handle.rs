@@ -5,9 +5,11 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::call::Call;
+use super::inline::InlineCall;
 use super::retry::rule::RetryRule;
 use super::thread::{LibraryThread, Running};
 use super::{Client, Failure};
@@ -46,6 +48,18 @@ impl ClientHandle {
         task: impl FnOnce(Arc<Client>) -> F,
     ) -> Running<T> {
         Running::start(&*self.runtime, task(self.client.clone()))
+    }
+
+    /// Like [`ClientHandle::start`], for frequent calls: one to a server begins on the caller's task.
+    pub(crate) fn start_inline<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &self,
+        call: impl FnOnce(Arc<Client>) -> F,
+    ) -> InlineCall<T> {
+        let call = Box::pin(call(self.client.clone()));
+        if self.is_remote() {
+            return self.inline_calls.add(call);
+        }
+        Running::start(&*self.runtime, call as BoxFuture<'static, T>).into()
     }
 
     /// See [`Client::call`].

@@ -28,6 +28,7 @@ pub(crate) use tls::{Credentials, route};
 use super::Failure;
 use super::call::{Call, CallKind};
 use super::connection::ANSWER_MAX;
+use super::thread::Running;
 use crate::error::Refusal;
 use plain_request::with_sources;
 use pools::{Pool, Pools};
@@ -169,7 +170,12 @@ async fn send_once(
         // Without a permit for a delayed response, the response comes at once. The request keeps its position.
         let (call, hold) =
             request(if pool == Pool::Holds { hold.min(PLAIN_HOLD_MAX) } else { Duration::ZERO });
-        plain_request::call(pools, pool, &checked(call)?, hold + ANSWER_MAX).await
+        let (own, call) = (pools.clone(), checked(call)?);
+        let sending =
+            async move { plain_request::call(&own, pool, &call, hold + ANSWER_MAX).await };
+        // Its sockets belong to the runtime, whichever executor polls this.
+        let sent = Running::start(&*pools.settings.runtime, sending).await;
+        sent.unwrap_or_else(|_| Err(Failure::closed()))
     })
     .await
 }

@@ -59,6 +59,10 @@ impl Router {
         Arc::new(Router { runtime, servers, connector, failover, moved, probe_needed })
     }
 
+    pub(crate) fn is_remote(&self) -> bool {
+        self.connector.is_some()
+    }
+
     pub(crate) fn current(&self) -> Route<Arc<Connection>> {
         self.failover.lock().current().clone()
     }
@@ -137,7 +141,7 @@ impl Router {
         late: Duration,
         attempt: &Attempt<'_>,
     ) -> Result<(u64, u64), Failure> {
-        if self.connector.is_none() {
+        if !self.is_remote() {
             return attempt(self.current().connection).await.map(|()| (0, 0));
         }
         match kind {

@@ -1,4 +1,4 @@
-//! The library's own thread. All communication runs on it, so that a program which blocks its executor keeps its
+//! The library's own thread. It has all sockets and sends all renewals, so that a program which blocks its executor keeps its
 //! session.
 
 use std::io;

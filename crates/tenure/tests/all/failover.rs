@@ -23,6 +23,7 @@ enum Fault {
     Closing,
     /// Each request needs three seconds to reach it.
     Slow,
+    Refusing,
 }
 
 /// Nodes with the same locks.
@@ -33,13 +34,13 @@ struct Nodes {
     is_balanced: bool,
     connections: AtomicUsize,
     /// Those of the first nodes.
-    faults: Arc<Mutex<Vec<Fault>>>,
+    faults: Arc<Mutex<Vec<Option<Fault>>>>,
 }
 
 struct NodeLink {
     node: usize,
     service: Service,
-    faults: Arc<Mutex<Vec<Fault>>>,
+    faults: Arc<Mutex<Vec<Option<Fault>>>>,
 }
 
 impl Network for Nodes {
@@ -58,10 +59,11 @@ impl Link for NodeLink {
     fn exchange(&self, work: ServerTask) -> BoxFuture<'static, Result<(), LinkError>> {
         let (node, service, faults) = (self.node, self.service.clone(), self.faults.clone());
         Box::pin(async move {
-            let fault = || faults.lock().get(node).copied();
+            let fault = || faults.lock().get(node).copied().flatten();
             match fault() {
                 Some(Fault::Silent) => std::future::pending().await,
                 Some(Fault::Closing) => return Err(LinkError::Broken),
+                Some(Fault::Refusing) => return Err(LinkError::Refused),
                 // Paused clock.
                 Some(Fault::Slow) => sleep(SECOND * 3).await,
                 None => {}
@@ -94,7 +96,7 @@ async fn a_renewal_passes_each_silent_node_within_a_second() {
                 .await
                 .unwrap();
             let began = Instant::now();
-            *nodes.faults.lock() = vec![Fault::Silent; 2];
+            *nodes.faults.lock() = vec![Some(Fault::Silent); 2];
             assert!(matches!(grant.renewed().await, State::Held { .. }));
             assert_eq!(began.elapsed().as_secs_f64().round(), 5.0 + 2.0, "{is_balanced} {ttl:?}");
             grant.release().await.unwrap();
@@ -111,7 +113,7 @@ async fn a_waiter_at_a_silent_node_learns_of_its_grant_within_seconds() {
         // It has no session, and so no keep-alive that could notice the silence.
         let waiter = tokio::spawn(async move { tenure.lock("a").ttl(SECOND * 60).acquire().await });
         sleep(SECOND * 10).await;
-        *nodes.faults.lock() = vec![Fault::Silent];
+        *nodes.faults.lock() = vec![Some(Fault::Silent)];
         let (began, token) = (Instant::now(), holder.token());
         holder.release().await.unwrap();
         assert!(waiter.await.unwrap().unwrap().token() > token);
@@ -123,7 +125,7 @@ async fn a_waiter_at_a_silent_node_learns_of_its_grant_within_seconds() {
 #[tokio::test(start_paused = true)]
 async fn a_new_request_passes_two_silent_nodes_within_its_wait() {
     let (nodes, tenure, _other) = clients(false).await;
-    *nodes.faults.lock() = vec![Fault::Silent; 2];
+    *nodes.faults.lock() = vec![Some(Fault::Silent); 2];
     let began = Instant::now();
     let _grant = tenure.lock("a").wait(SECOND * 5).acquire().await.unwrap();
     assert!(began.elapsed() < SECOND * 4, "{:?}", began.elapsed());
@@ -142,7 +144,7 @@ async fn a_node_that_fails_at_once_with_an_unknown_outcome_is_left_without_a_ren
     for is_balanced in [false, true] {
         let (nodes, tenure, _other) = clients(is_balanced).await;
         let grant = tenure.lock("a").ttl(SECOND * 600).acquire().await.unwrap();
-        *nodes.faults.lock() = vec![Fault::Closing; 2];
+        *nodes.faults.lock() = vec![Some(Fault::Closing); 2];
         let began = Instant::now();
         grant.release().await.unwrap();
         assert!(began.elapsed() < SECOND * 5, "{:?}", began.elapsed());
@@ -152,9 +154,35 @@ async fn a_node_that_fails_at_once_with_an_unknown_outcome_is_left_without_a_ren
 #[tokio::test(start_paused = true)]
 async fn a_large_write_is_not_given_up_because_it_delays_a_probe() {
     let (nodes, tenure, _other) = clients(true).await;
-    *nodes.faults.lock() = vec![Fault::Slow];
+    *nodes.faults.lock() = vec![Some(Fault::Slow)];
     let began = Instant::now();
     tenure.table("t").create("large", &"x".repeat(100_000)).await.unwrap();
     assert_eq!(began.elapsed().as_secs(), 3, "its first attempt was answered");
     assert_eq!(nodes.connections.load(Ordering::Relaxed), 2, "other calls have moved");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_does_not_stay_at_a_node_that_is_not_probed() {
+    let (nodes, tenure, other) = clients(false).await;
+    let holder = other.lock("a").acquire().await.unwrap();
+    *nodes.faults.lock() = vec![Some(Fault::Refusing)];
+    let waiter = tokio::spawn(async move { tenure.lock("a").ttl(SECOND * 60).acquire().await });
+    sleep(SECOND / 2).await;
+    // The request waits at the second node, and the first one answers the probes.
+    *nodes.faults.lock() = vec![None, Some(Fault::Silent)];
+    let began = Instant::now();
+    holder.release().await.unwrap();
+    let _grant = waiter.await.unwrap().unwrap();
+    assert!(began.elapsed() < SECOND * 5, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_moves_and_its_grant_is_renewed_while_its_caller_is_not_polled() {
+    let (nodes, tenure, other) = clients(false).await;
+    *nodes.faults.lock() = vec![Some(Fault::Silent)];
+    let mut acquiring = Box::pin(tenure.lock("a").ttl(SECOND * 15).acquire());
+    assert!(futures::poll!(&mut acquiring).is_pending());
+    sleep(SECOND * 100).await;
+    assert_eq!(other.why("a").await.unwrap().holders.len(), 1);
+    assert!(matches!(acquiring.await.unwrap().state(), State::Held { .. }));
 }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use tenure::Event;
 use tenure::api::{ActionName, ChangeEvent};
+use tenure::{Event, Tenure, blocking};
 
 use crate::proxy::Direction;
-use crate::world::{Server, soon, until, watch};
+use crate::world::{KEY, SOON, Server, soon, until, watch};
 
 #[tokio::test]
 async fn waiters_share_a_connection_and_all_get_the_lock() {
@@ -54,6 +54,35 @@ async fn a_server_without_websockets_serves_calls_waits_and_events() {
         connections > 12,
         "{connections}: calls at the same time have connections of their own"
     );
+}
+
+#[tokio::test]
+async fn plain_requests_need_no_runtime_on_the_callers_thread() {
+    let server = Server::start("memory");
+    server.proxy.refuse_websockets();
+    let (connect, (done, is_done)) = (server.connect(), tokio::sync::oneshot::channel());
+    std::thread::spawn(move || {
+        let tenure = blocking::Tenure::connect_to(connect).unwrap();
+        done.send(tenure.lock("a").acquire().unwrap().release())
+    });
+    soon(is_done).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_release_of_a_busy_program_is_sent_while_its_executor_is_blocked() {
+    let server = Server::start("memory");
+    let other =
+        blocking::Tenure::connect_to(Tenure::at(&server.direct_url()).api_key(KEY)).unwrap();
+    let busy = server.direct_client().await;
+    for round in 0..10 {
+        let requests = (0..20).map(|lock| busy.lock(&*format!("{round}/{lock}")).acquire());
+        let mut grants = try_join_all(requests).await.unwrap();
+        let mut releasing = Box::pin(grants.remove(0).release());
+        let _ = futures::poll!(&mut releasing);
+        // Blocks the test's only thread.
+        let _next = other.lock(&*format!("{round}/0")).wait(SOON).acquire().unwrap();
+        try_join_all(grants.into_iter().map(|grant| grant.release())).await.unwrap();
+    }
 }
 
 #[tokio::test]

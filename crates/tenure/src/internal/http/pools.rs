@@ -15,6 +15,7 @@ use super::websocket::{WebSocket, WebSocketSlot};
 use super::{Credentials, HttpCall, PING_INTERVAL, unsent};
 use crate::internal::Failure;
 use crate::internal::call::CallKind;
+use crate::internal::thread::Running;
 
 /// Plain requests at once, for [`Pool::Calls`], [`Pool::Holds`] and [`Pool::Renewals`]. The sum is less than a server
 /// allows one address by default (256).
@@ -136,8 +137,9 @@ impl Pools {
         let _one_at_a_time = self.settings.reading.lock().await;
         if !are_replaced() {
             let settings = self.settings.clone();
-            // The disk may be slow, and keep-alives run on this thread.
-            if let Ok(Err(why)) = tokio::task::spawn_blocking(move || settings.read_again()).await {
+            // The disk may be slow, and keep-alives run on the runtime's thread.
+            let read = async { tokio::task::spawn_blocking(move || settings.read_again()).await };
+            if let Ok(Ok(Err(why))) = Running::start(&*self.settings.runtime, read).await {
                 tracing::warn!(event = "credentials_unreadable", %why);
             }
         }

@@ -6,11 +6,14 @@ mod pending;
 mod slot;
 mod unread_parts;
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use futures::stream::{SplitSink, SplitStream};
-use futures::{SinkExt, StreamExt};
+use futures::{FutureExt, SinkExt, StreamExt};
 use parking_lot::Mutex;
 use reqwest::StatusCode;
 use tenure_runtime::Runtime;
@@ -58,15 +61,34 @@ struct Shared {
     dropped: Notify,
 }
 
+/// Wakes the task that sends.
+impl Wake for Shared {
+    fn wake(self: Arc<Self>) {
+        self.to_send.notify_one();
+    }
+}
+
+impl Shared {
+    /// Has requests sent when the caller's executor has run its other ready tasks, whose requests then share the message.
+    fn send_after_ready_tasks(self: &Arc<Self>) {
+        // Tokio keeps the waker until then. In another executor it is used at once.
+        let waker = Waker::from(self.clone());
+        if pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(&waker)).is_ready() {
+            waker.wake();
+        }
+    }
+}
+
 /// A request that is cancelled when this is dropped, unless its response has ended.
 struct SentRequest {
     socket: Arc<WebSocket>,
     id: u64,
+    has_ended: bool,
 }
 
 impl Drop for SentRequest {
     fn drop(&mut self) {
-        if self.socket.0.pending.lock().cancel(self.id) {
+        if !self.has_ended && self.socket.0.pending.lock().cancel(self.id) {
             self.socket.0.to_send.notify_one();
         }
     }
@@ -131,12 +153,25 @@ impl WebSocket {
         call: &HttpCall,
         within: Duration,
     ) -> Result<(Received, SentRequest), Failure> {
-        let (id, response) = self.0.pending.lock().add(call, self.0.runtime.now(), within)?;
-        self.0.to_send.notify_one();
-        let request = SentRequest { socket: self, id };
-        let received = response
-            .await
-            .unwrap_or_else(|_| Err(Failure::Unknown("the connection broke".into())))?;
+        let now = self.0.runtime.now();
+        let ((id, mut response), mut is_busy) = {
+            let mut pending = self.0.pending.lock();
+            (pending.add(call, now, within)?, pending.is_busy)
+        };
+        let mut request = SentRequest { socket: self, id, has_ended: false };
+        let response = poll_fn(|context| {
+            let (response, shared) = (response.poll_unpin(context), &request.socket.0);
+            // Only the first time: if the executor is blocked, the library's thread polls this next.
+            if std::mem::take(&mut is_busy) {
+                shared.send_after_ready_tasks();
+            } else if response.is_pending() {
+                shared.to_send.notify_one();
+            }
+            response
+        });
+        let broken = |_| Err(Failure::Unknown("the connection broke".into()));
+        let received = response.await.unwrap_or_else(broken)?;
+        request.has_ended = received.parts.is_none();
         Ok((received, request))
     }
 }
@@ -215,7 +250,11 @@ async fn receive(mut source: SplitStream<Socket>, shared: &Shared) -> String {
             Some(Ok(_)) => Vec::new(),
             Some(Err(error)) => return error.to_string(),
         };
-        if shared.pending.lock().deliver(responses, shared.runtime.now()) {
+        let (answers, has_cancelled) =
+            shared.pending.lock().receive(responses, shared.runtime.now());
+        // Outside of the lock, which each caller needs for its next request. It may just have stopped waiting.
+        answers.into_iter().for_each(|(caller, answer)| drop(caller.send(answer)));
+        if has_cancelled {
             shared.to_send.notify_one();
         }
     }

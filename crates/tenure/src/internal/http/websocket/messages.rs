@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::io::Write;
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -116,7 +115,8 @@ impl Outgoing {
 
     fn begin(&mut self, id: u64) {
         self.0.push(if self.0.is_empty() { b'[' } else { b',' });
-        write!(self.0, r#"{{"id":{id}"#).expect("memory takes every byte");
+        self.0.extend_from_slice(br#"{"id":"#);
+        serde_json::to_writer(&mut self.0, &id).expect("a number is JSON");
     }
 }
 

@@ -13,6 +13,8 @@ use crate::internal::Failure;
 use crate::internal::http::{HttpAnswer, HttpCall, PING_INTERVAL, failure};
 
 type Response = Result<Received, Failure>;
+/// A response, and its caller.
+type Delivery = (oneshot::Sender<Response>, Response);
 
 /// A successful response.
 pub(super) struct Received {
@@ -32,6 +34,8 @@ enum Waiting {
 pub(super) struct Pending {
     /// Whether it takes no more requests.
     pub(super) is_closed: bool,
+    /// Whether the last message had several answers, so that several requests are likely to follow.
+    pub(super) is_busy: bool,
     waiting: BTreeMap<u64, Waiting>,
     /// The messages to send, each with its last request.
     unsent: VecDeque<(Outgoing, u64)>,
@@ -47,6 +51,7 @@ impl Pending {
     pub(super) fn new(now: Moment) -> Self {
         Pending {
             is_closed: false,
+            is_busy: false,
             waiting: BTreeMap::new(),
             unsent: VecDeque::new(),
             last_id: 0,
@@ -92,20 +97,25 @@ impl Pending {
         Some(Message::text(message.into_text()))
     }
 
-    /// Passes the responses of a message to their callers. Returns whether there is something to send.
-    pub(super) fn deliver(&mut self, events: Vec<ResponseEvent>, now: Moment) -> bool {
+    /// Takes the responses of a message. Returns those for callers, and whether there is a cancellation to send.
+    pub(super) fn receive(
+        &mut self,
+        events: Vec<ResponseEvent>,
+        now: Moment,
+    ) -> (Vec<Delivery>, bool) {
+        let (mut answers, mut has_cancelled) = (Vec::with_capacity(events.len()), false);
         // Responses are as good as those to pings, and most connections have them.
         (self.received_at, self.ping.0) = (now, now + PING_INTERVAL);
         for event in events {
             match event {
                 ResponseEvent::Answer { id, status, answer, is_open } => {
-                    self.answer(id, status, answer, is_open)
+                    answers.extend(self.answer(id, status, answer, is_open));
                 }
                 ResponseEvent::Part { id, data } => {
                     if let Some(Waiting::Parts(parts)) = self.waiting.get(&id)
                         && parts.send(data).is_err()
                     {
-                        self.cancel(id);
+                        has_cancelled |= self.cancel(id);
                     }
                 }
                 ResponseEvent::End { id } => drop(self.waiting.remove(&id)),
@@ -115,7 +125,8 @@ impl Pending {
                 }
             }
         }
-        !self.unsent.is_empty()
+        self.is_busy = answers.len() > 1;
+        (answers, has_cancelled)
     }
 
     /// Fails the requests whose time is over, and schedules a ping. Returns how long the server has been silent.
@@ -151,15 +162,20 @@ impl Pending {
         }
     }
 
-    fn answer(&mut self, id: u64, status: u16, answer: HttpAnswer, is_open: bool) {
-        let Some(Waiting::Answer { sender, .. }) = self.waiting.remove(&id) else { return };
+    fn answer(
+        &mut self,
+        id: u64,
+        status: u16,
+        answer: HttpAnswer,
+        is_open: bool,
+    ) -> Option<Delivery> {
+        let Waiting::Answer { sender, .. } = self.waiting.remove(&id)? else { return None };
         let parts = is_open.then(|| {
             let (parts, receiver) = unread_parts::channel();
             self.waiting.insert(id, Waiting::Parts(parts));
             receiver
         });
-        let _ = sender
-            .send(failure::of_status(status, answer).map(|answer| Received { answer, parts }));
+        Some((sender, failure::of_status(status, answer).map(|answer| Received { answer, parts })))
     }
 
     /// The message that takes the next part.
@@ -189,7 +205,9 @@ mod tests {
     }
 
     fn deliver(pending: &mut Pending, message: &str) {
-        pending.deliver(read_events(&message.into()).unwrap(), Moment::default());
+        let (answers, _) =
+            pending.receive(read_events(&message.into()).unwrap(), Moment::default());
+        answers.into_iter().for_each(|(caller, answer)| drop(caller.send(answer)));
     }
 
     fn may_have_happened(response: &mut oneshot::Receiver<Response>) -> bool {

@@ -22,7 +22,7 @@ const OPENING_MAX: Duration = Duration::from_millis(700);
 #[derive(Default)]
 pub(in crate::internal::http) struct WebSocketSlot(Arc<(Mutex<Status>, Notify)>);
 
-#[derive(Clone, Default)]
+#[derive(Default)]
 enum Status {
     /// There was no call.
     #[default]
@@ -45,28 +45,31 @@ impl WebSocketSlot {
         pools: &Arc<Pools>,
         kind: CallKind,
     ) -> Option<Arc<WebSocket>> {
-        let (status, opened) = &*self.0;
+        let ((status, opened), runtime) = (&*self.0, &pools.settings.runtime);
         loop {
             let has_opened = opened.notified();
-            let (current, runtime) = (status.lock().clone(), &pools.settings.runtime);
-            match current {
-                Status::Open(socket) if socket.is_open() => return Some(socket),
+            let until = match &mut *status.lock() {
+                Status::Open(socket) if socket.is_open() => return Some(socket.clone()),
                 // Many programs make only one call, so the first one needs no second connection.
-                Status::Unused => {
-                    *status.lock() = Status::Closed { until: Moment::default() };
+                status @ Status::Unused => {
+                    *status = Status::Closed { until: Moment::default() };
                     return None;
                 }
-                Status::Closed { until } if runtime.now() < until => return None,
-                Status::Open(_) | Status::Closed { .. } => self.open(pools.clone()),
+                Status::Closed { until } if runtime.now() < *until => return None,
+                status @ (Status::Open(_) | Status::Closed { .. }) => {
+                    *status = Status::Opening { until: runtime.now() + OPENING_MAX };
+                    self.open(pools.clone());
+                    continue;
+                }
                 Status::Opening { .. } if kind == CallKind::Renewal => return None,
-                Status::Opening { until } => Box::pin(runtime.until(until, has_opened)).await?,
-            }
+                Status::Opening { until } => *until,
+            };
+            Box::pin(runtime.until(until, has_opened)).await?;
         }
     }
 
     fn open(&self, pools: Arc<Pools>) {
         let (shared, runtime) = (self.0.clone(), pools.settings.runtime.clone());
-        *shared.0.lock() = Status::Opening { until: runtime.now() + OPENING_MAX };
         runtime.clone().spawn(Box::pin(async move {
             let status = match WebSocket::open(&pools).await {
                 Ok(socket) => Status::Open(Arc::new(socket)),
