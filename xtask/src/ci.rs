@@ -22,10 +22,7 @@ const TEST_FEATURES: [&str; 3] = ["simulated", "simulation", "injected-bugs"];
 pub(crate) fn run(root: &Path) -> Outcome {
     let mut steps = Steps::new();
     steps.run("rustfmt and clippy", || install_components(root))?;
-    steps.run("install databases", || {
-        install_tools().map_err(|error| error.to_string())?;
-        servers::install_named(&[])
-    })?;
+    steps.run("install databases", install_databases)?;
     steps.run("format", || run_command(cargo(root, &["fmt", "--all", "--check"])))?;
     steps.run("tidy", || tidy::run(root))?;
     steps.run("no test features in the program", || check_no_test_features(root))?;
@@ -49,6 +46,12 @@ pub(crate) fn run(root: &Path) -> Outcome {
     steps.run("packages", || packages::check(root))?;
     println!("{}\n\nall checks passed", steps.summary());
     Ok(())
+}
+
+/// Installs the databases and the other programs that the Rust tests start.
+pub(crate) fn install_databases() -> Outcome {
+    install_tools().map_err(|error| error.to_string())?;
+    servers::install_named(&[])
 }
 
 /// Checks that `cargo build --release` enables no feature that is for tests only.

@@ -11,6 +11,7 @@ mod conformance;
 mod cross;
 mod dashboard;
 mod demo;
+mod flakes;
 mod packages;
 mod python;
 mod scratch;
@@ -29,6 +30,7 @@ usage: cargo xtask COMMAND
   demo [--listen ADDRESS]   build a small program, start a server and take a lock; the server runs until Ctrl-C
   test                      run the unit tests, in seconds
   ci                        run all checks: format, clippy, tidy, tests, documentation, Python package, clients, dashboard, packages
+  flakes [RUNS]             run the Rust tests ten times, or this often, on busy processors
   python                    check the Python package: format, linter, types, and tests with the built program
   conformance [DRIVER...]   test the clients and the command line under faults; or another client, by the command of its driver
   dashboard [--screenshots] check the dashboard: format, linter, types, and tests in Chromium; or take screenshots of it
@@ -63,6 +65,7 @@ fn main() -> ExitCode {
     let outcome = match arguments.as_slice() {
         ["ci"] => ci::run(&root()),
         ["test"] => ci::run_unit_tests(&root()),
+        ["flakes", rest @ ..] => flakes::run(&root(), rest),
         ["python"] => python::check(&root()),
         ["conformance", driver @ ..] => conformance::run(&root(), driver),
         ["dashboard", rest @ ..] => dashboard::run(&root(), rest),

@@ -21,7 +21,7 @@ const SIMULATION: &str = "tenure-sim";
 const TESTS_PER_PROCESSOR: usize = 2;
 
 /// A program that cargo has built from tests.
-struct TestProgram {
+pub(crate) struct TestProgram {
     path: PathBuf,
     /// The directory of the package, which tests expect as their working directory.
     directory: PathBuf,
@@ -34,7 +34,7 @@ struct TestProgram {
 /// If the build, a test or a command fails, with the commands that repeat it.
 pub(crate) fn run(root: &Path, checks: &[Command]) -> Outcome {
     let (simulation, others): (Vec<TestProgram>, Vec<TestProgram>) =
-        build(root)?.into_iter().partition(|program| program.package == SIMULATION);
+        build(root)?.into_iter().partition(TestProgram::is_simulation);
     let scratch = scratch::create_in_memory()?;
     let directory = scratch.as_ref().map(|scratch| scratch.path());
     let mut failed = std::thread::scope(|scope| {
@@ -61,7 +61,8 @@ pub(crate) fn run(root: &Path, checks: &[Command]) -> Outcome {
     if failed.is_empty() { Ok(()) } else { Err(failed.join(", ")) }
 }
 
-fn build(root: &Path) -> Result<Vec<TestProgram>, String> {
+/// Builds all test programs.
+pub(crate) fn build(root: &Path) -> Result<Vec<TestProgram>, String> {
     let format = "--message-format=json-render-diagnostics";
     let mut build = cargo(root, &["test", "--locked", "--workspace", "--no-run", format]);
     let built = build.stderr(Stdio::inherit()).output().map_err(|error| error.to_string())?;
@@ -106,12 +107,9 @@ fn run_with_low_priority(command: &Command, retry_command: &str) -> Outcome {
         nice.current_dir(directory);
     }
     let output = nice.output();
-    let text = |Output { stdout, stderr, .. }: &Output| {
-        String::from_utf8_lossy(&[stdout.as_slice(), stderr].concat()).into_owned()
-    };
     println!(
         "\n     Finished {retry_command}\n{}",
-        output.as_ref().map_or_else(ToString::to_string, text)
+        output.as_ref().map_or_else(ToString::to_string, text_of)
     );
     if output.is_ok_and(|output| output.status.success()) {
         Ok(())
@@ -120,9 +118,18 @@ fn run_with_low_priority(command: &Command, retry_command: &str) -> Outcome {
     }
 }
 
+/// Standard output, and then standard error.
+pub(crate) fn text_of(Output { stdout, stderr, .. }: &Output) -> String {
+    String::from_utf8_lossy(&[stdout.as_slice(), stderr].concat()).into_owned()
+}
+
 impl TestProgram {
+    pub(crate) fn is_simulation(&self) -> bool {
+        self.package == SIMULATION
+    }
+
     /// The directory of the package and the name of the file, such as `sim/all-1f3a…`.
-    fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         let file = self.path.file_name().unwrap_or_default().to_string_lossy();
         format!("{}/{file}", self.directory.file_name().unwrap_or_default().to_string_lossy())
     }
@@ -132,10 +139,10 @@ impl TestProgram {
         format!("cargo test -p {}", self.package)
     }
 
-    fn command(&self, scratch: Option<&Path>) -> Command {
+    pub(crate) fn command(&self, scratch: Option<&Path>) -> Command {
         let processors = available_parallelism().map_or(1, NonZero::get);
         // The simulation never waits, so more threads would only take processor time from tests that do.
-        let per_processor = if self.package == SIMULATION { 1 } else { TESTS_PER_PROCESSOR };
+        let per_processor = if self.is_simulation() { 1 } else { TESTS_PER_PROCESSOR };
         let mut command = Command::new(&self.path);
         command.current_dir(&self.directory).env("CARGO_MANIFEST_DIR", &self.directory);
         command.env("RUST_TEST_THREADS", (processors * per_processor).to_string());
