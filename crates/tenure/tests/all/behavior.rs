@@ -41,7 +41,7 @@ behaviors!(everywhere on embedded, server, server_over_a_store, sqlite, etcd, re
     acquire::a_held_semaphore_with_other_permits_is_an_error,
     acquire::an_invalid_name_is_rejected,
     release::a_dropped_grant_is_released,
-    release::a_thousand_dropped_grants_are_released,
+    release::many_dropped_grants_are_released,
     release::releasing_a_lost_grant_reports_the_loss,
     release::a_lock_is_not_free_during_a_hand_over,
     release::a_shared_grant_is_upgraded_and_downgraded,

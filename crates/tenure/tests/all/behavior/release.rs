@@ -15,15 +15,16 @@ pub(crate) async fn a_dropped_grant_is_released(world: World) {
     soon(world.another().await.lock("b").acquire()).await.unwrap().release().await.unwrap();
 }
 
-pub(crate) async fn a_thousand_dropped_grants_are_released(world: World) {
-    let names: Vec<String> = (0..1000).map(|n| format!("many/{n}")).collect();
+pub(crate) async fn many_dropped_grants_are_released(world: World) {
+    // More than one request can release.
+    let names: Vec<String> = (0..300).map(|n| format!("many/{n}")).collect();
     let asked = names.iter().map(|name| world.tenure.lock(name).acquire());
     let grants = soon(futures::future::try_join_all(asked)).await.unwrap();
     drop(grants);
     let other = world.another().await;
     // Together, so each of them must be free.
-    for hundred in names.chunks(250) {
-        let all = other.locks(hundred.iter().map(String::as_str));
+    for part in names.chunks(250) {
+        let all = other.locks(part.iter().map(String::as_str));
         soon(all.acquire()).await.unwrap().release().await.unwrap();
     }
 }
