@@ -30,7 +30,7 @@ usage: cargo xtask COMMAND
   demo [--listen ADDRESS]   build a small program, start a server and take a lock; the server runs until Ctrl-C
   test                      run the unit tests, in seconds
   ci                        run all checks: format, clippy, tidy, tests, documentation, Python package, clients, dashboard, packages
-  flakes [RUNS]             run the Rust tests ten times, or this often, on busy processors
+  flakes [RUNS] [NAME...]   run the Rust tests ten times, or this often, on busy processors; or only these, or `--skip NAME`
   python                    check the Python package: format, linter, types, and tests with the built program
   conformance [DRIVER...]   test the clients and the command line under faults; or another client, by the command of its driver
   dashboard [--screenshots] check the dashboard: format, linter, types, and tests in Chromium; or take screenshots of it
