@@ -61,6 +61,10 @@ async fn verify_caller(
     if answering.incarnation == from.incarnation {
         return Ok(Some(from));
     }
+    if answering.node != node {
+        let other = answering.node;
+        return Err(rejected(format!("node {node} connects, but node {other} is at {address}")));
+    }
     Err(rejected(format!(
         "another process with the data of node {node} runs at {address}: stop the one with the copy"
     )))
@@ -73,14 +77,15 @@ fn check_handshake(
     handshake: &Handshake,
 ) -> Result<(), String> {
     let Handshake { from, to, is_probe, .. } = handshake;
+    // Whatever id the caller expects: a restored node must find the old cluster, whose ids may be others.
+    if *is_probe {
+        return Ok(());
+    }
     if *to != own.node {
         return Err(format!("this is node {}, not {to}: check the addresses in `peers`", own.node));
     }
     if from.node == own.node {
         return Err(format!("there are two nodes {to}, or the node has connected to itself"));
-    }
-    if *is_probe {
-        return Ok(());
     }
     if handshake.rules != RULES {
         return Err(format!(

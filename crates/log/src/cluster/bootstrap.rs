@@ -156,7 +156,7 @@ fn log_standby_reason(is_old: bool, rival: Option<&NodeInfo>) {
                 "if that cluster is the right one, this node needs an empty directory and a new node id"
             }
             false => {
-                "if that node was removed from this cluster, stop it and remove it from `peers`"
+                "if that node was removed from this cluster, stop it and remove it from `peers`; if it is new, check its peer secret"
             }
         };
         tracing::error!(
@@ -180,14 +180,28 @@ async fn watch_for_other_clusters(
     }
 }
 
-/// The configured peers that answer. One that does not answer is taken not to serve clients.
+/// The nodes that answer at the addresses of the configured peers. One that is silent is taken not to serve clients.
 async fn query_peers(context: &ClusterContext, peers: &BTreeMap<u64, String>) -> Vec<NodeInfo> {
     let others = peers.iter().filter(|(node, _)| **node != context.membership.node);
     let probes = others.map(|(node, address)| async move {
         let known = Member { peer: address.clone(), ..Member::default() };
-        context.dialer().probe(*node, &known).await.ok()
+        context.dialer().probe(*node, &known).await.map_or_else(|why| refusing(*node, &why), Some)
     });
     futures::future::join_all(probes).await.into_iter().flatten().collect()
+}
+
+/// A node that refuses a probe has another peer secret or an earlier version, and may belong to any cluster. It keeps
+/// this node from starting, but does not stop it once it serves: it may as well be a new node with a wrong secret.
+fn refusing(node: u64, why: &io::Error) -> Option<NodeInfo> {
+    let unknown = NodeInfo {
+        node,
+        log: u64::MAX,
+        incarnation: 0,
+        cluster: Some(u64::MAX),
+        members_from: None,
+        is_serving: false,
+    };
+    (why.kind() == io::ErrorKind::PermissionDenied).then_some(unknown)
 }
 
 async fn contact_peers(

@@ -270,6 +270,29 @@ async fn restored_node_does_not_serve_beside_the_old_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn restored_node_does_not_serve_beside_old_nodes_with_other_ids() {
+    let _clock = PausedClock::install();
+    // One old node stays, at the address of the new node 2. The first has the ID of the restored node.
+    for (stays, stops) in [(1, 3), (3, 1)] {
+        let mut nodes = Nodes::start(3).await;
+        let dir = tempfile::tempdir().unwrap();
+        let file = back_up(nodes.log(2), dir.path()).await;
+        nodes.kill(2);
+        nodes.node(2).dir = tempfile::tempdir().unwrap();
+        restore(&file, nodes.node(2).dir.path(), None).unwrap();
+        let mut options = nodes.options(2);
+        let cluster = options.cluster.as_mut().unwrap();
+        cluster.node = 1;
+        cluster.peers = (1..).zip([2, stays, stops].map(|id| nodes.address(id))).collect();
+        nodes.kill(stops);
+        let mut restored = Box::pin(Log::open(options));
+        assert!(timeout(2 * SHORT_TTL, &mut restored).await.is_err(), "it serves beside {stays}");
+        nodes.kill(stays);
+        timeout(TIMEOUT, restored).await.expect("the old cluster is down").unwrap().stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn restored_node_grants_no_lock_once_the_old_cluster_is_back() {
     let _clock = PausedClock::install();
     let mut nodes = Nodes::start(3).await;
