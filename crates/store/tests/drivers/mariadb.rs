@@ -120,6 +120,20 @@ async fn restoring_a_backup_causes_a_resync() {
 }
 
 #[tokio::test]
+async fn the_server_id_that_earlier_versions_stored_is_no_failover() {
+    let database = SERVER.new_database();
+    let before = create(&*open(&*SERVER, SERVER.port, &database, "").await, "k").await;
+    let id = "MD5(CONCAT_WS(':', @@hostname, @@port, @@server_id))";
+    SERVER.run(&database, &format!("UPDATE tenure_meta SET value = {id} WHERE name = 'server'"));
+    let next = open(&*SERVER, SERVER.port, &database, "").await;
+    let Written::At(after) = write_until_resolved(&*next, "k", Expected::Revision(before)).await
+    else {
+        panic!("another writer changed it")
+    };
+    assert_eq!(after.order(), before.order() + 1);
+}
+
+#[tokio::test]
 async fn revisions_jump_after_a_failover() {
     let database = SERVER.new_database();
     let store = open(&*SERVER, SERVER.port, &database, "").await;

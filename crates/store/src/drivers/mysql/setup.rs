@@ -136,11 +136,14 @@ async fn create(
     id: &str,
     timeout_seconds: u64,
 ) -> Result<(), sqlx::Error> {
-    let taken: Result<Option<i64>, _> =
-        query_scalar("SELECT CAST(GET_LOCK(CONCAT('tenure.', MD5(DATABASE())), ?) AS SIGNED)")
-            .bind(timeout_seconds)
-            .fetch_one(&mut *connection)
-            .await;
+    // A name has at most 64 characters.
+    let database = statements::md5_of(connection, "SELECT CAST(DATABASE() AS BINARY)").await?;
+    let name = format!("tenure.{database}");
+    let taken: Result<Option<i64>, _> = query_scalar("SELECT CAST(GET_LOCK(?, ?) AS SIGNED)")
+        .bind(&name)
+        .bind(timeout_seconds)
+        .fetch_one(&mut *connection)
+        .await;
     let is_locked = is_locked(taken)?;
     for statement in statements::CREATE {
         connection.execute(statement).await?;
@@ -152,7 +155,7 @@ async fn create(
         .await?;
     statements::record_server(connection).await?;
     if is_locked {
-        connection.execute("DO RELEASE_LOCK(CONCAT('tenure.', MD5(DATABASE())))").await?;
+        query("DO RELEASE_LOCK(?)").bind(&name).execute(connection).await?;
     }
     Ok(())
 }

@@ -1,7 +1,8 @@
 //! The tables, the stored procedures that write, and the other statements.
 
+use md5::{Digest, Md5};
 use sqlx::mysql::{MySqlConnection, MySqlDatabaseError};
-use sqlx::{AssertSqlSafe, Connection, Executor, query, query_as, query_scalar};
+use sqlx::{Connection, query, query_as, query_scalar};
 
 use super::role::{if_primary, is_primary, role, role_of};
 use crate::drivers::sql::{
@@ -15,8 +16,8 @@ use crate::key::{Key, Prefix, Topic};
 const TRIM_ROWS: i64 = 1_000;
 /// More writes than a replica can lag behind in one partition. Galera clusters do not need this.
 const COUNTER_JUMP: i64 = 1 << 24;
-/// Identifies a server.
-const SERVER_ID: &str = "MD5(CONCAT_WS(':', @@hostname, @@port, @@server_id))";
+/// Its hash identifies a server.
+const SERVER: &str = "SELECT CAST(CONCAT_WS(':', @@hostname, @@port, @@server_id) AS BINARY)";
 /// Most messages to keep, and for how many seconds.
 const MESSAGES_MAX: i64 = 10_000;
 const MESSAGES_AGE_SECONDS_MAX: i64 = 60;
@@ -96,10 +97,20 @@ fn int(number: usize) -> i32 {
     i32::try_from(number).expect("partitions and limits are small")
 }
 
+/// The result of a query as `MD5()` gives it. MySQL lacks that function since 9.6, but tables have stored its results.
+pub(super) async fn md5_of(
+    connection: &mut MySqlConnection,
+    select: &'static str,
+) -> Result<String, sqlx::Error> {
+    let bytes: Vec<u8> = query_scalar(select).fetch_one(connection).await?;
+    Ok(Md5::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
 /// Records which server wrote last.
 pub(super) async fn record_server(connection: &mut MySqlConnection) -> Result<(), sqlx::Error> {
-    let note = format!("INSERT IGNORE INTO tenure_meta VALUES ('server', {SERVER_ID})");
-    connection.execute(AssertSqlSafe(note)).await.map(drop)
+    let server = md5_of(connection, SERVER).await?;
+    let record = query("INSERT IGNORE INTO tenure_meta VALUES ('server', ?)");
+    record.bind(server.as_bytes()).execute(connection).await.map(drop)
 }
 
 /// After a failover, the new primary may lack the last acknowledged writes, and must not reuse their revisions. So
@@ -108,17 +119,20 @@ pub(super) async fn record_server(connection: &mut MySqlConnection) -> Result<()
 pub(super) async fn skip_lost_revisions(
     connection: &mut MySqlConnection,
 ) -> Result<(), sqlx::Error> {
+    let server = md5_of(connection, SERVER).await?;
     let others =
-        format!("SELECT COUNT(*) FROM tenure_meta WHERE name = 'server' AND value <> {SERVER_ID}");
-    let others: i64 = query_scalar(AssertSqlSafe(others)).fetch_one(&mut *connection).await?;
+        query_scalar("SELECT COUNT(*) FROM tenure_meta WHERE name = 'server' AND value <> ?");
+    let others: i64 = others.bind(server.as_bytes()).fetch_one(&mut *connection).await?;
     if others == 0 {
         return Ok(());
     }
     let mut transaction = connection.begin().await?;
-    let taken_over = format!(
-        "UPDATE tenure_meta SET value = {SERVER_ID} WHERE name = 'server' AND value <> {SERVER_ID}"
-    );
-    let noted = transaction.execute(AssertSqlSafe(taken_over)).await?;
+    let take_over = query("UPDATE tenure_meta SET value = ? WHERE name = 'server' AND value <> ?");
+    let noted = take_over
+        .bind(server.as_bytes())
+        .bind(server.as_bytes())
+        .execute(&mut *transaction)
+        .await?;
     if noted.rows_affected() > 0 {
         query("UPDATE tenure_feed SET low = n + ?, n = n + ?")
             .bind(COUNTER_JUMP)
