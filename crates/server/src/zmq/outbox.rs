@@ -1,6 +1,6 @@
 //! What a subscriber has subscribed to, and the messages that wait for it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound::{Included, Unbounded};
 
 use bytes::{Bytes, BytesMut};
@@ -26,8 +26,8 @@ pub(super) struct Outbox {
 
 #[derive(Default)]
 struct OutboxState {
-    /// How often the subscriber has subscribed to each topic, or to all that begin so.
-    topics: BTreeMap<Vec<u8>, usize>,
+    /// The subscriber gets all topics that begin with one of these.
+    topics: BTreeSet<Vec<u8>>,
     must_sync: bool,
     waiting: VecDeque<Bytes>,
     waiting_bytes: usize,
@@ -46,21 +46,16 @@ impl Outbox {
             state.resync();
             self.filled.notify_one();
         }
-        if state.topics.len() == TOPICS_MAX && !state.topics.contains_key(topic) {
+        if state.topics.len() == TOPICS_MAX && !state.topics.contains(topic) {
             return Err(TooManyTopics);
         }
-        *state.topics.entry(topic.to_owned()).or_default() += 1;
+        state.topics.insert(topic.to_owned());
         Ok(())
     }
 
-    /// Removes a topic, unless the subscriber has subscribed to it more often.
+    /// Removes a topic. libzmq sends each subscription, but only the cancellation of the last one.
     pub(super) fn unsubscribe(&self, topic: &[u8]) {
-        let mut state = self.state.lock();
-        let Some(times) = state.topics.get_mut(topic) else { return };
-        *times -= 1;
-        if *times == 0 {
-            state.topics.remove(topic);
-        }
+        self.state.lock().topics.remove(topic);
     }
 
     pub(super) fn has_topic(&self, topic: &[u8]) -> bool {
@@ -111,7 +106,7 @@ impl OutboxState {
         let mut rest = topic;
         loop {
             let range = (Unbounded, Included(rest));
-            let Some((last, _)) = self.topics.range::<[u8], _>(range).next_back() else {
+            let Some(last) = self.topics.range::<[u8], _>(range).next_back() else {
                 return false;
             };
             let shared = last.iter().zip(rest).take_while(|(a, b)| a == b).count();
@@ -143,7 +138,7 @@ impl OutboxState {
     /// Removes the next messages.
     fn take(&mut self) -> Option<Bytes> {
         if self.must_sync
-            && let Some((first, _)) = self.topics.first_key_value()
+            && let Some(first) = self.topics.first()
         {
             let of_all = TOPIC_OF_ALL.as_bytes();
             let message = sync(if self.has_topic(of_all) { of_all } else { first });
@@ -195,10 +190,9 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_ends_with_its_last_subscription() {
+    fn one_cancellation_ends_all_subscriptions_of_a_topic() {
         let outbox = subscribed(&["a", "a"]);
         outbox.unsubscribe(b"b");
-        outbox.unsubscribe(b"a");
         assert!(outbox.has_topic(b"a"));
         outbox.unsubscribe(b"a");
         assert!(!outbox.has_topic(b"a"));
