@@ -336,7 +336,7 @@ impl Backend {
     }
 
     /// Resolves as soon as the backend is not ready, for a reason that `counts`.
-    pub(crate) async fn unready(&self, counts: fn(Unready) -> bool) {
+    pub async fn unready(&self, counts: fn(Unready) -> bool) {
         // The wait cannot fail: the sender of the status lives as long as this handle.
         match self {
             #[cfg(feature = "log")]

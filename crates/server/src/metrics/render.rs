@@ -11,7 +11,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Metric, Registry};
-use tenure_core::{KeyName, KeyRecord, Stats, Usage};
+use tenure_core::{KeyName, KeyRecord, Stats, Unready, Usage};
 use tenure_service::{Backend, BackendStatus};
 
 use super::Metrics;
@@ -46,16 +46,27 @@ impl Metrics {
 }
 
 async fn now(app: &App) -> ScrapedState {
-    // A server that is not ready exports what it can read.
-    let stats = app.backend.stats().await.ok();
-    let made = app.backend.keys().await.unwrap_or_default().into_iter().take(KEY_SERIES_MAX);
-    let made: Vec<KeyRecord> = made.collect();
-    let names: Vec<KeyName> = made.iter().map(|key| key.name.clone()).collect();
-    let fixed: Vec<KeyName> = app.keys.fixed().iter().map(|key| key.name.clone()).collect();
+    let reading = async {
+        let stats = app.backend.stats().await.ok();
+        let made = app.backend.keys().await.unwrap_or_default().into_iter().take(KEY_SERIES_MAX);
+        let made: Vec<KeyRecord> = made.collect();
+        let names: Vec<KeyName> = made.iter().map(|key| key.name.clone()).collect();
+        let fixed: Vec<KeyName> = app.keys.fixed().iter().map(|key| key.name.clone()).collect();
+        let keys = made.into_iter().zip(usages(app, &names).await).collect();
+        (stats, keys, fixed.iter().map(KeyName::to_string).zip(usages(app, &fixed).await).collect())
+    };
+    // In these states each read waits for its time limit, and the scrape would time out just when it is needed.
+    let cannot_read =
+        app.backend.unready(|why| matches!(why, Unready::NoQuorum | Unready::StoreDown));
+    let (stats, keys, fixed) = tokio::select! {
+        biased;
+        read = reading => read,
+        () = cannot_read => Default::default(),
+    };
     ScrapedState {
         stats,
-        keys: made.into_iter().zip(usages(app, &names).await).collect(),
-        fixed: fixed.iter().map(KeyName::to_string).zip(usages(app, &fixed).await).collect(),
+        keys,
+        fixed,
         status: app.backend.status(),
         uptime: app.started.elapsed(),
         draining: app.drain.is_draining(),

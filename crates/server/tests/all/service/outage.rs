@@ -179,3 +179,14 @@ async fn an_election_ends_no_response_and_no_connection() {
     socket.send(json!([{"id": 2, "path": "/readyz"}])).await;
     assert_eq!(socket.answer(2).await["status"], 200);
 }
+
+#[tokio::test]
+async fn a_node_without_a_majority_has_metrics_before_prometheus_gives_up() {
+    let cluster = Cluster::start().await;
+    let node = &cluster.nodes[0];
+    cluster.network.down();
+    eventually("it notices", || async { node.get("/readyz").await.status == 503 }).await;
+    let scrape = node.request(Method::GET, "/metrics").timeout(Duration::from_secs(10));
+    let metrics = scrape.send().await.unwrap().text().await.unwrap();
+    assert!(metrics.contains("\ntenure_ready 0"), "{metrics}");
+}
