@@ -59,21 +59,32 @@ pub(crate) fn run(arguments: HealthArgs, global: &Global) -> Result<(), Failure>
 }
 
 /// Whether one of the servers in a URL is ready. If none is, the reason that a server gives is more useful than a
-/// missing response.
+/// missing response. A failure: no server gives a reason, and the client cannot connect to one of them.
 pub(super) async fn is_ready(
     connection: &Connection,
     url: &str,
 ) -> Result<Result<(), NotReady>, Failure> {
-    let mut checks = JoinSet::new();
+    let (mut checks, (failed, failures)) = (JoinSet::new(), std::sync::mpsc::channel());
     for url in servers(url) {
-        match Endpoint::on_this_machine(url) {
-            Some(endpoint) => {
-                checks.spawn(async move { probe::ask(&endpoint, HealthCheck::Ready).await })
-            }
-            None => checks.spawn(is_ready_elsewhere(connection.client(url).connect().await?)),
-        };
+        if let Some(endpoint) = Endpoint::on_this_machine(url) {
+            checks.spawn(async move { probe::ask(&endpoint, HealthCheck::Ready).await });
+            continue;
+        }
+        let (client, failed) = (connection.client(url), failed.clone());
+        checks.spawn(async move {
+            let tenure = client.connect().await.map_err(|error| {
+                let no_answer = NotReady::NoAnswer(error.to_string());
+                // Another server may have been ready meanwhile.
+                let _unread = failed.send(error);
+                no_answer
+            });
+            is_ready_elsewhere(tenure?).await
+        });
     }
-    Ok(first_success(checks).await)
+    match (first_success(checks).await, failures.try_recv()) {
+        (Err(NotReady::NoAnswer(_)), Ok(error)) => Err(error.into()),
+        (answer, _) => Ok(answer),
+    }
 }
 
 async fn is_ready_elsewhere(tenure: Tenure) -> Result<(), NotReady> {

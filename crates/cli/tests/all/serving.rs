@@ -133,6 +133,16 @@ fn serve_check_prints_a_valid_configuration() {
 }
 
 #[test]
+fn one_ready_server_is_enough_if_another_is_down() {
+    let server = Server::start();
+    // This address leads to this machine, but is checked like that of another one.
+    let url = format!("{},http://0.0.0.0:1", server.url);
+    for command in ["health", "status"] {
+        assert!(server.stdout_of(&[command, "--url", &url]).contains("ready"));
+    }
+}
+
+#[test]
 fn draining_server_is_alive_but_not_ready() {
     let server = Server::start();
     server.stdout_of(&["acquire", "deploy", "--ttl", "10m"]);
