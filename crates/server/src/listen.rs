@@ -12,9 +12,10 @@ mod unread_body;
 mod unread_stream;
 mod websocket;
 
+use std::fs::Permissions;
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
@@ -108,6 +109,8 @@ impl Listener {
                 let listener = UnixListener::bind(path)?;
                 let name = format!("unix:{}", path.display());
                 let file = SocketFile(path.clone());
+                // As with TCP on loopback, all users can connect, and need a key. The directory can restrict them.
+                std::fs::set_permissions(path, Permissions::from_mode(0o666))?;
                 Ok(Listener { socket: BoundSocket::Unix { _file: file, listener }, admin, name })
             }
         }

@@ -55,6 +55,14 @@ const NAMES_WITH_SLASHES: [&str; 5] = [
     "/v1/topics/{topic}",
 ];
 
+/// The one route whose response is not text.
+pub(crate) const BACKUP_PATH: &str = "/v1/cluster/backup";
+
+/// Whether a body at this path is the user's own JSON, a row or a message, and so may be `null`.
+pub(crate) fn takes_any_json(path: &str) -> bool {
+    path.starts_with("/v1/topics/") || path.starts_with("/v1/tables/") && path.contains("/rows/")
+}
+
 routes! {
     "/v1/locks/{name}/acquire" { POST locks::acquire }
     "/v1/locks/{name}/release" { POST locks::release_lock }

@@ -280,6 +280,12 @@ impl ConnectionState {
         self.head_since.store(millis_since(self.began), Relaxed);
     }
 
+    /// Records that it is a WebSocket from now on, whose bytes are no heads of requests.
+    pub(super) fn upgraded(&self) {
+        self.multiplexed.store(true, Relaxed);
+        self.head_since.store(0, Relaxed);
+    }
+
     /// Records that bytes have arrived. True if they are the start of a request's head.
     pub(super) fn bytes_received(&self) -> bool {
         if !self.between_requests.load(Relaxed) || self.in_progress.load(Relaxed) > 0 {
@@ -321,6 +327,7 @@ impl ConnectionState {
         if is_blocked && was == 0 {
             self.blocked_since.store(millis_since(self.began), Relaxed);
         } else if !is_blocked && was != 0 {
+            self.active_at.store(millis_since(self.began), Relaxed);
             self.blocked_since.store(0, Relaxed);
         }
     }
@@ -389,7 +396,8 @@ impl ConnectionState {
         if over(self.blocked_since.load(Relaxed), STALL_MAX) {
             return Some(CLOSE_NOW);
         }
-        if self.in_progress.load(Relaxed) > 0 {
+        // A response of known size is not in progress any more while it is written.
+        if self.in_progress.load(Relaxed) > 0 || self.blocked_since.load(Relaxed) != 0 {
             return None;
         }
         if over(self.head_since.load(Relaxed), limits.header_timeout) {
@@ -451,6 +459,21 @@ mod tests {
             idle_timeout: Duration::from_secs(75),
         };
         ConnectionTracker::new(limits, Metrics::new())
+    }
+
+    #[test]
+    fn a_connection_is_not_idle_while_its_client_reads_a_response() {
+        let limits =
+            ConnectionLimits { idle_timeout: Duration::from_secs(2), ..tracker(8, 8).limits };
+        let began = Instant::now().checked_sub(Duration::from_secs(10)).unwrap();
+        let state = ConnectionState::new(began, None, false);
+        state.head_since.store(0, Relaxed);
+        state.active_at.store(1, Relaxed);
+        for is_blocked in [true, false] {
+            let now = millis_since(began);
+            state.set_blocked(is_blocked);
+            assert_eq!(state.overdue(now, &limits), None, "{is_blocked}");
+        }
     }
 
     fn from(last: u8) -> Option<IpAddr> {

@@ -91,7 +91,7 @@ impl Http1Connection {
         }
         self.state.bytes_received();
         let Some(head) = RequestHead::parse(&self.received) else { return Ok(Next::Other) };
-        let end = head.bytes + head.body_bytes;
+        let end = head.bytes.saturating_add(head.body_bytes);
         if end > REQUEST_BYTES_MAX || !self.receive_all(end).await? {
             return Ok(Next::Other);
         }

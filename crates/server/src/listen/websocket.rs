@@ -21,9 +21,9 @@ use tenure_core::Unready;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{Error as SocketError, Message};
 
 use super::CLOSE_TIMEOUT;
 use super::connection_tracker::InProgress;
@@ -32,7 +32,7 @@ use crate::error::Error;
 use crate::routes::Upgrade;
 use messages::{Responses, read_requests};
 
-/// Requests in progress on one connection. A program may wait for thousands of locks.
+/// Requests in one message, and in progress on one connection. A program may wait for thousands of locks.
 const REQUESTS_MAX: usize = 16_384;
 /// The longest message: several of the longest bodies.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -45,6 +45,7 @@ const READ_BYTES: usize = 8 * 1024;
 pub(super) async fn serve(upgrade: Upgrade, responder: &Responder) {
     let Ok(stream) = upgrade.connection.await else { return };
     let state = responder.state();
+    state.upgraded();
     let mut serving = pin!(serve_requests(TokioIo::new(stream), responder, upgrade.authorization));
     tokio::select! {
         biased;
@@ -89,7 +90,8 @@ async fn serve_requests(
                 }
             }
             () = closing => break,
-            received = socket.next() => match received {
+            // Requests beyond the limit are refused, and those responses need memory until they are sent.
+            received = socket.next(), if requests.in_progress.len() < 2 * REQUESTS_MAX => match received {
                 Some(Ok(Message::Text(text))) => {
                     if let Err(why) = requests.begin(text.into()) {
                         return close(&mut socket, CloseCode::Invalid, &why).await;
@@ -101,7 +103,9 @@ async fn serve_requests(
                 // The library has prepared the response, which leaves with the next message or now.
                 Some(Ok(Message::Ping(_))) if socket.flush().await.is_ok() => {}
                 Some(Ok(Message::Pong(_) | Message::Frame(_))) => {}
-                Some(Ok(Message::Ping(_) | Message::Close(_)) | Err(_)) | None => return,
+                Some(Ok(Message::Close(_))) => return drop(socket.flush().await),
+                Some(Err(error)) => return close(&mut socket, close_code(&error), &error.to_string()).await,
+                Some(Ok(Message::Ping(_))) | None => return,
             },
         }
     }
@@ -116,6 +120,15 @@ async fn serve_requests(
         }
     }
     close(&mut socket, CloseCode::Away, "the server closes this connection").await;
+}
+
+/// The code for a message that cannot be read (RFC 6455 §7.4.1).
+fn close_code(error: &SocketError) -> CloseCode {
+    match error {
+        SocketError::Capacity(_) => CloseCode::Size,
+        SocketError::Utf8(_) => CloseCode::Invalid,
+        _ => CloseCode::Protocol,
+    }
 }
 
 async fn close<S: AsyncRead + AsyncWrite + Unpin>(

@@ -2,16 +2,13 @@
 
 use axum::body::Body;
 use axum::response::Response;
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Request, header};
 use hyper::upgrade::OnUpgrade;
 use tenure_api::{BadReason, Problem};
-use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 
 use super::call::Call;
 use crate::error::Error;
-
-/// The version of the protocol, the only one there is.
-const VERSION: &str = "13";
 
 /// A connection that becomes a WebSocket after its response: in the extensions of the response.
 #[derive(Clone)]
@@ -36,38 +33,39 @@ pub(super) async fn open_websocket(mut call: Call) -> Result<Response, Error> {
     }
     let headers = &call.parts.headers;
     reject_other_origin(headers, &call.app.settings.cors_origins)?;
-    let accept = accept_key(headers);
+    let handshake = Request::from_parts(call.parts.clone(), ());
+    let response = create_response_with_body(&handshake, Body::empty).ok();
     let authorization = headers.get(header::AUTHORIZATION).cloned();
     let connection = call.parts.extensions.remove::<OnUpgrade>();
-    let Some((accept, connection)) = accept.zip(connection) else {
+    let Some((mut response, connection)) = response.zip(connection) else {
         let detail = "this route opens a WebSocket, version 13, over HTTP/1.1 (a proxy may have removed the upgrade)";
         return Err(Error::field("upgrade", BadReason::Missing, detail));
     };
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    let headers = response.headers_mut();
-    headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
-    headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
-    headers.insert(header::SEC_WEBSOCKET_ACCEPT, accept);
     response.extensions_mut().insert(Upgrade { connection, authorization });
     Ok(response)
 }
 
 /// An error for a script of a page that may not use this server. A browser adds its user's certificate to a WebSocket,
-/// and does not ask first, as it does before other requests.
+/// and does not ask first, as it does before other requests. It cannot add a key, but some libraries send an origin.
 fn reject_other_origin(headers: &HeaderMap, allowed: &[String]) -> Result<(), Error> {
     let Some(origin) = headers.get(header::ORIGIN) else { return Ok(()) };
-    if allowed.iter().any(|allowed| allowed.as_bytes() == origin.as_bytes()) {
+    let is_listed = allowed.iter().any(|allowed| allowed.as_bytes() == origin.as_bytes());
+    if is_listed || headers.contains_key(header::AUTHORIZATION) {
         return Ok(());
     }
     let detail = "`cors_origins` does not list this origin";
     Err(Error::field("origin", BadReason::Range, detail))
 }
 
-/// The response to the key of a client's handshake; `None` if the request is not a handshake.
-fn accept_key(headers: &HeaderMap) -> Option<HeaderValue> {
-    let is_websocket = headers.get(header::UPGRADE)?.as_bytes().eq_ignore_ascii_case(b"websocket")
-        && headers.get(header::SEC_WEBSOCKET_VERSION)? == VERSION;
-    let key = headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_websocket)?;
-    HeaderValue::from_str(&derive_accept_key(key.as_bytes())).ok()
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_needs_a_listed_origin() {
+        let origin = HeaderValue::from_static("https://example.org");
+        let headers = HeaderMap::from_iter([(header::ORIGIN, origin)]);
+        assert!(reject_other_origin(&headers, &["https://example.com".to_owned()]).is_err());
+        assert!(reject_other_origin(&headers, &["https://example.org".to_owned()]).is_ok());
+    }
 }

@@ -98,6 +98,16 @@ async fn a_row_has_its_topic_on_every_connection() {
 }
 
 #[tokio::test]
+async fn a_row_can_be_null_on_every_connection() {
+    let server = Server::start("memory");
+    let table = server.client().await.table::<Option<u64>>("t");
+    for key in ["a", "b", "c"] {
+        table.create(key, &None).await.unwrap();
+        assert_eq!(table.get(key).await.unwrap().unwrap().value, None);
+    }
+}
+
+#[tokio::test]
 async fn a_reader_that_falls_behind_gets_every_change() {
     // The stream reads 256 of them ahead, and the others are more than the connection keeps.
     const ROWS: usize = 400;

@@ -33,7 +33,7 @@ pub(super) fn encode(head: &Parts, length: Option<u64>) -> Vec<u8> {
     match length {
         None => bytes.extend_from_slice(b"transfer-encoding: chunked\r\n"),
         // RFC 9110 forbids the length of a body that there cannot be.
-        Some(_) if head.status == StatusCode::NO_CONTENT => {}
+        Some(_) if matches!(head.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) => {}
         Some(_) if head.headers.contains_key(header::CONTENT_LENGTH) => {}
         Some(length) => push(&mut bytes, format_args!("content-length: {length}\r\n")),
     }

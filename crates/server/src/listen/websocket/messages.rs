@@ -2,20 +2,24 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::fmt::{self, Write};
+use std::marker::PhantomData;
 
 use axum::body::Body;
 use bytes::Bytes;
 use futures::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, Version, header};
 use http_body_util::BodyExt;
-use serde::Deserialize;
+use serde::de::{self, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
-use tenure_api::BadReason;
+use tenure_api::{BadReason, Code};
 
-use super::{OpenBody, Part};
-use crate::error::Error;
+use super::{OpenBody, Part, REQUESTS_MAX};
+use crate::error::{self, Error};
 use crate::files::without_byte_order_mark;
+use crate::listen::{HEAD_BYTES_MAX, HEADERS_MAX};
+use crate::routes;
 
 /// The header fields of responses that are left out, because they are about caches and the body of an HTTP response.
 const FIELDS_LEFT_OUT: [HeaderName; 4] =
@@ -30,12 +34,44 @@ struct RawRequest<'a> {
     method: Option<Cow<'a, str>>,
     #[serde(borrow)]
     path: Option<Cow<'a, str>>,
-    #[serde(borrow, default)]
-    headers: BTreeMap<Cow<'a, str>, Cow<'a, str>>,
+    /// Read only if it is within the limits.
     #[serde(borrow)]
+    headers: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "also_null")]
     body: Option<&'a RawValue>,
-    #[serde(default)]
-    cancel: bool,
+    cancel: Option<bool>,
+}
+
+fn also_null<'a, D: Deserializer<'a>>(field: D) -> Result<Option<&'a RawValue>, D::Error> {
+    Deserialize::deserialize(field).map(Some)
+}
+
+/// What is read of a request that is wrong.
+#[derive(Deserialize)]
+struct Numbered {
+    id: u64,
+}
+
+/// Reads a list, and stops at the first item beyond [`REQUESTS_MAX`].
+struct BoundedList<T>(PhantomData<T>);
+
+impl<'a, T: Deserialize<'a>> Visitor<'a> for BoundedList<T> {
+    type Value = Vec<T>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a list")
+    }
+
+    fn visit_seq<A: SeqAccess<'a>>(self, mut items: A) -> Result<Vec<T>, A::Error> {
+        let mut list = Vec::new();
+        while let Some(item) = items.next_element()? {
+            if list.len() == REQUESTS_MAX {
+                return Err(de::Error::custom(format_args!("it has more than {REQUESTS_MAX}")));
+            }
+            list.push(item);
+        }
+        Ok(list)
+    }
 }
 
 /// A request with its number.
@@ -50,13 +86,28 @@ pub(super) fn read_requests(
     message: &Bytes,
     authorization: Option<&HeaderValue>,
 ) -> Result<Vec<NumberedRequest>, String> {
-    let requests: Vec<RawRequest<'_>> = serde_json::from_slice(without_byte_order_mark(message))
-        .map_err(|error| format!("a message is a JSON list of requests: {error}"))?;
     let numbered = |raw: RawRequest<'_>| NumberedRequest {
         id: raw.id,
-        request: (!raw.cancel).then(|| request(&raw, message, authorization)),
+        request: (raw.cancel != Some(true)).then(|| request(&raw, message, authorization)),
     };
-    Ok(requests.into_iter().map(numbered).collect())
+    if let Ok(requests) = read_list(message) {
+        return Ok(requests.into_iter().map(numbered).collect());
+    }
+    // One by one, so that a wrong request fails alone.
+    let read_one = |json: &RawValue| {
+        serde_json::from_str(json.get()).map(numbered).or_else(|why| {
+            let Numbered { id } = serde_json::from_str(json.get())?;
+            Ok(NumberedRequest { id, request: Some(Err(wrong("request", &why.to_string()))) })
+        })
+    };
+    let requests = read_list(message).and_then(|list| list.into_iter().map(read_one).collect());
+    requests.map_err(|error| format!("a message is a JSON list of requests: {error}"))
+}
+
+fn read_list<'a, T: Deserialize<'a>>(message: &'a [u8]) -> serde_json::Result<Vec<T>> {
+    let mut json = serde_json::Deserializer::from_slice(without_byte_order_mark(message));
+    let list = json.deserialize_seq(BoundedList(PhantomData))?;
+    json.end().map(|()| list)
 }
 
 fn request(
@@ -69,9 +120,13 @@ fn request(
     let uri = uri.ok_or_else(|| wrong("path", "it is not the encoded path of a URL"))?;
     let method = Method::from_bytes(raw.method.as_deref().unwrap_or("GET").as_bytes());
     let method = method.map_err(|_| wrong("method", "it is not an HTTP method"))?;
-    let body = raw
-        .body
-        .map_or_else(Body::empty, |body| Body::from(message.slice_ref(body.get().as_bytes())));
+    if uri.path() == routes::BACKUP_PATH {
+        let detail = "a backup is not text: request it without the WebSocket";
+        return Err(Error::with_detail(Code::NotSupported, detail));
+    }
+    let json = raw.body.map(RawValue::get);
+    let json = json.filter(|json| *json != "null" || routes::takes_any_json(uri.path()));
+    let body = json.map_or_else(Body::empty, |json| message.slice_ref(json.as_bytes()).into());
     let mut request = Request::new(body);
     *request.method_mut() = method;
     *request.uri_mut() = uri;
@@ -81,15 +136,25 @@ fn request(
     if let Some(authorization) = authorization {
         headers.insert(header::AUTHORIZATION, authorization.clone());
     }
-    if raw.body.is_some() {
+    if json.is_some() {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     }
-    for (name, value) in &raw.headers {
-        let field = HeaderName::try_from(&**name).ok().zip(HeaderValue::try_from(&**value).ok());
+    for (name, value) in raw.headers.map(read_headers).transpose()?.unwrap_or_default() {
+        let field = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
         let (name, value) = field.ok_or_else(|| wrong("headers", "a field cannot be sent"))?;
         headers.insert(name, value);
     }
     Ok(request)
+}
+
+fn read_headers(json: &RawValue) -> Result<BTreeMap<String, String>, Error> {
+    let too_large = || error::head_too_large(HEAD_BYTES_MAX, HEADERS_MAX);
+    if json.get().len() > HEAD_BYTES_MAX {
+        return Err(too_large());
+    }
+    let fields: BTreeMap<_, _> = serde_json::from_str(json.get())
+        .map_err(|_| wrong("headers", "it is not an object with a text for each field"))?;
+    if fields.len() > HEADERS_MAX { Err(too_large()) } else { Ok(fields) }
 }
 
 fn wrong(field: &str, detail: &str) -> Error {
@@ -184,7 +249,7 @@ impl Responses {
     }
 }
 
-fn push(text: &mut String, more: std::fmt::Arguments<'_>) {
+fn push(text: &mut String, more: fmt::Arguments<'_>) {
     text.write_fmt(more).expect("memory takes every character");
 }
 
@@ -224,7 +289,7 @@ mod tests {
         for message in wrong {
             assert!(matches!(read(message).unwrap()[0].request, Some(Err(_))), "{message}");
         }
-        for message in ["", "{}", r#"[{"path":"/v1"}]"#, r#"[{"id":1,"pth":"/v1"}]"#] {
+        for message in ["", "{}", r#"[{"path":"/v1"}]"#, "[1]", "[] []"] {
             assert!(read(message).is_err(), "{message}");
         }
     }

@@ -200,6 +200,8 @@ async fn requests_are_served_on_a_unix_socket() {
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let mode = std::os::unix::fs::MetadataExt::mode(&path.metadata().unwrap());
+    assert_eq!(mode & 0o777, 0o666, "other users can connect, whatever the umask is");
     server.stop(Duration::ZERO).await;
     assert!(!path.exists(), "the server removes its socket");
 }
@@ -222,4 +224,28 @@ async fn operators_can_have_a_separate_address() {
     assert_eq!(broken.json(&breaking).send().await.unwrap().status(), StatusCode::OK);
     let metrics = server.client.get(format!("{admin}/metrics")).send().await.unwrap();
     assert_eq!(metrics.status(), StatusCode::OK, "no key is needed there");
+}
+
+#[tokio::test]
+async fn the_largest_content_length_is_rejected() {
+    let server = Server::memory().await;
+    let head =
+        format!("POST /v1/acquire HTTP/1.1\r\nhost: t\r\ncontent-length: {}\r\n\r\n", u64::MAX);
+    let response = exchange(&mut server.connect().await, head.as_bytes()).await;
+    assert!(response.starts_with("HTTP/1.1 4"), "{response}");
+}
+
+#[tokio::test]
+async fn not_modified_has_no_length() {
+    let server = Server::memory().await;
+    let create = server.request(reqwest::Method::PUT, "/v1/tables/t/rows/a").json(&7);
+    let created = create.header("if-none-match", "*").send().await.unwrap();
+    let tag = created.headers()["etag"].to_str().unwrap();
+    let request = format!(
+        "GET /v1/tables/t/rows/a HTTP/1.1\r\nhost: t\r\nauthorization: Bearer {KEY}\r\nif-none-match: {tag}\r\n\r\n"
+    );
+    let mut stream = server.connect().await;
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let head = super::read_until(&mut stream, |received| received.ends_with("\r\n\r\n")).await;
+    assert!(head.starts_with("HTTP/1.1 304") && !head.contains("content-length"), "{head}");
 }

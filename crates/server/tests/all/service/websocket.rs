@@ -10,10 +10,13 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
+use tokio_tungstenite::tungstenite::protocol::CloseFrame;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
-use super::{STEP_TIMEOUT, eventually};
-use crate::fixture::{KEY, Server};
+use super::{STEP_TIMEOUT, eventually, exchange};
+use crate::fixture::{KEY, Server, soon};
 
 pub(super) struct Socket {
     socket: WebSocketStream<TcpStream>,
@@ -68,9 +71,13 @@ impl Socket {
 
     /// Why the server has closed the connection.
     pub(super) async fn close_reason(&mut self) -> String {
+        self.close_frame().await.reason.to_string()
+    }
+
+    async fn close_frame(&mut self) -> CloseFrame {
         loop {
             match timeout(STEP_TIMEOUT, self.socket.next()).await.expect("it closes") {
-                Some(Ok(Message::Close(Some(frame)))) => return frame.reason.to_string(),
+                Some(Ok(Message::Close(Some(frame)))) => return frame,
                 Some(Ok(_)) => {}
                 other => panic!("{other:?}"),
             }
@@ -164,11 +171,11 @@ async fn the_header_fields_of_a_row_arrive_with_all_characters() {
 }
 
 #[tokio::test]
-async fn a_wrong_key_another_origin_and_a_wrong_message_are_rejected() {
+async fn a_wrong_key_and_a_wrong_message_are_rejected() {
     let server = Server::memory().await;
     let refused = async |key, origin| Socket::try_open(&server, key, origin).await.err();
     assert_eq!(refused("another-key-for-tests", None).await, Some(StatusCode::UNAUTHORIZED));
-    assert_eq!(refused(KEY, Some("https://example.org")).await, Some(StatusCode::BAD_REQUEST));
+    assert_eq!(refused(KEY, Some("https://example.org")).await, None, "no page can send a key");
     let plain = server.get("/v1/websocket").await;
     assert_eq!((plain.status, &plain.body["field"]), (StatusCode::BAD_REQUEST, &json!("upgrade")));
     let mut socket = Socket::open(&server).await;
@@ -188,4 +195,89 @@ async fn a_stopping_server_says_which_requests_it_has_executed() {
     assert_eq!(closing["last"], 8);
     assert_eq!(socket.close_reason().await, "the server closes this connection");
     stopping.await.unwrap();
+}
+
+#[tokio::test]
+async fn null_is_the_value_of_a_row_or_message_and_absent_elsewhere() {
+    let server = Server::memory().await;
+    let mut socket = Socket::open(&server).await;
+    let (path, headers) = ("/v1/tables/t/rows/a", json!({"if-none-match": "*"}));
+    let row = json!({"id": 1, "method": "PUT", "path": path, "headers": headers, "body": null});
+    let message = json!({"id": 2, "method": "POST", "path": "/v1/topics/t", "body": null});
+    socket.send(json!([row, message, acquire(3, "a", Value::Null)])).await;
+    for id in 1..=3 {
+        let answer = socket.answer(id).await;
+        assert!(answer["status"].as_u64().unwrap() < 300, "{answer}");
+    }
+    socket
+        .send(json!([{"id": 4, "path": path, "headers": null, "method": null, "cancel": null}]))
+        .await;
+    assert_eq!(socket.answer(4).await.get("body"), Some(&Value::Null));
+}
+
+#[tokio::test]
+async fn a_request_that_cannot_be_served_fails_alone() {
+    let server = Server::disk().await;
+    let mut socket = Socket::open(&server).await;
+    let many: Value = (0..40_000).map(|field| (format!("x-{field}"), "")).collect();
+    let wrong = [
+        (json!({"path": "/v1", "pth": 1}), 400),
+        (json!({"path": 7}), 400),
+        (json!({"path": "/v1", "headers": [1]}), 400),
+        (json!({"path": "/v1", "headers": many}), 431),
+        (json!({"path": "/v1", "headers": {"x": "x".repeat(70_000)}}), 431),
+        (json!({"path": "/v1/cluster/backup"}), 501),
+    ];
+    for (mut request, status) in wrong {
+        request["id"] = json!(1);
+        socket.send(json!([request, {"id": 2, "path": "/v1"}])).await;
+        assert_eq!(socket.answer(1).await["status"], status);
+        assert_eq!(socket.answer(2).await["status"], 200);
+    }
+}
+
+#[tokio::test]
+async fn the_close_frame_says_why() {
+    let server = Server::memory().await;
+    let too_many: Value = (0..=16_384).map(|id| json!({"id": id, "path": "/v1"})).collect();
+    let frame = |kind| Message::Frame(Frame::message(vec![0xff], OpCode::Data(kind), true));
+    let goodbye = CloseFrame { code: CloseCode::Normal, reason: "".into() };
+    for (message, code) in [
+        (Message::Close(Some(goodbye)), CloseCode::Normal),
+        (Message::text(too_many.to_string()), CloseCode::Invalid),
+        (frame(Data::Text), CloseCode::Invalid),
+        (frame(Data::Continue), CloseCode::Protocol),
+    ] {
+        let mut socket = Socket::open(&server).await;
+        socket.socket.send(message).await.unwrap();
+        assert_eq!(socket.close_frame().await.code, code);
+    }
+}
+
+#[tokio::test]
+async fn a_ping_does_not_begin_the_time_limit_of_a_head() {
+    let limit = Duration::from_secs(3);
+    let server = Server::start(|config| config.connections.header_timeout = limit).await;
+    let mut socket = Socket::open(&server).await;
+    socket.socket.send(Message::Ping(Default::default())).await.unwrap();
+    assert!(soon(socket.socket.next()).await.unwrap().unwrap().is_pong());
+    // A later connection that stays silent shows that the limit has passed.
+    super::read_until_closed(&mut server.connect().await).await;
+    socket.send(json!([{"id": 1, "path": "/v1"}])).await;
+    assert_eq!(socket.answer(1).await["status"], 200);
+}
+
+#[tokio::test]
+async fn an_incomplete_handshake_is_rejected() {
+    let server = Server::memory().await;
+    let valid = format!(
+        "GET /v1/websocket HTTP/1.1\r\nhost: t\r\nauthorization: Bearer {KEY}\r\nconnection: upgrade\r\n\
+         upgrade: websocket\r\nsec-websocket-version: 13\r\nsec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"
+    );
+    for (right, wrong) in [("connection: upgrade\r\n", ""), ("AAAAAAAAAAAAAAAAAAAAAA==", "x")] {
+        let request = valid.replace(right, wrong);
+        let mut stream = server.connect().await;
+        let response = exchange(&mut stream, request.as_bytes()).await;
+        assert!(response.starts_with("HTTP/1.1 400"), "{response}");
+    }
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tokio_tungstenite::tungstenite::Utf8Bytes;
 
@@ -33,7 +33,7 @@ struct RawResponse<'a> {
     status: Option<u16>,
     #[serde(default)]
     headers: BTreeMap<String, String>,
-    #[serde(borrow)]
+    #[serde(borrow, default, deserialize_with = "also_null")]
     body: Option<&'a RawValue>,
     #[serde(borrow)]
     text: Option<Cow<'a, str>>,
@@ -45,6 +45,10 @@ struct RawResponse<'a> {
     closing: bool,
     #[serde(default)]
     last: u64,
+}
+
+fn also_null<'a, D: Deserializer<'a>>(field: D) -> Result<Option<&'a RawValue>, D::Error> {
+    Deserialize::deserialize(field).map(Some)
 }
 
 /// Reads a message. Unknown fields, from later servers, are ignored.
