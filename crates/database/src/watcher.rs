@@ -1,6 +1,7 @@
 //! Observes the changes that others write to the database.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use futures::StreamExt;
 use futures::stream;
 use tenure_core::{Change, Revision as ChangeRevision, SessionId, SubmitError};
 use tenure_store::{Change as Row, Cursor, Page, Prefix, Revision, StoreError, WatchError};
+use tokio::sync::Mutex;
 
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::feed::{DirectReader, Event, Feed, Subscription};
@@ -41,6 +43,10 @@ pub(crate) struct Watcher {
     locks: Arc<Locks>,
     feed: Arc<Feed>,
     observer: Option<Observer>,
+    /// How many scans [`Watcher::catch_up`] has begun.
+    scans_begun: AtomicU64,
+    /// The number and the result of the last one that has ended. Locked during a scan.
+    last_scan: Mutex<(u64, Result<(), SubmitError>)>,
 }
 
 fn everything() -> Prefix {
@@ -56,7 +62,8 @@ impl Watcher {
         feed: Arc<Feed>,
         observer: Option<Observer>,
     ) -> Self {
-        Watcher { context, sessions, rows, locks, feed, observer }
+        let (scans_begun, last_scan) = (AtomicU64::new(0), Mutex::new((0, Ok(()))));
+        Watcher { context, sessions, rows, locks, feed, observer, scans_begun, last_scan }
     }
 
     /// Subscribes to the changes after a cursor; `None`: from now on.
@@ -81,6 +88,18 @@ impl Watcher {
             }
         };
         feed.subscription(number.unwrap_or_default(), direct, observes, session)
+    }
+
+    /// Observes all that was written before this call. Calls at the same time share a scan: one request can have
+    /// hundreds of unknown leases.
+    pub(crate) async fn catch_up(self: &Arc<Self>) -> Result<(), SubmitError> {
+        let begun_before = self.scans_begun.load(Ordering::SeqCst);
+        let mut last = self.last_scan.lock().await;
+        if last.0 <= begun_before {
+            let number = self.scans_begun.fetch_add(1, Ordering::SeqCst) + 1;
+            *last = (number, self.read_everything().await.map(drop).map_err(read_error));
+        }
+        last.1
     }
 
     /// Reads all records. Returns the cursor from which to watch for changes.

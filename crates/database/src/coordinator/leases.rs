@@ -10,7 +10,6 @@ use tenure_core::{
 };
 
 use crate::answers::{partial_error, refused, unknown_lease};
-use crate::context::read_error;
 use crate::coordinator::Coordinator;
 use crate::locks::multi_lock::merge_grants;
 use crate::locks::multi_lock_step::MultiLockStep;
@@ -31,7 +30,7 @@ impl Coordinator {
                 Some(name) => drop(
                     self.locks.snapshot(&self.locks.entry(name), Some(self.context.now())).await?,
                 ),
-                None => drop(self.watcher.read_everything().await.map_err(read_error)?),
+                None => self.watcher.catch_up().await?,
             }
             known = self.locks.index.lock().locks_of_lease(hash);
         }
@@ -155,7 +154,7 @@ impl Coordinator {
             Target::Session(handle) => match self.sessions.check(&handle).await? {
                 Ok(()) => {
                     // Some locks of the session may not have been observed here yet.
-                    self.watcher.read_everything().await.map_err(read_error)?;
+                    self.watcher.catch_up().await?;
                     Ok(Ok(self.locks.index.lock().locks_of_session(handle.id)))
                 }
                 Err(end) => Ok(Err(refused(Refusal::SessionEnded(end)))),

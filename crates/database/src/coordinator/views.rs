@@ -4,7 +4,6 @@ use tenure_core::{
     GrantView, KeyName, LockView, Page, SessionId, SessionView, Stats, SubmitError, Usage,
 };
 
-use crate::context::read_error;
 use crate::coordinator::Coordinator;
 use crate::options::Scope;
 use crate::sessions::SessionStatus;
@@ -13,7 +12,7 @@ impl Coordinator {
     pub(crate) async fn ensure_observed(&self) -> Result<(), SubmitError> {
         match self.context.scope {
             Scope::All => Ok(()),
-            Scope::Own => self.watcher.read_everything().await.map(drop).map_err(read_error),
+            Scope::Own => self.watcher.catch_up().await,
         }
     }
 

@@ -11,6 +11,7 @@ mod foreign_records;
 mod locks;
 mod multi_lock;
 mod outages;
+mod scans;
 mod sessions;
 mod several_coordinators;
 mod subscriptions;
