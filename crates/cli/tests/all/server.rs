@@ -340,8 +340,12 @@ impl Process {
 
     /// Waits for a line with this text on standard error, and returns it.
     pub(crate) fn wait_for_error(&mut self, words: &str) -> String {
+        self.wait_for_error_within(words, STEP_TIMEOUT)
+    }
+
+    pub(crate) fn wait_for_error_within(&mut self, words: &str, limit: Duration) -> String {
         loop {
-            let line = self.errors.recv_timeout(STEP_TIMEOUT).expect("it says so");
+            let line = self.errors.recv_timeout(limit).expect("it says so");
             if line.contains(words) {
                 return line.trim_end().to_owned();
             }

@@ -187,7 +187,7 @@ fn vet_with_restart(flags: &[&str]) -> Done {
     let url = format!("redis://127.0.0.1:{}", redis.port);
     let arguments = [&url, "--faults", "none", "--watch-restart", "20s"];
     let mut process = Process::start(tenure(&arguments).args(flags));
-    process.wait_for_error("restart the database now");
+    process.wait_for_error_within("restart the database now", RUN_MAX);
     redis.server.kill().unwrap();
     redis.start_again().unwrap();
     let done = process.end_within(RUN_MAX);

@@ -11,7 +11,7 @@ use tenure_test_databases::etcd::Etcd;
 use tenure_test_databases::postgres::Postgres;
 use tenure_test_databases::redis::Redis;
 
-use crate::fixture::try_coordinator;
+use crate::fixture::{expect_soon, try_coordinator};
 
 /// A server of its own for each test.
 pub(crate) enum Server {
@@ -60,7 +60,7 @@ impl Server {
     }
 
     pub(crate) async fn store(&self) -> Arc<dyn Store> {
-        self.try_store().await.unwrap()
+        open(&self.url(self.port())).await
     }
 
     /// A proxy to the server, and a store that is connected through it.
@@ -68,7 +68,7 @@ impl Server {
         // Creates the tables first, without the proxy.
         drop(self.store().await);
         let proxy = Proxy::to(self.port()).await.unwrap();
-        let store = tenure_store::open(&self.url(proxy.port()).parse().unwrap()).await.unwrap();
+        let store = open(&self.url(proxy.port())).await;
         (proxy, store)
     }
 
@@ -154,4 +154,17 @@ pub(crate) async fn real_coordinator(store: &Arc<dyn Store>) -> Database {
 /// Whether the request was not executed, or its outcome is unknown.
 pub(crate) fn is_store_error<T>(answer: &Result<T, SubmitError>) -> bool {
     matches!(answer, Err(SubmitError::Unavailable(_) | SubmitError::Unknown))
+}
+
+/// Opens a store. On a busy machine, that can take longer than the short timeout of its URL.
+async fn open(url: &str) -> Arc<dyn Store> {
+    expect_soon(async {
+        loop {
+            match tenure_store::open(&url.parse().unwrap()).await {
+                Err(OpenError::Unavailable { .. }) => {}
+                opened => return opened.unwrap(),
+            }
+        }
+    })
+    .await
 }

@@ -22,8 +22,8 @@ pub(crate) async fn many_dropped_grants_are_released(world: World) {
     let grants = soon(futures::future::try_join_all(asked)).await.unwrap();
     drop(grants);
     let other = world.another().await;
-    // Together, so each of them must be free.
-    for part in names.chunks(250) {
+    // Together, so each of them must be free. Few at once: a database takes two writes for each.
+    for part in names.chunks(25) {
         let all = other.locks(part.iter().map(String::as_str));
         soon(all.acquire()).await.unwrap().release().await.unwrap();
     }
