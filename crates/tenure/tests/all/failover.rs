@@ -147,7 +147,8 @@ async fn a_node_that_fails_at_once_with_an_unknown_outcome_is_left_without_a_ren
         *nodes.faults.lock() = vec![Some(Fault::Closing); 2];
         let began = Instant::now();
         grant.release().await.unwrap();
-        assert!(began.elapsed() < SECOND * 5, "{:?}", began.elapsed());
+        // Probes move the client within four seconds, and the release is repeated up to two seconds after that.
+        assert!(began.elapsed() < SECOND * 8, "{:?}", began.elapsed());
     }
 }
 
