@@ -45,7 +45,11 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
 fn beside_busy_loops<T>(loops: usize, work: impl FnOnce() -> T) -> T {
     static IS_DONE: AtomicBool = AtomicBool::new(false);
     for _ in 0..loops {
-        thread::spawn(|| while !IS_DONE.load(Ordering::Relaxed) {});
+        thread::spawn(|| {
+            while !IS_DONE.load(Ordering::Relaxed) {
+                std::hint::spin_loop()
+            }
+        });
     }
     let done = work();
     IS_DONE.store(true, Ordering::Relaxed);
