@@ -201,7 +201,9 @@ fn refusing(node: u64, why: &io::Error) -> Option<NodeInfo> {
         members_from: None,
         is_serving: false,
     };
-    (why.kind() == io::ErrorKind::PermissionDenied).then_some(unknown)
+    // An error of the operating system comes from a firewall, not from a node.
+    let is_refusal = why.kind() == io::ErrorKind::PermissionDenied && why.raw_os_error().is_none();
+    is_refusal.then_some(unknown)
 }
 
 async fn contact_peers(
@@ -250,5 +252,19 @@ async fn invite_peers(context: &ClusterContext, peers: &BTreeMap<u64, String>) {
                 sleep(LOG_INTERVAL).await;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::handshake::rejected;
+    use super::*;
+
+    #[test]
+    fn only_a_node_refuses_a_probe() {
+        const EACCES: i32 = 13;
+        assert!(refusing(2, &rejected("this is node 3, not 2".to_owned())).is_some());
+        assert!(refusing(2, &io::Error::from_raw_os_error(EACCES)).is_none());
+        assert!(refusing(2, &io::ErrorKind::ConnectionRefused.into()).is_none());
     }
 }
