@@ -60,7 +60,7 @@ impl Server {
     }
 
     pub(crate) async fn store(&self) -> Arc<dyn Store> {
-        open(&self.url(self.port())).await
+        open_store(&self.url(self.port())).await
     }
 
     /// A proxy to the server, and a store that is connected through it.
@@ -68,7 +68,7 @@ impl Server {
         // Creates the tables first, without the proxy.
         drop(self.store().await);
         let proxy = Proxy::to(self.port()).await.unwrap();
-        let store = open(&self.url(proxy.port())).await;
+        let store = open_store(&self.url(proxy.port())).await;
         (proxy, store)
     }
 
@@ -157,7 +157,7 @@ pub(crate) fn is_store_error<T>(answer: &Result<T, SubmitError>) -> bool {
 }
 
 /// Opens a store. On a busy machine, that can take longer than the short timeout of its URL.
-async fn open(url: &str) -> Arc<dyn Store> {
+pub(crate) async fn open_store(url: &str) -> Arc<dyn Store> {
     expect_soon(async {
         loop {
             match tenure_store::open(&url.parse().unwrap()).await {

@@ -37,7 +37,7 @@ async fn suspended_process() {
     let (Ok(url), Ok(own)) = (std::env::var(URL), std::env::var(OWN)) else {
         return;
     };
-    let store = tenure_store::open(&url.parse().unwrap()).await.unwrap();
+    let store = open_store(&url).await;
     let coordinator = real_coordinator(&store).await;
     let (session, held, waits) = expect_soon(async {
         loop {
