@@ -92,7 +92,8 @@ async fn vote_survives_a_restart_and_a_failing_disk_acknowledges_nothing() {
     let monitor = monitor(Durability::Disk);
     let mut store = open(&monitor);
     assert_eq!(store.read_vote().await.unwrap(), Some(vote));
-    disk.set(|faults| faults.sync_failures = 1);
+    // All of them: the thread that prepares segments syncs, too.
+    disk.set(|faults| faults.sync_failures = u32::MAX);
     monitor.stop();
     let log_id = LogId::new(CommittedLeaderId::new(3, 1), 0);
     let entry = Entry { log_id, payload: EntryPayload::Blank };
