@@ -93,6 +93,6 @@ pub use text::{
 pub use time::{Time, WallTime};
 pub use unanswered::{SubmitError, Superseded, Unready};
 pub use view::{
-    GrantView, HistoryEntry, HolderView, LockKind, LockState, LockView, Page, RowView, RowsPage,
-    RowsView, SessionView, Sort, Stats, TableView, TablesView, Usage, WaiterView,
+    CANDIDATE, GrantView, HistoryEntry, HolderView, LockKind, LockState, LockView, Page, RowView,
+    RowsPage, RowsView, SessionView, Sort, Stats, TableView, TablesView, Usage, WaiterView,
 };

@@ -13,6 +13,7 @@ mod end;
 mod expiry;
 mod hand_over;
 mod listeners;
+mod lists;
 mod nested;
 mod operator;
 mod queue;

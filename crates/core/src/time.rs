@@ -1,6 +1,6 @@
 //! The machine's clock. It measures durations and has no date.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
@@ -44,3 +44,16 @@ impl std::ops::Add<Duration> for Time {
 /// Wall-clock time in milliseconds since 1970. It is shown to people and no rule reads it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WallTime(pub u64);
+
+impl WallTime {
+    /// The date of a system clock.
+    pub fn of(date: SystemTime) -> Self {
+        let since = date.duration_since(UNIX_EPOCH).unwrap_or_default();
+        WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    }
+
+    /// Time from `earlier` until this date; zero if `earlier` is not earlier.
+    pub fn since(self, earlier: WallTime) -> Duration {
+        Duration::from_millis(self.0.saturating_sub(earlier.0))
+    }
+}

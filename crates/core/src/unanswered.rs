@@ -54,7 +54,7 @@ impl fmt::Display for Unready {
 }
 
 /// This waiter gets no result: a newer connection sent the same request and gets it, or the result came too
-/// late for this connection. A retry of the request returns the result.
+/// late for this connection or is unknown. A retry of the request returns the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a newer request with this id gets the answer")]
 pub struct Superseded;

@@ -140,6 +140,10 @@ pub struct SessionView {
     pub rows: usize,
 }
 
+/// The first word of the owner of a candidate in an election, as in `candidate-7f3a`. A candidate waits for as long as
+/// the leader is healthy, so its wait is no sign of a problem.
+pub const CANDIDATE: &str = "candidate";
+
 /// Counts over the whole state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
@@ -157,7 +161,7 @@ pub struct Stats {
     pub grants: usize,
     /// Rows in tables.
     pub rows: usize,
-    /// Longest time that a current waiter has waited.
+    /// Longest time that a current waiter has waited, unless it is a [`CANDIDATE`].
     pub oldest_wait: Duration,
     /// Longest time that a current holder has held a lock.
     pub oldest_hold: Duration,

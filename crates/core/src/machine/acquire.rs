@@ -100,7 +100,7 @@ impl Machine {
             let first = lock.queue_length() == 0;
             lock.enqueue(id);
             if first {
-                self.index.waited_locks += 1;
+                self.index.waited_locks.insert(want.name.clone());
             }
         }
         self.index_ticket(id);

@@ -105,7 +105,7 @@ impl Machine {
         let first = lock.queue_length() == 0;
         lock.set_upgrade(Some(upgrade_id));
         if first {
-            self.index.waited_locks += 1;
+            self.index.waited_locks.insert(convert.name.clone());
         }
         self.index_upgrade(upgrade_id);
         self.record_change(id, &convert.name, Action::Queued, Attribution::default());
@@ -239,7 +239,7 @@ impl Machine {
         let lock = self.lock_mut(&upgrade.name);
         lock.set_upgrade(None);
         if lock.queue_length() == 0 {
-            self.index.waited_locks -= 1;
+            self.index.waited_locks.remove(&upgrade.name);
         }
     }
 

@@ -21,11 +21,19 @@ impl Machine {
         match self.state.ended_leases.get(hash) {
             Some(ended) => Lost {
                 reason: ended.reason(),
-                ended_ago: self.state.now.since(ended.at),
+                ended_ago: self.ended_ago(ended),
                 token: Some(ended.token),
             },
             None => Lost { reason: LostReason::Unknown, ended_ago: Duration::ZERO, token: None },
         }
+    }
+
+    /// Machine time stands still while nothing has a deadline, so the date in the lock's history can show more.
+    fn ended_ago(&self, ended: &EndedLease) -> Duration {
+        let lock = ended.name.as_ref().and_then(|name| self.state.locks.get(name));
+        let past = lock.and_then(|lock| lock.history().find(|past| past.token == ended.token));
+        let by_date = past.map_or(Duration::ZERO, |past| self.state.wall.since(past.wall));
+        self.state.now.since(ended.at).max(by_date)
     }
 
     /// Like [`Self::lost`], but reveals nothing if the lease belongs to another lock than the one that the
@@ -85,7 +93,7 @@ impl Machine {
             let lock = self.lock_mut(name);
             lock.dequeue(id);
             if lock.queue_length() == 0 {
-                self.index.waited_locks -= 1;
+                self.index.waited_locks.remove(name);
             }
         }
         self.mark_idle_if_unused(name);
@@ -272,7 +280,8 @@ impl Machine {
         let usage = self.index.usage.entry(ticket.key.clone()).or_default();
         self.index.leases.insert(lease_key(&ticket.lease.hash()), id);
         let deadlines = &mut self.index.deadlines;
-        if ticket.is_granted() {
+        if let Some(at) = ticket.granted_at.get() {
+            self.index.granted.insert((at, id), ());
             usage.held += ticket.parts.as_slice().len() as u32;
             if let TicketLife::Own { expires_at, .. } = ticket.life {
                 deadlines.add(expires_at, Due::Grant(id));
@@ -313,7 +322,8 @@ impl Machine {
         let usage = self.index.usage.get_mut(&ticket.key).expect("a ticket's key is counted");
         let deadlines = &mut self.index.deadlines;
         self.index.leases.remove(&lease_key(&ticket.lease.hash()));
-        if ticket.is_granted() {
+        if let Some(at) = ticket.granted_at.get() {
+            self.index.granted.remove(&(at, id));
             usage.held -= ticket.parts.as_slice().len() as u32;
             if let TicketLife::Own { expires_at, .. } = ticket.life {
                 deadlines.remove(expires_at, Due::Grant(id));

@@ -93,7 +93,7 @@ impl Machine {
             let lock = self.lock_mut(name);
             lock.dequeue(id);
             if lock.queue_length() == 0 {
-                self.index.waited_locks -= 1;
+                self.index.waited_locks.remove(name);
             }
         }
     }

@@ -91,7 +91,9 @@ impl Machine {
         let now = self.state.now;
         for (name, lock) in self.state.locks.iter() {
             self.index.held_locks += usize::from(lock.is_held());
-            self.index.waited_locks += usize::from(lock.queue_length() > 0);
+            if lock.queue_length() > 0 {
+                self.index.waited_locks.insert(name.clone());
+            }
             self.index.idle_locks += usize::from(lock.idle_since().is_some());
             if lock.opens_at() > now {
                 self.index

@@ -66,13 +66,16 @@ pub(super) struct Index {
     pub(super) owners: HashMap<OwnerKey, OwnerTickets>,
     pub(super) deadlines: Deadlines,
     pub(super) usage: BTreeMap<KeyName, Usage>,
+    /// Granted tickets, oldest grant first.
+    pub(super) granted: PackedMap<(Time, TicketId), ()>,
     /// Waiting tickets in order of arrival.
     pub(super) waiting: BTreeSet<TicketId>,
     /// Waiting tickets whose clients have been disconnected for too long.
     pub(super) passed_over: BTreeSet<TicketId>,
     pub(super) idle_locks: usize,
     pub(super) held_locks: usize,
-    pub(super) waited_locks: usize,
+    /// Locks with waiters.
+    pub(super) waited_locks: BTreeSet<LockName>,
     pub(super) rows: RowIndex,
 }
 

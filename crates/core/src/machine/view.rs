@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use super::Machine;
 use super::state::lock::{Kind, Lock, PastGrant};
-use super::state::ticket::TicketLife;
+use super::state::ticket::{OwnerName, Ticket, TicketLife};
 use crate::answer::Queued;
 use crate::id::{Permits, SessionId, TicketId, Token};
 use crate::limits;
 use crate::text::{KeyName, LockName};
 use crate::time::Time;
 use crate::view::{
-    GrantView, HistoryEntry, HolderView, LockKind, LockState, LockView, Page, SessionView, Sort,
+    CANDIDATE, GrantView, HistoryEntry, HolderView, LockKind, LockState, LockView, SessionView,
     Stats, Usage, WaiterView,
 };
 
@@ -101,49 +101,10 @@ impl Machine {
             .collect()
     }
 
-    /// The `max` locks with the most waiters. `queue` and `history` are left empty.
-    pub fn longest_queues(&self, max: usize) -> Vec<LockView> {
-        let (prefix, after, sort) = ("", "", Sort::Waiters);
-        self.locks(&Page { prefix, after, limit: max, held: false, waited: true, sort })
-    }
-
-    /// A page of locks with their holders; `queue` and `history` are left empty.
-    pub fn locks(&self, page: &Page<'_>) -> Vec<LockView> {
-        let limit = page.limit.min(limits::PAGE_MAX);
-        let wanted = |lock: &Lock| {
-            (!page.held || lock.is_held()) && (!page.waited || lock.queue_length() > 0)
-        };
-        // Skips the previous pages without reading them.
-        let from = match page.sort {
-            Sort::Name if page.after >= page.prefix && !page.after.is_empty() => {
-                std::ops::Bound::Excluded(page.after)
-            }
-            _ => std::ops::Bound::Included(page.prefix),
-        };
-        let covered = self
-            .state
-            .locks
-            .from::<str>(from)
-            .take_while(|(name, _)| name.as_str().starts_with(page.prefix));
-        let matching = covered.filter(|(_, lock)| wanted(lock));
-        let names: Vec<&LockName> = match page.sort {
-            Sort::Name => matching.take(limit).map(|(name, _)| name).collect(),
-            Sort::Waiters => top(matching, limit, |lock| lock.queue_length() as u128),
-            Sort::HeldFor => top(matching, limit, |lock| self.oldest_hold(lock).as_micros()),
-        };
-        names.into_iter().map(|name| self.with_holders(name)).collect()
-    }
-
-    fn with_holders(&self, name: &LockName) -> LockView {
+    pub(super) fn with_holders(&self, name: &LockName) -> LockView {
         let mut view = self.summary(name);
         view.holders = self.holder_views(name, self.known_lock(name));
         view
-    }
-
-    fn oldest_hold(&self, lock: &Lock) -> Duration {
-        lock.holders()
-            .next()
-            .map_or(Duration::ZERO, |(_, id)| self.ticket(id).held_for(self.state.now))
     }
 
     /// Whether `token` belongs to a current grant of the lock, and the lock's latest token.
@@ -236,41 +197,40 @@ impl Machine {
         self.state.sessions.len()
     }
 
-    /// Counts over the whole state. Visits every grant to find the oldest.
+    /// Counts over the whole state.
     pub fn stats(&self) -> Stats {
         let now = self.state.now;
-        let held = self.state.tickets.values().filter(|ticket| ticket.is_granted());
-        let (grants, oldest_hold) = held.fold((0, Duration::ZERO), |(count, oldest), ticket| {
-            (count + ticket.parts.as_slice().len(), oldest.max(ticket.held_for(now)))
-        });
-        let oldest_waiter = self.index.waiting.first().map(|id| self.ticket(*id).waited(now));
+        let grants = self.index.usage.values().map(|usage| usage.held as usize).sum();
+        let oldest_grant = self.index.granted.first().map(|((at, _), ())| now.since(*at));
         Stats {
             held: self.index.held_locks,
-            waited: self.index.waited_locks,
+            waited: self.index.waited_locks.len(),
             idle: self.index.idle_locks,
             waiters: self.index.waiting.len() + self.state.upgrades.len(),
             sessions: self.state.sessions.len(),
             grants,
             rows: self.row_count(),
-            oldest_wait: oldest_waiter.unwrap_or_default(),
-            oldest_hold,
+            oldest_wait: self.oldest_wait().unwrap_or_default(),
+            oldest_hold: oldest_grant.unwrap_or_default(),
         }
+    }
+
+    /// See [`Stats::oldest_wait`]. `None` if there is no such waiter.
+    pub fn oldest_wait(&self) -> Option<Duration> {
+        let mut waiting = self.index.waiting.iter().map(|id| self.ticket(*id));
+        waiting.find(|ticket| !self.is_standby(ticket)).map(|first| first.waited(self.state.now))
+    }
+
+    /// Whether a waiter is a candidate of an election. A leader may request further locks as the same owner.
+    fn is_standby(&self, ticket: &Ticket) -> bool {
+        let OwnerName::Named(owner) = &ticket.owner else { return false };
+        let owned = || self.index.owners.get(&ticket.persistent_owner()?);
+        owner.as_str().split('-').next() == Some(CANDIDATE)
+            && owned().is_none_or(|owned| owned.held.is_empty())
     }
 
     /// What an API key holds and waits for.
     pub fn usage(&self, key: &KeyName) -> Usage {
         self.index.usage.get(key).copied().unwrap_or_default()
     }
-}
-
-/// The names of the `limit` locks with the highest measure, ties in order of name.
-fn top<'a>(
-    locks: impl Iterator<Item = (&'a LockName, &'a Lock)>,
-    limit: usize,
-    measure: impl Fn(&Lock) -> u128,
-) -> Vec<&'a LockName> {
-    let mut measured: Vec<(std::cmp::Reverse<u128>, &LockName)> =
-        locks.map(|(name, lock)| (std::cmp::Reverse(measure(lock)), name)).collect();
-    measured.sort_unstable();
-    measured.into_iter().take(limit).map(|(_, name)| name).collect()
 }

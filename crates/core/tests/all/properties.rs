@@ -1,6 +1,7 @@
 //! Random sequences of commands. The machine, a restarted machine and the naive model give the same answers,
 //! and the guarantees hold after every batch.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
@@ -338,9 +339,48 @@ fn run_extreme_commands(steps: &[(u8, Seed)]) -> Result<(), TestCaseError> {
         let restored = Machine::restore(&bytes).expect("a machine reads its own snapshot");
         prop_assert_eq!(restored.snapshot(), bytes);
         read_everything(&machine);
+        check_indexes(&machine);
+        prop_assert_eq!(restored.stats(), machine.stats());
         machine = restored;
     }
     Ok(())
+}
+
+/// Compares lists and counts, which come from indexes, with the locks themselves.
+fn check_indexes(machine: &Machine) {
+    let (prefix, after, sort) = ("", "", Sort::Name);
+    let whole = Page { prefix, after, limit: usize::MAX, held: false, waited: false, sort };
+    let all = machine.locks(&whole);
+    let age = |lock: &LockView| lock.holders.first().map(|first| first.holder.held_for);
+    let holders = all.iter().flat_map(|lock| &lock.holders);
+    let stats = machine.stats();
+    assert_eq!(stats.grants, holders.clone().count());
+    assert_eq!(stats.oldest_hold, holders.map(|one| one.holder.held_for).max().unwrap_or_default());
+    assert_eq!(stats.waited, all.iter().filter(|lock| lock.queue_length > 0).count());
+    let prefix = all.last().map_or("", |last| last.name.as_str());
+    for sort in [Sort::Name, Sort::Waiters, Sort::HeldFor] {
+        for page in [
+            Page { sort, ..whole },
+            Page { sort, limit: 1, ..whole },
+            Page { sort, limit: 2, held: true, ..whole },
+            Page { sort, limit: 2, waited: true, ..whole },
+            Page { sort, prefix, ..whole },
+        ] {
+            let mut expected = all.clone();
+            expected.retain(|lock| {
+                lock.name.as_str().starts_with(page.prefix)
+                    && (!page.held || !lock.holders.is_empty())
+                    && (!page.waited || lock.queue_length > 0)
+            });
+            match sort {
+                Sort::Name => {}
+                Sort::Waiters => expected.sort_by_key(|lock| Reverse(lock.queue_length)),
+                Sort::HeldFor => expected.sort_by_key(|lock| Reverse(age(lock))),
+            }
+            expected.truncate(page.limit);
+            assert_eq!(machine.locks(&page), expected, "{page:?}");
+        }
+    }
 }
 
 fn read_everything(machine: &Machine) {
