@@ -11,6 +11,7 @@ use tenure_store::{Expected, Found, Key, Revision, StoreError, Written};
 
 use crate::context::{Context, REQUEST_TIMEOUT};
 use crate::injected_bug::InjectedBug;
+use crate::options::Scope;
 use crate::record::Authorship;
 
 /// How long after a read that found no record a write may still assume that there is none.
@@ -39,7 +40,7 @@ pub(crate) struct ConditionalWrite<'a> {
     /// `None` deletes the record.
     pub(crate) value: Option<Bytes>,
     pub(crate) expected: Expected,
-    /// The floor that a read returned for an absent record, if the value was derived from it.
+    /// The revision that the numbers in the value are above, if it has such numbers.
     pub(crate) floor: Option<u64>,
 }
 
@@ -53,6 +54,10 @@ impl Context {
         authorship_of: impl Fn(&[u8]) -> Authorship,
         mut on_timeout: impl FnMut(SubmitError),
     ) -> WriteOutcome {
+        // Without a server nothing makes a test write, so each write is one.
+        if write.value.is_some() && self.scope == Scope::All && self.health.is_certainly_full() {
+            return WriteOutcome::Failed(SubmitError::Unavailable(Unready::StorageFull));
+        }
         let started_at = self.now();
         let mut unsettled = false;
         let mut backoff = BACKOFF_MIN;
@@ -68,14 +73,7 @@ impl Context {
                     WriteOutcome::Failed(SubmitError::Unavailable(Unready::StoreDown))
                 };
             }
-            let written = match (write.expected, write.floor, write.value.clone()) {
-                (Expected::Absent, Some(floor), Some(value)) => {
-                    self.store.create(write.key, value, floor).await
-                }
-                (expected, _, value) => self.store.write_if(write.key, value, expected).await,
-            };
-            self.metrics.wrote(&written);
-            self.note_response(&written);
+            let written = self.send(&write).await;
             match written {
                 Ok(Written::At(revision)) => return WriteOutcome::Written(revision),
                 Ok(Written::Conflict) if !unsettled => return WriteOutcome::Conflict,
@@ -86,6 +84,11 @@ impl Context {
                 }
                 // An earlier attempt may have been executed.
                 Err(StoreError::Refused(_)) if unsettled => return WriteOutcome::Unknown,
+                Err(error @ (StoreError::Refused(_) | StoreError::Unavailable(_)))
+                    if error.is_full() && !unsettled =>
+                {
+                    return WriteOutcome::Failed(SubmitError::Unavailable(Unready::StorageFull));
+                }
                 Err(StoreError::Refused(why)) => {
                     tracing::warn!(event = "write_refused", key = %write.key, why);
                     return WriteOutcome::Failed(SubmitError::Unavailable(Unready::StoreRefused));
@@ -113,6 +116,19 @@ impl Context {
         }
     }
 
+    /// Makes one attempt of a write.
+    pub(crate) async fn send(&self, write: &ConditionalWrite<'_>) -> Result<Written, StoreError> {
+        let ConditionalWrite { key, expected, .. } = *write;
+        let written = match (write.floor, write.value.clone()) {
+            (Some(floor), Some(value)) => self.store.write_above(key, value, expected, floor).await,
+            (_, value) => self.store.write_if(key, value, expected).await,
+        };
+        self.metrics.wrote(&written);
+        self.note_response(&written);
+        self.health.note_write(&written, expected == Expected::Absent);
+        written
+    }
+
     /// Like [`Context::write`], but gives up with an unknown outcome after a timeout. Only for records whose next
     /// write has the same expected revision, whatever became of this one.
     pub(crate) async fn write_with_timeout(
@@ -134,8 +150,12 @@ impl Context {
         authorship_of: &impl Fn(&[u8]) -> Authorship,
     ) -> Option<WriteOutcome> {
         match self.get(write.key).await {
-            // A stale read returned the state before our write, which proves nothing.
-            Ok(Found::Row(row)) if is_stale(write.expected, row.revision) => None,
+            // A stale read returned the state before our write, which proves nothing. After a failover the state may be
+            // current, but then no further attempt can succeed.
+            Ok(Found::Row(row)) if is_stale(write.expected, row.revision) => {
+                let lost_up_to = self.store.failover_floor(write.key);
+                write.floor.filter(|floor| *floor < lost_up_to).map(|_| WriteOutcome::Unknown)
+            }
             Ok(Found::Row(row)) => Some(match authorship_of(&row.value) {
                 Authorship::Ours => WriteOutcome::Overwritten,
                 Authorship::NotOurs => WriteOutcome::Conflict,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use tenure_core::{SubmitError, Unready, WallTime, limits};
 use tenure_runtime::{Moment, Runtime};
@@ -32,6 +32,8 @@ pub(crate) struct Context {
     pub(crate) value_bytes_max: usize,
     /// Whether a read may return an older state. Then a write has to confirm that something is absent.
     pub(crate) reads_may_be_stale: bool,
+    /// Whether the database does not report changes by itself.
+    pub(crate) are_changes_polled: bool,
     pub(crate) metrics: Metrics,
     pub(crate) health: Health,
     /// Random: with a serial number it identifies a write of this coordinator.
@@ -55,6 +57,7 @@ impl Context {
         let capabilities = store.capabilities();
         Context {
             reads_may_be_stale: capabilities.reads == Reads::MayBeStale,
+            are_changes_polled: !capabilities.native_watch,
             value_bytes_max: capabilities.value_bytes_max,
             writer: runtime.random(),
             health: Health::new(capabilities),
@@ -76,8 +79,7 @@ impl Context {
 
     /// The current date. It is only shown to people; no lock depends on it.
     pub(crate) fn wall(&self) -> WallTime {
-        let since = self.runtime.date().duration_since(UNIX_EPOCH).unwrap_or_default();
-        WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+        WallTime::of(self.runtime.date())
     }
 
     pub(crate) async fn sleep(&self, span: Duration) {

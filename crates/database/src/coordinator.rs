@@ -88,6 +88,12 @@ impl Coordinator {
     /// Rejects new commands and ends the background tasks. The queue positions of waiters stay in their records.
     pub(crate) fn stop(&self) {
         self.context.health.stop();
+        // No timer ends the deferral of their commands any more.
+        for entry in self.locks.known_entries() {
+            if !entry.state.lock().pending.is_empty() {
+                self.locks.wake_worker(&entry);
+            }
+        }
         self.feed.close();
     }
 

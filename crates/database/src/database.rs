@@ -232,7 +232,7 @@ impl Database {
         Box::pin(self.coordinator.rows.table_view(name))
     }
 
-    /// Tables after `after`. Reads all their rows.
+    /// Tables after `after`. A server counts the rows that it has observed; a program reads all of them.
     pub fn tables<'a>(
         &'a self,
         after: Option<&'a TableName>,

@@ -16,6 +16,8 @@ pub enum InjectedBug {
     TellsUnconfirmed,
     /// A record that is created again starts with the first token.
     ForgetsTokens,
+    /// Tokens continue from a record whose later writes were lost in a failover.
+    IgnoresFailovers,
     /// The end of a session overwrites whatever is there.
     EndsUnconditionally,
     /// A write without a response counts as not executed.

@@ -1,10 +1,13 @@
 //! Locks: one record each, written by one worker at a time.
 
+mod contention;
+mod counts;
 mod deadlock;
 pub(crate) mod decide;
 pub(crate) mod entry;
 mod grant_dates;
 mod index;
+mod lists;
 mod metadata;
 pub(crate) mod multi_lock;
 pub(crate) mod multi_lock_step;

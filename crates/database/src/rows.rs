@@ -43,7 +43,7 @@ pub(crate) struct Rows {
     timers: Arc<Timers>,
     sessions: Arc<Sessions>,
     feed: Arc<Feed>,
-    index: RowIndex,
+    pub(crate) index: RowIndex,
     cache: RowCache,
     key_mutexes: KeyMutexes,
 }
@@ -201,7 +201,9 @@ impl Rows {
                 let record = RowRecord::decode(&row.value);
                 let record =
                     record.map_err(|error| read_error(unreadable_record(error.at(key))))?;
-                let (expected, order) = (Expected::Revision(row.revision), row.revision.order());
+                let expected = Expected::Revision(row.revision);
+                // The next revision must also be above those of lost writes.
+                let order = row.revision.order().max(self.context.store.failover_floor(key));
                 let seen = RowSnapshot { expected, order, record: Some(record), is_fresh };
                 self.cache.remember(key, &seen);
                 Ok(seen)

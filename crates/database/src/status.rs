@@ -1,9 +1,10 @@
 //! Whether the backend accepts commands.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use tenure_core::Unready;
-use tenure_store::{Capabilities, StoreError};
+use tenure_store::{Capabilities, StoreError, Written};
 use tokio::sync::{Notify, watch};
 
 /// Consecutive failed requests after which the database counts as unavailable.
@@ -27,9 +28,36 @@ pub struct DatabaseStatus {
 /// The health of the database as this coordinator sees it. Subscribers receive each change.
 pub(crate) struct Health {
     status: watch::Sender<DatabaseStatus>,
-    failures: AtomicU32,
+    failures: Mutex<Failures>,
     stopping: AtomicBool,
     stop_signal: Notify,
+}
+
+/// What has failed lately. Writes are counted apart, because a database that rejects all of them may still serve reads.
+#[derive(Default)]
+struct Failures {
+    /// Consecutive requests without a response.
+    requests: u32,
+    /// Consecutive failed writes.
+    writes: u32,
+    /// The error of a write for which there was no space, until a new record can be written again.
+    full: Option<StoreError>,
+    /// Whether the database has refused the last test write.
+    is_refusing: bool,
+    /// Whether it has refused another write since, which may be the fault of that write.
+    has_refused: bool,
+}
+
+impl Failures {
+    fn reason(&self) -> Option<Unready> {
+        let causes = [
+            (self.requests >= FAILURES_MAX, Unready::StoreDown),
+            (self.full.is_some(), Unready::StorageFull),
+            (self.is_refusing, Unready::StoreRefused),
+            (self.writes >= FAILURES_MAX, Unready::StoreDown),
+        ];
+        causes.into_iter().find(|(is, _)| *is).map(|(_, reason)| reason)
+    }
 }
 
 impl Health {
@@ -40,7 +68,7 @@ impl Health {
         let status = DatabaseStatus { ready: false, reason, driver, efficiency_only, warnings };
         Health {
             status: watch::Sender::new(status),
-            failures: AtomicU32::new(0),
+            failures: Mutex::default(),
             stopping: AtomicBool::new(false),
             stop_signal: Notify::new(),
         }
@@ -48,23 +76,53 @@ impl Health {
 
     /// Records whether the database answered a request.
     pub(crate) fn note_response<T>(&self, result: &Result<T, StoreError>) {
-        match result {
-            Ok(_) | Err(StoreError::Refused(_)) => {
-                self.failures.store(0, Ordering::Relaxed);
-                self.set_reason(None);
+        self.update(|failures| match result {
+            Err(error @ (StoreError::Unavailable(_) | StoreError::Unknown(_)))
+                if !error.is_full() =>
+            {
+                failures.requests = failures.requests.saturating_add(1);
             }
-            Err(StoreError::Unavailable(_) | StoreError::Unknown(_)) => {
-                if self.failures.fetch_add(1, Ordering::Relaxed) + 1 >= FAILURES_MAX {
-                    self.set_reason(Some(Unready::StoreDown));
-                }
-            }
-        }
+            _ => failures.requests = 0,
+        });
+    }
+
+    /// Records the result of a write. A full database may still change and delete records.
+    pub(crate) fn note_write(&self, written: &Result<Written, StoreError>, is_creation: bool) {
+        self.update(|failures| match written {
+            Ok(Written::At(_)) if is_creation => *failures = Failures::default(),
+            Ok(Written::At(_)) => failures.writes = 0,
+            Ok(Written::Conflict) => {}
+            Err(error) if error.is_full() => failures.full = Some(error.clone()),
+            Err(StoreError::Refused(_)) => failures.has_refused = true,
+            Err(_) => failures.writes = failures.writes.saturating_add(1),
+        });
+    }
+
+    /// Whether a test write is needed: no client may send one to a server that is not ready.
+    pub(crate) fn needs_test_write(&self) -> bool {
+        let failures = self.failures.lock();
+        failures.has_refused || failures.reason().is_some()
+    }
+
+    /// The database has refused a test write.
+    pub(crate) fn report_refusing(&self) {
+        self.update(|failures| failures.is_refusing = true);
+    }
+
+    /// Whether the database is full, and would not even tell whether it has executed a write.
+    pub(crate) fn is_certainly_full(&self) -> bool {
+        matches!(self.failures.lock().full, Some(StoreError::Unknown(_)))
     }
 
     /// The database has not responded for longer than any request waits.
     pub(crate) fn report_timeout(&self) {
-        self.failures.store(FAILURES_MAX, Ordering::Relaxed);
-        self.set_reason(Some(Unready::StoreDown));
+        self.update(|failures| failures.requests = FAILURES_MAX);
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Failures)) {
+        let mut failures = self.failures.lock();
+        change(&mut failures);
+        self.set_reason(failures.reason());
     }
 
     pub(crate) fn stop(&self) {

@@ -8,9 +8,12 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream;
 use tenure_core::{Change, Revision as ChangeRevision, SessionId, SubmitError};
-use tenure_store::{Change as Row, Cursor, Page, Prefix, Revision, StoreError, WatchError};
+use tenure_store::{
+    Change as Row, Cursor, Expected, Found, Key, Page, Prefix, Revision, StoreError, WatchError,
+};
 use tokio::sync::Mutex;
 
+use crate::conditional_write::ConditionalWrite;
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::feed::{DirectReader, Event, Feed, Subscription};
 use crate::injected_bug::InjectedBug;
@@ -21,6 +24,9 @@ use crate::rows::Rows;
 use crate::rows::record::change_of;
 use crate::sessions::Sessions;
 use crate::sessions::record::{SESSIONS, SessionRecord, session_of};
+
+/// The key of the record that shows whether the database accepts writes.
+const TEST_RECORD: &str = "health";
 
 /// Records read at once.
 const PAGE_RECORDS_MAX: usize = 500;
@@ -105,6 +111,7 @@ impl Watcher {
     /// Reads all records. Returns the cursor from which to watch for changes.
     pub(crate) async fn read_everything(self: &Arc<Self>) -> Result<Cursor, StoreError> {
         let (mut after, mut first) = (None, None);
+        self.rows.index.begin_recount();
         loop {
             let page = Page { after: after.take(), limit: PAGE_RECORDS_MAX };
             let listed = self.context.store.list(&everything(), page).await;
@@ -116,6 +123,7 @@ impl Watcher {
                 self.observe_record(&key, Some(row.value), row.revision);
             }
             if !listed.more {
+                self.rows.index.end_recount();
                 return Ok(cursor);
             }
         }
@@ -181,12 +189,7 @@ impl Watcher {
     }
 
     /// Passes a record to the part that it belongs to.
-    fn observe_record(
-        self: &Arc<Self>,
-        key: &tenure_store::Key,
-        value: Option<Bytes>,
-        revision: Revision,
-    ) {
+    fn observe_record(self: &Arc<Self>, key: &Key, value: Option<Bytes>, revision: Revision) {
         if let Some(name) = lock_of(key) {
             let entry = self.locks.entry(&name);
             self.locks.observe_record(&entry, value, revision);
@@ -243,7 +246,7 @@ impl Watcher {
         }
     }
 
-    /// Checks regularly whether the database responds, and deletes old records of deleted rows. Never returns.
+    /// Checks regularly whether the database responds and accepts writes, and deletes old records of deleted rows. Never returns.
     pub(crate) async fn check_database(self: Arc<Self>) {
         loop {
             self.context.sleep(self.context.jitter(PING_INTERVAL)).await;
@@ -259,7 +262,24 @@ impl Watcher {
                 self.context.health.report_timeout();
                 drop(response.await);
             }
+            if self.context.health.needs_test_write()
+                && let Err(error @ StoreError::Refused(_)) = self.write_test_record().await
+                && !error.is_full()
+            {
+                self.context.health.report_refusing();
+            }
             self.rows.delete_tombstones().await;
         }
+    }
+
+    /// Creates a record, as a new lock would. The record of the last test is deleted first.
+    async fn write_test_record(&self) -> Result<(), StoreError> {
+        let key = &Key::new(TEST_RECORD).expect("a word is a key");
+        let write = |value, expected| ConditionalWrite { key, value, expected, floor: None };
+        if let Found::Row(last) = self.context.get(key).await? {
+            self.context.send(&write(None, Expected::Revision(last.revision))).await?;
+        }
+        let value = Bytes::from_static(TEST_RECORD.as_bytes());
+        self.context.send(&write(Some(value), Expected::Absent)).await.map(drop)
     }
 }

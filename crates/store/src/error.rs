@@ -18,6 +18,33 @@ pub enum StoreError {
     Refused(String),
 }
 
+impl StoreError {
+    /// Whether the database says that it has no space left.
+    pub fn is_full(&self) -> bool {
+        const MESSAGES: [&str; 9] = [
+            // etcd
+            "database space exceeded",
+            // Redis
+            "used memory > 'maxmemory'",
+            // PostgreSQL
+            "SQLSTATE 53100",
+            // MySQL
+            "' is full",
+            "Disk full",
+            // SQLite
+            "database or disk is full",
+            // NATS
+            "maximum bytes exceeded",
+            "insufficient resources",
+            // Any that passes on the error of the system.
+            "No space left on device",
+        ];
+        let (StoreError::Unavailable(why) | StoreError::Unknown(why) | StoreError::Refused(why)) =
+            self;
+        MESSAGES.iter().any(|message| why.contains(message))
+    }
+}
+
 /// Why a store cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {

@@ -27,13 +27,13 @@ pub fn intercept(store: Arc<dyn Store>, interceptor: Arc<impl Interceptor>) -> A
 pub enum Request<'a> {
     /// [`Store::get`].
     Get(&'a Key),
-    /// [`Store::write_if`] or [`Store::create`].
+    /// [`Store::write_if`] or [`Store::write_above`].
     Write {
         /// The key.
         key: &'a Key,
         /// The new value; `None` deletes the key.
         value: Option<&'a Bytes>,
-        /// The floor, if the call is [`Store::create`].
+        /// The floor, if the call is [`Store::write_above`].
         floor: Option<u64>,
     },
     /// [`Store::list`].
@@ -94,10 +94,25 @@ impl<I: Interceptor> Store for Intercepted<I> {
         self.interceptor.execute(request, send).await
     }
 
-    async fn create(&self, key: &Key, value: Bytes, floor: u64) -> Result<Written, StoreError> {
+    fn announce_writes(&self) {
+        self.store.announce_writes();
+    }
+
+    fn failover_floor(&self, key: &Key) -> u64 {
+        self.store.failover_floor(key)
+    }
+
+    async fn write_above(
+        &self,
+        key: &Key,
+        value: Bytes,
+        expected: Expected,
+        floor: u64,
+    ) -> Result<Written, StoreError> {
         let request = Request::Write { key, value: Some(&value), floor: Some(floor) };
         self.interceptor.inspect(request);
-        self.interceptor.execute(request, || self.store.create(key, value.clone(), floor)).await
+        let send = || self.store.write_above(key, value.clone(), expected, floor);
+        self.interceptor.execute(request, send).await
     }
 
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
@@ -154,7 +169,13 @@ mod tests {
 
     #[async_trait]
     impl Store for Driver {
-        async fn create(&self, _: &Key, _: Bytes, floor: u64) -> Result<Written, StoreError> {
+        async fn write_above(
+            &self,
+            _: &Key,
+            _: Bytes,
+            _: Expected,
+            floor: u64,
+        ) -> Result<Written, StoreError> {
             *self.floor.lock() = Some(floor);
             Ok(Written::Conflict)
         }
@@ -207,7 +228,10 @@ mod tests {
         let driver = Arc::new(Driver::default());
         let store = intercept(driver.clone(), Arc::new(Transparent));
         let delay = Duration::from_millis(20);
-        store.create(&Key::new("a").unwrap(), Bytes::new(), 7).await.unwrap();
+        store
+            .write_above(&Key::new("a").unwrap(), Bytes::new(), Expected::Absent, 7)
+            .await
+            .unwrap();
         drop(store.watch_with_delay(Prefix::new("").unwrap(), Cursor::new("0"), delay));
         assert_eq!((*driver.floor.lock(), *driver.delay.lock()), (Some(7), Some(delay)));
     }

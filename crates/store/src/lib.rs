@@ -55,6 +55,7 @@ pub use paths::{PathResolver, UnclearPath};
 pub use revision::{Expected, Revision};
 pub use store::{Change, Event, Found, Listed, Page, Store, Versioned, Written};
 pub use url::{BadUrl, StoreUrl};
+pub use url_parser::url_for_scheme;
 
 /// Former names of [`DriverInfo`], [`DRIVERS`] and [`find_driver`].
 #[doc(hidden)]

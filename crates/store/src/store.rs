@@ -46,12 +46,28 @@ pub trait Store: Send + Sync + 'static {
         expected: Expected,
     ) -> Result<Written, StoreError>;
 
-    /// Creates a key that was read as absent, with the `floor` of that read. It also conflicts if the database may
-    /// have lost writes since then because of a failover: what the caller derived from the floor is outdated.
-    async fn create(&self, key: &Key, value: Bytes, floor: u64) -> Result<Written, StoreError> {
+    /// No write of this key that the database has lost had a higher revision, and all new writes have one. Rises when
+    /// this client notices a failover. 0 for a database that loses no writes, or does not show it.
+    fn failover_floor(&self, key: &Key) -> u64 {
+        let _ = key;
+        0
+    }
+
+    /// Another client waits for the last write. A driver that collects notifications sends them now.
+    fn announce_writes(&self) {}
+
+    /// Like [`write_if`](Store::write_if), for a value with numbers above `floor`, such as tokens. It also conflicts if
+    /// the [`failover_floor`](Store::failover_floor) is higher by now: a lost write may have had the same numbers.
+    async fn write_above(
+        &self,
+        key: &Key,
+        value: Bytes,
+        expected: Expected,
+        floor: u64,
+    ) -> Result<Written, StoreError> {
         // Only databases whose counters jump after a failover need it.
         let _ = floor;
-        self.write_if(key, Some(value), Expected::Absent).await
+        self.write_if(key, Some(value), expected).await
     }
 
     /// Reads the keys with this prefix, in byte order. The rows may be from different moments; a watch from the

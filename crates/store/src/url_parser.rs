@@ -27,15 +27,20 @@ impl fmt::Display for BadUrl {
     }
 }
 
-/// The URL to use instead of one with an unknown driver.
-fn suggestion(driver: &str) -> String {
-    let (other, example) = match driver {
+/// The URL to use instead of one with a scheme that other clients of a database have, such as `rediss`.
+pub fn url_for_scheme(scheme: &str) -> Option<&'static str> {
+    let (driver, example) = match scheme {
         "valkey" => ("redis", "redis://host"),
         "rediss" | "valkeys" => ("redis", "redis://host/?tls=on"),
         "tls" => ("nats", "nats://host/?tls=on"),
-        _ => ("", ""),
+        _ => return None,
     };
-    if find_driver(other).is_some() {
+    find_driver(driver).map(|_| example)
+}
+
+/// The URL to use instead of one with an unknown driver.
+fn suggestion(driver: &str) -> String {
+    if let Some(example) = url_for_scheme(driver) {
         return format!("`{example}`");
     }
     let examples = DRIVERS.iter().filter_map(|info| info.examples.first());

@@ -13,6 +13,7 @@ mod database;
 pub mod etcd;
 mod install;
 pub mod mariadb;
+pub mod mysql;
 pub mod nats;
 mod owner;
 pub mod postgres;

@@ -230,8 +230,11 @@ fn server(
     Ok((server, port))
 }
 
-/// Debian has a directory for the programs of each version; the newest version is used.
+/// A server on the search path comes first. Debian has a directory for each version instead; the newest one is used.
 fn program(name: &str) -> PathBuf {
+    if !missing("initdb") {
+        return name.into();
+    }
     let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let newest = versions
         .map(|version| version.path().join("bin").join(name))

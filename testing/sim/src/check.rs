@@ -71,6 +71,7 @@ struct CheckerState {
     /// Whether a request for several locks gets all of them in one write.
     all_at_once: bool,
     reads_may_be_stale: bool,
+    loses_writes: bool,
     violation: Option<Violation>,
 }
 
@@ -83,6 +84,11 @@ impl Checker {
     /// From now on grants and sessions must end soon after their time, because there are no faults.
     pub fn expect_punctuality(&self) {
         self.state.lock().promises.expect_punctuality();
+    }
+
+    /// From now on the database may lose writes, and with them every guarantee but that tokens rise.
+    pub fn expect_lost_writes(&self) {
+        self.state.lock().loses_writes = true;
     }
 
     /// From now on clients must be served, because a majority serves and they can reach it.
@@ -367,6 +373,7 @@ impl Checker {
         let mut state = self.state.lock();
         if let Err(violation) = check(&mut state, now)
             && state.violation.is_none()
+            && (!state.loses_writes || ["G2", "bug"].contains(&violation.guarantee))
         {
             state.violation = Some(violation.clone());
             drop(state);
@@ -377,6 +384,9 @@ impl Checker {
 
 impl CheckerState {
     fn lock_written(&mut self, name: &str, mut record: LockRecord, now: u64) -> Finding {
+        if self.loses_writes {
+            return self.tokens.granted(name, &record);
+        }
         self.restore_original_owners(name, &mut record);
         let before = self.locks.remove(name).unwrap_or_default();
         let seen = (|| {

@@ -23,11 +23,12 @@ struct Arguments {
     lines: usize,
 }
 
-const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--clocks-apart N] [--calm | --minority] [--single] [--tables] [--resources] [--cluster NODES] [--injected-bug NAME] [--all-lines]
+const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-writes] [--clocks-apart N] [--calm | --minority] [--single] [--tables] [--resources] [--cluster NODES] [--injected-bug NAME] [--all-lines]
 
   --seed N              replays one seed and shows the end of its trace
   --seeds COUNT         runs this many seeds, beginning with --seed or 0
   --stale               the database may return stale reads
+  --lost-writes         the database loses writes in failovers; only tokens are checked
   --clocks-apart N      largest error of a clock's rate, in millionths; the rules allow for 5000
   --calm                no faults
   --minority            only a minority of the servers fails, and clients must be served all the time
@@ -68,6 +69,7 @@ fn arguments(mut words: impl Iterator<Item = String>) -> Result<Arguments, Strin
             "--seeds" => arguments.seeds = number()?,
             "--clocks-apart" => arguments.plan.clocks_apart = number()?,
             "--stale" => arguments.plan.stale_reads = true,
+            "--lost-writes" => arguments.plan.lost_writes = true,
             "--calm" => arguments.plan.faults = FaultLevel::None,
             "--minority" => arguments.plan.faults = FaultLevel::Minority,
             "--single" => arguments.plan.many = false,

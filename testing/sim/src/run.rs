@@ -52,6 +52,9 @@ pub fn run(seed: u64, factory: Arc<dyn EngineFactory>, plan: &Plan, traced: bool
         FaultLevel::Minority => checker.expect_liveness(),
         FaultLevel::All => {}
     }
+    if plan.lost_writes {
+        checker.expect_lost_writes();
+    }
     factory.enter(&world, &checker);
     let state = (world.clone(), checker.clone(), factory.clone());
     let result = catch_unwind(AssertUnwindSafe(move || {

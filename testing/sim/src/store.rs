@@ -76,6 +76,12 @@ impl SimStore {
         self.0.faults.lock().out_until = until;
     }
 
+    /// Lets a replica take over that lacks the writes of the last `lag`.
+    pub fn fail_over(&self, lag: Duration) {
+        let lag = u64::try_from(lag.as_micros()).expect("a span of a run");
+        self.0.table.lock().fail_over(self.0.world.now().saturating_sub(lag));
+    }
+
     /// The current rows, for checks at the end.
     pub fn rows(&self) -> Vec<(Key, Bytes)> {
         self.0.table.lock().all()
@@ -85,7 +91,10 @@ impl SimStore {
         self.0.faults.lock().clone()
     }
 
-    fn commit(&self, key: &Key, value: Option<&Bytes>, expected: Expected) -> Written {
+    fn commit(&self, key: &Key, value: Option<&Bytes>, expected: Expected, floor: u64) -> Written {
+        if floor < self.failover_floor(key) {
+            return Written::Conflict;
+        }
         let now = self.0.world.now();
         let committed = self.0.table.lock().write(key, value, expected, now);
         let Some(commit) = committed else {
@@ -98,12 +107,23 @@ impl SimStore {
         Written::At(commit.revision)
     }
 
+    async fn send(
+        &self,
+        key: &Key,
+        value: Option<Bytes>,
+        conditions: (Expected, u64),
+    ) -> Result<Written, StoreError> {
+        let (sender, receiver) = oneshot::channel();
+        self.0.world.spawn(self.clone().write(key.clone(), value, conditions, sender));
+        receiver.await.unwrap_or_else(|_| Err(StoreError::Unknown("the end".to_owned())))
+    }
+
     /// One write, executed by the world.
     async fn write(
         self,
         key: Key,
         value: Option<Bytes>,
-        expected: Expected,
+        (expected, floor): (Expected, u64),
         answer: oneshot::Sender<Result<Written, StoreError>>,
     ) {
         let world = &self.0.world;
@@ -112,7 +132,7 @@ impl SimStore {
         match world.with_rng(|rng| WriteOutcome::draw(rng, &faults, now)) {
             WriteOutcome::Done { before, after } => {
                 world.sleep(before).await;
-                let written = self.commit(&key, value.as_ref(), expected);
+                let written = self.commit(&key, value.as_ref(), expected, floor);
                 world.sleep(after).await;
                 // The caller may be gone.
                 let _ = answer.send(Ok(written));
@@ -131,7 +151,7 @@ impl SimStore {
                 let takes_effect = async {
                     let Some(span) = effect else { return };
                     world.sleep(span).await;
-                    let written = self.commit(&key, value.as_ref(), expected);
+                    let written = self.commit(&key, value.as_ref(), expected, floor);
                     if span > after && written != Written::Conflict {
                         world.count("late writes");
                     }
@@ -196,9 +216,21 @@ impl Store for SimStore {
         value: Option<Bytes>,
         expected: Expected,
     ) -> Result<Written, StoreError> {
-        let (sender, receiver) = oneshot::channel();
-        self.0.world.spawn(self.clone().write(key.clone(), value, expected, sender));
-        receiver.await.unwrap_or_else(|_| Err(StoreError::Unknown("the end".to_owned())))
+        self.send(key, value, (expected, u64::MAX)).await
+    }
+
+    fn failover_floor(&self, _: &Key) -> u64 {
+        self.0.table.lock().failover_floor
+    }
+
+    async fn write_above(
+        &self,
+        key: &Key,
+        value: Bytes,
+        expected: Expected,
+        floor: u64,
+    ) -> Result<Written, StoreError> {
+        self.send(key, Some(value), (expected, floor)).await
     }
 
     /// The cursor is from before the read, and the two halves of a page are from different moments.

@@ -29,8 +29,8 @@ use timer::TimerKey;
 
 /// The longest time that a step takes, in microseconds, so that two readings of a clock usually differ.
 const STEP_MICROS_MAX: u64 = 20;
-/// Steps of one run. More of them mean that tasks wake each other endlessly.
-const STEPS_MAX: u64 = 1_000_000;
+/// Steps of one run. More of them mean that tasks wake each other endlessly. Ten minutes of retries take a million.
+const STEPS_MAX: u64 = 3_000_000;
 /// Readings of a clock within one step. More of them mean that a task loops without ever waiting.
 const CLOCK_READINGS_MAX: u64 = 1_000_000;
 /// Lines of the trace that are kept.
@@ -251,9 +251,10 @@ impl World {
                 nodes[node.0].held.push(id);
                 continue;
             }
-            let (future, waker) = task.take();
             state.current_node = task.node;
+            // Before the future is taken: after a panic it would be dropped under the lock, which its timers need.
             state.note_step(id);
+            let (future, waker) = state.tasks.get_mut(&id).expect("it was found").take();
             return Some((id, future, waker));
         }
         None

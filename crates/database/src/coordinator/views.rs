@@ -52,7 +52,7 @@ impl Coordinator {
     pub(crate) async fn stats(&self) -> Result<Stats, SubmitError> {
         self.ensure_observed().await?;
         let (sessions, rows) = (self.sessions.alive().len(), self.rows.count());
-        Ok(Stats { sessions, rows, ..self.locks.stats() })
+        Ok(Stats { sessions, rows, ..self.locks.index.lock().counts.stats(self.context.now()) })
     }
 
     pub(crate) async fn grants(&self) -> Result<Vec<GrantView>, SubmitError> {

@@ -95,6 +95,8 @@ pub(crate) struct EntryState {
     pub(crate) last_generation: u64,
     /// Grants that were delivered, and to which connection. A late disconnect of an older one does not release them.
     pub(crate) delivered: BTreeMap<TicketId, u64>,
+    /// The number of changes in a row that were observed soon after the one before.
+    pub(super) quick_changes: u8,
     pub(crate) worker_running: bool,
     /// Whether there is something for the worker to do.
     pub(crate) dirty: bool,
@@ -130,15 +132,16 @@ impl LockEntry {
     }
 
     /// Takes the next work. `None`: there is none, and the worker must end.
-    pub(crate) fn take_work(&self) -> Option<WorkItems> {
+    pub(crate) fn take_work(&self, now: Moment, is_stopping: bool) -> Option<WorkItems> {
         let mut state = self.state.lock();
         if !std::mem::take(&mut state.dirty) {
             state.worker_running = false;
             return None;
         }
-        let count = state.pending.len().min(BATCH_MAX);
+        let is_deferred = !is_stopping && state.may_defer(now);
+        let count = if is_deferred { 0 } else { state.pending.len().min(BATCH_MAX) };
         let commands = state.pending.drain(..count).collect();
-        state.dirty = !state.pending.is_empty();
+        state.dirty = count > 0 && !state.pending.is_empty();
         Some(WorkItems { commands, disconnects: std::mem::take(&mut state.disconnects) })
     }
 
@@ -263,6 +266,7 @@ impl EntryState {
             }
             snapshot.read_at = snapshot.read_at.max(known.read_at);
         }
+        self.count_change(snapshot.seen_at);
         let now = snapshot.record.as_ref().map_or(tenure_core::Time::ZERO, |record| record.now);
         self.deadlines.observe(&summary.deadlines, now, snapshot.seen_at);
         self.delivered.retain(|ticket, _| summary.tickets.contains(ticket));
@@ -275,7 +279,7 @@ impl EntryState {
         let waits = self.waiters.values().map(|waiter| waiter.until).min();
         let observed = observes_all || !self.waiters.is_empty();
         let deadlines = self.deadlines.next(|deadline| observed && !self.has_waiter_for(deadline));
-        let own = [self.extend_grace_at, self.reread_at, self.delete_at];
+        let own = [self.extend_grace_at, self.reread_at, self.delete_at, self.deferred_until()];
         let next = own.into_iter().chain([waits, deadlines]).flatten().min()?;
         Some(next.max(self.retry_at.unwrap_or_default()))
     }

@@ -51,6 +51,11 @@ impl GrantDates {
         view.holders.iter_mut().for_each(|shown| self.correct_holder(&mut shown.holder, now));
     }
 
+    /// How long the oldest grant has been held.
+    pub(crate) fn oldest_hold(&self, now: WallTime) -> Option<Duration> {
+        self.0.values().map(|since| now.since(*since)).max()
+    }
+
     fn correct_release(&self, released: &mut Released, now: WallTime) {
         let held_for = released.locks.first().and_then(|lock| self.held_for(lock.token, now));
         released.held_for = released.held_for.max(held_for.unwrap_or_default());
@@ -68,7 +73,6 @@ impl GrantDates {
     }
 
     fn held_for(&self, token: Token, now: WallTime) -> Option<Duration> {
-        let since = self.0.get(&token)?;
-        Some(Duration::from_millis(now.0.saturating_sub(since.0)))
+        self.0.get(&token).map(|since| now.since(*since))
     }
 }

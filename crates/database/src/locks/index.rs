@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use tenure_core::{KeyName, LeaseKey, LockName, RequestKey, SessionId, Usage, lease_key};
 
+use crate::locks::counts::Counts;
 use crate::locks::snapshot::RecordSummary;
 
 #[derive(Debug, Default)]
@@ -12,6 +13,7 @@ pub(crate) struct LockIndex {
     sessions: HashMap<SessionId, BTreeSet<LockName>>,
     owners: HashMap<RequestKey, BTreeSet<LockName>>,
     usages: HashMap<KeyName, Usage>,
+    pub(crate) counts: Counts,
 }
 
 impl LockIndex {
@@ -24,6 +26,9 @@ impl LockIndex {
         update_keys(&mut self.leases, name, &before.leases, &after.leases);
         update_keys(&mut self.sessions, name, &before.sessions, &after.sessions);
         update_keys(&mut self.owners, name, &before.owners, &after.owners);
+        self.counts.update(name, &before.counts, &after.counts);
+        self.counts.idle =
+            self.counts.idle + usize::from(after.unused) - usize::from(before.unused);
         for (key, usage) in &after.usages {
             let whole = self.usages.entry(key.clone()).or_default();
             whole.held += usage.held;

@@ -259,9 +259,9 @@ impl Locks {
                     (index, outcome) = (next, more);
                     continue;
                 }
-                // The locks were released, or the outcome is unknown. A client that repeats the request gets the
-                // result.
-                Ok(_) | Err(_) => Settled::Refused(Box::new(cancelled())),
+                // The outcome may be unknown. A client that repeats the request gets the result.
+                Err(_) => return drop(sender.send(Err(Superseded))),
+                Ok(_) => Settled::Refused(Box::new(cancelled())),
             };
             let may_return = acquire.may_return(&progress);
             let is_undelivered = matches!(sender.send(Ok(ended)), Err(Ok(Settled::Granted(_))));

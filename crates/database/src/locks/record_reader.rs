@@ -76,13 +76,30 @@ impl Locks {
         Ok((snapshot, summary))
     }
 
+    /// Lets new tokens begin above those of writes that the database may have lost.
+    pub(super) fn above_lost_writes(
+        &self,
+        name: &LockName,
+        mut snapshot: RecordSnapshot,
+    ) -> RecordSnapshot {
+        let lost_up_to = self.context.store.failover_floor(&lock_key(name));
+        if snapshot.floor < lost_up_to {
+            snapshot.floor = lost_up_to;
+            if !self.context.has(InjectedBug::IgnoresFailovers) {
+                snapshot.token_floor = self.context.token_floor(lost_up_to);
+            }
+        }
+        snapshot
+    }
+
     /// Stores a newer state of a record. Returns false if it is not newer.
     pub(crate) fn observe(
         &self,
         entry: &LockEntry,
         snapshot: RecordSnapshot,
-        summary: RecordSummary,
+        mut summary: RecordSummary,
     ) -> bool {
+        summary.counts.set_origin(&snapshot);
         let mut state = entry.state.lock();
         let before = state.summary.clone();
         if self.context.has(InjectedBug::CountsAnewWithEachRevision) {

@@ -11,6 +11,7 @@ use tenure_core::{
 use tenure_runtime::Moment;
 use tenure_store::Expected;
 
+use crate::locks::counts::RecordCounts;
 use crate::locks::metadata::RecordMetadata;
 use crate::locks::observed_deadlines::machine_time;
 use crate::locks::record::LockRecord;
@@ -56,7 +57,12 @@ impl RecordSnapshot {
     /// Whether the encoded state machine or the metadata differ from the stored ones.
     pub(crate) fn differs(&self, body: &[u8], metadata: &RecordMetadata) -> bool {
         match &self.record {
-            Some(record) => record.body != body || record.metadata != *metadata,
+            Some(record) if record.metadata != *metadata => true,
+            Some(record) if record.body == body => false,
+            // A floor that a failover has raised is not worth a write.
+            Some(_) => {
+                self.floor <= self.order() || !self.open().is_ok_and(|mut it| it.close() == body)
+            }
             None => self.empty_machine().close() != body || *metadata != RecordMetadata::default(),
         }
     }
@@ -99,6 +105,7 @@ pub(crate) struct RecordSummary {
     pub(crate) owners: BTreeSet<RequestKey>,
     /// Grants and waits of each API key.
     pub(crate) usages: BTreeMap<KeyName, Usage>,
+    pub(crate) counts: RecordCounts,
     pub(crate) has_recalls: bool,
     /// Whether there is no holder, no waiter and no delay.
     pub(crate) unused: bool,
@@ -117,6 +124,7 @@ impl RecordSummary {
             owners: parties.iter().map(|party| party.owner_hash).collect(),
             parties,
             usages: machine.usages().map(|(key, usage)| (key.clone(), *usage)).collect(),
+            counts: RecordCounts::of(machine),
             has_recalls: machine.has_recalls(),
             unused: machine.is_unused(),
             tokens_used: machine.tokens_used(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tenure_core::{
     GrantView, LockName, LockView, Machine, Page, Queued, RecalledGrant, SessionId, SessionView,
-    Sort, Stats, SubmitError, TicketId, Token,
+    Sort, SubmitError, TicketId, Token,
 };
 
 use crate::context::{read_error, unreadable_record};
@@ -91,35 +91,15 @@ impl Locks {
         Ok(machine.unwrap_or_default().check(name, token))
     }
 
-    /// A page of the known locks. Unless they are sorted by name, decodes every record under the prefix.
-    pub(crate) fn lock_views(&self, page: &Page<'_>) -> Vec<LockView> {
-        let mut views = Vec::new();
-        for entry in self.known_entries() {
-            let name = entry.name.as_str();
-            let is_before_page =
-                page.sort == Sort::Name && name <= page.after && !page.after.is_empty();
-            if !name.starts_with(page.prefix) || is_before_page {
-                continue;
-            }
-            let Some(machine) = self.machine_for_display(&entry) else { continue };
-            let page_of_one = Page { prefix: "", after: "", limit: 1, sort: Sort::Name, ..*page };
-            let mut found = machine.locks(&page_of_one);
-            found.iter_mut().for_each(|view| self.correct_dates(&entry, view));
-            views.extend(found);
-            if page.sort == Sort::Name && views.len() == page.limit {
-                break;
-            }
+    /// A lock as a list shows it. `None` if the page does not have it.
+    pub(super) fn listed_view(&self, entry: &LockEntry, page: &Page<'_>) -> Option<LockView> {
+        if page.held && !entry.state.lock().summary.counts.is_held() {
+            return None;
         }
-        match page.sort {
-            Sort::Name => {}
-            Sort::Waiters => views.sort_by_key(|view| std::cmp::Reverse(view.queue_length)),
-            Sort::HeldFor => views.sort_by_key(|view| {
-                let oldest = view.holders.first().map(|view| view.holder.held_for);
-                std::cmp::Reverse(oldest.unwrap_or_default())
-            }),
-        }
-        views.truncate(page.limit);
-        views
+        let page_of_one = Page { prefix: "", after: "", limit: 1, sort: Sort::Name, ..*page };
+        let mut view = self.machine_for_display(entry)?.locks(&page_of_one).pop()?;
+        self.correct_dates(entry, &mut view);
+        Some(view)
     }
 
     /// The grants that the holder is asked to release.
@@ -145,23 +125,6 @@ impl Locks {
                 view.waits.extend(here.waits);
             }
         }
-    }
-
-    /// Counts over all known locks. Decodes every record.
-    pub(crate) fn stats(&self) -> Stats {
-        let mut total = Stats::default();
-        for entry in self.known_entries() {
-            let Some(machine) = self.machine_of(&entry) else { continue };
-            let stats = machine.stats();
-            total.held += stats.held;
-            total.waited += stats.waited;
-            total.idle += usize::from(entry.state.lock().summary.unused);
-            total.waiters += stats.waiters;
-            total.grants += stats.grants;
-            total.oldest_wait = total.oldest_wait.max(stats.oldest_wait);
-            total.oldest_hold = total.oldest_hold.max(stats.oldest_hold);
-        }
-        total
     }
 
     /// All known grants in order of their tokens. Decodes every record.

@@ -91,7 +91,9 @@ enum BatchOutcome {
 impl Locks {
     /// Works until there is nothing left to do.
     pub(crate) async fn run_worker(self: Arc<Self>, entry: Arc<LockEntry>) {
-        while let Some(items) = entry.take_work() {
+        while let Some(items) =
+            entry.take_work(self.context.now(), self.context.health.is_stopping())
+        {
             if self.context.health.is_stopping() {
                 let stopping = SubmitError::Unavailable(Unready::Stopping);
                 items.commands.into_iter().for_each(|mut pending| pending.fail(stopping));
@@ -180,7 +182,7 @@ impl Locks {
     ) -> BatchOutcome {
         let newest = batch.pending.iter().map(|pending| pending.received_at).max();
         let snapshot = match self.snapshot(entry, batch.fresh_from).await {
-            Ok(snapshot) => snapshot,
+            Ok(snapshot) => self.above_lost_writes(&entry.name, snapshot),
             Err(error) => return BatchOutcome::Failed(error),
         };
         let machine = match snapshot.open().map_err(unreadable_record) {

@@ -5,11 +5,11 @@ use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{RequestKey, SessionId};
+use tenure_core::{RequestKey, SessionId, TableName};
 use tenure_runtime::Moment;
 use tenure_store::{Key, Revision};
 
-use crate::rows::record::{RowContent, RowRecord};
+use crate::rows::record::{RowContent, RowRecord, parts_of};
 
 /// Most records of deleted rows that are kept for later deletion. The oldest ones are left to the next start of a
 /// server.
@@ -22,11 +22,34 @@ pub(crate) struct RowIndex {
 
 #[derive(Debug, Default)]
 struct KnownRows {
-    /// Hashes of the keys of existing rows.
-    present: HashSet<u64>,
+    counts: RowCounts,
+    /// Replaces `counts` after a read of all records, which lacks the rows that were lost or removed unnoticed.
+    recount: Option<RowCounts>,
     bound: HashMap<SessionId, BTreeSet<Key>>,
     /// Oldest first.
     deleted: VecDeque<(Moment, Key, Revision)>,
+}
+
+#[derive(Debug, Default)]
+struct RowCounts {
+    /// Hashes of the keys of existing rows.
+    present: HashSet<u64>,
+    /// The number of rows in each table that has any.
+    tables: HashMap<TableName, usize>,
+}
+
+impl RowCounts {
+    fn set(&mut self, key: &Key, exists: bool) {
+        let number = RequestKey::of(&[key.as_str().as_bytes()]).short();
+        let is_news =
+            if exists { self.present.insert(number) } else { self.present.remove(&number) };
+        let Some((table, _)) = is_news.then(|| parts_of(key)).flatten() else { return };
+        let rows = self.tables.remove(&table).unwrap_or(0);
+        let rows = if exists { rows + 1 } else { rows.saturating_sub(1) };
+        if rows > 0 {
+            self.tables.insert(table, rows);
+        }
+    }
 }
 
 impl RowIndex {
@@ -39,17 +62,17 @@ impl RowIndex {
         now: Moment,
         revision_floor: u64,
     ) {
-        let number = RequestKey::of(&[key.as_str().as_bytes()]).short();
-        let mut known = self.known.lock();
+        let known = &mut *self.known.lock();
+        for counts in known.recount.iter_mut().chain([&mut known.counts]) {
+            counts.set(key, matches!(record.content, RowContent::Row(_)));
+        }
         match &record.content {
             RowContent::Row(row) => {
-                known.present.insert(number);
                 if let Some(id) = row.session {
                     known.bound.entry(id).or_default().insert(key.clone());
                 }
             }
             RowContent::Deleted { revision: last, session, .. } => {
-                known.present.remove(&number);
                 if let Some(id) = session
                     && let Some(keys) = known.bound.get_mut(id)
                 {
@@ -66,8 +89,26 @@ impl RowIndex {
         }
     }
 
+    /// All records will be observed next.
+    pub(crate) fn begin_recount(&self) {
+        self.known.lock().recount = Some(RowCounts::default());
+    }
+
+    /// Forgets the rows that were not observed since [`Self::begin_recount`].
+    pub(crate) fn end_recount(&self) {
+        let mut known = self.known.lock();
+        if let Some(counts) = known.recount.take() {
+            known.counts = counts;
+        }
+    }
+
     pub(crate) fn count(&self) -> usize {
-        self.known.lock().present.len()
+        self.known.lock().counts.present.len()
+    }
+
+    /// The number of rows in a table.
+    pub(super) fn count_in(&self, table: &TableName) -> usize {
+        self.known.lock().counts.tables.get(table).copied().unwrap_or(0)
     }
 
     /// The number of rows that are bound to a session.

@@ -7,6 +7,7 @@ use tenure_core::{
 use tenure_store::{Key, Page, Prefix, Versioned};
 
 use crate::context::{Context, read_error, unreadable_record};
+use crate::options::Scope;
 use crate::rows::Rows;
 use crate::rows::record::{
     RowContent, RowRecord, TableRecord, after_table, all_tables, parts_of, row_key, row_of,
@@ -114,7 +115,14 @@ impl Rows {
     ) -> Result<TablesView, SubmitError> {
         let (mut view, mut last) = (TablesView::default(), after.cloned());
         while let Some(table) = self.table_after(last.as_ref()).await? {
-            view.tables.extend(self.table_view(&table).await?);
+            // A server observes all rows. The table is read only to learn whether it exists without any.
+            let rows = self.index.count_in(&table);
+            match self.context.scope {
+                Scope::All if rows > 0 => {
+                    view.tables.push(TableView { table: table.clone(), rows })
+                }
+                _ => view.tables.extend(self.table_view(&table).await?),
+            }
             if view.tables.len() >= limit.min(limits::PAGE_MAX) {
                 view.next = Some(table);
                 break;

@@ -1,6 +1,7 @@
 //! Faults of a real database, and how coordinators deal with them.
 
 mod connection_loss;
+mod failover;
 mod outage;
 mod servers;
 mod storage_full;

@@ -113,6 +113,21 @@ async fn repeated_request_gets_all_locks_after_a_wait() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn unknown_outcome_after_a_wait_is_not_reported_as_cancelled() {
+    let store = store();
+    let faulty = with_write_faults(&store, |key| {
+        let error = key.as_str().ends_with("/b").then(|| StoreError::Unknown("cut".into()));
+        WriteFault { error, ..WriteFault::default() }
+    });
+    let one = coordinator(&faulty, Scope::All).await;
+    let held = take(&one, for_long(acquire("a", Duration::ZERO))).await;
+    let (_, outcome) = queue(&one, both(None)).await;
+    release(&one, &held).await;
+    let settled = outcome.await;
+    assert!(settled.is_err(), "the client must repeat its request: {settled:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn refused_request_leaves_no_lock_held() {
     let one = coordinator(&store(), Scope::All).await;
     take(&one, for_long(acquire("b", Duration::ZERO))).await;

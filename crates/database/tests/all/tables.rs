@@ -42,6 +42,11 @@ async fn written(coordinator: &Database, write: WriteRow) -> Revision {
     }
 }
 
+/// Creates a row in the table `t`.
+pub(crate) async fn create_row(coordinator: &Database, key: &str) {
+    written(coordinator, write(&row("t", key), Condition::Absent, put("1"))).await;
+}
+
 fn refusal(answer: Answer) -> Refusal {
     match answer {
         Answer::Refused(refusal) => *refusal,

@@ -84,3 +84,24 @@ async fn record_is_created_with_the_floor_of_its_tokens() {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn hand_over_between_coordinators_needs_few_attempts() {
+    const TURNS: usize = 25;
+    let log = Arc::new(WriteLog::default());
+    let store = intercept(store(), log.clone());
+    let coordinators = join_all([(); 4].map(|()| coordinator(&store, Scope::All))).await;
+    let clients = coordinators.iter().cycle().take(16).map(|coordinator| async move {
+        for _ in 0..TURNS {
+            let reply = submit_acquire(coordinator, lasting("busy", LONG)).await;
+            let grant = match reply.answer {
+                Answer::Granted(grant) => *grant,
+                _ => granted(reply.outcome.expect("it waits")).await,
+            };
+            release(coordinator, &grant).await;
+        }
+    });
+    let turns = join_all(clients).await.len() * TURNS;
+    let attempts = log.writes.lock().len();
+    assert!(attempts < 3 * turns, "{attempts} attempts for {turns} turns");
+}

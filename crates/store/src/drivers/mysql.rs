@@ -43,7 +43,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     port: Some(3306),
     options: &["timeout", "changes", "connections", "tls", "ca", "cert", "key"],
     oldest: "MariaDB 10.11, MySQL 8.0.29",
-    tested: "MariaDB 10.11.19, but not MySQL or Galera",
+    tested: "MariaDB 10.11.19 and the newest MySQL, but not Galera",
     native_watch: false,
     native_publish: false,
     total_order: false,
@@ -107,11 +107,15 @@ impl Tables for MySql {
         query!(self.pool, |connection| statements::get(connection, partition, key)).await
     }
 
+    fn low_mark(&self, partition: usize) -> i64 {
+        self.low_marks.of(partition)
+    }
+
     async fn write(&self, write: Write<'_>) -> Result<Option<u64>, StoreError> {
         let drawn = self.pool.retry(|mut pooled| {
             Box::pin(async move {
                 // The connection has already checked whether a replica took over.
-                if self.low_marks.is_outdated(write.partition, write.floor) {
+                if write.floor < self.low_mark(write.partition) {
                     return QueryError::classify(pooled.finish(Ok(Ok(0))));
                 }
                 let deadline = pooled.deadline();

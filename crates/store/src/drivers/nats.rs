@@ -57,7 +57,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
         "sync",
     ],
     oldest: "2.9; for `sync=always`, 2.10",
-    tested: "2.9.10, with one server and three, in a bucket without replicas",
+    tested: "2.9.10, with one server and three, in a bucket without replicas; a recent one with replicas",
     reads: Reads::MayBeStale,
     refused: "a bucket with replicas if any server is older than 2.9.21; streams that delete \
         messages (`max_age`, `max_bytes`, `max_msgs`), are stored in memory, or have \

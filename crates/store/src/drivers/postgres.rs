@@ -106,11 +106,15 @@ impl Tables for Postgres {
             .map_err(QueryError::into_read_error)
     }
 
+    fn low_mark(&self, partition: usize) -> i64 {
+        self.low_marks.of(partition)
+    }
+
     async fn write(&self, write: Write<'_>) -> Result<Option<u64>, StoreError> {
         let drawn = self.pool.retry(|mut pooled| {
             Box::pin(async move {
                 // The connection has already checked whether a standby took over.
-                if self.low_marks.is_outdated(write.partition, write.floor) {
+                if write.floor < self.low_mark(write.partition) {
                     return QueryError::classify(pooled.finish(Ok(Ok(0))));
                 }
                 let deadline = pooled.deadline();
@@ -181,6 +185,10 @@ impl Tables for Postgres {
             notifications::run_listener(&shared),
             sql::poll(&shared, COUNTER_CHECK_INTERVAL, COUNTER_CHECK_INTERVAL)
         );
+    }
+
+    fn announce_writes(&self) {
+        self.notifier.hurry();
     }
 
     fn after_write(shared: &Arc<Shared<Self>>, partition: usize, revision: u64) {

@@ -13,6 +13,7 @@ mod topics;
 mod watch;
 
 use std::collections::HashSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -85,6 +86,8 @@ pub(super) struct Redis(Arc<RedisInner>);
 struct RedisInner {
     nodes: Nodes,
     capabilities: Capabilities,
+    /// The counter of each tag after its last failover or restart, as far as this client knows.
+    floors: [AtomicU64; TAGS],
     /// Exists while there are watches.
     notifier: Mutex<Weak<ChangeNotifier>>,
 }
@@ -105,7 +108,8 @@ pub(super) async fn open(url: &StoreUrl) -> Result<Redis, OpenError> {
         value_bytes_max: VALUE_BYTES_MAX,
         warnings: Vec::new(),
     };
-    let mut inner = RedisInner { nodes, capabilities, notifier: Mutex::default() };
+    let floors = [const { AtomicU64::new(0) }; TAGS];
+    let mut inner = RedisInner { nodes, capabilities, floors, notifier: Mutex::default() };
     inner.check_servers().await.map_err(|failure| match failure {
         SetupFailure::Unfit(why) => unfit(why),
         SetupFailure::Failed(failure) => failed(failure),
@@ -331,9 +335,16 @@ impl RedisInner {
         let call = ScriptCall { script: &scripts::ADOPT, tag, keys: Vec::new(), arguments };
         let Some(reply) = self.attempt(&call, deadline).await? else { return Ok(()) };
         match (reply.first().and_then(text_of), reply.get(1).and_then(text_of)) {
-            (Some("OK"), _) => Ok(()),
+            (Some("OK"), _) => {
+                self.note_floor(tag, reply.get(1).and_then(number).unwrap_or(0));
+                Ok(())
+            }
             (_, format) => Err(CommandError::Refused(format_mismatch(format.unwrap_or_default()))),
         }
+    }
+
+    fn note_floor(&self, tag: HashTag, floor: u64) {
+        self.floors[tag.index()].fetch_max(floor, Ordering::Relaxed);
     }
 
     async fn read(&self, key: &Key) -> Result<Found, CommandError> {
@@ -358,7 +369,9 @@ impl RedisInner {
         key: &Key,
         value: Option<Bytes>,
         expected: Expected,
-    ) -> Result<Written, CommandError> {
+        floor: u64,
+    ) -> Result<Written, StoreError> {
+        check_size(value.as_ref(), VALUE_BYTES_MAX)?;
         let tag = HashTag::of(key.as_str());
         let (script, expected) = match expected {
             Expected::Absent => (&scripts::CREATE, String::new()),
@@ -367,13 +380,19 @@ impl RedisInner {
         let channel = topics::changes_channel(self.nodes.login.database);
         let index = tag.index().to_string();
         let mut arguments = vec![text(key.as_str()), text(expected), text(channel), text(index)];
+        arguments.push(text(floor.to_string()));
         arguments.extend(value);
         let keys = vec![tag.row(key), tag.key("ch"), tag.key("idx")];
-        let reply = self.call(&ScriptCall { script, tag, keys, arguments }).await?;
+        let reply = self.call(&ScriptCall { script, tag, keys, arguments }).await;
+        let reply = reply.map_err(CommandError::into_write_error)?;
         match (reply.first().and_then(text_of), reply.get(1).and_then(number)) {
             (Some("AT"), Some(order)) => Ok(Written::At(Revision::new(order))),
             (Some("CONFLICT"), _) => Ok(Written::Conflict),
-            _ => Err(CommandError::OutcomeUnknown("unexpected answer of a script".into())),
+            (Some("FLOOR"), Some(floor)) => {
+                self.note_floor(tag, floor);
+                Ok(Written::Conflict)
+            }
+            _ => Err(StoreError::Unknown("unexpected answer of a script".into())),
         }
     }
 
@@ -460,8 +479,21 @@ impl Store for Redis {
         value: Option<Bytes>,
         expected: Expected,
     ) -> Result<Written, StoreError> {
-        check_size(value.as_ref(), VALUE_BYTES_MAX)?;
-        self.0.write(key, value, expected).await.map_err(CommandError::into_write_error)
+        self.0.write(key, value, expected, u64::MAX).await
+    }
+
+    fn failover_floor(&self, key: &Key) -> u64 {
+        self.0.floors[HashTag::of(key.as_str()).index()].load(Ordering::Relaxed)
+    }
+
+    async fn write_above(
+        &self,
+        key: &Key,
+        value: Bytes,
+        expected: Expected,
+        floor: u64,
+    ) -> Result<Written, StoreError> {
+        self.0.write(key, Some(value), expected, floor).await
     }
 
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {

@@ -38,6 +38,12 @@ impl Report {
         let is_whole = !self.was_interrupted && self.left_behind.is_none() && measured;
         is_whole && self.promises.iter().chain(&self.faults).all(well)
     }
+
+    /// Whether a check has shown a fault of the database, and was not only left out.
+    pub fn is_broken(&self) -> bool {
+        let mut findings = self.promises.iter().chain(&self.faults);
+        findings.any(|finding| matches!(finding.verdict, Verdict::Broken(_)))
+    }
 }
 
 /// The result for one promise.

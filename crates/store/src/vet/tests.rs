@@ -133,9 +133,15 @@ impl Store for BuggyStore {
         }
     }
 
-    async fn create(&self, key: &Key, value: Bytes, floor: u64) -> Result<Written, StoreError> {
+    async fn write_above(
+        &self,
+        key: &Key,
+        value: Bytes,
+        expected: Expected,
+        floor: u64,
+    ) -> Result<Written, StoreError> {
         self.floors.lock().push(floor);
-        self.write_if(key, Some(value), Expected::Absent).await
+        self.write_if(key, Some(value), expected).await
     }
 
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
@@ -304,7 +310,10 @@ async fn the_namespace_forwards_the_floor_of_a_new_key() {
     };
     let namespace = Namespace::new(1);
     let key = Key::new(&format!("{}k", namespace.prefix())).unwrap();
-    let written = namespace.restrict(Arc::new(store)).create(&key, Bytes::new(), 7).await;
+    let written = namespace
+        .restrict(Arc::new(store))
+        .write_above(&key, Bytes::new(), Expected::Absent, 7)
+        .await;
     assert!(matches!(written, Ok(Written::At(_))), "{written:?}");
     assert_eq!(*floors.lock(), [7]);
 }

@@ -292,13 +292,13 @@ pub(crate) async fn check_outdated_floor<D: Database>(server: &D, other: &str) {
         &format!("UPDATE {} SET value = 'another one' WHERE name = '{other}'", D::META),
     );
     let next = open(server, server.port(), &database, "").await;
-    let late = next.create(&key("new"), "v".into(), floor).await;
+    let late = next.write_above(&key("new"), "v".into(), Expected::Absent, floor).await;
     assert_eq!(late, Ok(Written::Conflict));
     let Found::Absent { floor: current_cursor } = read(&*next, "new").await else {
         panic!("the key was created")
     };
     assert!(current_cursor > floor, "{current_cursor} after {floor}");
-    let created = next.create(&key("new"), "v".into(), current_cursor).await;
+    let created = next.write_above(&key("new"), "v".into(), Expected::Absent, current_cursor).await;
     assert!(
         matches!(created, Ok(Written::At(revision)) if revision.order() > current_cursor),
         "{created:?}"

@@ -48,6 +48,13 @@ impl Tokens {
         Ok(())
     }
 
+    /// Like [`Self::committed`], if the record before is unknown. A holder whose release was lost is not new.
+    pub(super) fn granted(&mut self, name: &str, after: &LockRecord) -> Finding {
+        let changes = after.changes.iter().filter(|change| change.action == Action::Granted);
+        let new = LockRecord { changes: changes.cloned().collect(), ..LockRecord::default() };
+        self.committed(name, &LockRecord::default(), &new)
+    }
+
     /// A grant is returned to a client.
     pub(super) fn returned(&self, owner: &str, name: &str, token: u64) -> Finding {
         if self.given.get(name).is_some_and(|given| given.contains(&token)) {

@@ -14,11 +14,12 @@ use crate::store::SimStore;
 use crate::world::Node;
 
 /// Every bug that can be injected into locks.
-pub const LOCK_BUGS: [InjectedBug; 10] = [
+pub const LOCK_BUGS: [InjectedBug; 11] = [
     InjectedBug::EndsWithoutWaiting,
     InjectedBug::PromisesFromAnswer,
     InjectedBug::TellsUnconfirmed,
     InjectedBug::ForgetsTokens,
+    InjectedBug::IgnoresFailovers,
     InjectedBug::EndsUnconditionally,
     InjectedBug::TakesUnknownForFailure,
     InjectedBug::KeepsAliveWithoutRaising,

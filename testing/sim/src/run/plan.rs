@@ -31,6 +31,8 @@ pub struct Plan {
     pub clocks_apart: u64,
     /// Whether the database may return stale reads, as some databases do.
     pub stale_reads: bool,
+    /// Whether the database loses its last writes in failovers. Then only tokens are checked.
+    pub lost_writes: bool,
     /// Which faults there are.
     pub faults: FaultLevel,
     /// Whether operators break grants and end sessions.
@@ -52,6 +54,7 @@ impl Default for Plan {
         Plan {
             clocks_apart: 5_000,
             stale_reads: false,
+            lost_writes: false,
             faults: FaultLevel::All,
             operators: true,
             many: true,
@@ -88,6 +91,8 @@ pub(super) struct Drawn {
     pub(super) client_crashes: Option<Duration>,
     /// The same for outages of the database, or of links between nodes.
     pub(super) outages: Option<Duration>,
+    /// The same for failovers of the database that lose writes.
+    pub(super) failovers: Option<Duration>,
     /// The same for silences of servers.
     pub(super) silences: Option<Duration>,
     /// The same for actions of an operator.
@@ -119,7 +124,7 @@ impl Plan {
         };
         // Not in a cluster: its nodes exchange so many messages meanwhile that the run would take too long, and they
         // store nothing idle for a limited time.
-        let can_rest = self.nodes.is_none() && !is_minority;
+        let can_rest = self.nodes.is_none() && !is_minority && !self.lost_writes;
         let long_rest = (can_rest && rng.chance(80)).then(|| seconds(3 * 3600));
         let can_black_out = has_faults && self.nodes.is_some();
         let blackout = (can_black_out && rng.chance(30)).then(|| rng.span(seconds(5), seconds(40)));
@@ -151,6 +156,7 @@ impl Plan {
             },
             balancer: is_balanced.then(|| rng.span(Duration::from_millis(500), seconds(2))),
             silences: if self.tables { None } else { every(rng, [0, 0, 30]) },
+            failovers: self.lost_writes.then_some(seconds(10)),
             crashes: every(rng, [0, 15, 40]),
             client_crashes: every(rng, [0, 0, 20]),
             outages: every(rng, if self.nodes.is_some() { [0, 8, 25] } else { [0, 0, 40] }),

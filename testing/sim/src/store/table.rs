@@ -30,6 +30,10 @@ pub(super) struct Table {
     changes: Vec<(u64, Change)>,
     counts_per_key: bool,
     last: u64,
+    /// Revisions after the last failover are above this.
+    pub(super) failover_floor: u64,
+    /// The number of commits before that failover. Watches cannot continue from before it.
+    pub(super) failover_place: usize,
 }
 
 struct Entry {
@@ -40,7 +44,22 @@ struct Entry {
 
 impl Table {
     pub(super) fn new(counts_per_key: bool) -> Self {
-        Table { keys: BTreeMap::new(), changes: Vec::new(), counts_per_key, last: 0 }
+        Table {
+            keys: BTreeMap::new(),
+            changes: Vec::new(),
+            counts_per_key,
+            last: 0,
+            failover_floor: 0,
+            failover_place: 0,
+        }
+    }
+
+    /// Loses the writes after a true time, and lets revisions jump, as the drivers do.
+    pub(super) fn fail_over(&mut self, replicated_until: u64) {
+        const JUMP: u64 = 1 << 24;
+        self.keys.values_mut().for_each(|past| past.retain(|entry| entry.at <= replicated_until));
+        self.last += JUMP;
+        (self.failover_floor, self.failover_place) = (self.last, self.changes.len());
     }
 
     /// The number of commits.
@@ -58,6 +77,7 @@ impl Table {
         } else {
             self.changes.partition_point(|(at, _)| *at <= as_of) as u64
         };
+        let general = general.max(self.failover_floor);
         match past[..known].last() {
             Some(Entry { value: Some(value), order, .. }) => {
                 Found::Row(Versioned { value: value.clone(), revision: revision(*order) })
@@ -86,7 +106,8 @@ impl Table {
         }
         self.last += 1;
         let previous = past.last().map_or(0, |entry| entry.order);
-        let order = if self.counts_per_key { previous + 1 } else { self.last };
+        let order =
+            if self.counts_per_key { previous.max(self.failover_floor) + 1 } else { self.last };
         past.push(Entry { at, value: value.cloned(), order });
         let place = self.changes.len() + 1;
         let change = Change {

@@ -46,6 +46,9 @@ impl Watch {
             let store = self.store.clone();
             // Registered before the table is read, so that no change between the two is missed.
             let news = pin!(store.0.news.notified());
+            if self.at < store.0.table.lock().failover_place {
+                return Err(WatchError::Resync);
+            }
             let (next, place) = store.0.table.lock().next(&self.prefix, self.at);
             self.at = place;
             let Some((committed, change)) = next else {

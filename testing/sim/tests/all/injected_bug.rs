@@ -20,7 +20,10 @@ fn injected_bugs_in_locks_are_found() {
         InjectedBug::CountsAnewWithEachRevision => FaultLevel::None,
         _ => FaultLevel::All,
     };
-    all_are_found(&LOCK_BUGS, |bug| Plan { faults: faults(bug), ..Plan::default() });
+    all_are_found(&LOCK_BUGS, |bug| {
+        let lost_writes = bug == InjectedBug::IgnoresFailovers;
+        Plan { faults: faults(bug), lost_writes, ..Plan::default() }
+    });
 }
 
 #[test]

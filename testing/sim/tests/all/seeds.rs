@@ -151,6 +151,12 @@ fn locks_survive_stale_reads() {
 }
 
 #[test]
+fn tokens_rise_although_the_database_loses_writes() {
+    let plan = Plan { lost_writes: true, ..Plan::default() };
+    all_hold(&run_all(seeds(100), &plan), &plan, "--lost-writes ");
+}
+
+#[test]
 fn locks_without_faults_cause_no_errors() {
     let plan = Plan { faults: FaultLevel::None, ..Plan::default() };
     let reports = run_all(seeds(150), &plan);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{Change, SubmitError, Unready};
+use tenure_core::{Action, Answer, Change, SubmitError, Unready};
 use tenure_runtime::Moment;
 use tenure_store::{Expected, Revision};
 
@@ -65,8 +65,7 @@ impl Locks {
                     at
                 };
                 self.observe(entry, own_snapshot(record, revision, at), decision.summary.clone());
-                self.context.metrics.combined(decision.answers.len());
-                self.context.metrics.count_expired(expired_grants(&decision.changes));
+                self.report_write(&decision);
                 self.sessions.record_lost_grants(&decision.changes).await;
                 BatchOutcome::Decided { decision: Box::new(decision), at }
             }
@@ -89,6 +88,15 @@ impl Locks {
                 BatchOutcome::Failed(SubmitError::Unknown)
             }
         }
+    }
+
+    /// Counts a write, and has it announced if another coordinator waits for it.
+    fn report_write(&self, decision: &BatchResult) {
+        if grants_elsewhere(decision) {
+            self.context.store.announce_writes();
+        }
+        self.context.metrics.combined(decision.answers.len());
+        self.context.metrics.count_expired(expired_grants(&decision.changes));
     }
 
     fn new_record(
@@ -114,7 +122,9 @@ impl Locks {
             |pending: &mut PendingCommand| now.since(pending.received_at) >= REQUEST_TIMEOUT;
         let overdue: Vec<PendingCommand> =
             entry.state.lock().pending.extract_if(.., is_overdue).collect();
-        let unavailable = SubmitError::Unavailable(Unready::StoreDown);
+        let is_full = self.context.health.is_certainly_full();
+        let reason = if is_full { Unready::StorageFull } else { Unready::StoreDown };
+        let unavailable = SubmitError::Unavailable(reason);
         overdue.into_iter().for_each(|mut pending| pending.fail(unavailable));
     }
 
@@ -213,7 +223,8 @@ fn own_snapshot(record: Arc<LockRecord>, revision: Revision, at: Moment) -> Reco
 
 /// The number of grants whose TTL expired.
 fn expired_grants(changes: &[Change]) -> usize {
-    let is_expiry = |change: &&Change| matches!(change, Change::Lock(lock) if lock.action == tenure_core::Action::Expired);
+    let is_expiry =
+        |change: &&Change| matches!(change, Change::Lock(lock) if lock.action == Action::Expired);
     changes.iter().filter(is_expiry).count()
 }
 
@@ -222,4 +233,13 @@ fn authorship_in_record(bytes: &[u8], author: Author) -> Authorship {
         Ok(record) => record.authors.authorship_of(author),
         Err(_) => Authorship::Forgotten,
     }
+}
+
+/// Whether the decision passes the lock to a waiter of another coordinator.
+fn grants_elsewhere(decision: &BatchResult) -> bool {
+    let is_grant =
+        |change: &Change| matches!(change, Change::Lock(lock) if lock.action == Action::Granted);
+    let is_answer = |answer: &&Answer| matches!(answer, Answer::Granted(_));
+    let grants = decision.changes.iter().filter(|change| is_grant(change)).count();
+    grants > decision.settled.len() + decision.answers.iter().filter(is_answer).count()
 }

@@ -98,7 +98,9 @@ impl Locks {
             Some(at) if !grace_extended => Some(at),
             _ => Some(now + GRACE_EXTENSION_INTERVAL),
         };
-        state.reread_at = waits.then(|| now + self.context.jitter(REREAD_INTERVAL));
+        let poll_delay = state.poll_delay(now).filter(|_| self.context.are_changes_polled);
+        let delay = || poll_delay.unwrap_or_else(|| self.context.jitter(REREAD_INTERVAL));
+        state.reread_at = waits.then(|| now + delay());
         let watch = waits
             && self.context.scope == Scope::Own
             && !std::mem::replace(&mut state.watched, true);

@@ -24,16 +24,20 @@ async fn full_database_rejects_locks_and_loses_none(server: Server) {
     server.fill();
     let asked = Command::Acquire(Box::new(lasting("b", Duration::ZERO)));
     let answer = expect_soon(coordinator.submit(asked)).await;
-    let reasons = [Unready::StorageFull, Unready::StoreDown];
     let is_expected = |error| match error {
-        SubmitError::Unavailable(why) => reasons.contains(&why),
+        SubmitError::Unavailable(why) => why == Unready::StorageFull,
         // etcd also reports this for a write that it has executed.
         SubmitError::Unknown => matches!(server, Server::Etcd(_)),
     };
     assert!(answer.err().is_some_and(is_expected), "it was not executed");
     let known = expect_soon(coordinator.check(&name("a"), held.token())).await.unwrap();
     assert!(known.0, "reads still work, and the lock is held");
+    assert_eq!(coordinator.status().reason, Some(Unready::StorageFull), "also after a read");
+    let asked = Command::Acquire(Box::new(lasting("c", Duration::ZERO)));
+    let answer = expect_soon(coordinator.submit(asked)).await;
+    assert_eq!(answer.err(), Some(SubmitError::Unavailable(Unready::StorageFull)));
     server.allow_writes();
+    wait_until(async || coordinator.status().ready).await;
     assert!(matches!(release(&coordinator, &held).await, Answer::Released(_)));
     let next = granted(outcome).await;
     assert!(next.token() > held.token());
@@ -51,6 +55,9 @@ async fn missing_permission_is_not_reported_as_a_full_disk(server: Server) {
     let asked = Command::Acquire(Box::new(lasting("b", Duration::ZERO)));
     let answer = expect_soon(coordinator.submit(asked)).await;
     assert_eq!(answer.err(), Some(SubmitError::Unavailable(Unready::StoreRefused)));
+    wait_until(async || coordinator.status().reason == Some(Unready::StoreRefused)).await;
+    server.allow_writes();
+    wait_until(async || coordinator.status().ready).await;
 }
 
 async fn write_of_unknown_outcome_stays_unknown_when_the_next_is_rejected(server: Server) {

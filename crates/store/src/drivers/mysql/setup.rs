@@ -51,6 +51,8 @@ fn failed(url: &StoreUrl, error: &sqlx::Error) -> OpenError {
     let number = error.as_database_error().map_or(0, statements::error_number);
     let (url, why) = (url.to_string(), sql::error_message(error));
     if is_unsupported_login(&why) {
+        // The client library adds a place in its source code.
+        let why = why.split(" (sqlx").next().unwrap_or_default();
         let why =
             format!("{why}: create the user with mysql_native_password or caching_sha2_password");
         return OpenError::Unfit { url, why };

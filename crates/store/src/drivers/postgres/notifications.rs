@@ -10,7 +10,7 @@ use futures::stream::{self, BoxStream};
 use parking_lot::Mutex;
 use sqlx::postgres::{PgConnectOptions, PgListener, PgPoolOptions};
 use sqlx::{Executor, query_scalar};
-use tokio::sync::{broadcast, watch};
+use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::timeout;
 
 use super::connector::PgHost;
@@ -35,9 +35,12 @@ const PIECE_BYTES: usize = 7_800;
 /// The header: the random id of the message, the number of parts and the index of this part, as hexadecimal digits.
 const HEADING_BYTES: usize = 16 + 4 + 4;
 
-/// Announces changed counters, at most once in [`NOTIFY_INTERVAL`].
+/// Announces changed counters, once in [`NOTIFY_INTERVAL`] unless a client waits for them.
 #[derive(Default)]
-pub(super) struct Notifier(Mutex<PendingCounters>);
+pub(super) struct Notifier {
+    pending: Mutex<PendingCounters>,
+    urgent: Notify,
+}
 
 #[derive(Default)]
 struct PendingCounters {
@@ -46,13 +49,18 @@ struct PendingCounters {
 }
 
 impl Notifier {
+    /// Ends the pause before the next notification.
+    pub(super) fn hurry(&self) {
+        self.urgent.notify_one();
+    }
+
     pub(super) fn counter_changed(
         &self,
         shared: &Arc<Shared<Postgres>>,
         partition: usize,
         revision: u64,
     ) {
-        let mut pending = self.0.lock();
+        let mut pending = self.pending.lock();
         let counters = pending.counters.entry(partition).or_default();
         *counters = revision.max(*counters);
         if !pending.is_sending {
@@ -63,7 +71,7 @@ impl Notifier {
 
     /// The next notification; `None`: there is nothing to announce, and the task ends.
     fn take_message(&self) -> Option<String> {
-        let mut pending = self.0.lock();
+        let mut pending = self.pending.lock();
         let counters = std::mem::take(&mut pending.counters);
         pending.is_sending = !counters.is_empty();
         let words: Vec<String> = counters
@@ -78,7 +86,7 @@ async fn send_pending(shared: Arc<Shared<Postgres>>) {
     while let Some(counters) = shared.tables.notifier.take_message() {
         // If it fails, watches find the change at their next check.
         let _ = send(&shared, counters).await;
-        tokio::time::sleep(NOTIFY_INTERVAL).await;
+        let _ = timeout(NOTIFY_INTERVAL, shared.tables.notifier.urgent.notified()).await;
     }
 }
 

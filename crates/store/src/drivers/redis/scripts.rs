@@ -51,20 +51,22 @@ impl Script {
 /// ADOPT (keys: meta, rev; arguments: run, format) stores the server's new run id in the tag and raises the counter
 /// above every revision that may have been lost. The new value is derived from the clock, 64 s ahead, and grows
 /// faster than the number of writes, so it is also correct if the counter itself was lost. If the clock was set back,
-/// the counter is raised by the same distance from its current value.
+/// the counter is raised by the same distance from its current value. It is also stored as the tag's floor, and
+/// returned.
 pub(super) static ADOPT: LazyLock<Script> = LazyLock::new(|| {
     Script::allowing_oom(
         r"
-local notes = redis.call('HMGET', KEYS[1], 'format', 'run')
+local notes = redis.call('HMGET', KEYS[1], 'format', 'run', 'floor')
 if notes[1] and notes[1] ~= ARGV[2] then return {'FORMAT', notes[1]} end
-if notes[2] == ARGV[1] then return {'OK'} end
+if notes[2] == ARGV[1] then return {'OK', notes[3] or '0'} end
 local n = tonumber(redis.call('GET', KEYS[2]) or 0)
 local time = redis.call('TIME')
 local ahead = (time[1] - 1700000000 + 64) * 262144 + math.floor(time[2] * 0.262144)
 if n >= ahead then ahead = n + 16777216 end
-redis.call('SET', KEYS[2], string.format('%d', ahead))
-redis.call('HSET', KEYS[1], 'format', ARGV[2], 'run', ARGV[1])
-return {'OK'}",
+local floor = string.format('%d', ahead)
+redis.call('SET', KEYS[2], floor)
+redis.call('HSET', KEYS[1], 'format', ARGV[2], 'run', ARGV[1], 'floor', floor)
+return {'OK', floor}",
     )
 });
 
@@ -80,7 +82,7 @@ return {'ABSENT', redis.call('GET', KEYS[2])}",
 });
 
 /// WRITE (keys: meta, rev, row, changes, index; arguments: run, key, expected revision or empty, notification
-/// channel, tag, and the value unless this is a deletion). The change is added first: if the stream is inconsistent,
+/// channel, tag, floor, and the value unless this is a deletion). The change is added first: if the stream is inconsistent,
 /// the script fails before it writes anything. This variant creates rows and is refused when memory is full.
 pub(super) static CREATE: LazyLock<Script> = LazyLock::new(|| Script::new(&write()));
 
@@ -89,11 +91,13 @@ pub(super) static WRITE: LazyLock<Script> = LazyLock::new(|| Script::allowing_oo
 
 fn write() -> String {
     r"
-if redis.call('HGET', KEYS[1], 'run') ~= ARGV[1] then return {'RUN'} end
+local notes = redis.call('HMGET', KEYS[1], 'run', 'floor')
+if notes[1] ~= ARGV[1] then return {'RUN'} end
+if tonumber(ARGV[6]) < tonumber(notes[2] or 0) then return {'FLOOR', notes[2]} end
 local found = redis.call('HGET', KEYS[3], 'r')
 if (found or '') ~= ARGV[3] then return {'CONFLICT'} end
 local n = string.format('%d', redis.call('INCR', KEYS[2]))
-local value = ARGV[6]
+local value = ARGV[7]
 local keep = (value and #value > LARGE_BYTES) and LARGE_CHANGES_MAX or CHANGES_MAX
 local change = {'k', ARGV[2], 'p', found or ''}
 if value then change[5] = 'v' change[6] = value end

@@ -14,9 +14,9 @@ impl LowMarks {
         *self.0.lock() = lows;
     }
 
-    /// Whether writes may have been lost since a read returned this floor. Trimming raises the marks, too; then the
+    /// Writes may have been lost since a read returned a floor below this. Trimming raises the marks, too; then the
     /// caller reads once more without need.
-    pub(crate) fn is_outdated(&self, partition: usize, floor: i64) -> bool {
-        self.0.lock().get(partition).is_some_and(|low| floor < *low)
+    pub(crate) fn of(&self, partition: usize) -> i64 {
+        self.0.lock().get(partition).copied().unwrap_or(0)
     }
 }

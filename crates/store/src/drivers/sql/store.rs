@@ -38,9 +38,16 @@ impl<T: Tables> SqlStore<T> {
         &self,
         key: &Key,
         value: Option<Bytes>,
-        expected: i64,
+        expected: Expected,
         floor: i64,
     ) -> Result<Written, StoreError> {
+        let expected = match expected {
+            Expected::Absent => 0,
+            Expected::Revision(revision) => match i64::try_from(revision.order()) {
+                Ok(order) if order > 0 => order,
+                _ => return Ok(Written::Conflict),
+            },
+        };
         check_size(value.as_ref(), self.0.tables.capabilities().value_bytes_max)?;
         let partition = partition(key, T::PARTITIONS);
         let write = Write { partition, key, value: value.as_deref(), expected, floor };
@@ -73,18 +80,25 @@ impl<T: Tables> Store for SqlStore<T> {
         value: Option<Bytes>,
         expected: Expected,
     ) -> Result<Written, StoreError> {
-        let expected = match expected {
-            Expected::Absent => 0,
-            Expected::Revision(revision) => match i64::try_from(revision.order()) {
-                Ok(order) if order > 0 => order,
-                _ => return Ok(Written::Conflict),
-            },
-        };
         self.write(key, value, expected, i64::MAX).await
     }
 
-    async fn create(&self, key: &Key, value: Bytes, floor: u64) -> Result<Written, StoreError> {
-        self.write(key, Some(value), 0, i64::try_from(floor).unwrap_or(i64::MAX)).await
+    fn announce_writes(&self) {
+        self.0.tables.announce_writes();
+    }
+
+    fn failover_floor(&self, key: &Key) -> u64 {
+        u64::try_from(self.0.tables.low_mark(partition(key, T::PARTITIONS))).unwrap_or(0)
+    }
+
+    async fn write_above(
+        &self,
+        key: &Key,
+        value: Bytes,
+        expected: Expected,
+        floor: u64,
+    ) -> Result<Written, StoreError> {
+        self.write(key, Some(value), expected, i64::try_from(floor).unwrap_or(i64::MAX)).await
     }
 
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {

@@ -27,7 +27,7 @@ pub(crate) struct Write<'a> {
     pub(crate) value: Option<&'a [u8]>,
     /// The expected revision; 0: the key is absent.
     pub(crate) expected: i64,
-    /// The floor of the read that found the key absent; `i64::MAX` if the write does not depend on it.
+    /// See [`Store::write_above`](crate::Store::write_above); `i64::MAX` if the value does not depend on a floor.
     #[cfg_attr(
         not(any(feature = "mysql", feature = "postgres")),
         allow(dead_code, reason = "a file has no replica")
@@ -81,6 +81,15 @@ pub(crate) trait Tables: Send + Sync + Sized + 'static {
 
     /// See [`Store::capabilities`](crate::Store::capabilities).
     fn capabilities(&self) -> Capabilities;
+
+    /// A revision of the partition that is not below any which was lost in a failover.
+    fn low_mark(&self, partition: usize) -> i64 {
+        let _ = partition;
+        0
+    }
+
+    /// See [`Store::announce_writes`](crate::Store::announce_writes).
+    fn announce_writes(&self) {}
 
     /// The random id of the tables. Cursors of other tables are invalid.
     fn id(&self) -> &str;

@@ -1,6 +1,7 @@
 //! Versions of the servers. The session protocol does not contain them, but the command `srvr` does, which every
 //! server answers unless it is disabled.
 
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -45,7 +46,16 @@ pub(super) async fn query_versions(addresses: &[String]) -> Vec<ServerReply> {
 }
 
 async fn query(address: &String) -> ServerReply {
-    let Ok(mut stream) = TcpStream::connect(address).await else { return ServerReply::Unknown };
+    let mut stream = match TcpStream::connect(address).await {
+        Ok(stream) => stream,
+        // The server may have closed the connection before this process learns that it was made.
+        Err(error)
+            if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) =>
+        {
+            return ServerReply::Closed;
+        }
+        Err(_) => return ServerReply::Unknown,
+    };
     let mut answer = Vec::new();
     // A server may close the connection before, during or after the request.
     let _ = stream.write_all(b"srvr").await;

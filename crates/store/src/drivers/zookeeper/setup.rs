@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use zookeeper_client::{Acls, Client, CreateMode, Error};
@@ -15,6 +16,8 @@ use super::session::{MultiError, PORT, Session};
 use super::{Generation, Tree, VERSION_LAST, ZooKeeper};
 use crate::{BadUrl, OpenError, StoreError, StoreUrl, Survives};
 
+/// How often the connection limit is checked while no session can be opened.
+const LIMIT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The root node if the URL names none.
 const ROOT: &str = "tenure";
 /// The node with ZooKeeper's own settings and quotas.
@@ -34,26 +37,8 @@ pub(crate) async fn open(url: &StoreUrl) -> Result<ZooKeeper, OpenError> {
     let acls = if url.user.is_some() { Acls::creator_all() } else { Acls::anyone_all() };
     // `srvr` is not available on encrypted connections.
     let to_ask = if tls.is_some() { Vec::new() } else { url.addresses(PORT) };
-    let session = match Session::open(url, timeout, tls).await {
-        Ok(session) => session,
-        Err(error) => {
-            return Err(cannot_connect(
-                url,
-                error,
-                &server_versions::query_versions(&to_ask).await,
-            ));
-        }
-    };
-    let feed_session = match session.open_another().await {
-        Ok(feed_session) => feed_session,
-        Err(error) => {
-            return Err(cannot_connect(
-                url,
-                error,
-                &server_versions::query_versions(&to_ask).await,
-            ));
-        }
-    };
+    let session = connect(url, &to_ask, Session::open(url, timeout, tls)).await?;
+    let feed_session = connect(url, &to_ask, session.open_another()).await?;
     let replies = server_versions::query_versions(&to_ask).await;
     if let Some(why) = server_versions::unsupported(&replies) {
         return Err(TreeError::Unfit(why).at(url));
@@ -110,6 +95,31 @@ impl TreeError {
 impl From<StoreError> for TreeError {
     fn from(error: StoreError) -> Self {
         TreeError::Error(error)
+    }
+}
+
+/// Opens a session. The client library retries until its time limit, which may be longer than the caller's, so servers that
+/// close each connection at once are looked for meanwhile.
+async fn connect(
+    url: &StoreUrl,
+    servers: &[String],
+    opening: impl Future<Output = Result<Session, Error>>,
+) -> Result<Session, OpenError> {
+    let all_close = async {
+        loop {
+            tokio::time::sleep(LIMIT_CHECK_INTERVAL).await;
+            let replies = server_versions::query_versions(servers).await;
+            if !replies.is_empty() && replies.iter().all(|reply| *reply == ServerReply::Closed) {
+                return replies;
+            }
+        }
+    };
+    match tokio::select! { opened = opening => Ok(opened), replies = all_close => Err(replies) } {
+        Ok(Ok(session)) => Ok(session),
+        Ok(Err(error)) => {
+            Err(cannot_connect(url, error, &server_versions::query_versions(servers).await))
+        }
+        Err(replies) => Err(cannot_connect(url, Error::Timeout, &replies)),
     }
 }
 

@@ -1,0 +1,141 @@
+//! Counts over all known locks, and their order by queue and age. They follow each change of a record, so that a reader
+//! decodes only the records that it shows.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::time::Duration;
+
+use tenure_core::{LockName, Machine, Page, Stats};
+use tenure_runtime::Moment;
+
+use crate::locks::snapshot::RecordSnapshot;
+
+/// Microseconds of this process's clock. Negative before that began.
+type Since = i64;
+
+/// What one record adds to the counts.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RecordCounts {
+    grants: u32,
+    waiters: u32,
+    /// When the oldest grant and the oldest wait began. Relative to the write until [`Self::set_origin`] is called.
+    held_since: Since,
+    waiting_since: Option<Since>,
+}
+
+impl RecordCounts {
+    pub(super) fn of(machine: &Machine) -> Self {
+        let stats = machine.stats();
+        let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        RecordCounts {
+            grants: count(stats.grants),
+            waiters: count(stats.waiters),
+            held_since: -micros(stats.oldest_hold),
+            waiting_since: machine.oldest_wait().map(|waited| -micros(waited)),
+        }
+    }
+
+    /// Converts the times to this process's clock.
+    pub(super) fn set_origin(&mut self, snapshot: &RecordSnapshot) {
+        let written_at = since(snapshot.seen_at) - micros(snapshot.age);
+        let record = snapshot.record.as_ref();
+        let by_date = record.and_then(|record| record.metadata.dates.oldest_hold(record.wall));
+        self.held_since = written_at + self.held_since.min(-micros(by_date.unwrap_or_default()));
+        self.waiting_since = self.waiting_since.map(|before| written_at + before);
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.grants > 0
+    }
+}
+
+/// The counts of all known records.
+#[derive(Debug, Default)]
+pub(crate) struct Counts {
+    grants: usize,
+    waiters: usize,
+    pub(super) idle: usize,
+    /// The length of each queue that is not empty.
+    queues: BTreeMap<LockName, u32>,
+    held: BTreeSet<(Since, LockName)>,
+    waiting: BTreeSet<(Since, LockName)>,
+}
+
+impl Counts {
+    pub(super) fn update(&mut self, name: &LockName, before: &RecordCounts, after: &RecordCounts) {
+        self.grants = self.grants + after.grants as usize - before.grants as usize;
+        self.waiters = self.waiters + after.waiters as usize - before.waiters as usize;
+        match after.waiters {
+            0 => self.queues.remove(name),
+            waiters => self.queues.insert(name.clone(), waiters),
+        };
+        let held_since = |counts: &RecordCounts| counts.is_held().then_some(counts.held_since);
+        reorder(&mut self.held, name, held_since(before), held_since(after));
+        reorder(&mut self.waiting, name, before.waiting_since, after.waiting_since);
+    }
+
+    /// Without sessions and rows.
+    pub(crate) fn stats(&self, now: Moment) -> Stats {
+        let age = |order: &BTreeSet<(Since, LockName)>| {
+            let micros = order.first().map(|(first, _)| since(now) - first)?;
+            Some(Duration::from_micros(u64::try_from(micros).unwrap_or(0)))
+        };
+        Stats {
+            held: self.held.len(),
+            waited: self.queues.len(),
+            idle: self.idle,
+            waiters: self.waiters,
+            grants: self.grants,
+            oldest_wait: age(&self.waiting).unwrap_or_default(),
+            oldest_hold: age(&self.held).unwrap_or_default(),
+            ..Stats::default()
+        }
+    }
+
+    /// Locks with waiters, in order of name.
+    pub(super) fn waited(&self, from: Bound<&str>) -> impl Iterator<Item = &LockName> {
+        self.queues.range::<str, _>((from, Bound::Unbounded)).map(|(name, _)| name)
+    }
+
+    /// The locks under the page's prefix that have waiters, longest queue first.
+    pub(super) fn most_waited(&self, page: &Page<'_>) -> Vec<LockName> {
+        let names = self.waited(Bound::Included(page.prefix));
+        let mut names: Vec<_> = names.take_while(|name| is_under(name, page)).collect();
+        names.sort_by_cached_key(|name| Reverse(self.queues[*name]));
+        names.into_iter().cloned().collect()
+    }
+
+    /// The held locks of a page, oldest grant first.
+    pub(super) fn longest_held(&self, page: &Page<'_>) -> Vec<LockName> {
+        let names = self.held.iter().map(|(_, name)| name).filter(|name| is_under(name, page));
+        let names = names.filter(|name| !page.waited || self.queues.contains_key(*name));
+        names.take(page.limit).cloned().collect()
+    }
+}
+
+/// Whether a name has the prefix of a page.
+pub(super) fn is_under(name: &LockName, page: &Page<'_>) -> bool {
+    name.as_str().starts_with(page.prefix)
+}
+
+fn reorder(
+    order: &mut BTreeSet<(Since, LockName)>,
+    name: &LockName,
+    before: Option<Since>,
+    after: Option<Since>,
+) {
+    if let Some(before) = before {
+        order.remove(&(before, name.clone()));
+    }
+    order.extend(after.map(|after| (after, name.clone())));
+}
+
+fn since(moment: Moment) -> Since {
+    micros(Duration::from_micros(moment.as_micros()))
+}
+
+/// Bounded, so that sums of spans from wrong dates cannot overflow.
+fn micros(span: Duration) -> i64 {
+    i64::try_from(span.as_micros()).unwrap_or(i64::MAX).min(i64::MAX / 4)
+}

@@ -1,0 +1,47 @@
+//! Lists of the known locks.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use tenure_core::{LockName, LockView, Page, Sort};
+
+use crate::locks::Locks;
+use crate::locks::counts::is_under;
+
+/// Names that are copied at once, while commands wait for the mutex.
+const NAMES_MAX: usize = 256;
+
+impl Locks {
+    /// A page of the known locks. Decodes only the records that it shows.
+    pub(crate) fn lock_views(&self, page: &Page<'_>) -> Vec<LockView> {
+        let ranked = match page.sort {
+            Sort::Name => Vec::new(),
+            Sort::Waiters => self.index.lock().counts.most_waited(page),
+            Sort::HeldFor => self.index.lock().counts.longest_held(page),
+        };
+        let is_ranked: BTreeSet<&LockName> = ranked.iter().collect();
+        let others = self.names_of(page).filter(|name| !is_ranked.contains(name));
+        let entries =
+            ranked.iter().cloned().chain(others).filter_map(|name| self.known_entry(&name));
+        entries.filter_map(|entry| self.listed_view(&entry, page)).take(page.limit).collect()
+    }
+
+    /// The names that a page can have, in order.
+    fn names_of(&self, page: &Page<'_>) -> impl Iterator<Item = LockName> {
+        let continues = page.sort == Sort::Name && page.after >= page.prefix;
+        let mut after = Some(page.after.to_owned()).filter(|after| continues && !after.is_empty());
+        let parts = std::iter::from_fn(move || {
+            let from = after.as_deref().map_or(Bound::Included(page.prefix), Bound::Excluded);
+            let names: Vec<LockName> = if page.waited {
+                self.index.lock().counts.waited(from).take(NAMES_MAX).cloned().collect()
+            } else {
+                let entries = self.entries.lock();
+                let names = entries.range::<str, _>((from, Bound::Unbounded)).map(|(name, _)| name);
+                names.take(NAMES_MAX).cloned().collect()
+            };
+            after = Some(names.last()?.to_string());
+            Some(names)
+        });
+        parts.flatten().take_while(|name| is_under(name, page))
+    }
+}

@@ -1,0 +1,134 @@
+//! A replica takes over that lacks the last writes. Locks can be lost, but no token is given twice.
+
+use std::time::Duration;
+
+use tenure_core::{Answer, Command, Token};
+use tenure_database::Database;
+use tenure_store::{Found, Key};
+use tenure_test_databases::mariadb::MariaDb;
+use tenure_test_databases::postgres::Postgres;
+use tenure_test_databases::redis::Redis;
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+
+use super::servers::{open_store, real_coordinator};
+use crate::fixture::{lasting, name, release, take, wait_until};
+use crate::tables::create_row;
+
+/// A port that leads to the current primary. Its connections end when that changes.
+async fn moving_address(first: u16) -> (watch::Sender<u16>, u16) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (port, current) = (listener.local_addr().unwrap().port(), watch::Sender::new(first));
+    let primary = current.clone();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut primary = primary.subscribe();
+            let address = ("127.0.0.1", *primary.borrow());
+            tokio::spawn(async move {
+                let mut server = TcpStream::connect(address).await.unwrap();
+                tokio::select! {
+                    _ = copy_bidirectional(&mut client, &mut server) => {}
+                    _ = primary.changed() => {}
+                }
+            });
+        }
+    });
+    (current, port)
+}
+
+async fn use_lock(coordinator: &Database) -> Token {
+    let granted = take(coordinator, lasting("job", Duration::ZERO)).await;
+    release(coordinator, &granted).await;
+    granted.token()
+}
+
+/// Uses a lock before and after the replica is detached, and after the failover: with a coordinator that lives through it,
+/// and with one that is new. `url` has the port of the primary, and then that of the replica.
+async fn check_tokens_rise(
+    url: impl Fn(u16) -> String,
+    [primary, replica]: [u16; 2],
+    detach_replica: impl AsyncFnOnce(),
+    promote: impl FnOnce(),
+) {
+    let (current, port) = moving_address(primary).await;
+    let old = real_coordinator(&open_store(&url(port)).await).await;
+    let kept = use_lock(&old).await;
+    release(&old, &take(&old, lasting("idle", Duration::ZERO)).await).await;
+    create_row(&old, "kept").await;
+    detach_replica().await;
+    create_row(&old, "lost").await;
+    use_lock(&old).await;
+    let lost = use_lock(&old).await;
+    promote();
+    let store = open_store(&url(replica)).await;
+    let idle = async || match store.get(&Key::new("locks/idle").unwrap()).await.unwrap() {
+        Found::Row(row) => row.revision,
+        other => panic!("{other:?}"),
+    };
+    let (idle_before, new) = (idle().await, real_coordinator(&store).await);
+    assert_eq!(new.lock(&name("job")).await.unwrap().latest_token, Some(kept), "writes are lost");
+    current.send_replace(replica);
+    let request = Command::Acquire(Box::new(lasting("job", Duration::ZERO)));
+    let mut granted = None;
+    wait_until(async || {
+        if let Ok(Answer::Granted(grant)) = old.submit(request.clone()).await.map(|it| it.answer) {
+            granted = Some(grant);
+        }
+        granted.is_some()
+    })
+    .await;
+    let granted = granted.unwrap();
+    assert!(granted.token() > lost, "{} after {lost}", granted.token());
+    release(&old, &granted).await;
+    wait_until(async || old.tables(None, 1).await.is_ok_and(|it| it.tables[0].rows == 1)).await;
+    assert!(use_lock(&new).await > granted.token());
+    assert_eq!(idle().await, idle_before, "a failover does not rewrite every record");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_rise_over_postgres() {
+    let primary = Postgres::start(&[]).unwrap();
+    let database = primary.fresh_database().unwrap();
+    let replica = primary.replica().unwrap();
+    let set = |server: &Postgres, setting: &str| {
+        server.sql("postgres", &format!("ALTER SYSTEM SET {setting} = ''")).unwrap();
+        server.sql("postgres", "SELECT pg_reload_conf()").unwrap();
+    };
+    let detach = async || {
+        set(&primary, "synchronous_standby_names");
+        set(&replica, "primary_conninfo");
+        let replicas = || primary.sql("postgres", "SELECT count(*) FROM pg_stat_replication");
+        wait_until(async || replicas().unwrap().trim() == "0").await;
+    };
+    let url = |port| format!("postgres://{}@127.0.0.1:{port}/{database}", primary.login());
+    let promote = || replica.promote().unwrap();
+    check_tokens_rise(url, [primary.port, replica.port], detach, promote).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_rise_over_mariadb() {
+    let primary = MariaDb::start(&["--server-id=1", "--log-bin", "--sync-binlog=1"]).unwrap();
+    let replica = primary.replica().unwrap();
+    let database = primary.fresh_database().unwrap();
+    let detach = async || {
+        let position = primary.sql("", "SELECT @@gtid_binlog_pos").unwrap();
+        let stop = format!("SELECT MASTER_GTID_WAIT('{}', 30); STOP SLAVE", position.trim());
+        replica.sql("", &stop).unwrap();
+    };
+    let url = |port| format!("mysql://{}@127.0.0.1:{port}/{database}", primary.login());
+    let promote = || drop(replica.sql("", "SET GLOBAL read_only = 0").unwrap());
+    check_tokens_rise(url, [primary.port, replica.port], detach, promote).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_rise_over_redis() {
+    let primary = Redis::start(&[]).unwrap();
+    let replica = Redis::start(&[("replicaof", &format!("127.0.0.1 {}", primary.port))]).unwrap();
+    let detach = async || {
+        primary.await_replica().unwrap();
+        replica.ask(&["REPLICAOF", "NO", "ONE"]).unwrap();
+    };
+    let url = |port| format!("redis://127.0.0.1:{port}");
+    check_tokens_rise(url, [primary.port, replica.port], detach, || ()).await;
+}
