@@ -11,9 +11,10 @@ use tenure_core::{Answer, Batch, Command, Machine, Stats, limits};
 use crate::disk::{Directory, Disk};
 use crate::envelope::{Kind, Unreadable};
 use crate::error::OpenError;
+use crate::node::read_state;
 use crate::runtime::random;
 use crate::snapshot::{self, Meta, Snapshot, Snapshots};
-use crate::wal::identity::{IDENTITY_FILE, IdentityFile};
+use crate::wal::identity::{IDENTITY_FILE, IdentityFile, has_log};
 use crate::wal::record::{EntryId, FIRST_NODE, Member, Members};
 use crate::wal::segment::{Identity, segment_number};
 
@@ -109,15 +110,25 @@ pub enum RestoreError {
 /// Restores a backup as a new log, in a directory without one: the log of a single node that belongs to no cluster. The
 /// new epoch makes all its tokens, session ids and cursors higher than those of the old log. It defaults to the
 /// backup's epoch + 1. If two backups of one log are restored, the second needs a higher epoch than the first.
+///
+/// `file` can also be the directory of a stopped node, such as the last one of a cluster.
 pub fn restore(file: &Path, dir: &Path, epoch: Option<u64>) -> Result<Restored, RestoreError> {
-    let bytes = read(file)?;
-    let state = decode(file, &bytes)?;
-    let no_backup = |why: String| RestoreError::NoBackup { file: file.into(), why };
-    let mut machine = Machine::restore(state).map_err(|error| no_backup(error.to_string()))?;
-    drop(bytes);
+    let mut machine = state_in(file)?;
     raise_epoch(&mut machine, epoch)?;
     write_log(dir, &machine)?;
     Ok(Restored { epoch: machine.epoch(), stats: machine.stats() })
+}
+
+fn state_in(file: &Path) -> Result<Machine, RestoreError> {
+    let no_backup = |why: String| RestoreError::NoBackup { file: file.into(), why };
+    if !file.is_dir() {
+        let bytes = read(file)?;
+        Machine::restore(decode(file, &bytes)?).map_err(|error| no_backup(error.to_string()))
+    } else if has_log(file) {
+        Ok(read_state(file)?)
+    } else {
+        Err(no_backup("it is a directory without a log".into()))
+    }
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, RestoreError> {
@@ -149,12 +160,12 @@ fn raise_epoch(machine: &mut Machine, epoch: Option<u64>) -> Result<(), RestoreE
 fn write_log(dir: &Path, machine: &Machine) -> Result<(), RestoreError> {
     let failed = |error| OpenError::Io { what: "write a log into", path: dir.into(), error };
     let disk: Arc<dyn Disk> = Arc::new(Directory::open(dir)?);
-    let has_log = |(name, _): &(String, u64)| {
+    let is_of_log = |(name, _): &(String, u64)| {
         name == IDENTITY_FILE
             || segment_number(name).is_some()
             || snapshot::snapshot_index(name).is_some()
     };
-    if disk.list().map_err(failed)?.iter().any(has_log) {
+    if disk.list().map_err(failed)?.iter().any(is_of_log) {
         return Err(RestoreError::Occupied { dir: dir.into() });
     }
     let log = random();

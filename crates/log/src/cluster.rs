@@ -10,9 +10,10 @@
 //!   clients. A batch belongs to one term, so after a change of leader the log shows whether it was executed.
 //! - **Reads.** A node asks the leader how far the log is committed, and waits until it has applied that much. The rest of the
 //!   process makes such requests through the `handle`.
-//! - **Failures.** The `failure_detector` decides whether a majority responds, and which nodes are gone with their clients. A
+//! - **Failures.** The `failure_detector` decides which nodes are gone with their clients, and `readiness` whether this one can serve. A
 //!   node that has lost its leader asks for a `pre_vote` before it starts an election, so that a node which was cut off
 //!   cannot depose a working leader. The `rollback_detector` notices a node that runs on an older copy of its data.
+//!   A `slow_leader` hands over by itself.
 //! - **Operators.** `membership_change` adds and removes nodes, `leadership_transfer` moves the leader, and `report` shows the
 //!   state.
 //! - **Topics.** Their messages are not in the log. `broadcast` sends them directly to all other nodes.
@@ -39,8 +40,10 @@ mod membership_change;
 pub(crate) mod message;
 pub(crate) mod peer_connection;
 mod pre_vote;
+mod readiness;
 pub(crate) mod report;
 pub(crate) mod rollback_detector;
 mod rpc_handlers;
+mod slow_leader;
 pub(crate) mod tasks;
 pub(crate) mod transport;

@@ -57,6 +57,7 @@ mod cluster;
 mod disk;
 mod envelope;
 mod error;
+mod fault;
 mod feed;
 mod forwarded_batches;
 mod injected_bug;
@@ -84,6 +85,7 @@ pub use cluster::transport::{Accepting, Opening, Stream, Transport};
 #[cfg(feature = "simulated")]
 pub use disk::fault::{FaultDisk, Faults};
 pub use error::OpenError;
+pub use fault::Fault;
 pub use feed::{Cursor, Event, InvalidCursor, Subscription};
 #[cfg(feature = "simulated")]
 pub use injected_bug::InjectedBug;

@@ -78,8 +78,20 @@ impl Log {
     /// `view` runs.
     pub async fn read<T>(&self, view: impl FnOnce(&Machine) -> T) -> Result<T, SubmitError> {
         if let Some(cluster) = &self.node.cluster {
-            cluster.catch_up().await?;
+            let mut status = self.watch_status();
+            tokio::select! {
+                biased;
+                _ = status.wait_for(|now| now.reason == Some(Unready::NoQuorum)) => {
+                    return Err(SubmitError::Unavailable(Unready::NoQuorum));
+                }
+                caught_up = cluster.catch_up() => caught_up?,
+            }
         }
+        self.read_local(view)
+    }
+
+    /// Reads the state of this node at once. In a cluster it may be some seconds old.
+    pub fn read_local<T>(&self, view: impl FnOnce(&Machine) -> T) -> Result<T, SubmitError> {
         match self.node.monitor.health.flags().read_error() {
             Some(reason) => Err(SubmitError::Unavailable(reason)),
             None => Ok(view(&self.node.state_machine.state.read().machine)),
@@ -146,6 +158,15 @@ impl Log {
         self.node.cluster.as_ref()?.report().await
     }
 
+    /// Tells the other nodes that this one is about to stop. Resolves once all of them have said the same or are down,
+    /// so that clients have no node to move to. Never resolves on a single node.
+    pub async fn announce_stop(&self) {
+        match &self.node.cluster {
+            Some(cluster) => cluster.announce_stop().await,
+            None => std::future::pending().await,
+        }
+    }
+
     /// Changes the cluster. Works on every node, and takes a bounded time.
     pub fn change_cluster(&self, change: ClusterChange) -> BoxFuture<'_, Result<(), ChangeError>> {
         Box::pin(async move {
@@ -200,6 +221,9 @@ impl Log {
     /// Rejects new commands, answers accepted ones, records the time and closes the files. Returns within seconds even
     /// if the disk does not respond. A second call does nothing.
     pub async fn stop(&self) {
+        if let Some(cluster) = &self.node.cluster {
+            cluster.linger().await;
+        }
         self.node.stop().await;
     }
 }

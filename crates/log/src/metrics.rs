@@ -1,8 +1,14 @@
 //! Measurements of the log, as counters that can be read at any time.
 
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
+/// How many syncs show the current speed of the disk.
+const RECENT_SYNCS_MAX: usize = 5;
 const SECONDS: &[f64] =
     &[0.000_1, 0.000_2, 0.000_5, 0.001, 0.002, 0.005, 0.01, 0.025, 0.1, 0.5, 1.0, 5.0, 30.0];
 const COMMANDS: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 1024.0, 4096.0];
@@ -40,7 +46,7 @@ pub struct Metrics {
     applied: AtomicU64,
     elections: AtomicU64,
     clock_stall_micros: AtomicU64,
-    last_sync_micros: AtomicU64,
+    recent_syncs: Mutex<VecDeque<Duration>>,
     errors: [AtomicU64; OPERATIONS.len()],
 }
 
@@ -67,7 +73,7 @@ impl Metrics {
             applied: AtomicU64::new(0),
             elections: AtomicU64::new(0),
             clock_stall_micros: AtomicU64::new(0),
-            last_sync_micros: AtomicU64::new(0),
+            recent_syncs: Mutex::default(),
             errors: Default::default(),
         }
     }
@@ -131,14 +137,23 @@ impl Metrics {
 
     /// How long the last sync took. `None` before the first.
     pub(crate) fn last_sync(&self) -> Option<Duration> {
-        let micros = self.last_sync_micros.load(Ordering::Relaxed);
-        (micros > 0).then(|| Duration::from_micros(micros))
+        self.recent_syncs.lock().back().copied()
+    }
+
+    /// The fastest and the slowest of the last few syncs. `None` until there are enough.
+    pub(crate) fn recent_syncs(&self) -> Option<RangeInclusive<Duration>> {
+        let syncs = self.recent_syncs.lock();
+        let range = *syncs.iter().min()?..=*syncs.iter().max()?;
+        (syncs.len() == RECENT_SYNCS_MAX).then_some(range)
     }
 
     pub(crate) fn synced(&self, took: Duration) {
-        let micros = whole_micros(took);
-        self.sync_seconds.note(micros, took.as_secs_f64());
-        self.last_sync_micros.store(micros.max(1), Ordering::Relaxed);
+        self.sync_seconds.note(whole_micros(took), took.as_secs_f64());
+        let mut syncs = self.recent_syncs.lock();
+        if syncs.len() == RECENT_SYNCS_MAX {
+            syncs.pop_front();
+        }
+        syncs.push_back(took);
     }
 
     pub(crate) fn writes(&self, last: u64) {

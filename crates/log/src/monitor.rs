@@ -98,9 +98,7 @@ impl Monitor {
     }
 
     fn check(&self) {
-        // Without a majority no batch is committed, whatever the disk does.
-        let no_quorum = self.health.flags().no_quorum;
-        let pending = self.queue.in_flight_for(Instant::now()).filter(|_| !no_quorum);
+        let pending = self.queue.in_flight_for(Instant::now());
         let silent = self.alive_at.lock().map(|at| at.elapsed());
         let late = pending.max(silent).is_some_and(|time| time >= STALL_MAX);
         if !late && !self.stalled.load(Ordering::Relaxed) {

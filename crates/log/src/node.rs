@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
-use tenure_core::Time;
+use tenure_core::{Machine, Time};
 use tokio::sync::{oneshot, watch};
 
 use crate::cluster::config::Cluster;
@@ -186,6 +186,18 @@ impl Drop for Node {
         self.monitor.stop();
         self.state_machine.close();
     }
+}
+
+/// The state in the directory of a stopped node, after all its entries. A follower does not store which of them are
+/// committed, and their clients were told nothing else than success or an unknown outcome.
+pub(crate) fn read_state(dir: &Path) -> Result<Machine, OpenError> {
+    let disk = Arc::new(Directory::open(dir)?);
+    let parts = on_disk(disk, dir.into(), SEGMENT_BYTES, 0, Options::disk(dir))?;
+    let end = parts.store.position().end;
+    let state = parts.state_machine.files().and_then(|files| files.replay(end, || false));
+    parts.state_machine.monitor.stop();
+    parts.state_machine.close();
+    state.map_err(|error| not_replayed(dir, error))
 }
 
 async fn open_blocking<T: Send + 'static>(

@@ -273,11 +273,13 @@ impl CommandQueue {
         self.inner.lock().in_flight.take().map(|in_flight| in_flight.responders).unwrap_or_default()
     }
 
-    /// How long the oldest batch without a result has been in flight.
+    /// How long a single node has been writing its current batch.
     pub(crate) fn in_flight_for(&self, now: Instant) -> Option<Duration> {
-        if let Some(in_flight) = &self.inner.lock().in_flight {
-            return Some(now.since(in_flight.since));
-        }
+        self.inner.lock().in_flight.as_ref().map(|in_flight| now.since(in_flight.since))
+    }
+
+    /// How long the oldest forwarded batch has had no result.
+    pub(crate) fn forwarded_for(&self, now: Instant) -> Option<Duration> {
         self.forwarded.lock().in_flight_for(now)
     }
 

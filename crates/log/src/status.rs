@@ -1,5 +1,6 @@
 //! Whether a node serves clients, and if not, why.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use parking_lot::Mutex;
 use tenure_core::{Command, Put};
 use tokio::sync::watch;
 
+use crate::fault::Fault;
 use crate::metrics::Metrics;
 use tenure_core::Unready;
 
@@ -36,6 +38,8 @@ pub struct NodeStatus {
     pub ready: bool,
     /// Why it does not. With a full disk it still serves releases and renewals.
     pub reason: Option<Unready>,
+    /// The cause, if the reason is [`Unready::NoQuorum`].
+    pub fault: Option<Fault>,
     /// Where acknowledged data is stored.
     pub durability: Durability,
     /// The node id.
@@ -44,6 +48,8 @@ pub struct NodeStatus {
     pub term: u64,
     /// The leader, as far as this node knows. `None` during an election.
     pub leader: Option<u64>,
+    /// On the leader: how many entries each other node lacks.
+    pub follower_lags: BTreeMap<u64, u64>,
     /// Bytes of log since the last snapshot.
     pub log_bytes: u64,
     /// Free space on the log's disk in bytes. `None` for a log in memory, or if the system does not report it.
@@ -63,7 +69,7 @@ pub(crate) struct HealthFlags {
     pub(crate) full: bool,
     /// There is no space for the next segment, and the current one is down to its reserve.
     pub(crate) reserve_only: bool,
-    /// There was no contact to a majority for too long.
+    /// A cluster node is cut off, or cannot keep up.
     pub(crate) no_quorum: bool,
     /// The node is stopping.
     pub(crate) stopping: bool,
@@ -132,6 +138,8 @@ fn grows_state(command: &Command) -> bool {
 /// The health of a node. Changes are published.
 pub(crate) struct Health {
     flags: Mutex<HealthFlags>,
+    /// The cause of [`HealthFlags::no_quorum`].
+    cluster_fault: Mutex<Option<Fault>>,
     status: watch::Sender<NodeStatus>,
     metrics: Arc<Metrics>,
 }
@@ -142,16 +150,19 @@ impl Health {
         let status = NodeStatus {
             ready: false,
             reason: Some(Unready::Starting),
+            fault: None,
             durability,
             node,
             term: 0,
             leader: None,
+            follower_lags: BTreeMap::new(),
             log_bytes: 0,
             disk_free_bytes: None,
             last_sync: None,
         };
         let flags = HealthFlags { starting: true, ..HealthFlags::default() };
-        Health { flags: Mutex::new(flags), status: watch::Sender::new(status), metrics }
+        let (flags, cluster_fault) = (Mutex::new(flags), Mutex::default());
+        Health { flags, cluster_fault, status: watch::Sender::new(status), metrics }
     }
 
     /// What is wrong at the moment.
@@ -178,6 +189,26 @@ impl Health {
             let (ready, reason) = (reason.is_none(), reason.map(Unready::as_str));
             tracing::info!(event = "log_status", ready, reason);
         }
+    }
+
+    /// Records why a cluster node cannot serve, or that it can.
+    pub(crate) fn set_cluster_fault(&self, fault: Option<Fault>) {
+        let before = std::mem::replace(&mut *self.cluster_fault.lock(), fault.clone());
+        self.change(|flags| flags.no_quorum = fault.is_some());
+        // A node that starts logs what it waits for.
+        if let Some(why) = fault.filter(|fault| Some(fault) != before.as_ref())
+            && !self.flags().starting
+        {
+            tracing::warn!(event = "node_not_ready", %why);
+        }
+    }
+
+    /// Records how many entries the other nodes lack.
+    pub(crate) fn set_follower_lags(&self, lags: BTreeMap<u64, u64>) {
+        self.status.send_if_modified(|status| {
+            status.follower_lags = lags;
+            false
+        });
     }
 
     /// Records that this single node began a term as the leader.
@@ -214,7 +245,13 @@ impl Health {
     /// The current status.
     pub(crate) fn status(&self) -> NodeStatus {
         let status = self.status.borrow().clone();
+        // A disk that hangs blocks the task that watches the cluster, whose last finding is then outdated.
+        let fault = match self.flags().stalled {
+            true => Some(Fault::Disk),
+            false => self.cluster_fault.lock().clone(),
+        };
         NodeStatus {
+            fault: fault.filter(|_| status.reason == Some(Unready::NoQuorum)),
             log_bytes: self.metrics.log_bytes(),
             last_sync: self.metrics.last_sync(),
             ..status

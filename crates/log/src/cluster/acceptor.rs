@@ -10,10 +10,11 @@ use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use super::admission::accept_handshake;
+use super::admission::{accept_handshake, was_removed};
 use super::context::ClusterContext;
 use super::dialer::HANDSHAKE_TIMEOUT;
 use super::frame::{frame, read_frame};
+use super::handshake::NodeInfo;
 use super::peer_connection::{NOTICE, PING, QUEUED_FRAMES_MAX, SILENCE_TIMEOUT, with_queued};
 use super::transport::{Opening, Stream};
 use crate::runtime::{Instant, Tasks, sleep, timeout};
@@ -106,7 +107,7 @@ async fn serve_connection(
         Ok((_, None)) => {}
         Ok((stream, Some(caller))) => {
             // The other node notices the break, too, and logs it.
-            drop(serve(context, stream).await);
+            drop(serve(context, stream, caller).await);
             context.broadcaster.connection_lost(caller.node);
         }
         Err(why) => log_refusal(refusals, address, why.to_string()),
@@ -123,7 +124,11 @@ fn log_refusal(refusals: &Refusals, address: &str, why: String) {
     }
 }
 
-async fn serve(context: &Arc<ClusterContext>, stream: Box<dyn Stream>) -> io::Result<()> {
+async fn serve(
+    context: &Arc<ClusterContext>,
+    stream: Box<dyn Stream>,
+    caller: NodeInfo,
+) -> io::Result<()> {
     let (mut reader, mut writer) = tokio::io::split(stream);
     let (replies, mut to_send) = mpsc::channel::<Vec<u8>>(QUEUED_FRAMES_MAX);
     let writing = async {
@@ -139,9 +144,13 @@ async fn serve(context: &Arc<ClusterContext>, stream: Box<dyn Stream>) -> io::Re
         loop {
             let read = timeout(SILENCE_TIMEOUT, read_frame(&mut reader)).await;
             let (call, request) = read.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
+            if call == PING && was_removed(context, &caller) {
+                // It connects again, and is told so.
+                return Ok(());
+            }
             if call == PING {
                 // Not queued behind slow requests, so that a ping is answered at once.
-                let _ = replies.send(frame(PING, &())).await;
+                let _ = replies.send(frame(PING, &context.ping_reply())).await;
                 continue;
             }
             let permit = permits.clone().acquire_owned().await.expect("it is never closed");

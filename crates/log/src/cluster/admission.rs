@@ -6,12 +6,11 @@ use std::io;
 use tenure_core::RULES;
 
 use super::context::ClusterContext;
-use super::dialer::Dialer;
 use super::handshake::{
-    Handshake, HandshakeReply, NodeInfo, lost_its_data, read_handshake, rejected, send_reply,
+    Handshake, HandshakeReply, NodeInfo, lost_its_data, not_a_member, read_handshake, rejected,
+    send_reply,
 };
 use super::transport::Stream;
-use crate::raft::state_machine::StateMachine;
 use crate::wal::record::Member;
 
 /// Answers the handshake of a caller. `None`: it was only a probe.
@@ -20,7 +19,7 @@ pub(super) async fn accept_handshake(
     context: &ClusterContext,
 ) -> io::Result<Option<NodeInfo>> {
     let caller = match read_handshake(stream).await? {
-        Ok(handshake) => verify_caller(context.dialer(), &context.state_machine, handshake).await,
+        Ok(handshake) => verify_caller(context, handshake).await,
         // The caller gets a reply, too: its call number is this node's protocol version.
         Err(error) => Err(error),
     };
@@ -33,16 +32,21 @@ pub(super) async fn accept_handshake(
     caller
 }
 
+/// Whether a caller is missing in a list of members that is at least as new as its own.
+pub(super) fn was_removed(context: &ClusterContext, caller: &NodeInfo) -> bool {
+    caller.cluster.is_some()
+        && context.membership.member(caller.node).is_none()
+        && context.state_machine.has_removed(caller.node, caller.members_from)
+}
+
 /// Checks the caller, and that it is the process that answers at that node's address: two processes with a copy of the same
 /// data would vote twice.
 async fn verify_caller(
-    dialer: &Dialer,
-    state_machine: &StateMachine,
+    context: &ClusterContext,
     handshake: Handshake,
 ) -> io::Result<Option<NodeInfo>> {
-    let (members, from) = (dialer.membership.members(), handshake.from);
-    let is_removed =
-        from.cluster.is_some() && state_machine.has_removed(from.node, from.members_from);
+    let (dialer, from) = (context.dialer(), handshake.from);
+    let (members, is_removed) = (dialer.membership.members(), was_removed(context, &from));
     check_handshake(dialer.membership.own_info(), &members, is_removed, &handshake)
         .map_err(rejected)?;
     if handshake.is_probe {
@@ -107,9 +111,7 @@ fn check_handshake(
     }
     match members.get(&from.node) {
         Some(known) if known.log != 0 && known.log != from.log => Err(lost_its_data(from.node)),
-        None if is_removed => {
-            Err(format!("node {} was removed: it is not a member of this cluster", from.node))
-        }
+        None if is_removed => Err(not_a_member(from.node)),
         _ => Ok(()),
     }
 }

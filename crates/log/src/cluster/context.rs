@@ -1,7 +1,7 @@
 //! What the tasks of a cluster node share: its view of the other nodes, and the read index for linearizable reads.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -11,7 +11,7 @@ use super::broadcast::Broadcaster;
 use super::dialer::Dialer;
 use super::leader_inbox::LeaderInbox;
 use super::membership::MembershipView;
-use super::message::Request;
+use super::message::{PingReply, Request};
 use super::peer_connection::{PeerConnection, PeerConnections};
 use super::rollback_detector::RollbackDetector;
 use super::transport::Transport;
@@ -36,6 +36,9 @@ pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Pause before another attempt to reach the leader.
 pub(super) const LEADER_RETRY_DELAY: Duration = Duration::from_millis(20);
 
+/// How often a node that is about to stop checks whether the others do, too.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
 /// What the tasks of a cluster node share.
 pub(crate) struct ClusterContext {
     pub(crate) membership: Arc<MembershipView>,
@@ -45,6 +48,8 @@ pub(crate) struct ClusterContext {
     pub(crate) inbox: LeaderInbox,
     pub(super) broadcaster: Arc<Broadcaster>,
     last_leader_contact: Mutex<Instant>,
+    /// The index that the leader last reported as committed.
+    pub(super) leader_committed: AtomicU64,
     /// When this node last voted for another one.
     pub(super) voted_at: Mutex<Option<Instant>>,
     /// Whether this node may start an election. A single node first checks for a rival cluster: its TTLs would run
@@ -53,6 +58,7 @@ pub(crate) struct ClusterContext {
     /// Whether this node leads and is transferring its leadership.
     pub(super) is_transferring: AtomicBool,
     is_heartbeat_paused: AtomicBool,
+    is_stop_announced: AtomicBool,
     /// Whether this node is the only voter and waits, because another cluster may have granted the same locks.
     pub(super) is_on_standby: AtomicBool,
     /// Held during a change of the members, so that there is one at a time.
@@ -78,10 +84,12 @@ impl ClusterContext {
             inbox,
             broadcaster,
             last_leader_contact,
+            leader_committed: AtomicU64::new(0),
             voted_at: Mutex::default(),
             may_lead: AtomicBool::new(false),
             is_transferring: AtomicBool::new(false),
             is_heartbeat_paused: AtomicBool::new(false),
+            is_stop_announced: AtomicBool::new(false),
             is_on_standby: AtomicBool::new(false),
             changing,
         }
@@ -130,11 +138,41 @@ impl ClusterContext {
         node == self.membership.node || self.connection(node).is_some_and(is_recent)
     }
 
+    /// Whether a member has not even answered pings lately.
+    pub(super) fn is_down(&self, node: u64) -> bool {
+        !self.responded_within(QUORUM_LOST_AFTER, node)
+    }
+
     fn has_lost_quorum(&self) -> bool {
         let voters = self.membership.voters().into_iter();
-        let responsive =
-            voters.filter(|voter| self.responded_within(QUORUM_LOST_AFTER, *voter)).collect();
-        !self.membership.is_majority(&responsive)
+        !self.membership.is_majority(&voters.filter(|voter| !self.is_down(*voter)).collect())
+    }
+
+    /// What this node reports of itself.
+    pub(super) fn ping_reply(&self) -> PingReply {
+        let syncs = self.state_machine.monitor.metrics.recent_syncs();
+        let is_stopping = self.is_stop_announced.load(Ordering::Relaxed);
+        PingReply { is_stopping, slowest_sync: syncs.map(|syncs| *syncs.end()) }
+    }
+
+    /// Reports that this node is about to stop. Resolves once there are other nodes, and each is down or about to stop.
+    pub(super) async fn announce_stop(&self) {
+        self.is_stop_announced.store(true, Ordering::Relaxed);
+        let is_leaving = |node: &u64| {
+            let has_announced = |peer: Arc<PeerConnection>| peer.ping_reply().is_stopping;
+            self.is_down(*node) || self.connection(*node).is_some_and(has_announced)
+        };
+        while self.other_voters().is_empty() || !self.other_voters().iter().all(is_leaving) {
+            let peers = self.other_voters().into_iter().filter_map(|node| self.connection(node));
+            peers.for_each(|peer| peer.ping());
+            sleep(STOP_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// The members with a vote, without this node.
+    pub(super) fn other_voters(&self) -> Vec<u64> {
+        let voters = self.membership.voters().into_iter();
+        voters.filter(|voter| *voter != self.membership.node).collect()
     }
 
     /// Sends heartbeats only while this leader should keep leading: not while it transfers leadership, nor without a
@@ -159,9 +197,10 @@ impl ClusterContext {
         self.membership.leading_term().filter(|_| !is_waiting)
     }
 
-    /// Records a message from the leader.
-    pub(super) fn note_leader_contact(&self) {
+    /// Records a message from the leader, with an entry that it has committed.
+    pub(super) fn note_leader_contact(&self, committed: Option<EntryId>) {
         *self.last_leader_contact.lock() = Instant::now();
+        self.leader_committed.store(committed.map_or(0, |last| last.index), Ordering::Relaxed);
     }
 
     /// Whether there was no contact to a leader for so long that a new one is needed.

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::{COMMANDS, RULES};
 
-use super::handshake::{Handshake, NodeInfo, send_handshake};
+use super::handshake::{Handshake, NodeInfo, not_a_member, send_handshake};
 use super::membership::MembershipView;
 use super::rollback_detector::RollbackDetector;
 use super::transport::{Stream, Transport};
@@ -27,6 +28,7 @@ pub(crate) struct Dialer {
     pub(super) rollback_detector: RollbackDetector,
     /// The command version that each node had at the last handshake.
     commands: Mutex<BTreeMap<u64, u64>>,
+    is_rejected_as_removed: AtomicBool,
 }
 
 impl Dialer {
@@ -36,7 +38,8 @@ impl Dialer {
         membership: Arc<MembershipView>,
         rollback_detector: RollbackDetector,
     ) -> Self {
-        Dialer { transport, membership, rollback_detector, commands: Mutex::default() }
+        let (commands, is_rejected_as_removed) = Default::default();
+        Dialer { transport, membership, rollback_detector, commands, is_rejected_as_removed }
     }
 
     /// Connects to a node. `known` is what is known of it.
@@ -45,7 +48,17 @@ impl Dialer {
         node: u64,
         known: &Member,
     ) -> io::Result<(Box<dyn Stream>, NodeInfo)> {
-        self.open(node, known, false, HANDSHAKE_TIMEOUT).await
+        let opened = self.open(node, known, false, HANDSHAKE_TIMEOUT).await;
+        let is_removed = |why: &io::Error| why.to_string() == not_a_member(self.membership.node);
+        if opened.as_ref().err().is_none_or(is_removed) {
+            self.is_rejected_as_removed.store(opened.is_err(), Ordering::Relaxed);
+        }
+        opened
+    }
+
+    /// Whether a node has rejected this one as removed, and none has accepted it since.
+    pub(super) fn is_rejected_as_removed(&self) -> bool {
+        self.is_rejected_as_removed.load(Ordering::Relaxed)
     }
 
     /// Returns which node answers at an address.

@@ -1,12 +1,13 @@
 //! Watches the other nodes: whether a majority responds, and which nodes are gone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::Unready;
 
 use super::context::ClusterContext;
+use super::readiness::ApplyDelay;
 use crate::runtime::sleep;
 
 /// Time between two checks.
@@ -16,7 +17,7 @@ const NODE_GONE_AFTER: Duration = Duration::from_secs(5);
 
 /// Checks the other nodes for as long as this one runs.
 pub(super) async fn run(context: Arc<ClusterContext>) {
-    let mut gone = BTreeSet::new();
+    let (mut gone, mut apply_delay) = (BTreeSet::new(), ApplyDelay::default());
     loop {
         tokio::select! {
             biased;
@@ -27,15 +28,27 @@ pub(super) async fn run(context: Arc<ClusterContext>) {
         monitor.report_alive();
         let leadership = context.membership.leadership();
         monitor.health.set_leadership(leadership.term, leadership.leader);
-        let no_quorum = context.has_no_quorum();
-        monitor.health.change(|flags| flags.no_quorum = no_quorum);
+        monitor.health.set_follower_lags(follower_lags(&context));
+        let fault = context.fault(&mut apply_delay);
+        monitor.health.set_cluster_fault(fault.clone());
         context.update_heartbeats();
-        if no_quorum {
+        if fault.is_some() {
             context.queue().fail_pending(Unready::NoQuorum);
         }
         context.connections.retain_members(&context.membership.members());
         report_gone_nodes(&context, &mut gone);
     }
+}
+
+/// On the leader: how many entries each other node lacks. One that has not replied in this term may lack all.
+fn follower_lags(context: &ClusterContext) -> BTreeMap<u64, u64> {
+    let metrics = context.raft.metrics();
+    let metrics = metrics.borrow();
+    let last = metrics.last_log_index.unwrap_or(0);
+    let others = metrics.replication.iter().flatten().filter(|(node, _)| **node != metrics.id);
+    others
+        .map(|(node, matched)| (*node, last.saturating_sub(matched.map_or(0, |id| id.index))))
+        .collect()
 }
 
 /// On the leader: when a node is gone, the clients that waited there must repeat their requests at another node. The

@@ -47,7 +47,7 @@ async fn forward_batches(context: &ClusterContext, stopping: &AtomicBool) {
         } else if !stopping.load(Ordering::Acquire) {
             stuck = None;
             context.queue().woken().await;
-        } else if context.queue().in_flight_for(Instant::now()).is_some() {
+        } else if context.queue().forwarded_for(Instant::now()).is_some() {
             sleep(LEADER_RETRY_DELAY).await;
         } else {
             return;

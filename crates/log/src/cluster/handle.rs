@@ -1,6 +1,7 @@
 //! How the rest of the process reaches the tasks of its node: for linearizable reads, for operators, and for messages.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -10,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::broadcast::Broadcaster;
 use super::change::{ChangeError, ChangeResult, ClusterChange};
 use super::report::Report;
-use crate::runtime::timeout;
+use crate::runtime::{sleep, timeout};
 
 /// Reads that wait for the next read index.
 pub(super) const WAITING_READS_MAX: usize = 100_000;
@@ -19,6 +20,9 @@ const ADMIN_REQUESTS_MAX: usize = 16;
 /// How long a read waits for the log's thread, which may be blocked by the disk.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a node stays in the cluster after it has learned that all nodes stop.
+const LINGER_TIME: Duration = Duration::from_millis(400);
+
 /// Receives the result of a read's wait.
 pub(super) type ReadSender = oneshot::Sender<Result<(), SubmitError>>;
 
@@ -26,6 +30,7 @@ pub(super) type ReadSender = oneshot::Sender<Result<(), SubmitError>>;
 pub(super) enum AdminRequest {
     Report(oneshot::Sender<Report>),
     Change(ClusterChange, oneshot::Sender<ChangeResult>),
+    AnnounceStop(oneshot::Sender<()>),
 }
 
 /// Sends requests to the node's tasks.
@@ -33,6 +38,7 @@ pub(super) enum AdminRequest {
 pub(crate) struct ClusterHandle {
     reads: mpsc::Sender<ReadSender>,
     admin_requests: mpsc::Sender<AdminRequest>,
+    do_all_stop: Arc<AtomicBool>,
     /// Sends topic messages to the other nodes.
     pub(crate) broadcaster: Arc<Broadcaster>,
 }
@@ -55,7 +61,10 @@ impl ClusterHandle {
             admin_requests: waiting_requests,
             broadcaster: broadcaster.clone(),
         };
-        (ClusterHandle { reads, admin_requests, broadcaster }, requests)
+        (
+            ClusterHandle { reads, admin_requests, do_all_stop: Arc::default(), broadcaster },
+            requests,
+        )
     }
 
     /// Waits until this node has applied everything that was acknowledged before the call.
@@ -76,6 +85,21 @@ impl ClusterHandle {
         let (sender, report) = oneshot::channel();
         self.admin_requests.send(AdminRequest::Report(sender)).await.ok()?;
         report.await.ok()
+    }
+
+    /// Resolves once all other nodes are about to stop, too, or this one has ended.
+    pub(crate) async fn announce_stop(&self) {
+        let (sender, all_stop) = oneshot::channel();
+        if self.admin_requests.send(AdminRequest::AnnounceStop(sender)).await.is_ok() {
+            self.do_all_stop.store(all_stop.await.is_ok(), Ordering::Relaxed);
+        }
+    }
+
+    /// If all nodes stop, gives the others time to learn that, and to commit the last commands of their clients.
+    pub(crate) async fn linger(&self) {
+        if self.do_all_stop.swap(false, Ordering::Relaxed) {
+            sleep(LINGER_TIME).await;
+        }
     }
 
     /// Changes the cluster.

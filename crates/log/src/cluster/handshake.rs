@@ -107,6 +107,11 @@ pub(super) fn lost_its_data(node: u64) -> String {
     )
 }
 
+/// Why a removed node is rejected. The caller recognises this text, so it is part of the protocol.
+pub(super) fn not_a_member(node: u64) -> String {
+    format!("node {node} was removed: it is not a member of this cluster")
+}
+
 /// The error for a rejected connection.
 pub(super) fn rejected(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, why)

@@ -79,8 +79,7 @@ impl ClusterContext {
 
     fn successor(&self, to: Option<u64>) -> Result<u64, ChangeError> {
         let own_id = self.membership.node;
-        let voters: Vec<u64> =
-            self.membership.voters().into_iter().filter(|voter| *voter != own_id).collect();
+        let voters = self.other_voters();
         match to {
             Some(to) if to == own_id => {
                 Err(ChangeError::Refused(format!("node {to} leads already")))

@@ -67,7 +67,9 @@ impl MembershipView {
     /// The members with a vote.
     pub(super) fn voters(&self) -> Vec<u64> {
         let metrics = self.metrics.get().map(|metrics| metrics.borrow().membership_config.clone());
-        metrics.map_or_else(Vec::new, |members| members.membership().voter_ids().collect())
+        // During a change, openraft lists the old voters and then the new ones.
+        let voters = metrics.iter().flat_map(|members| members.membership().voter_ids());
+        voters.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Whether this node has a vote. A new node that still replays the start of the log may find an earlier node with

@@ -215,7 +215,7 @@ impl ClusterContext {
         }
         let voters: Vec<String> = voters.iter().map(u64::to_string).collect();
         Err(ChangeError::Refused(format!(
-            "there would be no majority: of nodes {}, {} does not respond, and must come back first",
+            "there would be no majority of nodes {}; down: {}",
             voters.join(", "),
             silent.join(", ")
         )))

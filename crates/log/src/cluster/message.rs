@@ -2,6 +2,7 @@
 //! change the protocol. Postcard encodes fields and variants by position: add new ones at the end only.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tenure_core::Command;
@@ -42,6 +43,15 @@ pub(crate) enum Request<'a> {
         /// The last entry of the sender's log.
         last: Option<EntryId>,
     },
+}
+
+/// The reply to a ping. Earlier versions send an empty one, and ignore this.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct PingReply {
+    /// Whether the node is about to stop.
+    pub(crate) is_stopping: bool,
+    /// The slowest of its recent syncs.
+    pub(crate) slowest_sync: Option<Duration>,
 }
 
 /// A leader's entries. Without entries it is a heartbeat.

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::dialer::Dialer;
 use super::frame::{frame, read_frame};
 use super::membership::MembershipView;
-use super::message::Request;
+use super::message::{PingReply, Request};
 use super::rollback_detector::RollbackDetector;
 use super::transport::{Stream, Transport};
 use crate::runtime::{Instant, Tasks, sleep, timeout};
@@ -49,18 +49,30 @@ pub(crate) enum RpcError {
 /// The connection to one node. It is reopened whenever it breaks, until this is dropped.
 pub(crate) struct PeerConnection {
     calls: watch::Receiver<Option<Arc<Calls>>>,
-    received_at: Arc<Mutex<Instant>>,
+    contact: Arc<Mutex<Contact>>,
     furthest_position: Mutex<LogPosition>,
     _keeper: Tasks,
+}
+
+/// What was last received from a node.
+struct Contact {
+    at: Instant,
+    ping_reply: PingReply,
+}
+
+impl Contact {
+    fn now() -> Self {
+        Contact { at: Instant::now(), ping_reply: PingReply::default() }
+    }
 }
 
 impl PeerConnection {
     fn new(dialer: Arc<Dialer>, node: u64, member: Member) -> Self {
         let (current, calls) = watch::channel(None);
-        let received_at = Arc::new(Mutex::new(Instant::now()));
+        let contact = Arc::new(Mutex::new(Contact::now()));
         let mut keeper = Tasks::default();
-        keeper.spawn(maintain(dialer, node, member, current, received_at.clone()));
-        PeerConnection { calls, received_at, furthest_position: Mutex::default(), _keeper: keeper }
+        keeper.spawn(maintain(dialer, node, member, current, contact.clone()));
+        PeerConnection { calls, contact, furthest_position: Mutex::default(), _keeper: keeper }
     }
 
     /// Resolves once the node is connected.
@@ -92,6 +104,13 @@ impl PeerConnection {
         }
     }
 
+    /// Asks for a new [`Self::ping_reply`] before the next regular ping.
+    pub(super) fn ping(&self) {
+        if let Some(calls) = &*self.calls.borrow() {
+            let _ = calls.frames.try_send(frame(PING, &()));
+        }
+    }
+
     /// Records how much of this node's log the other node has acknowledged.
     pub(crate) fn note_position(&self, position: LogPosition) {
         let mut furthest = self.furthest_position.lock();
@@ -105,7 +124,12 @@ impl PeerConnection {
 
     /// The time since the last message from the node.
     pub(super) fn silent_for(&self) -> Duration {
-        self.received_at.lock().elapsed()
+        self.contact.lock().at.elapsed()
+    }
+
+    /// What the node last reported of itself.
+    pub(super) fn ping_reply(&self) -> PingReply {
+        self.contact.lock().ping_reply
     }
 }
 
@@ -151,7 +175,7 @@ async fn maintain(
     node: u64,
     member: Member,
     current: watch::Sender<Option<Arc<Calls>>>,
-    received_at: Arc<Mutex<Instant>>,
+    contact: Arc<Mutex<Contact>>,
 ) {
     let mut logged = None;
     loop {
@@ -165,9 +189,9 @@ async fn maintain(
                 logged = None;
                 let (frames, to_send) = mpsc::channel(QUEUED_FRAMES_MAX);
                 let calls = Arc::new(Calls { frames, pending: Mutex::default() });
-                *received_at.lock() = Instant::now();
+                *contact.lock() = Contact::now();
                 current.send_replace(Some(calls.clone()));
-                let lost = exchange(stream, &calls, to_send, &received_at).await;
+                let lost = exchange(stream, &calls, to_send, &contact).await;
                 current.send_replace(None);
                 calls.close();
                 lost
@@ -191,15 +215,20 @@ async fn exchange(
     stream: Box<dyn Stream>,
     calls: &Calls,
     mut to_send: mpsc::Receiver<Vec<u8>>,
-    received_at: &Mutex<Instant>,
+    contact: &Mutex<Contact>,
 ) -> io::Error {
     let (mut reader, mut writer) = tokio::io::split(stream);
     let reading = async {
         loop {
             let read = timeout(SILENCE_TIMEOUT, read_frame(&mut reader)).await;
             let (call, reply) = read.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
-            *received_at.lock() = Instant::now();
-            calls.complete(call, reply);
+            contact.lock().at = Instant::now();
+            match call {
+                PING => {
+                    contact.lock().ping_reply = postcard::from_bytes(&reply).unwrap_or_default()
+                }
+                _ => calls.complete(call, reply),
+            }
         }
     };
     let writing = async {

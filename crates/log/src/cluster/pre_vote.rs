@@ -78,8 +78,7 @@ impl ClusterContext {
     async fn could_win(&self) -> bool {
         let last = self.last_entry();
         let request = Request::PreVote { last };
-        let others =
-            self.membership.voters().into_iter().filter(|node| *node != self.membership.node);
+        let others = self.other_voters().into_iter();
         let mut calls: FuturesUnordered<_> = others
             .filter_map(|node| Some((node, self.connection(node)?)))
             .map(|(node, connection)| {

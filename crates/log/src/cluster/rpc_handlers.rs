@@ -88,7 +88,7 @@ impl ClusterContext {
             AppendEntriesResponse::HigherVote(vote) => AppendReply::HigherVote(ballot(&vote)),
         };
         if !matches!(appended, AppendReply::HigherVote(_)) {
-            self.note_leader_contact();
+            self.note_leader_contact(append.committed);
         }
         Some(appended)
     }
@@ -114,7 +114,10 @@ impl ClusterContext {
         if !self.is_consistent_with(chunk.vote.term, chunk.meta.last) {
             return None;
         }
-        self.note_leader_contact();
+        self.note_leader_contact(chunk.meta.last);
+        if chunk.offset == 0 {
+            tracing::info!(event = "snapshot_receiving", peer = chunk.vote.node);
+        }
         let request = InstallSnapshotRequest {
             vote: vote(chunk.vote),
             meta: to_raft_meta(&chunk.meta),
@@ -123,7 +126,13 @@ impl ClusterContext {
             done: chunk.last,
         };
         match self.raft.install_snapshot(request).await {
-            Ok(reply) => Some(SnapshotReply::Vote(ballot(&reply.vote))),
+            Ok(reply) => {
+                if chunk.last && reply.vote == vote(chunk.vote) {
+                    let bytes = chunk.offset + chunk.bytes.0.len() as u64;
+                    tracing::info!(event = "snapshot_received", peer = chunk.vote.node, bytes);
+                }
+                Some(SnapshotReply::Vote(ballot(&reply.vote)))
+            }
             Err(RaftError::APIError(InstallSnapshotError::SnapshotMismatch(_))) => {
                 Some(SnapshotReply::UnexpectedOffset)
             }

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use super::config::Cluster;
 use super::context::ClusterContext;
 use super::handle::{AdminRequest, ClusterRequests, ReadSender, WAITING_READS_MAX};
-use super::{acceptor, bootstrap, broadcast, failure_detector, forwarder, pre_vote};
+use super::{acceptor, bootstrap, broadcast, failure_detector, forwarder, pre_vote, slow_leader};
 use crate::proposer::Proposer;
 use crate::runtime::{Tasks, timeout};
 
@@ -30,6 +30,7 @@ pub(crate) async fn run(
     tasks.spawn(acceptor::run(context.clone()));
     tasks.spawn(failure_detector::run(context.clone()));
     tasks.spawn(pre_vote::run(context.clone()));
+    tasks.spawn(slow_leader::run(context.clone()));
     let changes = context.clone();
     tasks.spawn(async move { changes.finish_changes().await });
     tasks.spawn(bootstrap::run(context.clone(), cluster.peers));
@@ -78,6 +79,10 @@ async fn serve_admin_requests(
                 AdminRequest::Report(sender) => drop(sender.send(context.full_report().await)),
                 AdminRequest::Change(change, sender) => {
                     drop(sender.send(context.change(change).await));
+                }
+                AdminRequest::AnnounceStop(sender) => {
+                    context.announce_stop().await;
+                    let _ = sender.send(());
                 }
             }
         });

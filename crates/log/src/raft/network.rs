@@ -44,6 +44,7 @@ pub(crate) struct Network(pub(crate) Option<(Arc<PeerConnections>, LogStore)>);
 
 /// openraft's client for one node.
 pub(crate) struct PeerClient {
+    peer: u64,
     connection: Option<Arc<PeerConnection>>,
     log: Option<LogStore>,
     /// Entries whose reply openraft did not wait for. It gives up after a heartbeat interval and sends the same entries
@@ -160,7 +161,7 @@ impl RaftNetworkFactory<Types> for Network {
         let peer = self.0.as_ref().map(|(connections, log)| (connections.get(target, node), log));
         let (connection, log) = peer.map(|(connection, log)| (connection, log.clone())).unzip();
         let (pending, replied, reporting) = (None, None, Tasks::default());
-        PeerClient { connection, log, pending, replied, reporting }
+        PeerClient { peer: target, connection, log, pending, replied, reporting }
     }
 }
 
@@ -258,7 +259,14 @@ impl RaftNetwork<Types> for PeerClient {
             sleep(SNAPSHOT_RETRY_DELAY).await;
             return Err(NetworkError::new(&error).into());
         }
-        Chunked::send_snapshot(self, vote, snapshot, cancel, option).await
+        let (peer, bytes, began) = (self.peer, snapshot.snapshot.bytes(), Instant::now());
+        tracing::info!(event = "snapshot_sending", peer, bytes);
+        let sent = Chunked::send_snapshot(self, vote, snapshot, cancel, option).await;
+        match &sent {
+            Ok(_) => tracing::info!(event = "snapshot_sent", peer, took = ?began.elapsed()),
+            Err(why) => tracing::warn!(event = "snapshot_not_sent", peer, %why),
+        }
+        sent
     }
 
     async fn vote(

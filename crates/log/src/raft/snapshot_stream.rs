@@ -30,6 +30,11 @@ impl SnapshotStream {
         SnapshotStream { stored: Some((source, meta)), ..SnapshotStream::default() }
     }
 
+    /// The size of what is in memory.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.get_ref().len()
+    }
+
     /// Reads the snapshot into memory without blocking the log's thread.
     pub(crate) async fn fetch(&mut self) -> io::Result<()> {
         if let Some((source, meta)) = self.stored.clone() {

@@ -48,8 +48,19 @@ impl StateFiles {
         fingerprint: Fingerprint,
         stop: impl Fn() -> bool,
     ) -> io::Result<Machine> {
+        let machine = self.replay(after(last), stop)?;
+        if Fingerprint::of(&machine) != fingerprint {
+            return Err(io::Error::other(
+                "the state that was rebuilt from the log differs from the current one",
+            ));
+        }
+        Ok(machine)
+    }
+
+    /// The state after all entries before index `end`, committed or not.
+    pub(crate) fn replay(&self, end: u64, stop: impl Fn() -> bool) -> io::Result<Machine> {
         let (mut machine, next) = self.base()?;
-        self.log.for_each_entry(next..after(last), |entry| {
+        self.log.for_each_entry(next..end, |entry| {
             if let EntryPayload::Normal(proposal) = entry.payload
                 && !proposal.is_void(entry.log_id.leader_id.term)
             {
@@ -57,11 +68,6 @@ impl StateFiles {
             }
             if stop() { Err(io::Error::other("the node is stopping")) } else { Ok(()) }
         })?;
-        if Fingerprint::of(&machine) != fingerprint {
-            return Err(io::Error::other(
-                "the state that was rebuilt from the log differs from the current one",
-            ));
-        }
         Ok(machine)
     }
 

@@ -8,6 +8,7 @@ mod loopback;
 mod members;
 mod messages;
 mod nodes;
+mod readiness;
 
 use tenure_core::{Answer, Command, Settled};
 use tenure_log::{Cursor, Event, Role};

@@ -81,6 +81,11 @@ impl Loopback {
         relays.for_each(|(_, relay)| relay.abort());
     }
 
+    /// Allows connections to all addresses again.
+    pub(super) fn unblock(&self) {
+        self.state.lock().unreachable.clear();
+    }
+
     /// Delays each [`PACKET_BYTES`] that this node sends on connections that it opened.
     pub(super) fn slow_down(&self, pace: Duration) {
         self.state.lock().delay = Some(pace);

@@ -347,7 +347,7 @@ async fn removal_that_would_leave_no_majority_is_rejected() {
     sleep(VOTE_LEASE).await;
     let wrong = ClusterChange::Remove { id: 6 - leader - dead };
     let refused = nodes.log(leader).change_cluster(wrong).await.unwrap_err().to_string();
-    assert!(refused.contains(&format!("{dead} does not respond")), "{refused}");
+    assert!(refused.contains(&format!("down: {dead}")), "{refused}");
     nodes.log(leader).change_cluster(ClusterChange::Remove { id: dead }).await.unwrap();
     granted(submit(nodes.log(leader), acquire("a", 1)).await);
     nodes.stop().await;
