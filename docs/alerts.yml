@@ -8,7 +8,14 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} serves no requests: nobody gets or renews a lock there"
+      - alert: TenureFollowerBehind
+        expr: tenure_raft_follower_lag > 100
+        for: 2m
+        labels: { severity: warn }
+        annotations:
+          summary: "Node {{ $labels.peer }} lacks {{ $value }} entries: the cluster survives one failure less"
       - alert: TenureWaiterStuck
+        # Candidates of an election do not count.
         expr: tenure_oldest_waiter_seconds > 600
         labels: { severity: warn }
         annotations:

@@ -179,6 +179,8 @@ pub struct ClusterConfig {
     pub secret: PeerSecret,
     /// The file of that secret, unless it was given itself.
     pub secret_file: Option<PathBuf>,
+    /// A second secret that other nodes may have while it is being changed, and its file.
+    pub accepted_secret: Option<(PeerSecret, PathBuf)>,
 }
 
 /// A ZeroMQ socket that publishes changes of rows.

@@ -143,6 +143,11 @@ impl Keys {
         self.0.sources.lock().fixed.clone()
     }
 
+    /// The keys made at run time, as they were last read.
+    pub(crate) fn run_time(&self) -> Vec<KeyRecord> {
+        self.0.sources.lock().run_time.clone()
+    }
+
     /// The key of a request: from the `Authorization` header, or else from the connection's client certificate.
     pub fn identify(
         &self,

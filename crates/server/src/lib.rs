@@ -33,6 +33,8 @@ pub mod doubledutch;
 mod drain;
 mod error;
 mod files;
+#[cfg(test)]
+mod fuzz;
 mod host;
 mod identity;
 mod keys;

@@ -12,10 +12,11 @@ use std::io::{self, IsTerminal};
 use std::pin::pin;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use tenure_log::OpenError;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, ConfigError};
@@ -151,7 +152,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
 }
 
 /// Runs a server until a signal stops it: SIGTERM and SIGINT drain it, a second one stops it at once, SIGHUP reloads
-/// certificates, keys and log level. With [`Config::exit_with_stdin`] the end of standard input stops it, too. Prints its
+/// certificates, keys, peer secrets and log level. With [`Config::exit_with_stdin`] the end of standard input stops it, too. Prints its
 /// address to standard output and errors to standard error.
 pub async fn serve(config: Config) -> Exit {
     // This fails if the embedding program has set up a log of its own.
@@ -268,11 +269,22 @@ impl Signals {
             service.stop_with_sessions().await;
             std::future::pending::<Infallible>().await
         });
+        // If all nodes of a cluster get the signal, a drain would only delay their next start.
+        let mut all_nodes_stop = pin!(service.app().backend.announce_stop().fuse());
+        let mut is_signalled = false;
         loop {
             tokio::select! {
                 never = &mut ending => match never {},
-                _ = self.terminate.recv() => stop(service, within),
-                _ = self.interrupt.recv() => stop(service, within),
+                () = &mut all_nodes_stop, if is_signalled => service.app().drain.stop(),
+                () = async {
+                    tokio::select! {
+                        _ = self.terminate.recv() => {}
+                        _ = self.interrupt.recv() => {}
+                    }
+                } => {
+                    is_signalled = true;
+                    stop(service, within);
+                }
                 _ = self.hang_up.recv() => {
                     notify::report(notify::ServiceState::Reloading);
                     service.reload(log.as_ref());
@@ -329,6 +341,8 @@ impl Service {
             tokio::select! {
                 () = self.drained(held) => {}
                 () = drain.stopped() => {}
+                // Holders cannot renew here.
+                () = self.app().service.cut_off() => {}
             }
             drain.stop();
             self.connections().close_all();
@@ -365,7 +379,9 @@ impl Service {
         let (mut unconnected_since, mut admitted) = (None, 0);
         let mut reading_took = Duration::ZERO;
         loop {
-            sleep(DRAIN_CHECK_INTERVAL.max(reading_took * 10)).await;
+            let next_check = Instant::now() + DRAIN_CHECK_INTERVAL.max(reading_took * 10);
+            sleep_until(self.app().drain.until().map_or(next_check, |end| end.min(next_check)))
+                .await;
             let now = Instant::now();
             let is_over = self.app().drain.until().is_some_and(|end| end <= now);
             let current = read_grants(&self.app().backend).await;
@@ -382,7 +398,7 @@ impl Service {
             }
             let is_unconnected =
                 unconnected_since.is_some_and(|since| now - since >= UNCONNECTED_MAX);
-            if is_over || is_unconnected || is_released {
+            if is_over || is_unconnected || (is_released && !self.connections().is_writing()) {
                 return;
             }
         }

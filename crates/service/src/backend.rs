@@ -220,20 +220,28 @@ impl Backend {
         }
     }
 
-    /// What each of these keys has at the moment.
-    pub async fn usages(&self, keys: &[KeyName]) -> Result<Vec<Usage>, SubmitError> {
+    /// Counts over everything, and what each of these keys has, from memory: no other node and no database is asked.
+    /// They may be some seconds old. `None` if they may be older.
+    pub async fn local_counts(&self, keys: &[KeyName]) -> Option<(Stats, Vec<Usage>)> {
         match self {
             #[cfg(feature = "log")]
             Backend::Log(log) => {
-                log.read(|machine| keys.iter().map(|key| machine.usage(key)).collect()).await
+                let counts = log.read_local(|machine| {
+                    (machine.stats(), keys.iter().map(|key| machine.usage(key)).collect())
+                });
+                counts.ok()
+            }
+            #[cfg(feature = "database")]
+            Backend::Database(database) if database.status().reason == Some(Unready::StoreDown) => {
+                None
             }
             #[cfg(feature = "database")]
             Backend::Database(database) => {
                 let mut usages = Vec::new();
                 for key in keys {
-                    usages.push(database.usage(key).await?);
+                    usages.push(database.usage(key).await.ok()?);
                 }
-                Ok(usages)
+                Some((database.stats().await.ok()?, usages))
             }
         }
     }
@@ -361,6 +369,17 @@ impl Backend {
         }
     }
 
+    /// Tells the other nodes of a cluster that this one is about to stop. Resolves once all of them stop, too. Never
+    /// resolves without a cluster.
+    pub async fn announce_stop(&self) {
+        match self {
+            #[cfg(feature = "log")]
+            Backend::Log(log) => log.announce_stop().await,
+            #[cfg(feature = "database")]
+            Backend::Database(_) => std::future::pending().await,
+        }
+    }
+
     /// Resolves when the backend has ended, whether it was stopped or failed. A database never ends.
     pub async fn ended(&self) {
         match self {
@@ -406,6 +425,7 @@ fn status_of_log(log: &Log) -> BackendStatus {
     BackendStatus {
         ready: status.ready,
         reason: status.reason,
+        cause: status.fault.map(|fault| fault.to_string()),
         durability: match status.durability {
             tenure_log::Durability::Disk => Durability::Disk,
             tenure_log::Durability::Memory => Durability::Memory,
@@ -425,6 +445,7 @@ fn status_of_database(database: &Database) -> BackendStatus {
     BackendStatus {
         ready: status.ready,
         reason: status.reason,
+        cause: None,
         durability: Durability::Database,
         node: 0,
         term: 0,

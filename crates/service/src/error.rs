@@ -105,8 +105,10 @@ impl Error {
             Unready::Starting => {
                 "the server starts: it reads its log or waits for other nodes; its log messages say which"
             }
-            Unready::NoQuorum => "a majority of the nodes, or a disk, does not respond",
-            Unready::StorageFull => "no space is left on the disk",
+            Unready::NoQuorum => {
+                "this node cannot reach a majority or its leader, or its disk does not respond; `tenure health` says which"
+            }
+            Unready::StorageFull => "no space is left on the disk, or in the database",
             Unready::Overloaded => "more requests are waiting than can be queued",
             Unready::StoreDown => "the database does not respond",
             Unready::StoreRefused => {
@@ -145,9 +147,9 @@ impl Error {
         error
     }
 
-    /// A newer connection sent the same request and gets the response.
+    /// A newer connection sent the same request and gets the response, or the result is not known here.
     pub fn superseded(request: Option<RequestId>) -> Self {
-        let detail = "a newer request with this id gets the response";
+        let detail = "this connection gets no result: unless a newer one has, send the request again with this id";
         let mut error = Self::with_detail(Code::Waiting, detail);
         error.request_id = request;
         error.retry_after = Some(Seconds::ZERO);

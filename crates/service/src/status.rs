@@ -33,6 +33,8 @@ pub struct BackendStatus {
     pub ready: bool,
     /// Why not. With a full disk a log still serves releases and renewals.
     pub reason: Option<Unready>,
+    /// The cause, for people, if the reason has several.
+    pub cause: Option<String>,
     /// What its replies wait for.
     pub durability: Durability,
     /// The id of this node in the cluster; 0 over a database.

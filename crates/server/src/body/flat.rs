@@ -193,3 +193,24 @@ impl<'de> Deserializer<'de> for Value<'_> {
         tuple_struct map struct identifier ignored_any
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fuzzed_forms_are_decoded_as_by_browsers_or_rejected() {
+        let valid = b"ttl=30&note=a+b%20%C3%A4&mode=shared&reentrant=true&permits=3";
+        for (mut fuzzer, _seed) in crate::fuzz::Fuzzer::all() {
+            let text = String::from_utf8_lossy(&fuzzer.mutate(valid)).into_owned();
+            drop(read::<tenure_api::AcquireRequest>(&text));
+            if let Ok(ours) = decoded(&text, true) {
+                let spaced = text.replace('+', " ");
+                assert_eq!(
+                    ours,
+                    percent_encoding::percent_decode_str(&spaced).decode_utf8().unwrap()
+                );
+            }
+        }
+    }
+}

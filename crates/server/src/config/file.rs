@@ -81,6 +81,7 @@ pub(super) struct ClusterSection {
     pub(super) peer_listen: Option<String>,
     pub(super) peers: BTreeMap<String, String>,
     pub(super) peer_secret_file: Option<PathBuf>,
+    pub(super) accepted_peer_secret_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -70,6 +70,8 @@ pub struct Overrides {
     pub peers: Option<Vec<String>>,
     /// `--peer-secret` or `--peer-secret-file`.
     pub peer_secret: Option<ApiKey>,
+    /// `--accepted-peer-secret-file`.
+    pub accepted_peer_secret_file: Option<PathBuf>,
     /// `--drain`.
     pub drain: Option<String>,
     /// `--log-level`.

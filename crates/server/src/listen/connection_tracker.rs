@@ -88,8 +88,6 @@ pub(super) struct ConnectionState {
     multiplexed: AtomicBool,
     /// The next bytes are the start of a request's head.
     between_requests: AtomicBool,
-    /// The current head has two lengths.
-    ambiguous: AtomicBool,
     /// The client may still be sending the body of the last request.
     unread_body: AtomicBool,
     closing: AtomicU8,
@@ -195,6 +193,11 @@ impl ConnectionTracker {
         (shortest / 4).clamp(Duration::from_millis(20), Duration::from_secs(1))
     }
 
+    /// Whether a client has yet to read a part of a response.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.open.lock().by_id.values().any(|state| state.blocked_since.load(Relaxed) != 0)
+    }
+
     /// Closes every connection after its responses in progress.
     pub(crate) fn close_all(&self) {
         for state in self.open.lock().by_id.values() {
@@ -268,7 +271,6 @@ impl ConnectionState {
             blocked_since: AtomicU64::new(0),
             multiplexed: AtomicBool::new(false),
             between_requests: AtomicBool::new(true),
-            ambiguous: AtomicBool::new(false),
             unread_body: AtomicBool::new(false),
             closing: AtomicU8::new(KEEP_OPEN),
             server: AtomicWaker::new(),
@@ -286,29 +288,15 @@ impl ConnectionState {
         self.head_since.store(0, Relaxed);
     }
 
-    /// Records that bytes have arrived. True if they are the start of a request's head.
-    pub(super) fn bytes_received(&self) -> bool {
+    /// Records that bytes have arrived. If they begin a request's head, its time limit starts.
+    pub(super) fn bytes_received(&self) {
         if !self.between_requests.load(Relaxed) || self.in_progress.load(Relaxed) > 0 {
-            return false;
+            return;
         }
         self.between_requests.store(false, Relaxed);
-        if self.multiplexed.load(Relaxed) {
-            return false;
-        }
-        if self.head_since.load(Relaxed) == 0 {
+        if !self.multiplexed.load(Relaxed) && self.head_since.load(Relaxed) == 0 {
             self.head_since.store(millis_since(self.began), Relaxed);
         }
-        true
-    }
-
-    /// Records that the current head has two lengths.
-    pub(super) fn mark_ambiguous(&self) {
-        self.ambiguous.store(true, Relaxed);
-    }
-
-    /// Whether the current head has two lengths.
-    pub(super) fn is_ambiguous(&self) -> bool {
-        self.ambiguous.load(Relaxed)
     }
 
     /// Records that the connection closes before the end of a request's body.

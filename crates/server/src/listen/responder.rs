@@ -24,6 +24,7 @@ use super::connection_tracker::{ConnectionState, ExceededLimit};
 use super::cors;
 use super::response_body::ResponseBody;
 use super::unread_body::UnreadBodySlot;
+use super::{HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::app::App;
 use crate::doubledutch::answer::set_server_header;
 use crate::doubledutch::query::redact;
@@ -117,10 +118,7 @@ impl ConnectionContext {
     /// Returns the response; an error closes the connection without one.
     async fn respond(&self, request: Request<Body>) -> io::Result<Response<Body>> {
         let began = Instant::now();
-        if self.state.is_ambiguous() {
-            return Ok(ambiguous_length());
-        }
-        if let Err(refused) = check_head(&request) {
+        if let Err(refused) = check_head(&request, &self.peer) {
             return Ok(closing_error(&refused));
         }
         let (method, version) = (request.method().clone(), request.version());
@@ -256,16 +254,17 @@ fn may_wait(route: &str) -> bool {
         .any(|waits| route.ends_with(waits))
 }
 
-/// The error for a body with two lengths.
-fn ambiguous_length() -> Response<Body> {
-    let detail = "`transfer-encoding` and `content-length` exclude each other";
-    closing_error(&Error::field("content-length", BadReason::Duplicate, detail))
-}
-
 /// Checks a request's head (RFC 9112 §3.2, §6.1): one `Host` in HTTP/1.1, and no transfer coding but `chunked`.
-/// Otherwise a proxy might see other requests in the same bytes than this server.
-fn check_head(request: &Request<Body>) -> Result<(), Error> {
+/// Otherwise a proxy might see other requests in the same bytes than this server. Beside chunks, hyper ignores a length,
+/// and closes the connection after the response (§6.3).
+fn check_head(request: &Request<Body>, peer: &Peer) -> Result<(), Error> {
     let headers = request.headers();
+    // hyper's limit is that of its buffer, which one read can exceed.
+    let fields = headers.iter().map(|(name, value)| name.as_str().len() + value.len());
+    let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
+    if target + fields.sum::<usize>() > HEAD_BYTES_MAX {
+        return Err(crate::error::head_too_large(HEAD_BYTES_MAX, HEADERS_MAX));
+    }
     let mut hosts = headers.get_all(header::HOST).iter();
     let (first, second) = (hosts.next(), hosts.next());
     if first.is_none() && request.version() == Version::HTTP_11 {
@@ -273,6 +272,12 @@ fn check_head(request: &Request<Body>) -> Result<(), Error> {
     }
     if second.is_some() {
         return Err(Error::field("host", BadReason::Duplicate, "the header is there twice"));
+    }
+    // Clients of a Unix socket often send its path.
+    let is_no_host =
+        |host: &HeaderValue| host.as_bytes().iter().any(|byte| b" \t/?#@".contains(byte));
+    if peer.address.is_some() && first.is_some_and(is_no_host) {
+        return Err(Error::field("host", BadReason::Syntax, "it is not a host with a port"));
     }
     let mut codings = headers.get_all(header::TRANSFER_ENCODING).iter();
     let is_chunked = |coding: &HeaderValue| coding.as_bytes().eq_ignore_ascii_case(b"chunked");

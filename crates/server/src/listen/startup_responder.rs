@@ -22,6 +22,7 @@ use super::monitored_stream::ByteStream;
 use super::responder::closing_error;
 use super::{ACCEPT_RETRY_DELAY, IncomingStream, Listener, http_builder};
 use crate::error::Error;
+use crate::metrics::scrape;
 use crate::tls::Tls;
 
 /// Requests wait this long for the start before they get a response.
@@ -107,6 +108,9 @@ async fn serve_http(stream: ByteStream) {
 }
 
 fn starting_response(path: &str) -> Response<Body> {
+    if path == scrape::PATH {
+        return scrape::while_starting();
+    }
     let mut response = closing_error(&Error::unavailable(Unready::Starting));
     if path == "/healthz" {
         *response.status_mut() = http::StatusCode::OK;

@@ -11,7 +11,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Metric, Registry};
-use tenure_core::{KeyName, KeyRecord, Stats, Unready, Usage};
+use tenure_core::{KeyName, KeyRecord, Stats, Usage};
 use tenure_service::{Backend, BackendStatus};
 
 use super::Metrics;
@@ -25,8 +25,9 @@ const KEY_SERIES_MAX: usize = 1_000;
 /// The values that are read at each scrape.
 struct ScrapedState {
     stats: Option<Stats>,
-    keys: Vec<(KeyRecord, Usage)>,
-    fixed: Vec<(String, Usage)>,
+    usages: Vec<(KeyName, Usage)>,
+    /// The keys made at run time.
+    made: Vec<KeyRecord>,
     status: BackendStatus,
     uptime: Duration,
     draining: bool,
@@ -45,38 +46,21 @@ impl Metrics {
     }
 }
 
+/// Asks no other node and no database, so that a scrape has its response at once also when they fail.
 async fn now(app: &App) -> ScrapedState {
-    let reading = async {
-        let stats = app.backend.stats().await.ok();
-        let made = app.backend.keys().await.unwrap_or_default().into_iter().take(KEY_SERIES_MAX);
-        let made: Vec<KeyRecord> = made.collect();
-        let names: Vec<KeyName> = made.iter().map(|key| key.name.clone()).collect();
-        let fixed: Vec<KeyName> = app.keys.fixed().iter().map(|key| key.name.clone()).collect();
-        let keys = made.into_iter().zip(usages(app, &names).await).collect();
-        (stats, keys, fixed.iter().map(KeyName::to_string).zip(usages(app, &fixed).await).collect())
-    };
-    // In these states each read waits for its time limit, and the scrape would time out just when it is needed.
-    let cannot_read =
-        app.backend.unready(|why| matches!(why, Unready::NoQuorum | Unready::StoreDown));
-    let (stats, keys, fixed) = tokio::select! {
-        biased;
-        read = reading => read,
-        () = cannot_read => Default::default(),
-    };
+    let made: Vec<KeyRecord> = app.keys.run_time().into_iter().take(KEY_SERIES_MAX).collect();
+    let fixed = app.keys.fixed().into_iter().map(|key| key.name);
+    let names: Vec<KeyName> = fixed.chain(made.iter().map(|key| key.name.clone())).collect();
+    let (stats, usages) = app.backend.local_counts(&names).await.unzip();
     ScrapedState {
         stats,
-        keys,
-        fixed,
+        usages: names.into_iter().zip(usages.unwrap_or_default()).collect(),
+        made,
         status: app.backend.status(),
         uptime: app.started.elapsed(),
         draining: app.drain.is_draining(),
         tls_expires_in: app.tls_expires_in(),
     }
-}
-
-/// The usage of keys; empty if it cannot be read.
-async fn usages(app: &App, keys: &[KeyName]) -> Vec<Usage> {
-    app.backend.usages(keys).await.unwrap_or_default()
 }
 
 fn registry(now: &ScrapedState, app: &App, feed_lag: Duration) -> Registry {
@@ -144,17 +128,19 @@ fn machine(r: &mut Registry, stats: &Stats) {
     gauge(r, "sessions", "Sessions open", stats.sessions as f64);
     gauge(r, "rows", "Rows in tables", stats.rows as f64);
     let (wait, hold) = (stats.oldest_wait.as_secs_f64(), stats.oldest_hold.as_secs_f64());
-    gauge(r, "oldest_waiter_seconds", "Longest wait going on", wait);
+    gauge(
+        r,
+        "oldest_waiter_seconds",
+        "Longest current wait, not counting candidates of elections",
+        wait,
+    );
     gauge(r, "oldest_holder_seconds", "Longest hold going on", hold);
 }
 
 fn keys(r: &mut Registry, now: &ScrapedState) {
-    let made = now.keys.iter().map(|(key, usage)| (key.name.as_str(), f64::from(usage.held)));
-    let fixed = now.fixed.iter().map(|(name, usage)| (name.as_str(), f64::from(usage.held)));
-    labelled(r, "key_held", "Locks held with a key", "key", fixed.chain(made));
-    let expiring = now
-        .keys
-        .iter()
-        .filter_map(|(key, _)| Some((key.name.as_str(), key.expires_in?.as_secs_f64())));
+    let held = now.usages.iter().map(|(name, usage)| (name.as_str(), f64::from(usage.held)));
+    labelled(r, "key_held", "Locks held with a key", "key", held);
+    let expiring =
+        now.made.iter().filter_map(|key| Some((key.name.as_str(), key.expires_in?.as_secs_f64())));
     labelled(r, "key_expiry_seconds", "Time until a key runs out", "key", expiring);
 }

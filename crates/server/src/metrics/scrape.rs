@@ -16,6 +16,14 @@ use crate::identity::Peer;
 pub(crate) const PATH: &str = "/metrics";
 pub(crate) const METHODS: &str = "GET, HEAD";
 
+/// The metrics of a server that starts. They need no key, which may not be known yet: `/readyz` tells the same.
+pub(crate) fn while_starting() -> Response {
+    let mut response = Response::new(Body::from("# TYPE tenure_ready gauge\ntenure_ready 0\n"));
+    let kind = HeaderValue::from_static(prometheus_text::CONTENT_TYPE);
+    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    response
+}
+
 /// Handles a scrape: with a key that may read, or without one on `admin_listen`.
 pub(crate) async fn scrape(app: &App, request: &Parts) -> Result<Response, Error> {
     let peer = request.extensions.get::<Peer>().cloned().unwrap_or_default();

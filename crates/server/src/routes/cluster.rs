@@ -5,14 +5,15 @@ use std::time::Duration;
 use axum::response::Response;
 use tenure_api::{AddMemberRequest, BadReason, Cluster, Member, Problem, Seconds, TransferRequest};
 use tenure_core::{Role, SubmitError, Unready};
-use tenure_log::{ChangeError, ClusterChange, MemberReport, Report};
+use tenure_log::{ChangeError, ClusterChange, Report};
 use tenure_service::Backend;
+use tokio::time::timeout;
 
 use super::call::Call;
 use crate::error::Error;
 
-/// A node that was silent for this long does not respond. Each node reports every second.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// Time limit for the state of the cluster. A disk that does not respond blocks the thread that knows it.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The nodes; a single node leads itself.
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster", responses((status = 200, body = Cluster), (status = "default", body = Problem)))]
@@ -23,7 +24,8 @@ pub(super) async fn show(call: Call) -> Result<Response, Error> {
 }
 
 async fn answer(call: &Call) -> Result<Response, Error> {
-    let cluster = match call.app.backend.cluster().await {
+    let report = timeout(REPORT_TIMEOUT, call.app.backend.cluster()).await;
+    let cluster = match report.map_err(|_| Error::unavailable(Unready::NoQuorum))? {
         Some(report) => of_report(report),
         None => of_one(call),
     };
@@ -46,23 +48,6 @@ fn of_report(report: Report) -> Cluster {
         changing: report.changing,
         members: members.collect(),
     }
-}
-
-/// The nodes that are missing for a majority; `None` if enough nodes respond.
-pub(super) fn shortage(report: &Report) -> Option<String> {
-    let is_heard =
-        |member: &&MemberReport| member.silent_for.is_some_and(|silence| silence < SILENCE_MAX);
-    let voters = report.members.iter().filter(|member| member.role != tenure_log::Role::Learner);
-    let (heard, down): (Vec<_>, Vec<_>) = voters.partition(is_heard);
-    let (answering, all) = (heard.len(), heard.len() + down.len());
-    let needed = all / 2 + 1;
-    if answering >= needed {
-        return None;
-    }
-    let answer = if answering == 1 { "answers" } else { "answer" };
-    let down: Vec<_> = down.iter().map(|member| member.id.to_string()).collect();
-    let down = down.join(", ");
-    Some(format!("{answering} of {all} nodes {answer}, {needed} are needed; down: {down}"))
 }
 
 fn of_one(call: &Call) -> Cluster {
@@ -147,31 +132,4 @@ async fn change(
         ChangeError::Unknown => SubmitError::Unknown.into(),
     })?;
     answer(call).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn report(silences: &[u64]) -> Report {
-        let member = |(silent_for, id): (&u64, u64)| MemberReport {
-            id,
-            peer: String::new(),
-            role: tenure_log::Role::Follower,
-            matched: None,
-            lag: None,
-            silent_for: Some(Duration::from_secs(*silent_for)),
-        };
-        let members = silences.iter().zip(1..).map(member).collect();
-        Report { cluster: None, leader: None, term: 1, changing: false, members }
-    }
-
-    #[test]
-    fn nodes_missing_for_a_majority_are_named() {
-        let text = shortage(&report(&[9, 0, 60]));
-        assert_eq!(text.unwrap(), "1 of 3 nodes answers, 2 are needed; down: 1, 3");
-        let text = shortage(&report(&[0, 0, 60, 60, 60]));
-        assert_eq!(text.unwrap(), "2 of 5 nodes answer, 3 are needed; down: 3, 4, 5");
-        assert_eq!(shortage(&report(&[0, 1, 60])), None);
-    }
 }

@@ -8,10 +8,9 @@ use http::{HeaderValue, header};
 use tenure_api::{DrainAnswer, DrainRequest, Info, InfoKey, Problem, RoleName, Stats, Welcome};
 use tenure_core::{Role, Unready, limits};
 use tenure_service::{HOLD_MAX, duration_within};
-use tokio::time::timeout;
 
 use super::call::Call;
-use super::{cluster, dashboard, reply};
+use super::{dashboard, reply};
 use crate::body::BODY_BYTES_MAX;
 use crate::config::Settings;
 use crate::error::Error;
@@ -19,9 +18,6 @@ use crate::openapi;
 
 /// Longest drain.
 const DRAIN_MAX: Duration = Duration::from_secs(3600);
-/// How long `/readyz` waits for the names of the missing nodes. A disk that does not respond blocks the thread that knows
-/// them, and probes give up after a second.
-const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// What this server can do beyond the first version.
 const FEATURES: &[&str] = &[
     "locks",
@@ -154,13 +150,9 @@ pub(super) async fn ready(call: Call) -> Result<Response, Error> {
     call.app.service.refuse_while_draining()?;
     let status = call.app.backend.status();
     if !status.ready {
-        let reason = status.reason.unwrap_or(Unready::Starting);
-        let mut error = Error::unavailable(reason);
-        if reason == Unready::NoQuorum
-            && let Ok(Some(report)) = timeout(REPORT_TIMEOUT, call.app.backend.cluster()).await
-            && let Some(shortage) = cluster::shortage(&report)
-        {
-            error.detail = Some(shortage);
+        let mut error = Error::unavailable(status.reason.unwrap_or(Unready::Starting));
+        if status.cause.is_some() {
+            error.detail = status.cause;
         }
         return Err(error);
     }

@@ -256,7 +256,10 @@ fn revision(field: &str, tag: &str) -> Result<Revision, Error> {
     let digits = tag.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     let number = digits.filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()));
     number.and_then(|digits| digits.parse().ok()).map(Revision).ok_or_else(|| {
-        let detail = "it is one revision in quotation marks, such as \"17\"";
+        let detail = match tag.starts_with("W/") {
+            true => "the tag is weak, because a proxy has compressed the response: remove `W/`",
+            false => "it is one revision in quotation marks, such as \"17\"",
+        };
         Error::field(field, BadReason::Syntax, detail)
     })
 }

@@ -33,7 +33,11 @@ pub(super) async fn open_websocket(mut call: Call) -> Result<Response, Error> {
     }
     let headers = &call.parts.headers;
     reject_other_origin(headers, &call.app.settings.cors_origins)?;
-    let handshake = Request::from_parts(call.parts.clone(), ());
+    let mut handshake = Request::from_parts(call.parts.clone(), ());
+    if offers_websocket(headers) {
+        // tungstenite accepts no list of protocols.
+        handshake.headers_mut().insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+    }
     let response = create_response_with_body(&handshake, Body::empty).ok();
     let authorization = headers.get(header::AUTHORIZATION).cloned();
     let connection = call.parts.extensions.remove::<OnUpgrade>();
@@ -43,6 +47,11 @@ pub(super) async fn open_websocket(mut call: Call) -> Result<Response, Error> {
     };
     response.extensions_mut().insert(Upgrade { connection, authorization });
     Ok(response)
+}
+
+fn offers_websocket(headers: &HeaderMap) -> bool {
+    let lists = headers.get_all(header::UPGRADE).iter().filter_map(|list| list.to_str().ok());
+    lists.flat_map(|list| list.split(',')).any(|name| name.trim().eq_ignore_ascii_case("websocket"))
 }
 
 /// An error for a script of a page that may not use this server. A browser adds its user's certificate to a WebSocket,

@@ -44,6 +44,7 @@ pub struct Service {
     app: App,
     connections: Arc<ConnectionTracker>,
     tls: Option<Arc<Tls>>,
+    peers: Option<Arc<PeerTransport>>,
     config: Config,
     secret: Option<Secret>,
     is_new: bool,
@@ -70,9 +71,10 @@ impl Service {
             let is_new = log_settings(&config, tls.as_deref());
             let listeners = bind_listeners(&config).await?;
             let zmq_listener = config.zmq.as_ref().map(bind_zmq).transpose()?;
+            let peers = config.cluster.as_ref().map(bind_peers).transpose()?;
             let metrics = Metrics::new();
             let opening = async {
-                let (backend, audit_events) = open(&config, &metrics).await?;
+                let (backend, audit_events) = open(&config, peers.clone(), &metrics).await?;
                 let run_time_keys = prepare(&backend, &config).await?;
                 Ok::<_, StartError>((backend, audit_events, run_time_keys))
             };
@@ -114,6 +116,7 @@ impl Service {
                 app,
                 connections,
                 tls,
+                peers,
                 config,
                 secret,
                 is_new,
@@ -180,7 +183,7 @@ impl Service {
         self.tls.as_ref().is_some_and(|tls| tls.is_self_signed())
     }
 
-    /// Reloads certificates, keys and log level. If one of them is invalid, the old one stays.
+    /// Reloads certificates, keys, peer secrets and log level. If one of them is invalid, the old one stays.
     pub fn reload(&self, log: Option<&LogHandle>) {
         if let Some(tls) = &self.tls {
             tasks::reload_certificates(tls);
@@ -194,6 +197,9 @@ impl Service {
             Ok((config, keys)) => {
                 if !keys.is_empty() {
                     self.app.keys.replace_fixed(keys);
+                }
+                if let Some((peers, cluster)) = self.peers.as_ref().zip(config.cluster.as_ref()) {
+                    peers.replace_secrets(cluster);
                 }
                 if let Some(Err(why)) = log.map(|log| log.set_level(&config.log.level)) {
                     tracing::warn!(event = "reload_refused", what = "log.level", error = why);
@@ -302,6 +308,7 @@ fn listener_info(listener: &Listener) -> ListenerInfo {
 /// Opens the backend. Its changes are counted, and some are sent to the audit log.
 async fn open(
     config: &Config,
+    peers: Option<Arc<PeerTransport>>,
     metrics: &Metrics,
 ) -> Result<(Backend, mpsc::Receiver<audit_log::AuditEvent>), StartError> {
     let (audit_queue, audit_events) = mpsc::channel(QUEUE_MAX);
@@ -315,7 +322,7 @@ async fn open(
     });
     let backend = match &config.store {
         Some(url) => Backend::Database(open_database(url, metrics, observer).await?),
-        None => Backend::Log(open_log(config, observer).await?),
+        None => Backend::Log(open_log(config, peers, observer).await?),
     };
     Ok((backend, audit_events))
 }
@@ -364,23 +371,28 @@ async fn begin_epoch(backend: &Backend, epoch: u64) -> Result<(), SubmitError> {
     Ok(())
 }
 
-async fn open_log(config: &Config, observer: Observer) -> Result<Log, StartError> {
+async fn open_log(
+    config: &Config,
+    peers: Option<Arc<PeerTransport>>,
+    observer: Observer,
+) -> Result<Log, StartError> {
     let mut options = match config.settings.durability {
         Durability::Disk => tenure_log::Options::disk(&config.data),
         Durability::Memory => tenure_log::Options::memory(),
     };
-    options.cluster = config.cluster.as_ref().map(cluster_options).transpose()?;
+    options.cluster = config.cluster.as_ref().zip(peers).map(|(cluster, transport)| Cluster {
+        node: cluster.node,
+        peers: cluster.peers.clone(),
+        transport,
+    });
     options.changes_kept = config.changes_kept;
     options.observer = Some(observer);
     Ok(Log::open(options).await?)
 }
 
-/// The cluster options. Binds the address for other nodes before the log is read, so that a taken address stops the
-/// start at once.
-fn cluster_options(config: &ClusterConfig) -> Result<Cluster, StartError> {
-    let peers = PeerTransport::listen(config.listen, &config.secret)
-        .map_err(|error| StartError::Listen { address: config.listen.to_string(), error })?;
-    Ok(Cluster { node: config.node, peers: config.peers.clone(), transport: Arc::new(peers) })
+fn bind_peers(config: &ClusterConfig) -> Result<Arc<PeerTransport>, StartError> {
+    let failed = |error| StartError::Listen { address: config.listen.to_string(), error };
+    PeerTransport::listen(config).map(Arc::new).map_err(failed)
 }
 
 async fn open_database(

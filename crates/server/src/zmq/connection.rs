@@ -69,7 +69,10 @@ pub(super) async fn read_subscriptions(
 ) -> io::Result<()> {
     loop {
         match reader.next().await? {
-            Request::Subscribe(topic) => outbox.subscribe(&topic).map_err(io::Error::other)?,
+            Request::Subscribe(topic) => outbox.subscribe(&topic).map_err(|why| {
+                tracing::warn!(event = "subscriber_dropped", %why);
+                io::Error::other(why)
+            })?,
             Request::Unsubscribe(topic) => outbox.unsubscribe(&topic),
             Request::Ping { pong } => outbox.respond(pong),
             Request::Ready { .. } | Request::Other => {}

@@ -205,4 +205,24 @@ mod tests {
             assert_eq!(next_request(&mut sent).unwrap(), Some(Request::Ready { socket }));
         }
     }
+
+    #[test]
+    fn fuzzed_frames_are_read_alike_in_one_part_and_byte_by_byte() {
+        let valid = b"\x04\x19\x05READY\x0bSocket-Type\0\0\0\x03SUB\0\x02\x01D\x06\0\0\0\0\0\0\0\x07\x04PING\0\x01\0\x02\0D";
+        let read = |bytes: &[u8], part_bytes: usize| {
+            let (mut received, mut requests) = (BytesMut::new(), Vec::new());
+            for part in bytes.chunks(part_bytes) {
+                received.extend_from_slice(part);
+                while let Some(request) = next_request(&mut received).transpose() {
+                    let Ok(request) = request else { return (requests, false) };
+                    requests.push(request);
+                }
+            }
+            (requests, true)
+        };
+        for (mut fuzzer, _seed) in crate::fuzz::Fuzzer::all() {
+            let bytes = fuzzer.mutate(valid);
+            assert_eq!(read(&bytes, usize::MAX), read(&bytes, 1));
+        }
+    }
 }

@@ -4,6 +4,8 @@
 
 mod doubledutch;
 mod fixture;
+#[path = "../../src/fuzz.rs"]
+mod fuzz;
 mod routes;
 mod service;
 mod stores;

@@ -1,4 +1,4 @@
-//! The routes of the HTTP API, called without a socket.
+//! The routes of the HTTP API, called without a socket. `transports` repeats these tests over each kind of connection.
 
 mod backup;
 mod changes;
@@ -14,6 +14,7 @@ mod resources;
 mod sessions;
 mod tables;
 mod text;
+mod transports;
 mod waiting;
 
 use axum::Router;
@@ -23,7 +24,6 @@ use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tenure_server::{Config, Service};
-use tower::Service as _;
 
 use crate::fixture::{KEY, config};
 
@@ -60,7 +60,7 @@ impl Api {
     }
 
     async fn send(&self, request: Request<Body>) -> Reply {
-        let Ok(response) = self.router.clone().call(request).await;
+        let response = self.call(request).await;
         let (parts, body) = response.into_parts();
         let bytes = body.collect().await.expect("the answer is whole").to_bytes();
         let text = String::from_utf8(bytes.to_vec()).expect("the answer is UTF-8");

@@ -3,6 +3,7 @@
 mod certificates;
 mod child;
 mod connections;
+mod differential;
 mod drain;
 mod hostile;
 mod keys;

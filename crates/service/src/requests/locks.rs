@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use tenure_api::{LockView, Locks, LocksQuery, Rates, SortName, StateFilter, Stats};
-use tenure_core::{LockName, Page};
+use tenure_core::{LockName, Page, WallTime};
 
 use super::fields::{page_limit, visible_prefixes};
 use crate::{Error, Identity, Service};
@@ -13,7 +13,12 @@ impl Service {
         Box::pin(async move {
             // Taken before the read: a stream from here may repeat what the view shows, but misses nothing.
             let cursor = Some(self.backend.cursor().to_string());
-            let lock = self.backend.lock(name).await?;
+            let mut lock = self.backend.lock(name).await?;
+            let now = WallTime::of(self.runtime.date());
+            for past in &mut lock.history {
+                // The clock of a log stands still while nothing has a deadline.
+                past.ended_ago = past.ended_ago.max(now.since(past.at));
+            }
             Ok(LockView { cursor, ..LockView::from(lock) })
         })
     }

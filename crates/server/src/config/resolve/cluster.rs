@@ -47,7 +47,14 @@ pub(super) fn resolve(
         Some(ApiKey::File(path)) => Some(path.clone()),
         Some(ApiKey::Given(_)) | None => None,
     };
-    Ok(Some(ClusterConfig { node, listen, peers, secret: secret(source)?, secret_file }))
+    let secret = secret("peer_secret_file", source)?;
+    let accepted = flags.accepted_peer_secret_file.as_ref();
+    let accepted_secret = accepted.or(file.accepted_peer_secret_file.as_ref()).map(|path| {
+        let source = Some(ApiKey::File(path.clone()));
+        self::secret("accepted_peer_secret_file", source).map(|secret| (secret, path.clone()))
+    });
+    let accepted_secret = accepted_secret.transpose()?;
+    Ok(Some(ClusterConfig { node, listen, peers, secret, secret_file, accepted_secret }))
 }
 
 fn peers(
@@ -82,16 +89,16 @@ fn peers(
     Ok(peers)
 }
 
-fn secret(source: Option<ApiKey>) -> Result<PeerSecret, ConfigError> {
+fn secret(setting: &'static str, source: Option<ApiKey>) -> Result<PeerSecret, ConfigError> {
     let text = match source {
         Some(ApiKey::Given(text)) => text,
         Some(ApiKey::File(path)) => {
             read_first_line(&path).map_err(|error| ConfigError::Unreadable { path, error })?
         }
-        None => return Err(value("peer_secret_file", advice("is missing"))),
+        None => return Err(value(setting, advice("is missing"))),
     };
     if text.chars().count() < SECRET_CHARS_MIN {
-        return Err(value("peer_secret_file", advice("has a secret that can be guessed")));
+        return Err(value(setting, advice("has a secret that can be guessed")));
     }
     Ok(PeerSecret(text))
 }

@@ -21,6 +21,7 @@ pub(super) fn resolve(
         (flags.tls_key.as_mut(), &mut file.tls.key),
         (flags.client_ca.as_mut(), &mut file.tls.client_ca),
         (file_of(&mut flags.peer_secret), &mut file.cluster.peer_secret_file),
+        (flags.accepted_peer_secret_file.as_mut(), &mut file.cluster.accepted_peer_secret_file),
         (file_of(&mut flags.api_key), &mut None),
     ] {
         match (flag, setting) {

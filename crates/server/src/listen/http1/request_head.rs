@@ -120,4 +120,18 @@ mod tests {
             assert!(parse(&head).is_none(), "{head:?}");
         }
     }
+
+    #[test]
+    fn fuzzed_heads_have_one_plain_length_or_are_left_to_hyper() {
+        let valid = b"POST /v1/locks/a?b=c HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\n{}";
+        for (mut fuzzer, _seed) in crate::fuzz::Fuzzer::all() {
+            let received = Bytes::from(fuzzer.mutate(valid));
+            let Some(head) = RequestHead::parse(&received) else { continue };
+            assert!(received[..head.bytes].ends_with(b"\n"));
+            let lengths = head.request.headers().get_all(header::CONTENT_LENGTH).iter();
+            let lengths: Vec<usize> =
+                lengths.map(|it| it.to_str().unwrap().parse().unwrap()).collect();
+            assert!(lengths == [head.body_bytes] || (lengths.is_empty() && head.body_bytes == 0));
+        }
+    }
 }

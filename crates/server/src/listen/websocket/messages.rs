@@ -311,4 +311,16 @@ mod tests {
         let expected = r#"[{"id":1,"status":200,"headers":{"etag":"\"7\""},"body":{"a": 1}},{"id":2,"status":404,"headers":{"etag":"\"7\""},"text":"no\n"},{"id":3,"end":true}]"#;
         assert_eq!(responses.finish(), expected);
     }
+
+    #[test]
+    fn fuzzed_messages_are_read_only_if_they_are_json_lists() {
+        let valid = br#"[{"id":1,"method":"PUT","path":"/v1/a?b=c","headers":{"if-match":"*"},"body":{"a":[null]}},{"id":2,"cancel":true}]"#;
+        for (mut fuzzer, _seed) in crate::fuzz::Fuzzer::all() {
+            let message = Bytes::from(fuzzer.mutate(valid));
+            // The WebSocket accepts only UTF-8.
+            let Ok(text) = std::str::from_utf8(&message) else { continue };
+            let Ok(requests) = read_requests(&message, None) else { continue };
+            assert_eq!(requests.len(), serde_json::from_str::<Vec<&RawValue>>(text).unwrap().len());
+        }
+    }
 }

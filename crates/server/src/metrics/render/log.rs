@@ -23,6 +23,10 @@ pub(super) fn register(r: &mut Registry, log: &Log) {
     let peer = [(status.node.to_string(), meters.commit_lag() as f64)];
     let peer = peer.iter().map(|(node, lag)| (node.as_str(), *lag));
     labelled(r, "raft_commit_lag", "Entries written and not in effect yet", "peer", peer);
+    let lags = status.follower_lags.iter().filter(|_| leads);
+    let lags: Vec<_> = lags.map(|(node, lag)| (node.to_string(), *lag as f64)).collect();
+    let lags = lags.iter().map(|(node, lag)| (node.as_str(), *lag));
+    labelled(r, "raft_follower_lag", "Entries of the leader that a node lacks", "peer", lags);
     let elections = ConstCounter::new(meters.elections());
     registered(r, "elections", "Terms that this node began as the leader", elections);
     let stall = meters.clock_stall().as_secs_f64();

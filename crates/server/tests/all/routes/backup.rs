@@ -6,8 +6,7 @@ const PATH: &str = "/v1/cluster/backup";
 
 async fn get(api: &Api, key: &str) -> http::Response<Body> {
     let request = request(Method::GET, PATH, key).body(Body::empty()).expect("a request");
-    let Ok(response) = api.router.clone().call(request).await;
-    response
+    api.call(request).await
 }
 
 #[tokio::test]

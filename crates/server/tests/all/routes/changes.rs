@@ -6,7 +6,6 @@ use axum::body::{Body, BodyDataStream};
 use futures::{FutureExt, StreamExt};
 use http::{Method, header};
 use serde_json::{Value, json};
-use tower::Service as _;
 
 use super::{Api, KEY, Reply, request};
 use crate::fixture::StoppedClock;
@@ -91,9 +90,9 @@ async fn each_event_of_a_stream_has_an_id_to_continue_from() {
             Some(id) => request.header("last-event-id", id),
             None => request,
         };
-        api.router.clone().call(request.body(Body::empty()).expect("a request"))
+        api.call(request.body(Body::empty()).expect("a request"))
     };
-    let Ok(response) = stream(None).await;
+    let response = stream(None).await;
     assert_eq!(response.headers()[header::CONTENT_TYPE], "text/event-stream");
     let mut chunks = response.into_body().into_data_stream();
     let mut next =
@@ -108,7 +107,7 @@ async fn each_event_of_a_stream_has_an_id_to_continue_from() {
     assert_eq!((&data["name"], &data["action"]), (&json!("a"), &json!("granted")));
 
     let id = hello.lines().nth(1).unwrap().strip_prefix("id: ").unwrap();
-    let Ok(again) = stream(Some(id)).await;
+    let again = stream(Some(id)).await;
     let mut again = again.into_body().into_data_stream();
     again.next().await.unwrap().unwrap();
     let same = String::from_utf8(again.next().await.unwrap().unwrap().to_vec()).unwrap();
@@ -129,7 +128,7 @@ async fn a_reader_from_the_oldest_change_gets_a_cursor_without_changes() {
     api.take("a").await;
     let path = "/v1/changes?after=0&prefix=quiet";
     let request = request(Method::GET, path, KEY).body(Body::empty()).unwrap();
-    let Ok(response) = api.router.clone().call(request).await;
+    let response = api.call(request).await;
     let mut chunks = response.into_body().into_data_stream();
     assert_eq!(chunks.next().await.unwrap().unwrap(), ": connected\nid: 0\n\n");
     let told = chunks.next().await.unwrap().unwrap();
@@ -152,7 +151,7 @@ async fn a_stream_without_changes_sends_comments() {
     let api = Api::start().await;
     let request =
         request(Method::GET, "/v1/changes?prefix=quiet", KEY).body(Body::empty()).unwrap();
-    let Ok(response) = api.router.clone().call(request).await;
+    let response = api.call(request).await;
     let mut chunks = response.into_body().into_data_stream();
     chunks.next().await.unwrap().unwrap();
     let _clock = StoppedClock::new();
@@ -169,7 +168,7 @@ async fn a_stream_without_changes_sends_comments() {
 async fn a_drain_ends_streams() {
     let api = Api::start().await;
     let request = request(Method::GET, "/v1/changes", KEY).body(Body::empty()).unwrap();
-    let Ok(response) = api.router.clone().call(request).await;
+    let response = api.call(request).await;
     let mut chunks = response.into_body().into_data_stream();
     chunks.next().await.unwrap().unwrap();
     api.post("/v1/drain", json!({"within": 60})).await;
@@ -188,8 +187,7 @@ async fn a_removed_keys_streams_and_polls_end() {
     for path in ["/v1/changes", &events] {
         let request = request(Method::GET, path, &gone)
             .header("tenure-session", opened["session"].as_str().unwrap());
-        let Ok(response) =
-            api.router.clone().call(request.body(Body::empty()).expect("a request")).await;
+        let response = api.call(request.body(Body::empty()).expect("a request")).await;
         assert_eq!(response.status(), 200, "{path}");
         let mut chunks = response.into_body().into_data_stream();
         chunks.next().await.unwrap().unwrap();
@@ -215,7 +213,7 @@ async fn a_removed_keys_streams_and_polls_end() {
 async fn open(api: &Api, last: Option<&str>) -> BodyDataStream {
     let request =
         request(Method::GET, "/v1/changes", KEY).header("last-event-id", last.unwrap_or("0"));
-    let Ok(response) = api.router.clone().call(request.body(Body::empty()).unwrap()).await;
+    let response = api.call(request.body(Body::empty()).unwrap()).await;
     let mut chunks = response.into_body().into_data_stream();
     chunks.next().await.unwrap().unwrap();
     chunks

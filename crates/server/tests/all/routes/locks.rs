@@ -21,7 +21,12 @@ async fn a_grant_has_all_that_its_holder_needs() {
         "valid_for": 29.7, "expires_in": 30, "waited": 0, "since_request": 0});
     assert_eq!(json, expected);
     assert_eq!(grant.header("content-type"), "application/json");
-    assert_eq!(grant.header("cache-control"), "no-store");
+}
+
+#[tokio::test]
+async fn a_grant_is_not_cached() {
+    let grant = Api::start().await.post("/v1/locks/a/acquire", json!({})).await;
+    assert_eq!((grant.status, grant.header("cache-control")), (200, "no-store"));
 }
 
 #[tokio::test]
@@ -81,6 +86,19 @@ async fn a_renewal_never_shortens_and_reports_why_a_grant_was_lost() {
     assert!(lost.json["by"].is_string() && lost.json["ended_ago"].is_number());
     let release = api.post("/v1/locks/a/release", json!({"lease": lease})).await;
     assert_eq!(release.code(), (410, "lost"));
+}
+
+#[tokio::test]
+async fn the_time_since_the_end_of_a_grant_passes_on_an_idle_server() {
+    let api = Api::start().await;
+    let lease = api.post("/v1/locks/a/acquire", json!({})).await.json["lease"].clone();
+    api.post("/v1/locks/a/break", json!({"any": true, "reason": "host died"})).await;
+    // Real time: the server's own clock stands still without a deadline, and the date does not.
+    tokio::time::sleep(std::time::Duration::from_millis(2_100)).await;
+    let past = api.get("/v1/locks/a").await.json["history"][0].clone();
+    assert!(past["ended_ago"].as_f64().unwrap() >= 2.0, "{past}");
+    let lost = api.post("/v1/locks/a/renew", json!({"lease": lease})).await;
+    assert!(lost.json["ended_ago"].as_f64().unwrap() >= 2.0, "{}", lost.text);
 }
 
 #[tokio::test]

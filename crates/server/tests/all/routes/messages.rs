@@ -4,7 +4,6 @@ use axum::body::{Body, BodyDataStream};
 use futures::StreamExt;
 use http::{Method, header};
 use serde_json::{Value, json};
-use tower::Service as _;
 
 use super::{Api, KEY, request};
 
@@ -15,7 +14,7 @@ impl MessageStream {
     async fn of(api: &Api, key: &str, query: &str) -> Self {
         let listen = request(Method::GET, &format!("/v1/messages?{query}"), key);
         let listen = listen.body(Body::empty()).expect("a request");
-        let Ok(response) = api.router.clone().call(listen).await;
+        let response = api.call(listen).await;
         assert_eq!(response.headers()[header::CONTENT_TYPE], "text/event-stream");
         let mut heard = MessageStream(response.into_body().into_data_stream());
         assert_eq!(heard.next().await, ": connected\n\n");

@@ -4,7 +4,6 @@ use axum::body::{Body, BodyDataStream};
 use futures::StreamExt;
 use http::{Method, header};
 use serde_json::{Value, json};
-use tower::Service as _;
 
 use super::{Api, KEY, request};
 
@@ -189,7 +188,7 @@ async fn a_session_gets_its_events_at_once() {
     let events = request(Method::GET, &format!("/v1/sessions/{id}/events"), KEY)
         .header("tenure-session", &handle)
         .body(Body::empty());
-    let Ok(response) = api.router.clone().call(events.unwrap()).await;
+    let response = api.call(events.unwrap()).await;
     assert_eq!(response.status(), 200);
     let mut heard =
         SessionEvents { stream: response.into_body().into_data_stream(), text: String::new() };

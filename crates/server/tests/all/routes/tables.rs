@@ -303,8 +303,7 @@ async fn every_write_is_a_change(api: Api) {
 
 async fn first_change(api: &Api, request: http::Request<Body>) -> String {
     use futures::StreamExt;
-    use tower::Service as _;
-    let Ok(response) = api.router.clone().call(request).await;
+    let response = api.call(request).await;
     let mut chunks = response.into_body().into_data_stream();
     let mut text = String::new();
     while !text.contains("event: change") {

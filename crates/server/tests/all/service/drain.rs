@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use reqwest::StatusCode;
 use serde_json::json;
+use tenure_server::Listen;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
 use tokio::time::Instant;
 
 use super::eventually;
-use crate::fixture::{Server, answer};
+use crate::fixture::{KEY, Server, answer};
 
 #[tokio::test]
 async fn a_drain_rejects_waiters_and_lets_holders_renew() {
@@ -74,4 +77,25 @@ async fn a_drain_ends_in_time_and_grants_survive_it() {
     .await;
     let lock = again.get("/v1/locks/a").await.body;
     assert_eq!((&lock["state"], &lock["holders"][0]["token"]), (&json!("held"), &token));
+}
+
+#[tokio::test]
+async fn a_drain_waits_for_a_client_that_reads_slowly() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("tenure.sock");
+    let server =
+        Server::start_in(dir, |config| config.listen.push(Listen::Unix(path.clone()))).await;
+    let value = json!("x".repeat(1_000_000));
+    let put = server.request(reqwest::Method::PUT, "/v1/tables/t/rows/a").json(&value);
+    assert_eq!(answer(put.header("if-none-match", "*")).await.status, StatusCode::CREATED);
+    let mut stream = UnixStream::connect(&path).await.unwrap();
+    let get = format!("GET /v1/tables/t/rows/a HTTP/1.1\r\nhost: t\r\nauthorization: Bearer {KEY}");
+    stream.write_all(format!("{get}\r\n\r\n").as_bytes()).await.unwrap();
+    stream.read_u8().await.unwrap();
+    server.service.app().drain.begin(Duration::from_secs(600));
+    // Real time: after the drain, connections have 5 s.
+    tokio::time::sleep(Duration::from_secs(7)).await;
+    let mut rest = String::new();
+    stream.read_to_string(&mut rest).await.unwrap();
+    assert!(rest.ends_with(&value.to_string()), "{} bytes", rest.len());
 }

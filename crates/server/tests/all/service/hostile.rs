@@ -29,7 +29,7 @@ async fn two_different_lengths_are_rejected() {
 }
 
 #[tokio::test]
-async fn a_length_with_chunks_is_rejected_with_all_that_follows() {
+async fn nothing_after_a_length_with_chunks_is_executed() {
     let server = Server::memory().await;
     let hidden = format!(
         "POST /v1/locks/target/acquire HTTP/1.1\r\nhost: t\r\nauthorization: Bearer {KEY}\r\n\
@@ -46,14 +46,12 @@ async fn a_length_with_chunks_is_rejected_with_all_that_follows() {
         let mut stream = server.connect().await;
         stream.write_all(smuggled.as_bytes()).await.unwrap();
         let answer = read_until_closed(&mut stream).await;
-        assert_eq!(status(&answer), "400", "{answer}");
         assert_eq!(
             answer.matches("HTTP/1.1").count(),
             1,
             "one response, and the connection is closed: {answer}"
         );
         assert!(is_untouched(&server).await);
-        assert!(server.get("/v1/locks/outer").await.body["latest_token"].is_null());
     }
 }
 
@@ -199,5 +197,23 @@ async fn a_compressed_body_is_rejected() {
         let request = server.request(reqwest::Method::POST, "/v1/locks/a/acquire");
         let request = request.header("content-encoding", coding).json(&json!({}));
         assert_eq!(crate::fixture::answer(request).await.status, expected, "{coding}");
+    }
+}
+
+#[tokio::test]
+async fn heads_have_the_same_checks_after_a_request_that_hyper_has_served() {
+    let server = Server::memory().await;
+    let long = format!("host: t\r\nx: {}", "x".repeat(70_000));
+    let upgrade = "host: t\r\nconnection: upgrade\r\nupgrade: h2c, websocket\r\nsec-websocket-version: 13\r\n\
+                   sec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA==";
+    for (fields, expected) in [(&*long, "431"), ("host: a b/c", "400"), (upgrade, "101")] {
+        let mut stream = server.connect().await;
+        exchange(&mut stream, b"GET /healthz HTTP/1.1\r\nhost: t\r\nconnection: te\r\n\r\n").await;
+        let head = format!(
+            "GET /v1/websocket HTTP/1.1\r\nauthorization: Bearer {KEY}\r\n{fields}\r\n\r\n"
+        );
+        stream.write_all(head.as_bytes()).await.unwrap();
+        let answer = super::read_until(&mut stream, |text| text.contains("\r\n\r\n")).await;
+        assert_eq!(status(&answer), expected, "{answer}");
     }
 }

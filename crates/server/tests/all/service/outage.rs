@@ -33,7 +33,14 @@ impl Cluster {
         let peers = (1..).zip(network.ports().iter().map(|port| format!("127.0.0.1:{port}")));
         let nodes = (1..).zip(addresses).map(|(node, listen)| {
             let (peers, secret) = (peers.clone().collect(), PeerSecret("s".repeat(32)));
-            let cluster = ClusterConfig { node, listen, peers, secret, secret_file: None };
+            let cluster = ClusterConfig {
+                node,
+                listen,
+                peers,
+                secret,
+                secret_file: None,
+                accepted_secret: None,
+            };
             Server::start(|config| {
                 config.settings.durability = Durability::Disk;
                 config.settings.doubledutch.enabled = true;
