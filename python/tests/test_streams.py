@@ -160,5 +160,6 @@ def test_election_has_one_leader(locks: tenure.Tenure) -> None:
     with election.campaign("http://10.0.0.5:80") as grant:
         assert election.leader() == tenure.Leader("http://10.0.0.5:80", grant.token)
         assert next(leaders) == election.leader()
+        assert locks.why("scheduler")["holders"][0]["owner"].startswith("candidate-")
         assert election.campaign("http://10.0.0.6:80").try_acquire() is None
     assert next(leaders) is None

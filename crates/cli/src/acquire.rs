@@ -32,6 +32,8 @@ pub(crate) struct AcquireOptions {
     pub(crate) note: Note,
     pub(crate) lock_delay: Option<Duration>,
     pub(crate) at_least: Option<Duration>,
+    /// Whether this is a candidate of an election.
+    pub(crate) is_candidate: bool,
     /// The exit status if the lock is not acquired.
     pub(crate) conflict: Exit,
 }
@@ -45,6 +47,7 @@ impl Default for AcquireOptions {
             note: Note::new("").expect("no text is a note"),
             lock_delay: None,
             at_least: None,
+            is_candidate: false,
             conflict: Exit::No,
         }
     }
@@ -209,6 +212,9 @@ fn request<'a>(
     }
     if let Some(at_least) = options.at_least {
         request = request.at_least(at_least);
+    }
+    if options.is_candidate {
+        request = request.owner(&tenure.owner(tenure_core::CANDIDATE));
     }
     request.note(options.note.clone())
 }

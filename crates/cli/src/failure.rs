@@ -191,10 +191,9 @@ impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         match error {
             ConnectError::Refused(error) => Failure::from(error),
-            ConnectError::InUse(_)
-            | ConnectError::System(_)
-            | ConnectError::Unreachable(_)
-            | ConnectError::Unfit(_) => Failure::new(Exit::Unavailable, error.to_string()),
+            ConnectError::InUse(_) | ConnectError::System(_) | ConnectError::Unreachable(_) => {
+                Failure::new(Exit::Unavailable, error.to_string())
+            }
             ConnectError::Credentials(_) => Failure::new(Exit::Refused, error.to_string()),
             ConnectError::NotBuiltIn(feature) => Failure::usage(format!(
                 "{error} (to get it: cargo install --locked --path crates/cli --features {feature})"

@@ -2,7 +2,6 @@
 //! text. The modules below make the sentences and help texts, and handle the terminal.
 
 pub(crate) mod help;
-pub(crate) mod man_page;
 pub(crate) mod messages;
 pub(crate) mod reader;
 pub(crate) mod status_line;

@@ -16,6 +16,7 @@ use crate::grant::Grant;
 use crate::internal::ClientHandle;
 use crate::internal::calls::GetLock;
 use crate::internal::thread::Running;
+use crate::owner::Owner;
 use crate::request::{Request, Wanted};
 use crate::text::IntoText;
 
@@ -79,7 +80,10 @@ impl Election {
     pub async fn campaign(&self, value: impl IntoText<Note>) -> Result<Leadership, AcquireError> {
         let name = self.name.clone().map_err(Error::from)?;
         let request = Request::new(&self.client, [Wanted::exclusive(name)]).note(value);
-        let grant = request.acquire().await?;
+        let grant = request
+            .owner(&Owner::new(&self.client.names, tenure_core::CANDIDATE))
+            .acquire()
+            .await?;
         Ok(Leadership { grant })
     }
 

@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from tenure import _arguments, _retry, _wanted
@@ -31,7 +31,8 @@ class Leader:
 
 def candidacy(name: str, value: object, wait: object) -> Wanted:
     """The request of a candidate."""
-    return _wanted.checked((name,), wait=wait, note=None if value is None else _arguments.line(value, "value"))
+    note = None if value is None else _arguments.line(value, "value")
+    return replace(_wanted.checked((name,), wait=wait, note=note), is_candidate=True)
 
 
 async def lead(client: Client, name: str, term: Callable[[], Awaitable[T]]) -> T | None:

@@ -76,7 +76,7 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
     if state.target.prefix:
         for name in names:
             _arguments.name(name, "the name of a lock, with the prefix of the URL,")
-    owner = _owner(state, client.is_async, entry)
+    owner = _owner(state, client.is_async, entry, wanted)
     fields = f'{wanted.fields(names, state.note)},"owner":"{owner}"'
     waiting, restarts = Waiting(now(), wanted.wait, state.transport.retry), 0
     while True:
@@ -98,7 +98,7 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
             raise failure
 
 
-def _owner(state: ProcessState, is_async: bool, entry: Entry) -> str:
+def _owner(state: ProcessState, is_async: bool, entry: Entry, wanted: Wanted) -> str:
     """Nested blocks have one owner, so that the server sees who waits for whom. Others exclude each other."""
     if entry.block:
         thread, task = entry.scope.runner
@@ -107,7 +107,7 @@ def _owner(state: ProcessState, is_async: bool, entry: Entry) -> str:
             return f"{state.owner_prefix}-t{thread:x}"
         if entry.scope.entries and (outer := entry.scope.innermost()):
             return outer.ticket.owner
-    return f"{state.owner_prefix}-{next(state.owners)}"
+    return f"{'candidate-' if wanted.is_candidate else ''}{state.owner_prefix}-{next(state.owners)}"
 
 
 def _detach(entry: Entry) -> None:

@@ -25,6 +25,8 @@ class Wanted:
     at_most: float | None = None
     reentrant: bool = False
     note: str | None = None
+    is_candidate: bool = False
+    """Whether it stands in an election, so that a long wait is normal."""
 
     def label(self) -> str:
         """The locks, for messages."""

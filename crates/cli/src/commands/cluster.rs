@@ -27,7 +27,7 @@ pub(crate) enum ClusterCommand {
     /// Works for a single server and for a cluster. The file contains leases, so only its owner can read it. It does
     /// not contain the first API key: back up that file, too.
     Backup(backup::Destination),
-    /// Create a data directory for a single node from a backup
+    /// Create a data directory for a single node from a backup, or from the directory of a surviving node
     ///
     /// Start `tenure serve --data DIR` on it, alone or as the first node of a cluster. Tokens, sessions and cursors
     /// start above those of earlier epochs. Grants and writes after the backup are lost, so first stop all programs
@@ -103,9 +103,9 @@ fn run_members(members: Members, global: &Global) -> Result<(), Failure> {
         }
         // The server knows why there is no leader: which nodes are down, and how many are needed.
         let url = connection.settings().url.as_deref().unwrap_or(DEFAULT_URL);
-        match health::is_ready(connection, url).await? {
+        match health::ready_server(connection, url).await? {
             Err(NotReady::Reported(why)) => out.cells(&[Cell::new(why, Style::Alert)]),
-            Ok(()) | Err(NotReady::NoAnswer(_)) => Ok(()),
+            Ok(_) | Err(NotReady::NoAnswer(_)) => Ok(()),
         }
     })
 }
@@ -131,6 +131,11 @@ const DOWN_AFTER: Duration = Duration::from_secs(3);
 /// The role of a server over a database, which has no cluster.
 const SERVER_ROLE: &str = "server";
 
+/// Whether a node has been silent for too long.
+pub(super) fn is_down(member: &Member) -> bool {
+    member.last_seen.is_some_and(|ago| ago.get() > DOWN_AFTER)
+}
+
 fn show(cluster: &Cluster, out: &Output) -> Result<(), Failure> {
     if cluster.members.iter().all(|member| member.role == SERVER_ROLE) {
         return out.line("servers over a database have no leader");
@@ -148,8 +153,7 @@ fn show(cluster: &Cluster, out: &Output) -> Result<(), Failure> {
     }
     out.cells(&summary)?;
     let row = |member: &Member| {
-        let is_down = member.last_seen.is_some_and(|ago| ago.get() > DOWN_AFTER);
-        let role = match is_down {
+        let role = match is_down(member) {
             true => Cell::new("down", Style::Alert),
             false => member.role.as_str().into(),
         };

@@ -73,7 +73,7 @@ async fn lead(connection: &Connection, arguments: ElectArgs) -> Result<(), Failu
         on_recall: None,
         at_most: None,
     };
-    let mut options = AcquireOptions::default();
+    let mut options = AcquireOptions { is_candidate: true, ..AcquireOptions::default() };
     if let Some(value) = value {
         options.note = value;
     }

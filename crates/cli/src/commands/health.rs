@@ -3,12 +3,13 @@
 mod first_process;
 mod probe;
 
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::Args;
 use tenure::config::{DEFAULT_URL, shown};
-use tenure::{Error, Tenure};
+use tenure::{ConnectError, Error, Tenure};
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -52,39 +53,31 @@ pub(crate) fn run(arguments: HealthArgs, global: &Global) -> Result<(), Failure>
     connection.run(async |connection| {
         let (state, answer) = match arguments.alive {
             true => ("alive", is_alive(&url).await),
-            false => ("ready", is_ready(connection, &url).await?),
+            false => ("ready", ready_server(connection, &url).await?.map(drop)),
         };
         report(&shown(&url), state, answer, connection.out())
     })
 }
 
-/// Whether one of the servers in a URL is ready. If none is, the reason that a server gives is more useful than a
-/// missing response. A failure: no server gives a reason, and the client cannot connect to one of them.
-pub(super) async fn is_ready(
+/// The URL of the first server that reports to be ready. If none does, the reason that a server gives is more useful
+/// than a missing response. A failure: no server gives a reason, and the client cannot connect to one of them.
+pub(super) async fn ready_server(
     connection: &Connection,
     url: &str,
-) -> Result<Result<(), NotReady>, Failure> {
-    let (mut checks, (failed, failures)) = (JoinSet::new(), std::sync::mpsc::channel());
+) -> Result<Result<String, NotReady>, Failure> {
+    let mut checks = JoinSet::new();
     for url in servers(url) {
-        if let Some(endpoint) = Endpoint::on_this_machine(url) {
-            checks.spawn(async move { probe::ask(&endpoint, HealthCheck::Ready).await });
-            continue;
-        }
-        let (client, failed) = (connection.client(url), failed.clone());
+        let (endpoint, client) = (Endpoint::on_this_machine(url), connection.client(url));
+        let url = url.to_owned();
         checks.spawn(async move {
-            let tenure = client.connect().await.map_err(|error| {
-                let no_answer = NotReady::NoAnswer(error.to_string());
-                // Another server may have been ready meanwhile.
-                let _unread = failed.send(error);
-                no_answer
-            });
-            is_ready_elsewhere(tenure?).await
+            let answer = match endpoint {
+                Some(endpoint) => probe::ask(&endpoint, HealthCheck::Ready).await,
+                None => is_ready_elsewhere(client.connect().await?).await,
+            };
+            Ok(answer.map(|()| url))
         });
     }
-    match (first_success(checks).await, failures.try_recv()) {
-        (Err(NotReady::NoAnswer(_)), Ok(error)) => Err(error.into()),
-        (answer, _) => Ok(answer),
-    }
+    first_success::<_, ConnectError>(checks).await.map_err(Failure::from)
 }
 
 async fn is_ready_elsewhere(tenure: Tenure) -> Result<(), NotReady> {
@@ -119,23 +112,26 @@ async fn is_alive(url: &str) -> Result<(), NotReady> {
         let Some(endpoint) = Endpoint::of(url) else {
             return Err(NotReady::Reported("--alive needs an http or https URL".to_owned()));
         };
-        checks.spawn(async move { probe::ask(&endpoint, HealthCheck::Alive).await });
+        checks.spawn(async move { Ok(probe::ask(&endpoint, HealthCheck::Alive).await) });
     }
-    first_success(checks).await
+    let Ok(answer) = first_success::<(), Infallible>(checks).await;
+    answer
 }
 
-async fn first_success(mut checks: JoinSet<Result<(), NotReady>>) -> Result<(), NotReady> {
-    let mut no = NotReady::NoAnswer("the URL names no server".to_owned());
+/// The first success; else a reason that a server gave; else an error; else a missing response.
+async fn first_success<T: 'static, E: 'static>(
+    mut checks: JoinSet<Result<Result<T, NotReady>, E>>,
+) -> Result<Result<T, NotReady>, E> {
+    let mut best = Ok(Err(NotReady::NoAnswer("the URL names no server".to_owned())));
     while let Some(answer) = checks.join_next().await {
-        match answer {
-            Ok(Ok(())) => return Ok(()),
-            Ok(Err(reported @ NotReady::Reported(_))) => no = reported,
-            Ok(Err(unanswered)) if matches!(no, NotReady::NoAnswer(_)) => no = unanswered,
-            Ok(Err(_)) => {}
-            Err(error) => no = NotReady::NoAnswer(error.to_string()),
+        match answer.unwrap_or_else(|error| Ok(Err(NotReady::NoAnswer(error.to_string())))) {
+            success @ Ok(Ok(_)) => return success,
+            reported @ Ok(Err(NotReady::Reported(_))) => best = reported,
+            other if matches!(best, Ok(Err(NotReady::NoAnswer(_)))) => best = other,
+            _ => {}
         }
     }
-    Err(no)
+    best
 }
 
 /// The `curl` of an image that has no other: checks whether the server that is the first process responds.

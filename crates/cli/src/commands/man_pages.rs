@@ -4,10 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Command, CommandFactory};
+use clap_mangen::Man;
 
 use super::CommandLine;
 use crate::failure::{Exit, Failure};
-use crate::output::man_page;
 
 /// Write a manual page for each command into a directory
 #[derive(Args, Debug)]
@@ -29,7 +29,12 @@ pub(crate) fn run(ManPagesArgs { directory }: &ManPagesArgs) -> Result<(), Failu
 }
 
 fn write(command: &Command, directory: &Path) -> io::Result<()> {
-    let file = directory.join(format!("{}.1", man_page::name(command)));
-    std::fs::write(file, man_page::render(command))?;
+    let shown = command.clone().mut_args(|argument| argument.hide_env(false));
+    let page = Man::new(shown).source(concat!("tenure ", env!("CARGO_PKG_VERSION")));
+    let mut text = Vec::new();
+    page.render(&mut text)?;
+    // Without hyphenation and justification, which would change flags and URLs.
+    let text = String::from_utf8_lossy(&text).replacen("\n.SH", "\n.nh\n.ad l\n.SH", 1);
+    std::fs::write(directory.join(page.get_filename()), text)?;
     command.get_subcommands().try_for_each(|below| write(below, directory))
 }

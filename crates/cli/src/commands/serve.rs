@@ -93,6 +93,9 @@ pub(crate) struct ServeArgs {
     /// File with the shared secret in its first line
     #[arg(long, value_name = "FILE", env = "TENURE_PEER_SECRET_FILE", hide_env = true)]
     peer_secret_file: Option<PathBuf>,
+    /// File with a second secret that other nodes may have, while the shared secret is being changed
+    #[arg(long, value_name = "FILE", env = "TENURE_ACCEPTED_PEER_SECRET_FILE", hide_env = true)]
+    accepted_peer_secret_file: Option<PathBuf>,
     /// The configuration file [default: /etc/tenure/tenure.toml, if it exists]
     #[arg(long, value_name = "FILE", env = "TENURE_CONFIG", hide_env = true)]
     config: Option<PathBuf>,
@@ -217,6 +220,7 @@ fn overrides(arguments: ServeArgs, global: &Global) -> Overrides {
         peer_listen: arguments.peer_listen,
         peers: arguments.peers,
         peer_secret: peer_secret(arguments.peer_secret, arguments.peer_secret_file),
+        accepted_peer_secret_file: arguments.accepted_peer_secret_file,
         drain: arguments.drain,
         log_level: arguments.log_level,
         exit_with_stdin: arguments.exit_with_stdin,
@@ -281,6 +285,7 @@ fn used(config: &Config, span: fn(Duration) -> String) -> Vec<(&'static str, Val
     let keys: Vec<_> = config.keys.iter().map(|key| key.name.to_string()).collect();
     let (zmq, cluster) = (config.zmq.as_ref(), config.cluster.as_ref());
     let secret_file = cluster.map(|cluster| cluster.secret_file.as_ref());
+    let accepted = cluster.and_then(|cluster| cluster.accepted_secret.as_ref());
     let tls = |file: fn(&TlsFiles) -> Option<&PathBuf>| json!(tls.as_ref().and_then(file));
     vec![
         ("file", json!(config.file)),
@@ -306,6 +311,7 @@ fn used(config: &Config, span: fn(Duration) -> String) -> Vec<(&'static str, Val
         ("cluster.peers", json!(cluster.map(|cluster| &cluster.peers))),
         ("cluster.peer_secret_file", json!(secret_file.flatten())),
         ("cluster.peer_secret", json!(secret_file.filter(Option::is_none).map(|_| "given"))),
+        ("cluster.accepted_peer_secret_file", json!(accepted.map(|(_, file)| file))),
         ("limits.connections", json!(connections.total_max)),
         ("limits.connections_per_address", json!(connections.per_address_max)),
         ("limits.waiters", json!(settings.waiters_max)),

@@ -6,9 +6,10 @@ use clap::Args;
 use serde::Serialize;
 use tenure::config::{DEFAULT_URL, shown};
 use tenure::{Error, Tenure};
-use tenure_api::{Info, Stats};
+use tenure_api::{Cluster, Info, Stats};
 use tokio::time::timeout;
 
+use super::cluster::is_down;
 use super::health::{self, NotReady};
 use crate::arguments::Global;
 use crate::connection::Connection;
@@ -31,19 +32,15 @@ struct StatusOutput<'a> {
     server: &'a Info,
     /// `None` for a key with prefixes, which may not see the counts of all locks.
     stats: Option<&'a Stats>,
+    /// Only for a ready node of a cluster.
+    cluster: Option<&'a Cluster>,
 }
 
 /// Shows it.
 pub(crate) fn run(_: StatusArgs, global: &Global) -> Result<(), Failure> {
     Connection::new(global)?.run(async |connection| {
-        let tenure = connection.connect().await?;
         let url = connection.settings().url.as_deref().unwrap_or(DEFAULT_URL);
-        let ready = match connection.uses_server() {
-            true => health::is_ready(connection, url).await?,
-            false => {
-                tenure.admin().ready().await.map_err(|error| NotReady::NoAnswer(error.to_string()))
-            }
-        };
+        let (tenure, ready) = connect(connection, url).await?;
         let fetching = fetch(&tenure);
         let (info, stats) = match &ready {
             // A server that is not ready may have no state to show, and its reason is more useful than retries.
@@ -52,14 +49,19 @@ pub(crate) fn run(_: StatusArgs, global: &Global) -> Result<(), Failure> {
                 Ok(Err(error)) if !matches!(error, Error::Unavailable { .. }) => {
                     return Err(error.into());
                 }
-                Ok(Err(_)) | Err(_) => {
-                    let why = format!("{} is not ready: {why}", shown(url));
-                    return Err(Failure::new(Exit::Unavailable, why));
-                }
+                Ok(Err(_)) | Err(_) => return Err(not_ready(url, why)),
             },
-            Ok(()) | Err(NotReady::NoAnswer(_)) => fetching.await?,
+            Ok(_) | Err(NotReady::NoAnswer(_)) => match fetching.await {
+                Ok(seen) => seen,
+                Err(error) => return Err(explain(connection, url, error).await),
+            },
         };
         let reason = ready.as_ref().err().map(|no| no.why().to_owned());
+        let is_member = info.capabilities.get("cluster") == Some(&true) && stats.is_some();
+        let cluster = match ready {
+            Ok(_) if is_member => Some(tenure.admin().cluster().await?),
+            _ => None,
+        };
         let out = connection.out();
         if out.json {
             return out.json(&StatusOutput {
@@ -67,10 +69,41 @@ pub(crate) fn run(_: StatusArgs, global: &Global) -> Result<(), Failure> {
                 reason,
                 server: &info,
                 stats: stats.as_ref(),
+                cluster: cluster.as_ref(),
             });
         }
-        show(&shown(url), &info, stats.as_ref(), reason.as_deref(), out)
+        let url = shown(ready.as_deref().unwrap_or(url));
+        show(&url, &info, stats.as_ref(), cluster.as_ref(), reason.as_deref(), out)
     })
+}
+
+/// A node needs seconds to notice that it has no majority. After a failed request it knows more.
+async fn explain(connection: &Connection, url: &str, error: Error) -> Failure {
+    if connection.uses_server()
+        && matches!(error, Error::Unavailable { .. })
+        && let Ok(Err(NotReady::Reported(why))) = health::ready_server(connection, url).await
+    {
+        return not_ready(url, &why);
+    }
+    error.into()
+}
+
+fn not_ready(url: &str, why: &str) -> Failure {
+    Failure::new(Exit::Unavailable, format!("{} is not ready: {why}", shown(url)))
+}
+
+/// A client of a server that is ready, if there is one, so that all lines are about the same server. Also its URL.
+async fn connect(
+    connection: &Connection,
+    url: &str,
+) -> Result<(Tenure, Result<String, NotReady>), Failure> {
+    if !connection.uses_server() {
+        let tenure = connection.connect().await?;
+        let ready = tenure.admin().ready().await.map(|()| url.to_owned());
+        return Ok((tenure, ready.map_err(|error| NotReady::NoAnswer(error.to_string()))));
+    }
+    let ready = health::ready_server(connection, url).await?;
+    Ok((connection.client(ready.as_deref().unwrap_or(url)).connect().await?, ready))
 }
 
 async fn fetch(tenure: &Tenure) -> Result<(Info, Option<Stats>), Error> {
@@ -85,6 +118,7 @@ fn show(
     url: &str,
     info: &Info,
     stats: Option<&Stats>,
+    cluster: Option<&Cluster>,
     not_ready: Option<&str>,
     out: &Output,
 ) -> Result<(), Failure> {
@@ -105,6 +139,7 @@ fn show(
         you += &format!(", for names that begin with {}", prefixes.join(" or "));
     }
     let mut rows = vec![("node", kept(info)), ("you are", you)];
+    rows.extend(cluster.map(|cluster| ("cluster", members(cluster))));
     match stats {
         Some(stats) => rows.extend(counts(stats)),
         None => rows.push((
@@ -117,6 +152,14 @@ fn show(
         out.cells(&[Cell::new(format!("{what:<12}"), Style::Faint), value.into()])?;
     }
     Ok(())
+}
+
+fn members(cluster: &Cluster) -> String {
+    let leader = cluster.leader.map_or("no leader".to_owned(), |id| format!("leader {id}"));
+    let down = cluster.members.iter().filter(|member| is_down(member));
+    let down = down.map(|member| member.id.to_string()).collect::<Vec<_>>().join(", ");
+    let all = format!("{}, {leader}", count(cluster.members.len(), "node"));
+    if down.is_empty() { all } else { format!("{all}; down: {down}") }
 }
 
 fn counts(stats: &Stats) -> Vec<(&'static str, String)> {

@@ -152,6 +152,7 @@ fn node_waiting_for_peers_is_alive_but_not_ready() {
         stream.read_to_string(&mut answer).ok().map(|_| answer)
     };
     eventually("it lives", || get("/healthz").is_some_and(|message| message.contains(" 200 ")));
+    assert!(get("/metrics").unwrap().ends_with("\ntenure_ready 0\n"));
     let ready = get("/readyz").unwrap();
     assert!(ready.contains(" 503 ") && ready.contains("starting"), "{ready}");
 }
@@ -330,4 +331,86 @@ fn node_with_data_ignores_an_outdated_peer_list() {
     nodes[2].set_flag("--peers", &others);
     nodes[2].start_again();
     nodes[2].stdout_of(&["lock", "deploy", "--", "true"]);
+}
+
+#[test]
+fn status_is_that_of_a_ready_node_and_names_a_missing_one() {
+    let mut nodes = Server::start_cluster(3);
+    nodes[0].kill();
+    eventually("it is noticed", || {
+        run(&mut nodes[0].tenure(["status"])).stdout.contains("down: 1")
+    });
+    let status = nodes[0].stdout_of(&["status"]);
+    let node = status.lines().nth(1).unwrap().split_whitespace().nth(1).unwrap();
+    let node = &nodes[node.trim_end_matches(',').parse::<usize>().unwrap() - 1];
+    assert!(status.contains(&format!("at {}: ready", node.own_url())), "{status}");
+}
+
+#[test]
+fn signal_to_all_nodes_does_not_wait_for_holders() {
+    let mut nodes = Server::start_cluster(3);
+    let hold = |node: &Server| {
+        let mut command = node.tenure(["lock", "a", "--shared", "--ttl", "5m", "--", "sh", "-c"]);
+        let mut holder = Process::start(command.arg("echo held; read line"));
+        assert_eq!(holder.line(), "held");
+        holder
+    };
+    let holders: Vec<_> = nodes.iter().map(hold).collect();
+    let began = Instant::now();
+    nodes.iter().for_each(|node| node.signal(Signal::TERM));
+    assert!(nodes.iter_mut().all(|node| node.wait() == Some(0)));
+    assert!(began.elapsed() < Duration::from_secs(15), "a drain takes 30 s: {:?}", began.elapsed());
+    std::thread::scope(|scope| {
+        nodes.iter_mut().for_each(|node| drop(scope.spawn(|| node.start_again())));
+    });
+    for mut holder in holders {
+        holder.write("go\n");
+        assert_eq!(holder.end().code, 0);
+    }
+}
+
+#[test]
+fn removed_node_says_so_and_stops_without_a_drain() {
+    let mut nodes = Server::start_cluster(3);
+    let removed = leader(&nodes[0]) % 3;
+    nodes[removed].stdout_of(&["acquire", "deploy", "--ttl", "1h"]);
+    let other = &nodes[(removed + 1) % 3];
+    other.stdout_of(&["cluster", "remove", &(removed + 1).to_string()]);
+    let node = &mut nodes[removed];
+    eventually("it says so", || {
+        run(&mut node.tenure(["health", "--url", node.own_url()])).stderr.contains("was removed")
+    });
+    let began = Instant::now();
+    node.signal(Signal::TERM);
+    assert_eq!(node.wait(), Some(0));
+    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+}
+
+#[test]
+fn cluster_is_recovered_from_its_last_node() {
+    let mut nodes = Server::start_cluster(3);
+    let survivor = nodes.remove(leader(&nodes[0]) % 3);
+    let held = survivor.json(&["acquire", "deploy", "--ttl", "1h"]);
+    survivor.stdout_of(&["table", "put", "ports", "p1", "--create", "1"]);
+    let in_use = run(&mut survivor.tenure(["cluster", "restore", "data", "--data", "new"]));
+    assert_eq!(in_use.code, 66, "{}", in_use.stderr);
+    let (url, home) = (survivor.own_url().to_owned(), survivor.stop_and_keep_data());
+    // The survivor never learns of this grant.
+    let lost = nodes[0].json(&["acquire", "later"])["token"].as_u64();
+    drop(nodes);
+    std::fs::rename(home.path().join("data"), home.path().join("old")).unwrap();
+    let restore = |from| {
+        let restore = ["cluster", "restore", from, "--data", "data"];
+        run(clean(crate::server::TENURE, home.path()).args(restore))
+    };
+    assert!(restore(".").stderr.contains("a directory without a log"));
+    let done = restore("old");
+    assert!(
+        done.stdout.contains("1 grant, 0 waiters, 0 sessions, 1 row; epoch 1"),
+        "{}",
+        done.stderr
+    );
+    let one = Server::start_at(&url, home);
+    assert_eq!(one.json(&["why", "deploy"])["holders"][0]["token"], held["token"]);
+    assert!(one.json(&["acquire", "later"])["token"].as_u64().unwrap() > lost.unwrap());
 }

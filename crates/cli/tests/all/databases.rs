@@ -5,6 +5,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 use tenure_test_databases::redis::Redis;
+use tenure_test_databases::zookeeper::ZooKeeper;
 
 use crate::server::{Process, Server, TENURE, clean, eventually, run};
 
@@ -60,6 +61,21 @@ fn clients_on_a_database_exclude_each_other() {
     waiter.close_input();
     assert_eq!(waiter.end().code, 0);
     assert_eq!(run(&mut file.tenure(&["who", "-q", "deploy"])).code, 1, "it is free");
+}
+
+#[test]
+fn wrong_settings_of_a_database_are_explained() {
+    let (home, redis) = (TempDir::new().unwrap(), Redis::start(&[]).unwrap());
+    let limited = ZooKeeper::start_with(1, "maxClientCnxns=1\n").unwrap();
+    for (url, status, advice) in [
+        (format!("rediss://127.0.0.1:{}", redis.port), 64, "use `redis://host/?tls=on`"),
+        (format!("valkey://127.0.0.1:{}", redis.port), 64, "use `redis://host`"),
+        (format!("redis://127.0.0.1:{}/99", redis.port), 64, "cannot be used"),
+        (format!("zookeeper://{}/x", limited.addresses()), 69, "maxClientCnxns"),
+    ] {
+        let done = run(&mut tenure(home.path(), &url, &["lock", "a", "--", "true"]));
+        assert!(done.code == status && done.stderr.contains(advice), "{url}: {}", done.stderr);
+    }
 }
 
 #[test]

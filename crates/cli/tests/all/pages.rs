@@ -20,7 +20,7 @@ use crate::server::{Process, STEP_TIMEOUT, TENURE, clean, eventually, run, wait_
 /// Commands that run until they are interrupted, and what they print once they have started.
 const LONG_RUNNING: [(&str, &str); 10] = [
     // It waits until it is added.
-    ("tenure serve --node-id 4", "cluster_awaited"),
+    (" --peers 1=", "cluster_awaited"),
     ("tenure serve", " serving at "),
     ("tenure doubledutch", " serving at "),
     ("tenure lock nightly/settle", "running"),
@@ -78,6 +78,8 @@ struct Running {
     process: String,
     /// The address of a server.
     address: Option<String>,
+    /// What it prints once it has started.
+    ready_text: &'static str,
     output: std::path::PathBuf,
     /// Its output according to the page.
     expected: String,
@@ -123,11 +125,8 @@ impl Walkthrough {
                 _ if example.language != "sh" && is_left_out(&text) => {}
                 "sh" => {
                     let lines = text.lines().filter(|line| !line.starts_with('#'));
-                    for line in lines {
-                        if !is_left_out(line) {
-                            self.command(line, "");
-                        }
-                    }
+                    lines.filter(|line| !is_left_out(line)).for_each(|line| self.command(line, ""));
+                    self.await_start();
                 }
                 "console" => self.transcript(&text),
                 "crontab" => text.lines().for_each(|line| self.cron(line)),
@@ -156,10 +155,19 @@ impl Walkthrough {
     fn command(&mut self, line: &str, expected: &str) {
         let line = self.localized(line);
         let (command, comment) = line.split_once("  #").unwrap_or((&line, ""));
-        let command = &self.elsewhere(command, comment);
+        if let Some(verb) = command.strip_prefix("systemctl ") {
+            return self.signal_servers(verb.trim());
+        }
+        let command = self.elsewhere(command, comment);
+        self.start(&command, expected);
+    }
+
+    /// Like [`Self::command`], for a command that has the addresses and directories of this test.
+    fn start(&mut self, command: &str, expected: &str) {
         println!("$ {command}");
         let goes_on = LONG_RUNNING.iter().find(|(part, _)| command.contains(part));
         let Some((_, ready_text)) = goes_on else {
+            self.await_start();
             let (status, actual) = self.run_in_shell(&format!("{{ {command}\n}} </dev/null 2>&1"));
             println!("{actual}");
             assert_eq!(status, "0", "{command}");
@@ -177,20 +185,58 @@ impl Walkthrough {
         let output = self.home.path().join(format!("output-{}", self.started));
         let started = format!("{command} </dev/null >{} 2>&1 &\necho $!", output.display());
         let process = self.run_in_shell(&started).1.trim().to_owned();
-        eventually(command, || {
-            let has_ended = self.run_in_shell(&format!("kill -0 {process}")).0 != "0";
-            let actual = std::fs::read_to_string(&output).unwrap_or_default();
-            assert!(actual.contains(ready_text) || !has_ended, "it ended: {actual}");
-            actual.contains(ready_text)
-        });
         self.started += 1;
         self.running.push(Running {
-            command: command.clone(),
+            command: command.to_owned(),
             process,
             address,
+            ready_text,
             output,
             expected: expected.to_owned(),
         });
+        // A node may need those that the next lines start.
+        if !command.contains("--node-id") {
+            self.await_start();
+        }
+    }
+
+    fn await_start(&mut self) {
+        for Running { command, process, ready_text, output, .. } in self.running.clone() {
+            eventually(&command, || {
+                let has_ended = self.run_in_shell(&format!("kill -0 {process}")).0 != "0";
+                let actual = std::fs::read_to_string(&output).unwrap_or_default();
+                assert!(actual.contains(ready_text) || !has_ended, "it ended: {actual}");
+                actual.contains(ready_text)
+            });
+        }
+    }
+
+    /// Does to all servers what `systemctl` would do.
+    fn signal_servers(&mut self, arguments: &str) {
+        let servers: Vec<_> = self.running.iter().filter(|one| one.address.is_some()).collect();
+        let servers: Vec<_> = servers.into_iter().cloned().collect();
+        if arguments == "stop tenure" {
+            let processes: Vec<_> = servers.iter().map(|one| one.process.as_str()).collect();
+            self.run_in_shell(&format!("kill {}", processes.join(" ")));
+            return self.await_end_of_servers();
+        }
+        assert_eq!(arguments, "reload tenure");
+        for Running { process, output, .. } in servers {
+            let reloads =
+                || std::fs::read_to_string(&output).unwrap().matches("\"reloaded").count();
+            let before = reloads();
+            self.run_in_shell(&format!("kill -HUP {process}"));
+            eventually("it has reloaded", || reloads() > before);
+            self.command("tenure lock --wait 0 between-reloads -- true", "");
+        }
+    }
+
+    /// Kills the server on another machine. Returns the command that started it.
+    fn fail(&mut self, machine: &str) -> String {
+        let address = Some(self.localized(&format!("{machine}:7420")));
+        let server = self.running.extract_if(.., |one| one.address == address).next().unwrap();
+        self.run_in_shell(&format!("kill -KILL {0}; wait {0}", server.process));
+        server.command
     }
 
     /// Waits until all drained servers have exited.
@@ -203,15 +249,21 @@ impl Walkthrough {
         }
     }
 
-    /// Gives a server on another machine, named in the comment after the command, its own address and data.
+    /// Gives a command on another machine, named in the comment after it, its own address and data.
     fn elsewhere(&mut self, command: &str, comment: &str) -> String {
         let machine = comment.trim().strip_prefix("on ").unwrap_or_default();
         let machine = machine.split(',').next().unwrap_or_default();
+        let shared = self.localized("/var/lib/tenure");
+        if machine == "all machines" {
+            let each = command.replace(&shared, "$data");
+            return format!("for data in ~/{OTHER_MACHINES}?; do {each}; done");
+        }
         if !machine.starts_with(OTHER_MACHINES) {
             return command.to_owned();
         }
         let listen = self.localized(&format!("{machine}:7420"));
         let data = self.home.path().join(machine);
+        let command = command.replace(&shared, &data.to_string_lossy());
         format!("TENURE_LISTEN={listen} TENURE_DATA={} {command}", data.display())
     }
 
@@ -247,7 +299,8 @@ impl Walkthrough {
     fn configure(&mut self, text: &str) {
         let path = self.home.path().join("etc/tenure/tenure.toml");
         let before = std::fs::read_to_string(&path).unwrap();
-        std::fs::write(&path, before + &self.localized(text)).unwrap();
+        let text = before + &self.localized(text);
+        std::fs::write(&path, &text).unwrap();
         // The nodes of a cluster share a file, and a flag gives each its number.
         let is_shared = text.contains("peers =") && !text.contains("node_id =");
         let node = if is_shared { "--node-id 1 --peer-listen 127.0.0.1:0" } else { "" };
@@ -300,6 +353,7 @@ impl Walkthrough {
             command: command.to_owned(),
             process,
             address: None,
+            ready_text: "",
             output: output.clone(),
             expected: String::new(),
         });
@@ -605,14 +659,36 @@ fn locks_move_to_another_database_as_printed() {
 
 #[test]
 fn a_cluster_is_operated_as_printed() {
-    let restored = "all nodes are gone, which has a test of its own";
-    let left_out = [
-        ("3     10.0.0.7", "a machine that failed"),
-        ("mv /var", restored),
-        ("tenure cluster restore", restored),
-        ("/var/lib/tenure: 1 grant", restored),
-    ];
-    Walkthrough::new().follow("cluster.md", &left_out);
+    let examples = examples::of_page("cluster.md");
+    let at = |text: &str| examples.iter().position(|one| one.text.contains(text)).unwrap();
+    let (failed, restarted) = (at(" down "), at("TENURE_PEERS"));
+    let (backup, recovered) = (at("cluster backup"), at("tenure.last"));
+    let mut page = Walkthrough::new();
+    let start_all = |page: &mut Walkthrough| {
+        page.follow_all(&examples[restarted..=restarted], &[]);
+        page.dialogue(&examples[at("$ tenure cluster status")].text.replace("0.7:", "0.8:"));
+    };
+    page.follow_all(&examples[..failed], &[]);
+    let third = page.fail("10.0.0.7");
+    page.follow_all(&examples[failed..=failed], &[]);
+    page.start(&third, "");
+    page.await_start();
+    page.fail("10.0.0.7");
+    page.follow_all(&examples[failed + 1..backup], &[]);
+    page.command("tenure who -q demo", "");
+    page.follow_all(&examples[backup..restarted], &[]);
+    start_all(&mut page);
+    page.command("grep -q snapshot_sent ~/output-* && grep -q snapshot_received ~/output-*", "");
+    page.command("tenure table put ports p1 --create 1", "");
+    page.fail("10.0.0.6");
+    page.fail("10.0.0.8");
+    page.follow_all(&examples[recovered..=recovered], &[]);
+    start_all(&mut page);
+    page.follow_all(&examples[recovered + 1..], &[]);
+    page.follow_all(&examples[restarted..=restarted], &[]);
+    page.command("tenure table get ports p1", "");
+    page.command("tenure lock new -- printenv TENURE_TOKEN", "");
+    assert_eq!(page.last.1.trim().parse::<u64>().unwrap() >> 46, 2, "the epoch");
 }
 
 #[test]

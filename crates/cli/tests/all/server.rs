@@ -146,9 +146,14 @@ impl Server {
 
     /// Restarts a server that has ended, with its data and address.
     pub(crate) fn start_again(&mut self) {
-        let own = self.url.split(',').next().unwrap().strip_prefix("http://").unwrap();
+        let own = self.own_url().strip_prefix("http://").unwrap();
         let flags: Vec<&str> = self.flags.iter().map(String::as_str).collect();
         self.process = launch(self.home.path(), own, &flags).0;
+    }
+
+    /// The URL without those of the other nodes.
+    pub(crate) fn own_url(&self) -> &str {
+        self.url.split(',').next().unwrap()
     }
 
     /// Changes a flag for the next start.

@@ -54,6 +54,14 @@ fn verdicts<'a>(report: &'a Value, kind: &str) -> Vec<(&'a str, &'a str)> {
 }
 
 #[test]
+fn database_is_not_called_unfit_for_lack_of_time() {
+    let home = TempDir::new().unwrap();
+    let done = vet(&[&format!("sqlite:{}/locks.db", home.path().display()), "--for", "1ms"]);
+    assert_eq!(done.code, 1, "{}", done.stderr);
+    assert!(done.stdout.contains("not everything was tested"), "{}", done.stdout);
+}
+
+#[test]
 fn sqlite_file_passes_and_is_left_clean() {
     let home = TempDir::new().unwrap();
     let url = format!("sqlite:{}/locks.db", home.path().display());

@@ -81,7 +81,10 @@ pub(crate) fn parse(url: &str) -> Result<Target, BadUrl> {
         "http" | "https" => servers(url).map_err(|why| bad(&why)),
         other => match DATABASES.iter().copied().find(|driver| *driver == other) {
             Some(driver) => database(driver, url).map_err(|why| bad(&why)),
-            None => Err(bad(&schemes())),
+            None => match tenure_store::url_for_scheme(other) {
+                Some(example) => Err(bad(&format!("use `{example}`"))),
+                None => Err(bad(&schemes())),
+            },
         },
     }
 }

@@ -29,7 +29,7 @@ pub(crate) struct Destination {
 /// What to restore.
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
-    /// The backup
+    /// The backup, or the data directory of a stopped node
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// The new data directory; it must not contain a log
@@ -170,7 +170,7 @@ pub(super) fn restore(restore: &Restore, global: &Global) -> Result<(), Failure>
     let data = clean(&data.to_string_lossy());
     out.line(&format!("{data}: {}; epoch {epoch}", found.join(", ")))?;
     output::print_message(&format!(
-        "note the epoch: the next restore of this backup or an older one needs --epoch {} or higher",
+        "note the epoch: the next restore of this data or of older data needs --epoch {} or higher",
         epoch + 1
     ));
     Ok(())

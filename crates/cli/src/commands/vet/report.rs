@@ -155,8 +155,10 @@ pub(super) fn show(report: &Report, out: &Output) -> Result<(), Failure> {
 fn headline(report: &Report) -> Cell {
     if report.was_interrupted {
         Cell::new("stopped before the end", Style::Alert)
-    } else if !report.holds() {
+    } else if report.is_broken() {
         Cell::new("NOT FIT", Style::Alert)
+    } else if !report.holds() {
+        Cell::new("no check failed, but not everything was tested", Style::Alert)
     } else if let Some(why) = weakness(&report.capabilities) {
         Cell::new(format!("{EFFICIENCY_ONLY}{why}"), Style::Alert)
     } else {

@@ -24,21 +24,17 @@ impl Embedded {
         Box::pin(async move {
             let url: StoreUrl = url.parse()?;
             let (give_up, mut backoff) = (runtime.now() + at_most, Backoff::default());
+            let mut last_error = format!("{url} did not answer within {} s", at_most.as_secs_f64());
             loop {
-                let opened = runtime
-                    .until(give_up, open(&url, runtime.clone()))
-                    .await
-                    .unwrap_or_else(|| {
-                        let why =
-                            format!("{url} did not answer within {} s", at_most.as_secs_f64());
-                        Err(ConnectError::Unreachable(why))
-                    });
+                let opened = runtime.until(give_up, open(&url, runtime.clone())).await;
+                let opened = opened.unwrap_or(Err(ConnectError::Unreachable(last_error)));
                 let next = runtime.now() + backoff.next(Duration::ZERO, runtime.random());
                 // A URL without hosts is a file, which does not come back by itself like a server.
                 let may_come = !url.hosts.is_empty() && next < give_up;
                 match opened {
-                    Err(ConnectError::Unreachable(_)) if may_come => {
-                        runtime.sleep_until(next).await
+                    Err(ConnectError::Unreachable(why)) if may_come => {
+                        last_error = why;
+                        runtime.sleep_until(next).await;
                     }
                     opened => {
                         return Ok(Embedded::over(Service::in_process(Backend::Database(opened?))));

@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::client::generate_key;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 pub(super) use slot::WebSocketSlot;
@@ -178,15 +179,19 @@ impl WebSocket {
 
 /// Opens a WebSocket, and checks that it works: some proxies pass the status 101 on, and then no frames.
 async fn handshake(pools: &Pools) -> Result<Socket, NotOpened> {
+    let key = generate_key();
+    let accept = derive_accept_key(key.as_bytes());
     let call = HttpCall::get("/v1/websocket")
         .header("connection", "upgrade")
         .header("upgrade", "websocket")
         .header("sec-websocket-version", "13")
-        .header("sec-websocket-key", generate_key());
+        .header("sec-websocket-key", key);
     let request = pools.request(Pool::Upgrades, &call).map_err(|_| NotOpened::Unreachable)?;
     let response = request.send().await.map_err(|_| NotOpened::Unreachable)?;
+    let is_accepted =
+        response.headers().get("sec-websocket-accept").is_some_and(|it| it == &accept);
     match response.status() {
-        StatusCode::SWITCHING_PROTOCOLS => {}
+        StatusCode::SWITCHING_PROTOCOLS if is_accepted => {}
         status if status.is_server_error() => return Err(NotOpened::Unreachable),
         _ => return Err(NotOpened::Unsupported),
     }

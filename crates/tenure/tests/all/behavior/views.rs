@@ -80,6 +80,8 @@ pub(crate) async fn followers_see_each_new_leader(world: World) {
     let first = world.tenure.election("scheduler").campaign("http://one").await.unwrap();
     let seen = soon(leaders.next()).await.unwrap().unwrap().unwrap();
     assert_eq!((seen.value.as_str(), seen.token), ("http://one", first.token()));
+    let holders = other.why("scheduler").await.unwrap().holders;
+    assert!(holders[0].holder.owner.as_str().starts_with("candidate-"), "{holders:?}");
     let campaign = tokio::spawn({
         let election = other.election("scheduler");
         async move { election.campaign("http://two").await.unwrap() }
