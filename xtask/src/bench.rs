@@ -13,10 +13,11 @@ const PROFILE: &str = "dist";
 /// Options for the other benchmarks. Without one of them, the server is measured.
 const CLUSTER: &str = "--cluster";
 const DATABASES: &str = "--databases";
+const SCALE: &str = "--scale";
 const TABLES: &str = "--tables";
 /// Databases of the benchmark `--databases`. It has no native client for the others, and they have no locks of their own.
 const LOCK_DATABASES: [&str; 5] = ["etcd", "postgres", "redis", "zookeeper", "mysql"];
-/// Databases of the benchmark `--tables`. It also measures SQLite, which needs no server.
+/// Databases of the benchmarks `--scale` and `--tables`. They also measure SQLite, which needs no server.
 const TABLE_DATABASES: [&str; 4] = ["etcd", "postgres", "redis", "mysql"];
 
 /// Installs missing databases, builds as for packages, and runs a benchmark, which gets the remaining arguments.
@@ -24,7 +25,8 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     match arguments {
         [CLUSTER, rest @ ..] => run_with_peers(root, "tenure-cluster", &["etcd"], rest),
         [DATABASES, rest @ ..] => measure_databases(root, rest),
-        [TABLES, rest @ ..] => measure_tables(root, rest),
+        [SCALE, rest @ ..] => measure_servers(root, "tenure-scale", rest),
+        [TABLES, rest @ ..] => measure_servers(root, "tenure-tables", rest),
         _ => run_with_peers(root, "tenure-versus", &["etcd", "redis"], arguments),
     }
 }
@@ -43,9 +45,9 @@ fn measure_databases(root: &Path, arguments: &[&str]) -> Outcome {
     run_with_databases(&LOCK_DATABASES, root, benchmark, arguments)
 }
 
-fn measure_tables(root: &Path, arguments: &[&str]) -> Outcome {
+fn measure_servers(root: &Path, program: &str, arguments: &[&str]) -> Outcome {
     servers::install_named(&TABLE_DATABASES)?;
-    let mut benchmark = build(root, "tenure-tables")?;
+    let mut benchmark = build(root, program)?;
     benchmark.arg(program_path(PROFILE, "tenure"));
     run_with_databases(&TABLE_DATABASES, root, benchmark, arguments)
 }

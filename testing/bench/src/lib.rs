@@ -36,6 +36,8 @@ pub mod page;
 mod peers;
 mod process;
 mod report;
+#[cfg(feature = "databases")]
+pub mod scale;
 #[cfg(feature = "peers")]
 mod setting;
 mod spread;

@@ -38,7 +38,8 @@ pub(crate) fn serve(
     std::fs::write(&key, KEY).map_err(BenchError::io("writing the key"))?;
     let mut command = Command::new(program);
     command.arg("serve").arg("--listen").arg(address.to_string());
-    command.arg("--data").arg(folder.join("data"));
+    // Unlike the flag, it does not exclude `--store`.
+    command.env("TENURE_DATA", folder.join("data"));
     command.arg("--config").arg(config).arg("--api-key-file").arg(key);
     Ok(command)
 }
