@@ -10,6 +10,17 @@ install_into usr
 mv usr/share/zsh/{site-functions,vendor-completions}
 install -D -m 644 "$packaging/tenure.toml" etc/tenure/tenure.toml
 install -m 644 "$packaging/debian/copyright" usr/share/doc/tenure/
+# For dpkg, 1.0.0~rc.1 is older than 1.0.0, and 1.0.0-rc.1 is newer.
+version=${version/-/\~}
+# Debian's policy asks for an address. Whoever publishes the package sets DEBEMAIL.
+maintainer="${DEBFULLNAME:-The Tenure authors} <${DEBEMAIL:-nobody@example.org}>"
+gzip -9n >usr/share/doc/tenure/changelog.gz <<END
+tenure ($version) unstable; urgency=medium
+
+  * Tenure $version. The changes are in the history of its repository.
+
+ -- $maintainer  $(date --rfc-email --utc --date="@${SOURCE_DATE_EPOCH:-$(date +%s)}")
+END
 size=$(du --summarize --apparent-size --block-size=1K . | cut -f1)
 
 depends="systemd | systemd-standalone-sysusers | systemd-sysusers"
@@ -17,8 +28,6 @@ if ! is_static; then
     glibc=$(readelf --version-info "$program" | grep -oP 'GLIBC_\K[0-9.]+' | sort --version-sort | tail -1)
     depends+=", libc6 (>= $glibc), libgcc-s1"
 fi
-# For dpkg, 1.0.0~rc.1 is older than 1.0.0, and 1.0.0-rc.1 is newer.
-version=${version/-/\~}
 
 install -D -m 755 -t DEBIAN "$packaging"/debian/{postinst,prerm,postrm}
 echo /etc/tenure/tenure.toml >DEBIAN/conffiles
@@ -27,7 +36,7 @@ cat >DEBIAN/control <<END
 Package: tenure
 Version: $version
 Architecture: $debian_arch
-Maintainer: ${DEBFULLNAME:-The Tenure authors}${DEBEMAIL:+ <$DEBEMAIL>}
+Maintainer: $maintainer
 Installed-Size: $size
 Depends: $depends
 Recommends: ca-certificates

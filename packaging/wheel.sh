@@ -8,8 +8,8 @@ platforms=("linux_$arch")
 if is_static; then
     platforms=("manylinux_2_17_$arch" "musllinux_1_1_$arch")
 fi
-# A hyphen separates the parts of the file name.
-version=${version/-/}
+# The normal form of 1.0.0-rc.1 is 1.0.0rc1.
+version=$(sed -E 's/-alpha\.?/a/; s/-beta\.?/b/; s/-rc\.?/rc/' <<<"$version")
 name=tenure_server-$version
 
 mkdir "$work/root"

@@ -11,6 +11,7 @@ from containers import Engine, Image
 from inputs import DEBIAN, examples, package
 from network import HOST, Network, create_network
 from postgres import Postgres
+from servers import Servers
 
 
 def pytest_runtest_setup() -> None:
@@ -35,6 +36,19 @@ def debian(tmp_path: Path) -> Path:
     (root / "etc/hosts").write_text("127.0.0.1 localhost debian\n")
     (root / "etc/resolv.conf").write_text("")
     return root
+
+
+@pytest.fixture(scope="session")
+def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    directory = tmp_path_factory.mktemp("program")
+    run("dpkg-deb", "--extract", package("*.deb"), directory)
+    return directory / "usr/bin/tenure"
+
+
+@pytest.fixture
+def servers(program: Path, tmp_path: Path) -> Iterator[Servers]:
+    with contextlib.closing(Servers(program, tmp_path)) as created:
+        yield created
 
 
 @pytest.fixture(scope="session")

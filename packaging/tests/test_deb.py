@@ -84,3 +84,7 @@ def test_manual_pages_and_licenses_are_complete(tmp_path: Path) -> None:
     licenses = (tmp_path / "usr/share/doc/tenure/LICENSE-THIRD-PARTY").read_text()
     assert "Tokio Contributors" in licenses
     assert "proptest" not in licenses
+
+
+def test_lintian_finds_no_error() -> None:
+    run("lintian", "--allow-root", "--fail-on=error", package("*.deb"))

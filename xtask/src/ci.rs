@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use tenure_test_databases::{DATABASES, install_tools};
 
 use crate::step::{Steps, cargo, run_command};
-use crate::{Outcome, conformance, dashboard, packages, python, servers, suite, tidy};
+use crate::{Outcome, conformance, dashboard, newest, packages, python, servers, suite, tidy};
 
 /// Features with which the library and the guards must build alone. Each build has one feature of either, because they share
 /// most dependencies. SQLite represents all databases.
@@ -40,6 +40,8 @@ pub(crate) fn run(root: &Path) -> Outcome {
     steps.run("tests, documentation, program without databases", || {
         suite::run(root, &[cargo(root, &without_databases), documentation])
     })?;
+    // Debian has no MySQL, and its NATS is too old for replicas.
+    steps.run("newest MySQL and NATS", || newest::check(&["mysql", "nats"]).map(drop))?;
     steps.run("Python package", || python::check(root))?;
     steps.run("conformance of clients", || conformance::check(root))?;
     steps.run("dashboard", || dashboard::check(root))?;

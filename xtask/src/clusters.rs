@@ -15,12 +15,12 @@ const FAULTS_MAX: &str = "3m";
 
 /// A row of the table, and the failures that are printed below the table.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Row {
+pub(crate) struct Row {
     cluster: String,
     version: String,
-    passed: String,
+    pub(crate) passed: String,
     skipped: String,
-    failures: Vec<String>,
+    pub(crate) failures: Vec<String>,
 }
 
 /// Arguments: `[--program PATH] [NAME…]`.
@@ -57,32 +57,39 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
 }
 
 fn find_clusters(names: &[&str]) -> Result<Vec<&'static ClusterKind>, String> {
-    const ALL: &[ClusterKind] = &CLUSTERS;
-    if names.is_empty() {
-        return Ok(ALL.iter().collect());
-    }
-    let all = || ALL.iter().map(|cluster| cluster.name).collect::<Vec<_>>().join(", ");
-    let named = |name: &&str| {
-        let cluster = ALL.iter().find(|cluster| cluster.name == *name);
-        cluster.ok_or_else(|| format!("unknown cluster `{name}`, available are {}", all()))
+    let all = CLUSTERS.map(|cluster| cluster.name);
+    let find = |name: &&str| {
+        named(name)
+            .ok_or_else(|| format!("unknown cluster `{name}`, available are {}", all.join(", ")))
     };
-    names.iter().map(named).collect()
+    let names = if names.is_empty() { &all[..] } else { names };
+    names.iter().map(find).collect()
+}
+
+/// The cluster with this name.
+pub(crate) fn named(name: &str) -> Option<&'static ClusterKind> {
+    const ALL: &[ClusterKind] = &CLUSTERS;
+    ALL.iter().find(|cluster| cluster.name == name)
 }
 
 /// Starts the cluster, runs `tenure vet` on it, and stops it.
 fn test_cluster(cluster: &ClusterKind, program: &Path) -> Result<Row, String> {
     let running_cluster = cluster.start().map_err(|error| error.to_string())?;
-    let mut vet = Command::new(program);
-    vet.args(["vet", "--json", "--for", FAULTS_MAX])
-        .env("TENURE_STORE", &running_cluster.running.url);
-    let output = vet.stderr(Stdio::piped()).output().map_err(|error| error.to_string())?;
-    let report = serde_json::from_slice(&output.stdout)
-        .map_err(|_| String::from_utf8_lossy(&output.stderr).trim().to_owned())?;
+    let report = vet(program, &running_cluster.running.url)?;
     Ok(parse_report(cluster.name, running_cluster.version, &report))
 }
 
+/// The report of `tenure vet` on a database.
+pub(crate) fn vet(program: &Path, url: &str) -> Result<Value, String> {
+    let mut vet = Command::new(program);
+    vet.args(["vet", "--json", "--for", FAULTS_MAX]).env("TENURE_STORE", url);
+    let output = vet.stderr(Stdio::piped()).output().map_err(|error| error.to_string())?;
+    serde_json::from_slice(&output.stdout)
+        .map_err(|_| String::from_utf8_lossy(&output.stderr).trim().to_owned())
+}
+
 /// Converts a report of `tenure vet --json`.
-fn parse_report(cluster: &str, version: String, report: &Value) -> Row {
+pub(crate) fn parse_report(cluster: &str, version: String, report: &Value) -> Row {
     let findings = |kind: &str| report[kind].as_array().cloned().unwrap_or_default();
     let all = [findings("promises"), findings("faults")].concat();
     let text = |finding: &Value, field: &str| finding[field].as_str().unwrap_or("?").to_owned();

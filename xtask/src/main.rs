@@ -12,6 +12,8 @@ mod cross;
 mod dashboard;
 mod demo;
 mod flakes;
+mod fuzz;
+mod newest;
 mod packages;
 mod python;
 mod scratch;
@@ -31,6 +33,7 @@ usage: cargo xtask COMMAND
   test                      run the unit tests, in seconds
   ci                        run all checks: format, clippy, tidy, tests, documentation, Python package, clients, dashboard, packages
   flakes [RUNS] [NAME...]   run the Rust tests ten times, or this often, on busy processors; or only these, or `--skip NAME`
+  fuzz [INPUTS]             give each parser of the server 100,000 changed inputs, or this many
   python                    check the Python package: format, linter, types, and tests with the built program
   conformance [DRIVER...]   test the clients and the command line under faults; or another client, by the command of its driver
   dashboard [--screenshots] check the dashboard: format, linter, types, and tests in Chromium; or take screenshots of it
@@ -42,6 +45,8 @@ usage: cargo xtask COMMAND
   servers down              stop these servers and delete their data
   clusters [--program PATH] [NAME...]
                             run `tenure vet` on a cluster of each database, or only of these; takes minutes
+  newest [--write | NAME...]
+                            run `tenure vet` on the newest MySQL, PostgreSQL, Redis, Valkey and NATS; --write updates the manual
   bench [--quick] [--write] compare the server with etcd and Redis; --write updates docs/performance.md
   bench --library [--quick] [--write]
                             compare the Rust library with a Redis client, each with 64 tasks on one connection
@@ -50,6 +55,7 @@ usage: cargo xtask COMMAND
   bench --databases [--quick] [--write]
                             compare locks on etcd, PostgreSQL, Redis, ZooKeeper and MariaDB with the databases' own locks;
                             takes minutes
+  bench --scale [--quick]   measure reads with up to a million locks, and one busy lock with four servers; takes minutes
   bench --tables [--quick] [--write]
                             compare tables, changes and row locks with plain statements; takes minutes
   torture [--histories N] [--fault NAME] [--kills N] [--power-cuts N] ...
@@ -66,6 +72,9 @@ fn main() -> ExitCode {
         ["ci"] => ci::run(&root()),
         ["test"] => ci::run_unit_tests(&root()),
         ["flakes", rest @ ..] => flakes::run(&root(), rest),
+        ["fuzz", rest @ ..] => fuzz::run(&root(), rest),
+        ["newest", rest @ ..] => newest::run(&root(), rest),
+        [newest::INSTALLED, name] => newest::check_installed(name),
         ["python"] => python::check(&root()),
         ["conformance", driver @ ..] => conformance::run(&root(), driver),
         ["dashboard", rest @ ..] => dashboard::run(&root(), rest),

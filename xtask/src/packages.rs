@@ -10,15 +10,17 @@ use crate::step::{cargo, program_path, run_command};
 use crate::{Outcome, python, servers};
 
 /// Programs that the scripts and their tests need, and their Debian packages.
-const TOOLS: [(&str, &str); 10] = [
+const TOOLS: [(&str, &str); 12] = [
     ("buildah", "buildah"),
     ("dnsmasq", "dnsmasq-base"),
     ("ip", "iproute2"),
+    ("lintian", "lintian"),
     ("mandb", "man-db"),
     ("mmdebstrap", "mmdebstrap"),
     ("openssl", "openssl"),
     ("prometheus", "prometheus"),
     ("shellcheck", "shellcheck"),
+    ("strace", "strace"),
     ("systemd-nspawn", "systemd-container"),
     ("update-ca-certificates", "ca-certificates"),
 ];

@@ -1,0 +1,189 @@
+//! Runs `tenure vet`, which is the conformance suite and faults, on the newest databases. Debian's are years older.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use tenure_test_databases::{Database, Running, ServerError, missing, mysql};
+
+use crate::clusters::{self, Row};
+use crate::step::{cargo, program_path, run_command};
+use crate::{Outcome, python, suite};
+
+/// The argument by which this program runs itself, with the programs of one database first on the search path.
+pub(crate) const INSTALLED: &str = "newest-installed";
+const PAGE: &str = "docs/databases.md";
+const TABLE_BEGIN: &str = "<!-- generated: newest -->";
+const TABLE_END: &str = "<!-- end -->";
+
+/// A database, and where its newest version comes from.
+struct Newest {
+    name: &'static str,
+    /// Its name in the manual.
+    title: &'static str,
+    source: Source,
+    /// The program that prints the version.
+    server: &'static str,
+    start: fn() -> Result<Running, ServerError>,
+}
+
+enum Source {
+    CondaForge(&'static str),
+    GoModule(&'static str),
+}
+
+/// conda-forge has no newer etcd than Debian, and none of the other servers.
+const ALL: [Newest; 5] = [
+    Newest {
+        name: "mysql",
+        title: "MySQL",
+        source: Source::CondaForge("mysql-server"),
+        server: "mysqld",
+        start: mysql::start,
+    },
+    Newest {
+        name: "postgres",
+        title: "PostgreSQL",
+        source: Source::CondaForge("postgresql"),
+        server: "postgres",
+        start: || single("postgres"),
+    },
+    Newest {
+        name: "redis",
+        title: "Redis",
+        source: Source::CondaForge("redis-server"),
+        server: "redis-server",
+        start: || single("redis"),
+    },
+    Newest {
+        name: "valkey",
+        title: "Valkey",
+        source: Source::CondaForge("valkey-server"),
+        server: "valkey-server",
+        start: || single("redis"),
+    },
+    Newest {
+        name: "nats",
+        title: "NATS, three replicas",
+        // Later ones need a newer Go than 1.26.
+        source: Source::GoModule("github.com/nats-io/nats-server/v2@v2.14.5"),
+        server: "nats-server",
+        start: || Ok(clusters::named("nats").expect("it is one").start()?.running),
+    },
+];
+
+/// Arguments: `[--write] [NAME…]`.
+pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
+    // With the features of the tests, so that no dependency is built twice.
+    run_command(cargo(root, &["test", "--locked", "--workspace", "--no-run"]))?;
+    match arguments {
+        ["--write"] => write_table(&root.join(PAGE), &check(&[])?),
+        names => check(names).map(drop),
+    }
+}
+
+/// Tests these databases, or all, with the debug program, which must have been built. Returns the rows of a table.
+pub(crate) fn check(names: &[&str]) -> Result<String, String> {
+    let chosen: Vec<&Newest> = match names {
+        [] => ALL.iter().collect(),
+        _ => names.iter().map(|name| find(name)).collect::<Result<_, _>>()?,
+    };
+    let mut rows = String::new();
+    for database in chosen {
+        eprintln!("testing {}", database.title);
+        // Not below the home directory: PostgreSQL runs as another user than root.
+        let prefix = tempfile::tempdir().map_err(|error| error.to_string())?;
+        let programs = install(database, prefix.path())?;
+        let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
+        let mut test = Command::new(std::env::current_exe().map_err(|error| error.to_string())?);
+        let output = test.args([INSTALLED, database.name]).env("PATH", path).output();
+        let output = output.map_err(|error| error.to_string())?;
+        if !output.status.success() {
+            return Err(format!("{}: {}", database.title, suite::text_of(&output)));
+        }
+        rows += &String::from_utf8_lossy(&output.stdout);
+    }
+    print!("{rows}");
+    Ok(rows)
+}
+
+/// Starts the database from the search path, tests it, and prints its row of the table.
+pub(crate) fn check_installed(name: &str) -> Outcome {
+    let database = find(name)?;
+    let printed = Command::new(database.server).arg("--version").output();
+    let printed =
+        suite::text_of(&printed.map_err(|error| format!("{}: {error}", database.server))?);
+    let version = version_in(&printed).ok_or(format!("no version in `{printed}`"))?;
+    let running = (database.start)().map_err(|error| error.to_string())?;
+    let report = clusters::vet(&program_path("debug", "tenure"), &running.url)?;
+    let Row { passed, failures, .. } = clusters::parse_report(name, version.to_owned(), &report);
+    if report["holds"] != true {
+        return Err(format!("passed {passed}\n{}", failures.join("\n")));
+    }
+    println!("| {} | {version} | {passed} |", database.title);
+    Ok(())
+}
+
+fn find(name: &str) -> Result<&'static Newest, String> {
+    const KNOWN: &[Newest] = &ALL;
+    let all = || ALL.map(|database| database.name).join(", ");
+    let found = KNOWN.iter().find(|database| database.name == name);
+    found.ok_or_else(|| format!("unknown database `{name}`, available are {}", all()))
+}
+
+fn single(name: &str) -> Result<Running, ServerError> {
+    Database::named(name).expect("it is one").start()
+}
+
+/// Installs a database, and returns the directory of its programs.
+fn install(database: &Newest, directory: &Path) -> Result<PathBuf, String> {
+    let prefix = directory.join("installed");
+    let command = match database.source {
+        Source::CondaForge(package) => python::conda_create(&prefix, package),
+        Source::GoModule(module) => {
+            let mut go = Command::new("go");
+            go.args(["install", module]).current_dir(directory);
+            go.env("GOBIN", prefix.join("bin")).env("CGO_ENABLED", "0");
+            go
+        }
+    };
+    let installer = command.get_program().to_string_lossy().into_owned();
+    if missing(&installer) {
+        return Err(format!("install `{installer}`, which gets the newest {}", database.title));
+    }
+    run_command(command)?;
+    let programs = prefix.join("bin");
+    if database.name == "valkey" && !programs.join("redis-server").exists() {
+        let linked = std::os::unix::fs::symlink(database.server, programs.join("redis-server"));
+        linked.map_err(|error| error.to_string())?;
+    }
+    Ok(programs)
+}
+
+/// The first number with a dot.
+fn version_in(text: &str) -> Option<&str> {
+    let mut words = text.split_whitespace().map(|word| word.trim_start_matches(['v', '=']));
+    words.find(|word| word.starts_with(char::is_numeric) && word.contains('.'))
+}
+
+fn write_table(page: &Path, rows: &str) -> Outcome {
+    let describe = |error| format!("{}: {error}", page.display());
+    let text = std::fs::read_to_string(page).map_err(describe)?;
+    let parts = text.split_once(TABLE_BEGIN);
+    let parts = parts.and_then(|(before, rest)| Some((before, rest.split_once(TABLE_END)?.1)));
+    let (before, after) = parts.ok_or(format!("{PAGE} has no `{TABLE_BEGIN}`"))?;
+    let head = "| database | version | checks passed |\n| --- | --- | --- |";
+    let text = format!("{before}{TABLE_BEGIN}\n\n{head}\n{rows}\n{TABLE_END}{after}");
+    std::fs::write(page, text).map_err(describe)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::version_in;
+
+    #[test]
+    fn version_is_found_as_each_server_prints_it() {
+        assert_eq!(version_in("/tmp/.t1/bin/mysqld  Ver 9.6.0 for Linux"), Some("9.6.0"));
+        assert_eq!(version_in("Valkey server v=9.1.0 sha=0:1"), Some("9.1.0"));
+        assert_eq!(version_in("nats-server: v2.15.4\n"), Some("2.15.4"));
+    }
+}
