@@ -32,8 +32,8 @@ pub(crate) struct Context {
     pub(crate) value_bytes_max: usize,
     /// Whether a read may return an older state. Then a write has to confirm that something is absent.
     pub(crate) reads_may_be_stale: bool,
-    /// Whether the database does not report changes by itself.
-    pub(crate) are_changes_polled: bool,
+    /// For MySQL, which reports no changes, and whose reads are cheap and delay no write.
+    pub(crate) polls_busy_locks: bool,
     pub(crate) metrics: Metrics,
     pub(crate) health: Health,
     /// Random: with a serial number it identifies a write of this coordinator.
@@ -57,7 +57,7 @@ impl Context {
         let capabilities = store.capabilities();
         Context {
             reads_may_be_stale: capabilities.reads == Reads::MayBeStale,
-            are_changes_polled: !capabilities.native_watch,
+            polls_busy_locks: capabilities.driver == "mysql",
             value_bytes_max: capabilities.value_bytes_max,
             writer: runtime.random(),
             health: Health::new(capabilities),

@@ -111,7 +111,6 @@ impl Watcher {
     /// Reads all records. Returns the cursor from which to watch for changes.
     pub(crate) async fn read_everything(self: &Arc<Self>) -> Result<Cursor, StoreError> {
         let (mut after, mut first) = (None, None);
-        self.rows.index.begin_recount();
         loop {
             let page = Page { after: after.take(), limit: PAGE_RECORDS_MAX };
             let listed = self.context.store.list(&everything(), page).await;
@@ -123,7 +122,6 @@ impl Watcher {
                 self.observe_record(&key, Some(row.value), row.revision);
             }
             if !listed.more {
-                self.rows.index.end_recount();
                 return Ok(cursor);
             }
         }
@@ -140,11 +138,13 @@ impl Watcher {
             // A database that always reports missing changes must not be read without a pause.
             self.context.sleep(self.context.jitter(RETRY_DELAY)).await;
             from = loop {
+                self.rows.index.begin_recount();
                 match self.read_everything().await {
                     Ok(cursor) => break cursor,
                     Err(_) => self.context.sleep(self.context.jitter(RETRY_DELAY)).await,
                 }
             };
+            self.rows.index.end_recount();
             if !self.context.has(InjectedBug::HidesGaps) {
                 self.feed.restart(from.clone());
             }

@@ -1,6 +1,6 @@
 //! The interface between Tenure and the database that stores its locks, tables and changes.
 //!
-//! A driver implements [`Store`], seven methods without any lock logic: capabilities, read, conditional write, list, watch,
+//! A driver implements [`Store`], which has no lock logic: capabilities, read, conditional write, list, watch,
 //! publish and subscribe. Keys are strings and values are bytes; their meaning is the business of `tenure-database`.
 //!
 //! # Using a store

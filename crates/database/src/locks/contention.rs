@@ -15,6 +15,8 @@ const DEFERRED_WAIT_MIN: Duration = Duration::from_secs(1);
 /// A coordinator polls if one of its waiters is among this many first holders and waiters.
 const POLLED_PLACES: usize = 6;
 const POLL_DELAY_MIN: Duration = Duration::from_millis(1);
+/// How long it polls after a change. Then the driver's own polling is fast enough.
+const POLL_TIME_MAX: Duration = Duration::from_millis(20);
 
 impl EntryState {
     /// Notes a change of the record, before it replaces the last snapshot.
@@ -27,6 +29,8 @@ impl EntryState {
     /// a write of their own would conflict with the hand-overs of other coordinators.
     pub(super) fn may_defer(&self, now: Moment) -> bool {
         let will_wait = |pending: &PendingCommand| match &pending.command {
+            // Others could be waiting for a client that has this lock, or an earlier one of several.
+            Command::Acquire(acquire) if acquire.reentrant || pending.step.is_some() => false,
             Command::Acquire(acquire) => acquire.wait >= DEFERRED_WAIT_MIN,
             _ => false,
         };
@@ -40,11 +44,13 @@ impl EntryState {
         self.pending.first().map(|first| first.received_at + BUSY_PAUSE_MAX)
     }
 
-    /// When to read the record again, if it is soon the turn of a waiter here. For a database that reports changes late.
+    /// When to read the record again, if it is soon the turn of a waiter here.
     pub(super) fn poll_delay(&self, now: Moment) -> Option<Duration> {
         let mut first = self.summary.tickets.iter().take(POLLED_PLACES);
         let is_soon = first.any(|ticket| self.waiters.contains_key(ticket));
-        let pause = self.pause(now).filter(|_| is_soon && self.is_contended(now))?;
+        let pause = self
+            .pause(now)
+            .filter(|pause| *pause < POLL_TIME_MAX && is_soon && self.is_contended(now))?;
         Some(POLL_DELAY_MIN.max(pause / 8))
     }
 

@@ -15,6 +15,7 @@ use crate::locks::multi_lock_step::MultiLockStep;
 use crate::locks::observed_deadlines::ObservedDeadlines;
 use crate::locks::outcome::Reply;
 use crate::locks::snapshot::{RecordSnapshot, RecordSummary};
+use crate::status::Health;
 
 /// Most commands that wait for one record. Further ones are rejected as overload.
 pub(crate) const PENDING_MAX: usize = 10_000;
@@ -132,13 +133,14 @@ impl LockEntry {
     }
 
     /// Takes the next work. `None`: there is none, and the worker must end.
-    pub(crate) fn take_work(&self, now: Moment, is_stopping: bool) -> Option<WorkItems> {
+    pub(crate) fn take_work(&self, now: Moment, health: &Health) -> Option<WorkItems> {
         let mut state = self.state.lock();
         if !std::mem::take(&mut state.dirty) {
             state.worker_running = false;
             return None;
         }
-        let is_deferred = !is_stopping && state.may_defer(now);
+        // Read under the lock, so that a stop is not missed.
+        let is_deferred = !health.is_stopping() && state.may_defer(now);
         let count = if is_deferred { 0 } else { state.pending.len().min(BATCH_MAX) };
         let commands = state.pending.drain(..count).collect();
         state.dirty = count > 0 && !state.pending.is_empty();

@@ -91,9 +91,7 @@ enum BatchOutcome {
 impl Locks {
     /// Works until there is nothing left to do.
     pub(crate) async fn run_worker(self: Arc<Self>, entry: Arc<LockEntry>) {
-        while let Some(items) =
-            entry.take_work(self.context.now(), self.context.health.is_stopping())
-        {
+        while let Some(items) = entry.take_work(self.context.now(), &self.context.health) {
             if self.context.health.is_stopping() {
                 let stopping = SubmitError::Unavailable(Unready::Stopping);
                 items.commands.into_iter().for_each(|mut pending| pending.fail(stopping));

@@ -1,7 +1,7 @@
 //! What is known of rows without reading them: their number, the rows of each session, and the records of deleted
 //! rows.
 
-use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -30,26 +30,42 @@ struct KnownRows {
     deleted: VecDeque<(Moment, Key, Revision)>,
 }
 
+impl KnownRows {
+    fn pop_tombstone(&mut self) -> Option<(Key, Revision)> {
+        let (_, key, revision) = self.deleted.pop_front()?;
+        if self.counts.newest.get(&hash_of(&key)) == Some(&(revision.order(), false)) {
+            self.counts.newest.remove(&hash_of(&key));
+        }
+        Some((key, revision))
+    }
+}
+
 #[derive(Debug, Default)]
 struct RowCounts {
-    /// Hashes of the keys of existing rows.
-    present: HashSet<u64>,
+    /// By the hash of each key: the newest revision, and whether the row exists in it. The watch, reads and responses to
+    /// own writes arrive in any order.
+    newest: HashMap<u64, (u64, bool)>,
     /// The number of rows in each table that has any.
     tables: HashMap<TableName, usize>,
 }
 
 impl RowCounts {
-    fn set(&mut self, key: &Key, exists: bool) {
-        let number = RequestKey::of(&[key.as_str().as_bytes()]).short();
-        let is_news =
-            if exists { self.present.insert(number) } else { self.present.remove(&number) };
-        let Some((table, _)) = is_news.then(|| parts_of(key)).flatten() else { return };
+    fn set(&mut self, key: &Key, order: u64, exists: bool) {
+        let newest = self.newest.entry(hash_of(key)).or_default();
+        if order < newest.0 || std::mem::replace(newest, (order, exists)).1 == exists {
+            return;
+        }
+        let Some((table, _)) = parts_of(key) else { return };
         let rows = self.tables.remove(&table).unwrap_or(0);
         let rows = if exists { rows + 1 } else { rows.saturating_sub(1) };
         if rows > 0 {
             self.tables.insert(table, rows);
         }
     }
+}
+
+fn hash_of(key: &Key) -> u64 {
+    RequestKey::of(&[key.as_str().as_bytes()]).short()
 }
 
 impl RowIndex {
@@ -64,7 +80,7 @@ impl RowIndex {
     ) {
         let known = &mut *self.known.lock();
         for counts in known.recount.iter_mut().chain([&mut known.counts]) {
-            counts.set(key, matches!(record.content, RowContent::Row(_)));
+            counts.set(key, revision.order(), matches!(record.content, RowContent::Row(_)));
         }
         match &record.content {
             RowContent::Row(row) => {
@@ -83,7 +99,7 @@ impl RowIndex {
                     known.deleted.push_back((now, key.clone(), revision));
                 }
                 if known.deleted.len() > TOMBSTONES_MAX {
-                    known.deleted.pop_front();
+                    known.pop_tombstone();
                 }
             }
         }
@@ -103,7 +119,7 @@ impl RowIndex {
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.known.lock().counts.present.len()
+        self.known.lock().counts.tables.values().sum()
     }
 
     /// The number of rows in a table.
@@ -130,6 +146,22 @@ impl RowIndex {
     pub(super) fn take_tombstone(&self, now: Moment, kept: Duration) -> Option<(Key, Revision)> {
         let mut known = self.known.lock();
         known.deleted.front().filter(|(seen, ..)| *seen + kept <= now)?;
-        known.deleted.pop_front().map(|(_, key, revision)| (key, revision))
+        known.pop_tombstone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_observation_does_not_bring_a_row_back() {
+        let (mut counts, key) = (RowCounts::default(), Key::new("rows/t/a").unwrap());
+        let mut rows_after = |order, exists| {
+            counts.set(&key, order, exists);
+            counts.tables.values().sum::<usize>()
+        };
+        let rows = [(1, true), (2, false), (1, true), (3, true)].map(|(at, is)| rows_after(at, is));
+        assert_eq!(rows, [1, 0, 0, 1]);
     }
 }

@@ -98,7 +98,7 @@ impl Locks {
             Some(at) if !grace_extended => Some(at),
             _ => Some(now + GRACE_EXTENSION_INTERVAL),
         };
-        let poll_delay = state.poll_delay(now).filter(|_| self.context.are_changes_polled);
+        let poll_delay = state.poll_delay(now).filter(|_| self.context.polls_busy_locks);
         let delay = || poll_delay.unwrap_or_else(|| self.context.jitter(REREAD_INTERVAL));
         state.reread_at = waits.then(|| now + delay());
         let watch = waits
