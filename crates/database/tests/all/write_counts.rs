@@ -98,10 +98,15 @@ async fn hand_over_between_coordinators_needs_few_attempts() {
                 Answer::Granted(grant) => *grant,
                 _ => granted(reply.outcome.expect("it waits")).await,
             };
+            // Paused clock. With pauses, no coordinator can keep the lock among its own clients.
+            tokio::time::sleep(3 * LATENCY).await;
             release(coordinator, &grant).await;
+            // Paused clock.
+            tokio::time::sleep(LATENCY / 2).await;
         }
     });
     let turns = join_all(clients).await.len() * TURNS;
     let attempts = log.writes.lock().len();
-    assert!(attempts < 3 * turns, "{attempts} attempts for {turns} turns");
+    // With a write of its own for each new waiter, it takes three.
+    assert!(attempts < 2 * turns, "{attempts} attempts for {turns} turns");
 }
