@@ -1,6 +1,6 @@
 //! Dates for people. They are shown in the history of locks; no rule reads them.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use tenure_core::WallTime;
 
@@ -8,8 +8,7 @@ const DAY_MILLIS: u64 = 24 * 3600 * 1000;
 
 /// The current date and time of this machine.
 pub fn today() -> WallTime {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    WallTime::of(SystemTime::now())
 }
 
 /// RFC 3339 in UTC, to the millisecond.

@@ -93,8 +93,7 @@ pub(crate) fn wall_time() -> WallTime {
     if let Some(simulation) = simulation() {
         return simulation.wall();
     }
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    WallTime(since.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX)))
+    WallTime::of(SystemTime::now())
 }
 
 /// Notifies a simulation of an applied batch.
