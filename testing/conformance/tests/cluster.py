@@ -40,23 +40,25 @@ class Node:
 
     def __init__(self, cleanup: AsyncExitStack, directory: Path, number: int) -> None:
         self.number = number
-        self.port, self.peer_port = _reserve_port(cleanup), _reserve_port(cleanup)
+        self.port, self.peer_port = reserve_port(cleanup), reserve_port(cleanup)
         self.url = f"http://127.0.0.1:{self.port}"
         self.is_faulty = False
         self.is_relayed = False
         self.is_cut_off = False
+        self.arguments = [f"--data={number}"]
+        """Those of the next start, besides its addresses."""
+        self.log = directory / f"node{number}.log"
         self._directory = directory
-        self._log = directory / f"node{number}.log"
 
     def start(self, peers: Mapping[int, int]) -> None:
         """`peers` has the port at which each node is called."""
-        command = [PROGRAM, "serve", "--exit-with-stdin", f"--listen=127.0.0.1:{self.port}", f"--data={self.number}"]
+        command = [PROGRAM, "serve", "--exit-with-stdin", f"--listen=127.0.0.1:{self.port}", *self.arguments]
         settings = {"TENURE_CONFIG": os.devnull}
         if len(peers) > 1:
             addresses = ",".join(f"{number}=127.0.0.1:{port}" for number, port in peers.items())
             command += [f"--node-id={self.number}", f"--peer-listen=127.0.0.1:{self.peer_port}", f"--peers={addresses}"]
             settings["TENURE_PEER_SECRET"] = PEER_SECRET
-        with self._log.open("ab") as output:
+        with self.log.open("ab") as output:
             self._process = subprocess.Popen(
                 command,
                 cwd=self._directory,
@@ -84,15 +86,27 @@ class Node:
         self._begin_fault("is cut off")
         self.is_cut_off = True
 
+    def recover(self) -> None:
+        """Ends the silence, or the loss of its traffic."""
+        log("suite", f"node {self.number} recovers")
+        self._process.send_signal(signal.SIGCONT)
+        self.is_faulty = self.is_cut_off = False
+
+    def send_signal(self, number: signal.Signals) -> None:
+        self._process.send_signal(number)
+
+    def exit_status(self) -> int | None:
+        return self._process.poll()
+
     def close(self) -> None:
         self._process.kill()
         self._process.communicate()
-        events = [line for line in self._log.read_text().splitlines() if line.startswith("{")]
+        events = [line for line in self.log.read_text().splitlines() if line.startswith("{")]
         print(f"--- node {self.number}", *events[-10:], sep="\n")
 
     async def is_ready(self) -> bool:
         if self._process.poll() is not None:
-            raise RuntimeError(f"node {self.number} has ended: {self._log.read_text().splitlines()[-1:]}")
+            raise RuntimeError(f"node {self.number} has ended: {self.log.read_text().splitlines()[-1:]}")
         try:
             status, _ = await wire.send(self.port, wire.encode_request("GET", "/readyz", {}, None), RESPONSE_MAX)
         except (*wire.DISCONNECTED, asyncio.TimeoutError):
@@ -133,8 +147,18 @@ class Cluster:
             self._cleanup.callback(node.close)
         for node in self.nodes:
             await wait_until(f"node {node.number} is ready", node.is_ready)
-        leader = await wait_until("all nodes vote", self._find_leader)
-        self.nodes.sort(key=lambda node: node.number == leader)
+        leader = await self.leader()
+        self.nodes.sort(key=lambda node: node is leader)
+
+    def start_again(self, node: Node) -> None:
+        """After it was killed."""
+        node.start(self._peers)
+
+    async def leader(self) -> Node:
+        if len(self.nodes) == 1:
+            return self.nodes[0]
+        number = await wait_until("all nodes vote", self._find_leader)
+        return next(node for node in self.nodes if node.number == number)
 
     async def restart(self, outage: float) -> None:
         """Kills all nodes, and starts them again after so many seconds."""
@@ -215,7 +239,7 @@ class Cluster:
             await relay.run_until_first_ends(copy(reader, to_callee), copy(from_callee, writer))
 
 
-def _reserve_port(cleanup: AsyncExitStack) -> int:
+def reserve_port(cleanup: AsyncExitStack) -> int:
     """A socket that is bound and does not listen keeps other tests from the port, but lets a node listen on it."""
     reservation = cleanup.enter_context(socket.socket())
     reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
