@@ -1,0 +1,3 @@
+from django_cache import cache
+
+cache.set("page", "text")
