@@ -432,6 +432,9 @@ pub enum Refusal {
     /// The client does not hold the grant any more.
     #[error("the grant is lost")]
     Lost(Lost),
+    /// The grant has another deadline than the command expects.
+    #[error("the grant has another deadline")]
+    DeadlineChanged,
     /// The session has ended.
     #[error("the session has ended")]
     SessionEnded(SessionEnd),

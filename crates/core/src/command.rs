@@ -127,11 +127,13 @@ pub enum Command {
         /// Hash of the lease of the outer locks. An ended lease is ignored.
         under: [u8; 32],
     },
+    /// Sets the TTL of a grant, also if the grant then ends earlier.
+    Shorten(Box<Shorten>),
 }
 
 /// Version of the command set, raised with each new kind of command. A cluster uses only commands that all of
 /// its nodes know, so nodes can be upgraded one after the other.
-pub const COMMANDS: u64 = 2;
+pub const COMMANDS: u64 = 3;
 
 impl Command {
     /// An acquire, optionally under the locks of the lease `under`.
@@ -142,17 +144,21 @@ impl Command {
         }
     }
 
-    /// Whether nodes with version 1 of the commands do not know this command.
-    pub fn is_newer(&self) -> bool {
-        matches!(self, Command::Absent { .. } | Command::AcquireUnder { .. })
+    /// The first version of the command set that has this command.
+    pub fn version(&self) -> u64 {
+        match self {
+            Command::Shorten(_) => 3,
+            Command::Absent { .. } | Command::AcquireUnder { .. } => 2,
+            _ => 1,
+        }
     }
 
-    /// The nearest command that nodes with version 1 know.
-    pub fn for_older(self) -> Self {
+    /// The nearest command that nodes with this version of the command set know.
+    pub fn for_version(self, version: u64) -> Self {
         match self {
-            Command::Absent { .. } => Command::Tick,
+            known if known.version() <= version => known,
             Command::AcquireUnder { acquire, .. } => Command::Acquire(acquire),
-            known => known,
+            _ => Command::Tick,
         }
     }
 }
@@ -299,6 +305,20 @@ pub struct Renew {
     pub ttl: Option<Duration>,
     /// A new note; `None`: keep the current one.
     pub note: Option<Note>,
+}
+
+/// Lets a grant with a TTL of its own end `ttl` from now, earlier or later than before. Its token stays.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shorten {
+    /// A lock of the grant.
+    pub name: LockName,
+    /// Hash of the grant's lease.
+    pub lease: [u8; 32],
+    /// The new TTL.
+    pub ttl: Duration,
+    /// The deadline that the client has read. With another one the command is refused, so that a late copy cannot
+    /// undo a renewal.
+    pub if_expires_at: Time,
 }
 
 /// Releases a grant, some of its locks, or everything that a session holds.

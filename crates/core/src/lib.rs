@@ -72,7 +72,7 @@ pub use change::{Action, Applied, Change, LockChange, PreviousRow, RowAction, Ro
 pub use command::{
     Acquire, Batch, Break, COMMANDS, Caller, Cancel, Claim, Command, Convert, Detach, EndSession,
     EndedBy, HandOver, KeyRecord, Life, NameScope, OldSecret, OpenSession, Quota, RecallHolders,
-    Release, Renew, RequestName, Resize, Role, Target, Want,
+    Release, Renew, RequestName, Resize, Role, Shorten, Target, Want,
 };
 pub use id::{
     Lease, LeaseKey, LeaseRecord, Permits, RequestKey, Revision, SessionHandle, SessionId,
@@ -93,6 +93,7 @@ pub use text::{
 pub use time::{Time, WallTime};
 pub use unanswered::{SubmitError, Superseded, Unready};
 pub use view::{
-    CANDIDATE, GrantView, HistoryEntry, HolderView, LockKind, LockState, LockView, Page, RowView,
-    RowsPage, RowsView, SessionView, Sort, Stats, TableView, TablesView, Usage, WaiterView,
+    CANDIDATE, FirstHolder, GrantView, HistoryEntry, HolderView, LockKind, LockState, LockView,
+    Occupancy, Page, RowView, RowsPage, RowsView, SessionView, Sort, Stats, TableView, TablesView,
+    Usage, WaiterView,
 };

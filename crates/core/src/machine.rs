@@ -51,6 +51,8 @@ pub struct Machine {
     tables: Tables,
     /// Not part of `State`, because the first version of the snapshot format does not contain it.
     nested: Nested,
+    /// See [`Machine::shortenings`]. Not part of `State`, for the same reason.
+    shortenings: u64,
     index: Index,
     /// The result of the current batch so far.
     applied: Applied,
@@ -120,6 +122,7 @@ impl Machine {
                 Ok(self.mark_absent(tickets, *within, *gives_back))
             }
             Command::AcquireUnder { acquire, under } => self.acquire_under(acquire, under),
+            Command::Shorten(shorten) => self.shorten(shorten),
         }
     }
 

@@ -10,7 +10,7 @@ use crate::command::Claim;
 use crate::id::{Lease, Permits, Revision, SessionId, Token};
 use crate::row::{Row, RowValue};
 use crate::text::{KeyName, LockName, Note, Owner, Reason, RowKey, TableName, Topic};
-use crate::time::WallTime;
+use crate::time::{Time, WallTime};
 
 /// One lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +66,39 @@ pub struct HolderView {
     pub key: KeyName,
     /// The request of an operator to release it, if there is one.
     pub recall: Option<Recall>,
+}
+
+/// What an exclusive request for a lock would find. It takes far less time to read than a [`LockView`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Occupancy {
+    /// The request would be granted.
+    Available,
+    /// There is no holder, but a delay or a waiter is in the way.
+    Blocked {
+        /// How long the delay lasts.
+        opens_in: Duration,
+    },
+    /// There is at least one holder.
+    Held(FirstHolder),
+}
+
+/// The oldest holder of a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FirstHolder {
+    /// Its token.
+    pub token: Token,
+    /// Its API key.
+    pub key: KeyName,
+    /// Its note.
+    pub note: Option<Note>,
+    /// The hash of its lease, if only that is stored.
+    pub hashed_lease: Option<[u8; 32]>,
+    /// Its TTL; `None` for a grant in a session.
+    pub ttl: Option<Duration>,
+    /// When it expires unless it is renewed.
+    pub expires_at: Time,
+    /// The remaining time until then.
+    pub expires_in: Duration,
 }
 
 /// A waiter.

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_core::{
-    Command, GrantView, KeyName, KeyRecord, LockName, LockView, Page, RowName, RowView, RowsPage,
-    RowsView, SessionEnd, SessionHandle, SessionId, SessionView, Sort, Stats, SubmitError,
-    TableName, TableView, TablesView, Token, Usage,
+    Command, GrantView, KeyName, KeyRecord, LockName, LockView, Occupancy, Page, RowName, RowView,
+    RowsPage, RowsView, SessionEnd, SessionHandle, SessionId, SessionView, Sort, Stats,
+    SubmitError, TableName, TableView, TablesView, Token, Usage,
 };
 use tenure_store::{Cursor, Page as StorePage, Prefix, Store};
 use tokio::sync::watch;
@@ -102,6 +102,19 @@ impl Database {
     /// One lock, read from the database.
     pub fn lock<'a>(&'a self, name: &'a LockName) -> BoxFuture<'a, Result<LockView, SubmitError>> {
         Box::pin(self.coordinator.locks.lock_view(name))
+    }
+
+    /// Whether a lock is available, or what is in the way. Remaining times are upper bounds.
+    pub fn occupancy<'a>(
+        &'a self,
+        name: &'a LockName,
+    ) -> BoxFuture<'a, Result<Occupancy, SubmitError>> {
+        Box::pin(self.coordinator.locks.occupancy(name))
+    }
+
+    /// Like [`Self::occupancy`], as far as the lock was observed. The database is not asked.
+    pub fn observed_occupancy(&self, name: &LockName) -> Occupancy {
+        self.coordinator.locks.observed_occupancy(name)
     }
 
     /// A page of locks with their holders, as far as they were observed. `queue` and `history` are empty.

@@ -118,6 +118,7 @@ fn grows_state(command: &Command) -> bool {
         | Command::NewTerm
         | Command::RaiseEpoch { .. }
         | Command::Renew(_)
+        | Command::Shorten(_)
         | Command::Release(_)
         | Command::Cancel(_)
         | Command::Detach(_)

@@ -60,7 +60,8 @@ pub use identity::{
 pub use messages::{Listener, Messages};
 pub use reply::{Outcome, Reply};
 pub use requests::{
-    AcquireOutcome, HOLD_MAX, ReleaseOnDrop, SessionEvent, duration_within, visible_prefixes,
+    AcquireOutcome, Freshness, HOLD_MAX, NamedGrant, ReleaseOnDrop, SessionEvent, duration_within,
+    visible_prefixes,
 };
 pub use resources::{Actor, ResourceView, ResourcesPage, ResourcesView, resource_changed};
 pub use service::Service;

@@ -4,6 +4,7 @@
 //! crate that awaits them.
 
 mod acquire;
+mod by_name;
 mod consumers;
 mod fields;
 mod grants;
@@ -16,6 +17,7 @@ mod tables;
 #[cfg(all(test, feature = "log"))]
 mod tests;
 
+pub use by_name::{Freshness, NamedGrant};
 pub use fields::{HOLD_MAX, duration_within, visible_prefixes};
 pub use queue::{AcquireOutcome, ReleaseOnDrop};
 pub use sessions::SessionEvent;

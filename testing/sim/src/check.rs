@@ -297,6 +297,14 @@ impl Checker {
         self.check(|state, _| state.promises.grant(name, token, until));
     }
 
+    /// A client is about to shorten its grant, which must still last until that true time.
+    pub fn shortened(&self, tokens: &BTreeMap<LockName, Token>, until: u64) {
+        let mut state = self.state.lock();
+        for (name, token) in tokens {
+            state.promises.shorten_grant(name.as_str(), token.get(), until);
+        }
+    }
+
     /// An engine opened or extended a session.
     pub fn promised_session(&self, session: SessionId, until: u64) {
         self.check(|state, _| state.promises.session(session, until));

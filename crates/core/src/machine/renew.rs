@@ -1,16 +1,17 @@
-//! Renewing grants and sessions.
+//! Renewing grants and sessions, and shortening grants.
 
 use std::time::Duration;
 
-use super::checks::{RuleResult, check_ttl, invalid};
+use super::checks::{RuleResult, check_ttl, invalid, refuse};
 use super::end::granted_locks;
 use super::state::deadlines::Due;
 use super::state::ticket::{RecallRecord, Ticket, TicketLife, Ttl};
 use super::{Machine, Mode};
 use crate::answer::{Answer, OperatorAction, Recall, Refusal, Renewed};
-use crate::command::{Renew, Target};
+use crate::command::{Renew, Shorten, Target};
 use crate::id::{SessionId, TicketId};
 use crate::text::LockName;
+use crate::time::Time;
 
 impl Machine {
     pub(super) fn renew(&mut self, renew: &Renew) -> RuleResult<Answer> {
@@ -29,6 +30,21 @@ impl Machine {
                 self.renew_ticket(id, renew)
             }
         }
+    }
+
+    pub(super) fn shorten(&mut self, shorten: &Shorten) -> RuleResult<Answer> {
+        let Shorten { ref name, ref lease, ttl, if_expires_at } = *shorten;
+        check_ttl(ttl)?;
+        let id = self.held_by_lease(lease, Some(name))?;
+        let TicketLife::Own { expires_at, .. } = self.ticket(id).life else {
+            return Err(ttl_of_session());
+        };
+        if expires_at != if_expires_at {
+            return refuse(Refusal::DeadlineChanged);
+        }
+        self.shortenings += u64::from(self.mode == Mode::SingleRecord);
+        let expires_in = self.move_deadline(id, ttl, |_, after_ttl| after_ttl);
+        Ok(self.confirm_renewal(id, ttl, expires_in))
     }
 
     /// The granted ticket of a lease. Refused as lost if there is none, or if it does not hold the lock that
@@ -53,35 +69,44 @@ impl Machine {
             }
             TicketLife::Own { ttl, .. } => self.extend_grant(id, renew.ttl.unwrap_or(ttl.get())),
         };
-        // A client that renews has received the grant.
-        self.set_grace(id, None);
         if let Some(note) = &renew.note {
             self.ticket_mut(id).note = Some(note.clone());
         }
-        let recall = self.recall_of(id);
-        Ok(Answer::Renewed(Renewed {
-            locks: granted_locks(self.ticket(id)),
-            ttl,
-            expires_in,
-            recall,
-        }))
+        Ok(self.confirm_renewal(id, ttl, expires_in))
     }
 
-    pub(super) fn extend_grant(&mut self, id: TicketId, new_ttl: Duration) -> (Duration, Duration) {
-        let now = self.state.now;
+    fn confirm_renewal(&mut self, id: TicketId, ttl: Duration, expires_in: Duration) -> Answer {
+        // A client that renews has received the grant.
+        self.set_grace(id, None);
+        let (locks, recall) = (granted_locks(self.ticket(id)), self.recall_of(id));
+        Answer::Renewed(Renewed { locks, ttl, expires_in, recall })
+    }
+
+    pub(super) fn extend_grant(&mut self, id: TicketId, ttl: Duration) -> (Duration, Duration) {
         // Servers that share a record recognise a renewal by the changed deadline.
         let at_least =
             if self.mode == Mode::SingleRecord { Duration::from_micros(1) } else { Duration::ZERO };
+        (ttl, self.move_deadline(id, ttl, |before, after_ttl| after_ttl.max(before + at_least)))
+    }
+
+    /// Gives a grant a new TTL, and the deadline that `choose` makes of the old one and the end of that TTL. Returns
+    /// the remaining time.
+    fn move_deadline(
+        &mut self,
+        id: TicketId,
+        new_ttl: Duration,
+        choose: impl FnOnce(Time, Time) -> Time,
+    ) -> Duration {
+        let now = self.state.now;
         let TicketLife::Own { ttl, expires_at } = &mut self.ticket_mut(id).life else {
             unreachable!("the caller checked that the grant has a TTL of its own")
         };
         let before = *expires_at;
-        *ttl = Ttl::new(new_ttl);
-        *expires_at = (before + at_least).max(now + new_ttl);
-        let after = *expires_at;
+        let after = choose(before, now + new_ttl);
+        (*ttl, *expires_at) = (Ttl::new(new_ttl), after);
         self.index.deadlines.remove(before, Due::Grant(id));
         self.index.deadlines.add(after, Due::Grant(id));
-        (new_ttl, after.since(now))
+        after.since(now)
     }
 
     /// Starts the TTL of a session again.
@@ -140,7 +165,11 @@ impl Machine {
 
 fn reject_ttl(renew: &Renew) -> RuleResult<()> {
     match renew.ttl {
-        Some(_) => Err(invalid("ttl", "is the session's own for what a session holds")),
+        Some(_) => Err(ttl_of_session()),
         None => Ok(()),
     }
+}
+
+fn ttl_of_session() -> Box<Refusal> {
+    invalid("ttl", "is the session's own for what a session holds")
 }

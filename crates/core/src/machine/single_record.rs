@@ -112,8 +112,10 @@ impl Machine {
 
     /// Reads a record. `now` is the machine time at which it was written.
     pub fn open(now: Time, body: &[u8]) -> Result<Self, BadSnapshot> {
-        let state: State = postcard::from_bytes(body)?;
-        Ok(Machine { mode: Mode::SingleRecord, ..Machine::indexed(State { now, ..state }) })
+        let (state, rest): (State, _) = postcard::take_from_bytes(body)?;
+        let shortenings = if rest.is_empty() { 0 } else { postcard::from_bytes(rest)? };
+        let machine = Machine::indexed(State { now, ..state });
+        Ok(Machine { mode: Mode::SingleRecord, shortenings, ..machine })
     }
 
     /// The record as bytes, without the time. Equal states give equal bytes.
@@ -134,7 +136,11 @@ impl Machine {
         (state.now, state.wall) = (Time::ZERO, WallTime::default());
         let body = postcard::to_stdvec(&*state).expect("plain data can be written to memory");
         (state.now, state.wall) = (now, wall);
-        body
+        match self.shortenings {
+            0 => body,
+            // At the end, where programs that do not know the number ignore it.
+            count => postcard::to_extend(&count, body).expect("a number can be written to memory"),
+        }
     }
 
     /// All tickets, granted and waiting, and all upgrades.
@@ -249,6 +255,12 @@ impl Machine {
         let shut = opens.filter(|at| *at > self.state.now);
         deadlines.extend(shut.map(|at| (Deadline::Opens, at)));
         deadlines
+    }
+
+    /// How often a grant of the record was shortened. After that, a renewal can give a deadline a time that it had
+    /// before, so equal times mean the same deadline only while this number is the same.
+    pub fn shortenings(&self) -> u64 {
+        self.shortenings
     }
 
     /// Advances the machine time for a reader, without ending what is due. Do not write the record afterwards.

@@ -6,13 +6,14 @@ use super::Machine;
 use super::state::lock::{Kind, Lock, PastGrant};
 use super::state::ticket::{OwnerName, Ticket, TicketLife};
 use crate::answer::Queued;
-use crate::id::{Permits, SessionId, TicketId, Token};
+use crate::command::Claim;
+use crate::id::{LeaseRecord, Permits, SessionId, TicketId, Token};
 use crate::limits;
 use crate::text::{KeyName, LockName};
 use crate::time::Time;
 use crate::view::{
-    CANDIDATE, GrantView, HistoryEntry, HolderView, LockKind, LockState, LockView, SessionView,
-    Stats, Usage, WaiterView,
+    CANDIDATE, FirstHolder, GrantView, HistoryEntry, HolderView, LockKind, LockState, LockView,
+    Occupancy, SessionView, Stats, Usage, WaiterView,
 };
 
 impl Machine {
@@ -37,6 +38,34 @@ impl Machine {
         };
         view.history = lock.history().rev().map(entry).collect();
         view
+    }
+
+    /// Whether a lock is available, or what is in the way.
+    pub fn occupancy(&self, name: &LockName) -> Occupancy {
+        let Some(lock) = self.state.locks.get(name) else { return Occupancy::Available };
+        let Some((token, id)) = lock.holders().next() else {
+            return match self.is_available(name, Claim::Exclusive, None) {
+                true => Occupancy::Available,
+                false => Occupancy::Blocked { opens_in: lock.opens_at().since(self.state.now) },
+            };
+        };
+        let ticket = self.ticket(id);
+        let expires_at = self.expires_at(&ticket.life);
+        Occupancy::Held(FirstHolder {
+            token,
+            key: ticket.key.clone(),
+            note: ticket.note.clone(),
+            hashed_lease: match ticket.lease {
+                LeaseRecord::Hashed(hash) => Some(hash),
+                LeaseRecord::Plain(_) => None,
+            },
+            ttl: match ticket.life {
+                TicketLife::Own { ttl, .. } => Some(ttl.get()),
+                TicketLife::Session(_) => None,
+            },
+            expires_at,
+            expires_in: expires_at.since(self.state.now),
+        })
     }
 
     /// The lock without holders, queue and history.
@@ -79,7 +108,7 @@ impl Machine {
         let usual = lock.average_hold();
         let upgrade = lock.upgrade().map(|upgrade_id| {
             let upgrade = &self.state.upgrades[&upgrade_id];
-            (upgrade.ticket, upgrade.arrived_at, Some(upgrade.wait_until), crate::Claim::Exclusive)
+            (upgrade.ticket, upgrade.arrived_at, Some(upgrade.wait_until), Claim::Exclusive)
         });
         let queued = lock.queue().filter_map(|id| {
             let ticket = self.ticket(id);

@@ -15,6 +15,8 @@ pub(crate) struct Known {
     tickets: Vec<TicketId>,
     sessions: Vec<SessionHandle>,
     requests: Vec<Acquire>,
+    /// The first lock, the lease and the first deadline of each grant.
+    grants: Vec<(LockName, Lease, Time)>,
     leases_made: u64,
     /// Whether to include commands that version 1 of the command set did not have.
     every_version: bool,
@@ -60,7 +62,11 @@ impl Known {
     /// Remembers the ids in an answer.
     pub(crate) fn record(&mut self, answer: &Answer) {
         match answer {
-            Answer::Granted(granted) => self.tickets.push(granted.ticket),
+            Answer::Granted(granted) => {
+                self.tickets.push(granted.ticket);
+                let first = granted.locks[0].name.clone();
+                self.grants.extend(granted.lease.map(|lease| (first, lease, granted.expires_at)));
+            }
             Answer::Queued(queued) => self.tickets.push(queued.ticket),
             Answer::Opened(opened) => self.sessions.push(opened.session),
             _ => {}
@@ -76,6 +82,7 @@ impl Known {
                 Command::Acquire(Box::new(acquire))
             }
             11 | 12 => self.retry(&mut pick),
+            14 if self.every_version => Command::Shorten(Box::new(self.shorten(&mut pick))),
             13 | 14 => Command::Renew(Box::new(self.renew(&mut pick))),
             15..=18 => Command::Release(Box::new(self.release(&mut pick))),
             19 => Command::Cancel(Box::new(self.cancel(&mut pick))),
@@ -236,6 +243,15 @@ impl Known {
             ttl: pick.of(&[None, Some(1), Some(20)]).map(Duration::from_secs),
             note: None,
         }
+    }
+
+    fn shorten(&self, pick: &mut Picker<'_>) -> Shorten {
+        let latest = self.grants.iter().rev().nth(pick.of(&[0, 0, 1, 2]));
+        let (name, lease, if_expires_at) = match latest {
+            Some((name, lease, deadline)) => (name.clone(), lease.hash(), *deadline),
+            None => (name("a"), self.lease(pick), Time::ZERO),
+        };
+        Shorten { name, lease, ttl: span(pick, &[0, 1, 1, 3, 20]), if_expires_at }
     }
 
     fn target(&self, pick: &mut Picker<'_>) -> Target {

@@ -174,6 +174,7 @@ impl Naive {
             Command::NewTerm => Ok(self.begin_term()),
             Command::Acquire(acquire) => self.acquire(acquire),
             Command::Renew(renew) => self.renew(renew),
+            Command::Shorten(shorten) => self.shorten(shorten),
             Command::Release(release) => self.release(release),
             Command::Cancel(cancel) => self.cancel(cancel),
             Command::Detach(detach) => Ok(self.detach(*detach)),

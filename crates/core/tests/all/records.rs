@@ -75,3 +75,17 @@ fn ended_session_gets_no_grant_and_starts_no_delay() {
     let answers = apply(&mut machine, NOW, vec![request(3, None)]);
     assert!(matches!(answers[..], [Answer::Granted(_)]), "{answers:?}");
 }
+
+#[test]
+fn record_counts_shortenings_where_older_programs_ignore_them() {
+    let mut machine = Machine::new_single_record(0, 0);
+    let acquire = request(1, None);
+    let (name, lease) = (acquire.wants[0].name.clone(), acquire.lease.hash());
+    apply(&mut machine, NOW, vec![acquire]);
+    let before = machine.close();
+    let shorten = Shorten { name, lease, ttl: TTL, if_expires_at: NOW + TTL };
+    machine.apply(&Batch::at(NOW, vec![Command::Shorten(Box::new(shorten))]));
+    let body = machine.close();
+    assert_eq!(body, [before, vec![1]].concat());
+    assert_eq!(Machine::open(NOW, &body).expect("the record is readable").shortenings(), 1);
+}

@@ -1,6 +1,8 @@
 //! Checks that the rules still give the answers of their version.
 
-use tenure_core::{Batch, Machine, RULES, Time};
+use std::time::Duration;
+
+use tenure_core::{Acquire, Batch, COMMANDS, Command, LockName, Machine, RULES, Shorten, Time};
 
 use crate::commands::{Known, Seed};
 
@@ -18,7 +20,7 @@ fn rules_give_the_answers_of_their_version() {
     };
     for _ in 0..20_000 {
         let seed: Seed = std::array::from_fn(|_| next_byte());
-        now = now + std::time::Duration::from_millis(u64::from(next_byte()) * 4);
+        now = now + Duration::from_millis(u64::from(next_byte()) * 4);
         let applied = machine.apply(&Batch::at(now, vec![known.command(&seed)]));
         applied.answers.iter().for_each(|answer| known.record(answer));
         for byte in format!("{applied:?}").bytes() {
@@ -28,4 +30,17 @@ fn rules_give_the_answers_of_their_version() {
     let hint =
         "the answers have changed: raise RULES if its version was released, and update EXPECTED";
     assert_eq!((RULES, hash), EXPECTED, "{hint}");
+}
+
+#[test]
+fn older_nodes_get_only_commands_that_they_know() {
+    let name = LockName::new("a").expect("valid lock name");
+    let shorten = Shorten { name, lease: [0; 32], ttl: Duration::MAX, if_expires_at: Time::ZERO };
+    let shorten = Command::Shorten(Box::new(shorten));
+    let acquire = Box::new(Acquire::exclusive("a", Duration::MAX));
+    let under = Command::AcquireUnder { acquire: acquire.clone(), under: [0; 32] };
+    let for_version = |version| [&shorten, &under].map(|it| it.clone().for_version(version));
+    assert_eq!(for_version(1), [Command::Tick, Command::Acquire(acquire)]);
+    assert_eq!(for_version(2), [Command::Tick, under.clone()]);
+    assert_eq!(for_version(COMMANDS), [shorten.clone(), under.clone()]);
 }

@@ -28,6 +28,7 @@ impl Coordinator {
             }
             Command::HandOver(hand_over) => return self.hand_over(*hand_over).await,
             Command::Renew(renew) => self.renew(*renew).await?,
+            Command::Shorten(shorten) => self.shorten(*shorten).await?,
             Command::Release(release) => self.release(*release).await?,
             Command::Cancel(cancel) => self.cancel(*cancel).await?,
             Command::OpenSession(open) => self.sessions.open(&open).await?,

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{
-    Answer, Cancel, Command, Granted, HandOver, LeaseRecord, LockName, LostReason, Refusal,
-    Release, Released, Renew, Renewed, SessionHandle, SubmitError, Target, lease_key,
+    Answer, Cancel, Command, Granted, HandOver, LeaseRecord, LockName, LostReason, Occupancy,
+    Refusal, Release, Released, Renew, Renewed, SessionHandle, Shorten, SubmitError, Target,
+    lease_key,
 };
 
 use crate::answers::{partial_error, refused, unknown_lease};
@@ -68,6 +69,32 @@ impl Coordinator {
                         return Ok(other);
                     }
                 }
+            }
+        }
+        let expires_in = remaining.at(self.context.now());
+        let answer = whole.map(|whole| Renewed { expires_in, ..whole });
+        Ok(answer.map_or_else(unknown_lease, Answer::Renewed))
+    }
+
+    /// Shortens one lock after the other. Each record has its own deadline, so those of the other locks are read first.
+    pub(crate) async fn shorten(self: &Arc<Self>, shorten: Shorten) -> Result<Answer, SubmitError> {
+        let mut parts = vec![shorten.clone()];
+        let names = self.names_of_lease(Some(&shorten.name), &shorten.lease).await?;
+        for name in names.into_iter().filter(|name| *name != shorten.name) {
+            if let Occupancy::Held(holder) = self.locks.occupancy(&name).await? {
+                parts.push(Shorten { name, if_expires_at: holder.expires_at, ..shorten.clone() });
+            }
+        }
+        let (mut whole, mut remaining) = (None, RemainingTtl::default());
+        for part in parts {
+            let (name, sent_at) = (part.name.clone(), self.context.now());
+            let reply = self.locks.submit_to_lock(&name, Command::Shorten(Box::new(part))).await;
+            match reply.map_err(|error| partial_error(error, whole.is_some()))?.answer {
+                Answer::Renewed(renewed) => {
+                    remaining.add(sent_at, renewed.expires_in);
+                    whole = Some(merge_renewals(whole, renewed));
+                }
+                other => return Ok(other),
             }
         }
         let expires_in = remaining.at(self.context.now());

@@ -270,6 +270,9 @@ impl EntryState {
         }
         self.count_change(snapshot.seen_at);
         let now = snapshot.record.as_ref().map_or(tenure_core::Time::ZERO, |record| record.now);
+        if summary.shortenings != self.summary.shortenings {
+            self.deadlines.forget_grants();
+        }
         self.deadlines.observe(&summary.deadlines, now, snapshot.seen_at);
         self.delivered.retain(|ticket, _| summary.tickets.contains(ticket));
         (self.snapshot, self.previous, self.summary) = (Some(snapshot), None, summary);

@@ -38,6 +38,11 @@ impl ObservedDeadlines {
         self.0 = fresh;
     }
 
+    /// Restarts the count of grants. One that was shortened and renewed may have an earlier deadline again.
+    pub(crate) fn forget_grants(&mut self) {
+        self.0.retain(|deadline, _| !matches!(deadline, Deadline::Grant(_)));
+    }
+
     /// The expired deadlines.
     pub(crate) fn due(&self, now: Moment) -> impl Iterator<Item = Deadline> + '_ {
         self.0

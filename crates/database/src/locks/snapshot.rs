@@ -94,6 +94,7 @@ impl RecordSnapshot {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecordSummary {
     pub(crate) deadlines: Vec<(Deadline, Time)>,
+    pub(crate) shortenings: u64,
     pub(crate) sessions: BTreeSet<SessionId>,
     pub(crate) tickets: BTreeSet<TicketId>,
     /// Of live and ended grants.
@@ -117,6 +118,7 @@ impl RecordSummary {
         let parties = machine.participants();
         RecordSummary {
             deadlines: machine.deadlines(),
+            shortenings: machine.shortenings(),
             sessions: machine.sessions_named(),
             tickets: machine.tickets().collect(),
             leases: machine.leases().collect(),

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use tenure_core::{
-    GrantView, LockName, LockView, Machine, Page, Queued, RecalledGrant, SessionId, SessionView,
-    Sort, SubmitError, TicketId, Token,
+    GrantView, LockName, LockView, Machine, Occupancy, Page, Queued, RecalledGrant, SessionId,
+    SessionView, Sort, SubmitError, TicketId, Token,
 };
 
 use crate::context::{read_error, unreadable_record};
@@ -71,6 +71,19 @@ impl Locks {
             self.correct_dates(&entry, &mut view);
         }
         Ok(view)
+    }
+
+    pub(crate) async fn occupancy(
+        self: &Arc<Self>,
+        name: &LockName,
+    ) -> Result<Occupancy, SubmitError> {
+        let machine = self.read_machine(name, Self::machine_of).await?;
+        Ok(machine.map_or(Occupancy::Available, |machine| machine.occupancy(name)))
+    }
+
+    pub(crate) fn observed_occupancy(&self, name: &LockName) -> Occupancy {
+        let machine = self.known_entry(name).and_then(|entry| self.machine_of(&entry));
+        machine.map_or(Occupancy::Available, |machine| machine.occupancy(name))
     }
 
     pub(crate) async fn queue_position(

@@ -14,6 +14,7 @@ mod outages;
 mod scans;
 mod sessions;
 mod several_coordinators;
+mod shortening;
 mod subscriptions;
 mod tables;
 mod write_counts;

@@ -114,13 +114,14 @@ impl ClusterContext {
     /// Converts commands to what every member can apply. Once the log has a command of a newer kind, all members must
     /// know it.
     pub(crate) fn compatible_with_all(&self, commands: Vec<Command>) -> Vec<Command> {
-        let is_known =
-            !commands.iter().any(Command::is_newer) || self.state_machine.has_newer_commands();
-        let supports = |node: &u64| self.dialer().supports_commands(*node);
-        match is_known || self.membership.members().keys().all(supports) {
-            true => commands,
-            false => commands.into_iter().map(Command::for_older).collect(),
+        let in_log = self.state_machine.commands_version();
+        if commands.iter().all(|command| command.version() <= in_log) {
+            return commands;
         }
+        let members = self.membership.members();
+        let oldest = members.keys().map(|node| self.dialer().commands_version(*node)).min();
+        let version = oldest.map_or(in_log, |oldest| oldest.max(in_log));
+        commands.into_iter().map(|command| command.for_version(version)).collect()
     }
 
     /// The connection to a member. `None` if the node is not one.

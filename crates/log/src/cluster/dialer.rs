@@ -91,9 +91,11 @@ impl Dialer {
         timeout(longest, opening).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Whether a node knows all commands that this one knows. A node that has not been reached yet may be older.
-    pub(super) fn supports_commands(&self, node: u64) -> bool {
-        node == self.membership.node
-            || self.commands.lock().get(&node).is_some_and(|known| *known >= COMMANDS)
+    /// The version of the commands that a node knows. One that has not been reached yet may have the first.
+    pub(super) fn commands_version(&self, node: u64) -> u64 {
+        match node == self.membership.node {
+            true => COMMANDS,
+            false => self.commands.lock().get(&node).copied().unwrap_or(1),
+        }
     }
 }

@@ -41,8 +41,7 @@ pub(crate) struct StateMachine {
     deadline_micros: AtomicU64,
     // False while the log is replayed: the observer is called for new changes only.
     live: AtomicBool,
-    // Whether the log has a command that nodes of the first version do not know.
-    has_newer_commands: AtomicBool,
+    commands_version: AtomicU64,
     /// Whether the next snapshot is made from memory, however large the state is.
     pub(super) in_place_once: AtomicBool,
     /// Held while a snapshot is made: the files that a copy is made from must not change.
@@ -71,7 +70,7 @@ impl StateMachine {
             observer,
             files: Mutex::new(Some(Arc::new(files))),
             live: AtomicBool::new(false),
-            has_newer_commands: AtomicBool::new(false),
+            commands_version: AtomicU64::new(1),
             in_place_once: AtomicBool::new(false),
             snapshot_lock: Mutex::default(),
             purge_upto: Mutex::new(None),
@@ -124,9 +123,9 @@ impl StateMachine {
             && members.log_id().map(entry_id) >= members_from
     }
 
-    /// Whether the log already has commands that nodes of the first version do not know.
-    pub(crate) fn has_newer_commands(&self) -> bool {
-        self.has_newer_commands.load(Ordering::Acquire)
+    /// The highest version of the commands that were applied since the start.
+    pub(crate) fn commands_version(&self) -> u64 {
+        self.commands_version.load(Ordering::Acquire)
     }
 
     /// Marks all waiting requests as unconfirmed, because connections may have been lost. Those that no node announces a
@@ -192,8 +191,8 @@ impl StateMachine {
             EntryPayload::Normal(proposal) if proposal.is_void(term) => return Vec::new(),
             EntryPayload::Normal(proposal) => proposal,
         };
-        if proposal.batch.commands.iter().any(Command::is_newer) {
-            self.has_newer_commands.store(true, Ordering::Release);
+        if let Some(version) = proposal.batch.commands.iter().map(Command::version).max() {
+            self.commands_version.fetch_max(version, Ordering::Release);
         }
         let mut applied = state.machine.apply(&proposal.batch);
         on_apply(&state.machine, &applied.changes);

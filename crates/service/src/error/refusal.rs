@@ -61,6 +61,7 @@ impl Error {
                 problem.revision = Some(revision.0);
             }
             Refusal::RequestIdReused
+            | Refusal::DeadlineChanged
             | Refusal::RowAbsent
             | Refusal::Superseded
             | Refusal::OutOfScope
@@ -86,7 +87,7 @@ pub(crate) fn code_of(refusal: &Refusal) -> Code {
         Refusal::NotFound { .. } => Code::NotFound,
         Refusal::RowExists { .. } => Code::Exists,
         Refusal::RowAbsent => Code::Absent,
-        Refusal::RowConflict { .. } => Code::Conflict,
+        Refusal::RowConflict { .. } | Refusal::DeadlineChanged => Code::Conflict,
         Refusal::OutOfScope => Code::Forbidden,
         Refusal::Limit(_) => Code::Limit,
         Refusal::DuplicateName(_) | Refusal::Invalid { .. } => Code::BadRequest,

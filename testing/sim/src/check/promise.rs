@@ -14,6 +14,9 @@ const LATE_MAX: u64 = 1_500_000;
 struct Promised {
     until: u64,
     ran_out: Option<u64>,
+    /// Its holder has asked for an earlier end. The order of that and other promises is not known, so from then on only
+    /// what the holder believes is checked.
+    is_shortened: bool,
 }
 
 /// All promises so far, in true time.
@@ -32,8 +35,15 @@ impl Promises {
 
     pub(super) fn grant(&mut self, name: &str, token: u64, until: u64) -> Finding {
         let promised = self.grants.entry((name.to_owned(), token)).or_default();
-        promised.until = promised.until.max(until);
+        if !promised.is_shortened {
+            promised.until = promised.until.max(until);
+        }
         promised.check(|| format!("the grant {token} of `{name}`"))
+    }
+
+    pub(super) fn shorten_grant(&mut self, name: &str, token: u64, until: u64) {
+        let promised = self.grants.entry((name.to_owned(), token)).or_default();
+        (promised.until, promised.is_shortened) = (promised.until.min(until), true);
     }
 
     pub(super) fn session(&mut self, session: SessionId, until: u64) -> Finding {
@@ -58,7 +68,7 @@ impl Promised {
         self.ran_out.get_or_insert(now);
         let late = now.saturating_sub(self.until);
         // A grant that was never returned to a client has no promised time.
-        if is_punctual && self.until > 0 && late > LATE_MAX {
+        if is_punctual && !self.is_shortened && self.until > 0 && late > LATE_MAX {
             return violated("G5", format!("{} was ended {late} µs after its time", what()));
         }
         self.check(what)

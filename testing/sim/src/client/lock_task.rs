@@ -86,7 +86,7 @@ pub enum Ending {
     Release,
     /// It lets it expire.
     Forget,
-    /// Another process takes it over, and releases it.
+    /// Another process takes it over, and releases it. A raw lease is shortened and renewed instead.
     HandOver,
     /// It drops the grant, or cancels the request of a raw lease.
     GiveUp,

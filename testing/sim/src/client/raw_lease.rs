@@ -1,13 +1,17 @@
 //! A task with a lease that the library does not renew, as a shell script has it between two commands. The client chooses
 //! the request id, so it can repeat the request after a crash.
 
+use std::sync::Arc;
+
 use tenure::api::{AcquireRequest, Mode, Seconds, Wanted};
 use tenure::{GrantError, Tenure};
-use tenure_core::{Claim, Owner, RequestId, Want};
+use tenure_core::{Answer, Claim, Command, Lease, Occupancy, Owner, RequestId, Shorten, Want};
+use tenure_service::{Backend, Freshness, Host, Service};
 
 use super::locks::{Tokens, is_finished, micros};
 use super::{Client, Ending, LockTask};
-use crate::deployment::sure;
+use crate::deployment::{Url, sure};
+use crate::world::Node;
 
 impl Client {
     pub(super) async fn use_raw_lease(&self, tenure: &Tenure, task: &LockTask) {
@@ -21,6 +25,11 @@ impl Client {
         self.node.sleep(task.holds_for).await;
         // From here on the client must not repeat the request after a crash: its release may still be on the way.
         self.journal.lock().task = None;
+        let lease = grant.lease.expect("a grant contains its lease");
+        if task.ending == Ending::HandOver {
+            self.shorten(task, &tokens, lease).await;
+            self.renew_after_shortening(tenure, task, &tokens, lease).await;
+        }
         if task.ending == Ending::Forget {
             self.deployment.world.count("grants forgotten");
             return self.stop_believing(&tokens);
@@ -28,7 +37,7 @@ impl Client {
         self.give_back(&tokens);
         let released = match task.ending {
             Ending::GiveUp => raw.release_request(tokens.into_keys().collect(), id(task)).await,
-            _ => raw.release(grant.lease.expect("a grant contains its lease")).await,
+            _ => raw.release(lease).await,
         };
         // It has ended if the client has held it for longer than its TTL.
         if let Err(GrantError::Other(error)) = released
@@ -37,7 +46,53 @@ impl Client {
             self.note_failure(&error);
         }
     }
+
+    /// Halves the TTL as the Redis port would: the library has no call for that.
+    async fn shorten(&self, task: &LockTask, tokens: &Tokens, lease: Lease) {
+        let server = match self.url {
+            Url::One(server) => server,
+            Url::All | Url::Balancer => self.number % self.deployment.shared_servers(),
+        };
+        let (name, ttl, began) = (task.wants[0].name.clone(), task.ttl / 2, self.node.now());
+        self.stop_believing(tokens);
+        self.deployment.checker.shortened(tokens, self.deployment.world.now() + sure(ttl));
+        // It may be shorter than a request takes, so that the renewal overtakes the shortening.
+        let (patience, names) = (task.holds_for / 8, [name.clone()]);
+        let read = move |node: Node, backend: Backend| async move {
+            let service = Service::with_runtime(backend, Arc::new(NoHost), Arc::new(node));
+            service.occupancies(&names, Freshness::Current).await.ok()?.0.pop()
+        };
+        let read = self.deployment.visit(&self.node, server, patience, read).await;
+        let Ok(Some(Occupancy::Held(holder))) = read else { return };
+        let shorten = Shorten { name, lease: lease.hash(), ttl, if_expires_at: holder.expires_at };
+        let command = Command::Shorten(Box::new(shorten));
+        if let Ok(Answer::Renewed(renewed)) =
+            self.deployment.ask(&self.node, server, patience, command).await
+        {
+            self.deployment.world.count("grants shortened");
+            self.believe(task, tokens, None, began + sure(renewed.expires_in));
+            self.node.sleep(task.holds_for / 4).await;
+        }
+    }
+
+    async fn renew_after_shortening(
+        &self,
+        tenure: &Tenure,
+        task: &LockTask,
+        tokens: &Tokens,
+        lease: Lease,
+    ) {
+        let began = self.node.now();
+        if let Ok(renewed) = tenure.raw().renew(lease, Some(task.ttl), None).await {
+            self.believe(task, tokens, None, began + micros(renewed.valid_for.get()));
+            self.node.sleep(task.holds_for).await;
+        }
+    }
 }
+
+struct NoHost;
+
+impl Host for NoHost {}
 
 fn request(task: &LockTask) -> AcquireRequest {
     AcquireRequest {

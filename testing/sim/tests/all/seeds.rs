@@ -126,6 +126,7 @@ fn locks_survive_faults() {
             "grants broken",
             "grants ended with sessions",
             "grants forgotten",
+            "grants shortened",
             "grants expired",
             "hand-overs",
             "late writes",

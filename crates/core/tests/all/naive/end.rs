@@ -421,6 +421,23 @@ impl Naive {
         "done".into()
     }
 
+    pub(super) fn shorten(&mut self, shorten: &Shorten) -> ModelAnswer {
+        super::acquire::check_ttl(shorten.ttl)?;
+        let (id, now) = (self.held(&shorten.lease, Some(&shorten.name))?, self.now);
+        let ticket = self.ticket_mut(id);
+        match ticket.life {
+            Lifetime::Session(_) => return Err("invalid ttl".into()),
+            Lifetime::Own { until, .. } if until != shorten.if_expires_at => {
+                return Err("deadline changed".into());
+            }
+            Lifetime::Own { .. } => {}
+        }
+        ticket.life = Lifetime::Own { ttl: shorten.ttl, until: now + shorten.ttl };
+        ticket.grace_until = None;
+        let left = shorten.ttl.as_micros();
+        Ok(format!("renewed {} {left} {left}", text::parts(&ticket.parts)))
+    }
+
     pub(super) fn renew(&mut self, renew: &Renew) -> ModelAnswer {
         if let Some(ttl) = renew.ttl {
             super::acquire::check_ttl(ttl)?;

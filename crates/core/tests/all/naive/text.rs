@@ -149,6 +149,7 @@ fn refusal_text(refusal: &Refusal) -> String {
         }
         Refusal::RequestFinished { ended, token, .. } => super::acquire::finished(*ended, *token),
         Refusal::RequestIdReused => "request id reused".into(),
+        Refusal::DeadlineChanged => "deadline changed".into(),
         Refusal::Superseded => "superseded".into(),
         Refusal::Lost(lost) => {
             let reason = match &lost.reason {

@@ -15,6 +15,7 @@ impl World {
         let read = match verb.as_str() {
             "acquire" => self.acquire(&mut words),
             "renew" => self.renew(&mut words),
+            "shorten" => self.shorten(&mut words),
             "release" => self.release(&mut words),
             "cancel" => self.cancel(&mut words),
             "detach" => self.detach(&mut words),
@@ -82,6 +83,19 @@ impl World {
             return self.received_request_id(&label);
         }
         text(RequestId::new, words.word("an id")?)
+    }
+
+    /// `shorten LABEL on LOCK ttl SECONDS if DEADLINE`
+    fn shorten(&mut self, words: &mut Words) -> Read<(String, Command)> {
+        let label = words.word("a label")?;
+        let lease = self.lease(&label)?.hash();
+        words.expect("on")?;
+        let name = text(LockName::new, words.word("a lock")?)?;
+        words.expect("ttl")?;
+        let ttl = words.seconds("ttl")?;
+        words.expect("if")?;
+        let if_expires_at = Time::ZERO + words.seconds("a deadline")?;
+        Ok((label, Command::Shorten(Box::new(Shorten { name, lease, ttl, if_expires_at }))))
     }
 
     fn renew(&mut self, words: &mut Words) -> Read<(String, Command)> {

@@ -94,6 +94,7 @@ impl World {
                 format!("request finished: {}{token}{force}", format_ended(*ended))
             }
             Refusal::RequestIdReused => "request id reused".into(),
+            Refusal::DeadlineChanged => "deadline changed".into(),
             Refusal::Superseded => "superseded".into(),
             Refusal::Lost(lost) => {
                 let token = lost.token.map(|token| format!(" #{token}")).unwrap_or_default();
