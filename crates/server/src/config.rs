@@ -58,6 +58,8 @@ pub struct Config {
     pub changes_kept: Duration,
     /// The level and format of the log.
     pub log: LogConfig,
+    /// The Redis port.
+    pub redis: RedisConfig,
     /// Where changes of rows are published.
     pub zmq: Option<ZmqConfig>,
     /// The settings that request handlers use.
@@ -181,6 +183,17 @@ pub struct ClusterConfig {
     pub secret_file: Option<PathBuf>,
     /// A second secret that other nodes may have while it is being changed, and its file.
     pub accepted_secret: Option<(PeerSecret, PathBuf)>,
+}
+
+/// The port for Redis lock libraries.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RedisConfig {
+    /// Its addresses; without any it is off.
+    pub listen: Vec<Listen>,
+    /// The name of the master for which this server answers as a Sentinel.
+    pub sentinel: Option<String>,
+    /// Host and port that it names as the master; `None`: those that the client has connected to.
+    pub advertise: Option<(String, u16)>,
 }
 
 /// A ZeroMQ socket that publishes changes of rows.

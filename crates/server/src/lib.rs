@@ -16,6 +16,8 @@
 //!    service. `doubledutch` and the dashboard have routes of their own.
 //! 4. The response is JSON, text, or a `stream` of events. The `Responder` counts it in `metrics`.
 //!
+//! `listen/redis.rs` passes connections of the Redis port to `tenure-redis-port`.
+//!
 //! # How connections end
 //!
 //! The tracker decides, and the task of the connection acts:
@@ -55,8 +57,8 @@ mod zmq;
 pub use app::{App, Shared};
 pub use config::{
     ApiKey, ClusterConfig, Config, ConfigError, ConnectionLimits, DoubleDutch, KeyConfig, Listen,
-    LogConfig, LogFormat, Overrides, PeerSecret, Settings, StoreText, TlsFiles, ZmqConfig,
-    parse_duration,
+    LogConfig, LogFormat, Overrides, PeerSecret, RedisConfig, Settings, StoreText, TlsFiles,
+    ZmqConfig, parse_duration,
 };
 pub use identity::{Forbidden, Identity, Limited, Needs, NotIdentified, Peer, Unauthenticated};
 pub use keys::{new_secret, weakness};

@@ -1,10 +1,12 @@
-//! Listening sockets: accepts connections within the configured limits and serves HTTP on them.
+//! Listening sockets: accepts connections within the configured limits and serves HTTP or the Redis port on them.
 
 mod connection_tracker;
 mod cors;
 mod http1;
 mod malformed_requests;
 mod monitored_stream;
+#[cfg_attr(not(feature = "redis-port"), path = "listen/no_redis.rs")]
+mod redis;
 mod responder;
 mod response_body;
 mod startup_responder;
@@ -35,6 +37,7 @@ use crate::tls::{Tls, subject};
 use connection_tracker::{ConnectionPermit, ExceededLimit};
 pub(crate) use connection_tracker::{ConnectionTracker, descriptors_for_connections};
 use monitored_stream::{ByteStream, MonitoredStream};
+pub(crate) use redis::RedisPort;
 use responder::Responder;
 pub(crate) use startup_responder::respond_while_starting;
 use unread_stream::UnreadStream;
@@ -65,8 +68,19 @@ const KEEPALIVE_PROBES_MAX: u32 = 3;
 /// A bound address that accepts connections.
 pub(crate) struct Listener {
     socket: BoundSocket,
-    admin: bool,
+    purpose: Purpose,
     name: String,
+}
+
+/// The clients of a listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// HTTP, for all.
+    Public,
+    /// HTTP, for operators.
+    Admin,
+    /// Redis lock libraries.
+    Redis,
 }
 
 enum BoundSocket {
@@ -90,6 +104,7 @@ impl Drop for SocketFile {
 pub(crate) struct ServerContext {
     pub(crate) app: App,
     pub(crate) router: axum::Router,
+    pub(crate) redis: Arc<RedisPort>,
     pub(crate) connections: Arc<ConnectionTracker>,
     pub(crate) tls: Option<Arc<Tls>>,
     /// Whether operators have a separate listener.
@@ -97,12 +112,12 @@ pub(crate) struct ServerContext {
 }
 
 impl Listener {
-    pub(crate) async fn bind(at: &Listen, admin: bool) -> io::Result<Self> {
+    pub(crate) async fn bind(at: &Listen, purpose: Purpose) -> io::Result<Self> {
         match at {
             Listen::Tcp(address) => {
                 let listener = listen(*address)?;
                 let name = listener.local_addr()?.to_string();
-                Ok(Listener { socket: BoundSocket::Tcp(listener), admin, name })
+                Ok(Listener { socket: BoundSocket::Tcp(listener), purpose, name })
             }
             Listen::Unix(path) => {
                 remove_stale_socket(path).await?;
@@ -111,7 +126,7 @@ impl Listener {
                 let file = SocketFile(path.clone());
                 // As with TCP on loopback, all users can connect, and need a key. The directory can restrict them.
                 std::fs::set_permissions(path, Permissions::from_mode(0o666))?;
-                Ok(Listener { socket: BoundSocket::Unix { _file: file, listener }, admin, name })
+                Ok(Listener { socket: BoundSocket::Unix { _file: file, listener }, purpose, name })
             }
         }
     }
@@ -129,8 +144,8 @@ impl Listener {
         &self.name
     }
 
-    pub(crate) fn is_admin(&self) -> bool {
-        self.admin
+    pub(crate) fn purpose(&self) -> Purpose {
+        self.purpose
     }
 
     /// Accepts connections until the server stops.
@@ -171,16 +186,17 @@ impl Listener {
         };
         let permit = match context.connections.admit(address) {
             Ok(permit) => permit,
-            Err(exceeded) => return reject(context, incoming, exceeded),
+            Err(exceeded) => return reject(context, incoming, self.purpose, exceeded),
         };
+        let admin = self.purpose == Purpose::Admin;
         let peer = Peer {
             address,
             certificate: None,
-            admin: self.admin,
-            allows_operators: self.admin || !context.has_admin_listener,
+            admin,
+            allows_operators: admin || !context.has_admin_listener,
             tls: false,
         };
-        tokio::spawn(serve_incoming(context.clone(), incoming, permit, peer));
+        tokio::spawn(serve_incoming(context.clone(), incoming, self.purpose, permit, peer));
     }
 }
 
@@ -238,14 +254,26 @@ pub(crate) async fn handle_accept_error(
     }
 }
 
-/// Responds in plain HTTP that there are too many connections. With TLS the connection is closed without a response,
+/// Responds that there are too many connections. With TLS the connection is closed without a response,
 /// which would need a handshake.
-fn reject(context: &ServerContext, incoming: IncomingStream, exceeded: ExceededLimit) {
+fn reject(
+    context: &ServerContext,
+    incoming: IncomingStream,
+    purpose: Purpose,
+    exceeded: ExceededLimit,
+) {
     context.app.metrics.limit_hit(exceeded.name());
     if context.tls.is_some() {
         return;
     }
-    let answer = responder::limit_response(exceeded);
+    let answer = match purpose {
+        Purpose::Redis => redis::refusal(format!(
+            "the limit {} of {} is reached",
+            exceeded.name(),
+            exceeded.max()
+        )),
+        Purpose::Public | Purpose::Admin => responder::limit_response(exceeded).to_vec(),
+    };
     // If the socket does not take it at once, the client gets no response.
     let _ = match incoming {
         IncomingStream::Tcp(stream, _) => stream.try_write(&answer),
@@ -257,18 +285,27 @@ fn reject(context: &ServerContext, incoming: IncomingStream, exceeded: ExceededL
 async fn serve_incoming(
     context: ServerContext,
     incoming: IncomingStream,
+    purpose: Purpose,
     permit: ConnectionPermit,
-    peer: Peer,
+    mut peer: Peer,
 ) {
-    match incoming {
-        IncomingStream::Unix(stream) => serve_http(&context, Box::new(stream), permit, peer).await,
+    let (stream, local): (ByteStream, _) = match incoming {
+        IncomingStream::Unix(stream) => (Box::new(stream), None),
         IncomingStream::Tcp(stream, _) => {
             set_socket_options(&stream);
+            let local = stream.local_addr().ok();
             match &context.tls {
-                None => serve_http(&context, Box::new(stream), permit, peer).await,
-                Some(tls) => serve_tls(&context, tls, stream, permit, peer).await,
+                None => (Box::new(stream), local),
+                Some(tls) => match accept_tls(tls, stream, &permit, &mut peer).await {
+                    Some(stream) => (stream, local),
+                    None => return,
+                },
             }
         }
+    };
+    match purpose {
+        Purpose::Redis => redis::serve(&context, stream, permit, peer, local).await,
+        Purpose::Public | Purpose::Admin => serve_http(&context, stream, permit, peer).await,
     }
 }
 
@@ -283,30 +320,26 @@ pub(crate) fn set_socket_options(stream: &TcpStream) {
     let _ = sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES_MAX);
 }
 
-async fn serve_tls(
-    context: &ServerContext,
+/// `None` if the handshake fails.
+async fn accept_tls(
     tls: &Tls,
     stream: TcpStream,
-    permit: ConnectionPermit,
-    mut peer: Peer,
-) {
+    permit: &ConnectionPermit,
+    peer: &mut Peer,
+) -> Option<ByteStream> {
     let handshake = timeout(HANDSHAKE_TIMEOUT, tls.acceptor().accept(stream));
     let stream = tokio::select! {
-        done = handshake => match done {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => {
-                tracing::debug!(event = "handshake_failed", error = %error);
-                return;
-            }
-            Err(_) => return,
-        },
-        () = permit.state().close_requested() => return,
+        done = handshake => done.ok()?,
+        () = permit.state().close_requested() => return None,
     };
+    let stream = stream
+        .inspect_err(|error| tracing::debug!(event = "handshake_failed", error = %error))
+        .ok()?;
     permit.state().handshake_done();
     let certificates = stream.get_ref().1.peer_certificates();
     peer.certificate = certificates.and_then(|chain| chain.first()).and_then(subject);
     peer.tls = true;
-    serve_http(context, Box::new(stream), permit, peer).await;
+    Some(Box::new(stream))
 }
 
 /// Serves HTTP/1.1 or 2 until the connection ends or has to close.

@@ -122,6 +122,12 @@ impl Metrics {
         self.0.meters.doubledutch.get_or_create(&[("route", route)]).inc();
     }
 
+    /// Counts a command that the Redis port has rejected; `reason` is one of the fixed labels.
+    #[cfg(feature = "redis-port")]
+    pub(crate) fn redis_rejection(&self, reason: &'static str) {
+        self.0.meters.redis_rejections.get_or_create(&[("reason", reason)]).inc();
+    }
+
     /// Wraps a store to measure its requests.
     pub(crate) fn timed(&self, store: Arc<dyn Store>) -> Arc<dyn Store> {
         tenure_store::intercept(store, Arc::new(StoreTimer::new(&self.0.meters.store_seconds)))

@@ -4,7 +4,7 @@ use super::Finding;
 use super::tree::Tree;
 
 /// The crates of the workspace, and those on which each may depend.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 18] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 19] = [
     ("tenure-core", &[]),
     ("tenure-runtime", &[]),
     ("tenure-store", &[]),
@@ -25,8 +25,32 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 18] = [
         ],
     ),
     ("tenure-guard", &["tenure-core", "tenure-api"]),
-    ("tenure", &SERVICE_AND_BACKENDS),
-    ("tenure-server", &SERVICE_AND_BACKENDS),
+    (
+        "tenure",
+        &[
+            "tenure-core",
+            "tenure-runtime",
+            "tenure-log",
+            "tenure-store",
+            "tenure-database",
+            "tenure-service",
+            "tenure-api",
+        ],
+    ),
+    ("tenure-redis-port", &["tenure-core", "tenure-api", "tenure-service"]),
+    (
+        "tenure-server",
+        &[
+            "tenure-core",
+            "tenure-runtime",
+            "tenure-log",
+            "tenure-store",
+            "tenure-database",
+            "tenure-service",
+            "tenure-api",
+            "tenure-redis-port",
+        ],
+    ),
     (
         "tenure-bench",
         &[
@@ -68,17 +92,6 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 18] = [
     // The checker shares no code with the server, so that it does not have the same bugs.
     ("tenure-torture", &["tenure-test-databases"]),
     ("xtask", &["tenure-test-databases"]),
-];
-
-/// Library and server open a backend, and send all requests to `tenure-service`.
-const SERVICE_AND_BACKENDS: [&str; 7] = [
-    "tenure-core",
-    "tenure-runtime",
-    "tenure-log",
-    "tenure-store",
-    "tenure-database",
-    "tenure-service",
-    "tenure-api",
 ];
 
 /// External dependencies of `tenure-core`. None may read a clock, draw random numbers or do I/O.

@@ -42,6 +42,21 @@ pub(crate) struct ServeArgs {
     /// Separate address for metrics and operator routes
     #[arg(long, value_name = "ADDRESS", env = "TENURE_ADMIN_LISTEN", hide_env = true)]
     admin_listen: Option<String>,
+    /// Address for Redis lock libraries, such as 127.0.0.1:7479; their password is an API key
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        value_delimiter = ',',
+        env = "TENURE_REDIS_LISTEN",
+        hide_env = true
+    )]
+    redis_listen: Option<Vec<String>>,
+    /// Answer there as a Redis Sentinel for a master of this name, so that clients fail over without a load balancer
+    #[arg(long, value_name = "NAME", env = "TENURE_REDIS_SENTINEL", hide_env = true)]
+    redis_sentinel: Option<String>,
+    /// Address of this server in the answers as a Sentinel [default: the one that the client has connected to]
+    #[arg(long, value_name = "HOST:PORT", env = "TENURE_REDIS_ADVERTISE", hide_env = true)]
+    redis_advertise: Option<String>,
     /// The data directory [default: ./tenure-data]
     #[arg(long, value_name = "DIR", conflicts_with = "store")]
     data: Option<PathBuf>,
@@ -203,6 +218,9 @@ fn overrides(arguments: ServeArgs, global: &Global) -> Overrides {
         config: arguments.config,
         listen: arguments.listen,
         admin_listen: arguments.admin_listen,
+        redis_listen: arguments.redis_listen,
+        redis_sentinel: arguments.redis_sentinel,
+        redis_advertise: arguments.redis_advertise,
         // Likewise --data overrides TENURE_STORE.
         store: arguments.store.or_else(|| store_from_environment(&arguments.data)).map(StoreText),
         data: arguments.data,
@@ -280,7 +298,8 @@ fn in_toml(value: &Value) -> Option<String> {
 
 fn used(config: &Config, span: fn(Duration) -> String) -> Vec<(&'static str, Value)> {
     let seconds = |time| json!(span(time));
-    let Config { connections, settings, log, tls, .. } = config;
+    let Config { connections, settings, log, tls, redis, .. } = config;
+    let redis_listen: Vec<_> = redis.listen.iter().map(address).collect();
     let listen: Vec<_> = config.listen.iter().map(address).collect();
     let keys: Vec<_> = config.keys.iter().map(|key| key.name.to_string()).collect();
     let (zmq, cluster) = (config.zmq.as_ref(), config.cluster.as_ref());
@@ -321,6 +340,9 @@ fn used(config: &Config, span: fn(Duration) -> String) -> Vec<(&'static str, Val
         ("api-key", api_key_source(config)),
         ("doubledutch.enabled", json!(settings.doubledutch.enabled)),
         ("doubledutch.status_tokens", json!(settings.doubledutch.status_tokens)),
+        ("redis.listen", json!(Some(redis_listen).filter(|all| !all.is_empty()))),
+        ("redis.sentinel", json!(redis.sentinel)),
+        ("redis.advertise", json!(redis.advertise.as_ref().map(host_and_port))),
         ("zmq.bind", json!(zmq.map(|zmq| format!("tcp://{}", zmq.bind)))),
         ("zmq.tables", json!(zmq.map(|zmq| &zmq.tables))),
         ("zmq.topics", json!(zmq.map(|zmq| zmq.topics))),
@@ -371,6 +393,10 @@ fn in_one_unit(span: Duration) -> String {
     let millis = span.as_millis();
     let unit = units.iter().find(|(unit, _)| millis > 0 && millis.is_multiple_of(*unit));
     unit.map_or_else(|| "0s".to_owned(), |(unit, name)| format!("{}{name}", millis / unit))
+}
+
+fn host_and_port((host, port): &(String, u16)) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 fn address(listen: &Listen) -> String {

@@ -14,6 +14,7 @@ mod operator;
 mod outages;
 mod pages;
 mod portable;
+mod redis_port;
 mod resources;
 mod rowlock;
 mod server;

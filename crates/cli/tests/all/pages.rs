@@ -136,7 +136,7 @@ impl Walkthrough {
                 "" => self.answered(&text),
                 // The tests of the library compile these.
                 "rust" | "rust,no_run" => {}
-                // For generated clients, which are tried once per release.
+                // The tests of each client run these lines, from its own page.
                 "go" | "ts" | "java" => {}
                 other => panic!("nobody knows how to try `{other}`:\n{text}"),
             }
@@ -575,13 +575,9 @@ fn the_tutorial_works_as_printed() {
 fn the_http_api_answers_as_printed() {
     let mut page = Walkthrough::new();
     page.command("tenure serve", "");
-    let generator = "it downloads a code generator, and is tried once per release";
     let left_out = [
         ("event: lost", "a stream after an operator ended a session"),
         ("→ [{", "messages of a WebSocket, which the server's tests send"),
-        ("mkdir -p tenure && go run ", generator),
-        ("npm ", generator),
-        ("mvn ", generator),
     ];
     page.follow("http-api.md", &left_out);
 }

@@ -58,11 +58,16 @@ impl Server {
 
     /// With its locks in a database.
     pub(crate) fn start_over(store: &str) -> Self {
+        Self::start_over_with(store, &[])
+    }
+
+    /// With its locks in a database, and further flags.
+    pub(crate) fn start_over_with(store: &str, more: &[&str]) -> Self {
         let home = tempfile::tempdir().unwrap();
         std::fs::create_dir(home.path().join("data")).unwrap();
         std::fs::write(home.path().join("data/api-key"), SHARED_KEY).unwrap();
         let flags = ["--store", store, "--api-key-file", "data/api-key"];
-        Self::launched(home, "127.0.0.1:0", &flags)
+        Self::launched(home, "127.0.0.1:0", &[&flags, more].concat())
     }
 
     /// A cluster of `count` nodes with one API key. The URL of each client names all nodes.

@@ -10,7 +10,7 @@ use serde::de::{Deserializer, Error, Unexpected};
 use super::parse_duration;
 
 /// The first line of each section of [`File`].
-pub(super) const SECTIONS: [&str; 9] = [
+pub(super) const SECTIONS: [&str; 10] = [
     "[server]",
     "[tls]",
     "[backend]",
@@ -19,6 +19,7 @@ pub(super) const SECTIONS: [&str; 9] = [
     "[doubledutch]",
     "[log]",
     "[cluster]",
+    "[redis]",
     "[zmq]",
 ];
 
@@ -33,6 +34,7 @@ pub(super) struct File {
     pub(super) doubledutch: DoubleDutchSection,
     pub(super) log: LogSection,
     pub(super) cluster: ClusterSection,
+    pub(super) redis: RedisSection,
     pub(super) zmq: ZmqSection,
 }
 
@@ -82,6 +84,15 @@ pub(super) struct ClusterSection {
     pub(super) peers: BTreeMap<String, String>,
     pub(super) peer_secret_file: Option<PathBuf>,
     pub(super) accepted_peer_secret_file: Option<PathBuf>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct RedisSection {
+    #[serde(deserialize_with = "one_or_many")]
+    pub(super) listen: Option<Vec<String>>,
+    pub(super) sentinel: Option<String>,
+    pub(super) advertise: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]

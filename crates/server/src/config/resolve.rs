@@ -2,6 +2,7 @@
 
 mod cluster;
 mod paths;
+mod redis;
 mod zmq;
 
 use std::collections::HashSet;
@@ -42,6 +43,12 @@ pub struct Overrides {
     pub listen: Option<Vec<String>>,
     /// `--admin-listen`.
     pub admin_listen: Option<String>,
+    /// `--redis-listen`, each.
+    pub redis_listen: Option<Vec<String>>,
+    /// `--redis-sentinel`.
+    pub redis_sentinel: Option<String>,
+    /// `--redis-advertise`.
+    pub redis_advertise: Option<String>,
     /// `--data`: a log in this directory, even if environment or file name a database.
     pub data: Option<PathBuf>,
     /// `TENURE_DATA`, which clients read, too: the directory of the log, if no database is configured.
@@ -245,6 +252,7 @@ fn resolve(
         connections: connections(&file)?,
         changes_kept: span(file.limits.changes_kept, 3600),
         log: log(flags, &file.log)?,
+        redis: redis::resolve(flags, &file.redis)?,
         zmq: zmq::resolve(&file.zmq, insecure)?,
         settings: settings(flags, &file, has_others)?,
         exit_with_stdin: flags.exit_with_stdin,
@@ -262,14 +270,17 @@ impl Config {
         if self.listen.is_empty() {
             return Err(value("listen", "at least one address is needed"));
         }
-        let addresses = self.listen.iter().chain(&self.admin_listen);
-        for listen in addresses {
+        let http = self.listen.iter().chain(&self.admin_listen).map(|at| ("listen", "HTTP", at));
+        let redis = self.redis.listen.iter().map(|at| ("redis.listen", "RESP", at));
+        for (setting, protocol, listen) in http.chain(redis) {
             let Listen::Tcp(at) = listen else { continue };
             if self.tls.is_none() && !self.insecure && !at.ip().to_canonical().is_loopback() {
                 return Err(value(
-                    format!("listen {at}"),
-                    "plain HTTP would send keys over the network for all to read; give --tls-cert and \
-                     --tls-key, listen on 127.0.0.1, or use --insecure behind a proxy that encrypts",
+                    format!("{setting} {at}"),
+                    format!(
+                        "plain {protocol} would send keys over the network for all to read; give --tls-cert and \
+                     --tls-key, listen on 127.0.0.1, or use --insecure behind a proxy that encrypts"
+                    ),
                 ));
             }
         }

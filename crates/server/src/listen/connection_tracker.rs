@@ -90,6 +90,8 @@ pub(super) struct ConnectionState {
     between_requests: AtomicBool,
     /// The client may still be sending the body of the last request.
     unread_body: AtomicBool,
+    /// Only a drain closes it for being idle.
+    is_pooled: AtomicBool,
     closing: AtomicU8,
     /// The task that serves the connection.
     server: AtomicWaker,
@@ -169,18 +171,21 @@ impl ConnectionTracker {
 
     /// Closes connections that exceed a time limit. Called every [`ConnectionTracker::sweep_interval`].
     pub(crate) fn sweep(&self) {
-        self.sweep_by(&self.limits);
+        let pooled = ConnectionLimits { idle_timeout: Duration::MAX, ..self.limits };
+        self.sweep_by(&self.limits, &pooled);
     }
 
     /// Like [`ConnectionTracker::sweep`], for a draining server whose clients can use others. Clients keep idle
     /// connections for up to a minute; without this the server would wait for clients that have moved long ago.
     pub(crate) fn sweep_while_draining(&self) {
-        self.sweep_by(&limits_while_draining(self.limits));
+        let limits = limits_while_draining(self.limits);
+        self.sweep_by(&limits, &limits);
     }
 
-    fn sweep_by(&self, limits: &ConnectionLimits) {
+    fn sweep_by(&self, usual: &ConnectionLimits, pooled: &ConnectionLimits) {
         let now = millis_since(self.began);
         for state in self.open.lock().by_id.values() {
+            let limits = if state.is_pooled.load(Relaxed) { pooled } else { usual };
             if let Some(how) = state.overdue(now, limits) {
                 state.request_close(how);
             }
@@ -272,6 +277,7 @@ impl ConnectionState {
             multiplexed: AtomicBool::new(false),
             between_requests: AtomicBool::new(true),
             unread_body: AtomicBool::new(false),
+            is_pooled: AtomicBool::new(false),
             closing: AtomicU8::new(KEEP_OPEN),
             server: AtomicWaker::new(),
         }
@@ -280,6 +286,12 @@ impl ConnectionState {
     /// Starts the time limit for the first head, after the TLS handshake.
     pub(super) fn handshake_done(&self) {
         self.head_since.store(millis_since(self.began), Relaxed);
+    }
+
+    /// Lets the connection stay idle. Pools of Redis clients do not expect that the server closes theirs.
+    #[cfg(feature = "redis-port")]
+    pub(super) fn mark_pooled(&self) {
+        self.is_pooled.store(true, Relaxed);
     }
 
     /// Records that it is a WebSocket from now on, whose bytes are no heads of requests.

@@ -14,13 +14,14 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tenure_core::Unready;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use super::monitored_stream::ByteStream;
 use super::responder::closing_error;
-use super::{ACCEPT_RETRY_DELAY, IncomingStream, Listener, http_builder};
+use super::{ACCEPT_RETRY_DELAY, IncomingStream, Listener, Purpose, http_builder, redis};
 use crate::error::Error;
 use crate::metrics::scrape;
 use crate::tls::Tls;
@@ -31,6 +32,7 @@ const RESPONSE_DELAY: Duration = Duration::from_secs(2);
 const CONNECTIONS_MAX: usize = 256;
 /// Time limit for a connection's request and response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+const FIRST_COMMAND_BYTES_MAX: usize = 4096;
 
 /// Waits for the start. If it takes long, responds to requests meanwhile.
 pub(crate) async fn respond_while_starting<T>(
@@ -65,10 +67,9 @@ async fn accept_connections(listener: &Listener, tls: Option<&Arc<Tls>>) {
                 {
                     oldest.abort();
                 }
-                let tls = tls.cloned();
+                let serving = serve_incoming(stream, listener.purpose(), tls.cloned());
                 // On a timeout, no response is lost.
-                let served =
-                    async { drop(timeout(CONNECTION_TIMEOUT, serve_incoming(stream, tls)).await) };
+                let served = async { drop(timeout(CONNECTION_TIMEOUT, serving).await) };
                 connections.push_back(tokio::spawn(served).abort_handle());
             }
             Err(_) => sleep(ACCEPT_RETRY_DELAY).await,
@@ -76,16 +77,27 @@ async fn accept_connections(listener: &Listener, tls: Option<&Arc<Tls>>) {
     }
 }
 
-async fn serve_incoming(stream: IncomingStream, tls: Option<Arc<Tls>>) {
-    match (stream, tls) {
-        (IncomingStream::Unix(stream), _) => serve_http(Box::new(stream)).await,
-        (IncomingStream::Tcp(stream, _), None) => serve_http(Box::new(stream)).await,
-        (IncomingStream::Tcp(stream, _), Some(tls)) => {
-            if let Ok(stream) = tls.acceptor().accept(stream).await {
-                serve_http(Box::new(stream)).await;
-            }
-        }
+async fn serve_incoming(stream: IncomingStream, purpose: Purpose, tls: Option<Arc<Tls>>) {
+    let stream: ByteStream = match (stream, tls) {
+        (IncomingStream::Unix(stream), _) => Box::new(stream),
+        (IncomingStream::Tcp(stream, _), None) => Box::new(stream),
+        (IncomingStream::Tcp(stream, _), Some(tls)) => match tls.acceptor().accept(stream).await {
+            Ok(stream) => Box::new(stream),
+            Err(_) => return,
+        },
+    };
+    match purpose {
+        // An error is a lost connection.
+        Purpose::Redis => drop(refuse_redis_client(stream).await),
+        Purpose::Public | Purpose::Admin => serve_http(stream).await,
     }
+}
+
+/// The first command is read, because a socket that closes with unread bytes resets the connection.
+async fn refuse_redis_client(mut stream: ByteStream) -> std::io::Result<()> {
+    stream.read_buf(&mut Vec::with_capacity(FIRST_COMMAND_BYTES_MAX)).await?;
+    stream.write_all(&redis::refusal("the server starts")).await?;
+    stream.shutdown().await
 }
 
 async fn serve_http(stream: ByteStream) {

@@ -51,6 +51,8 @@ pub(super) struct Meters {
     pub(super) auth_failures: Family<Label, Counter>,
     pub(super) limit_hits: Family<Label, Counter>,
     pub(super) doubledutch: Family<Label, Counter>,
+    #[cfg(feature = "redis-port")]
+    pub(super) redis_rejections: Family<Label, Counter>,
     /// Requests to the database; empty without one.
     pub(super) store_seconds: SecondsFamily<Label>,
 }
@@ -148,6 +150,12 @@ impl Meters {
             auth_failures: counters(r, "auth_failures", "Requests without a valid API key"),
             limit_hits: at_zero(limit_hits, "limit", &LIMITS),
             doubledutch: counters(r, "doubledutch_requests", "Requests to DoubleDutch's routes"),
+            #[cfg(feature = "redis-port")]
+            redis_rejections: counters(
+                r,
+                "redis_rejections",
+                "Commands that the Redis port rejected",
+            ),
             store_seconds: named(r, "store_seconds", "Time the database took", by_request),
             registry,
         }

@@ -26,8 +26,8 @@ use crate::doubledutch::routes as doubledutch_routes;
 use crate::drain::Drain;
 use crate::keys::Keys;
 use crate::listen::{
-    ConnectionTracker, Listener, ServerContext, descriptors_for_connections, fit_limits, listen,
-    respond_while_starting,
+    ConnectionTracker, Listener, Purpose, RedisPort, ServerContext, descriptors_for_connections,
+    fit_limits, listen, respond_while_starting,
 };
 use crate::logging::LogHandle;
 use crate::metrics::Metrics;
@@ -57,7 +57,7 @@ pub struct Service {
 pub(super) struct ListenerInfo {
     pub(super) name: String,
     pub(super) address: Option<SocketAddr>,
-    pub(super) admin: bool,
+    pub(super) purpose: Purpose,
 }
 
 impl Service {
@@ -93,6 +93,7 @@ impl Service {
             let context = ServerContext {
                 app: app.clone(),
                 router: router(&app),
+                redis: Arc::new(RedisPort::new(&app, &config.redis)),
                 connections: connections.clone(),
                 tls: tls.clone(),
                 has_admin_listener: config.admin_listen.is_some(),
@@ -132,9 +133,10 @@ impl Service {
         &self.app
     }
 
-    /// The bound TCP addresses with their actual ports; that for operators is the last one.
+    /// The bound TCP addresses for HTTP with their actual ports; that for operators is the last one.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        self.listeners.iter().filter_map(|listener| listener.address).collect()
+        let http = self.listeners.iter().filter(|listener| listener.purpose != Purpose::Redis);
+        http.filter_map(|listener| listener.address).collect()
     }
 
     /// The address where changes of rows are published with ZeroMQ, with its actual port.
@@ -245,16 +247,18 @@ fn log_settings(config: &Config, tls: Option<&Tls>) -> bool {
 }
 
 async fn bind_listeners(config: &Config) -> Result<Vec<Listener>, StartError> {
-    let public = config.listen.iter().map(|at| (at, false));
-    let admin = config.admin_listen.iter().map(|at| (at, true));
+    let public = config.listen.iter().map(|at| (at, Purpose::Public));
+    let admin = config.admin_listen.iter().map(|at| (at, Purpose::Admin));
+    let redis = config.redis.listen.iter().map(|at| (at, Purpose::Redis));
     let mut listeners = Vec::new();
-    for (at, is_admin) in public.chain(admin) {
-        let listener = Listener::bind(at, is_admin).await;
-        // DoubleDutch's command line begins with the port and has no flag for it.
-        let flag = match is_admin {
-            true => "--admin-listen ",
-            false if config.weak_keys => "",
-            false => "--listen ",
+    for (at, purpose) in public.chain(admin).chain(redis) {
+        let listener = Listener::bind(at, purpose).await;
+        let flag = match purpose {
+            // DoubleDutch's command line begins with the port and has no flag for it.
+            Purpose::Public if config.weak_keys => "",
+            Purpose::Public => "--listen ",
+            Purpose::Admin => "--admin-listen ",
+            Purpose::Redis => "--redis-listen ",
         };
         listeners.push(listener.map_err(|error| bind_error(at, error, flag))?);
     }
@@ -301,7 +305,7 @@ fn listener_info(listener: &Listener) -> ListenerInfo {
     ListenerInfo {
         name: listener.name().to_owned(),
         address: listener.address(),
-        admin: listener.is_admin(),
+        purpose: listener.purpose(),
     }
 }
 

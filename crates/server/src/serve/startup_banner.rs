@@ -10,6 +10,7 @@ use tenure_store::StoreUrl;
 use super::Service;
 use super::secret::{self, Secret};
 use crate::config::{Config, PORT};
+use crate::listen::Purpose;
 
 /// Prints the addresses, where the data and the API key are, and a command to try.
 pub(super) fn print(config: &Config, service: &Service) {
@@ -24,7 +25,13 @@ fn text(config: &Config, service: &Service) -> String {
     let scheme = if service.is_encrypted() { "https" } else { "http" };
     let version = env!("CARGO_PKG_VERSION");
     for listener in service.listeners() {
-        let what = if listener.admin { "operators at" } else { "serving at" };
+        let (what, scheme) = match listener.purpose {
+            Purpose::Public => ("serving at", scheme),
+            Purpose::Admin => ("operators at", scheme),
+            Purpose::Redis => {
+                ("Redis locks at", if service.is_encrypted() { "rediss" } else { "redis" })
+            }
+        };
         let address = match listener.address {
             Some(address) => format!("{scheme}://{address}"),
             None => listener.name.clone(),
@@ -86,11 +93,11 @@ fn novelty(service: &Service) -> &'static str {
 
 /// The address at which a browser gets the dashboard.
 fn dashboard_address(config: &Config, service: &Service) -> Option<String> {
-    let has_admin_address = config.admin_listen.is_some();
+    let purpose = if config.admin_listen.is_some() { Purpose::Admin } else { Purpose::Public };
     let address = service
         .listeners()
         .iter()
-        .find_map(|listener| listener.address.filter(|_| listener.admin == has_admin_address))
+        .find_map(|listener| listener.address.filter(|_| listener.purpose == purpose))
         .filter(|_| config.settings.dashboard)?;
     Some(certified_address(connectable_address(address), &service.certified_names()))
 }
@@ -115,7 +122,7 @@ fn client_environment(config: &Config, service: &Service, scheme: &str) -> Vec<S
     let public = service
         .listeners()
         .iter()
-        .find_map(|listener| listener.address.filter(|_| !listener.admin));
+        .find_map(|listener| listener.address.filter(|_| listener.purpose == Purpose::Public));
     let names = service.certified_names();
     let public = public.map(connectable_address);
     if let Some(address) = public.filter(|at| is_not_default(at) || scheme != "http") {

@@ -1,0 +1,193 @@
+//! Serves one connection. Its commands run at the same time, so that they share a sync, and are answered in order.
+
+mod key_order;
+#[cfg(test)]
+mod tests;
+
+use std::future::{Ready, ready};
+
+use bytes::{Bytes, BytesMut};
+use futures::future::{BoxFuture, Either};
+use futures::stream::FuturesOrdered;
+use futures::{FutureExt, StreamExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::error::Error;
+use crate::job::Pacing;
+use crate::reply::{Protocol, Reply};
+use crate::session::{Session, Step};
+use crate::{Client, Port, Stream, request};
+use key_order::KeyOrder;
+
+/// Commands in progress, and the bytes that they and their replies can take, above which no more are read.
+const COMMANDS_MAX: usize = 1_024;
+const RESERVED_BYTES_MAX: usize = 16 << 20;
+/// Room for one read.
+const READ_BYTES: usize = 4 << 10;
+/// Replies are written when no further one is ready, or when there are this many bytes.
+const WRITE_BYTES_MAX: usize = 64 << 10;
+
+/// The result of a command, and what is needed to send it.
+struct Response {
+    result: Result<Reply, Error>,
+    /// The first word of the command.
+    name: Bytes,
+    protocol: Protocol,
+    reserved_bytes: usize,
+}
+
+struct Connection<'a> {
+    port: &'a Port,
+    stream: &'a mut dyn Stream,
+    client: &'a mut dyn Client,
+    session: Session<'a>,
+    input: BytesMut,
+    output: Vec<u8>,
+    in_progress: FuturesOrdered<Either<Ready<Response>, BoxFuture<'a, Response>>>,
+    reserved_bytes: usize,
+    key_order: KeyOrder,
+    pacing: &'a Pacing,
+    /// False: no further command is started, and the connection ends after those in progress.
+    is_accepting: bool,
+    /// False: the client gets no further reply. Commands in progress still end, as they would in Redis.
+    is_replying: bool,
+}
+
+impl Port {
+    /// Serves a connection until it ends. When `closing` resolves, it ends after the commands in progress.
+    pub fn serve<'a>(
+        &'a self,
+        stream: &'a mut dyn Stream,
+        client: &'a mut dyn Client,
+        closing: BoxFuture<'a, ()>,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let pacing = Pacing::default();
+            let connection = Connection {
+                pacing: &pacing,
+                port: self,
+                stream,
+                client,
+                session: Session::new(self),
+                input: BytesMut::new(),
+                output: Vec::new(),
+                in_progress: FuturesOrdered::new(),
+                reserved_bytes: 0,
+                key_order: KeyOrder::default(),
+                is_accepting: true,
+                is_replying: true,
+            };
+            connection.run(closing).await;
+        })
+    }
+}
+
+impl Connection<'_> {
+    async fn run(mut self, mut closing: BoxFuture<'_, ()>) {
+        while self.is_accepting || !self.in_progress.is_empty() {
+            let is_reading = self.is_accepting && self.has_room();
+            if self.input.capacity() - self.input.len() < READ_BYTES / 4 {
+                self.input.reserve(READ_BYTES);
+            }
+            tokio::select! {
+                biased;
+                Some(response) = self.in_progress.next() => self.respond(response).await,
+                () = &mut closing, if self.is_accepting => self.is_accepting = false,
+                read = self.stream.read_buf(&mut self.input), if is_reading => {
+                    self.is_accepting = read.is_ok_and(|bytes| bytes > 0);
+                }
+            }
+            self.start_commands();
+        }
+        // The connection ends in any case.
+        let _ = self.stream.shutdown().await;
+    }
+
+    fn has_room(&self) -> bool {
+        self.in_progress.len() < COMMANDS_MAX && self.reserved_bytes < RESERVED_BYTES_MAX
+    }
+
+    fn start_commands(&mut self) {
+        while self.is_accepting && self.has_room() {
+            let before = self.input.len();
+            let (name, step) =
+                match request::take(&mut self.input, self.session.command_bytes_max()) {
+                    Ok(None) => return,
+                    Ok(Some(words)) if words.is_empty() => continue,
+                    Ok(Some(words)) => (words[0].clone(), self.session.begin(words, self.client)),
+                    Err(error) => {
+                        self.is_accepting = false;
+                        (Bytes::new(), Err(error))
+                    }
+                };
+            self.start(name, step, before - self.input.len());
+        }
+    }
+
+    fn start(&mut self, name: Bytes, step: Result<Step, Error>, command_bytes: usize) {
+        if self.in_progress.is_empty() {
+            self.client.set_busy(true);
+        }
+        let reply_bytes = if let Ok(Step::Job(job)) = &step { job.reply_bytes_max() } else { 0 };
+        let reserved_bytes = command_bytes + reply_bytes;
+        self.reserved_bytes += reserved_bytes;
+        let protocol = self.session.protocol();
+        let response = move |result| Response { result, name, protocol, reserved_bytes };
+        let result = match step {
+            Ok(Step::Job(job)) => {
+                let (mut turn, service) = (self.key_order.enter(job.names()), &self.port.service);
+                let pacing = self.pacing;
+                return self.in_progress.push_back(Either::Right(Box::pin(async move {
+                    turn.wait().await;
+                    response(job.run(service, pacing).await)
+                })));
+            }
+            Ok(Step::Reply(reply)) => Ok(reply),
+            Ok(Step::Quit) => {
+                self.is_accepting = false;
+                Ok(Reply::OK)
+            }
+            Err(error) => Err(error),
+        };
+        self.in_progress.push_back(Either::Left(ready(response(result))));
+    }
+
+    /// Sends a response, and those after it that are ready.
+    async fn respond(&mut self, first: Response) {
+        self.encode(first);
+        while self.output.len() < WRITE_BYTES_MAX
+            && let Some(Some(next)) = self.in_progress.next().now_or_never()
+        {
+            self.encode(next);
+        }
+        let written = self.stream.write_all(&self.output).await;
+        if written.is_err() || self.stream.flush().await.is_err() {
+            (self.is_accepting, self.is_replying) = (false, false);
+        }
+        self.output.clear();
+        self.output.shrink_to(WRITE_BYTES_MAX);
+        if self.in_progress.is_empty() {
+            self.key_order.clear();
+            self.client.set_busy(false);
+        }
+    }
+
+    fn encode(&mut self, Response { result, name, protocol, reserved_bytes }: Response) {
+        self.reserved_bytes -= reserved_bytes;
+        let reply = result.unwrap_or_else(|error| {
+            match &error {
+                Error::Usual(_) => {}
+                Error::Rejected(reason, text) => {
+                    self.client.count_rejection(*reason);
+                    self.port.log_rejection(*reason, &name, text);
+                }
+                Error::Unavailable(_) => self.is_accepting = false,
+                Error::Unknown => (self.is_accepting, self.is_replying) = (false, false),
+            }
+            Reply::Error(error.text().unwrap_or_default().to_owned())
+        });
+        if self.is_replying {
+            reply.encode(protocol, &mut self.output);
+        }
+    }
+}

@@ -1,0 +1,92 @@
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tenure_core::{KeyName, Role};
+use tenure_log::{Log, Options};
+use tenure_service::{Backend, Identity, NotIdentified, Service};
+
+use super::*;
+use crate::Reason;
+use crate::job::{Job, Program};
+use crate::verb::Verb;
+
+struct Anyone;
+
+impl Client for Anyone {
+    fn identify(&self, _: Option<&[u8]>) -> Result<Arc<Identity>, NotIdentified> {
+        Ok(Arc::new(Identity {
+            name: KeyName::new("test").unwrap(),
+            roles: vec![Role::Lock],
+            prefixes: Vec::new(),
+            ttl_max: None,
+            quota: None,
+            sha256: None,
+            operators_elsewhere: false,
+        }))
+    }
+
+    fn local_address(&self) -> Option<SocketAddr> {
+        None
+    }
+
+    fn set_busy(&mut self, _: bool) {}
+
+    fn count_rejection(&self, _: Reason) {}
+}
+
+/// The replies to a client that sends all its commands and then closes its side.
+async fn replies(commands: &str) -> String {
+    let log = Log::open(Options::memory()).await.unwrap();
+    let port = Port::new(Service::in_process(Backend::Log(log)), None);
+    let (mut near, mut far) = tokio::io::duplex(1 << 20);
+    near.write_all(commands.as_bytes()).await.unwrap();
+    near.shutdown().await.unwrap();
+    port.serve(&mut far, &mut Anyone, Box::pin(std::future::pending())).await;
+    let mut replies = String::new();
+    near.read_to_string(&mut replies).await.unwrap();
+    replies
+}
+
+#[tokio::test]
+async fn commands_on_one_key_keep_their_order_in_a_long_pipeline() {
+    let keys = 3 * COMMANDS_MAX;
+    let cycle = |key| {
+        format!("SET {key} v NX\nSET hot {key} NX\nGET {key}\nDEL {key}\nDELIFEQ hot {key}\n")
+    };
+    let commands: String = (0..keys).map(cycle).collect();
+    assert!(replies(&commands).await == "+OK\r\n+OK\r\n$1\r\nv\r\n:1\r\n:1\r\n".repeat(keys));
+}
+
+#[tokio::test]
+async fn late_shortening_does_not_undo_a_later_extension() {
+    let log = Log::open(Options::memory()).await.unwrap();
+    let (service, pacing) = (Service::in_process(Backend::Log(log)), Pacing::default());
+    let job = |command: &'static str| {
+        let words: Vec<Bytes> = command.split(' ').map(Bytes::from).collect();
+        let program = Program::Command(Verb::parse(&words[0], words.len() - 1).unwrap());
+        Job::new(Anyone.identify(None).unwrap(), Default::default(), program, words).unwrap()
+    };
+    job("SET a v NX EX 100").run(&service, &pacing).await.unwrap();
+    // The shortening reads the lock before the extension is applied, unless the log is faster than this thread.
+    for _ in 0..100 {
+        let (extension, shortening) = (job("EXPIRE a 200"), job("EXPIRE a 50"));
+        let (pacing, other) = (Pacing::default(), Pacing::default());
+        let (extended, shortened) =
+            futures::join!(extension.run(&service, &pacing), shortening.run(&service, &other));
+        assert_eq!((extended, shortened), (Ok(Reply::Integer(1)), Ok(Reply::Integer(1))));
+        if matches!(job("TTL a").run(&service, &pacing).await, Ok(Reply::Integer(51..))) {
+            return;
+        }
+        job("EXPIRE a 100").run(&service, &pacing).await.unwrap();
+    }
+    panic!("each shortening has undone its extension");
+}
+
+#[tokio::test]
+async fn reply_has_the_protocol_of_its_command() {
+    let replies = replies("SET a v NX\nSET a v NX\nHELLO 3\nSET a v NX\nQUIT\nPING\n").await;
+    assert!(
+        replies.starts_with("+OK\r\n$-1\r\n%7") && replies.ends_with("_\r\n+OK\r\n"),
+        "{replies}"
+    );
+}

@@ -1,0 +1,210 @@
+//! Runs scripts within limits. Each thread has one interpreter, which compiles a script once.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mlua::chunk::ChunkMode;
+use mlua::{Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
+use rustix::time::{ClockId, clock_gettime};
+
+use super::values::{Word, reply_of, value_of};
+use super::{Script, ScriptHash};
+use crate::error::{Error, shown};
+use crate::keys::Database;
+use crate::reply::Reply;
+use crate::request::{WORDS_MAX, integer};
+use crate::transaction::Transaction;
+use crate::verb::Verb;
+
+const INSTRUCTIONS_MAX: u32 = 100_000;
+/// One instruction can copy or compare megabytes.
+const PROCESSOR_TIME_MAX: Duration = Duration::from_millis(100);
+const INSTRUCTIONS_PER_CHECK: u32 = 100;
+const MEMORY_BYTES_MAX: usize = 4 << 20;
+/// Garbage of one run above which it is collected at once. Otherwise it would add to the memory of the next run.
+const GARBAGE_BYTES_MAX: usize = 64 << 10;
+/// Compiled scripts of a thread. Programs have a handful.
+const COMPILED_MAX: usize = 128;
+/// Precedes each script, in its first line. With an `_ENV` of its own, a run cannot replace that of the next one.
+const PROLOGUE: &[u8] = b"local _ENV, KEYS, ARGV = _ENV, ...; ";
+
+thread_local! {
+    static INTERPRETER: RefCell<Interpreter> =
+        RefCell::new(Interpreter::new().expect("the globals of scripts are valid Lua"));
+}
+
+impl Script {
+    pub(super) fn check_syntax(&self) -> Result<(), Error> {
+        INTERPRETER.with_borrow_mut(|it| it.compile(self)).map(drop).map_err(failure)
+    }
+
+    pub(crate) fn run(
+        &self,
+        transaction: &mut Transaction,
+        keys: &[Bytes],
+        arguments: &[Bytes],
+    ) -> Result<Reply, Error> {
+        INTERPRETER.with_borrow_mut(|interpreter| {
+            interpreter
+                .run
+                .replace(Run { transaction: std::mem::take(transaction), ..Run::default() });
+            let result = interpreter.call(self, keys, arguments);
+            let run = interpreter.run.take();
+            *transaction = run.transaction;
+            match run.error {
+                Some(error) => Err(error),
+                None => reply_of(&result.map_err(failure)?),
+            }
+        })
+    }
+}
+
+struct Interpreter {
+    lua: Lua,
+    globals: Table,
+    compiled: HashMap<ScriptHash, Function>,
+    run: Rc<RefCell<Run>>,
+}
+
+/// The run in progress.
+#[derive(Default)]
+struct Run {
+    transaction: Transaction,
+    /// What has ended the script from outside: a command or a limit.
+    error: Option<Error>,
+    instructions: u32,
+    /// The processor time of this thread when it was first read. Most scripts end before.
+    first_checked_at: Option<Duration>,
+}
+
+impl Interpreter {
+    fn new() -> mlua::Result<Self> {
+        let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
+        let run = Rc::new(RefCell::new(Run::default()));
+        let command = |is_protected: bool| {
+            let run = run.clone();
+            lua.create_function(move |lua, words: MultiValue| {
+                let mut run = run.borrow_mut();
+                match run.execute(words) {
+                    Ok(reply) => value_of(lua, reply),
+                    Err(Error::Usual(text)) if is_protected => value_of(lua, Reply::Error(text)),
+                    Err(error) => Err(run.fail(error)),
+                }
+            })
+        };
+        let (call, protected_call) = (command(false)?, command(true)?);
+        let arguments = (call, protected_call, WORDS_MAX);
+        let globals = lua.load(include_str!("globals.lua")).set_name("=globals").call(arguments)?;
+        let checked = run.clone();
+        let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK);
+        lua.set_global_hook(triggers, move |_, _| checked.borrow_mut().check_limits())?;
+        // mlua panics if it cannot make room for references, as it could not while a script uses all its memory.
+        let references = (0..2 * WORDS_MAX).map(|_| lua.create_table());
+        drop(references.collect::<mlua::Result<Vec<_>>>()?);
+        Ok(Interpreter { lua, globals, compiled: HashMap::new(), run })
+    }
+
+    fn compile(&mut self, script: &Script) -> mlua::Result<Function> {
+        if let Some(function) = self.compiled.get(&script.hash) {
+            return Ok(function.clone());
+        }
+        let chunk = self.lua.load([PROLOGUE, &script.source].concat()).set_name("=script");
+        let function = chunk
+            .set_mode(ChunkMode::Text)
+            .set_environment(self.globals.clone())
+            .into_function()?;
+        if self.compiled.len() == COMPILED_MAX {
+            self.compiled.clear();
+        }
+        self.compiled.insert(script.hash, function.clone());
+        Ok(function)
+    }
+
+    fn call(
+        &mut self,
+        script: &Script,
+        keys: &[Bytes],
+        arguments: &[Bytes],
+    ) -> mlua::Result<Value> {
+        let function = self.compile(script)?;
+        let used = self.lua.used_memory();
+        let tables = (self.table_of(keys)?, self.table_of(arguments)?);
+        self.lua.set_memory_limit(used + MEMORY_BYTES_MAX)?;
+        let result = function.call(tables);
+        // Zero: no limit.
+        self.lua.set_memory_limit(0)?;
+        if self.lua.used_memory() > used + GARBAGE_BYTES_MAX {
+            self.lua.gc_collect()?;
+        }
+        result
+    }
+
+    fn table_of(&self, words: &[Bytes]) -> mlua::Result<Table> {
+        self.lua.create_sequence_from(words.iter().map(mlua::LuaString::wrap))
+    }
+}
+
+impl Run {
+    fn execute(&mut self, words: MultiValue) -> Result<Reply, Error> {
+        let words = words.iter().map(Word::of).collect::<Result<Vec<_>, _>>()?;
+        let words: Vec<&[u8]> = words.iter().map(Word::bytes).collect();
+        match words[..] {
+            [] => Err(Error::usual("Please specify at least one argument for this redis lib call")),
+            [name, number] if name.eq_ignore_ascii_case(b"SELECT") => {
+                match Database::new(integer(number)?)? == self.transaction.database() {
+                    true => Ok(Reply::OK),
+                    // A script can catch this: one library selects database 0, whichever its connection has.
+                    false => {
+                        Err(Error::usual("Tenure uses the database of the connection in scripts"))
+                    }
+                }
+            }
+            [name, ref arguments @ ..] => {
+                self.transaction.execute(Verb::parse(name, arguments.len())?, arguments)
+            }
+        }
+    }
+
+    fn check_limits(&mut self) -> mlua::Result<VmState> {
+        self.instructions += INSTRUCTIONS_PER_CHECK;
+        if self.instructions > INSTRUCTIONS_MAX {
+            return Err(self.fail(Error::script(format_args!(
+                "it needs more than {INSTRUCTIONS_MAX} instructions"
+            ))));
+        }
+        // Lua counts on from run to run, so even a short script can get one check. It is spared the system call.
+        if self.instructions == INSTRUCTIONS_PER_CHECK {
+            return Ok(VmState::Continue);
+        }
+        let now = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+        if now.saturating_sub(*self.first_checked_at.get_or_insert(now)) > PROCESSOR_TIME_MAX {
+            return Err(
+                self.fail(Error::script(format_args!("it needs more than {PROCESSOR_TIME_MAX:?}")))
+            );
+        }
+        Ok(VmState::Continue)
+    }
+
+    /// Returns an error that ends the script.
+    fn fail(&mut self, error: Error) -> mlua::Error {
+        self.error = Some(error);
+        mlua::Error::runtime("")
+    }
+}
+
+fn failure(error: mlua::Error) -> Error {
+    match error {
+        mlua::Error::MemoryError(_) => Error::script(format_args!(
+            "it needs more than {} MiB of memory",
+            MEMORY_BYTES_MAX >> 20
+        )),
+        mlua::Error::CallbackError { cause, .. } => failure(mlua::Error::clone(&cause)),
+        // Further lines are the stack.
+        other => {
+            Error::script(shown(other.to_string().lines().next().unwrap_or_default().as_bytes()))
+        }
+    }
+}

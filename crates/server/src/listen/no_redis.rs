@@ -1,0 +1,33 @@
+//! Takes the place of `redis.rs` in a program without the Redis port, whose configuration cannot have such a listener.
+
+use std::net::SocketAddr;
+
+use super::ServerContext;
+use super::connection_tracker::ConnectionPermit;
+use super::monitored_stream::ByteStream;
+use crate::app::App;
+use crate::config::RedisConfig;
+use crate::identity::Peer;
+
+pub(crate) struct RedisPort;
+
+impl RedisPort {
+    pub(crate) fn new(_: &App, _: &RedisConfig) -> Self {
+        RedisPort
+    }
+}
+
+pub(super) fn refusal(_: impl std::fmt::Display) -> Vec<u8> {
+    unreachable!("there is no Redis port")
+}
+
+pub(super) async fn serve(
+    context: &ServerContext,
+    _: ByteStream,
+    _: ConnectionPermit,
+    _: Peer,
+    _: Option<SocketAddr>,
+) {
+    let RedisPort = *context.redis;
+    unreachable!("there is no Redis port")
+}
