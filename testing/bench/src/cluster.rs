@@ -2,8 +2,8 @@
 //! takes.
 
 mod fail_over;
-mod members;
-mod nodes;
+pub(crate) mod members;
+pub(crate) mod nodes;
 mod table;
 
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ use nodes::Nodes;
 /// How a user starts this benchmark.
 const COMMAND: &str = "cargo xtask bench --cluster";
 /// Nodes of ours, and members of etcd.
-const MEMBERS: usize = 3;
+pub(crate) const MEMBERS: usize = 3;
 
 /// What to measure, and how long to take.
 #[derive(Debug, Clone)]

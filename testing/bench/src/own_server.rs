@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-use crate::peers::launch::{Launched, place};
+use crate::peers::launch::{Launched, free_address, place};
+use crate::peers::redis::Redis;
 use crate::{BenchError, Options};
 
 /// The server must allow ten thousand connections from one address.
@@ -52,6 +53,18 @@ pub(crate) fn reached(address: SocketAddr, launched: &Launched, disk: &Path) -> 
         disk: Some(disk.to_owned()),
         ..Options::new(format!("http://{address}"))
     }
+}
+
+/// Gives the command of a server a Redis port, and returns its address.
+pub(crate) fn add_redis_port(command: &mut Command) -> Result<SocketAddr, BenchError> {
+    let address = free_address()?;
+    command.arg("--redis-listen").arg(address.to_string());
+    Ok(address)
+}
+
+/// How to reach that port.
+pub(crate) fn redis_port(address: SocketAddr, launched: &Launched) -> Redis {
+    Redis { address, password: Some(KEY), process: launched.process() }
 }
 
 /// Ten thousand connections need as many files, both here and in the server, which inherits the limit.

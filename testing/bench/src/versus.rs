@@ -1,6 +1,8 @@
 //! Compares our server with etcd and Redis, at the same time on the same machine.
 
+pub mod clients;
 pub mod one_connection;
+pub mod redis_port;
 mod table;
 
 use std::path::{Path, PathBuf};
@@ -144,5 +146,5 @@ async fn start_redis(disk: &Path) -> Result<(Launched, Redis), BenchError> {
     command.arg("--dir").arg(data.path());
     let launched = Launched::start(command, address, data).await?;
     let process = launched.process();
-    Ok((launched, Redis { address, process }))
+    Ok((launched, Redis { address, password: None, process }))
 }

@@ -1,4 +1,4 @@
-//! `tenure-versus PROGRAM [--library] [--quick] [--write]`: our server beside etcd and Redis. Run by `cargo xtask bench`.
+//! `tenure-versus PROGRAM [BENCHMARK] [--quick] [--write]`: our server beside etcd and Redis. Run by `cargo xtask bench`.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -32,7 +32,7 @@ fn measure() -> Result<(), Box<dyn Error>> {
     let program = words
         .next()
         .map(PathBuf::from)
-        .ok_or("usage: tenure-versus PROGRAM [--library] [--quick] [--write]")?;
+        .ok_or("usage: tenure-versus PROGRAM [BENCHMARK] [--quick] [--write]")?;
     let mut plan = Match {
         program,
         disk: DISK.into(),
@@ -40,18 +40,25 @@ fn measure() -> Result<(), Box<dyn Error>> {
         period: Duration::from_secs(3),
         clients: vec![1, 16, 64, 256],
     };
-    let (mut is_written, mut is_library) = (false, false);
+    let (mut is_written, mut one_section) = (false, None::<fn(&Match) -> _>);
     for word in words {
         match word.as_str() {
-            "--library" => is_library = true,
+            "--clients" => one_section = Some(versus::clients::run),
+            "--library" => one_section = Some(versus::one_connection::run),
+            "--redis-port" => one_section = Some(versus::redis_port::run),
             "--quick" => (plan.rounds, plan.period) = (1, Duration::from_secs(1)),
             "--write" => is_written = true,
-            other => return Err(format!("{other}: not --library, --quick or --write").into()),
+            other => {
+                return Err(format!(
+                    "{other}: not --clients, --library, --redis-port, --quick or --write"
+                )
+                .into());
+            }
         }
     }
     std::fs::create_dir_all(&plan.disk)?;
-    let sections = if is_library {
-        let section = versus::one_connection::run(&plan)?;
+    let sections = if let Some(run) = one_section {
+        let section = run(&plan)?;
         println!("{section}");
         vec![section]
     } else {

@@ -14,17 +14,17 @@ const TRY_MAX: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(50);
 
 /// The members of one cluster. Each client uses the next one, so a single client uses another member in each round.
-pub(super) struct Together<C> {
+pub(crate) struct Together<C> {
     members: Vec<C>,
     next: Cell<usize>,
 }
 
 impl<C: Contender> Together<C> {
-    pub(super) fn new(members: Vec<C>) -> Self {
+    pub(crate) fn new(members: Vec<C>) -> Self {
         Together { members, next: Cell::new(0) }
     }
 
-    pub(super) fn members(&self) -> &[C] {
+    pub(crate) fn members(&self) -> &[C] {
         &self.members
     }
 
@@ -53,7 +53,7 @@ impl<C: Contender> Contender for Together<C> {
 }
 
 /// Waits until each member has granted and released a lock.
-pub(super) async fn until_serving<C: Contender>(members: &[C]) -> Result<(), BenchError> {
+pub(crate) async fn until_serving<C: Contender>(members: &[C]) -> Result<(), BenchError> {
     let began = Instant::now();
     for (place, member) in members.iter().enumerate() {
         // A new lock for each attempt, because one without a response may have been granted.

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use crate::peers::launch::{Launched, free_address, place};
+use crate::peers::redis::Redis;
 use crate::tenure::Tenure;
 use crate::{BenchError, own_server};
 
@@ -11,14 +12,15 @@ use crate::{BenchError, own_server};
 const SECRET: &str = "bench-of-all-nodes-and-only-of-them";
 
 /// The nodes of one cluster; dropping them ends them.
-pub(super) struct Nodes {
+pub(crate) struct Nodes {
     disk: PathBuf,
     nodes: Vec<(SocketAddr, Launched)>,
+    redis_addresses: Vec<SocketAddr>,
 }
 
 impl Nodes {
     /// Starts this many nodes, and waits until all of them listen.
-    pub(super) async fn start(
+    pub(crate) async fn start(
         program: &Path,
         disk: &Path,
         count: usize,
@@ -26,7 +28,7 @@ impl Nodes {
         let peers = (0..count).map(|_| free_address()).collect::<Result<Vec<_>, _>>()?;
         let pairs = peers.iter().zip(1..).map(|(peer, number)| format!("{number}={peer}"));
         let all = pairs.collect::<Vec<_>>().join(",");
-        let mut nodes = Vec::new();
+        let (mut nodes, mut redis_addresses) = (Vec::new(), Vec::new());
         for (peer, number) in peers.iter().zip(1..) {
             let (address, data) = place(disk)?;
             let secret = data.path().join("secret");
@@ -35,22 +37,29 @@ impl Nodes {
             command.args(["--node-id", &format!("{number}"), "--peers", &all]);
             command.arg("--peer-listen").arg(peer.to_string());
             command.arg("--peer-secret-file").arg(secret);
+            redis_addresses.push(own_server::add_redis_port(&mut command)?);
             nodes.push((address, Launched::begin(command, address, data)?));
         }
         // Only now, because the nodes wait for each other.
         for (_, node) in &mut nodes {
             node.listening().await?;
         }
-        Ok(Nodes { disk: disk.to_owned(), nodes })
+        Ok(Nodes { disk: disk.to_owned(), nodes, redis_addresses })
     }
 
     /// The address of each node, and its current process.
-    pub(super) fn members(&self) -> Result<Vec<Tenure>, BenchError> {
+    pub(crate) fn members(&self) -> Result<Vec<Tenure>, BenchError> {
         let options = self
             .nodes
             .iter()
             .map(|(address, node)| own_server::reached(*address, node, &self.disk));
         options.map(|options| Tenure::find(&options)).collect()
+    }
+
+    /// The Redis port of each node.
+    pub(crate) fn redis_ports(&self) -> Vec<Redis> {
+        let ports = self.redis_addresses.iter().zip(&self.nodes);
+        ports.map(|(address, (_, node))| own_server::redis_port(*address, node)).collect()
     }
 
     /// Kills a node without a shutdown. Numbers begin at 1.

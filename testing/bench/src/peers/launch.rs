@@ -101,6 +101,7 @@ impl Drop for Launched {
 fn ending_with_us(command: &Command) -> Command {
     let mut ending = Command::new("setpriv");
     ending.args(["--pdeathsig", "KILL", "--"]).arg(command.get_program()).args(command.get_args());
+    ending.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
     ending
 }
 
@@ -149,5 +150,12 @@ mod tests {
             std::thread::sleep(POLL);
         }
         std::fs::remove_dir_all(data).unwrap();
+    }
+
+    #[test]
+    fn wrapped_command_keeps_its_variables() {
+        let mut command = Command::new("printenv");
+        command.arg("TENURE_DATA").env("TENURE_DATA", "there");
+        assert_eq!(ending_with_us(&command).output().unwrap().stdout, b"there\n");
     }
 }

@@ -20,7 +20,8 @@ pub(crate) struct MultiplexedRedis {
 impl MultiplexedRedis {
     pub(crate) async fn connect(server: &Redis) -> Result<Self, BenchError> {
         let connect = async {
-            let client = redis::Client::open(format!("redis://{}", server.address))?;
+            let login = server.password.map_or(String::new(), |password| format!(":{password}@"));
+            let client = redis::Client::open(format!("redis://{login}{}", server.address))?;
             // By default, a sync of half a second fails a request.
             let config = redis::AsyncConnectionConfig::new().set_response_timeout(None);
             let mut connection =

@@ -13,10 +13,11 @@ use crate::process::Process;
 pub(super) const RELEASE: &str = "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end";
 pub(super) const TTL_MILLIS: &str = "3600000";
 
-/// A running Redis.
+/// A running Redis, or the Redis port of our server.
 #[derive(Debug)]
 pub(crate) struct Redis {
     pub(crate) address: SocketAddr,
+    pub(crate) password: Option<&'static str>,
     pub(crate) process: Process,
 }
 
@@ -29,6 +30,9 @@ impl Contender for Redis {
         stream.set_nodelay(true).map_err(connecting())?;
         let mut client =
             RedisClient { stream, received: Vec::new(), acquire: Vec::new(), release: Vec::new() };
+        if let Some(password) = self.password {
+            client.expect("redis: AUTH", &command(&["AUTH", password]), b"+OK\r\n").await?;
+        }
         client.ask(&command(&["SCRIPT", "LOAD", RELEASE])).await?;
         let hash = String::from_utf8_lossy(&client.received);
         let hash = hash.lines().nth(1).unwrap_or_default().to_owned();
