@@ -6,11 +6,12 @@ use std::process::Command;
 use tenure_test_databases::{Database, Running};
 
 use crate::step::{cargo, program_path, run_command};
-use crate::{Outcome, servers};
+use crate::{Outcome, clients, servers};
 
 /// The profile of the packages, so that the figures are those of the program that users install.
 const PROFILE: &str = "dist";
 /// Options for the other benchmarks. Without one of them, the server is measured.
+const CLIENTS: &str = "--clients";
 const CLUSTER: &str = "--cluster";
 const DATABASES: &str = "--databases";
 const SCALE: &str = "--scale";
@@ -23,6 +24,10 @@ const TABLE_DATABASES: [&str; 4] = ["etcd", "postgres", "redis", "mysql"];
 /// Installs missing databases, builds as for packages, and runs a benchmark, which gets the remaining arguments.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     match arguments {
+        [CLIENTS, ..] => {
+            clients::install_tools()?;
+            run_with_peers(root, "tenure-versus", &["redis"], arguments)
+        }
         [CLUSTER, rest @ ..] => run_with_peers(root, "tenure-cluster", &["etcd"], rest),
         [DATABASES, rest @ ..] => measure_databases(root, rest),
         [SCALE, rest @ ..] => measure_servers(root, "tenure-scale", rest),

@@ -2,11 +2,16 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tenure_test_databases::{DATABASES, install_tools};
 
 use crate::step::{Steps, cargo, run_command};
-use crate::{Outcome, conformance, dashboard, newest, packages, python, servers, suite, tidy};
+use crate::suite::TestProgram;
+use crate::{
+    Outcome, clients, conformance, dashboard, newest, packages, python, redis_port, servers, suite,
+    tidy,
+};
 
 /// Features with which the library and the guards must build alone. Each build has one feature of either, because they share
 /// most dependencies. SQLite represents all databases.
@@ -18,7 +23,7 @@ const DRIVERS_WITH_STAND_INS: [&str; 2] = ["ramcloud", "rethinkdb"];
 /// Features for the simulation, which the released program must not have.
 const TEST_FEATURES: [&str; 3] = ["simulated", "simulation", "injected-bugs"];
 
-/// Runs all checks, the quick ones first.
+/// Runs all checks, the quick ones first. Those that only compute use the time in which the tests wait.
 pub(crate) fn run(root: &Path) -> Outcome {
     let mut steps = Steps::new();
     steps.run("rustfmt and clippy", || install_components(root))?;
@@ -26,28 +31,60 @@ pub(crate) fn run(root: &Path) -> Outcome {
     steps.run("format", || run_command(cargo(root, &["fmt", "--all", "--check"])))?;
     steps.run("tidy", || tidy::run(root))?;
     steps.run("no test features in the program", || check_no_test_features(root))?;
-    steps.run("clippy", || {
-        let everything = ["clippy", "--locked", "--workspace", "--all-targets", "--all-features"];
-        run_command(cargo(root, &[everything.as_slice(), &["--", "-D", "warnings"]].concat()))
+    let mut programs = Vec::new();
+    steps.run("build", || suite::build(root).map(|built| programs = built))?;
+    // Before the background begins, because cargo builds one thing at a time.
+    steps.run("examples", || {
+        run_command(cargo(root, &["test", "--locked", "--workspace", "--doc"]))
     })?;
-    // The features of `cargo xtask demo`.
-    let without_databases =
-        ["check", "--locked", "--package", "tenure-cli", "--no-default-features"];
-    // With the same features as clippy, whose metadata of the dependencies is reused.
-    let documentation = ["doc", "--locked", "--workspace", "--no-deps", "--all-features"];
-    let mut documentation = cargo(root, &documentation);
-    documentation.env("RUSTDOCFLAGS", "-D warnings");
-    steps.run("tests, documentation, program without databases", || {
-        suite::run(root, &[cargo(root, &without_databases), documentation])
+    let (simulation, others): (Vec<_>, Vec<_>) =
+        programs.into_iter().partition(TestProgram::is_simulation);
+    let has_failed = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let background = scope
+            .spawn(|| suite::run_in_background(compiling_checks(root), &simulation, &has_failed));
+        run_tests(root, &mut steps, &others)
+            .inspect_err(|_| has_failed.store(true, Ordering::Relaxed))?;
+        steps.run("rest of clippy, documentation and simulation", || {
+            background.join().expect("the thread returns failures and does not panic")
+        })
     })?;
+    println!("{}\n\nall checks passed", steps.summary());
+    Ok(())
+}
+
+/// The steps that mostly wait.
+fn run_tests(root: &Path, steps: &mut Steps, programs: &[TestProgram]) -> Outcome {
+    steps.run("Rust tests", || suite::run(programs))?;
+    steps.run("clients for Go, TypeScript and Java", || clients::check(root))?;
+    steps.run("conformance of clients", || conformance::check(root))?;
+    steps.run("Redis port", || redis_port::check(root))?;
     // Debian has no MySQL, and its NATS is too old for replicas.
     steps.run("newest MySQL and NATS", || newest::check(&["mysql", "nats"]).map(drop))?;
     steps.run("Python package", || python::check(root))?;
-    steps.run("conformance of clients", || conformance::check(root))?;
     steps.run("dashboard", || dashboard::check(root))?;
-    steps.run("packages", || packages::check(root))?;
-    println!("{}\n\nall checks passed", steps.summary());
-    Ok(())
+    steps.run("packages", || packages::check(root))
+}
+
+fn compiling_checks(root: &Path) -> Vec<Command> {
+    let clippy = [
+        "clippy",
+        "--locked",
+        "--workspace",
+        "--all-targets",
+        "--all-features",
+        "--",
+        "-D",
+        "warnings",
+    ];
+    // With the same features as clippy, whose metadata of the dependencies is reused.
+    let mut documentation =
+        cargo(root, &["doc", "--locked", "--workspace", "--no-deps", "--all-features"]);
+    documentation.env("RUSTDOCFLAGS", "-D warnings");
+    // The features of `cargo xtask demo`.
+    let without_databases =
+        ["check", "--locked", "--package", "tenure-cli", "--no-default-features"];
+    vec![cargo(root, &clippy), documentation, cargo(root, &without_databases)]
 }
 
 /// Installs the databases and the other programs that the Rust tests start.

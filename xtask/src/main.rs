@@ -1,11 +1,11 @@
 //! `cargo xtask`: commands for contributors.
 //!
-//! Each command is a module that runs other programs through `step`, and returns an [`Outcome`]. `ci` calls the others
-//! in the order of their cost: `tidy`, clippy, the Rust tests (`suite`), `python`, `conformance`, `dashboard` and `packages`.
-//! The last four use the program that `suite` has built, so that nothing is compiled twice.
+//! Each command is a module that runs other programs through `step`, and returns an [`Outcome`]. `ci` calls most of them.
+//! Tests in other languages use the program that `suite` has built with the Rust tests, so that nothing is compiled twice.
 
 mod bench;
 mod ci;
+mod clients;
 mod clusters;
 mod conformance;
 mod cross;
@@ -15,7 +15,9 @@ mod flakes;
 mod fuzz;
 mod newest;
 mod packages;
+mod pytest;
 mod python;
+mod redis_port;
 mod scratch;
 mod servers;
 mod step;
@@ -31,10 +33,12 @@ usage: cargo xtask COMMAND
 
   demo [--listen ADDRESS]   build a small program, start a server and take a lock; the server runs until Ctrl-C
   test                      run the unit tests, in seconds
-  ci                        run all checks: format, clippy, tidy, tests, documentation, Python package, clients, dashboard, packages
+  ci                        run all checks: format, clippy, tidy, tests, documentation, clients, Redis port, dashboard, packages
   flakes [RUNS] [NAME...]   run the Rust tests ten times, or this often, on busy processors; or only these, or `--skip NAME`
   fuzz [INPUTS]             give each parser of the server 100,000 changed inputs, or this many
   python                    check the Python package: format, linter, types, and tests with the built program
+  clients [LANGUAGE...]     check the clients for go, typescript and java: format, linter, types, tests and installation
+  redis-port [--all]        test the Redis port: commands, faults, and three lock libraries, or all that the manual lists
   conformance [DRIVER...]   test the clients and the command line under faults; or another client, by the command of its driver
   dashboard [--screenshots] check the dashboard: format, linter, types, and tests in Chromium; or take screenshots of it
   packages [PROGRAM]        make all packages from this program or the debug one, try them, and print their sizes
@@ -50,6 +54,9 @@ usage: cargo xtask COMMAND
   bench [--quick] [--write] compare the server with etcd and Redis; --write updates docs/performance.md
   bench --library [--quick] [--write]
                             compare the Rust library with a Redis client, each with 64 tasks on one connection
+  bench --clients [--write] compare the processor time of the clients for Go, TypeScript and Java with Redis lock libraries
+  bench --redis-port [--quick] [--write]
+                            compare the Redis port with Redis, and on three nodes with etcd; takes minutes
   bench --cluster [--quick] [--write] [--leader-kills N]
                             compare three nodes with three of etcd, also after the leader is killed; takes minutes
   bench --databases [--quick] [--write]
@@ -76,6 +83,8 @@ fn main() -> ExitCode {
         ["newest", rest @ ..] => newest::run(&root(), rest),
         [newest::INSTALLED, name] => newest::check_installed(name),
         ["python"] => python::check(&root()),
+        ["clients", languages @ ..] => clients::run(&root(), languages),
+        ["redis-port", rest @ ..] => redis_port::run(&root(), rest),
         ["conformance", driver @ ..] => conformance::run(&root(), driver),
         ["dashboard", rest @ ..] => dashboard::run(&root(), rest),
         ["packages", rest @ ..] => packages::run(&root(), rest),

@@ -1,11 +1,12 @@
-//! Runs the test suite: the same programs as `cargo test --workspace`, in less time.
+//! Runs the Rust tests: the same programs as `cargo test --workspace`, in less time.
 //!
-//! Most tests wait for servers and timeouts, so more tests run at once than there are processors. Work that never waits runs
-//! at the same time with the lowest priority: the simulation, which has its own clock, and checks that only compile.
+//! Most tests wait for servers and timeouts, so more tests run at once than there are processors. Work that never waits can
+//! run at the same time with the lowest priority: the simulation, which has its own clock, and checks that only compile.
 
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::available_parallelism;
 
 use serde_json::Value;
@@ -28,36 +29,38 @@ pub(crate) struct TestProgram {
     package: String,
 }
 
-/// Builds and runs all tests, and runs these cargo commands at the same time. Continues after a failed test.
+/// Runs test programs. Continues after a failed one.
 ///
 /// # Errors
-/// If the build, a test or a command fails, with the commands that repeat it.
-pub(crate) fn run(root: &Path, checks: &[Command]) -> Outcome {
-    let (simulation, others): (Vec<TestProgram>, Vec<TestProgram>) =
-        build(root)?.into_iter().partition(TestProgram::is_simulation);
+/// If a test fails, with the commands that repeat it.
+pub(crate) fn run(programs: &[TestProgram]) -> Outcome {
     let scratch = scratch::create_in_memory()?;
     let directory = scratch.as_ref().map(|scratch| scratch.path());
-    let mut failed = std::thread::scope(|scope| {
-        let low_priority = scope.spawn(|| {
-            let failed_checks = checks
-                .iter()
-                .filter_map(|check| run_with_low_priority(check, &command_line(check)).err());
-            let mut failed: Vec<String> = failed_checks.collect();
-            failed.extend(simulation.iter().filter_map(|program| {
-                println!("\n     Running {} with low priority", program.name());
-                run_with_low_priority(&program.command(directory), &program.retry_command()).err()
-            }));
-            failed
-        });
-        let mut failed: Vec<String> =
-            others.iter().filter_map(|program| run_program(program, directory).err()).collect();
-        failed.extend(low_priority.join().expect("the thread returns failures and does not panic"));
-        failed
-    });
-    let mut examples = cargo(root, &["test", "--locked", "--workspace", "--doc"]);
-    if !examples.status().is_ok_and(|status| status.success()) {
-        failed.push(command_line(&examples));
-    }
+    all_passed(programs.iter().map(|program| run_program(program, directory)))
+}
+
+/// Runs cargo commands and then test programs with the lowest priority. Begins no further one once `is_cancelled` is set.
+///
+/// # Errors
+/// If one fails, with the commands that repeat it.
+pub(crate) fn run_in_background(
+    checks: Vec<Command>,
+    programs: &[TestProgram],
+    is_cancelled: &AtomicBool,
+) -> Outcome {
+    let scratch = scratch::create_in_memory()?;
+    let directory = scratch.as_ref().map(|scratch| scratch.path());
+    let checks = checks.into_iter().map(|check| (command_line(&check), check));
+    let tests =
+        programs.iter().map(|program| (program.retry_command(), program.command(directory)));
+    let wanted = checks.chain(tests).take_while(|_| !is_cancelled.load(Ordering::Relaxed));
+    all_passed(
+        wanted.map(|(retry_command, command)| run_with_low_priority(&command, &retry_command)),
+    )
+}
+
+fn all_passed(outcomes: impl Iterator<Item = Outcome>) -> Outcome {
+    let failed: Vec<String> = outcomes.filter_map(Result::err).collect();
     if failed.is_empty() { Ok(()) } else { Err(failed.join(", ")) }
 }
 

@@ -15,6 +15,7 @@ REFERENCE = [sys.executable, str(DRIVERS / "reference_driver.py")]
 CLIENTS = {
     "python": ["env", f"PYTHONPATH={ROOT / 'python/src'}", sys.executable, str(DRIVERS / "python_driver.py")],
     "rust": [os.environ.get("TENURE_RUST_DRIVER", str(Path(PROGRAM).parent / "examples/conformance_driver"))],
+    **{language: [str(ROOT / "clients" / language / "driver")] for language in ("go", "typescript", "java")},
     "reference": REFERENCE,
 }
 
