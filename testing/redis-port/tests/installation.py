@@ -19,8 +19,8 @@ COMMANDS = {
         [sys.executable, "-m", "pip", "--python=environment/bin/python", "install", "--requirement=requirements.txt"],
     ],
     "node": [["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"]],
-    # Without optimization, a first build takes less time.
-    "go": [["go", "build", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w", "-o", "programs/", "./..."]],
+    # Without optimization, the libraries compile sooner. The standard library is shared with other builds.
+    "go": [["go", "build", "-gcflags=github.com/...=-N -l -dwarf=false", "-ldflags=-s -w", "-o", "programs/", "./..."]],
     "java": [
         ["mvn", "--batch-mode", "--quiet", "--strict-checksums", COPY_JARS, "-DoutputDirectory=jars"],
         ["javac", "-proc:none", "--class-path", "jars/*", "SpringDriver.java", "Unsupported.java"],

@@ -27,6 +27,7 @@ class Library:
     has_extension: bool = True
     has_several_keys: bool = False
     reports_late_release: bool = True
+    forgets_failed_sentinels: bool = False
     example_ttl: float = LIMIT
     """Seconds, if the lock of its example expires before the tests' limit."""
 
@@ -36,17 +37,18 @@ class Library:
 
 
 REDIS_PY = Library("redis-py", "python", f"{PYTHON} redis_py.py")
-REDLOCK = Library("redlock-5", "node", "node redlock5.js", has_several_keys=True, example_ttl=5)
+REDLOCK_4 = Library("redlock-4", "node", "node redlock4.js", has_several_keys=True, example_ttl=5)
+REDLOCK_5 = Library("redlock-5", "node", "node redlock5.js", has_several_keys=True, example_ttl=5)
 REDSYNC = Library("redsync", "go", "programs/redsync", example_ttl=8)
-ONE_FOR_EACH_LANGUAGE = [REDIS_PY, REDLOCK, REDSYNC]
+ONE_FOR_EACH_LANGUAGE = [REDIS_PY, REDLOCK_5, REDSYNC]
 SUPPORTED = [
     *ONE_FOR_EACH_LANGUAGE,
     Library("django-redis", "python", f"{PYTHON} django_lock.py", prefix=":1:"),
-    Library("redlock-4", "node", "node redlock4.js", has_several_keys=True, example_ttl=5),
+    REDLOCK_4,
     Library("redis-semaphore", "node", "node mutex.js", prefix="mutex:", reports_late_release=False, example_ttl=10),
     Library("redislock", "go", "programs/redislock", has_several_keys=True, example_ttl=30),
     Library("spring", "java", f"{JAVA} SpringDriver", prefix="locks:"),
-    Library("laravel", "php", "php laravel.php", has_extension=False, example_ttl=10),
+    Library("laravel", "php", "php laravel.php", has_extension=False, forgets_failed_sentinels=True, example_ttl=10),
     Library("redis-rb", "ruby", "ruby redis_rb.rb", example_ttl=30),
 ]
 UNSUPPORTED = [

@@ -13,7 +13,8 @@ from library_scenarios import broken_lock_is_lost, library_and_native_client_exc
 from lock_libraries import (
     ONE_FOR_EACH_LANGUAGE,
     PYTHON,
-    REDLOCK,
+    REDLOCK_4,
+    REDLOCK_5,
     SUPPORTED,
     UNSUPPORTED,
     Library,
@@ -61,7 +62,7 @@ async def test_holder_keeps_its_lock_while_each_node_is_killed_in_turn(servers: 
     holder, other = [await start_with_sentinels(servers, library, tenure) for _ in range(2)]
     assert await holder.acquire("job")
     [token] = await cluster.tokens(name)
-    for node in reversed(cluster.nodes):
+    for node in reversed(cluster.nodes[1:] if library.forgets_failed_sentinels else cluster.nodes):
         node.kill()
         assert await cluster.tokens(name) == [token]
         assert not await other.acquire("job")
@@ -75,15 +76,16 @@ async def test_holder_keeps_its_lock_while_each_node_is_killed_in_turn(servers: 
 
 async def test_redlock_with_the_address_of_each_node_gets_no_lock(servers: Servers) -> None:
     tenure = await servers.three_nodes()
-    client = await LibraryClient.start(servers.cleanup, REDLOCK, list(tenure.ports.values()))
+    client = await LibraryClient.start(servers.cleanup, REDLOCK_5, list(tenure.ports.values()))
     assert not await client.acquire("job")
 
 
 async def test_redlock_with_both_servers_excludes_the_clients_of_each(servers: Servers) -> None:
+    """Version 5 never returns if two servers disagree."""
     old, new = (await servers.redis()).port, (await servers.tenure()).port
-    both = await LibraryClient.start(servers.cleanup, REDLOCK, [old, new])
+    both = await LibraryClient.start(servers.cleanup, REDLOCK_4, [old, new])
     for port in (old, new):
-        single, name = await LibraryClient.start(servers.cleanup, REDLOCK, [port]), f"job-{port}"
+        single, name = await LibraryClient.start(servers.cleanup, REDLOCK_4, [port]), f"job-{port}"
         assert await both.acquire(name)
         assert not await single.acquire(name)
         assert await both.release()
@@ -99,7 +101,7 @@ async def test_unsupported_library_fails_with_a_message_that_names_tenure(
     assert run(command, settings([redis.port])).returncode == 0
     outcome = run(command, settings([tenure.port]))
     assert outcome.returncode != 0
-    assert re.search(r"(Error|Exception): .*\bTenure\b", outcome.stderr)
+    assert re.search(r"(Error|Exception)\]?: .*\bTenure\b", outcome.stderr)
 
 
 async def test_fencing_example_of_the_manual_prints_rising_tokens(servers: Servers) -> None:
@@ -149,8 +151,9 @@ async def has_example_ended_within_its_ttl(servers: Servers, library: Library) -
     after = await cluster.tokens(name)
     reply = await client.ask("continue")
     is_kept = len(before) == 1 and after == before and reply == "done"
+    log("suite", f"tokens {before}, then {after}")
     if not is_kept and time.monotonic() - sent > library.example_ttl:
         return False
-    assert is_kept, f"tokens {before}, then {after}; {reply}"
+    assert is_kept
     assert await cluster.tokens(name) == []
     return True
