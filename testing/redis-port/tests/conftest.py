@@ -1,37 +1,70 @@
 import asyncio
 import inspect
-from collections.abc import Callable, Coroutine
+import os
+import random
+import secrets
+from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from servers import Servers
+pytest.register_assert_rewrite("contention", "resp")
+
+from resp import Client, connect  # noqa: E402
+from servers import STORAGES, Servers, Storage, Tenure  # noqa: E402
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--all-libraries", action="store_true", help="test all lock libraries, not only three")
 
 
-@pytest.fixture
-def servers(tmp_path: Path) -> Servers:
-    """For a test that is a coroutine. What it has started ends with it."""
-    return Servers(AsyncExitStack(), tmp_path)
-
-
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
-    """Runs each test that is a coroutine in an event loop of its own."""
+    """Runs a test that is a coroutine in the event loop of its fixtures."""
     if not inspect.iscoroutinefunction(pyfuncitem.obj):
         return None
-    test: Callable[..., Coroutine[Any, Any, None]] = pyfuncitem.obj
-    arguments = {name: pyfuncitem.funcargs[name] for name in inspect.signature(test).parameters}
-
-    async def test_and_clean_up() -> None:
-        started = pyfuncitem.funcargs.get("servers")
-        async with started.cleanup if isinstance(started, Servers) else AsyncExitStack():
-            await test(**arguments)
-
-    asyncio.run(test_and_clean_up())
+    arguments = {name: pyfuncitem.funcargs[name] for name in inspect.signature(pyfuncitem.obj).parameters}
+    runner = pyfuncitem.funcargs["runner"]
+    assert isinstance(runner, asyncio.Runner)
+    runner.run(pyfuncitem.obj(**arguments))
     return True
+
+
+@pytest.fixture(autouse=True)
+def runner() -> Iterator[asyncio.Runner]:
+    with asyncio.Runner() as runner:
+        yield runner
+
+
+@pytest.fixture
+def servers(runner: asyncio.Runner, tmp_path: Path) -> Iterator[Servers]:
+    """What a test has started ends with it."""
+    cleanup = AsyncExitStack()
+    yield Servers(cleanup, tmp_path)
+    runner.run(cleanup.aclose())
+
+
+@pytest.fixture(params=STORAGES)
+def storage(request: pytest.FixtureRequest) -> Storage:
+    storage: Storage = request.param
+    return storage
+
+
+@pytest.fixture
+def tenure(runner: asyncio.Runner, servers: Servers, storage: Storage) -> Tenure:
+    """One node with the default settings."""
+    return runner.run(servers.tenure(storage))
+
+
+@pytest.fixture
+def client(runner: asyncio.Runner, servers: Servers, tenure: Tenure) -> Client:
+    """A connection to that node, with a key that has all roles."""
+    return runner.run(connect(servers, tenure.port))
+
+
+@pytest.fixture
+def generator() -> random.Random:
+    seed = int(os.environ.get("SEED", secrets.randbits(32)))
+    print(f"SEED={seed}")
+    return random.Random(seed)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import re
 import subprocess
 import tempfile
 from collections.abc import Sequence
@@ -10,8 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
-from cluster import API_KEY, Cluster, Node, reserve_port
-from waiting import wait_until
+import wire
+from cluster import API_KEY, AUTHORIZATION, Cluster, Node, reserve_port
+from waiting import LIMIT, wait_until
 
 HOST = "127.0.0.1"
 PASSWORD = API_KEY
@@ -44,6 +46,20 @@ class Tenure:
     @property
     def port(self) -> int:
         return self.ports[self.node]
+
+    async def metric(self, name: str) -> float:
+        """The sum over all its labels, at `node`."""
+        _, text = await wire.send(self.node.port, wire.encode_request("GET", "/metrics", AUTHORIZATION, None), LIMIT)
+        return sum(map(float, re.findall(rf"^{name}(?:{{.*}})? (\S+)$", text.decode(), re.MULTILINE)))
+
+    async def wait_for_events(self, name: str, count: int) -> list[str]:
+        """The lines with this event in the log of `node`, when there are at least so many."""
+
+        def find() -> list[str] | None:
+            lines = [line for line in self.node.log.read_text().splitlines() if f'"event":"{name}"' in line]
+            return lines if len(lines) >= count else None
+
+        return await wait_until(f"the log has {count} of {name}", find)
 
 
 class Servers:
@@ -85,6 +101,13 @@ class Servers:
         for node, port in ports.items():
             node.arguments += ["--config=tenure.toml", f"--redis-listen={HOST}:{port}", *arguments]
         return Tenure(cluster, ports)
+
+
+async def wait_until_not_ready(node: Node) -> None:
+    async def is_not_ready() -> bool:
+        return not await node.is_ready()
+
+    await wait_until(f"node {node.number} is not ready", is_not_ready)
 
 
 async def is_listening(port: int) -> bool:

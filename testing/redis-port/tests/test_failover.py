@@ -1,0 +1,151 @@
+"""Nodes as Sentinels, and single faults of a cluster."""
+
+import asyncio
+import time
+
+import pytest
+
+import lua
+from resp import CLOSED, OK, PONG, REJECTED, AnyError, Client, Push, connect, connect_anonymously, evaluation
+from servers import HOST, MASTER_NAME, PASSWORD, Servers, wait_until_not_ready
+from waiting import wait_until
+
+FIND_MASTER = f"SENTINEL GET-MASTER-ADDR-BY-NAME {MASTER_NAME}"
+NOT_EXECUTED = AnyError("LOADING", "Tenure")
+
+
+@pytest.mark.parametrize("storage", ["log"])
+async def test_node_is_no_sentinel_by_default(client: Client) -> None:
+    assert await client.pipeline("SENTINEL MASTERS", FIND_MASTER, "SUBSCRIBE +switch-master") == [REJECTED] * 3
+
+
+async def test_sentinel_names_itself_without_a_password(servers: Servers) -> None:
+    tenure = await servers.tenure(arguments=[f"--redis-sentinel={MASTER_NAME}"])
+    client = await connect_anonymously(servers, tenure.port)
+    assert await client.pipeline("PING", "CLIENT SETNAME worker", FIND_MASTER) == [PONG, OK, [HOST, str(tenure.port)]]
+    assert await client.pipeline("SENTINEL get-master-addr-by-name x", "SENTINEL MASTER x") == [None, AnyError("ERR")]
+    for others in ["SENTINELS", "REPLICAS", "SLAVES"]:
+        assert await client.call("SENTINEL", others, MASTER_NAME) == []
+    items = await client.call("SENTINEL MASTER", MASTER_NAME)
+    fields = dict(zip(items[::2], items[1::2], strict=True))
+    assert fields.items() >= {"name": MASTER_NAME, "ip": HOST, "port": str(tenure.port), "flags": "master"}.items()
+    assert await client.call("SENTINEL MASTERS") == [items]
+    assert (await client.call("HELLO 3"))["proto"] == 3
+    assert await client.call("SENTINEL MASTERS") == [fields]
+    assert await client.pipeline("GET k", "SETNX k ann", evaluation("return 1")) == [AnyError("NOAUTH")] * 3
+
+
+async def test_sentinel_names_the_advertised_address(servers: Servers) -> None:
+    tenure = await servers.tenure(config=f'[redis]\nsentinel = "{MASTER_NAME}"\nadvertise = "locks.example:1234"')
+    assert await (await connect(servers, tenure.port)).call(FIND_MASTER) == ["locks.example", "1234"]
+
+
+async def test_only_channels_of_sentinels_can_be_subscribed(servers: Servers) -> None:
+    tenure = await servers.tenure(arguments=[f"--redis-sentinel={MASTER_NAME}"])
+    client = await connect_anonymously(servers, tenure.port)
+    assert await client.call("SUBSCRIBE +switch-master +sdown") == ["subscribe", "+switch-master", 1]
+    assert await client.receive() == ["subscribe", "+sdown", 2]
+    assert await client.call("PING") == ["pong", ""]
+    client = await connect(servers, tenure.port)
+    assert await client.pipeline("SUBSCRIBE released", "PSUBSCRIBE locks:*") == [REJECTED] * 2
+    await client.call("HELLO 3")
+    assert await client.pipeline("PSUBSCRIBE +*", "PING") == [Push(["psubscribe", "+*", 1]), PONG]
+
+
+async def test_each_node_sees_a_write_at_once(servers: Servers) -> None:
+    tenure = await servers.three_nodes()
+    clients = [await connect(servers, port) for port in tenure.ports.values()]
+    assert [await client.call(FIND_MASTER) for client in clients] == [
+        [HOST, str(port)] for port in tenure.ports.values()
+    ]
+    for number in range(30):
+        first, second, third = (clients[(number + offset) % 3] for offset in range(3))
+        assert await first.call("SET k", number, "NX", "EX", 600) == OK
+        assert await second.run(lua.EXTEND, "k", number, 300_000) == 1
+        assert 0 < await first.call("PTTL k") <= 300_000
+        assert await third.run(lua.RELEASE, "k", number) == 1
+        assert await first.call("GET k") is None
+
+
+async def repeat_until_answered(servers: Servers, port: int, command: str) -> object:
+    async def attempt() -> list[object] | None:
+        client = await connect_anonymously(servers, port)
+        *_, reply = await client.pipeline(("AUTH", PASSWORD), command)
+        return None if reply in (CLOSED, NOT_EXECUTED) else [reply]
+
+    [reply] = await wait_until(f"a node answers {command}", attempt)
+    return reply
+
+
+async def test_lock_can_be_shortened_after_the_leader_was_killed(servers: Servers) -> None:
+    tenure = await servers.three_nodes()
+    leader = tenure.cluster.nodes[-1]
+    client = await connect(servers, tenure.ports[leader])
+    assert await client.call("SET k ann NX EX 3600") == OK
+    token = await client.call("TENURE.TOKEN k ann")
+    leader.kill()
+    assert await repeat_until_answered(servers, tenure.port, "SET k ann XX EX 600") == OK
+    assert await repeat_until_answered(servers, tenure.port, "TENURE.TOKEN k ann") == token
+    assert await repeat_until_answered(servers, tenure.port, "SETNX k bob") == 0
+    sent_at = time.monotonic()
+    assert await repeat_until_answered(servers, tenure.port, "PEXPIRE k 300") == 1
+    assert (await tenure.cluster.acquire("k"))["token"] > token
+    assert time.monotonic() - sent_at >= 0.29
+
+
+@pytest.mark.parametrize("position", [0, -1], ids=["follower", "leader"])
+async def test_node_that_is_cut_off_does_not_name_itself(servers: Servers, position: int) -> None:
+    tenure = await servers.three_nodes(is_relayed=True)
+    node = tenure.cluster.nodes[position]
+    idle = await connect(servers, tenure.ports[node])
+    node.cut_off()
+    await wait_until_not_ready(node)
+    assert await idle.receive() == CLOSED
+    for command in [FIND_MASTER, "SENTINEL MASTERS", f"SENTINEL MASTER {MASTER_NAME}"]:
+        client = await connect_anonymously(servers, tenure.ports[node])
+        assert await client.call(command) in (NOT_EXECUTED, CLOSED)
+    node.recover()
+
+    async def names_itself() -> bool:
+        client = await connect_anonymously(servers, tenure.ports[node])
+        return bool(await client.call(FIND_MASTER) == [HOST, str(tenure.ports[node])])
+
+    await wait_until("the node names itself again", names_itself)
+
+
+async def test_node_without_a_majority_returns_no_result(servers: Servers) -> None:
+    tenure = servers.prepare(3)
+    await tenure.cluster.start()
+    *followers, leader = tenure.cluster.nodes
+    commands = ["SET k ann NX", "SETNX held bob", "GET k", "EXISTS held", "DEL held", "PTTL held", "PEXPIRE k 9000"]
+    scripts = [evaluation(lua.ACQUIRE, "l", "ann", 600_000), evaluation(lua.RELEASE, "held", "bob")]
+    clients = {command: await connect(servers, tenure.ports[leader]) for command in [*commands, *scripts]}
+    assert await clients["GET k"].call("SETNX held ann") == 1
+    for follower in followers:
+        follower.kill()
+    await wait_until_not_ready(leader)
+    for command, client in clients.items():
+        client.send(command)
+    for command, client in clients.items():
+        assert [await client.receive(), await client.receive()] == [NOT_EXECUTED, CLOSED], command
+    tenure.cluster.start_again(followers[0])
+    assert [len(await tenure.cluster.tokens(name)) for name in ["held", "k", "l"]] == [1, 0, 0]
+
+
+async def test_acquire_with_an_unknown_outcome_gets_no_reply_and_is_not_released(servers: Servers) -> None:
+    tenure = servers.prepare(3)
+    await tenure.cluster.start()
+    *followers, leader = tenure.cluster.nodes
+    client = await connect(servers, tenure.ports[leader])
+    for follower in followers:
+        follower.kill()
+    reply = await client.call("SET k ann NX EX 600")
+    assert reply in (CLOSED, NOT_EXECUTED)
+    # Only the old leader can win an election between these two, so it commits what it has appended.
+    tenure.cluster.start_again(followers[0])
+    value = await repeat_until_answered(servers, tenure.ports[leader], "GET k")
+    print(f"{reply=} {value=}")
+    assert value is None or reply == CLOSED
+    # Real time: a release in the background would have come by then.
+    await asyncio.sleep(1)
+    assert await repeat_until_answered(servers, tenure.ports[leader], "GET k") == value
