@@ -93,6 +93,26 @@ async def test_lock_can_be_shortened_after_the_leader_was_killed(servers: Server
     assert time.monotonic() - sent_at >= 0.29
 
 
+async def test_lock_is_extended_but_not_shortened_until_each_node_was_reached(servers: Servers) -> None:
+    tenure = await servers.three_nodes()
+    *majority, absent = tenure.cluster.nodes
+    assert await (await connect(servers, tenure.port)).call("SET k ann NX EX 3600") == OK
+    for node in tenure.cluster.nodes:
+        node.kill()
+    for node in majority:
+        tenure.cluster.start_again(node)
+    await wait_until("a majority is ready", tenure.node.is_ready)
+    assert await repeat_until_answered(servers, tenure.port, "EXPIRE k 3600") == 1
+    assert await repeat_until_answered(servers, tenure.port, "EXPIRE k 600") == REJECTED
+    tenure.cluster.start_again(absent)
+
+    async def is_shortened() -> bool:
+        return await repeat_until_answered(servers, tenure.port, "EXPIRE k 600") == 1
+
+    await wait_until("the lock is shortened", is_shortened)
+    assert (await tenure.cluster.view("k"))["holders"][0]["expires_in"] <= 600
+
+
 @pytest.mark.parametrize("position", [0, -1], ids=["follower", "leader"])
 async def test_node_that_is_cut_off_does_not_name_itself(servers: Servers, position: int) -> None:
     tenure = await servers.three_nodes(is_relayed=True)
