@@ -1,0 +1,4 @@
+/** The client of Tenure, a distributed lock service. Begin at {@link tenure.Tenure}. */
+module tenure {
+    exports tenure;
+}

@@ -1,0 +1,36 @@
+package tenure;
+
+import static tenure.Arguments.require;
+
+import java.util.Locale;
+import java.util.Objects;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+
+/** The URL of one server. */
+record Address(boolean isTls, String host, int port, String authority, String path) {
+    // java.net.URI rejects host names with underscores, which containers often have.
+    private static final Pattern URL =
+            Pattern.compile("(?i)http(s)?://((?:\\[([0-9a-f:.]+)]|([\\w.-]+))(?::(\\d{1,5}))?)(/[!-~&&[^#]]*)?");
+
+    /** No message repeats the URL, because it may contain a password. */
+    static Address parse(String url) {
+        require(
+                url.matches("(?is)https?://.*"),
+                "TENURE_URL must begin with http:// or https://; unix: and database URLs are not supported");
+        require(!url.contains("?"), "TENURE_URL: parameters such as ?prefix= are not supported");
+        require(!url.contains("@"), "TENURE_URL: a user or password is not supported; use TENURE_API_KEY");
+        Matcher parts = URL.matcher(url);
+        require(parts.matches(), "TENURE_URL must have the form http://host:port/path");
+        boolean isTls = parts.group(1) != null;
+        String host = Objects.requireNonNullElse(parts.group(3), parts.group(4)).toLowerCase(Locale.ROOT);
+        int port = Integer.parseInt(Objects.requireNonNullElse(parts.group(5), isTls ? "443" : "80"));
+        require(port > 0 && port <= 65_535, "TENURE_URL: the port must be 1 to 65535");
+        String path = Objects.requireNonNullElse(parts.group(6), "").replaceAll("/+$", "");
+        return new Address(isTls, host, port, parts.group(2), path);
+    }
+
+    boolean isLoopback() {
+        return host.matches("localhost|::1|127(\\.\\d{1,3}){3}");
+    }
+}

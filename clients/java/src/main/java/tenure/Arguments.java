@@ -1,0 +1,44 @@
+package tenure;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.time.Duration;
+import java.util.Objects;
+import java.util.concurrent.TimeUnit;
+
+/** Checks of arguments. Each failure names the argument. */
+final class Arguments {
+    /** A century. The sum of two such times does not overflow. */
+    static final long FOREVER_NANOS = TimeUnit.DAYS.toNanos(36_500);
+
+    private Arguments() {}
+
+    static void require(boolean condition, String message) {
+        if (!condition) {
+            throw new IllegalArgumentException(message);
+        }
+    }
+
+    static long nanos(Duration duration, String argument) {
+        require(!Objects.requireNonNull(duration, argument).isNegative(), argument + " must not be negative");
+        return Math.min(TimeUnit.NANOSECONDS.convert(duration), FOREVER_NANOS);
+    }
+
+    static String name(String name) {
+        text(name, "name", 512);
+        require(!name.isEmpty() && !name.equals(".") && !name.equals(".."), "name must not be empty, . or ..");
+        return name;
+    }
+
+    static String text(String text, String argument, int bytesMax) {
+        boolean isValid = Objects.requireNonNull(text, argument).getBytes(UTF_8).length <= bytesMax
+                && text.codePoints().allMatch(Arguments::isPrintable);
+        require(isValid, argument + " must be text of at most " + bytesMax + " bytes without control characters");
+        return text;
+    }
+
+    /** Half of a surrogate pair would be sent as a question mark, and so name another lock. */
+    private static boolean isPrintable(int codePoint) {
+        return !Character.isISOControl(codePoint) && Character.getType(codePoint) != Character.SURROGATE;
+    }
+}

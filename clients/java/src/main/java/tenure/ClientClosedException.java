@@ -1,0 +1,10 @@
+package tenure;
+
+/** The client was closed before the call, or while it waited. */
+public final class ClientClosedException extends TenureException {
+    private static final long serialVersionUID = 1;
+
+    ClientClosedException() {
+        super("closed", "the client is closed", null);
+    }
+}

@@ -1,0 +1,24 @@
+package tenure;
+
+import java.io.Serializable;
+import java.util.List;
+
+/** The wait would never end. Release the outer locks and begin again. */
+public final class DeadlockException extends TenureException {
+    private static final long serialVersionUID = 1;
+
+    /** An owner that holds one lock and waits for another. The note is empty if there is none. */
+    public record Member(String holds, String waitsFor, String note) implements Serializable {}
+
+    private final Member[] cycle;
+
+    DeadlockException(String detail, List<Member> cycle) {
+        super("deadlock", detail + ": " + cycle, null);
+        this.cycle = cycle.toArray(new Member[0]);
+    }
+
+    /** Returns the owners that would wait for each other. */
+    public List<Member> cycle() {
+        return List.of(cycle);
+    }
+}

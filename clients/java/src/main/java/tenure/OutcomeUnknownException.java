@@ -1,0 +1,10 @@
+package tenure;
+
+/** A server may have executed the request. The client frees the lock in the background. */
+public final class OutcomeUnknownException extends TenureException {
+    private static final long serialVersionUID = 1;
+
+    OutcomeUnknownException(String problem, Throwable cause) {
+        super("unknown", "the outcome is unknown: " + problem, cause);
+    }
+}

@@ -1,0 +1,128 @@
+package tenure;
+
+import static tenure.Arguments.require;
+
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Map;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+
+/** Interprets the variables of the environment. No message contains a value that may be secret. */
+final class Settings {
+    private static final Pattern DURATION_PART = Pattern.compile("\\G(\\d+(?:\\.\\d+)?)\\s*(ms|s|m|h|$)\\s*");
+    private static final Map<String, Double> UNIT_NANOS = Map.of("ms", 1e6, "s", 1e9, "", 1e9, "m", 6e10, "h", 36e11);
+    private static final String OWN_HEADERS =
+            "(?i)(host|accept|authorization|content-(type|length)|transfer-encoding):.*";
+
+    private final Map<String, String> variables;
+
+    Settings(Map<String, String> variables) {
+        this.variables = variables;
+        require(get("TENURE_PROXY", "").isEmpty(), "TENURE_PROXY is not supported");
+    }
+
+    List<Address> addresses() {
+        String[] urls = get("TENURE_URL", "http://127.0.0.1:7420").split(",");
+        List<Address> addresses = nonBlank(Stream.of(urls)).map(Address::parse).toList();
+        require(!addresses.isEmpty(), "TENURE_URL has no address");
+        return addresses;
+    }
+
+    /** The lines for the key and the extra headers. */
+    String headers() {
+        String key = apiKey();
+        require(key.matches("[ -~]*"), "the API key must be printable ASCII");
+        String extra = nonBlank(get("TENURE_HEADERS", "").lines())
+                .map(Settings::header)
+                .collect(Collectors.joining());
+        return key.isEmpty() ? extra : extra + "Authorization: Bearer " + key + "\r\n";
+    }
+
+    long retryNanos() {
+        Matcher part = DURATION_PART.matcher(get("TENURE_CONNECT_TIMEOUT", "10"));
+        double nanos = 0;
+        int end = 0;
+        while (part.find()) {
+            nanos += Double.parseDouble(part.group(1)) * UNIT_NANOS.get(part.group(2));
+            end = part.end();
+        }
+        require(end == part.regionEnd(), "TENURE_CONNECT_TIMEOUT must be a duration such as 10, 500ms or 1m");
+        return Math.min((long) nanos, Arguments.FOREVER_NANOS);
+    }
+
+    /** The text of the file that a variable names, or null if the variable is not set. */
+    String file(String variable) {
+        String path = get(variable, "");
+        return path.isEmpty() ? null : read(expand(path), variable);
+    }
+
+    /** {@code user@host:pid program}. The arguments of the program are left out, because they may be secret. */
+    String defaultNote() {
+        // InetAddress.getLocalHost() would ask DNS.
+        Path file = Path.of("/proc/sys/kernel/hostname");
+        String host =
+                Files.isReadable(file) ? read(file, "host name") : get("HOSTNAME", get("COMPUTERNAME", "localhost"));
+        String program = System.getProperty("sun.java.command", "java")
+                .replaceAll("(?s) .*", "")
+                .replaceAll(".*[/\\\\]", "");
+        String user = System.getProperty("user.name");
+        return (user + "@" + host + ":" + ProcessHandle.current().pid() + " " + program).replaceAll("\\p{Cc}", "");
+    }
+
+    private String apiKey() {
+        String key = get("TENURE_API_KEY", "");
+        if (!key.isEmpty()) {
+            return key;
+        }
+        String text = file("TENURE_API_KEY_FILE");
+        if (text != null) {
+            require(!text.isBlank(), "TENURE_API_KEY_FILE: the file is empty");
+            return firstLine(text);
+        }
+        Path local = expand(get("TENURE_DATA", "tenure-data")).resolve("api-key");
+        boolean isLocal = addresses().stream().allMatch(Address::isLoopback) && Files.isReadable(local);
+        return isLocal ? firstLine(read(local, "TENURE_DATA")) : "";
+    }
+
+    private String get(String variable, String otherwise) {
+        String value = variables.getOrDefault(variable, "").strip();
+        return value.isEmpty() ? otherwise : value;
+    }
+
+    private static String header(String line) {
+        require(
+                line.matches("[\\w!#$%&'*+.^`|~-]+:[\\t -~]*"),
+                "TENURE_HEADERS must have one Name: value on each line");
+        require(!line.matches(OWN_HEADERS), "TENURE_HEADERS: the client sets " + line.substring(0, line.indexOf(':')));
+        return line + "\r\n";
+    }
+
+    private static String firstLine(String text) {
+        return nonBlank(text.lines()).findFirst().orElse("");
+    }
+
+    private static Stream<String> nonBlank(Stream<String> texts) {
+        return texts.map(String::strip).filter(text -> !text.isEmpty());
+    }
+
+    private static Path expand(String path) {
+        return path.matches("~([/\\\\].*)?")
+                ? Path.of(System.getProperty("user.home"), path.substring(1))
+                : Path.of(path);
+    }
+
+    private static String read(Path path, String variable) {
+        try {
+            return Files.readString(path).replace("\uFEFF", "");
+        } catch (IOException e) {
+            // The cause would show the path, and that is a secret if a key was put into the wrong variable.
+            throw new IllegalArgumentException(
+                    variable + ": cannot read the file: " + e.getClass().getSimpleName());
+        }
+    }
+}

@@ -1,0 +1,10 @@
+package tenure;
+
+/** No server has executed the request. Try again later. */
+public final class UnavailableException extends TenureException {
+    private static final long serialVersionUID = 1;
+
+    UnavailableException(String problem, Throwable cause) {
+        super("unavailable", "no server is available: " + problem, cause);
+    }
+}
