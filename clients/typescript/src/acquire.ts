@@ -1,0 +1,155 @@
+import type { Claim } from "./arguments.js";
+import { backoffMs, now } from "./clock.js";
+import { OutcomeUnknownError, UnavailableError } from "./errors.js";
+import { Grant } from "./grant.js";
+import { type Opened, type Reply, toError } from "./reply.js";
+import { Servers } from "./servers.js";
+import { Session } from "./session.js";
+import { Gate, Task, within } from "./task.js";
+
+const WAIT_MAX_MS = 86_400_000;
+/** Short, because behind one address only its own timeout shows that the node of a wait is silent. */
+const HOLD_MAX_MS = 5000;
+const POLL_INTERVAL_MS = 1000;
+/** By how much the server's end of a wait may differ from the caller's. */
+const WAIT_TOLERANCE_MS = 500;
+
+/** The servers of a client, and all else that its acquires share. */
+export class Service extends Servers {
+  /** For each name: requests are first sent one at a time, so that they enter the queue in the order of the calls. */
+  readonly turns = new Map<string, Gate>();
+  /** A server accepts 256 connections from one address. First requests do not wait behind polls. */
+  readonly gates = { opening: new Gate(1), first: new Gate(16), shortPoll: new Gate(16), longPoll: new Gate(64) };
+  session: Session | undefined;
+  requests = 0;
+}
+
+/** One call that acquires a lock. It can need several requests, and several attempts for each. */
+export class Acquire extends Task {
+  /** A loss can arrive before the response that grants the lock. */
+  readonly lostTokens: number[] = [];
+  readonly claim: Claim;
+  readonly #service: Service;
+  readonly #waitUntil: number;
+  #session: Session | undefined;
+
+  constructor(service: Service, claim: Claim) {
+    super();
+    [this.#service, this.claim, this.#waitUntil] = [service, claim, now() + claim.waitMs];
+  }
+
+  /**
+   * `outer` is the grant whose holder waits for this call. The server gets it as `under` and not as a common owner, with
+   * which it would take concurrent tasks of one block for one task.
+   */
+  run(ownerPrefix: string, outer: Grant | undefined): Promise<Grant> {
+    const granted = this.#repeat(ownerPrefix, outer);
+    return within(this.claim.waitMs + this.#service.settings.connectTimeout, granted, () => {
+      this.stop(this.#giveUp());
+      return granted;
+    });
+  }
+
+  async #repeat(ownerPrefix: string, outer: Grant | undefined): Promise<Grant> {
+    const [{ turns }, { name }] = [this.#service, this.claim];
+    try {
+      for (let round = 0; ; round++) {
+        const turn = turns.get(name) ?? new Gate(1);
+        turns.set(name, turn);
+        // A request that may no longer wait enters no queue, and needs no turn.
+        await turn.enter(this, this.#waitUntil - now());
+        const { session } = this.#service;
+        const grant = await this.#request(
+          session && !session.ending ? session : await this.#open(),
+          ownerPrefix,
+          outer,
+        );
+        if (grant) return grant;
+        if (round > 0) await this.until(() => false, backoffMs(round));
+      }
+    } finally {
+      this.#endTurn();
+    }
+  }
+
+  async #open(): Promise<Session> {
+    const service = this.#service;
+    try {
+      await service.gates.opening.enter(this);
+      if (service.session && !service.session.ending) return service.session;
+      // Counted from the first attempt, the validity is never too long. A keep-alive follows at once if it is short.
+      const [sentAt, { sessionTtl, note }] = [now(), service.settings];
+      const reply = await service.call(this, "sessions", { ttl: sessionTtl / 1000, note });
+      if (!reply?.valid_for) throw reply ? toError(reply) : this.#giveUp();
+      service.session = new Session(service, reply as Opened, sentAt);
+      return service.session;
+    } finally {
+      service.gates.opening.leave(this);
+    }
+  }
+
+  /** One request, until it has ended. Returns nothing if another is needed. */
+  async #request(session: Session, ownerPrefix: string, outer: Grant | undefined): Promise<Grant | undefined> {
+    const { name, locks, atLeastSeconds: at_least, note = this.#service.settings.note } = this.claim;
+    const number = String(++this.#service.requests).padStart(8, "0");
+    const [secret, request_id, owner] = [session.opened.session, `seq-${number}`, ownerPrefix + number];
+    const wait = Math.ceil(Math.min(Math.max(this.#waitUntil - now(), 0), WAIT_MAX_MS)) / 1000;
+    const body = { session: secret, request_id, owner, locks, wait, hold: 0, at_least, note, under: outer?.lease };
+    [this.#session, this.effects] = [session, 0];
+    session.acquires.add(this);
+    try {
+      const reply = await this.#poll(body);
+      const { status, code = "", lease, locks: [granted] = [] } = reply;
+      if (lease && granted) {
+        // A grant that is over when it arrives is not returned.
+        while (!session.check() && !session.ending) await this.until(() => Boolean(session.check() || session.ending));
+        if (session.ending || this.lostTokens.includes(granted.token)) return undefined;
+        this.effects = 0;
+        return new Grant(name, granted.token, lease, session);
+      }
+      if (status === 409 && code !== "waiting") this.effects = 0;
+      if (code === "session_ended") session.end({ ...reply, reason: code });
+      const hasWaitLeft = code === "timed_out" && now() < this.#waitUntil - WAIT_TOLERANCE_MS;
+      if (hasWaitLeft || ["waiting", "request_finished", "session_ended", "lost"].includes(code)) return undefined;
+      throw toError(reply);
+    } finally {
+      this.#session = undefined;
+      session.acquires.delete(this);
+      for (const gate of Object.values(this.#service.gates)) gate.leave(this);
+      if (this.effects > 0) void session.release("cancel", { session: secret, request_id, names: [name] });
+    }
+  }
+
+  /** Sends a request until its reply is final, or until it is queued for longer than the caller waits. */
+  async #poll(body: { hold: number }): Promise<Reply> {
+    const { first, shortPoll, longPoll } = this.#service.gates;
+    for (let gate = first; ; gate = shortPoll) {
+      await gate.enter(this, Infinity, longPoll);
+      const holdLeftMs = Math.max(Math.ceil(this.#waitUntil + WAIT_TOLERANCE_MS - now()), 1);
+      const holdMs = longPoll.admitted.has(this) ? Math.min(holdLeftMs, HOLD_MAX_MS) : 0;
+      if (holdMs > 0) gate.leave(this);
+      body.hold = holdMs / 1000;
+      const reply = await this.#service.call(this, "acquire", body, holdMs);
+      if (!reply) throw this.#giveUp();
+      gate.leave(this);
+      this.#endTurn();
+      if (reply.code !== "waiting" || now() >= this.#waitUntil + WAIT_TOLERANCE_MS) return reply;
+      await longPoll.enter(this, Math.min(POLL_INTERVAL_MS, Math.max(this.#waitUntil - now(), backoffMs(0))));
+    }
+  }
+
+  #giveUp(): Error {
+    const cause = this.failure ?? new Error("no response in time");
+    return this.#session && this.effects > 0
+      ? new OutcomeUnknownError("unknown", `the request for ${this.claim.name} is given up: ${cause.message}`, {
+          cause,
+        })
+      : new UnavailableError("unavailable", `no server is available: ${cause.message}`, { cause });
+  }
+
+  #endTurn(): void {
+    const turn = this.#service.turns.get(this.claim.name);
+    turn?.leave(this);
+    if (turn?.admitted.size === 0) this.#service.turns.delete(this.claim.name);
+  }
+}

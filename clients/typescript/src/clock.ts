@@ -1,0 +1,22 @@
+/** A smaller lead of the wall clock comes from rounding, and from the time between the two readings. */
+const CLOCK_NOISE_MS = 20;
+
+let wallOffsetMs = Date.now() - performance.now();
+let suspendedMs = 0;
+
+/**
+ * Milliseconds on a clock that never goes back and counts suspension. The monotonic clock of Node stops while the
+ * machine is suspended, so each forward step of the wall clock is added to it.
+ */
+export function now(): number {
+  const monotonicMs = performance.now();
+  const stepMs = Date.now() - monotonicMs - wallOffsetMs;
+  wallOffsetMs += stepMs;
+  if (stepMs > CLOCK_NOISE_MS) suspendedMs += stepMs;
+  return monotonicMs + suspendedMs;
+}
+
+/** The pause after a failure that follows so many others: 50 ms, doubling up to 1 s. `random` is from 0 to 1. */
+export function backoffMs(failures: number, random = Math.random()): number {
+  return (Math.min(50 * 2 ** failures, 1000) * (1 + random)) / 2;
+}

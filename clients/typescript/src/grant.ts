@@ -1,0 +1,110 @@
+import { LockLostError, OutcomeUnknownError, type Problem, TenureError } from "./errors.js";
+import { toError } from "./reply.js";
+import type { Session } from "./session.js";
+import { within } from "./task.js";
+
+/** A lock that was acquired. Release it in any case, also after a loss. */
+export class Grant implements AsyncDisposable {
+  readonly name: string;
+  /** The fencing token: each later grant of the lock has a higher one. */
+  readonly token: number;
+  readonly #lease: string;
+  readonly #session: Session;
+  #controller: AbortController | undefined;
+  #loss: LockLostError | undefined;
+  #release: Promise<void> | undefined;
+
+  /** @internal */
+  constructor(name: string, token: number, lease: string, session: Session) {
+    [this.name, this.token, this.#lease, this.#session] = [name, token, lease, session];
+    session.grants.add(this);
+  }
+
+  /** False once the lock is lost or released. It reads the clock, and sends no request. */
+  get isValid(): boolean {
+    return this.#session.grants.has(this) && this.#session.check();
+  }
+
+  /** The loss, if the lock was lost. It reads the clock. */
+  get loss(): LockLostError | undefined {
+    return this.isValid ? undefined : this.#loss;
+  }
+
+  /**
+   * Aborted when the lock is lost, with a `LockLostError`, or released. `aborted`, `reason` and `throwIfAborted()` read
+   * the clock, so they are right after a blocked event loop, too.
+   */
+  get signal(): AbortSignal {
+    this.#controller ??= createController(() => this.isValid);
+    if (!this.isValid) this.#abort();
+    return this.#controller.signal;
+  }
+
+  /** @internal A getter, so that logs of a grant do not show it. */
+  get lease(): string {
+    return this.#lease;
+  }
+
+  /**
+   * Frees the lock. A second call does nothing but wait for the first.
+   * @throws {LockLostError} if the lock was lost before.
+   * @throws {OutcomeUnknownError} after `connectTimeout` without a response. The release continues in the background.
+   */
+  release(): Promise<void> {
+    if (this.#release) return this.#release.catch(() => {});
+    this.#release = this.#free();
+    this.#abort();
+    return this.#release;
+  }
+
+  /** Like `release`, but only logs that a release is unconfirmed: the work before it was done under the lock. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.release().catch((error) => {
+      if (error instanceof LockLostError) throw error;
+      this.#session.servers.settings.warn(error.message);
+    });
+  }
+
+  /** @internal The first loss counts, and none after the release. */
+  lose(loss: Problem): void {
+    if (!this.#session.grants.delete(this)) return;
+    this.#loss = new LockLostError(this.name, loss);
+    this.#abort();
+    if (loss.reason !== "closed") this.#session.servers.settings.warn(this.#loss.message);
+  }
+
+  /** @internal Tells the work to stop. The lock stays held. */
+  interrupt(reason: unknown): void {
+    if (!this.signal.aborted) this.#controller?.abort(reason);
+  }
+
+  #abort(): void {
+    this.#controller?.abort(this.#loss ?? new TenureError("released", `the lock ${this.name} was released`));
+  }
+
+  async #free(): Promise<void> {
+    const { loss } = this;
+    this.#session.grants.delete(this);
+    // By lease, because the server then reports a loss. It may also still have a grant that counts as lost here.
+    const released = this.#session.release("release", { lease: this.#lease });
+    if (loss) throw loss;
+    const giveUp = () =>
+      Promise.reject(new OutcomeUnknownError("unknown", `the release of ${this.name} is unconfirmed`));
+    const reply = await within(this.#session.servers.settings.connectTimeout, released, giveUp);
+    if (reply?.status === 410) this.#loss = new LockLostError(this.name, reply);
+    if (reply && reply.status >= 300) throw this.#loss ?? toError(reply);
+  }
+}
+
+/** A controller whose signal calls `update` before it tells its state. */
+function createController(update: () => void): AbortController {
+  const controller = new AbortController();
+  for (const property of ["aborted", "reason", "throwIfAborted"]) {
+    const get = () => {
+      update();
+      return Reflect.get(AbortSignal.prototype, property, controller.signal);
+    };
+    Object.defineProperty(controller.signal, property, { get });
+  }
+  return controller;
+}

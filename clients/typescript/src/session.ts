@@ -1,0 +1,137 @@
+import type { Acquire } from "./acquire.js";
+import { backoffMs, now } from "./clock.js";
+import type { Problem } from "./errors.js";
+import type { Grant } from "./grant.js";
+import type { Opened, Reply } from "./reply.js";
+import type { Servers } from "./servers.js";
+import { Gate, Task, within } from "./task.js";
+
+/** Subtracted from the validity, for stopping the work. */
+const STOPPING_MS = 100;
+/** Timers stop while the machine is suspended, so a longer one would report a loss late. */
+const TICK_MAX_MS = 1000;
+const KEEP_ALIVE_LATE_MS = 1000;
+const EXIT_MAX_MS = 1000;
+
+/** The sessions that have not ended. A client stays open at exit, because other listeners may still take locks. */
+const sessions = new Set<Session>();
+process.on("beforeExit", () => {
+  for (const session of sessions) if (session.acquires.size === 0) void session.close(EXIT_MAX_MS);
+});
+
+/** A session at the server: its keep-alives, its validity and its releases. */
+export class Session {
+  readonly grants = new Set<Grant>();
+  readonly acquires = new Set<Acquire>();
+  readonly servers: Servers;
+  readonly opened: Opened;
+  /** Why the session has ended. */
+  ending: Problem | undefined;
+  /** Keep-alives and releases in progress. */
+  readonly #tasks = new Set<Task>();
+  /** Apart, so that a release does not wait behind many cancellations. */
+  readonly #gates = { release: new Gate(16), cancel: new Gate(8) };
+  #validUntil = 0;
+  #keepAliveAt = 0;
+  /** The latest keep-alive, until it has failed or any has succeeded. */
+  #awaited: { moves: number } | undefined;
+  #failures = 0;
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(servers: Servers, opened: Opened, sentAt: number) {
+    this.servers = servers;
+    this.opened = opened;
+    sessions.add(this);
+    this.#renew(opened, sentAt);
+    this.#tick();
+  }
+
+  /** Reads the clock, and returns whether the session is valid. If not, its grants are lost. */
+  check(): boolean {
+    if (!this.ending && now() < this.#validUntil) return true;
+    for (const grant of this.grants) grant.lose(this.ending ?? { reason: "unreachable" });
+    return false;
+  }
+
+  /** Ends the session in this client only. */
+  end(ending: Problem): void {
+    this.ending ??= ending;
+    sessions.delete(this);
+    this.#tick();
+    for (const task of this.#tasks) task.stop(ending);
+    for (const acquire of this.acquires) acquire.wake();
+  }
+
+  /** Ends the grants, and then the session at the server. After the limit, that is left to the TTL. */
+  async close(limitMs: number): Promise<void> {
+    if (this.ending) return;
+    this.end({ reason: "closed" });
+    const task = new Task();
+    const ended = this.servers.call(task, `sessions/${this.opened.id}/end`, { session: this.opened.session });
+    await within<unknown>(limitMs, ended, async () => task.stop(this.ending)).catch(() => {});
+  }
+
+  /** Repeats a release until the server has responded. Has no reply if the session ends first. Never rejects. */
+  async release(kind: "release" | "cancel", body: object): Promise<Reply | undefined> {
+    const task = new Task();
+    this.#tasks.add(task);
+    try {
+      await this.#gates[kind].enter(task);
+      for (let failures = 0; !this.ending; failures++) {
+        const reply = await this.servers.call(task, "release", body);
+        // An error without a code comes from a proxy.
+        if (reply && (reply.status < 300 || (reply.code && reply.status !== 401 && reply.status !== 429))) return reply;
+        await task.until(() => false, backoffMs(failures));
+      }
+    } catch {
+      // The end of the session has stopped the task, and frees the lock.
+    } finally {
+      this.#gates[kind].leave(task);
+      this.#tasks.delete(task);
+    }
+  }
+
+  #tick(): void {
+    const isValid = this.check();
+    clearTimeout(this.#timer);
+    if (this.ending) return;
+    // A socket that is connecting keeps the process alive, so the attempts of an idle client must not overlap for ever.
+    const maySend = isValid || this.acquires.size > 0 || !this.#awaited;
+    if (maySend && now() >= this.#keepAliveAt) void this.#keepAlive();
+    const wakeAt = Math.min(maySend ? this.#keepAliveAt : Infinity, isValid ? this.#validUntil : Infinity);
+    this.#timer = setTimeout(() => this.#tick(), Math.min(Math.max(wakeAt - now(), 1), TICK_MAX_MS)).unref();
+  }
+
+  async #keepAlive(): Promise<void> {
+    if (this.#awaited) this.servers.move(this.#awaited.moves, "a keep-alive is late");
+    const [attempt, task, sentAt] = [{ moves: this.servers.moves }, new Task(), now()];
+    const { id, session, ttl } = this.opened;
+    this.#awaited = attempt;
+    this.#keepAliveAt = sentAt + Math.min(KEEP_ALIVE_LATE_MS, (ttl * 1000) / 6);
+    this.#tasks.add(task);
+    const outcome = await this.servers.send(task, `sessions/${id}/keepalive`, { session }).catch(() => "failed");
+    this.#tasks.delete(task);
+    const reply = typeof outcome === "object" ? outcome : undefined;
+    if (reply?.code === "session_ended") this.end({ ...reply, reason: reply.code });
+    else if (reply?.valid_for) this.#renew(reply, sentAt);
+    else if (this.#awaited === attempt) {
+      this.#awaited = undefined;
+      this.#keepAliveAt = now() + (outcome === "interrupted" ? 0 : backoffMs(this.#failures++));
+    }
+    this.#tick();
+  }
+
+  #renew({ valid_for = 0, lost = [] }: Partial<Reply>, sentAt: number): void {
+    for (const loss of lost) {
+      for (const grant of this.grants) if (grant.name === loss.name && grant.token === loss.token) grant.lose(loss);
+      for (const { claim, lostTokens } of this.acquires) if (claim.name === loss.name) lostTokens.push(loss.token);
+    }
+    // Before the validity grows: what has expired in the meantime stays lost.
+    const wasValid = this.check();
+    const validUntil = sentAt + valid_for * 1000 - STOPPING_MS;
+    if (validUntil <= this.#validUntil) return;
+    [this.#validUntil, this.#keepAliveAt] = [validUntil, sentAt + (this.opened.ttl * 1000) / 3];
+    [this.#awaited, this.#failures] = [undefined, 0];
+    if (!wasValid) for (const acquire of this.acquires) acquire.wake();
+  }
+}
