@@ -79,7 +79,7 @@ final class Client {
                 Response response = call.attempt(releases, "", 0);
                 boolean isFromTenure =
                         response.isSuccess() || !response.text("code").isEmpty();
-                if (isFromTenure && response.status != 401 && response.status != 429 && response.status < 500) {
+                if (isFromTenure && response.status != 401 && response.status != 429) {
                     return response;
                 }
                 throw new Servers.Failure(response.toException().getMessage(), null, false, true);

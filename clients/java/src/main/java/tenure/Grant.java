@@ -4,6 +4,7 @@ import java.lang.System.Logger.Level;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.locks.LockSupport;
 import tenure.LockLostException.Loss;
 
 /** A lock that was acquired. It is renewed until it is closed or lost. All methods are safe on any thread. */
@@ -116,7 +117,7 @@ public final class Grant implements AutoCloseable {
     /** Waits until the future is complete. A join could run the callbacks on this thread. */
     void awaitNotice() {
         while (!lost.isDone()) {
-            Thread.yield();
+            LockSupport.parkNanos(100_000);
         }
     }
 

@@ -138,7 +138,7 @@ final class Servers {
             isReusable = connection.isReusable();
             return response;
         } catch (IOException e) {
-            throw failure(route, e, reused != null, isSent, holdNanos > 0 && !open.contains(connection));
+            throw failure(route, e, reused != null, isSent, holdNanos > 0 && isSent && !open.contains(connection));
         } finally {
             if (connection != null) {
                 giveBack(route, connection, isReusable);

@@ -39,9 +39,12 @@ final class Session {
 
     private int failures;
     private volatile boolean hasEnded;
+    /** That of the latest keep-alive. */
+    private volatile Servers.Route route;
 
     Session(Servers servers, Response opened, Moment sent) {
         this.servers = servers;
+        route = servers.route();
         path = "/v1/sessions/" + opened.text("id");
         form = Call.field("session", opened.text("session")).substring(1);
         ttlNanos = opened.nanos("ttl");
@@ -109,11 +112,13 @@ final class Session {
     }
 
     private synchronized Void watchClock() throws InterruptedException {
-        Servers.Route route = null;
         while (!hasEnded) {
             Moment now = Moment.now();
             if (nextKeepAlive.nanosAfter(now) <= 0) {
-                route = startKeepAlive(route, now);
+                boolean isPreviousLate = awaited != null;
+                awaited = now;
+                nextKeepAlive = now.plus(Math.min(SECOND_NANOS, ttlNanos / 6));
+                Threads.SESSIONS.execute(() -> keepAlive(now, isPreviousLate));
             }
             long validNanos = checkValidity() ? Math.min(validUntil.nanosAfter(now), SECOND_NANOS) : SECOND_NANOS;
             TimeUnit.NANOSECONDS.timedWait(this, Math.min(validNanos, nextKeepAlive.nanosAfter(now)));
@@ -121,20 +126,12 @@ final class Session {
         return null;
     }
 
-    /** Returns the route of the new keep-alive. The earlier ones go on, because the server may only be slow. */
-    private Servers.Route startKeepAlive(Servers.Route previous, Moment now) {
-        boolean isLate = awaited != null;
-        awaited = now;
-        nextKeepAlive = now.plus(Math.min(SECOND_NANOS, ttlNanos / 6));
-        if (isLate) {
-            servers.move(previous, "a keep-alive has no response");
+    /** Earlier keep-alives go on, because the server may only be slow. */
+    private void keepAlive(Moment sent, boolean isPreviousLate) {
+        if (isPreviousLate) {
+            servers.move(route, "a keep-alive has no response");
         }
-        Servers.Route route = servers.route();
-        Threads.SESSIONS.execute(() -> keepAlive(route, now));
-        return route;
-    }
-
-    private void keepAlive(Servers.Route route, Moment sent) {
+        route = servers.route();
         try {
             Response response = servers.send(route, path + "/keepalive", form, 0);
             if (response.isSuccess()) {

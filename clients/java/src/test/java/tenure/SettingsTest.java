@@ -1,0 +1,90 @@
+package tenure;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+final class SettingsTest {
+    @TempDir
+    Path directory;
+
+    @Test
+    void urlsTolerateSpacesCaseAndSlashes() throws Exception {
+        var expected =
+                List.of(new Address(true, "a_b", 443, "A_b", "/tenure"), new Address(false, "::1", 7, "[::1]:7", ""));
+        assertEquals(
+                expected,
+                settings("TENURE_URL", " HTTPS://A_b/tenure/ , http://[::1]:7/,")
+                        .addresses());
+        assertEquals(7420, settings("TENURE_URL", " ").addresses().get(0).port());
+    }
+
+    @Test
+    void unsupportedSettingsAreRefusedWithoutTheirSecrets() throws Exception {
+        assertRefused("TENURE_URL", "unix:/secret", "unix:");
+        assertRefused("TENURE_URL", "postgres://me:secret@db/locks", "database");
+        assertRefused("TENURE_URL", "http://a?prefix=secret/", "?prefix=");
+        assertRefused("TENURE_URL", "http://me:secret@a", "password");
+        assertRefused("TENURE_URL", "http://a:70000", "port");
+        assertRefused("TENURE_URL", ",", "no address");
+        assertRefused("TENURE_PROXY", "http://me:secret@proxy", "TENURE_PROXY");
+        assertRefused("TENURE_API_KEY", "secret\nX: y", "API key");
+        assertRefused("TENURE_API_KEY_FILE", "secret", "TENURE_API_KEY_FILE");
+        assertRefused("TENURE_HEADERS", "secret", "TENURE_HEADERS");
+        assertRefused("TENURE_HEADERS", "Content-Length: secret", "Content-Length");
+        assertRefused("TENURE_CONNECT_TIMEOUT", "5 days", "TENURE_CONNECT_TIMEOUT");
+    }
+
+    @Test
+    void durationsHaveUnits() throws Exception {
+        Map.of("", 10_000, "0.5", 500, "500ms", 500, "30s", 30_000, "1m30s", 90_000, "1h", 3_600_000)
+                .forEach((text, millis) -> assertEquals(
+                        millis * 1_000_000L,
+                        settings("TENURE_CONNECT_TIMEOUT", text).retryNanos()));
+    }
+
+    @Test
+    void keyFileMayHaveByteOrderMarkEmptyLinesAndTilde() throws Exception {
+        Path file = Files.writeString(directory.resolve("key"), "\uFEFF\r\n the-key \r\nother\r\n");
+        String fromHome = "~/" + Path.of(System.getProperty("user.home")).relativize(file);
+        assertEquals(
+                "Authorization: Bearer the-key\r\n",
+                settings("TENURE_API_KEY_FILE", fromHome).headers());
+    }
+
+    @Test
+    void keyOfTheDataDirectoryGoesOnlyToLoopback() throws Exception {
+        Files.writeString(directory.resolve("api-key"), "local\n");
+        var variables = new HashMap<>(Map.of("TENURE_DATA", directory.toString()));
+        assertEquals("Authorization: Bearer local\r\n", new Settings(variables).headers());
+        for (String url : List.of("http://127.0.0.1.example.org", "http://localhost,http://example.org")) {
+            variables.put("TENURE_URL", url);
+            assertEquals("", new Settings(variables).headers());
+        }
+    }
+
+    @Test
+    void keyFileInCodeOverridesTheKeyOfTheEnvironment() throws Exception {
+        var builder = new Tenure.Builder(Map.of("TENURE_API_KEY", "key")).apiKeyFile(directory.resolve("missing"));
+        assertThrows(IllegalArgumentException.class, builder::build);
+    }
+
+    private static Settings settings(String variable, String value) {
+        return new Settings(Map.of(variable, value));
+    }
+
+    private static void assertRefused(String variable, String value, String cause) {
+        var builder = new Tenure.Builder(Map.of(variable, value));
+        String message =
+                assertThrows(IllegalArgumentException.class, builder::build).getMessage();
+        assertTrue(message.contains(cause) && !message.contains("secret"), message);
+    }
+}
