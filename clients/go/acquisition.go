@@ -1,0 +1,203 @@
+package tenure
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+)
+
+const (
+	waitMax = 24 * time.Hour // the server's limit for one request
+	// hold is short, because behind a load balancer no other request shows that the node of a wait is silent.
+	hold = 5 * time.Second
+	// pollInterval is that of waiters without a held request. The server may pass over one after 2 s of silence.
+	pollInterval    = time.Second
+	candidatePrefix = "candidate-" // of an owner whose long wait is normal
+)
+
+// A LockOption configures one request for a lock.
+type LockOption func(*acquisition)
+
+// WithWait limits the wait in the queue, after which the error is [ErrHeld] with the holders. The default is no
+// limit but that of the context.
+func WithWait(d time.Duration) LockOption { return func(a *acquisition) { a.wait = min(d, forever) } }
+
+// WithShared requests the lock together with other shared holders, such as readers.
+func WithShared() LockOption { return func(a *acquisition) { a.isShared = true } }
+
+// WithPermits makes the lock a semaphore of this size. All its holders must name the same size.
+func WithPermits(n int) LockOption { return func(a *acquisition) { a.permits = &n } }
+
+// WithWeight sets how many of the permits of a semaphore to take. The default is 1.
+func WithWeight(n int) LockOption { return func(a *acquisition) { a.weight = n } }
+
+// WithAtLeast sets the minimum time from this grant to the next, even if the lock is released earlier.
+func WithAtLeast(d time.Duration) LockOption { return func(a *acquisition) { a.atLeast = d } }
+
+// WithNote sets the text that others see about the holder: one line of at most 1,024 bytes. The default is
+// "user@host:pid program".
+func WithNote(note string) LockOption { return func(a *acquisition) { a.note = note } }
+
+// acquisition is one call of [Client.Lock]. It can take several requests, and several sessions.
+type acquisition struct {
+	client                  *Client
+	caller                  context.Context
+	name, note, ownerPrefix string
+	wait, atLeast           time.Duration
+	permits                 *int
+	weight                  int
+	isShared                bool
+	outer                   *Grant
+	owner                   string        // that of the outer grant, or empty for a new one
+	deadline                time.Time     // of the wait
+	mayHold                 chan struct{} // closed when it has a slot for held requests
+	passTurn                func()        // lets the next caller for this name send its first request
+}
+
+func (a *acquisition) validate() error {
+	return cmp.Or(
+		require(isText(a.name, 512) && a.name != "", "the name must be 1 to 512 bytes of UTF-8 without control characters"),
+		require(isText(a.note, 1024), "WithNote needs at most 1,024 bytes of UTF-8 without control characters"),
+		require(a.wait >= 0, "WithWait needs a duration that is not negative"),
+		require(a.atLeast >= 0, "WithAtLeast needs a duration that is not negative"),
+		require(a.permits == nil || *a.permits > 0 && !a.isShared, "WithPermits needs at least 1, and excludes WithShared"),
+		require(a.weight == 1 || a.permits != nil && a.weight > 0 && a.weight <= *a.permits, "WithWeight needs 1 to WithPermits"))
+}
+
+// findOwner takes the owner of the grants in the context, because the server finds deadlocks between owners.
+func (a *acquisition) findOwner() error {
+	a.outer, _ = a.caller.Value(a.client).(*Grant)
+	for g := a.outer; g != nil; g = g.outer {
+		if isHeld := g.Err() == nil; isHeld && g.id.Name == a.name {
+			return &Error{Code: "already_held", Detail: "the context is that of a grant of the same lock"}
+		} else if isHeld && a.ownerPrefix != candidatePrefix {
+			a.owner = cmp.Or(a.owner, g.owner)
+		}
+	}
+	return nil
+}
+
+func (a *acquisition) run() (*Grant, error) {
+	if err := cmp.Or(a.validate(), a.caller.Err(), a.findOwner()); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(a.client.ctx)
+	defer cancel()
+	defer context.AfterFunc(a.caller, cancel)()
+	a.deadline, a.passTurn = time.Now().Add(a.wait), a.takeTurn(ctx)
+	defer a.passTurn()
+	grant, err := a.attempt(ctx)
+	if err != nil && a.client.ctx.Err() != nil {
+		return nil, ErrClosed
+	} else if err == ErrUnavailable || err == ErrUnknown {
+		return nil, a.client.transport.explain(cmp.Or(a.caller.Err(), err))
+	}
+	return grant, err
+}
+
+// takeTurn waits until the earlier callers for this name are in the server's queue, or the wait is over.
+func (a *acquisition) takeTurn(ctx context.Context) (pass func()) {
+	own, finish := context.WithCancel(context.Background())
+	pass = func() {
+		finish()
+		a.client.turns.CompareAndDelete(a.name, own)
+	}
+	previous, isBehind := a.client.turns.Swap(a.name, own)
+	if !isBehind {
+		return pass
+	}
+	pause(ctx, a.wait, previous.(context.Context).Done())
+	return func() { context.AfterFunc(previous.(context.Context), pass) }
+}
+
+// attempt makes a request, and cancels it if it may have an effect but does not end in a grant. Another follows if
+// only the request or its session is over.
+func (a *acquisition) attempt(ctx context.Context) (*Grant, error) {
+	s, err := a.client.openSession(ctx)
+	if err != nil {
+		return nil, err
+	}
+	id := fmt.Sprintf("seq-%08d", a.client.requests.Add(1))
+	r := &request{path: "acquire", deadline: a.deadline.Add(a.client.transport.timeout)}
+	grant, res := a.await(ctx, s, r, id)
+	if grant == nil && r.mayHaveEffect {
+		go s.release(fmt.Sprintf(`{%s,"request_id":"%s","names":[%s]}`, s.secret, id, quote(a.name)))
+	}
+	switch {
+	case grant != nil:
+		return grant, nil
+	case res == nil && r.mayHaveEffect:
+		return nil, ErrUnknown
+	case res == nil:
+		return nil, ErrUnavailable
+	case res.Code == "already_held" && a.owner != "":
+		a.owner = "" // Another goroutine inside the outer lock has this one. A new owner waits for it.
+	case res.Code == "timed_out" && a.wait > waitMax && time.Now().Before(a.deadline):
+	case res.Code != "request_finished" && !s.endAfter(res):
+		return nil, res.rejection
+	}
+	return a.attempt(ctx)
+}
+
+// await returns the grant, the rejection, or neither. The first response comes once the request is queued, so that
+// the next caller can follow it. After that, the oldest waiters have held requests and the others poll.
+func (a *acquisition) await(ctx context.Context, s *session, r *request, id string) (*Grant, *response) {
+	owner := cmp.Or(a.owner, a.ownerPrefix+id)
+	fields, slots := a.formatFields(s, id, owner), a.client.foreground
+	for {
+		r.body = fmt.Sprintf(`{%s,"hold":%d}`, fields, r.hold/time.Second)
+		losses := s.losses.Load()
+		res := a.client.transport.call(ctx, r, slots)
+		if res == nil || res.rejection != nil && res.Code != "waiting" {
+			return nil, res
+		} else if grant := s.admit(a, owner, res, losses); grant != nil {
+			return grant, nil
+		} else if a.mayHold == nil {
+			a.mayHold = make(chan struct{})
+			go a.occupyHeldSlot(ctx)
+		}
+		if res.Code != "waiting" {
+			backOff(ctx, 0) // The response to the same request shows whether the server still has the grant.
+		} else if pause(ctx, pollInterval, a.mayHold) {
+			slots = a.client.background
+		} else {
+			slots, r.hold = make(chan struct{}, 1), hold
+		}
+	}
+}
+
+// occupyHeldSlot waits for a slot while the caller polls, and keeps it until the call returns.
+func (a *acquisition) occupyHeldSlot(ctx context.Context) {
+	a.passTurn()
+	if take(ctx, a.client.held) {
+		close(a.mayHold)
+		<-ctx.Done()
+		<-a.client.held
+	}
+}
+
+// formatFields returns the fields of the request that stay the same.
+func (a *acquisition) formatFields(s *session, id, owner string) string {
+	kind := ""
+	if a.isShared {
+		kind = `,"mode":"shared"`
+	} else if a.permits != nil {
+		kind = fmt.Sprintf(`,"permits":%d,"weight":%d`, *a.permits, a.weight)
+	}
+	wait := min(max(time.Until(a.deadline), 0), waitMax)
+	return fmt.Sprintf(`%s,"request_id":"%s","owner":"%s","locks":[{"name":%s%s}],"note":%s,"wait":%g,"at_least":%g`,
+		s.secret, id, owner, quote(a.name), kind, quote(a.note), wait.Seconds(), a.atLeast.Seconds())
+}
+
+func isText(text string, bytesMax int) bool {
+	return len(text) <= bytesMax && utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)
+}
+
+var escaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
+
+// quote returns a JSON string for text without control characters, at a fraction of the cost of encoding/json.
+func quote(text string) string { return `"` + escaper.Replace(text) + `"` }

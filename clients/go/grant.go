@@ -1,0 +1,82 @@
+package tenure
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// A Grant is a lock that a [Client] has acquired. Its methods are safe for concurrent use.
+type Grant struct {
+	id      grantID
+	owner   string
+	outer   *Grant // the grant inside which this one was requested
+	session *session
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	unlock  func() error
+}
+
+// Token returns the fencing token, which is higher than that of each earlier grant of the lock.
+func (g *Grant) Token() uint64 { return g.id.Token }
+
+// Context returns a context that ends with the lock; [context.Cause] then returns the same as [Grant.Err]. It has
+// the values of the context that was passed to [Client.Lock], but neither its deadline nor its cancellation.
+//
+// A lock that is requested with a context derived from it is inside this one, for the detection of deadlocks.
+func (g *Grant) Context() context.Context { return g.ctx }
+
+// Err returns nil while the lock is held, [ErrLost] after a loss, and [context.Canceled] after [Grant.Unlock]. It
+// sends no request but reads the clock, so it is right directly after a pause of the process, before the context ends.
+func (g *Grant) Err() error {
+	g.session.watch()
+	return context.Cause(g.ctx)
+}
+
+// Unlock ends the context and releases the lock. Call it after a loss too, because the server may still have the
+// grant. Further calls return the result of the first.
+//
+// It returns [ErrLost] if the lock was lost before, and [ErrUnknown] if no server confirms the release within the
+// connect timeout. The release then continues in the background.
+func (g *Grant) Unlock() error { return g.unlock() }
+
+// admit returns the grant of a response. It returns nil if there is none, if the session is not valid, or if the
+// count of its losses has changed since the request was sent, because this grant can be among them.
+func (s *session) admit(a *acquisition, owner string, res *response, losses uint64) *Grant {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(res.Locks) != 1 || s.expire() == 0 || s.losses.Load() != losses {
+		return nil
+	}
+	g, body := &Grant{id: res.Locks[0].grantID, owner: owner, outer: a.outer, session: s}, `{"lease":`+quote(res.Lease)+"}"
+	g.ctx, g.cancel = context.WithCancelCause(context.WithValue(context.WithoutCancel(a.caller), s.client, g))
+	g.unlock = sync.OnceValue(func() error { return g.release(body) })
+	s.grants[g.id] = g
+	return g
+}
+
+func (g *Grant) release(body string) error {
+	s, t, err := g.session, g.session.client.transport, g.Err()
+	g.cancel(nil)
+	s.mu.Lock()
+	delete(s.grants, g.id)
+	s.mu.Unlock()
+	if err == nil {
+		r := &request{path: "release", body: body, deadline: time.Now().Add(t.timeout)}
+		if res := t.call(s.ctx, r, s.client.foreground); res != nil {
+			return res.rejection
+		}
+		err = t.explain(ErrUnknown)
+	}
+	go s.release(body)
+	return err
+}
+
+// lose needs the mutex of the session, so it does not wait for the logger.
+func (g *Grant) lose(cause error) {
+	g.cancel(cause)
+	delete(g.session.grants, g.id)
+	if c := g.session.client; c.ctx.Err() == nil {
+		go c.logger.WarnContext(g.ctx, "tenure: lock lost", "name", g.id.Name, "token", g.id.Token, "error", cause)
+	}
+}

@@ -1,0 +1,138 @@
+package tenure
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	keepAliveDelayMax = time.Second            // until the client moves and sends another
+	stoppingTimeMax   = 100 * time.Millisecond // a grant is lost this long before the end of its validity
+	clockInterval     = time.Second            // bounds sleeps, because timers stop while the machine is suspended
+)
+
+// session keeps the grants of a client alive, and ends them when it can no longer be sure of them.
+type session struct {
+	client       *Client
+	path, secret string          // the beginning of its routes, and the JSON field with its secret
+	ctx          context.Context // ends with the session, and has the loss as its cause
+	cancel       context.CancelCauseFunc
+	renewed      atomic.Pointer[time.Time]
+	losses       atomic.Uint64 // counts the entries of "lost" in all keep-alives
+
+	mu         sync.Mutex
+	validUntil time.Time
+	timer      *time.Timer
+	grants     map[grantID]*Grant
+}
+
+type grantID struct {
+	Name  string
+	Token uint64
+}
+
+func startSession(c *Client, sent time.Time, res *response) *session {
+	s := &session{client: c, path: "sessions/" + res.ID, secret: `"session":` + quote(res.Session), grants: map[grantID]*Grant{}}
+	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
+	s.timer = time.AfterFunc(forever, s.watch)
+	s.extend(sent, res)
+	go s.keepAlive()
+	return s
+}
+
+// keepAlive renews the session a third of the TTL after the last successful request was sent.
+func (s *session) keepAlive() {
+	for s.ctx.Err() == nil {
+		if left := timeLeft(s.client.now(), s.renewed.Load().Add(s.client.ttl/3)); left > 0 {
+			pause(s.ctx, min(left, clockInterval), nil)
+		} else {
+			s.renew()
+		}
+	}
+}
+
+// renew sends keep-alives until one succeeds or the session ends. A late one continues beside the next.
+// They take no slot, so no other request delays them.
+func (s *session) renew() {
+	ctx, finish := context.WithCancel(s.ctx)
+	defer finish()
+	for failures, t := 0, s.client.transport; ctx.Err() == nil; failures++ {
+		p, sent, done := t.current.Load(), s.client.now(), make(chan struct{})
+		go func() {
+			defer close(done)
+			r := &request{path: s.path + "/keepalive", body: "{" + s.secret + "}", deadline: sent.Add(forever), isKeepAlive: true}
+			if res := t.send(ctx, p, r); res != nil && !s.endAfter(res) && res.ValidFor > 0 {
+				s.extend(sent, res)
+				finish()
+			}
+		}()
+		if pause(ctx, min(keepAliveDelayMax, s.client.ttl/6), done) {
+			t.move(p, errors.New("a keep-alive has no response"))
+		} else {
+			backOff(ctx, failures)
+		}
+	}
+}
+
+// extend applies the response to a request that has opened or renewed the session.
+func (s *session) extend(sent time.Time, res *response) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.expire() // A late response does not undo a loss.
+	until := sent.Add(time.Duration(res.ValidFor*float64(time.Second)) - min(stoppingTimeMax, s.client.ttl/10))
+	if until.After(s.validUntil) {
+		s.validUntil = until
+	}
+	s.renewed.Store(&sent)
+	s.timer.Reset(0)
+	for _, lost := range res.Lost {
+		s.losses.Add(1)
+		if grant := s.grants[lost.grantID]; grant != nil {
+			grant.lose(newLoss(lost.Reason, lost.By, lost.Why))
+		}
+	}
+}
+
+// watch ends the grants of a session that is not valid. Its timer does not wait for the network.
+func (s *session) watch() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if left := s.expire(); left > 0 {
+		s.timer.Reset(min(left, clockInterval))
+	}
+}
+
+// expire returns the time for which the session is valid, and ends all grants if there is none. It needs mu.
+func (s *session) expire() time.Duration {
+	if left := timeLeft(s.client.now(), s.validUntil); left > 0 && s.ctx.Err() == nil {
+		return left
+	}
+	for _, grant := range s.grants {
+		grant.lose(cmp.Or[error](context.Cause(s.ctx), newLoss("unreachable", "", "")))
+	}
+	return 0
+}
+
+// endAfter ends the session if the response says so, and reports whether it has ended.
+func (s *session) endAfter(res *response) bool {
+	if res.Code == "session_ended" {
+		s.cancel(res.rejection)
+		s.watch()
+	}
+	return s.ctx.Err() != nil
+}
+
+// release frees a grant or cancels a request, until the server responds or the session ends.
+func (s *session) release(body string) {
+	s.client.transport.call(s.ctx, &request{path: "release", body: body, deadline: time.Now().Add(forever)}, s.client.background)
+}
+
+// timeLeft is the time until the deadline by the monotonic or the wall clock, whichever is less: the first stops
+// while the machine is suspended, and the second can be set back.
+func timeLeft(now, deadline time.Time) time.Duration {
+	return min(deadline.Sub(now), deadline.Round(0).Sub(now))
+}
