@@ -31,78 +31,70 @@ export class Acquire extends Task {
   readonly claim: Claim;
   readonly #service: Service;
   readonly #waitUntil: number;
-  #session: Session | undefined;
 
   constructor(service: Service, claim: Claim) {
     super();
-    [this.#service, this.claim, this.#waitUntil] = [service, claim, now() + claim.waitMs];
+    this.claim = claim;
+    this.#service = service;
+    this.#waitUntil = now() + claim.waitMs;
   }
 
-  /**
-   * `outer` is the grant whose holder waits for this call. The server gets it as `under` and not as a common owner, with
-   * which it would take concurrent tasks of one block for one task.
-   */
-  run(ownerPrefix: string, outer: Grant | undefined): Promise<Grant> {
-    const granted = this.#repeat(ownerPrefix, outer);
+  run(): Promise<Grant> {
+    const granted = this.#repeat();
     return within(this.claim.waitMs + this.#service.settings.connectTimeout, granted, () => {
       this.stop(this.#giveUp());
       return granted;
     });
   }
 
-  async #repeat(ownerPrefix: string, outer: Grant | undefined): Promise<Grant> {
-    const [{ turns }, { name }] = [this.#service, this.claim];
+  async #repeat(): Promise<Grant> {
+    const { turns, gates } = this.#service;
     try {
       for (let round = 0; ; round++) {
-        const turn = turns.get(name) ?? new Gate(1);
-        turns.set(name, turn);
+        const turn = turns.get(this.claim.name) ?? new Gate(1);
+        turns.set(this.claim.name, turn);
         // A request that may no longer wait enters no queue, and needs no turn.
         await turn.enter(this, this.#waitUntil - now());
-        const { session } = this.#service;
-        const grant = await this.#request(
-          session && !session.ending ? session : await this.#open(),
-          ownerPrefix,
-          outer,
-        );
+        const grant = await this.#request(await this.#openSession());
         if (grant) return grant;
+        gates.longPoll.leave(this);
         if (round > 0) await this.until(() => false, backoffMs(round));
       }
     } finally {
       this.#endTurn();
+      for (const gate of Object.values(gates)) gate.leave(this);
     }
   }
 
-  async #open(): Promise<Session> {
-    const service = this.#service;
-    try {
-      await service.gates.opening.enter(this);
-      if (service.session && !service.session.ending) return service.session;
+  async #openSession(): Promise<Session> {
+    const { sessionTtl, note } = this.#service.settings;
+    await this.#service.gates.opening.enter(this);
+    if (!this.#service.session || this.#service.session.ending) {
       // Counted from the first attempt, the validity is never too long. A keep-alive follows at once if it is short.
-      const [sentAt, { sessionTtl, note }] = [now(), service.settings];
-      const reply = await service.call(this, "sessions", { ttl: sessionTtl / 1000, note });
+      const sentAt = now();
+      const reply = await this.#service.call(this, "sessions", { ttl: sessionTtl / 1000, note });
       if (!reply?.valid_for) throw reply ? toError(reply) : this.#giveUp();
-      service.session = new Session(service, reply as Opened, sentAt);
-      return service.session;
-    } finally {
-      service.gates.opening.leave(this);
+      this.#service.session = new Session(this.#service, reply as Opened, sentAt);
     }
+    this.#service.gates.opening.leave(this);
+    return this.#service.session;
   }
 
   /** One request, until it has ended. Returns nothing if another is needed. */
-  async #request(session: Session, ownerPrefix: string, outer: Grant | undefined): Promise<Grant | undefined> {
-    const { name, locks, atLeastSeconds: at_least, note = this.#service.settings.note } = this.claim;
-    const number = String(++this.#service.requests).padStart(8, "0");
-    const [secret, request_id, owner] = [session.opened.session, `seq-${number}`, ownerPrefix + number];
+  async #request(session: Session): Promise<Grant | undefined> {
+    const { name, locks, at_least, ownerPrefix, under, note = this.#service.settings.note } = this.claim;
+    const request_id = `seq-${String(++this.#service.requests).padStart(8, "0")}`;
+    const owner = ownerPrefix + this.#service.requests;
     const wait = Math.ceil(Math.min(Math.max(this.#waitUntil - now(), 0), WAIT_MAX_MS)) / 1000;
-    const body = { session: secret, request_id, owner, locks, wait, hold: 0, at_least, note, under: outer?.lease };
-    [this.#session, this.effects] = [session, 0];
+    const body = { session: session.opened.session, request_id, owner, locks, wait, hold: 0, at_least, note, under };
+    this.effects = 0;
     session.acquires.add(this);
     try {
       const reply = await this.#poll(body);
       const { status, code = "", lease, locks: [granted] = [] } = reply;
       if (lease && granted) {
         // A grant that is over when it arrives is not returned.
-        while (!session.check() && !session.ending) await this.until(() => Boolean(session.check() || session.ending));
+        if (!session.check()) await this.until(() => session.check() || session.ending !== undefined);
         if (session.ending || this.lostTokens.includes(granted.token)) return undefined;
         this.effects = 0;
         return new Grant(name, granted.token, lease, session);
@@ -113,10 +105,8 @@ export class Acquire extends Task {
       if (hasWaitLeft || ["waiting", "request_finished", "session_ended", "lost"].includes(code)) return undefined;
       throw toError(reply);
     } finally {
-      this.#session = undefined;
       session.acquires.delete(this);
-      for (const gate of Object.values(this.#service.gates)) gate.leave(this);
-      if (this.effects > 0) void session.release("cancel", { session: secret, request_id, names: [name] });
+      if (this.effects > 0) void session.release("cancel", { session: body.session, request_id, names: [name] });
     }
   }
 
@@ -140,10 +130,8 @@ export class Acquire extends Task {
 
   #giveUp(): Error {
     const cause = this.failure ?? new Error("no response in time");
-    return this.#session && this.effects > 0
-      ? new OutcomeUnknownError("unknown", `the request for ${this.claim.name} is given up: ${cause.message}`, {
-          cause,
-        })
+    return this.#service.session?.acquires.has(this) && this.effects > 0
+      ? new OutcomeUnknownError("unknown", `the outcome of the acquire is unknown: ${cause.message}`, { cause })
       : new UnavailableError("unavailable", `no server is available: ${cause.message}`, { cause });
   }
 

@@ -18,8 +18,11 @@ export interface LockOptions {
 
 export type Claim = ReturnType<typeof toClaim>;
 
-/** Checks the arguments of an acquire. Throws a `TypeError` that names a wrong one. */
-export function toClaim(name: string, options: LockOptions) {
+/**
+ * Checks the arguments of an acquire, and throws a `TypeError` that names a wrong one. `under` is the lease of the
+ * grant whose holder waits for this acquire.
+ */
+export function toClaim(name: string, options: LockOptions, ownerPrefix: string, under: string | undefined) {
   demand(isText(name, 512) && !/^\.{0,2}$/.test(name), "name must be 1 to 512 bytes of text, and not . or ..");
   demand(typeof options === "object" && options, "options must be an object");
   const { wait = Infinity, signal, shared = false, permits, weight = 1, atLeast = 0, note, ...others } = options;
@@ -33,7 +36,7 @@ export function toClaim(name: string, options: LockOptions) {
   demand(note === undefined || isText(note, 1024), "note must be at most 1024 bytes of text");
   // The name is sent in the body, because proxies change paths such as `a/../b`.
   const locks = [permits ? { name, permits, weight } : { name, mode: shared ? "shared" : undefined }];
-  return { name, waitMs: wait, locks, atLeastSeconds: atLeast / 1000 || undefined, note };
+  return { name, waitMs: wait, locks, at_least: atLeast / 1000 || undefined, note, ownerPrefix, under };
 }
 
 /** Throws a `TypeError` unless the condition holds. */

@@ -91,14 +91,14 @@ export class Tenure implements AsyncDisposable {
     }
   }
 
-  /** Aborts the signals of all grants, rejects waiting calls, and frees all locks. Takes 5 s at most, and never rejects. */
+  /** Rejects waiting calls, aborts the signals of all grants, and frees all locks. Takes 5 s at most. */
   async close(): Promise<void> {
     this.#isClosed = true;
     for (const acquire of this.#acquires) acquire.stop(new ClientClosedError("closed", "the client is closed"));
     this.#blocks.disable();
     this.#closing ??= this.#service.session?.close(CLOSE_MAX_MS);
     await this.#closing;
-    this.#service.closeIdle();
+    this.#service.leave();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -111,13 +111,15 @@ export class Tenure implements AsyncDisposable {
   }
 
   async #acquire(name: string, options: LockOptions, ownerPrefix: string): Promise<Grant> {
-    const [acquire, outer] = [new Acquire(this.#service, toClaim(name, options)), this.#outerGrants];
+    const outer = this.#outerGrants;
+    // With the owner of the outer grant instead of `under`, concurrent tasks of one block would not exclude each other.
+    const acquire = new Acquire(this.#service, toClaim(name, options, ownerPrefix, outer.at(-1)?.lease));
     if (this.#isClosed) throw new ClientClosedError("closed", "the client is closed");
     if (outer.some((grant) => grant.name === name)) throw new DeadlockError([{ name, waits_for: name }]);
     const unsubscribe = options.signal && onAbort(options.signal, () => acquire.stop(options.signal?.reason));
     this.#acquires.add(acquire);
     try {
-      return await acquire.run(ownerPrefix, outer.at(-1));
+      return await acquire.run();
     } finally {
       this.#acquires.delete(acquire);
       unsubscribe?.();
@@ -125,7 +127,7 @@ export class Tenure implements AsyncDisposable {
   }
 
   async #runBlock<T>(grant: Grant, block: Block<T>, { signal }: JobOptions): Promise<T> {
-    const unsubscribe = signal && onAbort(signal, () => grant.interrupt(signal.reason));
+    const unsubscribe = signal && onAbort(signal, () => grant.signal.aborted || grant.abort(signal.reason));
     const work = async () => (grant.isValid ? block(grant) : Promise.reject(grant.loss));
     try {
       const value = await within(Infinity, this.#blocks.run([...this.#outerGrants, grant], work));

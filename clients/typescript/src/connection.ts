@@ -28,7 +28,9 @@ export class Connection {
 
   /** Wakes the task when there is an outcome. */
   send(request: string, task: Task): void {
-    [this.outcome, this.#task, this.#input] = [undefined, task, ""];
+    this.outcome = undefined;
+    this.#task = task;
+    this.#input = "";
     this.socket.write(request);
   }
 

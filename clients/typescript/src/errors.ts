@@ -25,11 +25,8 @@ export class LockHeldError extends TenureError {
 
 /** Nested locks would wait for each other. Release the outer ones, and begin again. */
 export class DeadlockError extends TenureError {
-  readonly cycle: readonly CycleMember[];
-
-  constructor(cycle: readonly CycleMember[]) {
+  constructor(readonly cycle: readonly CycleMember[]) {
     super("deadlock", `deadlock: ${cycle.map((step) => `${step.name} waits for ${step.waits_for}`).join(", ")}`);
-    this.cycle = cycle;
   }
 }
 

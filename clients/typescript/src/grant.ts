@@ -16,7 +16,10 @@ export class Grant implements AsyncDisposable {
 
   /** @internal */
   constructor(name: string, token: number, lease: string, session: Session) {
-    [this.name, this.token, this.#lease, this.#session] = [name, token, lease, session];
+    this.name = name;
+    this.token = token;
+    this.#lease = lease;
+    this.#session = session;
     session.grants.add(this);
   }
 
@@ -36,7 +39,7 @@ export class Grant implements AsyncDisposable {
    */
   get signal(): AbortSignal {
     this.#controller ??= createController(() => this.isValid);
-    if (!this.isValid) this.#abort();
+    if (!this.isValid) this.abort();
     return this.#controller.signal;
   }
 
@@ -53,7 +56,7 @@ export class Grant implements AsyncDisposable {
   release(): Promise<void> {
     if (this.#release) return this.#release.catch(() => {});
     this.#release = this.#free();
-    this.#abort();
+    this.abort();
     return this.#release;
   }
 
@@ -69,17 +72,13 @@ export class Grant implements AsyncDisposable {
   lose(loss: Problem): void {
     if (!this.#session.grants.delete(this)) return;
     this.#loss = new LockLostError(this.name, loss);
-    this.#abort();
+    this.abort();
     if (loss.reason !== "closed") this.#session.servers.settings.warn(this.#loss.message);
   }
 
-  /** @internal Tells the work to stop. The lock stays held. */
-  interrupt(reason: unknown): void {
-    if (!this.signal.aborted) this.#controller?.abort(reason);
-  }
-
-  #abort(): void {
-    this.#controller?.abort(this.#loss ?? new TenureError("released", `the lock ${this.name} was released`));
+  /** @internal Aborts the signal, if there is one. That alone does not end the grant. */
+  abort(reason?: unknown): void {
+    this.#controller?.abort(reason ?? this.#loss ?? new TenureError("released", `the lock ${this.name} was released`));
   }
 
   async #free(): Promise<void> {
@@ -88,8 +87,7 @@ export class Grant implements AsyncDisposable {
     // By lease, because the server then reports a loss. It may also still have a grant that counts as lost here.
     const released = this.#session.release("release", { lease: this.#lease });
     if (loss) throw loss;
-    const giveUp = () =>
-      Promise.reject(new OutcomeUnknownError("unknown", `the release of ${this.name} is unconfirmed`));
+    const giveUp = () => Promise.reject(new OutcomeUnknownError("unknown", `${this.name} may not be released`));
     const reply = await within(this.#session.servers.settings.connectTimeout, released, giveUp);
     if (reply?.status === 410) this.#loss = new LockLostError(this.name, reply);
     if (reply && reply.status >= 300) throw this.#loss ?? toError(reply);

@@ -27,6 +27,11 @@ export function isWithoutEffect({ status, code }: Reply): boolean {
   return code === "unavailable" || (status >= 300 && status < 500 && code !== "waiting");
 }
 
+/** An error without a code comes from a proxy. */
+export function isFinalForRelease({ status, code }: Reply): boolean {
+  return status < 300 || (code !== undefined && status !== 401 && status !== 429);
+}
+
 /** The error for a reply that is final and not what the request asked for. */
 export function toError({ status, code = `http_${status}`, detail = code, holders = [], cycle = [] }: Reply): Error {
   if (code === "held" || code === "timed_out") return Object.assign(new LockHeldError(code, detail), { holders });

@@ -11,7 +11,8 @@ export function parseResponse(input: string, hasEnded: boolean): HttpResponse | 
   if (input.length > RESPONSE_BYTES_MAX) throw new Error(`the response has more than ${RESPONSE_BYTES_MAX} bytes`);
   const start = input.indexOf("\r\n\r\n") + 4;
   if (start < 4) return undefined;
-  const [head, rest] = [input.slice(0, start), input.slice(start)];
+  const head = input.slice(0, start);
+  const rest = input.slice(start);
   const status = Number(/^HTTP\/1\.[01] ([1-9]\d\d)\b/.exec(head)?.[1]);
   if (!status) throw new Error("the response is not HTTP/1.1");
   if (status < 200) return parseResponse(rest, hasEnded);

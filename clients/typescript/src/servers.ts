@@ -14,15 +14,12 @@ type Failure = "failed" | "interrupted" | "untrusted";
 export class Servers {
   /** How often the client has moved to the next address. */
   moves = 0;
-  readonly settings: Settings;
   readonly #idle: Connection[] = [];
   /** The tasks whose requests a server holds back. */
   readonly #held = new Set<Task>();
   #movesAtReply = 0;
 
-  constructor(settings: Settings) {
-    this.settings = settings;
-  }
+  constructor(readonly settings: Settings) {}
 
   /** Sends a request until it has a reply or the task stops. Returns nothing if no address is trusted. */
   async call(task: Task, path: string, body: object, holdMs = 0): Promise<Reply | undefined> {
@@ -72,13 +69,15 @@ export class Servers {
   move(moves: number, cause: string): void {
     if (moves !== this.moves) return;
     const { urls, warn } = this.settings;
-    if (this.moves++ === this.#movesAtReply + urls.length) warn(`no response from ${urls.join(", ")}: ${cause}`);
-    this.closeIdle();
-    for (const task of this.#held) task.wake();
+    if (moves === this.#movesAtReply + urls.length) warn(`no response from ${urls.join(", ")}: ${cause}`);
+    this.leave();
   }
 
-  closeIdle(): void {
+  /** Closes the connections to the current address: busy ones after their response, or at once if that is held back. */
+  leave(): void {
+    this.moves++;
     for (const connection of this.#idle.splice(0)) connection.socket.destroy();
+    for (const task of this.#held) task.wake();
   }
 }
 

@@ -2,7 +2,7 @@ import type { Acquire } from "./acquire.js";
 import { backoffMs, now } from "./clock.js";
 import type { Problem } from "./errors.js";
 import type { Grant } from "./grant.js";
-import type { Opened, Reply } from "./reply.js";
+import { isFinalForRelease, type Opened, type Reply } from "./reply.js";
 import type { Servers } from "./servers.js";
 import { Gate, Task, within } from "./task.js";
 
@@ -27,8 +27,6 @@ export class Session {
   readonly opened: Opened;
   /** Why the session has ended. */
   ending: Problem | undefined;
-  /** Keep-alives and releases in progress. */
-  readonly #tasks = new Set<Task>();
   /** Apart, so that a release does not wait behind many cancellations. */
   readonly #gates = { release: new Gate(16), cancel: new Gate(8) };
   #validUntil = 0;
@@ -58,7 +56,6 @@ export class Session {
     this.ending ??= ending;
     sessions.delete(this);
     this.#tick();
-    for (const task of this.#tasks) task.stop(ending);
     for (const acquire of this.acquires) acquire.wake();
   }
 
@@ -74,20 +71,15 @@ export class Session {
   /** Repeats a release until the server has responded. Has no reply if the session ends first. Never rejects. */
   async release(kind: "release" | "cancel", body: object): Promise<Reply | undefined> {
     const task = new Task();
-    this.#tasks.add(task);
+    await this.#gates[kind].enter(task);
     try {
-      await this.#gates[kind].enter(task);
       for (let failures = 0; !this.ending; failures++) {
-        const reply = await this.servers.call(task, "release", body);
-        // An error without a code comes from a proxy.
-        if (reply && (reply.status < 300 || (reply.code && reply.status !== 401 && reply.status !== 429))) return reply;
-        await task.until(() => false, backoffMs(failures));
+        const reply = await this.servers.send(task, "release", body);
+        if (typeof reply === "object" && isFinalForRelease(reply) && !this.ending) return reply;
+        if (reply !== "interrupted") await task.until(() => false, backoffMs(failures));
       }
-    } catch {
-      // The end of the session has stopped the task, and frees the lock.
     } finally {
       this.#gates[kind].leave(task);
-      this.#tasks.delete(task);
     }
   }
 
@@ -104,16 +96,14 @@ export class Session {
 
   async #keepAlive(): Promise<void> {
     if (this.#awaited) this.servers.move(this.#awaited.moves, "a keep-alive is late");
-    const [attempt, task, sentAt] = [{ moves: this.servers.moves }, new Task(), now()];
+    const attempt = { moves: this.servers.moves, sentAt: now() };
     const { id, session, ttl } = this.opened;
     this.#awaited = attempt;
-    this.#keepAliveAt = sentAt + Math.min(KEEP_ALIVE_LATE_MS, (ttl * 1000) / 6);
-    this.#tasks.add(task);
-    const outcome = await this.servers.send(task, `sessions/${id}/keepalive`, { session }).catch(() => "failed");
-    this.#tasks.delete(task);
+    this.#keepAliveAt = attempt.sentAt + Math.min(KEEP_ALIVE_LATE_MS, (ttl * 1000) / 6);
+    const outcome = await this.servers.send(new Task(), `sessions/${id}/keepalive`, { session });
     const reply = typeof outcome === "object" ? outcome : undefined;
     if (reply?.code === "session_ended") this.end({ ...reply, reason: reply.code });
-    else if (reply?.valid_for) this.#renew(reply, sentAt);
+    else if (reply?.valid_for) this.#renew(reply, attempt.sentAt);
     else if (this.#awaited === attempt) {
       this.#awaited = undefined;
       this.#keepAliveAt = now() + (outcome === "interrupted" ? 0 : backoffMs(this.#failures++));
@@ -130,8 +120,10 @@ export class Session {
     const wasValid = this.check();
     const validUntil = sentAt + valid_for * 1000 - STOPPING_MS;
     if (validUntil <= this.#validUntil) return;
-    [this.#validUntil, this.#keepAliveAt] = [validUntil, sentAt + (this.opened.ttl * 1000) / 3];
-    [this.#awaited, this.#failures] = [undefined, 0];
+    this.#validUntil = validUntil;
+    this.#keepAliveAt = sentAt + (this.opened.ttl * 1000) / 3;
+    this.#awaited = undefined;
+    this.#failures = 0;
     if (!wasValid) for (const acquire of this.acquires) acquire.wake();
   }
 }

@@ -1,5 +1,5 @@
 import { existsSync, readFileSync } from "node:fs";
-import { homedir, hostname, userInfo } from "node:os";
+import { homedir, hostname } from "node:os";
 import { basename } from "node:path";
 import { type ConnectionOptions, createSecureContext } from "node:tls";
 import { demand, isAtLeast } from "./arguments.js";
@@ -43,7 +43,8 @@ export function readSettings(options: ClientOptions, environment: NodeJS.Process
   const log = async (message: string) => (options.logger ?? console).warn(`tenure: ${message}`);
   // A logger that fails, at once or later, must not stop keep-alives.
   const warn = (message: string) => void log(message).catch(() => {});
-  const note = `${findUser()}@${hostname()}:${process.pid} ${basename(process.argv[1] ?? "node")}`;
+  const user = environment.USER ?? environment.LOGNAME ?? environment.USERNAME ?? process.getuid?.();
+  const note = `${user}@${hostname()}:${process.pid} ${basename(process.argv[1] ?? "node")}`;
   return { urls, headers, tls, connectTimeout, sessionTtl, note, warn };
 }
 
@@ -106,13 +107,4 @@ function readFile(variable: string, path: string | undefined): string | undefine
 
 function expandHome(path: string): string {
   return path.replace(/^~(?=\/|$)/, homedir);
-}
-
-function findUser(): string {
-  try {
-    return userInfo().username;
-  } catch {
-    // Containers can run with a user ID that has no name.
-    return String(process.getuid?.());
-  }
 }

@@ -39,15 +39,12 @@ export class Task {
 export class Gate {
   readonly admitted = new Set<Task>();
   readonly #queue = new Set<Task>();
-  readonly #capacity: number;
 
-  constructor(capacity: number) {
-    this.#capacity = capacity;
-  }
+  constructor(readonly capacity: number) {}
 
-  /** Waits for admission here or at `other`. The task keeps its position until it leaves, which it must do in any case. */
+  /** Waits for admission here or at `other`. The task keeps its position until it leaves, also after the limit. */
   enter(task: Task, limitMs = Infinity, other?: Gate): Promise<void> {
-    if (!this.admitted.has(task)) (this.admitted.size < this.#capacity ? this.admitted : this.#queue).add(task);
+    if (!this.admitted.has(task)) (this.admitted.size < this.capacity ? this.admitted : this.#queue).add(task);
     return task.until(() => this.admitted.has(task) || Boolean(other?.admitted.has(task)), limitMs);
   }
 

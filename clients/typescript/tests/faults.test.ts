@@ -1,0 +1,222 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { type TestContext, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { type ClientOptions, LockHeldError, LockLostError, OutcomeUnknownError } from "../src/index.js";
+import { aborted, blockEventLoop, type Exchange, eventually, FaultProxy, refusingUrl, Server } from "./fixture.js";
+
+const server = await Server.start();
+const realNow = Date.now;
+let suspendedMs = 0;
+Date.now = () => realNow() + suspendedMs;
+
+async function behindProxy(t: TestContext, options: ClientOptions = {}) {
+  const proxy = await FaultProxy.start(t, server);
+  return { proxy, locks: server.client(t, { url: proxy.url, ...options }) };
+}
+
+const ignore = () => {};
+const reject = ({ response }: Exchange) => response.writeHead(503).end('{"code":"unavailable","detail":"no leader"}');
+
+// redis-semaphore, issue 9.
+test("blocked event loop is a loss before any timer has run", async (t) => {
+  const probes = [
+    (signal: AbortSignal) => assert.ok(signal.aborted),
+    (signal: AbortSignal) => assert.equal(signal.reason.reason, "unreachable"),
+    (signal: AbortSignal) => assert.throws(() => signal.throwIfAborted(), LockLostError),
+  ];
+  const take = (number: number) => server.client(t, { sessionTtl: 2000 }).lock(`blocked/${number}`);
+  const signals = (await Promise.all([0, 1, 2].map(take))).map((grant) => grant.signal);
+  const grant = await take(3);
+  const blocked = server.client(t, { sessionTtl: 2000 }).withLock("blocked", () => {
+    blockEventLoop(2000);
+    for (const [index, probe] of probes.entries()) probe(signals[index] as AbortSignal);
+    assert.equal(grant.isValid, false);
+  });
+  await assert.rejects(blocked, { name: "LockLostError", reason: "unreachable" });
+});
+
+// redis-semaphore, issue 24.
+test("suspended machine reports the loss to a listener", async (t) => {
+  const { signal } = await server.client(t, { sessionTtl: 600_000 }).lock("suspended");
+  let isTold = false;
+  signal.addEventListener("abort", () => (isTold = true));
+  suspendedMs += 600_000;
+  await eventually(() => isTold);
+});
+
+test("backward step of the wall clock does not extend the validity", async (t) => {
+  const grant = await server.client(t, { sessionTtl: 600_000 }).lock("backward");
+  suspendedMs -= 3_600_000;
+  assert.ok(grant.isValid);
+  suspendedMs += 600_000;
+  assert.equal(grant.isValid, false);
+});
+
+// redis-semaphore, issue 175.
+test("expired grant stays lost although its session lives on", async (t) => {
+  const { proxy, locks } = await behindProxy(t, { sessionTtl: 600_000 });
+  const grant = await locks.lock("gap");
+  suspendedMs += 600_000;
+  const next = await locks.lock("after-gap");
+  assert.deepEqual([grant.isValid, next.isValid, proxy.sent("sessions").length], [false, true, 1]);
+  await assert.rejects(grant.release(), LockLostError);
+  await server.waitUntilFree("gap");
+});
+
+// node-redlock, issue 309.
+test("block that has lost its lock does not wait for the release", async (t) => {
+  const { proxy, locks } = await behindProxy(t, { sessionTtl: 600_000, connectTimeout: 3_600_000 });
+  proxy.faults.release = reject;
+  const lost = locks.withLock("no-wait", () => (suspendedMs += 600_000));
+  await assert.rejects(lost, LockLostError);
+});
+
+// node-redlock, issue 185.
+test("loss in a block differs from a failed acquire, and names the operator", async (t) => {
+  const broken = server.client(t, { sessionTtl: 3000 }).withLock("broken", async ({ signal }) => {
+    await server.break("broken");
+    // Real time: the signal ends this sleep.
+    await sleep(60_000, undefined, { signal });
+  });
+  await assert.rejects(broken, { name: "LockLostError", reason: "broken", by: "api-key", why: "test" });
+});
+
+test("release reports a break that no keep-alive has seen", async (t) => {
+  const broken = server.client(t, { sessionTtl: 600_000 }).withLock("unseen", () => server.break("unseen"));
+  await assert.rejects(broken, { name: "LockLostError", reason: "broken" });
+});
+
+// redis-semaphore, pull request 206.
+test("keep-alive that crosses a release reports no loss", async (t) => {
+  const { proxy, locks } = await behindProxy(t, { sessionTtl: 600_000 });
+  const grant = await locks.lock("crossing");
+  const witness = await locks.lock("witness");
+  const lost = [grant, witness].map(({ name, token }) => ({ name, token, reason: "broken" }));
+  proxy.once("keepalive", async ({ response }) => {
+    await grant.release();
+    response.end(JSON.stringify({ valid_for: 594, lost }));
+  });
+  suspendedMs += 300_000;
+  await aborted(witness.signal);
+  assert.deepEqual([grant.loss, locks.warnings.filter((line) => line.includes("crossing"))], [undefined, []]);
+});
+
+test("grant that is broken before it arrives is not returned", async (t) => {
+  const { proxy, locks } = await behindProxy(t, { sessionTtl: 600_000 });
+  const witness = await locks.lock("early-witness");
+  proxy.once("acquire", async ({ execute }) => {
+    const respond = await execute();
+    for (const name of ["early", witness.name]) await server.break(name);
+    suspendedMs += 300_000;
+    await aborted(witness.signal);
+    respond();
+  });
+  const { token } = await locks.lock("early");
+  assert.equal((await server.view("early")).holders[0]?.token, token);
+});
+
+test("waiter continues in a new session when its session is ended", async (t) => {
+  const blocker = await server.client(t).lock("renewed");
+  const locks = server.client(t);
+  const grant = await locks.lock("ended");
+  const waiter = locks.lock("renewed");
+  await server.waitForQueue("renewed", 1);
+  await server.call(`sessions/${(await server.view("ended")).holders[0]?.session}/end`, { reason: "test" });
+  await aborted(grant.signal);
+  assert.deepEqual([grant.loss?.reason, grant.loss?.why], ["session_ended", "test"]);
+  await blocker.release();
+  assert.ok((await waiter).isValid);
+});
+
+test("logger that fails harms no lock", async (t) => {
+  const throwing = () => assert.fail("logger");
+  for (const warn of [throwing, async () => throwing()]) {
+    const locks = server.client(t, { sessionTtl: 600_000, logger: { warn } });
+    const grants = [await locks.lock("logged/1"), await locks.lock("logged/2")];
+    suspendedMs += 600_000;
+    for (const grant of grants) await assert.rejects(grant.release(), LockLostError);
+  }
+});
+
+test("acquire is unavailable if no server has executed it", async (t) => {
+  const refused = server.client(t, { url: await refusingUrl(t, server), connectTimeout: 300 });
+  await assert.rejects(refused.tryLock("none"), { name: "UnavailableError", message: /ECONNREFUSED/ });
+  const { proxy, locks } = await behindProxy(t, { connectTimeout: 2000 });
+  proxy.faults.acquire = reject;
+  await assert.rejects(locks.tryLock("none"), { name: "UnavailableError", message: /no leader/ });
+  assert.equal(locks.warnings.length, 1);
+});
+
+test("acquire is unknown if its responses are lost, and is cancelled", async (t) => {
+  const { proxy, locks } = await behindProxy(t, { connectTimeout: 2000 });
+  proxy.faults.acquire = async ({ execute, response }) => {
+    await execute();
+    response.writeHead(503).end("<html>upstream reset</html>");
+  };
+  await assert.rejects(locks.tryLock("unknown"), OutcomeUnknownError);
+  await server.waitUntilFree("unknown");
+});
+
+test("unconfirmed release is unknown, and continues", async (t) => {
+  const { proxy, locks } = await behindProxy(t, { connectTimeout: 100 });
+  proxy.faults.release = ({ response }) => response.writeHead(500).end("<html>");
+  await assert.rejects((await locks.lock("unconfirmed/1")).release(), OutcomeUnknownError);
+  assert.equal(await locks.withLock("unconfirmed/2", () => "done"), "done");
+  assert.ok(locks.warnings.includes("tenure: unconfirmed/2 may not be released"));
+  proxy.faults.release = undefined;
+  for (const number of [1, 2]) await server.waitUntilFree(`unconfirmed/${number}`);
+});
+
+test("wait that an outage has delayed ends at the caller's limit", async (t) => {
+  await server.client(t).lock("delayed");
+  const { proxy, locks } = await behindProxy(t, { sessionTtl: 3_600_000 });
+  proxy.once("acquire", (exchange) => {
+    suspendedMs += 601_000;
+    reject(exchange);
+  });
+  await assert.rejects(locks.lock("delayed", { wait: 600_000 }), LockHeldError);
+  await server.waitForQueue("delayed", 0);
+});
+
+test("leader outlasts an outage that is longer than connectTimeout", async (t) => {
+  const { proxy, locks } = await behindProxy(t, { connectTimeout: 1 });
+  proxy.faults.sessions = (exchange) => {
+    if (proxy.exchanges.length === 3) proxy.faults.sessions = undefined;
+    reject(exchange);
+  };
+  await locks.lead("outage", ignore);
+  assert.equal(proxy.sent("release").length, 1);
+});
+
+test("client moves to the next address, and keeps its path and headers", async (t) => {
+  const proxy = await FaultProxy.start(t, server);
+  const url = `${await refusingUrl(t, server)}, ${proxy.url}/tenure/`;
+  await server.client(t, { url, headers: { "X-Team": "billing" } }).withLock("moved", ignore);
+  const { request } = proxy.sent("acquire")[0] as Exchange;
+  assert.deepEqual([request.url, request.headers["x-team"]], ["/tenure/v1/acquire", "billing"]);
+});
+
+test("idle connection that the server closes is no reason to move", async (t) => {
+  const [first, second] = [await FaultProxy.start(t, server), await FaultProxy.start(t, server)];
+  first.once("acquire", ({ response }) => response.destroy());
+  await server.client(t, { url: `${first.url},${second.url}` }).withLock("stale", ignore);
+  assert.deepEqual([first.sent("acquire").length, second.exchanges.length], [2, 0]);
+});
+
+test("pages of a proxy are errors or retries, and never grants", async (t) => {
+  const { proxy, locks } = await behindProxy(t);
+  proxy.once("acquire", ({ response }) => response.writeHead(403).end("<html>"));
+  await assert.rejects(locks.lock("page"), { name: "RequestError", code: "http_403" });
+  proxy.once("acquire", ({ request }) => request.socket.end("HTTP/1.0 200 OK\r\n\r\n<html>"));
+  assert.equal((await locks.lock("page")).token, (await server.view("page")).holders[0]?.token);
+  assert.ok(locks.warnings.length <= 1);
+});
+
+test("connection that sends bytes without a request is not used again", async (t) => {
+  const { proxy, locks } = await behindProxy(t, { sessionTtl: 600_000 });
+  const grant = await locks.lock("unasked");
+  const { socket } = (proxy.exchanges[0] as Exchange).request;
+  await once(socket.ref().end("HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\n\r\n"), "close");
+  await grant.release();
+});

@@ -1,0 +1,87 @@
+import assert from "node:assert/strict";
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+import { inspect } from "node:util";
+import { type ClientOptions, readSettings } from "../src/settings.js";
+import { makeDirectory, run, Server } from "./fixture.js";
+
+const directory = makeDirectory();
+const file = (name: string) => join(directory, name);
+const keyOf = (options: ClientOptions, variables: NodeJS.ProcessEnv) =>
+  /Bearer (.*)/.exec(readSettings(options, variables).headers)?.[1];
+
+test("empty variables are unset, and URLs are normalised", () => {
+  const defaults = readSettings({}, { TENURE_URL: " ", TENURE_PROXY: "", TENURE_CONNECT_TIMEOUT: "" });
+  assert.deepEqual([defaults.urls.join(), defaults.connectTimeout], ["http://127.0.0.1:7420/", 10_000]);
+  const { urls } = readSettings({}, { TENURE_URL: " HTTP://A.invalid:1/ , http://[::1]:2/tenure" });
+  assert.equal(urls.join(), "http://a.invalid:1/,http://[::1]:2/tenure");
+});
+
+test("timeout has units, and headers have lines", () => {
+  const parse = (text: string) => readSettings({}, { TENURE_CONNECT_TIMEOUT: text }).connectTimeout;
+  assert.deepEqual(["2", "0.5", "500ms", "30s", "1m"].map(parse), [2000, 500, 500, 30_000, 60_000]);
+  assert.match(readSettings({}, { TENURE_HEADERS: "A: 1\r\n\n B: x:y\n" }).headers, /^A: 1\r\nB: x:y\r\n/);
+});
+
+test("key comes from the option, the variable, the file, or a local server", () => {
+  writeFileSync(file("key"), "\ufeff\r\n from-file \r\nsecond\r\n");
+  writeFileSync(file("api-key"), "local\n");
+  process.env.HOME = directory;
+  const all = { TENURE_API_KEY: "variable", TENURE_API_KEY_FILE: "~/key", TENURE_DATA: "~" };
+  assert.equal(keyOf({ apiKey: "option" }, all), "option");
+  assert.equal(keyOf({}, all), "variable");
+  assert.equal(keyOf({}, { ...all, TENURE_API_KEY: "" }), "from-file");
+  assert.equal(keyOf({}, { TENURE_DATA: directory }), "local");
+  for (const url of ["http://127.0.0.1.invalid", "http://localhost,http://a.invalid"]) {
+    assert.equal(keyOf({ url }, { TENURE_DATA: directory }), undefined);
+  }
+});
+
+test("wrong setting is named, without its secret", () => {
+  writeFileSync(file("empty"), "\n");
+  const TENURE_URL = "https://a.invalid";
+  const cases: [NodeJS.ProcessEnv, RegExp][] = [
+    [{ TENURE_URL: "postgres://user:hunter2@a.invalid/db" }, /postgres: is not supported/],
+    [{ TENURE_URL: "unix:/tenure.sock" }, /unix: is not supported/],
+    [{ TENURE_URL: "http://a.invalid?prefix=a/" }, /prefix/],
+    [{ TENURE_URL: "http://user:hunter2@a.invalid" }, /password/],
+    [{ TENURE_URL: "http://user:hunter2@" }, /TENURE_URL/],
+    [{ TENURE_PROXY: "http://user:hunter2@a.invalid" }, /TENURE_PROXY/],
+    [{ TENURE_API_KEY: "hunter2\r\nA: 1" }, /TENURE_API_KEY/],
+    [{ TENURE_API_KEY_FILE: "hunter2" }, /TENURE_API_KEY_FILE.*ENOENT/],
+    [{ TENURE_API_KEY_FILE: file("empty") }, /empty/],
+    [{ TENURE_HEADERS: "hunter2" }, /TENURE_HEADERS/],
+    [{ TENURE_HEADERS: "Authorization: hunter2" }, /sets Authorization/],
+    [{ TENURE_CONNECT_TIMEOUT: "soon" }, /TENURE_CONNECT_TIMEOUT/],
+    [{ TENURE_URL, TENURE_CA: file("empty") }, /TENURE_CA/],
+    [{ TENURE_URL, TENURE_CERT: file("empty") }, /together/],
+    [{ TENURE_URL, TENURE_CERT: file("empty"), TENURE_KEY: file("empty") }, /TENURE_CERT.*invalid/],
+  ];
+  for (const [variables, message] of cases) {
+    const isRight = (error: Error) => message.test(error.message) && !inspect(error).includes("hunter2");
+    assert.throws(() => readSettings({}, variables), isRight, String(message));
+  }
+  assert.throws(() => readSettings({ sessionTtl: 15 }, {}), /sessionTtl/);
+  assert.throws(() => readSettings({ headers: { A: "1\r\nB: 2" } }, {}), /headers/);
+  assert.throws(() => readSettings("http://a.invalid" as never, {}), /options/);
+});
+
+test("TLS verifies the authority and the host name, and presents a certificate", async (t) => {
+  const create = (name: string, ...flags: string[]) => {
+    const key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", file(`${name}.key`)];
+    return run("openssl", ["req", "-x509", ...key, "-subj", `/CN=${name}`, "-out", file(name), ...flags]);
+  };
+  await create("ca");
+  const leaf = ["-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=DNS:localhost"];
+  await create("leaf", "-CA", file("ca"), "-CAkey", file("ca.key"), ...leaf);
+  const flags = [`--tls-cert=${file("leaf")}`, `--tls-key=${file("leaf.key")}`, `--client-ca=${file("ca")}`];
+  const server = await Server.start(...flags);
+  const url = server.url.replace("127.0.0.1", "localhost");
+  await assert.rejects(server.client(t, { url }).lock("a"), { name: "UnavailableError", message: /certificate/ });
+  const tls = { ca: readFileSync(file("ca")), cert: readFileSync(file("leaf")), key: readFileSync(file("leaf.key")) };
+  await assert.rejects(server.client(t, { tls }).lock("a"), /does not match/);
+  await server.client(t, { url, tls }).withLock("a", () => {});
+  Object.assign(process.env, { TENURE_CA: file("ca"), TENURE_CERT: file("leaf"), TENURE_KEY: file("leaf.key") });
+  await server.client(t, { url }).withLock("a", () => {});
+});
