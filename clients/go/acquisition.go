@@ -10,14 +10,17 @@ import (
 	"unicode/utf8"
 )
 
-const (
-	waitMax = 24 * time.Hour // the server's limit for one request
-	// hold is short, because behind a load balancer no other request shows that the node of a wait is silent.
-	hold = 5 * time.Second
-	// pollInterval is that of waiters without a held request. The server may pass over one after 2 s of silence.
-	pollInterval    = time.Second
-	candidatePrefix = "candidate-" // of an owner whose long wait is normal
-)
+// waitMax is the server's limit for one request.
+const waitMax = 24 * time.Hour
+
+// hold is short, because behind a load balancer no other request shows that the node of a wait is silent.
+const hold = 5 * time.Second
+
+// pollInterval is that of waiters without a held request. The server may pass over one after 2 s of silence.
+const pollInterval = time.Second
+
+// candidatePrefix begins an owner whose long wait raises no alert.
+const candidatePrefix = "candidate-"
 
 // A LockOption configures one request for a lock.
 type LockOption func(*acquisition)
@@ -189,8 +192,8 @@ func (a *acquisition) formatFields(s *session, id, owner string) string {
 		kind = fmt.Sprintf(`,"permits":%d,"weight":%d`, *a.permits, a.weight)
 	}
 	wait := min(max(time.Until(a.deadline), 0), waitMax)
-	return fmt.Sprintf(`%s,"request_id":"%s","owner":"%s","locks":[{"name":%s%s}],"note":%s,"wait":%g,"at_least":%g`,
-		s.secret, id, owner, quote(a.name), kind, quote(a.note), wait.Seconds(), a.atLeast.Seconds())
+	return fmt.Sprintf(`%s,"request_id":"%s","owner":"%s","locks":[{"name":%s%s}],"note":%s,"wait":"%dms","at_least":"%dms"`,
+		s.secret, id, owner, quote(a.name), kind, quote(a.note), wait.Milliseconds(), a.atLeast.Milliseconds())
 }
 
 func isText(text string, bytesMax int) bool {

@@ -167,8 +167,8 @@ func (c *Client) openSession(ctx context.Context) (*session, error) {
 	res := c.transport.call(ctx, &request{path: "sessions", body: body, deadline: deadline}, c.foreground)
 	if res == nil {
 		return nil, ErrUnavailable
-	} else if res.Session == "" {
-		return nil, cmp.Or(res.rejection, errForeign)
+	} else if res.rejection != nil || res.field("session") == "" {
+		return nil, cmp.Or(res.rejection, errors.New("the response is not from Tenure"))
 	}
 	c.session = startSession(c, sent, res)
 	return c.session, nil

@@ -2,13 +2,14 @@ package tenure
 
 import (
 	"context"
+	"strconv"
 	"sync"
 	"time"
 )
 
 // A Grant is a lock that a [Client] has acquired. Its methods are safe for concurrent use.
 type Grant struct {
-	id      grantID
+	id      Holder
 	owner   string
 	outer   *Grant // the grant inside which this one was requested
 	session *session
@@ -45,10 +46,11 @@ func (g *Grant) Unlock() error { return g.unlock() }
 func (s *session) admit(a *acquisition, owner string, res *response, losses uint64) *Grant {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(res.Locks) != 1 || s.expire() == 0 || s.losses.Load() != losses {
+	token, err := strconv.ParseUint(res.field("token"), 10, 64)
+	if res.rejection != nil || err != nil || s.expire() == 0 || s.losses.Load() != losses {
 		return nil
 	}
-	g, body := &Grant{id: res.Locks[0].grantID, owner: owner, outer: a.outer, session: s}, `{"lease":`+quote(res.Lease)+"}"
+	g, body := &Grant{id: Holder{Name: a.name, Token: token}, owner: owner, outer: a.outer, session: s}, `{"lease":`+res.field("lease")+"}"
 	g.ctx, g.cancel = context.WithCancelCause(context.WithValue(context.WithoutCancel(a.caller), s.client, g))
 	g.unlock = sync.OnceValue(func() error { return g.release(body) })
 	s.grants[g.id] = g
@@ -76,7 +78,5 @@ func (g *Grant) release(body string) error {
 func (g *Grant) lose(cause error) {
 	g.cancel(cause)
 	delete(g.session.grants, g.id)
-	if c := g.session.client; c.ctx.Err() == nil {
-		go c.logger.WarnContext(g.ctx, "tenure: lock lost", "name", g.id.Name, "token", g.id.Token, "error", cause)
-	}
+	go g.session.client.logger.WarnContext(g.ctx, "tenure: lock lost", "name", g.id.Name, "token", g.id.Token, "error", cause)
 }

@@ -3,17 +3,22 @@ package tenure
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
-const (
-	keepAliveDelayMax = time.Second            // until the client moves and sends another
-	stoppingTimeMax   = 100 * time.Millisecond // a grant is lost this long before the end of its validity
-	clockInterval     = time.Second            // bounds sleeps, because timers stop while the machine is suspended
-)
+// keepAliveDelayMax is how long a keep-alive has until the client moves and sends another.
+const keepAliveDelayMax = time.Second
+
+// stoppingTimeMax is how long before the end of its validity a grant is lost.
+const stoppingTimeMax = 100 * time.Millisecond
+
+// clockInterval bounds sleeps, because timers stop while the machine is suspended.
+const clockInterval = time.Second
 
 // session keeps the grants of a client alive, and ends them when it can no longer be sure of them.
 type session struct {
@@ -21,22 +26,23 @@ type session struct {
 	path, secret string          // the beginning of its routes, and the JSON field with its secret
 	ctx          context.Context // ends with the session, and has the loss as its cause
 	cancel       context.CancelCauseFunc
-	renewed      atomic.Pointer[time.Time]
-	losses       atomic.Uint64 // counts the entries of "lost" in all keep-alives
+	renewed      atomic.Pointer[time.Time] // when the last successful request was sent
+	losses       atomic.Uint64             // counts the entries of "lost" in all keep-alives
 
 	mu         sync.Mutex
 	validUntil time.Time
 	timer      *time.Timer
-	grants     map[grantID]*Grant
+	grants     map[Holder]*Grant // by name and token
 }
 
-type grantID struct {
-	Name  string
-	Token uint64
+// lostGrant is an entry of "lost" in the response to a keep-alive.
+type lostGrant struct {
+	Holder // has the name and the token
+	Error  // has the reason
 }
 
 func startSession(c *Client, sent time.Time, res *response) *session {
-	s := &session{client: c, path: "sessions/" + res.ID, secret: `"session":` + quote(res.Session), grants: map[grantID]*Grant{}}
+	s := &session{client: c, path: "sessions/" + strings.Trim(res.field("id"), `"`), secret: `"session":` + res.field("session"), grants: map[Holder]*Grant{}}
 	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
 	s.timer = time.AfterFunc(forever, s.watch)
 	s.extend(sent, res)
@@ -65,7 +71,7 @@ func (s *session) renew() {
 		go func() {
 			defer close(done)
 			r := &request{path: s.path + "/keepalive", body: "{" + s.secret + "}", deadline: sent.Add(forever), isKeepAlive: true}
-			if res := t.send(ctx, p, r); res != nil && !s.endAfter(res) && res.ValidFor > 0 {
+			if res := t.send(ctx, p, r); res != nil && !s.endAfter(res) && res.field("valid_for") != "" {
 				s.extend(sent, res)
 				finish()
 			}
@@ -80,18 +86,18 @@ func (s *session) renew() {
 
 // extend applies the response to a request that has opened or renewed the session.
 func (s *session) extend(sent time.Time, res *response) {
+	var renewal struct{ Lost []lostGrant }
+	_ = json.Unmarshal([]byte(res.body), &renewal) // A foreign response has no validity either.
+	validFor, _ := time.ParseDuration(res.field("valid_for") + "s")
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.expire() // A late response does not undo a loss.
-	until := sent.Add(time.Duration(res.ValidFor*float64(time.Second)) - min(stoppingTimeMax, s.client.ttl/10))
-	if until.After(s.validUntil) {
-		s.validUntil = until
-	}
+	s.validUntil = sent.Add(validFor - min(stoppingTimeMax, s.client.ttl/10))
 	s.renewed.Store(&sent)
 	s.timer.Reset(0)
-	for _, lost := range res.Lost {
-		s.losses.Add(1)
-		if grant := s.grants[lost.grantID]; grant != nil {
+	s.losses.Add(uint64(len(renewal.Lost)))
+	for _, lost := range renewal.Lost {
+		if grant := s.grants[Holder{Name: lost.Name, Token: lost.Token}]; grant != nil {
 			grant.lose(newLoss(lost.Reason, lost.By, lost.Why))
 		}
 	}

@@ -130,7 +130,7 @@ func (s *settings) readTLS() (*tls.Config, error) {
 
 // defaultNote is "user@host:pid program". It leaves out the arguments, which can be secret.
 func defaultNote() string {
-	account, _ := user.Current()
+	account, _ := user.Current() // A container can have no entry for its user.
 	account = cmp.Or(account, &user.User{Username: fmt.Sprint(os.Getuid())})
 	host, _ := os.Hostname()
 	note := fmt.Sprintf("%s@%s:%d %s", account.Username, host, os.Getpid(), filepath.Base(os.Args[0]))
