@@ -5,7 +5,6 @@ import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 
 /**
@@ -30,8 +29,8 @@ final class Acquisition {
     private int restarts;
 
     // The current request. Each is null while the request does not have it.
-    private CountDownLatch turn;
-    private CountDownLatch slot;
+    private Slots.Ticket turn;
+    private Slots.Ticket slot;
     private Session session;
     private String requestForm;
     private Call call;
@@ -122,10 +121,10 @@ final class Acquisition {
 
     private void beginRequest() throws InterruptedException {
         if (turn == null && waitLeftNanos() > 0) {
-            turn = new CountDownLatch(1);
+            turn = new Slots.Ticket();
             client.turns.compute(name, (key, slots) -> (slots == null ? new Slots(1) : slots).enter(turn));
         }
-        if (turn != null && !turn.await(deadlineNanos - System.nanoTime(), NANOSECONDS)) {
+        if (turn != null && !turn.await(deadlineNanos - System.nanoTime())) {
             throw new UnavailableException("earlier requests for " + name + " have no response", null);
         }
         session = client.session(deadlineNanos);
@@ -139,8 +138,19 @@ final class Acquisition {
     private Response send() throws InterruptedException {
         if (slot == null) {
             return call.send(client.firstRequests, "&hold=0", 0);
-        } else if (!slot.await(Math.min(POLL_NANOS, waitLeftNanos() + RECHECK_NANOS), NANOSECONDS)) {
-            return call.send(client.polls, "&hold=0", 0);
+        } else if (!slot.await(Math.min(POLL_NANOS, waitLeftNanos() + RECHECK_NANOS))) {
+            var poll = new Slots.Ticket();
+            client.polls.enter(poll);
+            try {
+                // A waiter that has become one of the oldest must not stay behind the polls of the others.
+                if (!poll.awaitEither(slot, Math.max(deadlineNanos - System.nanoTime(), POLL_NANOS))) {
+                    throw new OutcomeUnknownException("earlier requests have no response", null);
+                } else if (!slot.isServed) {
+                    return call.send(client.unlimited, "&hold=0", 0);
+                }
+            } finally {
+                client.polls.leave(poll);
+            }
         }
         long holdNanos = Math.min(HOLD_NANOS, waitLeftNanos() + POLL_NANOS);
         return call.send(client.unlimited, "&hold=" + Call.seconds(holdNanos), holdNanos);
@@ -151,7 +161,7 @@ final class Acquisition {
         if (System.nanoTime() - endOfWaitNanos > POLL_NANOS) {
             throw new LockHeldException("timed_out", name + " is still held", List.of());
         } else if (slot == null) {
-            slot = new CountDownLatch(1);
+            slot = new Slots.Ticket();
             client.heldRequests.enter(slot);
             leaveTurn();
         }

@@ -29,7 +29,7 @@ final class Client {
     // Each kind of request has its own limit, so that none waits behind another kind. Keep-alives have no limit.
     final Slots heldRequests = new Slots(HELD_REQUESTS_MAX);
     final Semaphore firstRequests = new Semaphore(16, true);
-    final Semaphore polls = new Semaphore(16, true);
+    final Slots polls = new Slots(16);
     final Semaphore unlimited = new Semaphore(Integer.MAX_VALUE);
     private final Semaphore releases = new Semaphore(8, true);
 

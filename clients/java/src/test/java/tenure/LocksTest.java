@@ -12,11 +12,11 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.Lock;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 
@@ -153,7 +153,7 @@ final class LocksTest extends Fixture {
     void thousandWaitersAreServedInOrderAndLeaveNothing() throws Exception {
         Grant blocker = rival.acquire("a");
         // With the turn taken, all callers are still inside the client, and then compete to enter the queue.
-        var turn = new CountDownLatch(1);
+        var turn = new Slots.Ticket();
         locks.client.turns.put("a", new Slots(1).enter(turn));
         List<Job<Long>> waiters = new ArrayList<>();
         for (int count = 0; count < 1000; count++) {
@@ -169,6 +169,7 @@ final class LocksTest extends Fixture {
             }
         }
         locks.client.turns.get("a").leave(turn);
+        eventually(locks.client.turns::isEmpty);
         server.awaitQueue("a", 1000);
         blocker.close();
         long token = blocker.token();
@@ -188,6 +189,23 @@ final class LocksTest extends Fixture {
         server.awaitQueue("a", Client.HELD_REQUESTS_MAX);
         var held = assertThrows(LockHeldException.class, () -> locks.acquire("a", Duration.ofMillis(300)));
         assertEquals(1, held.holders().size());
+    }
+
+    @Test
+    void freedLongPollIsTakenWhileShortPollsAreBusy() throws Exception {
+        Grant blocker = rival.acquire("a");
+        var busy = Stream.generate(Slots.Ticket::new)
+                .limit(Client.HELD_REQUESTS_MAX)
+                .toList();
+        busy.forEach(locks.client.heldRequests::enter);
+        busy.forEach(locks.client.polls::enter);
+        var waiter = new Job<>(() -> locks.acquire("a"));
+        server.awaitQueue("a", 1);
+        // Real time: after a second, the waiter wants a short poll.
+        Thread.sleep(1500);
+        blocker.close();
+        locks.client.heldRequests.leave(busy.get(0));
+        assertTrue(waiter.get().isValid());
     }
 
     @Test
