@@ -135,6 +135,9 @@ final class Servers {
             }
             isSent = true;
             Response response = connection.exchange(request, deadlineNanos + holdNanos);
+            if (reused != null && response.status == 408) {
+                throw new IOException("a proxy has closed the idle connection");
+            }
             isReusable = connection.isReusable();
             return response;
         } catch (IOException e) {

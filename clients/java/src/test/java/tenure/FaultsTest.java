@@ -67,6 +67,18 @@ final class FaultsTest extends Fixture {
     }
 
     @Test
+    void status408OnAnIdleConnectionIsNoRejection() throws Exception {
+        var proxy = own(new Proxy(server));
+        Tenure client = own(builder(proxy.url).build());
+        client.acquire("first");
+        proxy.rule = request -> {
+            proxy.rule = proxy::forward;
+            return Proxy.response(408, "text/html", "");
+        };
+        assertTrue(client.tryAcquire("a").isPresent());
+    }
+
+    @Test
     void failingFirstAddressIsLeft() throws Exception {
         var failing = own(new Proxy(server));
         failing.rule = request -> null;
