@@ -19,7 +19,7 @@ export class Service extends Servers {
   /** For each name: requests are first sent one at a time, so that they enter the queue in the order of the calls. */
   readonly turns = new Map<string, Gate>();
   /** A server accepts 256 connections from one address. First requests do not wait behind polls. */
-  readonly gates = { opening: new Gate(1), first: new Gate(16), shortPoll: new Gate(16), longPoll: new Gate(64) };
+  readonly gates = { opening: new Gate(1), first: new Gate(16), shortPoll: new Gate(8), longPoll: new Gate(64) };
   session: Session | undefined;
   requests = 0;
 }

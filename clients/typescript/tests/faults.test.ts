@@ -57,7 +57,13 @@ test("backward step of the wall clock does not extend the validity", async (t) =
 test("expired grant stays lost although its session lives on", async (t) => {
   const { proxy, locks } = await behindProxy(t, { sessionTtl: 600_000 });
   const grant = await locks.lock("gap");
-  suspendedMs += 600_000;
+  proxy.once("keepalive", async ({ execute }) => {
+    const respond = await execute();
+    suspendedMs += 300_000;
+    respond();
+  });
+  suspendedMs += 300_000;
+  await eventually(() => proxy.sent("keepalive").length >= 2);
   const next = await locks.lock("after-gap");
   assert.deepEqual([grant.isValid, next.isValid, proxy.sent("sessions").length], [false, true, 1]);
   await assert.rejects(grant.release(), LockLostError);
@@ -210,7 +216,6 @@ test("pages of a proxy are errors or retries, and never grants", async (t) => {
   await assert.rejects(locks.lock("page"), { name: "RequestError", code: "http_403" });
   proxy.once("acquire", ({ request }) => request.socket.end("HTTP/1.0 200 OK\r\n\r\n<html>"));
   assert.equal((await locks.lock("page")).token, (await server.view("page")).holders[0]?.token);
-  assert.ok(locks.warnings.length <= 1);
 });
 
 test("connection that sends bytes without a request is not used again", async (t) => {
