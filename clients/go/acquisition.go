@@ -33,7 +33,9 @@ func WithWait(d time.Duration) LockOption { return func(a *acquisition) { a.wait
 func WithShared() LockOption { return func(a *acquisition) { a.isShared = true } }
 
 // WithPermits makes the lock a semaphore of this size. All its holders must name the same size.
-func WithPermits(n int) LockOption { return func(a *acquisition) { a.permits = &n } }
+func WithPermits(n int) LockOption {
+	return func(a *acquisition) { a.permits, a.isSemaphore = n, true }
+}
 
 // WithWeight sets how many of the permits of a semaphore to take. The default is 1.
 func WithWeight(n int) LockOption { return func(a *acquisition) { a.weight = n } }
@@ -51,9 +53,8 @@ type acquisition struct {
 	caller                  context.Context
 	name, note, ownerPrefix string
 	wait, atLeast           time.Duration
-	permits                 *int
-	weight                  int
-	isShared                bool
+	permits, weight         int
+	isShared, isSemaphore   bool
 	outer                   *Grant
 	owner                   string        // that of the outer grant, or empty for a new one
 	deadline                time.Time     // of the wait
@@ -67,8 +68,8 @@ func (a *acquisition) validate() error {
 		require(isText(a.note, 1024), "WithNote needs at most 1,024 bytes of UTF-8 without control characters"),
 		require(a.wait >= 0, "WithWait needs a duration that is not negative"),
 		require(a.atLeast >= 0, "WithAtLeast needs a duration that is not negative"),
-		require(a.permits == nil || *a.permits > 0 && !a.isShared, "WithPermits needs at least 1, and excludes WithShared"),
-		require(a.weight == 1 || a.permits != nil && a.weight > 0 && a.weight <= *a.permits, "WithWeight needs 1 to WithPermits"))
+		require(a.permits > 0 && !(a.isSemaphore && a.isShared), "WithPermits needs at least 1, and excludes WithShared"),
+		require(a.weight > 0 && a.weight <= a.permits, "WithWeight needs 1 to the number of WithPermits"))
 }
 
 // findOwner takes the owner of the grants in the context, because the server finds deadlocks between owners.
@@ -102,10 +103,11 @@ func (a *acquisition) run() (*Grant, error) {
 	return grant, err
 }
 
-// takeTurn waits until the earlier callers for this name are in the server's queue, or the wait is over.
-func (a *acquisition) takeTurn(ctx context.Context) (pass func()) {
+// takeTurn waits until the earlier callers for this name are in the server's queue, or the wait is over. The
+// function that it returns lets later callers follow, but not before those earlier ones.
+func (a *acquisition) takeTurn(ctx context.Context) func() {
 	own, finish := context.WithCancel(context.Background())
-	pass = func() {
+	pass := func() {
 		finish()
 		a.client.turns.CompareAndDelete(a.name, own)
 	}
@@ -166,9 +168,9 @@ func (a *acquisition) await(ctx context.Context, s *session, r *request, id stri
 		if res.Code != "waiting" {
 			backOff(ctx, 0) // The response to the same request shows whether the server still has the grant.
 		} else if pause(ctx, pollInterval, a.mayHold) {
-			slots = a.client.background
+			slots, r.hasSlot = a.client.background, a.mayHold
 		} else {
-			slots, r.hold = make(chan struct{}, 1), hold
+			slots, r.hold = make(chan struct{}, 1), hold // Its slot among the held requests is the only limit.
 		}
 	}
 }
@@ -176,7 +178,7 @@ func (a *acquisition) await(ctx context.Context, s *session, r *request, id stri
 // occupyHeldSlot waits for a slot while the caller polls, and keeps it until the call returns.
 func (a *acquisition) occupyHeldSlot(ctx context.Context) {
 	a.passTurn()
-	if take(ctx, a.client.held) {
+	if take(ctx, a.client.held, nil) {
 		close(a.mayHold)
 		<-ctx.Done()
 		<-a.client.held
@@ -188,8 +190,8 @@ func (a *acquisition) formatFields(s *session, id, owner string) string {
 	kind := ""
 	if a.isShared {
 		kind = `,"mode":"shared"`
-	} else if a.permits != nil {
-		kind = fmt.Sprintf(`,"permits":%d,"weight":%d`, *a.permits, a.weight)
+	} else if a.isSemaphore {
+		kind = fmt.Sprintf(`,"permits":%d,"weight":%d`, a.permits, a.weight)
 	}
 	wait := min(max(time.Until(a.deadline), 0), waitMax)
 	return fmt.Sprintf(`%s,"request_id":"%s","owner":"%s","locks":[{"name":%s%s}],"note":%s,"wait":"%dms","at_least":"%dms"`,

@@ -30,7 +30,7 @@ import (
 
 // Bounds for the requests in progress, which each need a connection; a server allows 256 for each remote address.
 // First requests of acquires and releases are in the foreground, polls and cancellations in the background.
-const foregroundMax, backgroundMax, heldMax = 32, 16, 64
+const foregroundMax, backgroundMax, heldMax = 32, 8, 64
 
 // A Client acquires locks in one session. It is safe for concurrent use, and its callers exclude each other as
 // those of different clients do.
@@ -79,7 +79,7 @@ func New(options ...Option) (*Client, error) {
 // Other errors are [ErrHeld], [ErrDeadlock], [ErrUnavailable], [ErrUnknown], [ErrClosed], or another [*Error]. Once
 // the client has a session, a request is repeated through any outage, for as long as its caller waits.
 func (c *Client) Lock(ctx context.Context, name string, options ...LockOption) (*Grant, error) {
-	a := &acquisition{client: c, caller: ctx, name: name, note: c.note, wait: forever, weight: 1}
+	a := &acquisition{client: c, caller: ctx, name: name, note: c.note, wait: forever, permits: 1, weight: 1}
 	for _, option := range options {
 		option(a)
 	}
@@ -156,7 +156,7 @@ func (c *Client) Close() (err error) {
 // openSession returns the session, and opens one if there is none or it has ended.
 func (c *Client) openSession(ctx context.Context) (*session, error) {
 	deadline := time.Now().Add(c.transport.timeout)
-	if !take(ctx, c.opening) {
+	if !take(ctx, c.opening, nil) {
 		return nil, ErrUnavailable
 	}
 	defer func() { <-c.opening }()
@@ -176,8 +176,7 @@ func (c *Client) openSession(ctx context.Context) (*session, error) {
 
 func (job Job) run(caller context.Context, grant *Grant) error {
 	defer grant.Unlock()
-	ctx, cancel := context.WithCancelCause(grant.Context())
-	defer cancel(nil)
+	ctx, cancel := context.WithCancelCause(grant.Context()) // ends with the grant at the latest
 	defer context.AfterFunc(caller, func() { cancel(context.Cause(caller)) })()
 	return job(ctx, grant)
 }

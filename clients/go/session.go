@@ -42,7 +42,8 @@ type lostGrant struct {
 }
 
 func startSession(c *Client, sent time.Time, res *response) *session {
-	s := &session{client: c, path: "sessions/" + strings.Trim(res.field("id"), `"`), secret: `"session":` + res.field("session"), grants: map[Holder]*Grant{}}
+	s := &session{client: c, grants: map[Holder]*Grant{}}
+	s.path, s.secret = "sessions/"+strings.Trim(res.field("id"), `"`), `"session":`+res.field("session")
 	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
 	s.timer = time.AfterFunc(forever, s.watch)
 	s.extend(sent, res)
@@ -53,9 +54,8 @@ func startSession(c *Client, sent time.Time, res *response) *session {
 // keepAlive renews the session a third of the TTL after the last successful request was sent.
 func (s *session) keepAlive() {
 	for s.ctx.Err() == nil {
-		if left := timeLeft(s.client.now(), s.renewed.Load().Add(s.client.ttl/3)); left > 0 {
-			pause(s.ctx, min(left, clockInterval), nil)
-		} else {
+		left := timeLeft(s.client.now(), s.renewed.Load().Add(s.client.ttl/3))
+		if pause(s.ctx, min(left, clockInterval), nil) && left <= 0 {
 			s.renew()
 		}
 	}
@@ -137,8 +137,6 @@ func (s *session) release(body string) {
 	s.client.transport.call(s.ctx, &request{path: "release", body: body, deadline: time.Now().Add(forever)}, s.client.background)
 }
 
-// timeLeft is the time until the deadline by the monotonic or the wall clock, whichever is less: the first stops
-// while the machine is suspended, and the second can be set back.
-func timeLeft(now, deadline time.Time) time.Duration {
-	return min(deadline.Sub(now), deadline.Round(0).Sub(now))
-}
+// timeLeft is the time until the end by the monotonic or the wall clock, whichever is less: the first stops while
+// the machine is suspended, and the second can be set back.
+func timeLeft(now, end time.Time) time.Duration { return min(end.Sub(now), end.Round(0).Sub(now)) }

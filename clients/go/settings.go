@@ -52,13 +52,16 @@ type settings struct {
 	logger                      *slog.Logger
 }
 
-var (
-	filledLine  = regexp.MustCompile(`\S(.*\S)?`)
-	headerLines = regexp.MustCompile(`^(\s*[\w.-]+:[\t\PC]*(\r?\n|$))*\s*$`)
-	ownHeader   = regexp.MustCompile(`(?im)^\s*(host|authorization|accept(-encoding)?|content-\w+|transfer-encoding):`)
-	number      = regexp.MustCompile(`^[\d.]+$`)
-	control     = regexp.MustCompile(`\p{Cc}`)
-)
+// filledLine matches a line that is not empty, without the space around it.
+var filledLine = regexp.MustCompile(`\S(.*\S)?`)
+
+// headerLines matches lines that are empty or have the form "Name: value".
+var headerLines = regexp.MustCompile(`^(\s*[\w.-]+:[\t\PC]*(\r?\n|$))*\s*$`)
+
+// ownHeader finds a header that would change the meaning of a request or the form of its response.
+var ownHeader = regexp.MustCompile(`(?im)^\s*(host|authorization|accept(-encoding)?|content-\w+|transfer-encoding):`)
+
+var number, control = regexp.MustCompile(`^[\d.]+$`), regexp.MustCompile(`\p{Cc}`)
 
 // newTransport checks the settings, and reads the files that they name.
 func (s *settings) newTransport() (*transport, error) {
@@ -94,7 +97,7 @@ func formatHeaders(key, extra string) (string, error) {
 		lines = append([]string{"Authorization: Bearer " + key}, lines...)
 	}
 	return strings.Join(lines, "\r\n"), cmp.Or(require(!control.MatchString(key), "the API key has a control character"),
-		require(headerLines.MatchString(extra) && !ownHeader.MatchString(extra), "TENURE_HEADERS needs lines 'Name: value', without reserved names"))
+		require(headerLines.MatchString(extra) && !ownHeader.MatchString(extra), "TENURE_HEADERS has a wrong or reserved header"))
 }
 
 // readKey sends the key of a server on this machine to no other. Without any key, the server reports the error.

@@ -32,9 +32,10 @@ const forever = 100 * 365 * 24 * time.Hour
 type request struct {
 	path, body    string // after "/v1/"; a JSON object
 	hold          time.Duration
-	deadline      time.Time // of all attempts
-	isKeepAlive   bool      // it continues after a move
-	mayHaveEffect bool      // an attempt may be queued or executed, now or later
+	deadline      time.Time     // of all attempts
+	hasSlot       chan struct{} // closed when a poll need not wait for a slot any longer
+	isKeepAlive   bool          // it continues after a move
+	mayHaveEffect bool          // an attempt may be queued or executed, now or later
 }
 
 // response has the fields of an error, or the body of a success.
@@ -59,9 +60,12 @@ type transport struct {
 // call sends a request until it has a response. It returns nil at the deadline, and when ctx ends. The capacity
 // of slots bounds the attempts of all calls that share it. A release is also repeated after 401 and 429.
 func (t *transport) call(ctx context.Context, r *request, slots chan struct{}) *response {
-	for failures := 0; ctx.Err() == nil && time.Now().Before(r.deadline) && take(ctx, slots); failures++ {
+	for failures := 0; ctx.Err() == nil && time.Now().Before(r.deadline); failures++ {
+		isTaken := take(ctx, slots, r.hasSlot)
 		res := t.send(ctx, t.current.Load(), r)
-		<-slots
+		if isTaken {
+			<-slots
+		}
 		if res != nil && (r.path != "release" || res.status != 401 && res.status != 429) {
 			return res
 		}
@@ -70,9 +74,10 @@ func (t *transport) call(ctx context.Context, r *request, slots chan struct{}) *
 	return nil
 }
 
-// send makes one attempt, and returns nil if it fails or ctx ends.
+// send makes one attempt, and returns nil if it fails or ctx ends. Even the last attempt has a second, or its
+// timeout would hide the cause of the earlier failures.
 func (t *transport) send(ctx context.Context, p *pool, r *request) *response {
-	res, err := p.exchange(ctx, r, time.Now().Add(min(r.hold+responseDelayMax, time.Until(r.deadline))))
+	res, err := p.exchange(ctx, r, time.Now().Add(min(r.hold+responseDelayMax, max(time.Until(r.deadline), time.Second))))
 	if err == nil && (res.status < 502 || res.status > 504) {
 		t.failure.Store(nil)
 		return &res
@@ -156,7 +161,8 @@ func (p *pool) exchangeOn(ctx context.Context, c *connection, r *request, deadli
 	c.SetDeadline(deadline)
 	c.reader.Reset(io.LimitReader(c, responseBytesMax))
 	// After a failed write the read fails too, unless the server has sent an error first.
-	fmt.Fprintf(c, "POST %s/v1/%s HTTP/1.1\r\nHost: %s\r\n%sContent-Length: %d\r\n\r\n%s", c.base, r.path, c.host, p.transport.headers, len(r.body), r.body)
+	fmt.Fprintf(c, "POST %s/v1/%s HTTP/1.1\r\nHost: %s\r\n%sContent-Length: %d\r\n\r\n%s",
+		c.base, r.path, c.host, p.transport.headers, len(r.body), r.body)
 	res, err := readResponse(c.reader)
 	c.hasKeepAlive.Store(false)
 	// Only the server's own 503 is sure. A proxy can send that status after it has passed on the request.
@@ -217,14 +223,15 @@ func retryDelay(failures int, jitter float64) time.Duration {
 // backOff pauses after a failure that follows n others.
 func backOff(ctx context.Context, n int) { pause(ctx, retryDelay(n, rand.Float64()), nil) }
 
-// take waits for a slot of a semaphore, in the order of the calls. It fails when ctx ends.
-func take(ctx context.Context, slots chan struct{}) bool {
+// take waits for a slot of a semaphore, in the order of the calls. It fails when ctx ends or stop is closed.
+func take(ctx context.Context, slots chan<- struct{}, stop <-chan struct{}) bool {
 	select {
 	case slots <- struct{}{}:
 		return true
+	case <-stop:
 	case <-ctx.Done():
-		return false
 	}
+	return false
 }
 
 // pause waits until the time has passed, wake is closed or ctx ends, and reports whether the time has passed.

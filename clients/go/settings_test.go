@@ -1,0 +1,71 @@
+package tenure
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func writeFile(t *testing.T, content string) string {
+	path := filepath.Join(t.TempDir(), "api-key")
+	expect(t, os.WriteFile(path, []byte(content), 0o600), nil)
+	return path
+}
+
+func keyOf(options ...Option) string {
+	_, rest, _ := strings.Cut(must(New(options...)).transport.headers, "Bearer ")
+	key, _, _ := strings.Cut(rest, "\r\n")
+	return key
+}
+
+func TestKeyComesFromOptionThenVariableThenFileThenLocalData(t *testing.T) {
+	t.Setenv("TENURE_API_KEY", "")
+	t.Setenv("TENURE_DATA", filepath.Dir(writeFile(t, "data\n")))
+	expect(t, keyOf(WithURL("http://[::1]:1,http://localhost:1")), "data")
+	expect(t, keyOf(WithURL("http://127.0.0.1:1,https://locks.invalid")), "")
+	t.Setenv("HOME", filepath.Dir(writeFile(t, "\uFEFF\r\n file \r\nsecond")))
+	t.Setenv("TENURE_API_KEY_FILE", "~/api-key")
+	expect(t, keyOf(), "file")
+	t.Setenv("TENURE_API_KEY", " variable\n")
+	expect(t, keyOf(), "variable")
+	expect(t, keyOf(WithAPIKey("option")), "option")
+}
+
+func TestEmptyVariablesMeanTheDefaults(t *testing.T) {
+	t.Setenv("TENURE_URL", " ")
+	expect(t, must(New()).transport.addresses[0].String(), "http://127.0.0.1:7420")
+	for text, want := range map[string]time.Duration{"": 10000, "2.5": 2500, "1500ms": 1500, "1m": 60000, "0": 1000} {
+		t.Setenv("TENURE_CONNECT_TIMEOUT", text)
+		expect(t, must(New()).transport.timeout, want*time.Millisecond)
+	}
+}
+
+func TestWrongSettingsAreNamedAndNotQuoted(t *testing.T) {
+	for _, c := range []struct{ name, value, message string }{
+		{"TENURE_URL", "postgres://user:secret@host/db", "databases"},
+		{"TENURE_URL", "unix:/run/secret", "unix:"},
+		{"TENURE_URL", "http://user:secret@host", "a user"},
+		{"TENURE_URL", "http://host/?prefix=secret/", "?prefix="},
+		{"TENURE_URL", "http://user:secret%@host", "URL"},
+		{"TENURE_PROXY", "http://user:secret@host", "TENURE_PROXY"},
+		{"TENURE_API_KEY", "secret\r\nX: y", "API key"},
+		{"TENURE_API_KEY_FILE", writeFile(t, "\n"), "TENURE_API_KEY_FILE"},
+		{"TENURE_HEADERS", "A: b\nsecret", "TENURE_HEADERS"},
+		{"TENURE_HEADERS", "A: secret\rB: c", "TENURE_HEADERS"},
+		{"TENURE_HEADERS", "A: secret\ncontent-length: 1", "TENURE_HEADERS"},
+		{"TENURE_CA", writeFile(t, "secret"), "TENURE_CA"},
+		{"TENURE_CERT", writeFile(t, "secret"), "TENURE_KEY"},
+		{"TENURE_CONNECT_TIMEOUT", "soon", "TENURE_CONNECT_TIMEOUT"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Setenv("TENURE_API_KEY", "")
+			t.Setenv(c.name, c.value)
+			err := errorOf(New())
+			expectText(t, err, c.message)
+			expect(t, strings.Contains(err.Error(), "secret"), false)
+		})
+	}
+	expectText(t, errorOf(New(WithSessionTTL(15))), "WithSessionTTL")
+}
