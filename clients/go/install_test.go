@@ -56,7 +56,8 @@ func TestPageInstallsFromAGitURL(t *testing.T) {
 	s := newServer(t)
 	repository := t.TempDir()
 	git := []string{
-		"GIT_CONFIG_GLOBAL=" + os.DevNull, "GIT_ALLOW_PROTOCOL=file", "GIT_CONFIG_COUNT=1",
+		"GIT_CONFIG_GLOBAL=" + os.DevNull, "GIT_CONFIG_COUNT=3",
+		"GIT_CONFIG_KEY_1=protocol.allow", "GIT_CONFIG_VALUE_1=never", "GIT_CONFIG_KEY_2=protocol.file.allow", "GIT_CONFIG_VALUE_2=always",
 		"GIT_CONFIG_KEY_0=url.file://" + repository + "/.insteadOf", "GIT_CONFIG_VALUE_0=https://git.invalid/",
 		"REPOSITORY=git.invalid/tenure.git", "SOURCE=" + must(os.Getwd()),
 	}

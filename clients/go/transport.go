@@ -235,6 +235,7 @@ func take(ctx context.Context, slots chan<- struct{}, stop <-chan struct{}) bool
 }
 
 // pause waits until the time has passed, wake is closed or ctx ends, and reports whether the time has passed.
+// It needs Go 1.23, which frees a timer that nothing waits for.
 func pause(ctx context.Context, limit time.Duration, wake <-chan struct{}) bool {
 	select {
 	case <-time.After(limit):

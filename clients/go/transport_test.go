@@ -149,7 +149,9 @@ func TestTLSVerifiesTheCertificateAndTheHostName(t *testing.T) {
 	c := s.client()
 	expect(t, must(c.Lock(background, "a")).Unlock(), nil)
 	expect(t, len(c.transport.tls.Certificates), 1)
-	must(s.client(WithTLS(&tls.Config{RootCAs: c.transport.tls.RootCAs, NextProtos: []string{"h2"}})).Lock(background, "b"))
+	c = s.client(WithTLS(&tls.Config{RootCAs: c.transport.tls.RootCAs, NextProtos: []string{"h2"}}))
+	must(c.Lock(background, "b"))
+	expect(t, (<-c.transport.current.Load().idle).Conn.(*tls.Conn).ConnectionState().NegotiatedProtocol, "")
 	for c, cause := range map[*Client]any{untrusted: &x509.UnknownAuthorityError{}, misnamed: &x509.HostnameError{}} {
 		// On a busy machine the handshake can time out first.
 		eventually(t, "the cause is reported", func() bool { return errors.As(errorOf(c.Lock(background, "a")), cause) })
