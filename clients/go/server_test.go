@@ -16,6 +16,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -104,6 +105,12 @@ func (s *server) start(address string) {
 func (s *server) kill() {
 	s.process.Process.Kill()
 	s.process.Wait()
+}
+
+// silence stops the process, whose connections stay open. The signal alone does not wait for that.
+func (s *server) silence() {
+	s.process.Process.Signal(syscall.SIGSTOP)
+	must(syscall.Wait4(s.process.Process.Pid, nil, syscall.WUNTRACED, nil))
 }
 
 func (s *server) restart() { s.start(strings.TrimPrefix(s.url, "http://")) }

@@ -81,7 +81,7 @@ func TestGoroutinesOfOneClientExcludeEachOther(t *testing.T) {
 func TestHolderLearnsOfTheLossWhenTheServerIsSilent(t *testing.T) {
 	s := newServer(t)
 	grant := must(s.client(WithSessionTTL(2*time.Second)).Lock(background, "a"))
-	s.process.Process.Signal(syscall.SIGSTOP)
+	s.silence()
 	defer s.process.Process.Signal(syscall.SIGCONT)
 	receive(t, grant.Context().Done())
 	expect(t, expectError(t, context.Cause(grant.Context()), ErrLost).Reason, "unreachable")
@@ -108,7 +108,7 @@ func TestCloseReturnsWithoutAServer(t *testing.T) {
 	s := newServer(t)
 	c := s.client(WithConnectTimeout(2 * time.Second))
 	grant := must(c.Lock(background, "a"))
-	s.process.Process.Signal(syscall.SIGSTOP)
+	s.silence()
 	expectError(t, c.Close(), ErrUnknown)
 	expectError(t, context.Cause(grant.Context()), ErrClosed)
 }
