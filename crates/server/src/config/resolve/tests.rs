@@ -62,7 +62,7 @@ fn a_misplaced_key_is_rejected_with_its_section() {
     for (text, advice) in [
         ("data = \"/srv\"", "line 1: `data` belongs below the line [backend]"),
         ("[server]\ndata = \"/srv\"", "line 2: `data` belongs below the line [backend]"),
-        ("[backend]\nlisten = []", "line 2: `listen` belongs below the line [server]"),
+        ("[backend]\nlisten = []", "line 2: `listen` belongs below the line [server] or [redis]"),
         ("sessions = 1", "line 1: `sessions` belongs below the line [limits] or [[keys]]"),
     ] {
         assert!(complaint(text).ends_with(advice), "{}", complaint(text));
