@@ -13,8 +13,11 @@ import (
 // waitMax is the server's limit for one request.
 const waitMax = 24 * time.Hour
 
-// hold is short, because behind a load balancer no other request shows that the node of a wait is silent.
-const hold = 5 * time.Second
+// waitTolerance is how long after the caller's wait the server has to end it, with an error that names the holders.
+const waitTolerance = 500 * time.Millisecond
+
+// holdMax is short, because behind a load balancer no other request shows that the node of a wait is silent.
+const holdMax = 5 * time.Second
 
 // pollInterval is that of waiters without a held request. The server may pass over one after 2 s of silence.
 const pollInterval = time.Second
@@ -56,7 +59,7 @@ type acquisition struct {
 	permits, weight         int
 	isShared, isSemaphore   bool
 	outer                   *Grant
-	owner                   string        // that of the outer grant, or empty for a new one
+	under                   string        // the lease of the innermost outer grant that is still held, in JSON
 	deadline                time.Time     // of the wait
 	mayHold                 chan struct{} // closed when it has a slot for held requests
 	passTurn                func()        // lets the next caller for this name send its first request
@@ -64,29 +67,31 @@ type acquisition struct {
 
 func (a *acquisition) validate() error {
 	return cmp.Or(
-		require(isText(a.name, 512) && a.name != "", "the name must be 1 to 512 bytes of UTF-8 without control characters"),
+		require(isText(a.name, 512) && a.name != "",
+			"the name must be 1 to 512 bytes of UTF-8 without control characters"),
 		require(isText(a.note, 1024), "WithNote needs at most 1,024 bytes of UTF-8 without control characters"),
 		require(a.wait >= 0, "WithWait needs a duration that is not negative"),
 		require(a.atLeast >= 0, "WithAtLeast needs a duration that is not negative"),
-		require(a.permits > 0 && !(a.isSemaphore && a.isShared), "WithPermits needs at least 1, and excludes WithShared"),
+		require(a.permits > 0 && !(a.isSemaphore && a.isShared),
+			"WithPermits needs at least 1, and excludes WithShared"),
 		require(a.weight > 0 && a.weight <= a.permits, "WithWeight needs 1 to the number of WithPermits"))
 }
 
-// findOwner takes the owner of the grants in the context, because the server finds deadlocks between owners.
-func (a *acquisition) findOwner() error {
+// findOuter finds the grant whose holder waits for this lock, which the server needs to detect deadlocks.
+func (a *acquisition) findOuter() error {
 	a.outer, _ = a.caller.Value(a.client).(*Grant)
 	for g := a.outer; g != nil; g = g.outer {
 		if isHeld := g.Err() == nil; isHeld && g.id.Name == a.name {
 			return &Error{Code: "already_held", Detail: "the context is that of a grant of the same lock"}
-		} else if isHeld && a.ownerPrefix != candidatePrefix {
-			a.owner = cmp.Or(a.owner, g.owner)
+		} else if isHeld {
+			a.under = cmp.Or(a.under, *g.lease)
 		}
 	}
 	return nil
 }
 
 func (a *acquisition) run() (*Grant, error) {
-	if err := cmp.Or(a.validate(), a.caller.Err(), a.findOwner()); err != nil {
+	if err := cmp.Or(a.validate(), a.caller.Err(), a.findOuter()); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(a.client.ctx)
@@ -122,12 +127,13 @@ func (a *acquisition) takeTurn(ctx context.Context) func() {
 // attempt makes a request, and cancels it if it may have an effect but does not end in a grant. Another follows if
 // only the request or its session is over.
 func (a *acquisition) attempt(ctx context.Context) (*Grant, error) {
-	s, err := a.client.openSession(ctx)
+	deadline := a.deadline.Add(a.client.transport.timeout)
+	s, err := a.client.openSession(ctx, deadline)
 	if err != nil {
 		return nil, err
 	}
 	id := fmt.Sprintf("seq-%08d", a.client.requests.Add(1))
-	r := &request{path: "acquire", deadline: a.deadline.Add(a.client.transport.timeout)}
+	r := &request{path: "acquire", deadline: deadline}
 	grant, res := a.await(ctx, s, r, id)
 	if grant == nil && r.mayHaveEffect {
 		go s.release(fmt.Sprintf(`{%s,"request_id":"%s","names":[%s]}`, s.secret, id, quote(a.name)))
@@ -139,8 +145,8 @@ func (a *acquisition) attempt(ctx context.Context) (*Grant, error) {
 		return nil, ErrUnknown
 	case res == nil:
 		return nil, ErrUnavailable
-	case res.Code == "already_held" && a.owner != "":
-		a.owner = "" // Another goroutine inside the outer lock has this one. A new owner waits for it.
+	case res.Code == "waiting": // The request has arrived late, so the wait at the server lasts longer.
+		return nil, &Error{Code: "timed_out", Detail: "the lock is still held", Holders: res.Holders}
 	case res.Code == "timed_out" && a.wait > waitMax && time.Now().Before(a.deadline):
 	case res.Code != "request_finished" && !s.endAfter(res):
 		return nil, res.rejection
@@ -151,15 +157,18 @@ func (a *acquisition) attempt(ctx context.Context) (*Grant, error) {
 // await returns the grant, the rejection, or neither. The first response comes once the request is queued, so that
 // the next caller can follow it. After that, the oldest waiters have held requests and the others poll.
 func (a *acquisition) await(ctx context.Context, s *session, r *request, id string) (*Grant, *response) {
-	owner := cmp.Or(a.owner, a.ownerPrefix+id)
-	fields, slots := a.formatFields(s, id, owner), a.client.foreground
+	fields, slots, hold := a.formatFields(s, id), a.client.foreground, time.Duration(0)
+	end := a.deadline.Add(waitTolerance)
+	r.prepare = func() {
+		r.hold = min(hold, max(time.Until(end), 0))
+		r.body = fmt.Sprintf(`{%s,"hold":%.3f}`, fields, r.hold.Seconds())
+	}
 	for {
-		r.body = fmt.Sprintf(`{%s,"hold":%d}`, fields, r.hold/time.Second)
 		losses := s.losses.Load()
 		res := a.client.transport.call(ctx, r, slots)
-		if res == nil || res.rejection != nil && res.Code != "waiting" {
+		if res == nil || res.rejection != nil && (res.Code != "waiting" || time.Now().After(end)) {
 			return nil, res
-		} else if grant := s.admit(a, owner, res, losses); grant != nil {
+		} else if grant := s.admit(a, res, losses); grant != nil {
 			return grant, nil
 		} else if a.mayHold == nil {
 			a.mayHold = make(chan struct{})
@@ -167,10 +176,10 @@ func (a *acquisition) await(ctx context.Context, s *session, r *request, id stri
 		}
 		if res.Code != "waiting" {
 			backOff(ctx, 0) // The response to the same request shows whether the server still has the grant.
-		} else if pause(ctx, pollInterval, a.mayHold) {
+		} else if pause(ctx, min(pollInterval, time.Until(end)), a.mayHold) {
 			slots, r.hasSlot = a.client.background, a.mayHold
 		} else {
-			slots, r.hold = make(chan struct{}, 1), hold // Its slot among the held requests is the only limit.
+			slots, hold = make(chan struct{}, 1), holdMax // Its slot among the held requests is the only limit.
 		}
 	}
 }
@@ -186,16 +195,21 @@ func (a *acquisition) occupyHeldSlot(ctx context.Context) {
 }
 
 // formatFields returns the fields of the request that stay the same.
-func (a *acquisition) formatFields(s *session, id, owner string) string {
-	kind := ""
+func (a *acquisition) formatFields(s *session, id string) string {
+	kind, under := "", ""
 	if a.isShared {
 		kind = `,"mode":"shared"`
 	} else if a.isSemaphore {
 		kind = fmt.Sprintf(`,"permits":%d,"weight":%d`, a.permits, a.weight)
 	}
+	if a.under != "" {
+		under = `,"under":` + a.under
+	}
 	wait := min(max(time.Until(a.deadline), 0), waitMax)
-	return fmt.Sprintf(`%s,"request_id":"%s","owner":"%s","locks":[{"name":%s%s}],"note":%s,"wait":"%dms","at_least":"%dms"`,
-		s.secret, id, owner, quote(a.name), kind, quote(a.note), wait.Milliseconds(), a.atLeast.Milliseconds())
+	return fmt.Sprintf(
+		`%s,"request_id":"%s","owner":"%s"%s,"locks":[{"name":%s%s}],"note":%s,"wait":"%dms","at_least":"%dms"`,
+		s.secret, id, a.ownerPrefix+id, under, quote(a.name), kind, quote(a.note),
+		wait.Milliseconds(), a.atLeast.Milliseconds())
 }
 
 func isText(text string, bytesMax int) bool {

@@ -63,7 +63,8 @@ func New(options ...Option) (*Client, error) {
 		return nil, fmt.Errorf("tenure: %w", err)
 	}
 	t.current.Store(t.newPool(0))
-	c := &Client{transport: t, ttl: s.ttl, note: defaultNote(), logger: cmp.Or(s.logger, slog.Default()), now: time.Now}
+	t.logger = cmp.Or(s.logger, slog.Default())
+	c := &Client{transport: t, ttl: s.ttl, note: defaultNote(), logger: t.logger, now: time.Now}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.opening, c.held = make(chan struct{}, 1), make(chan struct{}, heldMax)
 	c.foreground, c.background = make(chan struct{}, foregroundMax), make(chan struct{}, backgroundMax)
@@ -76,8 +77,9 @@ func New(options ...Option) (*Client, error) {
 // ends first, the request is cancelled and the error wraps that of the context. If the context derives from a grant
 // of the same lock, the error has the code "already_held".
 //
-// Other errors are [ErrHeld], [ErrDeadlock], [ErrUnavailable], [ErrUnknown], [ErrClosed], or another [*Error]. Once
-// the client has a session, a request is repeated through any outage, for as long as its caller waits.
+// Other errors are [ErrHeld], [ErrDeadlock], [ErrUnavailable], [ErrUnknown], [ErrClosed], or another [*Error]. A
+// request is repeated through any outage, for as long as its caller waits. If no server has a trusted certificate,
+// the error is [ErrUnavailable] at once.
 func (c *Client) Lock(ctx context.Context, name string, options ...LockOption) (*Grant, error) {
 	a := &acquisition{client: c, caller: ctx, name: name, note: c.note, wait: forever, permits: 1, weight: 1}
 	for _, option := range options {
@@ -101,7 +103,9 @@ type Job func(ctx context.Context, grant *Grant) error
 
 // Once runs the job, unless any program has begun a run of this name within 90 % of every, or is still in one. It
 // reports whether the job ran. A run that fails counts. The error joins those of the job and of [Grant.Unlock].
-func (c *Client) Once(ctx context.Context, name string, every time.Duration, job Job, options ...LockOption) (bool, error) {
+func (c *Client) Once(
+	ctx context.Context, name string, every time.Duration, job Job, options ...LockOption,
+) (bool, error) {
 	if every <= 0 {
 		return false, errors.New("tenure: every must be positive")
 	}
@@ -118,12 +122,13 @@ func (c *Client) Once(ctx context.Context, name string, every time.Duration, job
 // Lead runs the job each time this program is elected. [WithNote] sets the value that others see of the leader.
 //
 // After a loss or an outage it campaigns again, once the job has returned. If the job returns while it still leads,
-// Lead returns its result. It also ends with the context, with [Client.Close], and at a rejection such as a wrong key.
+// Lead returns its result. It also ends with the context, with [Client.Close], at a rejection such as a wrong key,
+// and if no server has a trusted certificate.
 func (c *Client) Lead(ctx context.Context, name string, job Job, options ...LockOption) error {
 	options = append(slices.Clip(options), func(a *acquisition) { a.ownerPrefix = candidatePrefix })
 	for failures := 0; ; failures++ {
 		grant, err := c.Lock(ctx, name, options...)
-		if errors.Is(err, ErrUnavailable) || errors.Is(err, ErrUnknown) {
+		if errors.Is(err, ErrUnavailable) && !isUntrusted(err) || errors.Is(err, ErrUnknown) {
 			c.logger.WarnContext(ctx, "tenure: campaign failed", "name", name, "error", err)
 		} else if err != nil {
 			return err
@@ -144,7 +149,8 @@ func (c *Client) Close() (err error) {
 	if s, t := c.session, c.transport; s != nil {
 		s.watch()
 		r := &request{path: s.path + "/end", body: "{" + s.secret + "}", deadline: time.Now().Add(t.timeout)}
-		if res := t.call(context.Background(), r, c.foreground); res == nil || res.rejection != nil && res.Code != "session_ended" {
+		res := t.call(context.Background(), r, c.foreground)
+		if res == nil || res.rejection != nil && res.Code != "session_ended" {
 			err = t.explain(ErrUnknown)
 		}
 	}
@@ -154,9 +160,8 @@ func (c *Client) Close() (err error) {
 }
 
 // openSession returns the session, and opens one if there is none or it has ended.
-func (c *Client) openSession(ctx context.Context) (*session, error) {
-	deadline := time.Now().Add(c.transport.timeout)
-	if !take(ctx, c.opening, nil) {
+func (c *Client) openSession(ctx context.Context, deadline time.Time) (*session, error) {
+	if !takeBefore(ctx, c.opening, deadline) {
 		return nil, ErrUnavailable
 	}
 	defer func() { <-c.opening }()

@@ -37,7 +37,8 @@ func TestWrongArgumentsAreNamedWithoutARequest(t *testing.T) {
 	}
 	for text, options := range map[string][]LockOption{
 		"WithWait": {WithWait(-1)}, "WithAtLeast": {WithAtLeast(-1)}, "WithNote": {WithNote("a\nb")},
-		"WithPermits needs": {WithPermits(0)}, "WithShared": {WithPermits(2), WithShared()}, "WithWeight": {WithWeight(2)},
+		"WithPermits needs": {WithPermits(0)}, "WithShared": {WithPermits(2), WithShared()},
+		"WithWeight": {WithWeight(2)},
 	} {
 		expectText(t, errorOf(c.Lock(background, "a", options...)), text)
 	}
@@ -58,7 +59,8 @@ func TestSharedLocksAndSemaphoresAdmitSeveralHolders(t *testing.T) {
 func TestDefaultNoteNamesTheProcess(t *testing.T) {
 	s := newServer(t)
 	must(s.client().Lock(background, "a"))
-	expect(t, must(regexp.MatchString(fmt.Sprintf(`^.+@.+:%d %s$`, os.Getpid(), filepath.Base(os.Args[0])), s.view("a").Holders[0].Note)), true)
+	pattern := fmt.Sprintf(`^.+@.+:%d %s$`, os.Getpid(), filepath.Base(os.Args[0]))
+	expect(t, must(regexp.MatchString(pattern, s.view("a").Holders[0].Note)), true)
 }
 
 func TestSecondUnlockIsHarmless(t *testing.T) {
@@ -154,6 +156,21 @@ func TestGoroutinesInsideOneLockWaitForEachOther(t *testing.T) {
 	expect(t, receive(t, second).err, nil)
 }
 
+func TestGoroutinesInsideOneLockAreNoDeadlock(t *testing.T) {
+	s := newServer(t)
+	c := s.client()
+	ctx := must(c.Lock(background, "outer")).Context()
+	a, b := must(c.Lock(ctx, "a")), must(c.Lock(background, "b"))
+	stranger := startLock(b.Context(), c, "a")
+	s.awaitQueue("a", 1)
+	sibling := startLock(ctx, c, "b")
+	eventually(t, "it waits or fails", func() bool { return len(sibling) > 0 || s.view("b").QueueLength == 1 })
+	a.Unlock()
+	expect(t, receive(t, stranger).err, nil)
+	b.Unlock()
+	expect(t, receive(t, sibling).err, nil)
+}
+
 func TestLockInsideItselfIsAnError(t *testing.T) {
 	c := newServer(t).client()
 	outer := must(c.Lock(background, "outer"))
@@ -189,7 +206,7 @@ func TestGrantThatIsOverWhenItArrivesIsNotReturned(t *testing.T) {
 	s := newServer(t)
 	var c atomic.Pointer[Client]
 	var broken atomic.Uint64
-	c.Store(s.client(WithSessionTTL(3*time.Second), WithURL(s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	address := s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if !isVerb(r, "acquire") || broken.Load() != 0 {
 			next.ServeHTTP(w, r)
 			return
@@ -198,17 +215,20 @@ func TestGrantThatIsOverWhenItArrivesIsNotReturned(t *testing.T) {
 		next.ServeHTTP(response, r)
 		broken.Store(s.view("a").Holders[0].Token)
 		s.breakLock("a")
-		session := must(c.Load().openSession(background))
+		c.Load().opening <- struct{}{}
+		session := c.Load().session
+		<-c.Load().opening
 		eventually(t, "a keep-alive reports the loss", func() bool { return session.losses.Load() > 0 })
 		w.Write(response.Body.Bytes())
-	}))))
+	})
+	c.Store(s.client(WithSessionTTL(3*time.Second), WithURL(address)))
 	expect(t, must(c.Load().Lock(background, "a")).Token() > broken.Load(), true)
 }
 
 func TestUnconfirmedRequestsAreUnknownAndFreedInTheBackground(t *testing.T) {
 	s := newServer(t)
 	var isFaulty atomic.Bool
-	c := s.client(WithConnectTimeout(2*time.Second), WithURL(s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	address := s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if isFaulty.Load() && isVerb(r, "acquire") {
 			next.ServeHTTP(httptest.NewRecorder(), r)
 			w.WriteHeader(http.StatusBadGateway)
@@ -217,7 +237,8 @@ func TestUnconfirmedRequestsAreUnknownAndFreedInTheBackground(t *testing.T) {
 		} else {
 			next.ServeHTTP(w, r)
 		}
-	})))
+	})
+	c := s.client(WithConnectTimeout(2*time.Second), WithURL(address))
 	grant := must(c.Lock(background, "a"))
 	isFaulty.Store(true)
 	attempt := startLock(background, c, "b", WithWait(0))
@@ -226,6 +247,75 @@ func TestUnconfirmedRequestsAreUnknownAndFreedInTheBackground(t *testing.T) {
 	isFaulty.Store(false)
 	s.awaitFree("a")
 	s.awaitFree("b")
+}
+
+func TestReleaseIsRepeatedAfterAnErrorPageOfAProxy(t *testing.T) {
+	s := newServer(t)
+	var status atomic.Int64
+	c := s.client(WithURL(s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if isVerb(r, "release") && status.Load() != 0 {
+			http.Error(w, "<html>", int(status.Swap(0)))
+		} else {
+			next.ServeHTTP(w, r)
+		}
+	})))
+	for _, page := range []int64{404, 500, 520} {
+		status.Store(page)
+		expect(t, must(c.TryLock(background, "a")).Unlock(), nil)
+	}
+}
+
+func TestWaitThatAnOutageHasDelayedEndsAtItsLimit(t *testing.T) {
+	s := newServer(t)
+	must(s.client().Lock(background, "a"))
+	var acquires atomic.Int32
+	address := s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if isVerb(r, "acquire") && acquires.Add(1) == 1 {
+			time.Sleep(3 * time.Second) // Real time: the server's wait must end after the client would give up.
+			w.WriteHeader(http.StatusBadGateway)
+		} else {
+			next.ServeHTTP(w, r)
+		}
+	})
+	c := s.client(WithURL(address), WithConnectTimeout(2*time.Second))
+	expectError(t, errorOf(c.Lock(background, "a", WithWait(4*time.Second))), ErrHeld)
+	s.awaitQueue("a", 0)
+}
+
+func TestWaitWithoutASessionLastsAsLongAsItsCallerWaits(t *testing.T) {
+	s := newServer(t)
+	var isUp, hasFailed atomic.Bool
+	address := s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if !isUp.Load() {
+			hasFailed.Store(true)
+			panic(http.ErrAbortHandler)
+		}
+		next.ServeHTTP(w, r)
+	})
+	c := s.client(WithURL(address), WithConnectTimeout(0))
+	waiter := startLock(background, c, "a")
+	eventually(t, "a request fails", hasFailed.Load)
+	for range 2 {
+		expectError(t, receive(t, startLock(background, c, "b", WithWait(0))).err, ErrUnavailable)
+	}
+	isUp.Store(true)
+	expect(t, receive(t, waiter).err, nil)
+}
+
+func TestOlderKeepAliveDoesNotShortenTheValidity(t *testing.T) {
+	grant := must(newServer(t).client(WithSessionTTL(time.Hour)).Lock(background, "a"))
+	grant.session.extend(time.Now().Add(-time.Hour), &response{body: `{"valid_for":3500}`})
+	expect(t, grant.Err(), nil)
+}
+
+func TestCloseLogsNoLoss(t *testing.T) {
+	w := blockedWriter{make(chan struct{}, 10), make(chan struct{})}
+	close(w.proceed)
+	c := newSerialServer(t).client(WithLogger(slog.New(slog.NewTextHandler(w, nil))))
+	must(c.Lock(background, "a"))
+	expect(t, c.Close(), nil)
+	eventually(t, "all is logged", func() bool { return !hasGoroutineFrom("(*Grant).lose") })
+	expect(t, len(w.entered), 0)
 }
 
 type blockedWriter struct{ entered, proceed chan struct{} }
@@ -285,7 +375,8 @@ func TestLeaderCampaignsAgainAfterAnOutageAndALoss(t *testing.T) {
 		}
 		next.ServeHTTP(w, r)
 	})
-	c := s.client(WithURL(address), WithConnectTimeout(0), WithSessionTTL(3*time.Second), WithLogger(slog.New(slog.NewTextHandler(w, nil))))
+	logger := slog.New(slog.NewTextHandler(w, nil))
+	c := s.client(WithURL(address), WithConnectTimeout(0), WithSessionTTL(3*time.Second), WithLogger(logger))
 	finished, terms := errors.New("finished"), 0
 	err := c.Lead(background, "a", func(ctx context.Context, _ *Grant) error {
 		holder := s.view("a").Holders[0]

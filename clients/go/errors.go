@@ -18,7 +18,9 @@ var (
 	ErrClosed = errors.New("the client is closed")
 )
 
-var kinds = map[string]error{"held": ErrHeld, "timed_out": ErrHeld, "deadlock": ErrDeadlock, "lost": ErrLost, "session_ended": ErrLost}
+var kinds = map[string]error{
+	"held": ErrHeld, "timed_out": ErrHeld, "deadlock": ErrDeadlock, "lost": ErrLost, "session_ended": ErrLost,
+}
 
 // Error is a rejected request or the loss of a lock.
 type Error struct {

@@ -24,7 +24,8 @@ func Example() {
 	defer grant.Unlock()
 
 	var held *tenure.Error
-	if _, err := locks.TryLock(context.Background(), "payments/42"); errors.Is(err, tenure.ErrHeld) && errors.As(err, &held) {
+	_, err = locks.TryLock(context.Background(), "payments/42")
+	if errors.Is(err, tenure.ErrHeld) && errors.As(err, &held) {
 		fmt.Println("held by", held.Holders[0].Note)
 	}
 	// Output: held by settlement

@@ -2,6 +2,7 @@ package tenure
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"sync"
 	"time"
@@ -10,8 +11,8 @@ import (
 // A Grant is a lock that a [Client] has acquired. Its methods are safe for concurrent use.
 type Grant struct {
 	id      Holder
-	owner   string
-	outer   *Grant // the grant inside which this one was requested
+	lease   *string // in JSON; behind a pointer, so that printing a grant does not show this secret
+	outer   *Grant  // the grant inside which this one was requested
 	session *session
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
@@ -43,21 +44,23 @@ func (g *Grant) Unlock() error { return g.unlock() }
 
 // admit returns the grant of a response. It returns nil if there is none, if the session is not valid, or if the
 // count of its losses has changed since the request was sent, because this grant can be among them.
-func (s *session) admit(a *acquisition, owner string, res *response, losses uint64) *Grant {
+func (s *session) admit(a *acquisition, res *response, losses uint64) *Grant {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	token, err := strconv.ParseUint(res.field("token"), 10, 64)
 	if res.rejection != nil || err != nil || s.expire() == 0 || s.losses.Load() != losses {
 		return nil
 	}
-	g, body := &Grant{id: Holder{Name: a.name, Token: token}, owner: owner, outer: a.outer, session: s}, `{"lease":`+res.field("lease")+"}"
+	lease := res.field("lease")
+	g := &Grant{id: Holder{Name: a.name, Token: token}, lease: &lease, outer: a.outer, session: s}
 	g.ctx, g.cancel = context.WithCancelCause(context.WithValue(context.WithoutCancel(a.caller), s.client, g))
-	g.unlock = sync.OnceValue(func() error { return g.release(body) })
+	g.unlock = sync.OnceValue(g.release)
 	s.grants[g.id] = g
 	return g
 }
 
-func (g *Grant) release(body string) error {
+func (g *Grant) release() error {
+	body := `{"lease":` + *g.lease + "}"
 	s, t, err := g.session, g.session.client.transport, g.Err()
 	g.cancel(nil)
 	s.mu.Lock()
@@ -78,5 +81,7 @@ func (g *Grant) release(body string) error {
 func (g *Grant) lose(cause error) {
 	g.cancel(cause)
 	delete(g.session.grants, g.id)
-	go g.session.client.logger.WarnContext(g.ctx, "tenure: lock lost", "name", g.id.Name, "token", g.id.Token, "error", cause)
+	if logger := g.session.client.logger; !errors.Is(cause, ErrClosed) {
+		go logger.WarnContext(g.ctx, "tenure: lock lost", "name", g.id.Name, "token", g.id.Token, "error", cause)
+	}
 }

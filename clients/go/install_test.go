@@ -30,10 +30,11 @@ func runScript(t *testing.T, directory, script string, environment ...string) st
 	return string(output)
 }
 
-// installAndRun installs the package in an empty module, runs the first example of the page and compiles the others.
+// installAndRun follows the page in an empty module: the commands, then the first example, then the commands after
+// that. It also compiles the other examples.
 func installAndRun(s *server, commands string, environment ...string) {
-	project, examples := s.TempDir(), pageBlocks("go")
-	expect(s.T, os.WriteFile(filepath.Join(project, "main.go"), []byte(examples[0]), 0o600), nil)
+	sources, examples := s.TempDir(), pageBlocks("go")
+	expect(s.T, os.WriteFile(filepath.Join(sources, "main.go"), []byte(examples[0]), 0o600), nil)
 	others := `package main
 		import ("context"; "errors"; "log"; "time"; "tenure.invalid/tenure")
 		var (ctx context.Context; locks *tenure.Client; grant *tenure.Grant; report, schedule tenure.Job)
@@ -42,9 +43,11 @@ func installAndRun(s *server, commands string, environment ...string) {
 	for i, example := range examples[1:] {
 		others += fmt.Sprintf("func example%d() error {\n%s\nreturn nil\n}\n", i, example)
 	}
-	expect(s.T, os.WriteFile(filepath.Join(project, "others.go"), []byte(others), 0o600), nil)
-	environment = append(environment, "TENURE_URL="+s.url, "GOPROXY=off", "GOFLAGS=-modcacherw -buildvcs=false", "GOMODCACHE="+s.TempDir())
-	output := runScript(s.T, project, "go mod init example\n"+commands+"go run .", environment...)
+	expect(s.T, os.WriteFile(filepath.Join(sources, "others.go"), []byte(others), 0o600), nil)
+	environment = append(environment, "TENURE_URL="+s.url, "SOURCES="+sources,
+		"GOPROXY=off", "GOFLAGS=-modcacherw -buildvcs=false", "GOMODCACHE="+s.TempDir())
+	script := "go mod init example\n" + commands + "cp \"$SOURCES\"/*.go .\n" + pageBlocks("sh")[2]
+	output := runScript(s.T, s.TempDir(), script+"go run .", environment...)
 	expect(s.T, strings.HasSuffix(output, "token 1\n"), true)
 }
 
@@ -57,7 +60,8 @@ func TestPageInstallsFromAGitURL(t *testing.T) {
 	repository := t.TempDir()
 	git := []string{
 		"GIT_CONFIG_GLOBAL=" + os.DevNull, "GIT_CONFIG_COUNT=3",
-		"GIT_CONFIG_KEY_1=protocol.allow", "GIT_CONFIG_VALUE_1=never", "GIT_CONFIG_KEY_2=protocol.file.allow", "GIT_CONFIG_VALUE_2=always",
+		"GIT_CONFIG_KEY_1=protocol.allow", "GIT_CONFIG_VALUE_1=never",
+		"GIT_CONFIG_KEY_2=protocol.file.allow", "GIT_CONFIG_VALUE_2=always",
 		"GIT_CONFIG_KEY_0=url.file://" + repository + "/.insteadOf", "GIT_CONFIG_VALUE_0=https://git.invalid/",
 		"REPOSITORY=git.invalid/tenure.git", "SOURCE=" + must(os.Getwd()),
 	}

@@ -15,6 +15,7 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -209,6 +210,11 @@ func eventually(t *testing.T, event string, hasHappened func() bool) {
 			t.Fatalf("it has not happened that %s", event)
 		}
 	}
+}
+
+func hasGoroutineFrom(function string) bool {
+	stacks := make([]byte, 1<<20)
+	return strings.Contains(string(stacks[:runtime.Stack(stacks, true)]), "created by tenure.invalid/tenure."+function)
 }
 
 func must[T any](value T, err error) T {

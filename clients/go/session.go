@@ -70,8 +70,9 @@ func (s *session) renew() {
 		p, sent, done := t.current.Load(), s.client.now(), make(chan struct{})
 		go func() {
 			defer close(done)
-			r := &request{path: s.path + "/keepalive", body: "{" + s.secret + "}", deadline: sent.Add(forever), isKeepAlive: true}
-			if res := t.send(ctx, p, r); res != nil && !s.endAfter(res) && res.field("valid_for") != "" {
+			r := &request{path: s.path + "/keepalive", body: "{" + s.secret + "}", isKeepAlive: true}
+			r.deadline = sent.Add(forever)
+			if res, _ := t.send(ctx, p, r); res != nil && !s.endAfter(res) && res.field("valid_for") != "" {
 				s.extend(sent, res)
 				finish()
 			}
@@ -92,8 +93,12 @@ func (s *session) extend(sent time.Time, res *response) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.expire() // A late response does not undo a loss.
-	s.validUntil = sent.Add(validFor - min(stoppingTimeMax, s.client.ttl/10))
-	s.renewed.Store(&sent)
+	if end := sent.Add(validFor - min(stoppingTimeMax, s.client.ttl/10)); isLater(end, s.validUntil) {
+		s.validUntil = end
+	}
+	if last := s.renewed.Load(); last == nil || isLater(sent, *last) {
+		s.renewed.Store(&sent)
+	}
 	s.timer.Reset(0)
 	s.losses.Add(uint64(len(renewal.Lost)))
 	for _, lost := range renewal.Lost {
@@ -134,9 +139,13 @@ func (s *session) endAfter(res *response) bool {
 
 // release frees a grant or cancels a request, until the server responds or the session ends.
 func (s *session) release(body string) {
-	s.client.transport.call(s.ctx, &request{path: "release", body: body, deadline: time.Now().Add(forever)}, s.client.background)
+	r := &request{path: "release", body: body, deadline: time.Now().Add(forever)}
+	s.client.transport.call(s.ctx, r, s.client.background)
 }
 
 // timeLeft is the time until the end by the monotonic or the wall clock, whichever is less: the first stops while
 // the machine is suspended, and the second can be set back.
 func timeLeft(now, end time.Time) time.Duration { return min(end.Sub(now), end.Round(0).Sub(now)) }
+
+// isLater is true if either clock says so: after a suspension, only the wall clock shows all the time in between.
+func isLater(t, other time.Time) bool { return timeLeft(t, other) < 0 }

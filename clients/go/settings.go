@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"net"
 	"net/url"
@@ -70,9 +71,11 @@ func (s *settings) newTransport() (*transport, error) {
 	key, keyErr := s.readKey(addresses)
 	headers, headersErr := formatHeaders(key, s.headers)
 	config, tlsErr := s.readTLS()
-	t := &transport{addresses: addresses, headers: headers, tls: config, timeout: min(max(timeout, time.Second), forever)}
+	t := &transport{addresses: addresses, headers: headers, tls: config}
+	t.timeout = min(max(timeout, time.Second), forever)
 	return t, errors.Join(urlErr, keyErr, headersErr, tlsErr,
-		require(timeoutErr == nil && timeout >= 0, "the connect timeout (TENURE_CONNECT_TIMEOUT) must be like 10, 500ms or 1m"),
+		require(timeoutErr == nil && timeout >= 0,
+			"the connect timeout (TENURE_CONNECT_TIMEOUT) must be like 10, 500ms or 1m"),
 		require(s.ttl >= 100*time.Millisecond, "WithSessionTTL needs at least 100 ms"),
 		require(variable("TENURE_PROXY") == "", "TENURE_PROXY is not supported"))
 }
@@ -96,15 +99,17 @@ func formatHeaders(key, extra string) (string, error) {
 	if key != "" {
 		lines = append([]string{"Authorization: Bearer " + key}, lines...)
 	}
-	return strings.Join(lines, "\r\n"), cmp.Or(require(!control.MatchString(key), "the API key has a control character"),
-		require(headerLines.MatchString(extra) && !ownHeader.MatchString(extra), "TENURE_HEADERS has a wrong or reserved header"))
+	return strings.Join(lines, "\r\n"), cmp.Or(
+		require(!control.MatchString(key), "the API key has a control character"),
+		require(headerLines.MatchString(extra) && !ownHeader.MatchString(extra),
+			"TENURE_HEADERS has a wrong or reserved header"))
 }
 
 // readKey sends the key of a server on this machine to no other. Without any key, the server reports the error.
 func (s *settings) readKey(addresses []*url.URL) (string, error) {
 	if path := pathVariable("TENURE_API_KEY_FILE"); s.key == "" && path != "" {
 		key, err := readFirstLine(path)
-		return key, errors.Join(require(key != "", "TENURE_API_KEY_FILE must be a file with a key"), err)
+		return key, errors.Join(require(key != "", "TENURE_API_KEY_FILE must be a file with a key"), withoutPath(err))
 	} else if s.key == "" && !slices.ContainsFunc(addresses, isRemote) {
 		s.key, _ = readFirstLine(filepath.Join(cmp.Or(pathVariable("TENURE_DATA"), "tenure-data"), "api-key"))
 	}
@@ -120,15 +125,25 @@ func (s *settings) readTLS() (*tls.Config, error) {
 	if path := pathVariable("TENURE_CA"); path != "" {
 		config.RootCAs = x509.NewCertPool()
 		if content, err := os.ReadFile(path); !config.RootCAs.AppendCertsFromPEM(content) {
-			return nil, errors.Join(errors.New("TENURE_CA must be a file with certificates in PEM"), err)
+			return nil, errors.Join(errors.New("TENURE_CA must be a file with certificates in PEM"), withoutPath(err))
 		}
 	}
 	if cert, key := pathVariable("TENURE_CERT"), pathVariable("TENURE_KEY"); cert != "" || key != "" {
 		pair, err := tls.LoadX509KeyPair(cert, key)
 		config.Certificates = []tls.Certificate{pair}
-		return config, errors.Join(require(err == nil, "TENURE_CERT and TENURE_KEY must be a pair of PEM files"), err)
+		if err != nil {
+			return nil, fmt.Errorf("TENURE_CERT and TENURE_KEY must be a pair of PEM files: %w", withoutPath(err))
+		}
 	}
 	return config, nil
+}
+
+// withoutPath returns the cause of a file's error. The path can be a key in the wrong variable.
+func withoutPath(err error) error {
+	if pathErr := (*fs.PathError)(nil); errors.As(err, &pathErr) {
+		return pathErr.Err
+	}
+	return err
 }
 
 // defaultNote is "user@host:pid program". It leaves out the arguments, which can be secret.

@@ -57,6 +57,9 @@ func TestWrongSettingsAreNamedAndNotQuoted(t *testing.T) {
 		{"TENURE_HEADERS", "A: secret\ncontent-length: 1", "TENURE_HEADERS"},
 		{"TENURE_CA", writeFile(t, "secret"), "TENURE_CA"},
 		{"TENURE_CERT", writeFile(t, "secret"), "TENURE_KEY"},
+		{"TENURE_API_KEY_FILE", "secret", "no such file"},
+		{"TENURE_CA", "secret", "no such file"},
+		{"TENURE_CERT", "secret", "no such file"},
 		{"TENURE_CONNECT_TIMEOUT", "soon", "TENURE_CONNECT_TIMEOUT"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"runtime"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -48,7 +47,8 @@ func TestUnlockAfterALossReportsTheLossAndSparesTheNextHolder(t *testing.T) {
 func TestHeldLockIsToldApartFromAnUnreachableServer(t *testing.T) {
 	s := newServer(t)
 	grant := must(s.client(WithConnectTimeout(3*time.Second)).Lock(background, "a", WithNote("settlement")))
-	holder := expectError(t, errorOf(s.client(WithConnectTimeout(3*time.Second)).TryLock(background, "a")), ErrHeld).Holders[0]
+	rival := s.client(WithConnectTimeout(3 * time.Second))
+	holder := expectError(t, errorOf(rival.TryLock(background, "a")), ErrHeld).Holders[0]
 	expect(t, holder, Holder{Note: "settlement", Session: "s-1", Token: grant.Token()})
 
 	err := errorOf(s.client(WithURL(refusingURL(t)), WithConnectTimeout(0)).TryLock(background, "a"))
@@ -141,9 +141,9 @@ func TestClosedClientLeavesNoGoroutinesConnectionsOrEntries(t *testing.T) {
 		expectError(t, receive(t, waiter).err, ErrClosed)
 	}
 	eventually(t, "nothing is left", func() bool {
-		isEmpty, stacks := true, make([]byte, 1<<20)
+		isEmpty := true
 		c.turns.Range(func(_, _ any) bool { isEmpty = false; return false })
-		isRunning := strings.Contains(string(stacks[:runtime.Stack(stacks, true)]), "created by tenure.invalid/tenure.startSession")
+		isRunning := hasGoroutineFrom("startSession")
 		return isEmpty && !isRunning && len(c.held)+len(c.background) == 0 && countSockets(t) <= before
 	})
 }

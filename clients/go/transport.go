@@ -6,8 +6,10 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -33,6 +35,7 @@ type request struct {
 	path, body    string // after "/v1/"; a JSON object
 	hold          time.Duration
 	deadline      time.Time     // of all attempts
+	prepare       func()        // if there is one, it sets the hold and the body before each attempt
 	hasSlot       chan struct{} // closed when a poll need not wait for a slot any longer
 	isKeepAlive   bool          // it continues after a move
 	mayHaveEffect bool          // an attempt may be queued or executed, now or later
@@ -53,45 +56,61 @@ type transport struct {
 	headers   string
 	tls       *tls.Config
 	timeout   time.Duration // the connect timeout
+	logger    *slog.Logger
 	current   atomic.Pointer[pool]
 	failure   atomic.Pointer[error] // the cause of the last move, unless a request has succeeded since
 }
 
-// call sends a request until it has a response. It returns nil at the deadline, and when ctx ends. The capacity
-// of slots bounds the attempts of all calls that share it. A release is also repeated after 401 and 429.
+// call sends a request until it has a response. It returns nil at the deadline, when ctx ends, and if no address
+// has a trusted certificate. The capacity of slots bounds the attempts of all calls that share it.
 func (t *transport) call(ctx context.Context, r *request, slots chan struct{}) *response {
+	isRelease, untrusted := r.path == "release", 0
 	for failures := 0; ctx.Err() == nil && time.Now().Before(r.deadline); failures++ {
 		isTaken := take(ctx, slots, r.hasSlot)
-		res := t.send(ctx, t.current.Load(), r)
+		if r.prepare != nil {
+			r.prepare()
+		}
+		res, err := t.send(ctx, t.current.Load(), r)
 		if isTaken {
 			<-slots
 		}
-		if res != nil && (r.path != "release" || res.status != 401 && res.status != 429) {
+		if res != nil && (!isRelease || res.isFinalForRelease()) {
 			return res
+		} else if !isUntrusted(err) {
+			untrusted = 0
+		} else if untrusted++; untrusted >= len(t.addresses) && !isRelease && !r.mayHaveEffect {
+			return nil
 		}
 		backOff(ctx, failures)
 	}
 	return nil
 }
 
-// send makes one attempt, and returns nil if it fails or ctx ends. Even the last attempt has a second, or its
-// timeout would hide the cause of the earlier failures.
-func (t *transport) send(ctx context.Context, p *pool, r *request) *response {
-	res, err := p.exchange(ctx, r, time.Now().Add(min(r.hold+responseDelayMax, max(time.Until(r.deadline), time.Second))))
+// send makes one attempt, and moves if it fails. Even the last attempt has a second, or its timeout would hide the
+// cause of the earlier failures.
+func (t *transport) send(ctx context.Context, p *pool, r *request) (*response, error) {
+	limit := min(r.hold+responseDelayMax, max(time.Until(r.deadline), time.Second))
+	res, err := p.exchange(ctx, r, time.Now().Add(limit))
 	if err == nil && (res.status < 502 || res.status > 504) {
 		t.failure.Store(nil)
-		return &res
-	} else if ctx.Err() == nil {
-		t.move(p, cmp.Or(err, res.rejection))
+		return &res, nil
 	}
-	return nil
+	err = cmp.Or(err, res.rejection)
+	if ctx.Err() == nil {
+		t.move(p, err)
+	}
+	return nil, err
 }
 
-// move leaves a pool, unless another request has done so.
+func isUntrusted(err error) bool { return errors.As(err, new(*tls.CertificateVerificationError)) }
+
+// move leaves a pool, unless another request has done so. It logs the first failure of an outage.
 func (t *transport) move(from *pool, cause error) {
 	if t.current.CompareAndSwap(from, t.newPool((from.index+1)%len(t.addresses))) {
 		cause = fmt.Errorf("%s: %w", t.addresses[from.index], cause)
-		t.failure.Store(&cause)
+		if t.failure.Swap(&cause) == nil {
+			go t.logger.Warn("tenure: request failed", "error", cause)
+		}
 		from.close()
 	}
 }
@@ -166,7 +185,8 @@ func (p *pool) exchangeOn(ctx context.Context, c *connection, r *request, deadli
 	res, err := readResponse(c.reader)
 	c.hasKeepAlive.Store(false)
 	// Only the server's own 503 is sure. A proxy can send that status after it has passed on the request.
-	r.mayHaveEffect = r.mayHaveEffect || err != nil || res.status/100 != 4 && res.Code != "unavailable" || res.Code == "waiting"
+	r.mayHaveEffect = r.mayHaveEffect || err != nil ||
+		res.status/100 != 4 && res.Code != "unavailable" || res.Code == "waiting"
 	if stop() && err == nil && res.isReusable && p.ctx.Err() == nil {
 		select {
 		case p.idle <- c:
@@ -200,12 +220,19 @@ func readResponse(reader *bufio.Reader) (response, error) {
 		_ = json.Unmarshal(body, &res.Error) // The error page of a proxy leaves it as it is.
 	}
 	// Some proxies send 408 before they close an idle connection.
-	return res, cmp.Or(err, require(res.status != 408 && (res.status >= 300 || json.Valid(body)), "the response is not from Tenure"))
+	isValid := res.status != 408 && (res.status >= 300 || json.Valid(body))
+	return res, cmp.Or(err, require(isValid, "the response is not from Tenure"))
 }
 
 func isPlainSuccess(head, body string) bool {
-	return strings.HasPrefix(head, "HTTP/1.1 200 ") && strings.HasPrefix(body, "{") && !strings.Contains(head, "close") &&
+	return strings.HasPrefix(head, "HTTP/1.1 200 ") && strings.HasPrefix(body, "{") &&
+		!strings.Contains(head, "close") &&
 		strings.Contains(head, "\r\ncontent-length: "+strconv.Itoa(len(body))+"\r\n")
+}
+
+// isFinalForRelease is false after 401 and 429, and after the error page of a proxy.
+func (r *response) isFinalForRelease() bool {
+	return r.status != 401 && r.status != 429 && !strings.HasPrefix(r.Code, "http_")
 }
 
 // field returns a number or a quoted secret from the body, at a fraction of the cost of encoding/json. No text can
@@ -232,6 +259,18 @@ func take(ctx context.Context, slots chan<- struct{}, stop <-chan struct{}) bool
 	case <-ctx.Done():
 	}
 	return false
+}
+
+// takeBefore is like take, but fails at the deadline. A free slot needs no timer.
+func takeBefore(ctx context.Context, slots chan<- struct{}, deadline time.Time) bool {
+	select {
+	case slots <- struct{}{}:
+		return true
+	default:
+	}
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	return take(ctx, slots, nil)
 }
 
 // pause waits until the time has passed, wake is closed or ctx ends, and reports whether the time has passed.

@@ -50,11 +50,12 @@ var responses = map[string]string{
 	"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\n{\"to\r\n7\r\nken\":7}\r\n0\r\n\r\n": "200 7 true",
 	"HTTP/1.0 200 OK\r\n\r\n{\"token\":7}":                                                          "200 7 false",
 	"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 11\r\n\r\n{\"token\":7}":    "200 7 true",
-	"HTTP/1.1 403 Forbidden\r\nContent-Length: 6\r\n\r\n<html>":                                     "403 http_403 true",
-	"HTTP/1.1 409 Conflict\r\nContent-Length: 15\r\n\r\n{\"code\":\"held\"}":                        "409 held true",
-	"HTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\n<html>":                                            "failure",
-	"HTTP/1.1 200 OK\r\ncontent-length: 12\r\n\r\n{\"token\":7}":                                    "failure",
-	"HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\n\r\n":                                     "failure",
+
+	"HTTP/1.1 403 Forbidden\r\nContent-Length: 6\r\n\r\n<html>":              "403 http_403 true",
+	"HTTP/1.1 409 Conflict\r\nContent-Length: 15\r\n\r\n{\"code\":\"held\"}": "409 held true",
+	"HTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\n<html>":                     "failure",
+	"HTTP/1.1 200 OK\r\ncontent-length: 12\r\n\r\n{\"token\":7}":             "failure",
+	"HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\n\r\n":              "failure",
 	"SSH-2.0\r\n": "failure",
 }
 
@@ -116,11 +117,13 @@ func TestSecondAddressIsUsedWithItsPathAndHeaders(t *testing.T) {
 		}
 	})
 	urls := refusingURL(t) + " , " + strings.Replace(address, "http", "HTTP", 1) + "/tenure/ "
-	expect(t, must(s.client(WithURL(urls), WithHeaders("X-Team: a b\r\n\n X-Zone:1")).Lock(background, "a")).Unlock(), nil)
+	c := s.client(WithURL(urls), WithHeaders("X-Team: a b\r\n\n X-Zone:1"))
+	expect(t, must(c.Lock(background, "a")).Unlock(), nil)
 }
 
 func TestRetryDelayDoublesUpToASecond(t *testing.T) {
-	expect(t, fmt.Sprint(retryDelay(0, 0), retryDelay(1, 0), retryDelay(1, 1), retryDelay(1<<30, 0)), "50ms 100ms 50ms 1s")
+	delays := fmt.Sprint(retryDelay(0, 0), retryDelay(1, 0), retryDelay(1, 1), retryDelay(1<<30, 0))
+	expect(t, delays, "50ms 100ms 50ms 1s")
 }
 
 // writeCertificate returns the files of a self-signed certificate for 127.0.0.1, and of its key.
@@ -153,7 +156,9 @@ func TestTLSVerifiesTheCertificateAndTheHostName(t *testing.T) {
 	must(c.Lock(background, "b"))
 	expect(t, (<-c.transport.current.Load().idle).Conn.(*tls.Conn).ConnectionState().NegotiatedProtocol, "")
 	for c, cause := range map[*Client]any{untrusted: &x509.UnknownAuthorityError{}, misnamed: &x509.HostnameError{}} {
-		// On a busy machine the handshake can time out first.
-		eventually(t, "the cause is reported", func() bool { return errors.As(errorOf(c.Lock(background, "a")), cause) })
+		expect(t, errors.As(receive(t, startLock(background, c, "a")).err, cause), true)
+		result := make(chan error, 1)
+		go func() { result <- c.Lead(background, "a", nil) }()
+		expectError(t, receive(t, result), ErrUnavailable)
 	}
 }
