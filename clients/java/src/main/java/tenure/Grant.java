@@ -1,6 +1,7 @@
 package tenure;
 
 import java.lang.System.Logger.Level;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -16,7 +17,7 @@ public final class Grant implements AutoCloseable {
     private final String name;
     private final long token;
     private final Thread thread = Thread.currentThread();
-    private final CompletableFuture<LockLostException> lost = new CompletableFuture<>();
+    private final Set<CompletableFuture<LockLostException>> notices = ConcurrentHashMap.newKeySet();
     private final AtomicBoolean isClosed = new AtomicBoolean();
     private volatile Loss loss;
 
@@ -57,11 +58,20 @@ public final class Grant implements AutoCloseable {
     }
 
     /**
-     * Returns a future that completes when the lock is lost or the client is closed, but not after a release.
-     * Callbacks never run on a thread that renews locks, so they may block or throw.
+     * Returns a new future that completes when the lock is lost or the client is closed, but not after a release.
+     * Callbacks never run on a thread that renews locks, so they may block or throw. A timeout or cancellation
+     * affects only this future. The grant keeps it until it completes, so poll with {@link #isValid} instead.
      */
+    @SuppressWarnings({"CollectionUndefinedEquality", "FutureReturnValueIgnored"}) // A removal by identity cannot fail.
     public CompletableFuture<LockLostException> lost() {
-        return lost;
+        var notice = new CompletableFuture<LockLostException>();
+        notices.add(notice);
+        notice.whenComplete((result, error) -> notices.remove(notice));
+        // After the registration, so that a concurrent loss is either seen here or completes the future.
+        if (loss != null) {
+            notice.complete(new LockLostException(name, loss));
+        }
+        return notice;
     }
 
     /**
@@ -110,13 +120,15 @@ public final class Grant implements AutoCloseable {
     /** Called at most once, by whoever takes the grant out of its session. */
     void lose(Loss loss) {
         this.loss = loss;
-        Threads.CALLBACKS.execute(() -> lost.complete(new LockLostException(name, loss)));
+        for (var notice : notices) {
+            Threads.CALLBACKS.execute(() -> notice.complete(new LockLostException(name, loss)));
+        }
         client.servers.log(loss.reason().equals("closed") ? Level.DEBUG : Level.WARNING, loss.describe(name));
     }
 
-    /** Waits until the future is complete. A join could run the callbacks on this thread. */
+    /** Waits until the futures are complete. A join could run the callbacks on this thread. */
     void awaitNotice() {
-        while (!lost.isDone()) {
+        while (!notices.stream().allMatch(CompletableFuture::isDone)) {
             LockSupport.parkNanos(100_000);
         }
     }

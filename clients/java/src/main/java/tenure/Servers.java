@@ -84,7 +84,9 @@ final class Servers {
         Response response = exchange(route, request.getBytes(US_ASCII), holdNanos);
         if (response.status >= 502 && response.status <= 504) {
             String problem = "status " + response.status + " " + response.text("detail");
-            throw new Failure(move(route, problem.strip()), null, response.status != 503, true);
+            // Only the server's own 503 is sure. A proxy can send that status after it has passed on the request.
+            boolean mayHaveRun = !response.text("code").equals("unavailable");
+            throw new Failure(move(route, problem.strip()), null, mayHaveRun, true);
         }
         route.hasResponded = true;
         return response;

@@ -17,8 +17,32 @@ final class FaultsTest extends Fixture {
         var proxy = own(new Proxy(server));
         Tenure client = own(builder(proxy.url).connectTimeout(RETRY).build());
         client.acquire("first");
-        proxy.rule = request -> Proxy.response(503, "text/html", "<html>code=held</html>");
+        proxy.rule = request -> Proxy.response(503, "text/plain", "code=unavailable\n");
         assertThrows(UnavailableException.class, () -> client.tryAcquire("a"));
+    }
+
+    @Test
+    void acquireWithStatus503OfAProxyIsUnknownAndCancelled() throws Exception {
+        var proxy = own(new Proxy(server));
+        Tenure client = own(builder(proxy.url).connectTimeout(RETRY).build());
+        client.acquire("first");
+        proxy.rule = request -> {
+            String response = proxy.forward(request);
+            return request.contains("/acquire ") ? Proxy.response(503, "text/html", "<html>") : response;
+        };
+        assertThrows(OutcomeUnknownException.class, () -> client.tryAcquire("a"));
+        eventually(() -> server.isFree("a"));
+    }
+
+    @Test
+    void callerThatCancelsItsFutureHidesTheLossFromNoOther() throws Exception {
+        Grant grant = locks.acquire("a");
+        var other = grant.lost();
+        grant.lost().cancel(false);
+        assertFalse(other.isDone());
+        locks.close();
+        assertEquals("closed", other.getNow(null).reason());
+        assertEquals("closed", grant.lost().getNow(null).reason());
     }
 
     @Test
