@@ -54,15 +54,16 @@ export class Acquire extends Task {
         const turn = turns.get(this.claim.name) ?? new Gate(1);
         turns.set(this.claim.name, turn);
         // A request that may no longer wait enters no queue, and needs no turn.
-        await turn.enter(this, this.#waitUntil - now());
-        const grant = await this.#request(await this.#openSession());
+        if (!turn.tryEnter(this)) await turn.enter(this, this.#waitUntil - now());
+        const { session } = this.#service;
+        const grant = await this.#request(session && !session.ending ? session : await this.#openSession());
         if (grant) return grant;
         gates.longPoll.leave(this);
         if (round > 0) await this.until(() => false, backoffMs(round));
       }
     } finally {
       this.#endTurn();
-      for (const gate of Object.values(gates)) gate.leave(this);
+      for (const gate of [gates.opening, gates.first, gates.shortPoll, gates.longPoll]) gate.leave(this);
     }
   }
 
@@ -114,9 +115,8 @@ export class Acquire extends Task {
   async #poll(body: { hold: number }): Promise<Reply> {
     const { first, shortPoll, longPoll } = this.#service.gates;
     for (let gate = first; ; gate = shortPoll) {
-      await gate.enter(this, Infinity, longPoll);
-      const holdLeftMs = Math.max(Math.ceil(this.#waitUntil + WAIT_TOLERANCE_MS - now()), 1);
-      const holdMs = longPoll.admitted.has(this) ? Math.min(holdLeftMs, HOLD_MAX_MS) : 0;
+      if (!gate.tryEnter(this)) await gate.enter(this, Infinity, longPoll);
+      const holdMs = longPoll.admitted.has(this) ? this.#holdMs() : 0;
       if (holdMs > 0) gate.leave(this);
       body.hold = holdMs / 1000;
       const reply = await this.#service.call(this, "acquire", body, holdMs);
@@ -126,6 +126,10 @@ export class Acquire extends Task {
       if (reply.code !== "waiting" || now() >= this.#waitUntil + WAIT_TOLERANCE_MS) return reply;
       await longPoll.enter(this, Math.min(POLL_INTERVAL_MS, Math.max(this.#waitUntil - now(), backoffMs(0))));
     }
+  }
+
+  #holdMs(): number {
+    return Math.min(Math.max(Math.ceil(this.#waitUntil + WAIT_TOLERANCE_MS - now()), 1), HOLD_MAX_MS);
   }
 
   #giveUp(): Error {

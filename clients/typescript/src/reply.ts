@@ -17,7 +17,11 @@ export interface Reply extends Problem, Partial<Opened> {
 /** A body that is no JSON object comes from a proxy. With a status of success, it counts as 502. */
 export function toReply({ status, body }: HttpResponse): Reply {
   try {
-    if (body.startsWith("{")) return Object.assign(JSON.parse(body), { status });
+    if (body.startsWith("{")) {
+      const reply: Reply = JSON.parse(body);
+      reply.status = status;
+      return reply;
+    }
   } catch {}
   return { status: status < 300 ? 502 : status, detail: `status ${status} without a response of Tenure` };
 }

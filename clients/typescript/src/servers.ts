@@ -10,6 +10,8 @@ const IDLE_CONNECTIONS_MAX = 32;
 /** How an attempt can end without a reply. `interrupted` says nothing about the server, and needs no pause. */
 type Failure = "failed" | "interrupted" | "untrusted";
 
+type Head = { start: string; end: string };
+
 /** The addresses, and the connections to the current one. It never makes a request wait for a connection. */
 export class Servers {
   /** How often the client has moved to the next address. */
@@ -17,9 +19,13 @@ export class Servers {
   readonly #idle: Connection[] = [];
   /** The tasks whose requests a server holds back. */
   readonly #held = new Set<Task>();
+  /** For each address, the text of a request before and after its path. */
+  readonly #heads: Head[];
   #movesAtReply = 0;
 
-  constructor(readonly settings: Settings) {}
+  constructor(readonly settings: Settings) {
+    this.#heads = settings.urls.map((url) => encodeHead(url, settings.headers));
+  }
 
   /** Sends a request until it has a reply or the task stops. Returns nothing if no address is trusted. */
   async call(task: Task, path: string, body: object, holdMs = 0): Promise<Reply | undefined> {
@@ -35,15 +41,15 @@ export class Servers {
   /** One attempt, which moves if it fails. A request with a hold also ends at a move. */
   async send(task: Task, path: string, body: object, holdMs = 0): Promise<Reply | Failure> {
     const { moves, settings } = this;
-    const url = settings.urls[moves % settings.urls.length] as URL;
+    const index = moves % settings.urls.length;
     while (this.#idle.at(-1)?.socket.destroyed) this.#idle.pop();
     const idle = this.#idle.pop();
-    const connection = idle ?? new Connection(url, settings.tls, () => task.effects++);
+    const connection = idle ?? new Connection(settings.urls[index] as URL, settings.tls, () => task.effects++);
     const isMoved = () => holdMs > 0 && moves !== this.moves;
     if (idle) task.effects++;
     if (holdMs > 0) this.#held.add(task);
     try {
-      connection.send(encodeRequest(url, path, settings.headers, JSON.stringify(body)), task);
+      connection.send(encodeRequest(this.#heads[index] as Head, path, JSON.stringify(body)), task);
       await task.until(() => connection.outcome !== undefined || isMoved(), holdMs + RESPONSE_MAX_MS);
     } finally {
       this.#held.delete(task);
@@ -55,6 +61,11 @@ export class Servers {
     // The server may have closed the idle connection just now.
     if (outcome instanceof Error && (connection.outcome ? idle : isMoved())) return "interrupted";
     const reply = outcome instanceof Error ? undefined : toReply(outcome);
+    // Some proxies send 408 before they close an idle connection.
+    if (idle && reply?.status === 408) {
+      connection.socket.destroy();
+      return "interrupted";
+    }
     if (reply && isWithoutEffect(reply)) task.effects--;
     if (!reply || (reply.status >= 502 && reply.status <= 504)) {
       task.failure = outcome instanceof Error ? outcome : new Error(reply?.detail ?? `status ${outcome.status}`);
@@ -81,7 +92,11 @@ export class Servers {
   }
 }
 
-function encodeRequest(url: URL, path: string, headers: string, content: string): string {
-  const target = `POST ${url.pathname.replace(/\/+$/, "")}/v1/${path} HTTP/1.1\r\nHost: ${url.host}`;
-  return `${target}\r\n${headers}\r\nContent-Length: ${Buffer.byteLength(content)}\r\n\r\n${content}`;
+function encodeHead(url: URL, headers: string): Head {
+  const start = `POST ${url.pathname.replace(/\/+$/, "")}/v1/`;
+  return { start, end: ` HTTP/1.1\r\nHost: ${url.host}\r\n${headers}\r\nContent-Length: ` };
+}
+
+function encodeRequest({ start, end }: Head, path: string, content: string): string {
+  return `${start}${path}${end}${Buffer.byteLength(content)}\r\n\r\n${content}`;
 }

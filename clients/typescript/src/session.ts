@@ -71,7 +71,8 @@ export class Session {
   /** Repeats a release until the server has responded. Has no reply if the session ends first. Never rejects. */
   async release(kind: "release" | "cancel", body: object): Promise<Reply | undefined> {
     const task = new Task();
-    await this.#gates[kind].enter(task);
+    const gate = this.#gates[kind];
+    if (!gate.tryEnter(task)) await gate.enter(task);
     try {
       for (let failures = 0; !this.ending; failures++) {
         const reply = await this.servers.send(task, "release", body);
@@ -79,7 +80,7 @@ export class Session {
         if (reply !== "interrupted") await task.until(() => false, backoffMs(failures));
       }
     } finally {
-      this.#gates[kind].leave(task);
+      gate.leave(task);
     }
   }
 

@@ -14,7 +14,10 @@ export interface ClientOptions {
   tls?: ConnectionOptions;
   /** Extra headers of each request. Default: `TENURE_HEADERS`. */
   headers?: Readonly<Record<string, string>>;
-  /** How long failed requests are repeated after the end of a wait. Default: `TENURE_CONNECT_TIMEOUT`, or 10,000. */
+  /**
+   * How long failed requests are repeated after the end of a wait. 0 counts as 1,000, because the first attempt needs
+   * time, too. Default: `TENURE_CONNECT_TIMEOUT`, or 10,000.
+   */
   connectTimeout?: number;
   /** How long the locks outlast the last keep-alive; at least 1,000. Default: 15,000. */
   sessionTtl?: number;
@@ -36,7 +39,7 @@ export function readSettings(options: ClientOptions, environment: NodeJS.Process
   demand(!variable("PROXY"), "TENURE_PROXY is not supported: this client connects directly");
   const { sessionTtl = 15_000, connectTimeout = parseMs(variable("CONNECT_TIMEOUT") ?? "10") } = options;
   demand(isAtLeast(sessionTtl, 1000), "sessionTtl must be at least 1000 milliseconds");
-  demand(isAtLeast(connectTimeout, 1), "connectTimeout must be milliseconds; TENURE_CONNECT_TIMEOUT is like 10 or 30s");
+  demand(isAtLeast(connectTimeout, 0), "connectTimeout must be milliseconds; TENURE_CONNECT_TIMEOUT is like 10 or 30s");
   const urls = `${options.url || (variable("URL") ?? "http://127.0.0.1:7420")}`.split(",").map(parseUrl);
   const headers = encodeHeaders(options, variable, options.apiKey || variable("API_KEY") || readKey(variable, urls));
   const tls = urls.some((url) => url.protocol === "https:") ? readTls(options.tls, variable) : {};
@@ -45,7 +48,7 @@ export function readSettings(options: ClientOptions, environment: NodeJS.Process
   const warn = (message: string) => void log(message).catch(() => {});
   const user = environment.USER ?? environment.LOGNAME ?? environment.USERNAME ?? process.getuid?.();
   const note = `${user}@${hostname()}:${process.pid} ${basename(process.argv[1] ?? "node")}`;
-  return { urls, headers, tls, connectTimeout, sessionTtl, note, warn };
+  return { urls, headers, tls, connectTimeout: connectTimeout || 1000, sessionTtl, note, warn };
 }
 
 function parseUrl(text: string): URL {
@@ -57,9 +60,11 @@ function parseUrl(text: string): URL {
   return url;
 }
 
+/** Seconds, or parts with units such as `1m30s`. Anything else is `NaN`. */
 function parseMs(text: string): number {
-  const [, number, unit = "s"] = /^(\d*\.?\d+) *([a-z]+)?$/.exec(text) ?? [];
-  return Number(number) * Number(UNIT_MS[unit]);
+  const parts = [...text.matchAll(/(\d*\.?\d+) *([a-z]+|$) */gy)];
+  if (parts.map(([part]) => part).join("") !== text) return NaN;
+  return parts.reduce((sum, [, number, unit]) => sum + Number(number) * Number(UNIT_MS[unit || "s"]), 0);
 }
 
 function encodeHeaders({ headers }: ClientOptions, variable: Variables, key: string | undefined): string {

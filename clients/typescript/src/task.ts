@@ -13,6 +13,10 @@ export class Task {
   wake = () => {};
   #stop: { reason: unknown } | undefined;
 
+  get isStopped(): boolean {
+    return this.#stop !== undefined;
+  }
+
   /** The current wait and all later ones throw the first reason. */
   stop(reason: unknown): void {
     this.#stop ??= { reason };
@@ -42,6 +46,13 @@ export class Gate {
 
   constructor(readonly capacity: number) {}
 
+  /** Admits a task that need not wait and is not stopped. That saves the promise of `enter`. */
+  tryEnter(task: Task): boolean {
+    if (task.isStopped || this.admitted.size >= this.capacity) return false;
+    this.admitted.add(task);
+    return true;
+  }
+
   /** Waits for admission here or at `other`. The task keeps its position until it leaves, also after the limit. */
   enter(task: Task, limitMs = Infinity, other?: Gate): Promise<void> {
     if (!this.admitted.has(task)) (this.admitted.size < this.capacity ? this.admitted : this.#queue).add(task);
@@ -59,11 +70,21 @@ export class Gate {
 
 /** Keeps the process alive until the work has ended. After the limit, the result is that of `giveUp`. */
 export function within<T>(limitMs: number, work: Promise<T>, giveUp = () => work): Promise<T> {
-  let timer: NodeJS.Timeout;
   return new Promise<T>((resolve, reject) => {
-    timer = setInterval(() => limitMs <= TIMER_MAX_MS && resolve(giveUp()), Math.min(limitMs, TIMER_MAX_MS));
-    work.then(resolve, reject);
-  }).finally(() => clearInterval(timer));
+    const expire = () => limitMs <= TIMER_MAX_MS && giveUp().then(succeed, fail);
+    const timer = setInterval(expire, Math.min(limitMs, TIMER_MAX_MS));
+    // Node keeps its list for this delay only if the last timer in it is unreferenced. A new list is costly.
+    const clear = () => clearInterval(timer.unref());
+    const succeed = (value: T) => {
+      clear();
+      resolve(value);
+    };
+    const fail = (error: unknown) => {
+      clear();
+      reject(error);
+    };
+    work.then(succeed, fail);
+  });
 }
 
 const subscribers = new WeakMap<AbortSignal, Set<() => void>>();

@@ -210,6 +210,15 @@ test("idle connection that the server closes is no reason to move", async (t) =>
   assert.deepEqual([first.sent("acquire").length, second.exchanges.length], [2, 0]);
 });
 
+test("status 408 is repeated on an idle connection, and final on a new one", async (t) => {
+  const { proxy, locks } = await behindProxy(t, { sessionTtl: 600_000 });
+  const timeOut = ({ response }: Exchange) => response.writeHead(408).end();
+  proxy.once("acquire", timeOut);
+  await locks.lock("idle/1");
+  proxy.faults.acquire = timeOut;
+  await assert.rejects(locks.lock("idle/2"), { code: "http_408" });
+});
+
 test("pages of a proxy are errors or retries, and never grants", async (t) => {
   const { proxy, locks } = await behindProxy(t);
   proxy.once("acquire", ({ response }) => response.writeHead(403).end("<html>"));

@@ -21,6 +21,8 @@ test("empty variables are unset, and URLs are normalised", () => {
 test("timeout has units, and headers have lines", () => {
   const parse = (text: string) => readSettings({}, { TENURE_CONNECT_TIMEOUT: text }).connectTimeout;
   assert.deepEqual(["2", "0.5", "500ms", "30s", "1m"].map(parse), [2000, 500, 500, 30_000, 60_000]);
+  assert.deepEqual(["1m30s", "1h 1m", "0"].map(parse), [90_000, 3_660_000, 1000]);
+  for (const text of ["1x", "s", "-1", "1m30s!", "1.2.3"]) assert.throws(() => parse(text), /TENURE_CONNECT_TIMEOUT/);
   assert.match(readSettings({}, { TENURE_HEADERS: "A: 1\r\n\n B: x:y\n" }).headers, /^A: 1\r\nB: x:y\r\n/);
 });
 
