@@ -9,11 +9,13 @@ use crate::app::App;
 use crate::config::RedisConfig;
 use crate::identity::Peer;
 
-pub(crate) struct RedisPort;
+pub(crate) use NoPort as RedisPort;
 
-impl RedisPort {
+pub(crate) struct NoPort;
+
+impl NoPort {
     pub(crate) fn new(_: &App, _: &RedisConfig) -> Self {
-        RedisPort
+        NoPort
     }
 }
 
@@ -28,6 +30,6 @@ pub(super) async fn serve(
     _: Peer,
     _: Option<SocketAddr>,
 ) {
-    let RedisPort = *context.redis;
+    let NoPort = *context.redis;
     unreachable!("there is no Redis port")
 }

@@ -98,14 +98,11 @@ impl Service {
                 tls: tls.clone(),
                 has_admin_listener: config.admin_listen.is_some(),
             };
-            let infos = listeners.iter().map(listener_info).collect();
             let mut running = tasks::spawn(&app, &connections, tls.clone(), audit_events);
             if config.exit_with_stdin {
                 tasks::track_sessions(&app, &mut running);
             }
-            for listener in listeners {
-                running.spawn(listener.serve(context.clone()));
-            }
+            let infos = serve_listeners(listeners, &context, &mut running);
             let zmq_address = zmq_listener.as_ref().and_then(|bound| bound.local_addr().ok());
             if let (Some(listener), Some(config)) = (zmq_listener, config.zmq.clone()) {
                 let (app, connections) = (app.clone(), connections.clone());
@@ -299,6 +296,18 @@ fn free_port_near(taken: SocketAddr) -> Option<SocketAddr> {
     let near = (1..=PORTS_TRIED_MAX).filter_map(|step| taken.port().checked_add(10 * step));
     let mut near = near.map(|port| SocketAddr::new(taken.ip(), port));
     near.find(|free| std::net::TcpListener::bind(free).is_ok())
+}
+
+fn serve_listeners(
+    listeners: Vec<Listener>,
+    context: &ServerContext,
+    running: &mut JoinSet<()>,
+) -> Vec<ListenerInfo> {
+    let infos = listeners.iter().map(listener_info).collect();
+    for listener in listeners {
+        running.spawn(listener.serve(context.clone()));
+    }
+    infos
 }
 
 fn listener_info(listener: &Listener) -> ListenerInfo {
