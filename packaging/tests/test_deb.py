@@ -83,6 +83,7 @@ def test_manual_pages_and_licenses_are_complete(tmp_path: Path) -> None:
     assert "tenure serve --listen 0.0.0.0:7420" in pages["tenure-serve.1.gz"].stdout
     licenses = (tmp_path / "usr/share/doc/tenure/LICENSE-THIRD-PARTY").read_text()
     assert "Tokio Contributors" in licenses
+    assert "Lua.org, PUC-Rio" in licenses
     assert "proptest" not in licenses
 
 
