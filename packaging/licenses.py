@@ -10,8 +10,8 @@ from typing import Any
 FILE_PREFIXES = ("LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE")
 # The notice of the C library in a static program, where Debian has it.
 MUSL = Path("/usr/share/doc/musl/copyright")
-# Only a build script depends on this crate, but its C code is linked in. The license is the last comment of a header.
-LUA_CRATE, LUA_HEADER = "lua-src", "lua-5.4.*/lua.h"
+# Only a build script depends on this crate, but its C code is linked in.
+LUA_CRATE = "lua-src"
 
 
 def main(target: str) -> None:
@@ -44,10 +44,7 @@ def _crates(target: str) -> list[dict[str, Any]]:
 def _texts(directory: Path) -> list[str]:
     """The licenses of a crate, also of C code in its subdirectories."""
     files = (path for path in directory.rglob("*") if path.name.upper().startswith(FILE_PREFIXES) and path.is_file())
-    texts = {path.read_text("utf-8", "replace").strip() for path in files if path.suffix != ".rs"}
-    for header in directory.glob(LUA_HEADER):
-        texts.add(header.read_text("utf-8").rpartition("/*")[2].partition("*/")[0].replace("*", "").strip())
-    return sorted(texts)
+    return sorted({path.read_text("utf-8", "replace").strip() for path in files if path.suffix != ".rs"})
 
 
 def _cargo(*arguments: str) -> str:
