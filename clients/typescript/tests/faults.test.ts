@@ -192,7 +192,8 @@ test("leader outlasts an outage that is longer than connectTimeout", async (t) =
     reject(exchange);
   };
   await locks.lead("outage", ignore);
-  assert.equal(proxy.sent("release").length, 1);
+  // The client waits only a millisecond for the release, which then continues in the background.
+  await eventually(() => proxy.sent("release").length > 0);
 });
 
 test("client moves to the next address, and keeps its path and headers", async (t) => {
