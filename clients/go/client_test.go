@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -87,7 +88,7 @@ func TestCancelledWaiterLeavesTheQueue(t *testing.T) {
 
 func TestThousandWaitersAreServedInTheOrderOfTheirCalls(t *testing.T) {
 	s := newServer(t)
-	c := s.client()
+	c := s.client(WithSessionTTL(time.Hour)) // A late keep-alive would interrupt the held requests.
 	blocker := must(c.Lock(background, "a"))
 	var waiters []<-chan outcome
 	c.opening <- struct{}{} // No request is sent until all calls have begun.
@@ -206,13 +207,18 @@ func TestGrantThatIsOverWhenItArrivesIsNotReturned(t *testing.T) {
 	s := newServer(t)
 	var c atomic.Pointer[Client]
 	var broken atomic.Uint64
+	var acquires sync.Mutex // A request that is repeated after a move must not overtake the break.
 	address := s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if isVerb(r, "acquire") {
+			acquires.Lock()
+			defer acquires.Unlock()
+		}
 		if !isVerb(r, "acquire") || broken.Load() != 0 {
 			next.ServeHTTP(w, r)
 			return
 		}
 		response := httptest.NewRecorder()
-		next.ServeHTTP(response, r)
+		next.ServeHTTP(response, r.WithContext(background))
 		broken.Store(s.view("a").Holders[0].Token)
 		s.breakLock("a")
 		c.Load().opening <- struct{}{}
@@ -271,13 +277,13 @@ func TestWaitThatAnOutageHasDelayedEndsAtItsLimit(t *testing.T) {
 	var acquires atomic.Int32
 	address := s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if isVerb(r, "acquire") && acquires.Add(1) == 1 {
-			time.Sleep(3 * time.Second) // Real time: the server's wait must end after the client would give up.
+			time.Sleep(4 * time.Second) // Real time: the server's wait must end after the client would give up.
 			w.WriteHeader(http.StatusBadGateway)
 		} else {
 			next.ServeHTTP(w, r)
 		}
 	})
-	c := s.client(WithURL(address), WithConnectTimeout(2*time.Second))
+	c := s.client(WithURL(address), WithConnectTimeout(3*time.Second), WithSessionTTL(time.Hour))
 	expectError(t, errorOf(c.Lock(background, "a", WithWait(4*time.Second))), ErrHeld)
 	s.awaitQueue("a", 0)
 }

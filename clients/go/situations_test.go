@@ -46,15 +46,19 @@ func TestUnlockAfterALossReportsTheLossAndSparesTheNextHolder(t *testing.T) {
 
 func TestHeldLockIsToldApartFromAnUnreachableServer(t *testing.T) {
 	s := newServer(t)
-	grant := must(s.client(WithConnectTimeout(3*time.Second)).Lock(background, "a", WithNote("settlement")))
-	rival := s.client(WithConnectTimeout(3 * time.Second))
+	grant := must(s.client().Lock(background, "a", WithNote("settlement")))
+	rival := s.client()
 	holder := expectError(t, errorOf(rival.TryLock(background, "a")), ErrHeld).Holders[0]
 	expect(t, holder, Holder{Note: "settlement", Session: "s-1", Token: grant.Token()})
 
-	err := errorOf(s.client(WithURL(refusingURL(t)), WithConnectTimeout(0)).TryLock(background, "a"))
-	expectError(t, err, ErrUnavailable)
-	expectError(t, err, syscall.ECONNREFUSED)
-	expect(t, errors.Is(err, ErrHeld), false)
+	refused := s.client(WithURL(refusingURL(t)), WithConnectTimeout(0))
+	// After a stall of this process, the cause can be a timeout.
+	eventually(t, "the error names the refusal", func() bool {
+		err := errorOf(refused.TryLock(background, "a"))
+		expectError(t, err, ErrUnavailable)
+		expect(t, errors.Is(err, ErrHeld), false)
+		return errors.Is(err, syscall.ECONNREFUSED)
+	})
 }
 
 func TestGoroutinesOfOneClientExcludeEachOther(t *testing.T) {
