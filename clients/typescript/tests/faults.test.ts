@@ -16,6 +16,7 @@ async function behindProxy(t: TestContext, options: ClientOptions = {}) {
 }
 
 const ignore = () => {};
+const failureOf = (call: Promise<unknown>) => call.then(() => assert.fail("the call has succeeded"), String);
 const reject = ({ response }: Exchange) => response.writeHead(503).end('{"code":"unavailable","detail":"no leader"}');
 
 // redis-semaphore, issue 9.
@@ -57,13 +58,16 @@ test("backward step of the wall clock does not extend the validity", async (t) =
 test("expired grant stays lost although its session lives on", async (t) => {
   const { proxy, locks } = await behindProxy(t, { sessionTtl: 600_000 });
   const grant = await locks.lock("gap");
-  proxy.once("keepalive", async ({ execute }) => {
+  let hasExpired = false;
+  // For each keep-alive, because a second one can overtake the first.
+  proxy.faults.keepalive = async ({ execute }) => {
     const respond = await execute();
-    suspendedMs += 300_000;
+    if (!hasExpired) suspendedMs += 300_000;
+    hasExpired = true;
     respond();
-  });
+  };
   suspendedMs += 300_000;
-  await eventually(() => proxy.sent("keepalive").length >= 2);
+  await eventually(() => hasExpired && proxy.sent("keepalive").length >= 2);
   const next = await locks.lock("after-gap");
   assert.deepEqual([grant.isValid, next.isValid, proxy.sent("sessions").length], [false, true, 1]);
   await assert.rejects(grant.release(), LockLostError);
@@ -80,8 +84,9 @@ test("block that has lost its lock does not wait for the release", async (t) => 
 
 // node-redlock, issue 185.
 test("loss in a block differs from a failed acquire, and names the operator", async (t) => {
-  const broken = server.client(t, { sessionTtl: 3000 }).withLock("broken", async ({ signal }) => {
+  const broken = server.client(t, { sessionTtl: 600_000 }).withLock("broken", async ({ signal }) => {
     await server.break("broken");
+    suspendedMs += 300_000;
     // Real time: the signal ends this sleep.
     await sleep(60_000, undefined, { signal });
   });
@@ -147,15 +152,19 @@ test("logger that fails harms no lock", async (t) => {
 
 test("acquire is unavailable if no server has executed it", async (t) => {
   const refused = server.client(t, { url: await refusingUrl(t, server), connectTimeout: 300 });
-  await assert.rejects(refused.tryLock("none"), { name: "UnavailableError", message: /ECONNREFUSED/ });
-  const { proxy, locks } = await behindProxy(t, { connectTimeout: 2000 });
+  // An attempt that is in flight at the limit rightly gives another error, so the calls are repeated.
+  await eventually(async () => /^UnavailableError: .*ECONNREFUSED/.test(await failureOf(refused.tryLock("none"))));
+  const { proxy, locks } = await behindProxy(t, { sessionTtl: 600_000, connectTimeout: 2000 });
   proxy.faults.acquire = reject;
-  await assert.rejects(locks.tryLock("none"), { name: "UnavailableError", message: /no leader/ });
+  await eventually(async () => /^UnavailableError: .*no leader/.test(await failureOf(locks.tryLock("none"))));
+  await eventually(() => locks.warnings.length > 0);
   assert.equal(locks.warnings.length, 1);
 });
 
 test("acquire is unknown if its responses are lost, and is cancelled", async (t) => {
   const { proxy, locks } = await behindProxy(t, { connectTimeout: 2000 });
+  // Opens the session, which would otherwise count against the limit.
+  await locks.lock("before-unknown");
   proxy.faults.acquire = async ({ execute, response }) => {
     await execute();
     response.writeHead(503).end("<html>upstream reset</html>");
@@ -207,7 +216,7 @@ test("client moves to the next address, and keeps its path and headers", async (
 test("idle connection that the server closes is no reason to move", async (t) => {
   const [first, second] = [await FaultProxy.start(t, server), await FaultProxy.start(t, server)];
   first.once("acquire", ({ response }) => response.destroy());
-  await server.client(t, { url: `${first.url},${second.url}` }).withLock("stale", ignore);
+  await server.client(t, { url: `${first.url},${second.url}`, sessionTtl: 600_000 }).withLock("stale", ignore);
   assert.deepEqual([first.sent("acquire").length, second.exchanges.length], [2, 0]);
 });
 

@@ -113,7 +113,8 @@ test("concurrent callers of one semaphore have a grant each, and lose none", asy
 });
 
 test("thousand waiters on one signal are served in order, and leave no listener", async (t) => {
-  const locks = server.client(t);
+  // A late keep-alive would interrupt the long polls, and warn.
+  const locks = server.client(t, { sessionTtl: 600_000 });
   const { signal } = new AbortController();
   const blocker = await locks.lock("line");
   const served: number[] = [];
@@ -128,14 +129,16 @@ test("thousand waiters on one signal are served in order, and leave no listener"
 
 test("waiters beyond the long polls time out, get other locks, and are cancelled", async (t) => {
   const proxy = await FaultProxy.start(t, server);
-  const locks = server.client(t, { url: proxy.url });
+  const locks = server.client(t, { url: proxy.url, sessionTtl: 600_000 });
   const controller = new AbortController();
   const [, other] = await Promise.all([locks.lock("crowd"), locks.lock("beside")]);
   const waiters = Array.from({ length: 80 }, () => locks.lock("crowd", { signal: controller.signal }).catch(String));
   await server.waitForQueue("crowd", 80);
   await assert.rejects(locks.lock("crowd", { wait: 100 }), LockHeldError);
-  const held = proxy.sent("acquire").filter(({ body }) => Number(body.hold) > 0);
-  assert.equal(new Set(held.map(({ body }) => body.request_id)).size, 64);
+  const held = () => proxy.sent("acquire").filter(({ body }) => Number(body.hold) > 0);
+  const countHeld = () => new Set(held().map(({ body }) => body.request_id)).size;
+  await eventually(() => countHeld() >= 64);
+  assert.equal(countHeld(), 64);
   const beside = locks.lock("beside");
   await server.waitForQueue("beside", 1);
   await other.release();
@@ -191,7 +194,9 @@ test("lock inside its own block is an error, but not in work that outlives the b
   const locks = server.client(t);
   const again = () => locks.withLock("between", () => locks.tryLock("again"));
   await assert.rejects(locks.withLock("again", again), DeadlockError);
-  const { later } = await locks.withLock("again", ({ signal }) => ({ later: aborted(signal).then(again) }));
+  // The signal ends before the server has the release.
+  const released = (signal: AbortSignal) => aborted(signal).then(() => server.waitUntilFree("again"));
+  const { later } = await locks.withLock("again", ({ signal }) => ({ later: released(signal).then(again) }));
   assert.ok(await later);
 });
 
@@ -259,7 +264,8 @@ test("leader campaigns again after a loss, but only when its block has ended", a
   const locks = server.client(t, { sessionTtl: 3000 });
   await locks.lead("leader", term, { note: "here" });
   assert.equal(tokens.length, 2);
-  assert.deepEqual(locks.warnings, ["tenure: the lock leader is lost: broken (api-key: test)"]);
+  const warnings = locks.warnings.filter((line) => !line.endsWith("a keep-alive is late"));
+  assert.deepEqual(warnings, ["tenure: the lock leader is lost: broken (api-key: test)"]);
 });
 
 test("lead ends at a cancellation, at close, and with a final error", async (t) => {

@@ -10,7 +10,8 @@ const CLEAN_EXIT = { code: 0, errors: "" };
 test("held lock does not keep the process alive, and is free after its exit", async (t) => {
   const source = `for (let i = 0; i < 20; i++) await new Tenure({ sessionTtl: 600000 }).lock("exit/" + i);`;
   assert.deepEqual(await server.spawn(t, source).exit, CLEAN_EXIT);
-  for (const name of ["exit/0", "exit/19"]) assert.deepEqual((await server.view(name)).holders, []);
+  // The process waits only a second for the end of its sessions.
+  for (const name of ["exit/0", "exit/19"]) await server.waitUntilFree(name);
 });
 
 test("after process.exit a lock is held until the session expires", async (t) => {
