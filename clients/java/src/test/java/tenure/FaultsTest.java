@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.Test;
 
 final class FaultsTest extends Fixture {
@@ -140,16 +141,22 @@ final class FaultsTest extends Fixture {
     @Test
     void grantThatIsOverOnArrivalIsRequestedAgain() throws Exception {
         var proxy = own(new Proxy(server));
+        Tenure client = withShortTtl(proxy.url);
+        var witnessLost = client.acquire("witness").lost();
+        var broken = new AtomicLong();
         proxy.rule = request -> {
             String response = proxy.forward(request);
-            if (request.contains("/acquire ") && proxy.count("/acquire ") == 1) {
+            if (request.contains("/acquire ") && broken.get() == 0) {
+                broken.set(server.view("a").number("holders.0.token"));
                 server.breakLock("a");
-                long enough = proxy.count("/keepalive") + 2;
-                eventually(() -> proxy.count("/keepalive") >= enough);
+                // A client that knows of the later loss knows of both.
+                server.breakLock("witness");
+                eventually(witnessLost::isDone);
             }
             return response;
         };
-        assertEquals(2, withShortTtl(proxy.url).acquire("a").token());
+        long token = client.acquire("a").token();
+        assertEquals(broken.get() + 1, token);
     }
 
     @Test

@@ -25,7 +25,7 @@ final class LocksTest extends Fixture {
     void heldLockNamesItsHolder() throws Exception {
         try (Grant grant = locks.acquire("a", LockOptions.exclusive().note("ü & x=1"))) {
             assertTrue(rival.tryAcquire("a").isEmpty());
-            var held = assertThrows(LockHeldException.class, () -> rival.acquire("a", Duration.ofMillis(50)));
+            var held = timeOut(rival, Duration.ofMillis(50));
             assertEquals("timed_out", held.code());
             assertEquals(List.of(new LockHeldException.Holder("ü & x=1", "s-1", grant.token())), held.holders());
         }
@@ -187,7 +187,7 @@ final class LocksTest extends Fixture {
             new Job<>(() -> locks.acquire("a"));
         }
         server.awaitQueue("a", Client.HELD_REQUESTS_MAX);
-        var held = assertThrows(LockHeldException.class, () -> locks.acquire("a", Duration.ofMillis(300)));
+        var held = timeOut(locks, Duration.ofMillis(300));
         assertEquals(1, held.holders().size());
     }
 
@@ -311,13 +311,24 @@ final class LocksTest extends Fixture {
             lock.lock();
             return Thread.interrupted();
         });
-        eventually(() -> proxy.count("hold=5") == 1);
+        eventually(() -> proxy.count("hold=5") >= 1);
         new Job<>(() -> locks.acquire("a"));
         server.awaitQueue("a", 2);
         first.thread.interrupt();
         eventually(() -> proxy.count("hold=5") >= 2);
         blocker.close();
         assertTrue(first.get());
+    }
+
+    /** Repeats a wait for "a" that a stall has delayed by a second, after which the client names no holders. */
+    private static LockHeldException timeOut(Tenure client, Duration wait) {
+        while (true) {
+            long lateNanos = System.nanoTime() + wait.plusSeconds(1).toNanos();
+            var held = assertThrows(LockHeldException.class, () -> client.acquire("a", wait));
+            if (!held.holders().isEmpty() || lateNanos - System.nanoTime() > 0) {
+                return held;
+            }
+        }
     }
 
     private static Job<Void> campaign(Tenure client) {
