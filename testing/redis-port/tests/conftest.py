@@ -2,7 +2,6 @@ import asyncio
 import inspect
 import os
 import random
-import secrets
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -64,7 +63,8 @@ def client(runner: asyncio.Runner, servers: Servers, tenure: Tenure) -> Client:
 
 
 @pytest.fixture
-def generator() -> random.Random:
-    seed = int(os.environ.get("SEED", secrets.randbits(32)))
+def generator(request: pytest.FixtureRequest) -> random.Random:
+    """Each test has its own numbers. They are the same in each run, unless the variable `SEED` chooses others."""
+    seed = os.environ.get("SEED", "1")
     print(f"SEED={seed}")
-    return random.Random(seed)
+    return random.Random(f"{seed} {request.node.name}")

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from servers import HOST, PASSWORD, Servers
-from waiting import LIMIT
+from waiting import LIMIT, wait_until
 
 Argument = str | bytes | int
 Command = str | tuple[Argument, ...]
@@ -56,6 +56,7 @@ class AnyError:
 
 # Errors that Redis would not return must name Tenure.
 REJECTED, FORBIDDEN = AnyError("ERR", "Tenure"), AnyError("NOPERM", "Tenure")
+NOT_EXECUTED = AnyError("LOADING", "Tenure")
 
 
 class Client:
@@ -124,6 +125,20 @@ async def connect_anonymously(servers: Servers, port: int, tls: ssl.SSLContext |
     client = await Client.open(port, tls)
     servers.cleanup.callback(client.close)
     return client
+
+
+async def repeat_until_answered(
+    servers: Servers, port: int, command: Command, tls: ssl.SSLContext | None = None
+) -> Any:
+    """For a node that is starting, or in a cluster. On a busy machine an election can end any command."""
+
+    async def attempt() -> list[object] | None:
+        client = await connect_anonymously(servers, port, tls)
+        *_, reply = await client.pipeline(("AUTH", PASSWORD), command)
+        return None if reply in (CLOSED, NOT_EXECUTED) else [reply]
+
+    [reply] = await wait_until(f"a node answers {command}", attempt)
+    return reply
 
 
 def evaluation(script: str, keys: str = "", *arguments: Argument) -> Command:

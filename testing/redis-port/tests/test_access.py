@@ -21,6 +21,7 @@ from resp import (
     connect_anonymously,
     encode,
     evaluation,
+    repeat_until_answered,
 )
 from servers import HOST, PASSWORD, Servers, Tenure
 
@@ -150,6 +151,7 @@ async def start_with_tls(servers: Servers) -> int:
     tenure.node.start({})
     servers.cleanup.callback(tenure.node.close)
     await tenure.wait_for_events("started", 1)
+    assert await repeat_until_answered(servers, tenure.port, "GET k", tls_context(directory)) is None
     return tenure.port
 
 

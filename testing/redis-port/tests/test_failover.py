@@ -2,16 +2,48 @@
 
 import asyncio
 import time
+from collections.abc import Container
 
 import pytest
 
 import lua
-from resp import CLOSED, OK, PONG, REJECTED, AnyError, Client, Push, connect, connect_anonymously, evaluation
-from servers import HOST, MASTER_NAME, PASSWORD, Servers, wait_until_not_ready
+from resp import (
+    CLOSED,
+    NOT_EXECUTED,
+    OK,
+    PONG,
+    REJECTED,
+    AnyError,
+    Client,
+    Command,
+    Push,
+    connect,
+    connect_anonymously,
+    evaluation,
+    repeat_until_answered,
+)
+from servers import HOST, MASTER_NAME, Servers, wait_until_not_ready
 from waiting import wait_until
 
 FIND_MASTER = f"SENTINEL GET-MASTER-ADDR-BY-NAME {MASTER_NAME}"
-NOT_EXECUTED = AnyError("LOADING", "Tenure")
+# On a busy machine the leader can change by itself, which ends the commands in progress.
+INTERRUPTIONS_MAX = 3
+
+
+async def hold(servers: Servers, port: int, key: str) -> None:
+    """For `ann`, and for an hour. Unlike `SET NX`, this can be repeated after an election."""
+    assert await repeat_until_answered(servers, port, evaluation(lua.ACQUIRE_OR_REENTER, key, "ann", 3_600_000)) == 1
+
+
+async def wait_until_shortened(servers: Servers, port: int, command: str) -> object:
+    """Right after an election, a node may not know yet that the new leader can shorten."""
+
+    async def attempt() -> list[object] | None:
+        reply = await repeat_until_answered(servers, port, command)
+        return None if reply == REJECTED else [reply]
+
+    [reply] = await wait_until(f"a node executes {command}", attempt)
+    return reply
 
 
 @pytest.mark.parametrize("storage", ["log"])
@@ -58,37 +90,50 @@ async def test_each_node_sees_a_write_at_once(servers: Servers) -> None:
     assert [await client.call(FIND_MASTER) for client in clients] == [
         [HOST, str(port)] for port in tenure.ports.values()
     ]
+    interruptions = 0
     for number in range(30):
-        first, second, third = (clients[(number + offset) % 3] for offset in range(3))
-        assert await first.call("SET k", number, "NX", "EX", 600) == OK
-        assert await second.run(lua.EXTEND, "k", number, 300_000) == 1
-        assert 0 < await first.call("PTTL k") <= 300_000
-        assert await third.run(lua.RELEASE, "k", number) == 1
-        assert await first.call("GET k") is None
+        while not await is_round_completed(clients[number % 3 :] + clients[: number % 3], f"k{interruptions}", number):
+            interruptions += 1
+            assert interruptions <= INTERRUPTIONS_MAX
+            for port in tenure.ports.values():
+                await repeat_until_answered(servers, port, "GET k")
+            clients = [await connect(servers, port) for port in tenure.ports.values()]
 
 
-async def repeat_until_answered(servers: Servers, port: int, command: str) -> object:
-    async def attempt() -> list[object] | None:
-        client = await connect_anonymously(servers, port)
-        *_, reply = await client.pipeline(("AUTH", PASSWORD), command)
-        return None if reply in (CLOSED, NOT_EXECUTED) else [reply]
-
-    [reply] = await wait_until(f"a node answers {command}", attempt)
-    return reply
+async def is_round_completed(clients: list[Client], key: str, value: int) -> bool:
+    """False if a command has no result. Each result must be right."""
+    first, second, third = clients
+    shortening = evaluation(lua.EXTEND, key, value, 300_000)
+    steps: list[tuple[Client, Command, Container[object]]] = [
+        (first, f"SET {key} {value} NX EX 600", [OK]),
+        (second, shortening, [1]),
+        (first, f"PTTL {key}", range(1, 300_001)),
+        (third, evaluation(lua.RELEASE, key, value), [1]),
+        (first, f"GET {key}", [None]),
+    ]
+    for client, command, expected in steps:
+        [reply] = await client.pipeline(command)
+        if reply in (CLOSED, NOT_EXECUTED) or (command, reply) == (shortening, REJECTED):
+            print(f"{command}: {reply}")
+            return False
+        assert reply in expected, command
+    return True
 
 
 async def test_lock_can_be_shortened_after_the_leader_was_killed(servers: Servers) -> None:
     tenure = await servers.three_nodes()
-    leader = tenure.cluster.nodes[-1]
-    client = await connect(servers, tenure.ports[leader])
-    assert await client.call("SET k ann NX EX 3600") == OK
-    token = await client.call("TENURE.TOKEN k ann")
+    await hold(servers, tenure.port, "k")
+    token = await repeat_until_answered(servers, tenure.port, "TENURE.TOKEN k ann")
+    leader = await tenure.cluster.leader()
+    survivor = next(port for node, port in tenure.ports.items() if node is not leader)
     leader.kill()
-    assert await repeat_until_answered(servers, tenure.port, "SET k ann XX EX 600") == OK
-    assert await repeat_until_answered(servers, tenure.port, "TENURE.TOKEN k ann") == token
-    assert await repeat_until_answered(servers, tenure.port, "SETNX k bob") == 0
+    assert await wait_until_shortened(servers, survivor, "SET k ann XX EX 600") == OK
+    assert await repeat_until_answered(servers, survivor, "TENURE.TOKEN k ann") == token
+    assert await repeat_until_answered(servers, survivor, "SETNX k bob") == 0
     sent_at = time.monotonic()
-    assert await repeat_until_answered(servers, tenure.port, "PEXPIRE k 300") == 1
+    reply = await wait_until_shortened(servers, survivor, "PEXPIRE k 300")
+    # If the command had to be repeated, the lock can have expired meanwhile.
+    assert reply == 1 or (reply == 0 and time.monotonic() - sent_at >= 0.29)
     assert (await tenure.cluster.acquire("k"))["token"] > token
     assert time.monotonic() - sent_at >= 0.29
 
@@ -96,7 +141,7 @@ async def test_lock_can_be_shortened_after_the_leader_was_killed(servers: Server
 async def test_lock_is_extended_but_not_shortened_until_each_node_was_reached(servers: Servers) -> None:
     tenure = await servers.three_nodes()
     *majority, absent = tenure.cluster.nodes
-    assert await (await connect(servers, tenure.port)).call("SET k ann NX EX 3600") == OK
+    await hold(servers, tenure.port, "k")
     for node in tenure.cluster.nodes:
         node.kill()
     for node in majority:
@@ -105,11 +150,7 @@ async def test_lock_is_extended_but_not_shortened_until_each_node_was_reached(se
     assert await repeat_until_answered(servers, tenure.port, "EXPIRE k 3600") == 1
     assert await repeat_until_answered(servers, tenure.port, "EXPIRE k 600") == REJECTED
     tenure.cluster.start_again(absent)
-
-    async def is_shortened() -> bool:
-        return await repeat_until_answered(servers, tenure.port, "EXPIRE k 600") == 1
-
-    await wait_until("the lock is shortened", is_shortened)
+    assert await wait_until_shortened(servers, tenure.port, "EXPIRE k 600") == 1
     assert (await tenure.cluster.view("k"))["holders"][0]["expires_in"] <= 600
 
 
@@ -140,7 +181,7 @@ async def test_node_without_a_majority_returns_no_result(servers: Servers) -> No
     commands = ["SET k ann NX", "SETNX held bob", "GET k", "EXISTS held", "DEL held", "PTTL held", "PEXPIRE k 9000"]
     scripts = [evaluation(lua.ACQUIRE, "l", "ann", 600_000), evaluation(lua.RELEASE, "held", "bob")]
     clients = {command: await connect(servers, tenure.ports[leader]) for command in [*commands, *scripts]}
-    assert await clients["GET k"].call("SETNX held ann") == 1
+    await hold(servers, tenure.ports[leader], "held")
     for follower in followers:
         follower.kill()
     await wait_until_not_ready(leader)

@@ -10,7 +10,7 @@ import pytest
 import lua
 from cluster import Node
 from contention import ANCHOR, Contention
-from resp import connect
+from resp import evaluation, repeat_until_answered
 from servers import Servers, Tenure
 from waiting import wait_until
 
@@ -19,9 +19,9 @@ KINDS_OF_CLIENTS = 4
 
 @contextlib.asynccontextmanager
 async def contend(servers: Servers, services: Sequence[Tenure], generator: random.Random) -> AsyncIterator[Contention]:
+    acquire = evaluation(lua.ACQUIRE_OR_REENTER, ANCHOR, ANCHOR, 3_600_000)
     for tenure in services:
-        client = await connect(servers, tenure.port)
-        assert await client.run(lua.ACQUIRE_OR_REENTER, ANCHOR, ANCHOR, 3_600_000) == 1
+        assert await repeat_until_answered(servers, tenure.port, acquire) == 1
     redis_ports = [port for tenure in services for port in tenure.ports.values()]
     http_ports = [node.port for tenure in services for node in tenure.ports]
     contention = Contention(redis_ports, http_ports, generator)

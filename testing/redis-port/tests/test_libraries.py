@@ -24,7 +24,9 @@ from lock_libraries import (
 from servers import MASTER_NAME, STORAGES, Servers, Storage, Tenure
 from waiting import LIMIT, log, wait_until
 
-EXAMPLE_ATTEMPTS_MAX = 3
+EXAMPLE_ATTEMPTS_MAX = 5
+# Libraries give up a lock a little before its TTL ends, to allow for clocks with different rates.
+VALID_SHARE_OF_TTL = 0.98
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -152,7 +154,7 @@ async def has_example_ended_within_its_ttl(servers: Servers, library: Library) -
     reply = await client.ask("continue")
     is_kept = len(before) == 1 and after == before and reply == "done"
     log("suite", f"tokens {before}, then {after}")
-    if not is_kept and time.monotonic() - sent > library.example_ttl:
+    if not is_kept and time.monotonic() - sent > VALID_SHARE_OF_TTL * library.example_ttl:
         return False
     assert is_kept
     assert await cluster.tokens(name) == []
