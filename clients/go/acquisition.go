@@ -25,6 +25,11 @@ const pollInterval = time.Second
 // candidatePrefix begins an owner whose long wait raises no alert.
 const candidatePrefix = "candidate-"
 
+// oncePrefix begins the owner of a run of a scheduled job.
+const oncePrefix = "once-"
+
+const noteBytesMax = 1024
+
 // A LockOption configures one request for a lock.
 type LockOption func(*acquisition)
 
@@ -69,7 +74,7 @@ func (a *acquisition) validate() error {
 	return cmp.Or(
 		require(isText(a.name, 512) && a.name != "",
 			"the name must be 1 to 512 bytes of UTF-8 without control characters"),
-		require(isText(a.note, 1024), "WithNote needs at most 1,024 bytes of UTF-8 without control characters"),
+		require(isText(a.note, noteBytesMax), "WithNote needs at most 1,024 bytes of UTF-8 without control characters"),
 		require(a.wait >= 0, "WithWait needs a duration that is not negative"),
 		require(a.atLeast >= 0, "WithAtLeast needs a duration that is not negative"),
 		require(a.permits > 0 && !(a.isSemaphore && a.isShared),

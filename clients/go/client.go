@@ -102,21 +102,25 @@ func (c *Client) TryLock(ctx context.Context, name string, options ...LockOption
 type Job func(ctx context.Context, grant *Grant) error
 
 // Once runs the job, unless any program has begun a run of this name within 90 % of every, or is still in one. It
-// reports whether the job ran. A run that fails counts. The error joins those of the job and of [Grant.Unlock].
+// reports whether the job ran. The error joins those of the job and of [Grant.Unlock].
+//
+// A run counts even if the job panics or returns an error. It is then recorded as failed, or as stopped if the
+// context of the job has ended.
 func (c *Client) Once(
 	ctx context.Context, name string, every time.Duration, job Job, options ...LockOption,
 ) (bool, error) {
 	if every <= 0 {
 		return false, errors.New("tenure: every must be positive")
 	}
-	grant, err := c.TryLock(ctx, name, append(slices.Clip(options), WithAtLeast(every-every/10))...)
+	asRun := func(a *acquisition) { a.ownerPrefix, a.atLeast = oncePrefix, every-every/10 }
+	grant, err := c.TryLock(ctx, name, append(slices.Clip(options), asRun)...)
 	if errors.Is(err, ErrHeld) {
 		c.logger.InfoContext(ctx, "tenure: run skipped", "name", name, "reason", err)
 		return false, nil
 	} else if err != nil {
 		return false, err
 	}
-	return true, errors.Join(job.run(ctx, grant), grant.Unlock())
+	return true, errors.Join(job.recordingFailure(ctx).run(ctx, grant), grant.Unlock())
 }
 
 // Lead runs the job each time this program is elected. [WithNote] sets the value that others see of the leader.
@@ -177,6 +181,25 @@ func (c *Client) openSession(ctx context.Context, deadline time.Time) (*session,
 	}
 	c.session = startSession(c, sent, res)
 	return c.session, nil
+}
+
+// recordingFailure returns a job that records why it has not finished. A release alone means that it has.
+func (job Job) recordingFailure(caller context.Context) Job {
+	return func(ctx context.Context, grant *Grant) error {
+		outcome := "failed" // also after a panic
+		defer func() {
+			if outcome != "" {
+				grant.recordOutcome(outcome)
+			}
+		}()
+		err := job(ctx, grant)
+		if err == nil {
+			outcome = ""
+		} else if ctx.Err() != nil || caller.Err() != nil { // The first ends a moment after the second.
+			outcome = "stopped, cancelled"
+		}
+		return err
+	}
 }
 
 func (job Job) run(caller context.Context, grant *Grant) error {

@@ -137,10 +137,13 @@ func TestCallerDoesNotOvertakeADelayedRequestAfterAnotherGivesUp(t *testing.T) {
 func TestNestedLocksInOppositeOrderAreADeadlock(t *testing.T) {
 	s := newServer(t)
 	c := s.client()
-	a, b := must(c.Lock(background, "a")), must(c.Lock(background, "b"))
+	a, b := must(c.Lock(background, "a", WithNote(""))), must(c.Lock(background, "b"))
 	waiter := startLock(a.Context(), c, "b")
 	s.awaitQueue("b", 1)
-	cycle := expectError(t, receive(t, startLock(b.Context(), c, "a")).err, ErrDeadlock).Cycle
+	err := receive(t, startLock(b.Context(), c, "a")).err
+	owner := s.view("a").Holders[0].Owner
+	expectText(t, err, defaultNote()+" has b and waits for a, "+owner+" has a and waits for b")
+	cycle := expectError(t, err, ErrDeadlock).Cycle
 	expect(t, cycle[0].Name+cycle[0].WaitsFor+cycle[1].Name+cycle[1].WaitsFor, "baab")
 	b.Unlock()
 	expect(t, receive(t, waiter).err, nil)
@@ -358,6 +361,48 @@ func TestFailedRunOfOnceCountsAlsoForTheCommandLine(t *testing.T) {
 	}
 	expect(t, once("a")+once("b"), "ran\n")
 	expect(t, must(c.Once(background, "b", time.Hour, job)), false)
+}
+
+func TestRunOfOnceRecordsItsOutcome(t *testing.T) {
+	s := newServer(t)
+	c, failure, longNote := s.client(), errors.New("failure"), "x"+strings.Repeat("é", 511)
+	ctx, cancel := context.WithCancel(background)
+	defer cancel()
+	fail := func(context.Context, *Grant) error { return failure }
+	c.Once(ctx, "finished", time.Hour, func(context.Context, *Grant) error { return nil })
+	c.Once(ctx, "failed", time.Hour, fail)
+	c.Once(ctx, "long", time.Hour, fail, WithNote(longNote))
+	func() {
+		defer func() { expect(t, recover(), "bug") }()
+		c.Once(ctx, "panicked", time.Hour, func(context.Context, *Grant) error { panic("bug") })
+	}()
+	c.Once(ctx, "stopped", time.Hour, func(context.Context, *Grant) error { cancel(); return ctx.Err() })
+	for name, note := range map[string]string{
+		"finished": defaultNote(),
+		"failed":   "failed: " + defaultNote(),
+		"long":     "failed: " + longNote[:1015],
+		"panicked": "failed: " + defaultNote(),
+		"stopped":  "stopped, cancelled: " + defaultNote(),
+	} {
+		run := s.view(name).History[0]
+		expect(t, run.Note, note)
+		expect(t, strings.HasPrefix(run.Owner, "once-"), true)
+	}
+}
+
+func TestFailedRunIsReleasedIfItsOutcomeGetsNoResponse(t *testing.T) {
+	s, failure, finished := newServer(t), errors.New("failure"), make(chan struct{})
+	defer close(finished)
+	address := s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if isVerb(r, "renew") {
+			<-finished
+		} else {
+			next.ServeHTTP(w, r)
+		}
+	})
+	job := func(context.Context, *Grant) error { return failure }
+	expectError(t, errorOf(s.client(WithURL(address)).Once(background, "a", time.Hour, job)), failure)
+	expect(t, len(s.view("a").Holders), 0)
 }
 
 func TestJobThatPanicsReleasesItsLock(t *testing.T) {

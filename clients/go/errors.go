@@ -1,6 +1,11 @@
 package tenure
 
-import "errors"
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"strings"
+)
 
 // The kinds of errors, for [errors.Is]. For the first three, [errors.As] finds an [*Error] with details.
 var (
@@ -47,6 +52,22 @@ func (e *Error) Error() string { return e.Detail + " (" + e.Code + ")" }
 
 // Unwrap returns the kind of the error, such as [ErrHeld], or nil.
 func (e *Error) Unwrap() error { return kinds[e.Code] }
+
+// describeDeadlock names the programs in the body of a rejection with a cycle.
+func describeDeadlock(body []byte) string {
+	var rejection struct {
+		Cycle []struct {
+			Holder
+			Owner string
+		}
+	}
+	_ = json.Unmarshal(body, &rejection) // The caller has read a cycle from it.
+	var steps []string
+	for _, member := range rejection.Cycle {
+		steps = append(steps, cmp.Or(member.Note, member.Owner)+" has "+member.Name+" and waits for "+member.WaitsFor)
+	}
+	return strings.Join(steps, ", ")
+}
 
 func newLoss(reason, by, why string) *Error {
 	return &Error{Code: "lost", Detail: "the lock is lost: " + reason, Reason: reason, By: by, Why: why}

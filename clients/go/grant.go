@@ -4,13 +4,18 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 )
 
+// outcomeDelayMax bounds the request that records the outcome of a run, which delays the release.
+const outcomeDelayMax = 2 * time.Second
+
 // A Grant is a lock that a [Client] has acquired. Its methods are safe for concurrent use.
 type Grant struct {
 	id      Holder
+	note    string
 	lease   *string // in JSON; behind a pointer, so that printing a grant does not show this secret
 	outer   *Grant  // the grant inside which this one was requested
 	session *session
@@ -52,7 +57,7 @@ func (s *session) admit(a *acquisition, res *response, losses uint64) *Grant {
 		return nil
 	}
 	lease := res.field("lease")
-	g := &Grant{id: Holder{Name: a.name, Token: token}, lease: &lease, outer: a.outer, session: s}
+	g := &Grant{id: Holder{Name: a.name, Token: token}, note: a.note, lease: &lease, outer: a.outer, session: s}
 	g.ctx, g.cancel = context.WithCancelCause(context.WithValue(context.WithoutCancel(a.caller), s.client, g))
 	g.unlock = sync.OnceValue(g.release)
 	s.grants[g.id] = g
@@ -75,6 +80,18 @@ func (g *Grant) release() error {
 	}
 	go s.release(body)
 	return err
+}
+
+// recordOutcome puts the outcome of a run before the note. It tries after a loss too, because the server may still
+// have the grant.
+func (g *Grant) recordOutcome(outcome string) {
+	note, c := outcome+": "+g.note, g.session.client
+	note = strings.ToValidUTF8(note[:min(len(note), noteBytesMax)], "")
+	r := &request{path: "renew", body: `{"lease":` + *g.lease + `,"note":` + quote(note) + "}"}
+	r.deadline = time.Now().Add(outcomeDelayMax)
+	ctx, cancel := context.WithDeadline(g.session.ctx, r.deadline)
+	defer cancel()
+	c.transport.call(ctx, r, c.foreground)
 }
 
 // lose needs the mutex of the session, so it does not wait for the logger.

@@ -141,6 +141,7 @@ type lockView struct {
 		Token                uint64
 		Note, Owner, Session string
 	}
+	History     []struct{ Note, Owner string }
 	QueueLength int `json:"queue_length"`
 }
 

@@ -218,6 +218,9 @@ func readResponse(reader *bufio.Reader) (response, error) {
 	if res.status >= 300 {
 		res.Code, res.Detail, res.rejection = fmt.Sprint("http_", res.status), head.Status, &res.Error
 		_ = json.Unmarshal(body, &res.Error) // The error page of a proxy leaves it as it is.
+		if len(res.Cycle) > 0 {
+			res.Detail = describeDeadlock(body)
+		}
 	}
 	// Some proxies send 408 before they close an idle connection.
 	isValid := res.status != 408 && (res.status >= 300 || json.Valid(body))
