@@ -1,3 +1,5 @@
+export const NOTE_BYTES_MAX = 1024;
+
 /** Durations are milliseconds. */
 export interface LockOptions {
   /** How long to wait in the queue. Default: without limit. */
@@ -33,7 +35,7 @@ export function toClaim(name: string, options: LockOptions, ownerPrefix: string,
   demand(typeof shared === "boolean" && !(shared && permits), "shared must be a boolean, and excludes permits");
   demand(permits === undefined || (Number.isInteger(permits) && permits >= 1), "permits must be a positive integer");
   demand(Number.isInteger(weight) && weight >= 1 && weight <= (permits ?? 1), "weight must be from 1 to permits");
-  demand(note === undefined || isText(note, 1024), "note must be at most 1024 bytes of text");
+  demand(note === undefined || isText(note, NOTE_BYTES_MAX), "note must be at most 1024 bytes of text");
   // The name is sent in the body, because proxies change paths such as `a/../b`.
   const locks = [permits ? { name, permits, weight } : { name, mode: shared ? "shared" : undefined }];
   return { name, waitMs: wait, locks, at_least: atLeast / 1000 || undefined, note, ownerPrefix, under };

@@ -56,17 +56,29 @@ export class Tenure implements AsyncDisposable {
 
   /** Like `lock`, but returns `null` at once if others hold the lock. */
   tryLock(name: string, options: Omit<LockOptions, "wait"> = {}): Promise<Grant | null> {
-    const acquired = this.lock(name, { ...options, wait: 0 });
-    return acquired.catch((error) => (error instanceof LockHeldError ? null : Promise.reject(error)));
+    return this.lock(name, { ...options, wait: 0 }).catch(nullIfHeld);
   }
 
-  /** Runs a block unless any program has begun it in the last 90 % of `every` milliseconds. A run that fails counts. */
+  /**
+   * Runs a block unless any program has begun it in the last 90 % of `every` milliseconds. A run that throws counts. It
+   * is recorded as failed, or as stopped if the signal of its grant is aborted.
+   */
   async once<T>(name: string, every: number, block: Block<T>, options: JobOptions = {}): Promise<Run<T>> {
     demand(isAtLeast(every, 1), "every must be a positive number of milliseconds");
     demand(typeof block === "function", "block must be a function");
     // Schedulers can start a job a little early.
-    const grant = await this.tryLock(name, { ...options, atLeast: 0.9 * every });
-    return grant ? { ran: true, value: await this.#runBlock(grant, block, options) } : { ran: false };
+    const grant = await this.#acquire(name, { ...options, wait: 0, atLeast: 0.9 * every }, "once-").catch(nullIfHeld);
+    if (!grant) return { ran: false };
+    const run = async () => {
+      try {
+        return await block(grant);
+      } catch (error) {
+        const outcome = options.signal?.aborted || grant.loss ? "stopped, cancelled" : "failed";
+        await grant.tryToSetNote(`${outcome}: ${options.note ?? this.#service.settings.note}`);
+        throw error;
+      }
+    };
+    return { ran: true, value: await this.#runBlock(grant, run, options) };
   }
 
   /**
@@ -115,7 +127,9 @@ export class Tenure implements AsyncDisposable {
     // With the owner of the outer grant instead of `under`, concurrent tasks of one block would not exclude each other.
     const acquire = new Acquire(this.#service, toClaim(name, options, ownerPrefix, outer.at(-1)?.lease));
     if (this.#isClosed) throw new ClientClosedError("closed", "the client is closed");
-    if (outer.some((grant) => grant.name === name)) throw new DeadlockError([{ name, waits_for: name }]);
+    if (outer.some((grant) => grant.name === name)) {
+      throw new DeadlockError([{ name, waits_for: name, note: this.#service.settings.note }]);
+    }
     const unsubscribe = options.signal && onAbort(options.signal, () => acquire.stop(options.signal?.reason));
     this.#acquires.add(acquire);
     try {
@@ -141,4 +155,9 @@ export class Tenure implements AsyncDisposable {
       unsubscribe?.();
     }
   }
+}
+
+function nullIfHeld(error: unknown): null {
+  if (error instanceof LockHeldError) return null;
+  throw error;
 }

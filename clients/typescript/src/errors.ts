@@ -1,7 +1,13 @@
 /** A grant that keeps a request from its lock. */
 export type Holder = Readonly<{ token: number; session: string | null; note: string | null }>;
 /** One step of a deadlock, as the server reports it: the holder of `name` waits for `waits_for`. */
-export type CycleMember = Readonly<{ name: string; waits_for: string; session?: string | null; note?: string | null }>;
+export type CycleMember = Readonly<{
+  name: string;
+  waits_for: string;
+  owner?: string;
+  session?: string | null;
+  note?: string | null;
+}>;
 /** The fields of a rejection or a loss that errors report. */
 export type Problem = Partial<Record<"code" | "detail" | "reason" | "by" | "why", string>>;
 
@@ -26,8 +32,12 @@ export class LockHeldError extends TenureError {
 /** Nested locks would wait for each other. Release the outer ones, and begin again. */
 export class DeadlockError extends TenureError {
   constructor(readonly cycle: readonly CycleMember[]) {
-    super("deadlock", `deadlock: ${cycle.map((step) => `${step.name} waits for ${step.waits_for}`).join(", ")}`);
+    super("deadlock", `deadlock: ${cycle.map(describeMember).join(", ")}`);
   }
+}
+
+function describeMember({ name, waits_for, note, owner = "a holder" }: CycleMember): string {
+  return `${note || owner} has ${name} and waits for ${waits_for}`;
 }
 
 /** Others can have the lock: stop the work. */

@@ -1,7 +1,11 @@
+import { NOTE_BYTES_MAX } from "./arguments.js";
 import { LockLostError, OutcomeUnknownError, type Problem, TenureError } from "./errors.js";
 import { toError } from "./reply.js";
 import type { Session } from "./session.js";
-import { within } from "./task.js";
+import { Task, within } from "./task.js";
+
+/** Short, because the release waits for it. */
+const SET_NOTE_MAX_MS = 2000;
 
 /** A lock that was acquired. Release it in any case, also after a loss. */
 export class Grant implements AsyncDisposable {
@@ -66,6 +70,15 @@ export class Grant implements AsyncDisposable {
       if (error instanceof LockLostError) throw error;
       this.#session.servers.settings.warn(error.message);
     });
+  }
+
+  /** @internal Shortens a long note. Also tries after a loss, as the server may still have the grant. Never rejects. */
+  async tryToSetNote(note: string): Promise<void> {
+    if (this.#session.ending) return;
+    const { read } = new TextEncoder().encodeInto(note, new Uint8Array(NOTE_BYTES_MAX));
+    const task = new Task();
+    const renewed = this.#session.servers.call(task, "renew", { lease: this.#lease, note: note.slice(0, read) });
+    await within<unknown>(SET_NOTE_MAX_MS, renewed, async () => task.stop(undefined)).catch(() => {});
   }
 
   /** @internal The first loss counts, and none after the release. */

@@ -168,7 +168,7 @@ test("opposite orders of nested locks are a deadlock, with its cycle", async (t)
   const locks = server.client(t);
   let holders = 0;
   const nest = (outer: string, inner: string) =>
-    locks.withLock(outer, async () => {
+    locks.withLock(outer, outer === "left" ? { note: "" } : {}, async () => {
       holders++;
       await eventually(() => holders === 2);
       await locks.withLock(inner, { wait: 20_000 }, () => {});
@@ -177,6 +177,8 @@ test("opposite orders of nested locks are a deadlock, with its cycle", async (t)
   const [error, ...others] = results.flatMap((result) => (result.status === "rejected" ? [result.reason] : []));
   assert.ok(error instanceof DeadlockError && others.length === 0, inspect(results));
   assert.deepEqual(error.cycle.map((step) => step.waits_for).sort(), ["left", "right"]);
+  assert.match(error.message, new RegExp(`\\S+@\\S+:${process.pid} locks.test.js has right and waits for left`));
+  assert.match(error.message, / o-\d+ has left and waits for right/);
 });
 
 test("siblings in one block wait for each other", async (t) => {
@@ -236,6 +238,38 @@ test("job that has ended or failed does not run again in its interval", async (t
   const held = () => locks.lock("job", { wait: 0 });
   await assert.rejects(locks.once("failing", 600_000, held), LockHeldError);
   assert.deepEqual(await locks.once("failing", 600_000, held), { ran: false });
+});
+
+test("run of a job records its outcome", async (t) => {
+  const [locks, failure, stopping] = [server.client(t), new Error("failure"), new AbortController()];
+  const fail = () => Promise.reject(failure);
+  const stop = ({ signal }: Grant) => {
+    stopping.abort(failure);
+    signal.throwIfAborted();
+  };
+  await locks.once("run/finished", 600_000, () => {}, { note: "here" });
+  await assert.rejects(locks.once("run/failed", 600_000, fail), failure);
+  await assert.rejects(locks.once("run/long", 600_000, fail, { note: `x${"é".repeat(511)}` }), failure);
+  await assert.rejects(locks.once("run/stopped", 600_000, stop, { note: "here", signal: stopping.signal }), failure);
+  const notes = {
+    finished: /^here$/,
+    failed: /^failed: \S+@\S+:\d+ locks.test.js$/,
+    long: /^failed: xé{507}$/,
+    stopped: /^stopped, cancelled: here$/,
+  };
+  for (const [name, note] of Object.entries(notes)) {
+    const [last] = (await server.view(`run/${name}`)).history;
+    assert.match(String(last?.owner), /^once-/);
+    assert.match(String(last?.note), note);
+  }
+});
+
+test("failed run is released if its outcome gets no response", async (t) => {
+  const [proxy, failure] = [await FaultProxy.start(t, server), new Error("failure")];
+  proxy.faults.renew = () => {};
+  const failed = server.client(t, { url: proxy.url }).once("unrecorded", 600_000, () => Promise.reject(failure));
+  await assert.rejects(failed, failure);
+  assert.deepEqual([proxy.sent("renew").length, (await server.view("unrecorded")).holders], [1, []]);
 });
 
 test("once shares its interval with the command line", async (t) => {
