@@ -5,6 +5,7 @@ import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.concurrent.TimeUnit;
 
 /**
@@ -24,8 +25,10 @@ final class Acquisition {
     private final LockOptions options;
     private final long endOfWaitNanos;
     private final long deadlineNanos;
-    private String ownerPrefix = "java-";
+    private String ownerPrefix = "";
+    /** Without the prefix. */
     private String owner;
+
     private int restarts;
 
     // The current request. Each is null while the request does not have it.
@@ -48,7 +51,12 @@ final class Acquisition {
     /** Marks the wait as that of a standby, which raises no alert however long it takes. */
     Acquisition asCandidate() {
         ownerPrefix = "candidate-";
-        owner = newOwner();
+        return this;
+    }
+
+    /** Marks the grant as the run of a scheduled job. */
+    Acquisition asRun() {
+        ownerPrefix = "once-";
         return this;
     }
 
@@ -68,19 +76,48 @@ final class Acquisition {
         }
     }
 
+    /** Returns nothing if others hold the lock. */
+    Optional<Grant> tryUninterruptibly() {
+        try {
+            return Optional.of(runUninterruptibly());
+        } catch (LockHeldException e) {
+            return Optional.empty();
+        }
+    }
+
     /** The server finds deadlocks between owners, so the locks of one thread share one. */
     private String chooseOwner() {
-        Map<String, Grant> open = options.isIndependent ? null : client.grantsOfThreads.get(Thread.currentThread());
-        if (open != null && open.containsKey(name)) {
+        Map<String, Grant> open = grantsOfThread();
+        if (open.containsKey(name)) {
             throw new RejectedException("already_held", "this thread holds " + name + " already; asLock is reentrant");
-        } else if (open == null || options.outer != null) {
+        } else if (options.outer != null) {
             return newOwner();
         }
         return open.values().stream().findAny().map(grant -> grant.owner).orElseGet(this::newOwner);
     }
 
+    /**
+     * The prefix of a candidate or a run applies to one lock only. Where it makes the owners of one thread differ, the
+     * request names the latest other grant as the one that waits for it.
+     */
+    private String linkToOtherOwner() {
+        Grant latest = null;
+        Map<String, Grant> open = grantsOfThread();
+        for (Grant grant : ownerPrefix.isEmpty() ? client.prefixedGrants : open.values()) {
+            boolean isOther = grant.equals(open.get(grant.name())) && !grant.ownerPrefix.equals(ownerPrefix);
+            if (isOther && grant.isValid() && (latest == null || grant.grantedNanos - latest.grantedNanos > 0)) {
+                latest = grant;
+            }
+        }
+        return latest == null || options.outer != null ? "" : Call.field("under", latest.lease);
+    }
+
+    private Map<String, Grant> grantsOfThread() {
+        return options.isIndependent ? Map.of() : client.grantsOfThreads.getOrDefault(Thread.currentThread(), Map.of());
+    }
+
     private String newOwner() {
-        return ownerPrefix + client.owners.incrementAndGet();
+        return "java-" + client.owners.incrementAndGet();
     }
 
     private Grant resume() throws InterruptedException {
@@ -99,7 +136,7 @@ final class Acquisition {
             }
             leaveTurn();
             if (response.isSuccess()) {
-                var grant = new Grant(client, session, name, owner, response);
+                var grant = new Grant(client, session, name, ownerPrefix, owner, response);
                 if (accept(grant)) {
                     return grant;
                 }
@@ -130,7 +167,8 @@ final class Acquisition {
         session = client.session(deadlineNanos);
         requestForm = session.form + Call.field("name", name) + "&request_id=" + session.beginAcquire();
         String wait = Call.seconds(Math.min(waitLeftNanos(), WAIT_NANOS_MAX));
-        String form = requestForm + "&owner=" + owner + "&wait=" + wait + options.form(client.note);
+        String ownership = "&owner=" + ownerPrefix + owner + linkToOtherOwner();
+        String form = requestForm + ownership + "&wait=" + wait + options.form(client.note);
         call = new Call(client.servers, "/v1/acquire", form, deadlineNanos);
     }
 

@@ -3,6 +3,7 @@ package tenure;
 import java.io.IOException;
 import java.lang.System.Logger.Level;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Semaphore;
@@ -25,6 +26,9 @@ final class Client {
     final Map<String, Slots> turns = new ConcurrentHashMap<>();
     /** For each thread, the open grants that it has acquired, by name. */
     final Map<Thread, Map<String, Grant>> grantsOfThreads = new ConcurrentHashMap<>();
+
+    /** Those of jobs and elections, so that a request need not search thousands of others. */
+    final Set<Grant> prefixedGrants = ConcurrentHashMap.newKeySet();
 
     // Each kind of request has its own limit, so that none waits behind another kind. Keep-alives have no limit.
     final Slots heldRequests = new Slots(HELD_REQUESTS_MAX);

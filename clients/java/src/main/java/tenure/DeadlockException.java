@@ -12,8 +12,8 @@ public final class DeadlockException extends TenureException {
 
     private final Member[] cycle;
 
-    DeadlockException(String detail, List<Member> cycle) {
-        super("deadlock", detail + ": " + cycle, null);
+    DeadlockException(String description, List<Member> cycle) {
+        super("deadlock", "deadlock: " + description, null);
         this.cycle = cycle.toArray(new Member[0]);
     }
 

@@ -4,14 +4,20 @@ import java.lang.System.Logger.Level;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
 import tenure.LockLostException.Loss;
 
 /** A lock that was acquired. It is renewed until it is closed or lost. All methods are safe on any thread. */
 public final class Grant implements AutoCloseable {
+    /** Short, because the release waits for the request that records the outcome of a run. */
+    private static final long OUTCOME_RETRY_NANOS = TimeUnit.SECONDS.toNanos(1);
+
+    final String ownerPrefix;
     final String owner;
     final String lease;
+    final long grantedNanos = System.nanoTime();
     private final Client client;
     private final Session session;
     private final String name;
@@ -21,10 +27,11 @@ public final class Grant implements AutoCloseable {
     private final AtomicBoolean isClosed = new AtomicBoolean();
     private volatile Loss loss;
 
-    Grant(Client client, Session session, String name, String owner, Response response) {
+    Grant(Client client, Session session, String name, String ownerPrefix, String owner, Response response) {
         this.client = client;
         this.session = session;
         this.name = name;
+        this.ownerPrefix = ownerPrefix;
         this.owner = owner;
         token = response.number("token");
         lease = response.text("lease");
@@ -87,6 +94,7 @@ public final class Grant implements AutoCloseable {
         }
         client.grantsOfThreads.computeIfPresent(
                 thread, (key, open) -> open.remove(name, this) && open.isEmpty() ? null : open);
+        client.prefixedGrants.remove(this);
         session.remove(this);
         String form = Call.field("lease", lease).substring(1);
         if (loss == null) {
@@ -109,7 +117,21 @@ public final class Grant implements AutoCloseable {
         return loss != null;
     }
 
+    /** Puts the outcome of a run before the note. Also tries after a loss, as the server may still have the grant. */
+    void recordOutcome(String outcome) {
+        String form = Call.field("lease", lease).substring(1) + Call.field("note", outcome + ": " + client.note);
+        var call = new Call(client.servers, "/v1/renew", form, System.nanoTime() + OUTCOME_RETRY_NANOS);
+        try {
+            Threads.uninterruptibly(() -> call.send(client.firstRequests, "", 0));
+        } catch (TenureException e) {
+            client.servers.log(Level.INFO, "The run of " + name + " may not be recorded as " + outcome + ": " + e);
+        }
+    }
+
     void bindToThread() {
+        if (!ownerPrefix.isEmpty()) {
+            client.prefixedGrants.add(this);
+        }
         client.grantsOfThreads.compute(thread, (key, known) -> {
             var open = known == null ? new ConcurrentHashMap<String, Grant>() : known;
             open.put(name, this);

@@ -57,7 +57,10 @@ final class Response {
         return switch (code) {
             case "held", "timed_out" ->
                 new LockHeldException(code, text("detail"), list("holders", "token", this::holder));
-            case "deadlock" -> new DeadlockException(text("detail"), list("cycle", "name", this::member));
+            case "deadlock" ->
+                new DeadlockException(
+                        String.join(", ", list("cycle", "name", this::describeMember)),
+                        list("cycle", "name", this::member));
             case "" ->
                 new RejectedException("http_" + status, "status " + status + " from a server that is not Tenure");
             default -> new RejectedException(code, text("detail"));
@@ -70,6 +73,12 @@ final class Response {
 
     private DeadlockException.Member member(String prefix) {
         return new DeadlockException.Member(text(prefix + "name"), text(prefix + "waits_for"), text(prefix + "note"));
+    }
+
+    private String describeMember(String prefix) {
+        var member = member(prefix);
+        String holder = member.note().isEmpty() ? text(prefix + "owner") : member.note();
+        return holder + " has " + member.holds() + " and waits for " + member.waitsFor();
     }
 
     private <T> T parse(String name, Function<String, T> parser) {

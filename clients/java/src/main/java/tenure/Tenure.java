@@ -8,6 +8,7 @@ import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import javax.net.ssl.SSLContext;
@@ -88,11 +89,7 @@ public final class Tenure implements AutoCloseable {
 
     /** Takes a lock if it is free, and returns nothing if others hold it. An interruption does not cancel this. */
     public Optional<Grant> tryAcquire(String name, LockOptions options) {
-        try {
-            return Optional.of(new Acquisition(client, name, 0, options).runUninterruptibly());
-        } catch (LockHeldException e) {
-            return Optional.empty();
-        }
+        return new Acquisition(client, name, 0, options).tryUninterruptibly();
     }
 
     /** Returns a reentrant {@link java.util.concurrent.locks.Lock} for this name. */
@@ -102,7 +99,7 @@ public final class Tenure implements AutoCloseable {
 
     /**
      * Runs a task, unless a run on any machine is in progress or has begun within 90 % of {@code every}. A run that
-     * fails counts.
+     * throws counts. It is recorded as failed, or as stopped after an interruption, a cancellation or a loss.
      *
      * @return whether the task has run
      */
@@ -110,13 +107,14 @@ public final class Tenure implements AutoCloseable {
         requireNonNull(task, "task");
         long everyNanos = Arguments.nanos(every, "every");
         Arguments.require(everyNanos > 0, "every must be positive");
-        Optional<Grant> due = tryAcquire(name, LockOptions.exclusive().atLeast(Duration.ofNanos(everyNanos / 10 * 9)));
+        LockOptions options = LockOptions.exclusive().atLeast(Duration.ofNanos(everyNanos / 10 * 9));
+        Optional<Grant> due = new Acquisition(client, name, 0, options).asRun().tryUninterruptibly();
         if (due.isEmpty()) {
             client.servers.log(Logger.Level.INFO, "Skipped " + name + ": it is running or not yet due");
             return false;
         }
         try (Grant grant = due.get()) {
-            task.run(grant);
+            runJob(grant, task);
         }
         return true;
     }
@@ -155,6 +153,20 @@ public final class Tenure implements AutoCloseable {
     @Override
     public void close() {
         client.close();
+    }
+
+    /** Records why a run has not finished. A release alone means that it has. */
+    private static <E extends Exception> void runJob(Grant grant, Task<E> task) throws E {
+        try {
+            task.run(grant);
+        } catch (Throwable e) {
+            boolean isStopped = e instanceof InterruptedException
+                    || e instanceof CancellationException
+                    || Thread.currentThread().isInterrupted()
+                    || grant.isLost();
+            grant.recordOutcome(isStopped ? "stopped, cancelled" : "failed");
+            throw e;
+        }
     }
 
     /** Runs one term. Returns whether it has ended without a loss. */

@@ -107,12 +107,15 @@ final class LocksTest extends Fixture {
 
     @Test
     void nestedLocksInOppositeOrderAreADeadlock() throws Exception {
-        locks.acquire("a");
+        locks.acquire("a", LockOptions.exclusive().note(""));
         new Job<>(() -> List.of(rival.acquire("b"), rival.acquire("a")));
         server.awaitQueue("a", 1);
         var deadlock = assertThrows(DeadlockException.class, () -> locks.acquire("b", Duration.ofSeconds(20)));
         var edges = deadlock.cycle().stream().map(member -> member.holds() + member.waitsFor());
         assertEquals(Set.of("ab", "ba"), edges.collect(Collectors.toSet()));
+        assertEquals(
+                "deadlock: java-1 has a and waits for b, " + rival.client.note + " has b and waits for a",
+                deadlock.getMessage());
     }
 
     @Test
@@ -260,6 +263,8 @@ final class LocksTest extends Fixture {
         locks.lead("a", "http://me", grant -> {
             assertEquals("http://me", server.view("a").text("holders.0.note"));
             assertTrue(server.view("a").text("holders.0.owner").startsWith("candidate-"));
+            locks.acquire("inner").close();
+            assertTrue(server.view("inner").text("history.0.owner").startsWith("java-"));
         });
         assertTrue(server.isFree("a"));
         assertThrows(
