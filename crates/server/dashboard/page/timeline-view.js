@@ -1,0 +1,64 @@
+// The view of the timeline, and the single lane on the view of a lock.
+
+import { withQuery } from "./api.js";
+import { emptyState, prefixFilter, searchFilter } from "./components.js";
+import { byId, element } from "./dom.js";
+import { formatError } from "./format.js";
+import { TimelineElement } from "./timeline-element.js";
+import { axis, backdrop, track } from "./timeline-lanes.js";
+import { layOut } from "./timeline-layout.js";
+import { DEFAULT_DURATION_MS, fittedRange, intervalOf, rangeToQuery } from "./timeline-range.js";
+import { readPreview } from "./timeline-source.js";
+import { formatMilliseconds } from "./timeline-spans.js";
+import { formatInterval, formatZone } from "./timeline-time.js";
+
+/** @import { Content, View } from "./types.js" */
+
+const PREVIEW_BARS_MAX = 100;
+
+/** @type {View} */
+export const timelineView = {
+  section: "timeline",
+  title: (query) => (query.get("name") ? `Timeline of ${query.get("name")}` : "Timeline"),
+  filters: (query) => (query.get("name") ? allLocksLink() : [searchFilter(query), prefixFilter(query)]),
+  async load({ info, query }) {
+    const shown = byId("content").firstElementChild;
+    const timeline = shown instanceof TimelineElement ? shown : new TimelineElement(query);
+    await timeline.refresh({ prefix: query.get("prefix"), name: query.get("name"), search: query.get("search") }, info);
+    return timeline;
+  },
+};
+
+/** The recent past of one lock, with a link to its timeline. @param {string} name @returns {Promise<Content>} */
+export async function lockTimeline(name) {
+  const timeline = await readPreview({ name }, 1);
+  if (!timeline) return emptyState("Loading…");
+  if (timeline instanceof Error) return emptyState(formatError(timeline));
+  const link = element("a", { href: withQuery("#timeline", { name }) }, "Open the timeline");
+  const [lane] = timeline.lanes;
+  if (!lane) return emptyState(`It was not held in the last ${formatMilliseconds(DEFAULT_DURATION_MS)}. `, link);
+  const range = fittedRange(timeline);
+  const scale = { ...intervalOf(range, timeline.now), width: byId("content").clientWidth };
+  const picture = element(
+    "div",
+    { class: "lanes", "aria-hidden": "true" },
+    element("div", { class: "behind-lanes" }, backdrop(scale, timeline.changesSince)),
+    track(lane, layOut(lane), scale, PREVIEW_BARS_MAX, {}),
+  );
+  picture.onclick = ({ target }) => {
+    const selected = /** @type {Element} */ (target).closest("[data-span]")?.getAttribute("data-span");
+    location.hash = withQuery("#timeline", { name, ...rangeToQuery(range), selected });
+  };
+  const caption = element("small", {}, `${formatInterval(scale)}, ${formatZone(scale.to)} · `, link);
+  return element("div", { class: "lock-lane" }, element("div", { class: "frame" }, axis(scale), picture), caption);
+}
+
+/** Keeps the range, which changes after the link is made. */
+function allLocksLink() {
+  const link = element("a", { href: "#timeline" }, "All locks");
+  link.onclick = () => {
+    const query = new URLSearchParams(location.hash.replace(/^[^?]*/, ""));
+    link.href = withQuery("#timeline", { ...Object.fromEntries(query), name: null });
+  };
+  return link;
+}
