@@ -32,8 +32,8 @@ import { Toolbar } from "./timeline-toolbar.js";
 /** @import { Info } from "./types.js" */
 /** @import { Filter, Interval, Span, TimeRange, Timeline } from "./timeline-types.js" */
 
-/** During a gesture, the server and the URL get the range at most this often. */
-const SYNC_DELAY_MS = 350;
+/** The server and the URL get the range when a gesture has paused for this long. */
+const SYNC_DELAY_MS = 150;
 
 export class TimelineElement extends HTMLElement {
   #reader = new HistoryReader();
@@ -53,6 +53,8 @@ export class TimelineElement extends HTMLElement {
   #overview;
   /** @type {History | undefined} */
   #history;
+  /** The selected span is to be scrolled to once its range has been read, which can change the lanes above it. */
+  #isRevealing = false;
   #syncTimer = 0;
   #frame = 0;
 
@@ -96,6 +98,7 @@ export class TimelineElement extends HTMLElement {
 
   connectedCallback() {
     this.#drawRange();
+    this.#scrollToSelected();
     this.#resizes.observe(this.#strip);
   }
 
@@ -137,11 +140,19 @@ export class TimelineElement extends HTMLElement {
       return;
     }
     this.#drawRange();
+    if (history && this.#isRevealing) this.#scrollToSelected();
+  }
+
+  #scrollToSelected() {
+    this.#isRevealing = false;
+    const span = this.#history?.find(this.#selectedId);
+    if (span) this.#plot.activate(span);
   }
 
   /** @param {TimeRange | undefined} range */
   #choose(range) {
     this.#chosenRange = range;
+    this.#isRevealing = false;
     if (this.#overview) this.#fittedRange = fittedRange(this.#overview);
     this.#requestDraw();
     this.#requestSync();
@@ -156,8 +167,10 @@ export class TimelineElement extends HTMLElement {
 
   /** @param {string} text */
   #goTo(text) {
-    const interval = parseTypedTime(text, this.#now);
-    if (interval) this.#commands.show(interval);
+    // The server's time is old if the page is paused.
+    const now = Math.max(this.#now, Date.now());
+    const interval = parseTypedTime(text, now);
+    if (interval) this.#choose(rangeOf(interval, now));
     return Boolean(interval);
   }
 
@@ -182,6 +195,7 @@ export class TimelineElement extends HTMLElement {
     this.#commands.zoomTo(span);
     this.#toolbar.element.scrollIntoView({ block: "nearest" });
     this.#open(span);
+    this.#isRevealing = true;
   }
 
   #close() {
@@ -194,8 +208,10 @@ export class TimelineElement extends HTMLElement {
 
   #requestSync() {
     this.#toolbar.report(null);
-    this.#syncTimer ||= window.setTimeout(() => {
-      this.#syncTimer = 0;
+    clearTimeout(this.#syncTimer);
+    this.#syncTimer = window.setTimeout(() => {
+      // A link changes the URL a moment before the view is closed.
+      if (!location.hash.startsWith("#timeline")) return;
       history.replaceState(null, "", this.#hash(this.#chosenRange));
       this.#read().catch((error) => this.#toolbar.report(element("span", { class: "bad" }, formatError(error))));
     }, SYNC_DELAY_MS);

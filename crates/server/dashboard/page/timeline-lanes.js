@@ -18,10 +18,14 @@ import { formatClock, formatMoment, ticksOf } from "./timeline-time.js";
  */
 
 export const ACTIVE_BAR_ID = "active-bar";
+/** Of each sort, in one lane. */
+const BARS_MAX = 40;
 const TICK_WIDTH_MIN = 90;
 const BAR_WIDTH_MIN = 3;
-const LABEL_WIDTH_MIN = 36;
+const LABEL_WIDTH_MIN = 56;
 const LABEL_PADDING = 6;
+/** Between a label and another bar, so that it is clear to which bar the label belongs. */
+const LABEL_DISTANCE = 32;
 const MARK_RADIUS = 8;
 /** As in the style sheet. */
 const LABEL_FONTS = { grant: "12px system-ui, sans-serif", wait: "11px system-ui, sans-serif" };
@@ -56,17 +60,16 @@ export function unstored(interval, changesSince) {
  * @param {Lane} lane
  * @param {Layout} layout
  * @param {Scale} scale
- * @param {number} barsMax
  * @param {Emphasis} emphasis
  */
-export function track(lane, layout, scale, barsMax, emphasis) {
+export function track(lane, layout, scale, emphasis) {
   const rows = layout.rows.map((row) => ({ ...row, spans: within(row.spans, scale) }));
   const visible = rows.flatMap((row) => row.spans);
-  const own = chooseBars(visible, barsMax, emphasis);
-  const actions = lane.actions.filter(({ at }) => scale.from <= at && at <= scale.to).slice(-barsMax);
+  const own = chooseBars(visible, emphasis);
+  const actions = lane.actions.filter(({ at }) => scale.from <= at && at <= scale.to).slice(-BARS_MAX);
   return svgElement(
     "svg",
-    { class: "track", height: String(layout.height), role: "none" },
+    { class: emphasis.relatedIds?.size ? "track explained" : "track", height: String(layout.height), role: "none" },
     rows.map((row) => remainingSpans(row, own, scale)),
     rows.map((row) => bars(row, own, scale, emphasis)),
     rows.map((row) =>
@@ -93,14 +96,14 @@ export function percentOf(time, interval) {
   return `${(100 * positionOf(time, interval)).toFixed(3)}%`;
 }
 
-/** @param {Span[]} spans @param {number} barsMax @param {Emphasis} emphasis */
-function chooseBars(spans, barsMax, { selectedId, activeId, relatedIds }) {
-  if (spans.length <= barsMax) return new Set(spans);
+/** @param {Span[]} spans @param {Emphasis} emphasis */
+function chooseBars(spans, { selectedId, activeId, relatedIds }) {
+  if (spans.length <= BARS_MAX) return new Set(spans);
   return new Set([
     ...spans.filter(({ id }) => id === selectedId || id === activeId),
-    ...spans.filter(({ id }) => relatedIds?.has(id)).slice(0, barsMax),
-    ...spans.filter(isIncident).slice(-barsMax),
-    ...[...spans].sort((a, b) => lengthOf(b) - lengthOf(a)).slice(0, barsMax),
+    ...spans.filter(({ id }) => relatedIds?.has(id)).slice(0, BARS_MAX),
+    ...spans.filter(isIncident).slice(-BARS_MAX),
+    ...[...spans].sort((a, b) => lengthOf(b) - lengthOf(a)).slice(0, BARS_MAX),
   ]);
 }
 
@@ -112,7 +115,7 @@ function remainingSpans(row, own, scale) {
   const isDense = spans.length > scale.width / BAR_WIDTH_MIN;
   const shapes = (isDense ? joined(spans, pixelMs) : spans).map(({ from, to }) => {
     const x = pixelOf(from, scale);
-    return `M${x.toFixed(1)} 0h${Math.max(1, pixelOf(to, scale) - x - 1).toFixed(1)}v1H${x.toFixed(1)}`;
+    return `M${x.toFixed(1)} 0h${Math.max(0.5, pixelOf(to, scale) - x).toFixed(1)}v1H${x.toFixed(1)}z`;
   });
   const box = { y: String(row.y), height: String(row.height), viewBox: `0 0 ${scale.width} 1` };
   return svgElement(
@@ -131,8 +134,8 @@ function bars(row, own, scale, emphasis) {
     const mark = isIncident(span) ? MARK_RADIUS : 0;
     const next = row.spans[index + 1];
     const inside = { from: Math.max(start, usedUntil), to: end - mark };
-    const before = { from: usedUntil, to: Math.min(start, end - mark) };
-    const after = { from: end + mark, to: next ? pixelOf(next.from, scale) : scale.width };
+    const before = { from: usedUntil && usedUntil + LABEL_DISTANCE, to: Math.min(start, end - mark) };
+    const after = { from: end + mark, to: next ? pixelOf(next.from, scale) - LABEL_DISTANCE : scale.width };
     usedUntil = end + mark;
     if (!own.has(span)) return undefined;
     const label = placeLabel(span, inside, after, before);

@@ -44,5 +44,5 @@ function columns(values, style, offset) {
     value > 0 ? `M${index + offset} ${BASELINE}h.4v-${Math.max(2, (COLUMN_HEIGHT_MAX * value) / peak)}h-.4` : "",
   );
   const box = { height: String(BASELINE), viewBox: `0 0 ${values.length} ${BASELINE}`, preserveAspectRatio: "none" };
-  return svgElement("svg", { class: `dense ${style}`, ...box }, svgElement("path", { d: shapes.join("") }));
+  return svgElement("svg", { class: `columns ${style}`, ...box }, svgElement("path", { d: shapes.join("") }));
 }

@@ -2,7 +2,7 @@
 
 import { withQuery } from "./api.js";
 import { details } from "./components.js";
-import { element, update } from "./dom.js";
+import { element, svgElement, update } from "./dom.js";
 import { formatCount } from "./format.js";
 import { listenForPanAndZoom, positionIn } from "./timeline-gestures.js";
 import { ACTIVE_BAR_ID, axis, backdrop, track } from "./timeline-lanes.js";
@@ -27,8 +27,9 @@ import { PAN_PART, ZOOM_FACTOR } from "./timeline-toolbar.js";
  * @property {() => void} draw
  */
 
-/** Bars with a label and an element of their own, in all lanes together. */
-const BARS_MAX = 1000;
+/** Further lanes are drawn only near the screen, which keeps a drag fast. */
+const LANES_ALWAYS_DRAWN = 8;
+const NEAR_SCREEN_PIXELS = 200;
 /** A click this near to a bar selects it. */
 const CLICK_PIXELS_MAX = 12;
 
@@ -38,8 +39,12 @@ export class Plot {
   #lanes = [];
   /** @type {[Timeline?, string?]} */
   #laidOutFor = [];
-  /** @type {string | undefined} */
-  #activeId;
+  /** @type {Span | undefined} */
+  #active;
+  #blankLanes = new IntersectionObserver(
+    (entries) => entries.some(({ isIntersecting }) => isIntersecting) && this.#commands.draw(),
+    { rootMargin: `${NEAR_SCREEN_PIXELS / 2}px` },
+  );
   #zone = element("small", {});
   #ticks = element("div", {});
   #backdrop = element("div", { class: "behind-lanes" });
@@ -71,26 +76,33 @@ export class Plot {
       this.#laidOutFor = [timeline, emphasis.selectedId];
     }
     const scale = { ...this.#commands.interval(), width: Math.max(this.#ticks.clientWidth, 1) };
-    const barsMax = Math.ceil(BARS_MAX / this.#lanes.length);
-    const rows = this.#lanes.map(({ lane, layout }) =>
-      element(
-        "div",
-        { role: "row", class: "lane", "data-key": lane.name },
-        laneHeader(lane, within(layout.hidden, scale)),
-        track(lane, layout, scale, barsMax, { ...emphasis, activeId: this.#activeId }),
-      ),
+    const nearScreen = new Set(
+      [...this.#grid.children].filter(isNearScreen).map((row) => row.getAttribute("data-key")),
     );
+    const rows = this.#lanes.map(({ lane, layout }, index) => {
+      const isDrawn = index < LANES_ALWAYS_DRAWN || nearScreen.has(lane.name) || lane.name === this.#active?.lock;
+      return element(
+        "div",
+        { role: "row", class: isDrawn ? "lane" : "lane blank", "data-key": lane.name },
+        laneHeader(lane, within(layout.hidden, scale)),
+        isDrawn
+          ? track(lane, layout, scale, { ...emphasis, activeId: this.#active?.id })
+          : svgElement("svg", { class: "track", height: String(layout.height), role: "none" }),
+      );
+    });
     update(this.#zone, formatZone(scale.to));
     update(this.#ticks, axis(scale));
     update(this.#backdrop, backdrop(scale, timeline.changesSince));
     update(this.#grid, rows.length > 0 ? rows : emptyRow());
+    this.#blankLanes.disconnect();
+    for (const row of this.#grid.querySelectorAll(".blank")) this.#blankLanes.observe(row);
     if (document.getElementById(ACTIVE_BAR_ID)) this.#grid.setAttribute("aria-activedescendant", ACTIVE_BAR_ID);
     else this.#grid.removeAttribute("aria-activedescendant");
   }
 
   /** Moves the position of the keyboard. @param {Span} span */
   activate(span) {
-    this.#activeId = span.id;
+    this.#active = span;
     // Screen readers announce another bar only if the attribute changes.
     this.#grid.removeAttribute("aria-activedescendant");
     this.#commands.draw();
@@ -104,8 +116,10 @@ export class Plot {
   /** @param {MouseEvent} event */
   #click(event) {
     const span = this.#spanAt(event);
-    if (span && (span.count || event.detail === 2)) this.#commands.zoomTo(span);
-    else if (span) this.#commands.select(span);
+    if (span?.count) this.#commands.zoomTo(span);
+    else if (span && event.detail < 2) this.#commands.select(span);
+    // The first click can have scrolled another bar under the pointer.
+    else if (span && this.#active) this.#commands.zoomTo(this.#active);
   }
 
   /** @param {MouseEvent} event */
@@ -136,9 +150,9 @@ export class Plot {
         ).sort((a, b) => a.from - b.from),
       )
       .filter((spans) => spans.length > 0);
-    const laneIndex = lanes.findIndex((spans) => spans.some(({ id }) => id === this.#activeId));
+    const laneIndex = lanes.findIndex((spans) => spans.some(({ id }) => id === this.#active?.id));
     const spans = lanes[laneIndex] ?? [];
-    const index = spans.findIndex(({ id }) => id === this.#activeId);
+    const index = spans.findIndex(({ id }) => id === this.#active?.id);
     const active = spans.at(index);
     const time = active && (Math.max(active.from, interval.from) + Math.min(active.to, interval.to)) / 2;
     const move = (/** @type {Span | undefined} */ span) => {
@@ -177,6 +191,12 @@ function laneHeader({ name, purpose, truncated }, hidden) {
     truncated && "incomplete",
   );
   return element("div", { role: "rowheader" }, link, notes);
+}
+
+/** @param {Element} row */
+function isNearScreen(row) {
+  const { top, bottom } = row.getBoundingClientRect();
+  return bottom > -NEAR_SCREEN_PIXELS && top < innerHeight + NEAR_SCREEN_PIXELS;
 }
 
 function emptyRow() {

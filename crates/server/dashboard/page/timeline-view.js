@@ -14,8 +14,6 @@ import { formatInterval, formatZone } from "./timeline-time.js";
 
 /** @import { Content, View } from "./types.js" */
 
-const PREVIEW_BARS_MAX = 100;
-
 /** @type {View} */
 export const timelineView = {
   section: "timeline",
@@ -43,7 +41,7 @@ export async function lockTimeline(name) {
     "div",
     { class: "lanes", "aria-hidden": "true" },
     element("div", { class: "behind-lanes" }, backdrop(scale, timeline.changesSince)),
-    track(lane, layOut(lane), scale, PREVIEW_BARS_MAX, {}),
+    track(lane, layOut(lane), scale, {}),
   );
   picture.onclick = ({ target }) => {
     const selected = /** @type {Element} */ (target).closest("[data-span]")?.getAttribute("data-span");

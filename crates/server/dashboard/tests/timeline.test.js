@@ -156,7 +156,12 @@ test("50 lanes of 1,000 spans can be zoomed, dragged and searched by time", asyn
   await page.goto(`${server.url}/#timeline?duration=1000`);
   await expectText(page, "the shaded time has only the last grants");
   assert.equal(await page.getByRole("grid").locator(".lane").count(), 50);
-  assert((await page.locator("lock-timeline *").count()) < 6000);
+  assert((await page.locator("lock-timeline *").count()) < 4000);
+  await page.locator(".lane").last().scrollIntoViewIfNeeded();
+  await bar(page, /, busy\/49, /)
+    .first()
+    .waitFor();
+  await page.evaluate(() => scrollTo(0, 0));
 
   const track = await page.locator(".track").first().boundingBox();
   assert(track);
