@@ -13,7 +13,7 @@ import {
 import { element } from "./dom.js";
 import { formatCount } from "./format.js";
 import { formatMilliseconds, isIncident, lengthOf, outcomeOf, roleOf } from "./timeline-spans.js";
-import { formatExactMoment } from "./timeline-time.js";
+import { formatExactDateTime } from "./timeline-time.js";
 import { button } from "./timeline-toolbar.js";
 
 /** @import { Content } from "./types.js" */
@@ -71,8 +71,8 @@ function facts(span) {
   const entries = [
     ["Lock", [lockLink(span.lock), span.under && details(["under ", lockLink(span.under)])]],
     [span.kind === "wait" ? "Waited" : "Held for", formatMilliseconds(lengthOf(span))],
-    ["Start", formatExactMoment(span.from)],
-    ["End", span.isOpen ? "not yet" : formatExactMoment(span.to)],
+    ["Start", formatExactDateTime(span.from)],
+    ["End", span.isOpen ? "not yet" : formatExactDateTime(span.to)],
     ["Ended by", span.by && element("bdi", {}, span.by)],
     ["Reason", span.reason && element("bdi", {}, span.reason)],
     ["Token", span.token?.toString()],

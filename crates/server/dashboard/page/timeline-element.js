@@ -25,7 +25,7 @@ import {
   zoomed,
 } from "./timeline-range.js";
 import { formatMilliseconds } from "./timeline-spans.js";
-import { formatInterval, formatMoment, parseTypedTime } from "./timeline-time.js";
+import { formatDateTime, formatInterval, parseTypedTime } from "./timeline-time.js";
 import { Toolbar } from "./timeline-toolbar.js";
 
 /** @import { History } from "./timeline-history.js" */
@@ -265,7 +265,7 @@ customElements.define("lock-timeline", TimelineElement);
 function caption(interval, { changesSince }, now) {
   const age = now - interval.to < 1000 ? "until now" : `until ${formatMilliseconds(now - interval.to)} ago`;
   const length = formatMilliseconds(interval.to - interval.from);
-  const stored = `The history reaches back ${formatMilliseconds(now - changesSince)}, to ${formatMoment(changesSince)}`;
+  const stored = `The history reaches back ${formatMilliseconds(now - changesSince)}, to ${formatDateTime(changesSince)}`;
   return [
     element("span", { class: "shown-range" }, element("strong", {}, formatInterval(interval)), details(length, age)),
     details(stored, interval.from < changesSince && "the shaded time has only the last grants of each lock"),

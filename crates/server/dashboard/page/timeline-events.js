@@ -11,10 +11,11 @@ import {
   section,
   table,
 } from "./components.js";
+import { element } from "./dom.js";
 import { formatCount } from "./format.js";
 import { outcomeBadge } from "./timeline-details.js";
 import { allSpans, formatMilliseconds, isBlocked, isIncident, lengthOf } from "./timeline-spans.js";
-import { formatMoment } from "./timeline-time.js";
+import { formatDateTime } from "./timeline-time.js";
 import { button } from "./timeline-toolbar.js";
 
 /** @import { Blame } from "./timeline-blame.js" */
@@ -57,7 +58,7 @@ export function eventTable({ spans, actions, total }, blame, commands) {
   const title = "Notable events";
   if (rows.length === 0) return section(title, emptyState("This range has no break, expiry, failed job or long wait."));
   const content = table(title, rows, (row) => row.key, [
-    ["Time", (row) => button(formatMoment(row.at), row.open, { class: "link" }), "narrow"],
+    ["Time", (row) => button(formatDateTime(row.at), row.open, { class: "link" }), "narrow"],
     ["Event", (row) => row.event],
     ["Lock", (row) => lockLink(row.lock)],
     ["Client", (row) => row.client],
@@ -88,7 +89,10 @@ function spanRow(span, blame, commands) {
   const effect =
     blocked.length > 0 &&
     `blocked ${formatCount(blocked.length, "waiter")} for up to ${formatMilliseconds(blocked[0].blockedMs)}`;
-  const cause = [attribution(span.by, span.reason), details(`held for ${duration}`, effect)];
+  const cause = [
+    attribution(span.by, span.reason) ?? (span.reason && element("bdi", {}, span.reason)),
+    details(`held for ${duration}`, effect),
+  ];
   return { ...row, at: span.to, event: outcomeBadge(span), cause };
 }
 

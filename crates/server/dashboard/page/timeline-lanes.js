@@ -5,7 +5,7 @@ import { formatCount } from "./format.js";
 import { joined, within } from "./timeline-layout.js";
 import { positionOf } from "./timeline-range.js";
 import { clientOf, formatMilliseconds, isIncident, lengthOf, outcomeOf, roleOf } from "./timeline-spans.js";
-import { formatClock, formatMoment, ticksOf } from "./timeline-time.js";
+import { formatClock, formatDateTime, ticksOf } from "./timeline-time.js";
 
 /** @import { Layout, Row } from "./timeline-layout.js" */
 /** @import { Action, Interval, Lane, Span } from "./timeline-types.js" */
@@ -147,7 +147,12 @@ function bars(row, own, scale, emphasis) {
       barAttributes(span, emphasis),
       svgElement("title", {}, describe(span)),
       svgElement("rect", { ...box, y: String(row.y), height: String(row.height), rx: "3" }),
-      label && svgElement("text", { x: percent(label.from), y: String(row.y + row.height / 2) }, label.text),
+      label &&
+        svgElement(
+          "text",
+          { x: percent(label.from), y: String(row.y + row.height / 2), "aria-hidden": "true" },
+          label.text,
+        ),
     );
   });
 }
@@ -159,7 +164,6 @@ function barAttributes(span, { selectedId, activeId, relatedIds }) {
     id: span.id === activeId ? ACTIVE_BAR_ID : undefined,
     class: `bar ${span.kind} ${styleOf(span)}${isIncident(span) ? " incident" : ""}${isUnrelated ? " unrelated" : ""}`,
     role: "gridcell",
-    "aria-label": describe(span),
     "aria-selected": String(span.id === selectedId),
     "data-key": span.id,
     "data-span": span.id,
@@ -235,7 +239,7 @@ function actionMark({ at, action, by }, scale) {
   return svgElement(
     "svg",
     { class: "action-mark", x: percentOf(at, scale), "aria-hidden": "true" },
-    svgElement("title", {}, `${action}${by ? ` by ${by}` : ""}, ${formatMoment(at)}`),
+    svgElement("title", {}, `${action}${by ? ` by ${by}` : ""}, ${formatDateTime(at)}`),
     svgElement("path", { d: "M-6 0H6L0 9Z" }),
   );
 }

@@ -13,6 +13,8 @@ const OUTCOMES = {
   granted: "granted",
   left: "not granted",
 };
+/** What a client puts before its note if a run has not finished. */
+export const RUN_MARK = /^(failed(, exit status \d+)?|stopped, (?<cause>[^:]*)): /;
 
 /** @param {TimelineResponse} response @param {TimeRange} range that was requested @returns {Timeline} */
 export function parseTimeline(response, range) {
@@ -100,5 +102,7 @@ function parseSpan(span, lane, now) {
     span.kind === "wait" && !span.end
       ? openWaitId(lock, span.owner)
       : `${span.kind}.${span.token ?? `${to}.${span.owner ?? from}`}.${lock}`;
-  return { ...span, id, lock, purpose: lane.purpose, from, to, isOpen: !span.end };
+  const mark = span.run && RUN_MARK.exec(span.note ?? "");
+  const [note, reason] = [span.note?.slice(mark?.[0].length), span.reason ?? mark?.groups?.cause];
+  return { ...span, id, note, reason, lock, purpose: lane.purpose, from, to, isOpen: !span.end };
 }

@@ -39,18 +39,18 @@ export function formatExactClock(time) {
 }
 
 /** "Dec 26, 03:12:45". @param {number} time */
-export function formatMoment(time) {
+export function formatDateTime(time) {
   return `${formatDay(time)}, ${formatClock(time)}`;
 }
 
 /** "Dec 26, 03:12:45.120". @param {number} time */
-export function formatExactMoment(time) {
+export function formatExactDateTime(time) {
   return `${formatDay(time)}, ${formatExactClock(time)}`;
 }
 
 /** @param {Interval} interval */
 export function formatInterval({ from, to }) {
-  return `${formatMoment(from)} to ${formatDay(from) === formatDay(to) ? formatClock(to) : formatMoment(to)}`;
+  return `${formatDateTime(from)} to ${formatDay(from) === formatDay(to) ? formatClock(to) : formatDateTime(to)}`;
 }
 
 /** "Europe/Berlin, UTC+01:00". @param {number} time */

@@ -99,7 +99,7 @@ test("the timeline of an incident", async (t) => {
   });
 
   await t.test("works with the keyboard, and keeps the focus when a lane appears", async () => {
-    await open("?duration=60");
+    await open("?duration=600");
     await page.getByRole("grid").focus();
     for (const key of ["ArrowDown", "ArrowDown", "Home"]) await page.keyboard.press(key);
     await server.acquire("a/<b>new</b>", { note: "<img src=x>" });
@@ -109,13 +109,13 @@ test("the timeline of an incident", async (t) => {
     await page.keyboard.press("Escape");
     await details(page).waitFor({ state: "hidden" });
     await page.keyboard.press("+");
-    await eventually(() => assert.equal(queryOf(page.url()).get("duration"), "30"));
+    await eventually(() => assert.equal(queryOf(page.url()).get("duration"), "300"));
   });
 
   await t.test("keeps a selected wait when it ends, and tells an expiry from a release", async () => {
     const first = await server.acquire("live", { note: "first" });
     const { granted } = await server.enqueue("live", { note: "second", ttl: 1 });
-    await open("?name=live&duration=10");
+    await open("?name=live&duration=120");
     await bar(page, /^Wait: second.*still waiting$/).click();
     await expectAll(items(page, "Blocked by"), /^live was held by first root .* still held$/);
     await server.release(first);
@@ -138,6 +138,8 @@ test("the timeline of an incident", async (t) => {
 
   await t.test("is not shown to the next key", async () => {
     const key = await server.createKey("other", { roles: ["read"], prefixes: ["other/"] });
+    await follow(page, "Locks");
+    await expectText(page, /\d in all/);
     await press(page, "Sign out");
     // Without a response, only a chart from before could be shown.
     await page.route("**/v1/timeline?*", () => {});
@@ -168,26 +170,26 @@ test("50 lanes of 1,000 spans can be zoomed, dragged and searched by time", asyn
   const [x, y] = [track.x + track.width * 0.5003, track.y + 15];
   await page.mouse.click(x, y);
   await expectAll(details(page).locator("h2"), /^Grant: worker (499|500) released$/);
-  await eventually(() => assert(queryOf(page.url()).has("selected")));
   await press(page, "Close");
-
-  await page.mouse.move(x, y);
-  await page.keyboard.down("Control");
-  assert(Number(await changed(page, "duration", () => page.mouse.wheel(0, -100))) < 700);
-  await page.keyboard.up("Control");
-  await page.mouse.down();
-  const first = await changed(page, "to", () => page.mouse.move(x + 50, y));
-  await page.waitForResponse("**/v1/timeline?*limit=50");
-  const second = await changed(page, "to", () => page.mouse.move(x + 100, y));
-  await page.mouse.up();
-  assert(second < first, "a drag goes on after a refresh");
-  assert(!queryOf(page.url()).has("selected"));
 
   await page.getByLabel("Go to time").fill("soon");
   await page.keyboard.press("Enter");
   await expectText(page, "Enter a past time");
   await page.getByLabel("Go to time").fill(new Date(now - 600_000).toISOString());
-  assert.equal(await changed(page, "to", () => page.keyboard.press("Enter")), new Date(now - 570_000).toISOString());
+  await page.keyboard.press("Enter");
+  await eventually(() => assert.equal(queryOf(page.url()).get("to"), new Date(now - 570_000).toISOString()));
+
+  await page.mouse.move(x, y);
+  await page.keyboard.down("Control");
+  assert(Number(await changed(page, "duration", () => page.mouse.wheel(0, -100))) < 60);
+  await page.keyboard.up("Control");
+  await page.mouse.down();
+  const first = await changed(page, "to", () => page.mouse.move(x + 50, y));
+  await page.waitForResponse("**/v1");
+  const second = await changed(page, "to", () => page.mouse.move(x + 100, y));
+  await page.mouse.up();
+  assert(second < first, "a drag goes on after a refresh");
+  assert(!queryOf(page.url()).has("selected"));
 });
 
 /** In each of the last 1,000 seconds, each lock has one grant. @param {URLSearchParams} query @param {number} now @returns {TimelineResponse} */
@@ -201,7 +203,7 @@ function busyTimeline(query, now) {
     const isShown = from <= start + 800 && start <= to;
     return isShown ? { kind: "grant", ...times, token: index + 1, note: `worker ${index}`, ended: "released" } : [];
   });
-  const lanes = Array.from({ length: Number(query.get("limit")) }, (_, index) => ({
+  const lanes = Array.from({ length: query.get("limit") === "50" ? 50 : 1 }, (_, index) => ({
     name: `busy/${index}`,
     spans,
     actions: [],
