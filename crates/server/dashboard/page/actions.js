@@ -1,12 +1,12 @@
 // What an operator can do. An action keeps the token that was shown when its dialog opened.
 
-import { ignore, lockPath, PAGE_MAX, post } from "./api.js";
+import { ignore, lockPath, post } from "./api.js";
 import { actionButton } from "./dialog.js";
 import { element } from "./dom.js";
 import { formatClient, formatCount } from "./format.js";
 
 /** @import { Action, ActionResult } from "./dialog.js" */
-/** @import { Holder, Info, Lock, Session } from "./types.js" */
+/** @import { Content, Holder, Info, Lock, Session } from "./types.js" */
 
 /** Locks that the dialog for a session names. */
 const NAMES_SHOWN_MAX = 3;
@@ -16,21 +16,44 @@ export function isOperator(info) {
   return info.key.roles.includes("operator");
 }
 
-/** @param {Lock} lock @param {Holder} holder */
-export function holderActions(lock, holder) {
-  return [actionButton(recall(lock, holder)), " ", actionButton(breakGrant(lock, holder))];
+/** @param {Lock} lock @param {Holder} holder @param {Content} warning */
+export function holderActions(lock, holder, warning) {
+  return [
+    actionButton({ ...recall(lock, holder), warning }),
+    " ",
+    actionButton({ ...breakGrant(lock, holder), warning }),
+  ];
+}
+
+/** Nothing while the job runs, or may run. @param {Lock} job */
+export function allowRunAction({ name, holders, opens_in }) {
+  if (holders.length > 0 || opens_in === 0) return undefined;
+  return actionButton({
+    verb: "Allow it to run again",
+    title: `Allow ${name} to run again?`,
+    subject: name,
+    effect: "This does not start the job. The next client that tries runs it, even if the last run has finished.",
+    isDestructive: false,
+    async run({ reason }) {
+      /** @type {{ opened?: boolean } | undefined} */
+      const answer = await post(`${lockPath(name)}/break`, { delay: true, reason }).catch(ignore(409));
+      if (!answer) return ["warning", `Nothing was changed: ${name} is running.`];
+      if (!answer.opened) return ["warning", `Nothing was changed: ${name} was already allowed to run.`];
+      return ["good", `${name} can run again.`];
+    },
+  });
 }
 
 /** @param {Session} session */
-export function sessionActions({ id, note, grants, waits, rows }) {
-  const held = `${grants.length >= PAGE_MAX ? "at least " : ""}${formatCount(grants.length, "lock")}`;
+export function sessionActions({ id, note, grants, grant_count, wait_count, rows }) {
+  const held = formatCount(grant_count, "lock");
   const names = grants.slice(0, NAMES_SHOWN_MAX).map((grant) => grant.name);
-  const list = names.length > 0 ? ` (${names.join(", ")}${grants.length > names.length ? ", …" : ""})` : "";
+  const list = names.length > 0 ? ` (${names.join(", ")}${grant_count > names.length ? ", …" : ""})` : "";
   return actionButton({
     verb: "End session",
     title: `End session ${id}?`,
     subject: note ? `${note} (${id})` : id,
-    effect: `The session loses all that it has, now ${held}${list}, ${formatCount(waits.length, "wait")} and ${formatCount(rows, "ephemeral row")}. Its client can keep writing until it notices, except where its tokens are checked.`,
+    effect: `The session loses all that it has, now ${held}${list}, ${formatCount(wait_count, "wait")} and ${formatCount(rows, "ephemeral row")}. Its client can keep writing until it notices, except where its tokens are checked.`,
     isDestructive: true,
     async run({ reason }) {
       /** @type {{ released: number } | undefined} */
@@ -74,10 +97,10 @@ function breakGrant({ name }, holder) {
       "This holder loses the lock at once, and any others from the same request. It can keep writing until it notices, except where its token is checked. A later holder is not affected.",
     isDestructive: true,
     async run({ reason }) {
-      /** @type {{ next_granted: boolean } | undefined} */
-      const broken = await post(`${lockPath(name)}/break`, { token: holder.token, reason }).catch(ignore(409));
-      if (!broken) return tooLate(name, holder);
-      return ["good", `The grant was broken.${broken.next_granted ? ` The next waiter now holds ${name}.` : ""}`];
+      /** @type {{ broken: number, next_granted: boolean } | undefined} */
+      const answer = await post(`${lockPath(name)}/break`, { token: holder.token, reason }).catch(ignore(409));
+      if (!answer?.broken) return tooLate(name, holder);
+      return ["good", `The grant was broken.${answer.next_granted ? ` The next waiter now holds ${name}.` : ""}`];
     },
   };
 }

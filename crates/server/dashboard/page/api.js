@@ -49,19 +49,9 @@ export function readLock(name) {
   return get(lockPath(name));
 }
 
-/** The locks have no queue and no history. @param {Query} query @returns {Promise<{ locks: Lock[], next: string | null }>} */
-export function listLocks(query) {
-  return get(withQuery("v1/locks", query));
-}
-
 /** @param {string} id @returns {Promise<Session>} */
 export function readSession(id) {
   return get(`v1/sessions/${pathSegment(id)}`);
-}
-
-/** @param {Query} query @returns {Promise<{ sessions: Session[], next: string | null }>} */
-export function listSessions(query) {
-  return get(withQuery("v1/sessions", query));
 }
 
 /** A key with prefixes may not read the counts. @param {Info} info @returns {Promise<Stats | undefined>} */
@@ -71,7 +61,7 @@ export async function readStats(info) {
 
 /** @template T @param {string} path @returns {Promise<T>} */
 export async function get(path) {
-  return (await open(path, "application/json")).json();
+  return JSON.parse(await (await open(path, "application/json")).text(), keepLongNumber);
 }
 
 /** Never repeated. @template T @param {string} path @param {object} body @returns {Promise<T>} */
@@ -103,9 +93,20 @@ export function withQuery(path, query) {
 }
 
 /** The browser would resolve `.` and `..` to another route, even if they are encoded. @param {string} name */
-function pathSegment(name) {
+export function pathSegment(name) {
   if (name === "." || name === "..") throw new RequestError(400, { detail: `“${name}” is not a valid name` });
   return encodeURIComponent(name);
+}
+
+/**
+ * A number of JavaScript would round a 64-bit ID in the value of a row. Older browsers have no `source`.
+ * @param {string} _key
+ * @param {unknown} value
+ * @param {{ source?: string }} [context]
+ */
+function keepLongNumber(_key, value, context) {
+  const isLong = typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER;
+  return isLong && context?.source ? Reflect.get(JSON, "rawJSON")(context.source) : value;
 }
 
 /** @param {string} path @param {RequestInit} request */

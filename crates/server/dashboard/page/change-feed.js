@@ -1,9 +1,10 @@
 // Reads the stream of changes. With `fetch`, because `EventSource` cannot send the API key.
 
 import { hasStatus, open, withQuery } from "./api.js";
+import { readRecentChanges } from "./recent-changes.js";
 
 /** @import { Change } from "./types.js" */
-/** @typedef {{ number: number, received: Date, change?: Change }} FeedEntry Without `change`: changes are missing here. */
+/** @typedef {{ number: number, change?: Change }} FeedEntry Without `change`: changes are missing here. */
 
 export const ENTRIES_MAX = 200;
 /** Changes between two calls of `connect`. Further ones are skipped, so that a busy server does not freeze the page. */
@@ -14,6 +15,9 @@ const SILENCE_MS_MAX = 40_000;
 export class ChangeFeed {
   /** Newest first. @type {FeedEntry[]} */
   entries = [];
+  /** Whether the server has changes before the first one that was read. */
+  hasEarlier = false;
+  #isFilled = false;
   /** @type {string | undefined} */
   #cursor;
   /** @type {AbortSignal | undefined} */
@@ -24,6 +28,18 @@ export class ChangeFeed {
   constructor(kind, prefix) {
     this.kind = kind;
     this.prefix = prefix;
+  }
+
+  /** Reads the recent past, once. @param {string} since as in `Info` @param {AbortSignal} signal */
+  async fill(since, signal) {
+    if (this.#isFilled) return;
+    const { kind, prefix } = this;
+    const { changes, cursor, isComplete } = await readRecentChanges({ kind, prefix }, since, ENTRIES_MAX, signal);
+    signal.throwIfAborted();
+    for (const change of changes) this.#add(change);
+    this.#cursor = cursor;
+    this.hasEarlier = !isComplete;
+    this.#isFilled = true;
   }
 
   /** Continues after the last change, unless the stream is still open. @param {AbortSignal} signal closes the stream */
@@ -69,8 +85,7 @@ export class ChangeFeed {
     const field = (/** @type {string} */ start) => lines.find((line) => line.startsWith(start))?.slice(start.length);
     this.#cursor = field("id: ") ?? this.#cursor;
     if (field("event: ") === "resync") this.#add(undefined);
-    // Values are not shown, and each can have 1 MiB.
-    if (field("event: ") === "change") this.#add({ ...JSON.parse(field("data: ") ?? ""), value: undefined });
+    if (field("event: ") === "change") this.#add(JSON.parse(field("data: ") ?? ""));
   }
 
   #skipToNow() {
@@ -81,7 +96,9 @@ export class ChangeFeed {
   /** @param {Change | undefined} change */
   #add(change) {
     this.#burst++;
-    this.entries.unshift({ number: (this.entries[0]?.number ?? 0) + 1, received: new Date(), change });
+    // Values are not shown, and each can have 1 MiB.
+    if (change && "value" in change) change.value = undefined;
+    this.entries.unshift({ number: (this.entries[0]?.number ?? 0) + 1, change });
     this.entries.splice(ENTRIES_MAX);
   }
 }

@@ -12,8 +12,9 @@ import { formatError } from "./format.js";
  * @typedef {object} Action
  * @property {string} verb
  * @property {string} title
- * @property {string} subject the affected client
+ * @property {string} subject the affected client or job
  * @property {string} effect
+ * @property {Content} [warning]
  * @property {boolean} isDestructive
  * @property {Content} [fields] beside the reason
  * @property {(values: Record<string, string>) => Promise<ActionResult>} run
@@ -43,8 +44,14 @@ function openDialog(action) {
     "form",
     { autocomplete: "off" },
     element("h2", { id: "dialog-title" }, action.title),
-    element("div", { id: "dialog-effect" }, notice("plain", action.subject), element("p", {}, action.effect)),
-    element("label", {}, "Reason (the client sees it)", element("input", { name: "reason", required: "" })),
+    element(
+      "div",
+      { id: "dialog-effect" },
+      notice("plain", action.subject),
+      action.warning && notice("warning", action.warning),
+      element("p", {}, action.effect),
+    ),
+    element("label", {}, "Reason (others see it)", element("input", { name: "reason", required: "" })),
     action.fields,
     failure,
     element("div", { class: "buttons" }, cancel, confirm),

@@ -9,12 +9,17 @@
  * @param {Content[]} content
  */
 export function element(tag, attributes, ...content) {
-  const created = document.createElement(tag);
-  for (const [name, value] of Object.entries(attributes)) {
-    if (value !== undefined) created.setAttribute(name, value);
-  }
-  created.append(...toNodes(content));
-  return created;
+  return fill(document.createElement(tag), attributes, content);
+}
+
+/**
+ * @template {keyof SVGElementTagNameMap} Tag
+ * @param {Tag} tag
+ * @param {Record<string, string | undefined>} attributes
+ * @param {Content[]} content
+ */
+export function svgElement(tag, attributes, ...content) {
+  return fill(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, content);
 }
 
 /** @param {string} id of an element in `index.html` */
@@ -32,7 +37,26 @@ export function update(parent, content) {
   const focused = document.activeElement;
   updateChildren(parent, toNodes(content));
   // An element loses the focus when it is moved.
-  if (focused instanceof HTMLElement && focused !== document.activeElement) focused.focus({ preventScroll: true });
+  if (isElement(focused) && focused !== document.activeElement) focused.focus({ preventScroll: true });
+}
+
+/**
+ * @template {Element} Created
+ * @param {Created} created
+ * @param {Record<string, string | undefined>} attributes
+ * @param {Content} content
+ */
+function fill(created, attributes, content) {
+  for (const [name, value] of Object.entries(attributes)) {
+    if (value !== undefined) created.setAttribute(name, value);
+  }
+  created.append(...toNodes(content));
+  return created;
+}
+
+/** @param {Node | null} node */
+function isElement(node) {
+  return node instanceof HTMLElement || node instanceof SVGElement;
 }
 
 /** @param {Content} content @returns {Node[]} */
@@ -64,7 +88,7 @@ function byKey(nodes) {
   const counts = new Map();
   return new Map(
     nodes.map((node) => {
-      const key = `${node.nodeName} ${node instanceof HTMLElement ? node.dataset.key : ""}`;
+      const key = `${node.nodeName} ${isElement(node) ? node.dataset.key : ""}`;
       counts.set(key, (counts.get(key) ?? 0) + 1);
       return [`${counts.get(key)} ${key}`, node];
     }),
@@ -73,7 +97,8 @@ function byKey(nodes) {
 
 /** @param {Node} kept @param {Node} wanted */
 function updateNode(kept, wanted) {
-  if (!(kept instanceof HTMLElement && wanted instanceof HTMLElement)) {
+  if (kept === wanted) return;
+  if (!(isElement(kept) && isElement(wanted))) {
     if (kept.nodeValue !== wanted.nodeValue) kept.nodeValue = wanted.nodeValue;
     return;
   }

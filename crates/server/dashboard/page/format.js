@@ -11,6 +11,7 @@ const UNITS = [
 ];
 const NUMBER = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
 const TIME_OF_DAY = new Intl.DateTimeFormat("en", { timeStyle: "medium", hourCycle: "h23" });
+const DAY = new Intl.DateTimeFormat("en", { month: "short", day: "numeric" });
 
 /** The two largest units, without line breaks: "6 min 12 s". @param {number} seconds */
 export function formatDuration(seconds) {
@@ -38,6 +39,12 @@ export function formatCount(count, noun) {
 /** @param {Date} date */
 export function formatTime(date) {
   return TIME_OF_DAY.format(date);
+}
+
+/** The local time, with the day unless it is today. @param {Date} date */
+export function formatMoment(date) {
+  const isToday = date.toDateString() === new Date().toDateString();
+  return isToday ? formatTime(date) : `${DAY.format(date)}, ${formatTime(date)}`;
 }
 
 /** @param {Partial<Client>} client */

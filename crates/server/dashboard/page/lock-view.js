@@ -1,112 +1,105 @@
-// One lock: wait chain, holders, queue and history.
+// One lock, election or scheduled job: wait chain, holders, queue and history.
 
-import { holderActions, isOperator } from "./actions.js";
-import { readLock } from "./api.js";
+import { allowRunAction, holderActions, isOperator } from "./actions.js";
+import { PAGE_MAX, readLock } from "./api.js";
+import { activityCharts } from "./charts.js";
 import {
   attribution,
   badge,
   clientName,
+  definitions,
   details,
+  electionBadge,
   emptyState,
   eventBadge,
   kindBadge,
-  lockLink,
+  link,
   ROWS_MAX,
   recallBadge,
   remainder,
   section,
   sessionLink,
   table,
+  timeAgo,
+  waiterCount,
 } from "./components.js";
 import { element } from "./dom.js";
-import { formatCount, formatDuration, formatNumber } from "./format.js";
-import { findWaitChain } from "./wait-chain.js";
+import { formatCount, formatDuration, formatMoment, formatNumber } from "./format.js";
+import { lastRun, nextRun, runClient, runOutcome } from "./runs.js";
+import { lockTimeline } from "./timeline-view.js";
+import { chainList, holderWaits, readChain, waitWarning } from "./wait-chain.js";
 
 /** @import { Claim, Content, Holder, Info, Lock, PastGrant, View, Waiter } from "./types.js" */
-/** @import { ChainHolder, ChainLock } from "./wait-chain.js" */
+/** @import { Link } from "./wait-chain.js" */
 
 /** @type {View} */
 export const lockView = {
   section: "locks",
   title: (query) => query.get("name") || "Lock",
   async load({ info, query }) {
-    const lock = await readLock(query.get("name") ?? "");
-    const chain = await findWaitChain(lock);
-    const hasChain = lock.queue_length > 0 || chain.holders.some(({ waits }) => waits.length > 0);
-    const scope = details(
-      info.key.prefixes.length > 0 && "Waits for locks outside the prefixes of this key are not shown",
-    );
+    const name = query.get("name") ?? "";
+    const [lock, chain] = await Promise.all([readLock(name), readChain(name)]);
+    if (lock.latest_token === null && lock.queue_length === 0 && lock.kind === "plain") return unknownLock(name);
+    const [timeline, charts] = await Promise.all([lockTimeline(name), activityCharts({ name })]);
+    const hasChain = waiterCount(lock) > 0 || chain.some(({ state }) => state === "waits" || state === "unknown");
+    const hasHolders = lock.holders.length > 0;
     return [
       summary(lock),
-      hasChain &&
-        section("Wait chain", element("ol", { class: "chain", "aria-label": "Wait chain" }, chainItems(chain)), scope),
-      section("Holders", holderTable(lock, info)),
-      section("Queue", queueTable(lock)),
-      section("History", historyTable(lock)),
+      lock.purpose === "job" && schedule(lock, info),
+      hasChain && section("Wait chain", chainList(chain)),
+      (hasHolders || lock.purpose !== "job") &&
+        section(lock.purpose === "election" ? "Leader" : "Holders", holderTable(lock, chain, info)),
+      (waiterCount(lock) > 0 || !lock.purpose) && section("Queue", queueTable(lock)),
+      lock.purpose === "election" && section("Standby", standbyTable(lock)),
+      lock.purpose === "job" && section("Last runs", historyTable("Last runs", lock)),
+      timeline && section("Timeline", timeline),
+      lock.purpose !== "job" && section("History", historyTable("History", lock)),
+      charts && section("Activity", charts),
     ];
   },
 };
 
+/** A misspelled name must not look like a lock that is free. @param {string} name */
+function unknownLock(name) {
+  return emptyState(
+    "The server knows no lock with this name: it was never held, or has been free for long. ",
+    [link("#locks", { search: name }, "Search for the name"), ", or see its "],
+    [link("#timeline", { name }, "timeline"), "."],
+  );
+}
+
 /** Screen readers announce its changes, so it contains no times. @param {Lock} lock */
 function summary(lock) {
-  const unheld = lock.opens_in > 0 ? badge("warning", "unavailable") : badge("good", "free");
-  const waiting = lock.queue_length > 0 && badge("warning", `${formatNumber(lock.queue_length)} waiting`);
+  const waiters = waiterCount(lock);
+  const badges = [
+    kindBadge(lock),
+    stateBadge(lock),
+    lock.overdue && badge("warning", "overdue"),
+    waiters > 0 && badge("warning", `${formatNumber(waiters)} waiting`),
+  ];
   return element(
     "p",
     { role: "status", class: "summary" },
-    lock.holders.length > 0 ? badge("plain", "held") : unheld,
-    " ",
-    kindBadge(lock),
-    " ",
-    waiting,
+    badges.map((item) => item && [item, " "]),
   );
 }
 
-/** A flat list, indented only where the chain branches. @param {ChainLock} link @returns {Content} */
-function chainItems({ lock, holders, isRepeated }) {
-  const name = lockLink(lock.name);
-  if (isRepeated) return element("li", {}, name, " is shown above.");
-  if (holders.length === 0) return element("li", { class: "root" }, name, " has no holder.", details(whyUnheld(lock)));
-  const branches = holders.map((holder) => holderItems(lock, holder));
-  if (branches.length === 1) return branches;
-  const count = ` has ${formatCount(lock.holders.length, "holder")}:`;
-  return element(
-    "li",
-    {},
-    name,
-    count,
-    branches.map((items) => element("ol", {}, items)),
-    remainder(lock.holders.length, holders.length),
-  );
+/** @param {Lock} lock */
+function stateBadge(lock) {
+  if (lock.purpose === "election") return electionBadge(lock);
+  if (lock.purpose === "job") return badge("plain", lock.holders.length > 0 ? "running" : "not running");
+  if (lock.holders.length > 0) return badge("plain", "held");
+  return lock.opens_in > 0 ? badge("warning", "unavailable") : badge("good", "free");
 }
 
-/** @param {Lock} lock @param {ChainHolder} link @returns {Content} */
-function holderItems(lock, link) {
-  const { holder, waits } = link;
-  const isRoot = link.isComplete && waits.length === 0;
-  const branches = waits.map(chainItems);
-  const item = element(
-    "li",
-    { class: isRoot ? "root" : undefined, "data-key": `${holder.token} ${lock.name}` },
-    [lockLink(lock.name), " is held by ", element("strong", {}, clientName(holder))],
-    [` for ${formatDuration(holder.held_for)} `, isRoot && badge("warning", "chain root")],
-    details(
-      ...waits.map(
-        (wait) => `${wait.isOtherTask ? "Another task in its session" : "This holder"} waits for ${wait.lock.name}`,
-      ),
-      isRoot && "No wait of this holder was found",
-      isRoot && holder.session && nestedCommandHint(),
-      !link.isComplete && "The search ends here: there are too many locks to read",
-    ),
-    branches.length > 1 && branches.map((items) => element("ol", {}, items)),
-  );
-  return [item, branches.length === 1 && branches];
-}
-
-/** @returns {Content} */
-function nestedCommandHint() {
-  const sessions = element("a", { href: "#sessions" }, "sessions");
-  return ["a ", element("code", {}, "tenure lock"), " that it has started may still wait: see the ", sessions];
+/** @param {Lock} job @param {Info} info */
+function schedule(job, info) {
+  const action = isOperator(info) && allowRunAction(job);
+  const facts = definitions("properties", [
+    ["Last run", lastRun(job)],
+    ["Next run", nextRun(job)],
+  ]);
+  return section("Schedule", facts, action && element("p", {}, action));
 }
 
 /** @param {Lock} lock */
@@ -117,50 +110,68 @@ function whyUnheld(lock) {
   return lock.queue_length > 0 && "Its waiters are disconnected, or also need another lock.";
 }
 
-/** @param {Lock} lock @param {Info} info */
-function holderTable(lock, info) {
+/** @param {Lock} lock @param {Link[]} chain @param {Info} info */
+function holderTable(lock, chain, info) {
   if (lock.holders.length === 0) return emptyState("No client holds this lock. ", whyUnheld(lock));
   const describe = (/** @type {Holder} */ holder) => [
     [clientName(holder), " ", recallBadge(holder)],
-    details(...claimFacts(holder), `key ${holder.key}`),
+    details(holderWaits(chain, holder), ...claimFacts(holder), `key ${holder.key}`),
     details(holder.recall && ["recalled ", attribution(holder.recall.by, holder.recall.reason)]),
   ];
-  return table("Holders", lock.holders, (holder) => holder.token, [
+  const rows = table("Holders", lock.holders, (holder) => holder.token, [
     ["Holder", describe],
     ["Token", (holder) => String(holder.token), "number"],
     ["Held for", (holder) => formatDuration(holder.held_for), "number"],
     ["Expires in", (holder) => formatDuration(holder.expires_in), "number"],
-    isOperator(info) && ["Actions", (holder) => holderActions(lock, holder), "actions"],
+    isOperator(info) && ["Actions", (holder) => holderActions(lock, holder, waitWarning(chain, holder)), "actions"],
   ]);
+  return [
+    rows,
+    details(lock.holders.length >= PAGE_MAX && `The server lists at most ${formatNumber(PAGE_MAX)} holders`),
+  ];
 }
 
 /** @param {Lock} lock */
 function queueTable(lock) {
-  if (lock.queue.length === 0) return emptyState("No client waits.");
-  const describe = (/** @type {Waiter} */ waiter) => [
+  if (waiterCount(lock) === 0) return emptyState("No client waits.");
+  const shown = lock.queue.filter((waiter) => !waiter.standby).slice(0, ROWS_MAX);
+  const rows = table("Queue", shown, waiterKey, [
+    ["Waiter", describeWaiter],
+    ["Waiting for", (waiter) => formatDuration(waiter.waited), "number"],
+    ["Gives up in", (waiter) => (waiter.unlimited ? "never" : formatDuration(waiter.wait_left)), "number"],
+    ["Expected in", (waiter) => expectedWait(lock, waiter), "number"],
+  ]);
+  return [rows, remainder(waiterCount(lock), shown.length)];
+}
+
+/** @param {Lock} lock */
+function standbyTable({ queue, standby }) {
+  if (!standby) return emptyState("No candidate is on standby.");
+  const shown = queue.filter((waiter) => waiter.standby).slice(0, ROWS_MAX);
+  const rows = table("Standby", shown, waiterKey, [
+    ["Candidate", describeWaiter],
+    ["On standby for", (waiter) => formatDuration(waiter.waited), "number"],
+  ]);
+  return [rows, remainder(standby, shown.length)];
+}
+
+/** @param {Waiter} waiter */
+function waiterKey({ session, owner }) {
+  return `${session} ${owner}`;
+}
+
+/** @param {Waiter} waiter */
+function describeWaiter(waiter) {
+  return [
     [`${waiter.position}. `, clientName(waiter), " ", waiter.absent && badge("warning", "disconnected")],
     details(...claimFacts(waiter)),
   ];
-  const rows = table("Queue", lock.queue.slice(0, ROWS_MAX), (waiter) => `${waiter.session} ${waiter.owner}`, [
-    ["Waiter", describe],
-    ["Waiting for", (waiter) => formatDuration(waiter.waited), "number"],
-    ["Gives up in", (waiter) => formatDuration(waiter.wait_left), "number"],
-    ["Expected in", (waiter) => expectedWait(lock, waiter), "number"],
-  ]);
-  return [rows, remainder(lock.queue_length, ROWS_MAX)];
 }
 
-/**
- * The server estimates from earlier hold times alone, which say nothing about a holder that takes much longer.
- * @param {Lock} lock
- * @param {Waiter} waiter
- */
+/** @param {Lock} lock @param {Waiter} waiter */
 function expectedWait(lock, { expected_in }) {
-  if (typeof expected_in !== "number") return "unknown";
-  const estimate = formatDuration(lock.opens_in + expected_in);
-  const usualMax = 2 * Math.max(1, ...lock.history.map((past) => past.held));
-  const isOverdue = lock.holders.length > 0 && lock.holders.every((holder) => holder.held_for > usualMax);
-  return isOverdue ? [badge("warning", "overdue"), details(`usually ${estimate}`)] : `about ${estimate}`;
+  if (lock.overdue) return ["unknown", details("holder is overdue")];
+  return typeof expected_in === "number" ? `about ${formatDuration(lock.opens_in + expected_in)}` : "unknown";
 }
 
 /** @param {Claim} claim @returns {Content[]} */
@@ -172,17 +183,20 @@ function claimFacts({ mode, weight, session }) {
   ];
 }
 
-/** @param {Lock} lock */
-function historyTable({ history }) {
+/** @param {PastGrant} past */
+function grantOutcome(past) {
+  return [eventBadge(past.ended), details(attribution(past.by, past.why))];
+}
+
+/** @param {string} label @param {Lock} lock */
+function historyTable(label, { history }) {
   if (history.length === 0) return emptyState("No earlier grant is stored.");
-  const ended = (/** @type {PastGrant} */ past) =>
-    element("time", { datetime: past.at, title: past.at }, `${formatDuration(past.ended_ago)} ago`);
-  return table("History", history, (past) => past.token, [
-    ["Holder", clientName],
-    ["Outcome", (past) => [eventBadge(past.ended), details(attribution(past.by, past.why))]],
+  return table(label, history, (past) => past.token, [
+    ["Holder", (past) => (past.run ? runClient(past) : clientName(past))],
+    ["Outcome", (past) => (past.run ? runOutcome(past) : grantOutcome(past))],
     ["Token", (past) => past.token?.toString(), "number"],
     ["Waited", (past) => formatDuration(past.waited), "number"],
     ["Held for", (past) => formatDuration(past.held), "number"],
-    ["Ended", ended, "number"],
+    ["Ended", (past) => [timeAgo(past), details(formatMoment(new Date(past.at)))], "number"],
   ]);
 }

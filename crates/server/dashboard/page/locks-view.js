@@ -1,131 +1,192 @@
-// The list of locks.
+// The first page: what needs attention, and all locks by name.
 
-import { listLocks, PAGE_MAX, readStats, withQuery } from "./api.js";
+import { PAGE_MAX, readStats, withQuery } from "./api.js";
+import { activityCharts } from "./charts.js";
 import {
-  badge,
-  clientName,
   definitions,
   details,
   emptyState,
-  kindBadge,
-  lockLink,
+  link,
   notice,
   pageLinks,
-  prefixFilter,
   ROWS_MAX,
-  recallBadge,
-  remainder,
-  showFilter,
-  table,
+  searchFilter,
+  section,
+  tabs,
+  waiterCount,
 } from "./components.js";
 import { element } from "./dom.js";
-import { formatCount, formatDuration, formatNumber } from "./format.js";
-import { listByLongestWait } from "./longest-waits.js";
+import { formatDuration, formatNumber } from "./format.js";
+import { readPage, readPages } from "./lists.js";
+import { lockTable } from "./lock-table.js";
+import { hasUnfinishedRun, jobTable } from "./runs.js";
+import { chainRoots, readChain } from "./wait-chain.js";
 
-/** @import { ListedLock } from "./longest-waits.js" */
-/** @import { Content, Lock, Stats, View } from "./types.js" */
+/** @import { Content, Info, Lock, Stats, View } from "./types.js" */
 
-const HOLDERS_SHOWN_MAX = 2;
-const ORDERS = { "": "Longest wait", oldest: "Longest held", held: "Held, by name", all: "All, by name" };
+/** Rows of each list of what needs attention. */
+const ATTENTION_ROWS_MAX = 5;
+const TABS = { "": "Overview", waits: "Longest waits", oldest: "Longest held" };
 
 /** @type {View} */
 export const locksView = {
   section: "locks",
   title: () => "Locks",
-  filters: (query) => [prefixFilter(query), showFilter(query, ORDERS)],
+  filters: (query) => searchFilter(query),
   async load({ info, query }) {
-    const [stats, list] = await Promise.all([readStats(info), loadList(query)]);
+    const prefix = query.get("prefix");
+    const show = query.get("show") ?? "";
+    const links = Object.entries(TABS).map(([value, text]) => ({
+      text,
+      href: withQuery("#locks", { prefix, show: value }),
+      isCurrent: value === show,
+    }));
     const scope = `This key sees only names that begin with ${info.key.prefixes.join(" or ")}`;
-    return [stats ? totals(stats) : notice("plain", scope), list];
+    return [
+      info.key.prefixes.length > 0 && notice("plain", scope),
+      prefix && breadcrumbs(prefix, query.get("search")),
+      !query.has("search") && tabs("Lists of locks", links),
+      await loadList(info, query),
+    ];
   },
 };
 
-/** @param {URLSearchParams} query @returns {Promise<Content>} */
-async function loadList(query) {
+/** @param {Info} info @param {URLSearchParams} query @returns {Promise<Content>} */
+async function loadList(info, query) {
   const prefix = query.get("prefix");
-  const show = query.get("show");
-  if (show === "held" || show === "all") {
-    const state = show === "held" ? "held" : null;
-    const { locks, next } = await listLocks({ prefix, state, after: query.get("after"), limit: ROWS_MAX });
-    return [lockTable(locks, query), pageLinks("#locks", query, next)];
-  }
-  const held = { prefix, state: "held", limit: ROWS_MAX + 1 };
-  if (show === "oldest") return topLocks((await listLocks({ ...held, sort: "held_for" })).locks, query);
-  const [waited, { locks }] = await Promise.all([listByLongestWait(prefix), listLocks(held)]);
-  const others = locks.filter((lock) => !waited.some(({ name }) => name === lock.name));
-  const unread = waited.filter((lock) => lock.longestWait === undefined).length;
+  if (query.has("search") || query.has("after")) return loadNames(query);
+  if (query.get("show") === "waits") return loadLongestWaits(prefix);
+  if (query.get("show") === "oldest") return loadLongestHeld(prefix);
+  const [stats, waited, jobs, charts, names] = await Promise.all([
+    prefix ? undefined : readStats(info),
+    readWaited(prefix),
+    loadUnfinishedJobs(info, prefix),
+    activityCharts({ prefix }),
+    loadNames(query),
+  ]);
   return [
-    waited.length >= PAGE_MAX && notice("plain", `Only the ${formatNumber(PAGE_MAX)} longest queues are compared.`),
-    unread > 0 && notice("plain", `The order is not final: ${formatCount(unread, "queue")} still to read.`),
-    topLocks([...waited, ...others], query),
+    totals(stats, waited),
+    await loadTopWaits(waited, prefix),
+    jobs,
+    charts && section("Activity", charts),
+    section("By name", names),
   ];
 }
 
-/** @param {Stats} stats */
-function totals(stats) {
-  const hasWaiters = stats.waiters > 0;
-  const tone = hasWaiters ? "warning" : "plain";
+/** The longest queues, ordered by their longest wait. Standbys do not count. @param {string | null} prefix */
+async function readWaited(prefix) {
+  const { items } = await readPage("v1/locks", "locks", { prefix, state: "waited", sort: "waiters", limit: PAGE_MAX });
+  const locks = items.filter((lock) => waiterCount(lock) > 0);
+  locks.sort((a, b) => (b.longest_wait ?? 0) - (a.longest_wait ?? 0));
+  return { locks, isCutOff: items.length >= PAGE_MAX };
+}
+
+/** @typedef {Awaited<ReturnType<typeof readWaited>>} Waited */
+
+/** @param {Stats | undefined} stats @param {Waited} waited */
+function totals(stats, { locks, isCutOff }) {
+  const count = (/** @type {number} */ number) => `${isCutOff ? "at least " : ""}${formatNumber(number)}`;
+  const longest = (isCutOff && stats?.oldest_wait) || locks[0]?.longest_wait;
+  const tone = locks.length > 0 ? "warning" : "plain";
   return definitions("figures", [
-    ["Held locks", formatNumber(stats.locks.held)],
-    ["Locks with waiters", formatNumber(stats.locks.waited), tone],
-    ["Waiters", formatNumber(stats.waiters), tone],
-    ["Longest wait", hasWaiters ? formatDuration(stats.oldest_wait) : "–", tone],
+    stats !== undefined && ["Held locks", formatNumber(stats.locks.held)],
+    ["Locks with waiters", count(locks.length), tone],
+    ["Waiters", count(locks.reduce((sum, lock) => sum + waiterCount(lock), 0)), tone],
+    ["Longest wait", longest === undefined ? "–" : formatDuration(longest), tone],
   ]);
 }
 
-/** The server has further pages only in the order of names. @param {ListedLock[]} locks @param {URLSearchParams} query */
-function topLocks(locks, query) {
-  const href = withQuery("#locks", { prefix: query.get("prefix"), show: "held" });
-  const more = element(
-    "p",
-    { class: "pages" },
-    `These are the first ${ROWS_MAX}.`,
-    element("a", { href }, "All held locks, by name"),
+/** @param {Waited} waited @param {string | null} prefix */
+async function loadTopWaits({ locks, isCutOff }, prefix) {
+  if (locks.length === 0) return undefined;
+  const top = locks.slice(0, ATTENTION_ROWS_MAX);
+  const chains = await Promise.all(top.map((lock) => readChain(lock.name)));
+  const roots = new Map(top.map((lock, index) => [lock.name, chainRoots(chains[index])]));
+  const more = link("#locks", { prefix, show: "waits" }, "More locks with waiters");
+  return section(
+    "Longest waits",
+    lockTable("Longest waits", toEntries(top), { roots }),
+    details(locks.length > top.length && more, isCutOff && comparedQueues()),
   );
-  return [lockTable(locks.slice(0, ROWS_MAX), query), locks.length > ROWS_MAX && more];
 }
 
-/** @param {ListedLock[]} locks @param {URLSearchParams} query */
-function lockTable(locks, query) {
-  if (locks.length === 0) return noLocks(query);
-  const lastExpiry = (/** @type {Lock} */ lock) => Math.max(...lock.holders.map((holder) => holder.expires_in));
-  return table("Locks", locks, (lock) => lock.name, [
-    ["Lock", (lock) => [lockLink(lock.name), " ", kindBadge(lock)]],
-    ["Holder", holders],
-    ["Held for", (lock) => lock.holders[0] && formatDuration(lock.holders[0].held_for), "number"],
-    ["Expires in", (lock) => lock.holders[0] && formatDuration(lastExpiry(lock)), "number"],
-    ["Queue", queue],
-  ]);
+/** @param {string | null} prefix */
+async function loadLongestWaits(prefix) {
+  const { locks, isCutOff } = await readWaited(prefix);
+  if (locks.length === 0) return emptyState("No client waits.");
+  const total = `${isCutOff ? "at least " : ""}${formatNumber(locks.length)}`;
+  return [
+    lockTable("Longest waits", toEntries(locks.slice(0, ROWS_MAX))),
+    details(locks.length > ROWS_MAX && `These are the first ${ROWS_MAX} of ${total}`, isCutOff && comparedQueues()),
+  ];
+}
+
+function comparedQueues() {
+  return `Only the ${formatNumber(PAGE_MAX)} longest queues are compared`;
+}
+
+/** @param {string | null} prefix */
+async function loadLongestHeld(prefix) {
+  const { items } = await readPage("v1/locks", "locks", {
+    prefix,
+    state: "held",
+    sort: "held_for",
+    limit: ROWS_MAX + 1,
+  });
+  if (items.length === 0) return emptyState("No lock is held.");
+  return [
+    lockTable("Longest held", toEntries(items.slice(0, ROWS_MAX))),
+    details(items.length > ROWS_MAX && `These are the first ${ROWS_MAX}`),
+  ];
+}
+
+/** @param {Info} info @param {string | null} prefix */
+async function loadUnfinishedJobs(info, prefix) {
+  const { items, next } = await readPages("v1/locks", "locks", { prefix, state: "job", limit: PAGE_MAX });
+  const jobs = items.filter(hasUnfinishedRun);
+  if (jobs.length === 0 && !next) return undefined;
+  jobs.sort((a, b) => (a.last_run?.ended_ago ?? 0) - (b.last_run?.ended_ago ?? 0));
+  const title = "Jobs whose last run did not finish";
+  const rest = jobs.length - ATTENTION_ROWS_MAX;
+  const all = link("#jobs", { prefix }, "All jobs");
+  return section(
+    title,
+    jobs.length > 0 && jobTable(title, jobs.slice(0, ATTENTION_ROWS_MAX), info),
+    details(
+      rest > 0 && `and ${formatNumber(rest)} more`,
+      next && `Only the first ${formatNumber(items.length)} jobs were read`,
+      (rest > 0 || next) && all,
+    ),
+  );
+}
+
+/** @param {URLSearchParams} query @returns {Promise<Content>} */
+async function loadNames(query) {
+  const [prefix, search, after] = ["prefix", "search", "after"].map((name) => query.get(name));
+  const { items, next } = await readPage("v1/folders", "entries", { prefix, search, after, limit: ROWS_MAX });
+  return [items.length > 0 ? lockTable("Locks", items, { search }) : noLocks(query), pageLinks("#locks", query, next)];
 }
 
 /** @param {URLSearchParams} query */
 function noLocks(query) {
-  const prefix = query.get("prefix");
   if (query.has("after")) return emptyState("There are no further locks.");
-  if (!prefix) return emptyState("No lock is held. Take one: ", element("code", {}, "tenure lock demo -- sleep 60"));
-  if (query.get("show") === "all") return emptyState(`No lock begins with “${prefix}”. Names are case-sensitive.`);
-  const href = withQuery("#locks", { prefix, show: "all" });
-  return emptyState(`No held lock begins with “${prefix}”. `, element("a", { href }, "Include free locks"));
+  if (query.has("search")) return emptyState(`No name, holder or waiter matches “${query.get("search")}”.`);
+  if (query.has("prefix")) return emptyState(`No name begins with “${query.get("prefix")}”. Names are case-sensitive.`);
+  return emptyState("No lock is held. Take one: ", element("code", {}, "tenure lock demo -- sleep 60"));
 }
 
-/** @param {Lock} lock */
-function holders(lock) {
-  if (lock.holders.length === 0) {
-    return lock.opens_in > 0
-      ? badge("warning", `unavailable for ${formatDuration(lock.opens_in)}`)
-      : badge("good", "free");
-  }
-  const shown = lock.holders.slice(0, HOLDERS_SHOWN_MAX);
-  const lines = shown.map((holder) => element("div", {}, clientName(holder), " ", recallBadge(holder)));
-  return [lines, remainder(lock.holders.length, shown.length)];
+/** @param {string} prefix @param {string | null} search */
+function breadcrumbs(prefix, search) {
+  const parts = prefix.split(/(?<=[/:])/);
+  const items = ["All locks", ...parts].map((text, index) => {
+    const href = withQuery("#locks", { prefix: parts.slice(0, index).join(""), search });
+    const current = index === parts.length ? "location" : undefined;
+    return element("li", {}, element("a", { href, dir: "auto", "aria-current": current }, text));
+  });
+  return element("nav", { class: "breadcrumbs", "aria-label": "Folders" }, element("ol", {}, items));
 }
 
-/** @param {ListedLock} lock */
-function queue({ queue_length, longestWait, nextWaiter }) {
-  if (queue_length === 0) return undefined;
-  const longest = longestWait !== undefined && `, longest ${formatDuration(longestWait)}`;
-  return [
-    element("strong", { class: "warning" }, `${formatNumber(queue_length)} waiting`, longest),
-    details(nextWaiter && ["next: ", clientName(nextWaiter)]),
-  ];
+/** @param {Lock[]} locks */
+function toEntries(locks) {
+  return locks.map((lock) => ({ lock }));
 }

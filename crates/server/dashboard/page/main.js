@@ -2,22 +2,38 @@
 
 import { apiKey, hasStatus, withQuery } from "./api.js";
 import { changesView, clearChanges } from "./changes-view.js";
-import { badge, emptyState, notice } from "./components.js";
+import { badge, details, emptyState, notice } from "./components.js";
+import { consumersView } from "./consumers-view.js";
 import { ACTION_DONE } from "./dialog.js";
 import { byId, update } from "./dom.js";
 import { formatError, formatTime } from "./format.js";
+import { jobsView } from "./jobs-view.js";
 import { lockView } from "./lock-view.js";
 import { locksView } from "./locks-view.js";
+import { kindView, resourcesView, resourceView } from "./resources-view.js";
 import { healthBadge, readServerStatus } from "./server-status.js";
 import { serverView } from "./server-view.js";
 import { sessionsView, sessionView } from "./sessions-view.js";
+import { rowView, tablesView, tableView } from "./tables-view.js";
+import { forgetReads, oldestReadAgeMs } from "./throttle.js";
+import { clearTimelines } from "./timeline-source.js";
+import { timelineView } from "./timeline-view.js";
 
 const VIEWS = new Map([
   ["#locks", locksView],
   ["#lock", lockView],
+  ["#timeline", timelineView],
+  ["#jobs", jobsView],
   ["#sessions", sessionsView],
   ["#session", sessionView],
   ["#changes", changesView],
+  ["#tables", tablesView],
+  ["#table", tableView],
+  ["#row", rowView],
+  ["#resources", resourcesView],
+  ["#kind", kindView],
+  ["#resource", resourceView],
+  ["#consumers", consumersView],
   ["#server", serverView],
 ]);
 /** Views are polled, because renewals and keep-alives are not in the stream of changes. */
@@ -25,7 +41,9 @@ const REFRESH_DELAY_MS_MIN = 1000;
 const REFRESH_DELAY_MS_MAX = 10_000;
 /** The delay as a multiple of the time that a refresh took: a slow server gets fewer requests. */
 const REFRESH_DELAY_FACTOR = 4;
-const TYPING_DELAY_MS = 150;
+const TYPING_DELAY_MS = 250;
+/** Older content is marked with its time. */
+const CURRENT_MS_MAX = 5000;
 
 const keyInput = /** @type {HTMLInputElement} */ (byId("key"));
 let updates = new AbortController();
@@ -43,7 +61,10 @@ document.addEventListener("visibilitychange", () => {
   if (document.hidden) updates.abort();
   else if (!isPaused && byId("sign-in").hidden) startUpdates();
 });
-document.addEventListener(ACTION_DONE, startUpdates);
+document.addEventListener(ACTION_DONE, () => {
+  forgetReads();
+  startUpdates();
+});
 document.addEventListener("keydown", focusFilter);
 byId("filters").addEventListener("input", applyFilter);
 byId("pause").addEventListener("click", () => (isPaused ? startUpdates() : pause()));
@@ -54,7 +75,8 @@ openView();
 function currentRoute() {
   const [path] = location.hash.split("?");
   const query = new URLSearchParams(location.hash.slice(path.length));
-  return { view: VIEWS.get(path) ?? locksView, query };
+  const view = VIEWS.get(path);
+  return view ? { path, view, query } : { path: "#locks", view: locksView, query };
 }
 
 function openView() {
@@ -74,6 +96,8 @@ function clearView() {
   document.querySelector("dialog")?.close();
   for (const id of ["filters", "content", "result", "problem"]) byId(id).replaceChildren();
   contentTime = undefined;
+  forgetReads();
+  clearChanges();
 }
 
 /** Replaces the running loop, whose late responses are then ignored. */
@@ -110,11 +134,19 @@ async function refresh(signal) {
   signal.throwIfAborted();
   showSignedIn();
   update(byId("health"), healthBadge(status));
+  const began = performance.now();
   const content = await view.load({ ...status, query, signal });
   signal.throwIfAborted();
-  update(byId("content"), content);
+  forgetReads(began);
+  update(byId("content"), [content, ageNote(oldestReadAgeMs())]);
   update(byId("problem"), status.unready && notice("bad", status.unready));
   contentTime = new Date();
+}
+
+/** @param {number} ageMs */
+function ageNote(ageMs) {
+  const time = formatTime(new Date(Date.now() - ageMs));
+  return details(ageMs > CURRENT_MS_MAX && `Large and slow lists are updated less often. The oldest is from ${time}.`);
 }
 
 /** @param {unknown} error */
@@ -157,7 +189,7 @@ function signOut(message) {
   updates.abort();
   apiKey.remove();
   clearView();
-  clearChanges();
+  clearTimelines();
   for (const id of ["navigation", "tools", "view"]) byId(id).hidden = true;
   byId("sign-in").hidden = false;
   update(byId("key-error"), message);
@@ -168,9 +200,9 @@ function signOut(message) {
 /** Stores the filter in the URL, so that it stays after a reload and can be sent as a link. @param {Event} event */
 function applyFilter(event) {
   const { name, value } = /** @type {HTMLInputElement} */ (event.target);
-  const { view, query } = currentRoute();
+  const { path, query } = currentRoute();
   const changed = { ...Object.fromEntries(query), [name]: value.trim(), after: null };
-  history.replaceState(null, "", withQuery(`#${view.section}`, changed));
+  history.replaceState(null, "", withQuery(path, changed));
   updates.abort();
   clearTimeout(typingTimer);
   typingTimer = window.setTimeout(startUpdates, TYPING_DELAY_MS);

@@ -1,23 +1,29 @@
 // The list of sessions, and one session.
 
 import { isOperator, sessionActions } from "./actions.js";
-import { ignore, listSessions, PAGE_MAX, readSession } from "./api.js";
+import { ignore, PAGE_MAX, readSession } from "./api.js";
 import {
   badge,
   clientName,
   definitions,
   details,
   emptyState,
+  link,
   lockLink,
+  noMatch,
+  notice,
   pageLinks,
   ROWS_MAX,
   remainder,
+  searchFilter,
   section,
   sessionLink,
   table,
 } from "./components.js";
 import { element } from "./dom.js";
 import { formatDuration, formatNumber } from "./format.js";
+import { readPage, readPages } from "./lists.js";
+import { throttled } from "./throttle.js";
 
 /** @import { Info, Session, View } from "./types.js" */
 
@@ -29,10 +35,12 @@ const LATE_PART_OF_TTL = 2 / 3;
 export const sessionsView = {
   section: "sessions",
   title: () => "Sessions",
+  filters: (query) => searchFilter(query, "ID, host, key or lock"),
   async load({ info, query }) {
-    const { sessions, next } = await listSessions({ after: query.get("after"), limit: ROWS_MAX });
-    const none = next || query.has("after") ? "This page has no session that the key can see." : "No session is open.";
-    return [sessions.length > 0 ? sessionTable(sessions, info) : emptyState(none), pageLinks("#sessions", query, next)];
+    if (query.has("search")) return loadMatches(query, info);
+    const { items, next } = await readPage("v1/sessions", "sessions", { after: query.get("after"), limit: ROWS_MAX });
+    const none = noMatch(query, next, "session") ?? emptyState("No session is open.");
+    return [items.length > 0 ? sessionTable(items, info) : none, pageLinks("#sessions", query, next)];
   },
 };
 
@@ -41,9 +49,13 @@ export const sessionView = {
   section: "sessions",
   title: (query) => `Session ${query.get("id") ?? ""}`,
   async load({ info, query }) {
-    const session = await readSession(query.get("id") ?? "").catch(ignore(403, 404));
+    const id = query.get("id") ?? "";
+    const session = await throttled(id, () => readSession(id)).catch(ignore(403, 404));
     if (!session) return emptyState("This session has ended, or the key cannot see it.");
-    const waits = table("Waits", session.waits, (name) => name, [["Lock", lockLink]]);
+    const waits = [
+      table("Waits", session.waits, (name) => name, [["Lock", lockLink]]),
+      remainder(session.wait_count, session.waits.length),
+    ];
     return [
       definitions("properties", [
         ["Note", session.note ? clientName(session) : "–"],
@@ -51,6 +63,7 @@ export const sessionView = {
         ["TTL", formatDuration(session.ttl)],
         ["Last keep-alive", [`${formatDuration(session.idle_for)} ago `, lateBadge(session)]],
         ["Expires in", formatDuration(session.expires_in)],
+        ["Locks held", formatNumber(session.grant_count)],
         ["Ephemeral rows", formatNumber(session.rows)],
       ]),
       isOperator(info) && element("p", {}, sessionActions(session)),
@@ -60,6 +73,28 @@ export const sessionView = {
   },
 };
 
+/** The server has no filter for sessions. @param {URLSearchParams} query @param {Info} info */
+async function loadMatches(query, info) {
+  const search = query.get("search") ?? "";
+  const { items, next } = await readPages("v1/sessions", "sessions", { after: query.get("after"), limit: PAGE_MAX });
+  const matches = items.filter((session) => isMatch(session, search.toLowerCase()));
+  const shown = matches.slice(0, ROWS_MAX);
+  const hasMoreMatches = matches.length > shown.length;
+  const rest = link("#sessions", { search, after: next }, "Search the following sessions");
+  return [
+    next && notice("warning", `Only ${formatNumber(items.length)} sessions were searched. `, rest),
+    shown.length > 0 ? sessionTable(shown, info) : emptyState("No session that was searched matches."),
+    remainder(matches.length, shown.length),
+    pageLinks("#sessions", query, hasMoreMatches ? shown[ROWS_MAX - 1].id : null),
+  ];
+}
+
+/** @param {Session} session @param {string} search in lower case */
+function isMatch({ id, note, key, grants, waits }, search) {
+  const texts = [id, note, key, ...grants.map((grant) => grant.name), ...waits];
+  return texts.some((text) => text?.toLowerCase().includes(search));
+}
+
 /** @param {Session[]} sessions @param {Info} info */
 function sessionTable(sessions, info) {
   const describe = (/** @type {Session} */ session) => [
@@ -68,27 +103,34 @@ function sessionTable(sessions, info) {
   ];
   return table("Sessions", sessions, (session) => session.id, [
     ["Session", describe, "wide"],
-    ["Holds", (session) => lockLinks(session.grants.map((grant) => grant.name))],
-    ["Waits for", (session) => lockLinks(session.waits)],
+    [
+      "Holds",
+      (session) =>
+        lockLinks(
+          session.grants.map((grant) => grant.name),
+          session.grant_count,
+        ),
+    ],
+    ["Waits for", (session) => lockLinks(session.waits, session.wait_count)],
     ["Expires in", (session) => formatDuration(session.expires_in), "number"],
     isOperator(info) && ["Actions", sessionActions, "actions"],
   ]);
 }
 
 /** @param {Session} session */
-function grantTable({ grants }) {
+function grantTable({ grants, grant_count }) {
   if (grants.length === 0) return emptyState("It holds no lock.");
   const rows = table("Grants", grants, (grant) => grant.name, [
     ["Lock", (grant) => lockLink(grant.name)],
     ["Token", (grant) => String(grant.token), "number"],
   ]);
-  return [rows, details(grants.length >= PAGE_MAX && "The session can hold more locks than the server lists.")];
+  return [rows, remainder(grant_count, grants.length)];
 }
 
-/** @param {string[]} names */
-function lockLinks(names) {
+/** @param {string[]} names @param {number} total */
+function lockLinks(names, total) {
   const lines = names.slice(0, LOCKS_SHOWN_MAX).map((name) => element("div", {}, lockLink(name)));
-  return [lines, names.length >= PAGE_MAX ? details("and many more") : remainder(names.length, LOCKS_SHOWN_MAX)];
+  return [lines, remainder(total, lines.length)];
 }
 
 /** @param {Session} session */

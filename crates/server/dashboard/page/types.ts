@@ -25,6 +25,8 @@ export interface Waiter extends Claim {
   waited: number;
   wait_left: number;
   absent?: boolean;
+  standby?: boolean;
+  unlimited?: boolean;
   expected_in?: number | null;
 }
 
@@ -37,6 +39,7 @@ export interface PastGrant extends Client {
   at: string;
   by?: string;
   why?: string;
+  run?: { outcome: "finished" | "failed" | "stopped"; exit_status?: number };
 }
 
 export interface Lock {
@@ -49,6 +52,29 @@ export interface Lock {
   queue_length: number;
   queue: Waiter[];
   history: PastGrant[];
+  purpose?: "election" | "job";
+  standby?: number;
+  longest_wait?: number;
+  overdue?: boolean;
+  last_run?: PastGrant;
+}
+
+export interface Folder {
+  prefix: string;
+  locks: number;
+  held: number;
+  waiters: number;
+}
+
+export type Entry = { lock: Lock; folder?: undefined } | { folder: Folder; lock?: undefined };
+
+export interface Step {
+  depth: number;
+  lock: string;
+  holder: Holder | null;
+  waiter?: Client & { link: "own" | "nested" | "session" };
+  state: "waits" | "root" | "repeated" | "free" | "unknown";
+  more_holders?: number;
 }
 
 export interface Session {
@@ -59,8 +85,52 @@ export interface Session {
   idle_for: number;
   expires_in: number;
   grants: { name: string; token: number }[];
+  grant_count: number;
   waits: string[];
+  wait_count: number;
   rows: number;
+}
+
+export interface Row {
+  key: string;
+  value: unknown;
+  revision: number;
+  topic: string | null;
+  /** The session with which it ends. */
+  bound?: string;
+}
+
+export interface Resource {
+  kind: string;
+  id: string;
+  status: string;
+  revision: number;
+  value: unknown;
+  previous: unknown;
+  reason?: string;
+  owner: string | null;
+  note?: string;
+  held_for?: number;
+  orphaned: boolean;
+}
+
+export interface Consumer {
+  consumer: string;
+  cursor: string;
+  state: "current" | "behind" | "expired" | "unknown";
+  behind?: number;
+}
+
+/** The items of lists, by the field of the response that has them. Listed locks have no queue and no history. */
+export interface Listed {
+  locks: Lock;
+  entries: Entry;
+  sessions: Session;
+  tables: { table: string; rows?: number | null };
+  rows: Row;
+  kinds: { kind: string; resources?: number };
+  resources: Resource;
+  consumers: Consumer;
 }
 
 export interface LockChange extends Partial<Client> {
@@ -72,12 +142,14 @@ export interface LockChange extends Partial<Client> {
   reason?: string;
   waited?: number;
   held?: number;
+  under?: string;
 }
 
-export type Change =
+export type Change = { at?: string } & (
   | LockChange
   | { kind: "row"; table: string; key: string; action: string; revision: number }
-  | { kind: "resource"; resource: string; id: string; action: string; revision: number };
+  | { kind: "resource"; resource: string; id: string; action: string; revision: number }
+);
 
 export interface Info {
   key: { name: string; roles: string[]; prefixes: string[] };
@@ -86,6 +158,7 @@ export interface Info {
   node: number;
   store?: string | null;
   durability: string;
+  changes_since: string;
   capabilities: Record<string, boolean>;
   warnings?: string[];
 }

@@ -2,8 +2,19 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { test } from "node:test";
-import { confirm, enterKey, expectAll, expectText, follow, openDashboard, openPage, press, rows } from "./browser.js";
-import { createChain } from "./example.js";
+import {
+  chain,
+  confirm,
+  enterKey,
+  expectAll,
+  expectText,
+  follow,
+  openDashboard,
+  openPage,
+  press,
+  rows,
+} from "./browser.js";
+import { createChain, createResources, runJob } from "./example.js";
 import { KEY, startServer, temporaryDirectory } from "./server.js";
 
 test("a wrong key is rejected, and a right one stays in the tab until sign-out", async (t) => {
@@ -25,11 +36,14 @@ test("a wrong key is rejected, and a right one stays in the tab until sign-out",
 test("a read-only key sees no buttons, and is signed out when it is deleted", async (t) => {
   const server = await startServer(t);
   await server.acquire("a", await server.openSession("worker"));
+  await runJob(server, "job", "failed: ");
   const page = await openDashboard(t, server.url, await server.createKey("viewer", { roles: ["read"] }));
   for (const [link, table] of [
     ["a", "Holders"],
     ["Sessions", "Sessions"],
     ["s-1", "Grants"],
+    ["Jobs", "Jobs"],
+    ["job", "Last runs"],
   ]) {
     await follow(page, link);
     await rows(page, table).waitFor();
@@ -39,16 +53,45 @@ test("a read-only key sees no buttons, and is signed out when it is deleted", as
   await expectText(page, "does not accept this key");
 });
 
-test("a key with prefixes and a low request rate sees its own names", async (t) => {
+test("a key with prefixes sees only its own names, in every view", async (t) => {
+  const server = await startServer(t, "--durability", "memory");
+  await createChain(server);
+  await createResources(server);
+  for (const name of ["payments/job", "billing/job"]) {
+    await runJob(server, name, "failed: ");
+    await server.createConsumer(name);
+    await server.createRow(name.split("/")[0], "row", {});
+  }
+  const key = await server.createKey("team", { roles: ["read"], prefixes: ["payments/", "vm/db-"] });
+  const page = await openDashboard(t, server.url, key);
+  for (const [link, table, ...found] of /** @type {[string, string, ...RegExp[]][]} */ ([
+    ["Locks", "Locks", /^payments\/42/, /^payments\/job/],
+    ["payments/42", "Holders", /settle/],
+    ["Jobs", "Jobs", /^payments\/job/],
+    ["Sessions", "Sessions", /settle/, /refunds/],
+    ["Changes", "Changes", /job released/, /job granted/, /42 queued/, /42 granted/],
+    ["Data", "Tables", /^payments/],
+    ["payments", "Rows", /^row/],
+    ["Consumers", "Consumers", /^payments\/job/],
+    ["Resources", "Kinds", /^vm/],
+    ["vm", "Resources", /^db-1/],
+  ])) {
+    await follow(page, link);
+    await expectAll(rows(page, table), ...found);
+    assert.doesNotMatch(await page.getByRole("main").innerText(), /billing|db\/schema|web-\d/, link);
+    assert.equal(await page.getByRole("alert").innerText(), "", link);
+    if (table === "Holders") await expectAll(chain(page), /^payments\/42 (?!.*root).* Not followed/);
+  }
+  await page.goto(`${server.url}/#locks?prefix=billing/`);
+  await expectAll(page.getByRole("alert"), /payments\//);
+});
+
+test("a key with a low request rate sees the first page", async (t) => {
   const server = await startServer(t);
   await createChain(server);
   const key = await server.createKey("team", { roles: ["read"], prefixes: ["payments/"], requests_per_second: 3 });
   const page = await openDashboard(t, server.url, key);
   await expectAll(rows(page, "Locks"), /^payments\/42/);
-  await page.getByLabel("Name begins with").fill("billing/");
-  await expectAll(page.getByRole("alert"), /payments\//);
-  await follow(page, "Server");
-  await expectText(page, "team");
 });
 
 test("a client certificate needs no key", async (t) => {
@@ -96,6 +139,27 @@ test("text from clients stays text", async (t) => {
   assert.equal(await page.locator("dialog img").count(), 0);
   await confirm(page, markup);
   await expectAll(rows(page, "History"), /^<img .* broken by .*: <img /);
+  await runJob(server, markup, `stopped, ${markup}: `);
+  await server.createRow("t", markup, [markup]);
+  await server.createConsumer(markup);
+  const { session } = await server.openSession("worker");
+  const resource = { op: "create", session, note: markup, value: markup };
+  await server.request("POST", `/v1/resources/k/${encodeURIComponent(markup)}/begin`, resource);
+  const text = encodeURIComponent(markup);
+  for (const view of [
+    "jobs",
+    "table?name=t",
+    `row?table=t&key=${text}`,
+    "kind?name=k",
+    "consumers",
+    `locks?prefix=${text}`,
+  ]) {
+    await page.goto(`${server.url}/#server`);
+    await expectText(page, "Your key");
+    await page.goto(`${server.url}/#${view}`);
+    await page.locator("#content").getByText("<img src=x").first().waitFor();
+    assert.equal(await page.locator("main img").count(), 0, view);
+  }
 });
 
 test("no request leaves the origin", async (t) => {

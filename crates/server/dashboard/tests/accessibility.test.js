@@ -11,6 +11,8 @@ test("every view passes axe and fits the screen, in both color schemes and on a 
   await page.evaluate(axe.source);
   for await (const view of visitViews(page, server)) {
     for await (const appearance of visitAppearances(page)) {
+      // Colors do not depend on the width.
+      if (appearance === "phone-light" || appearance === "desktop-dark") continue;
       /** @type {axe.Result[]} */
       const violations = await page.evaluate(
         "axe.run({ resultTypes: ['violations'] }).then((found) => found.violations)",
@@ -32,9 +34,10 @@ test("the keyboard alone finds and breaks a lock, and updates keep the focus", a
   await rows(page, "Locks").first().waitFor();
   await keyboard.type("/job/");
   await expectAll(rows(page, "Locks"), /^job\/a/, /^job\/b/);
-  for (const key of ["Tab", "Tab", "Tab"]) await keyboard.press(key);
+  for (const key of ["Tab", "Tab"]) await keyboard.press(key);
+  await server.acquire("job/0");
   await server.enqueue("job/b");
-  await expectAll(rows(page, "Locks"), /^job\/b/, /^job\/a/);
+  await expectAll(rows(page, "Locks"), /^job\/0/, /^job\/a/, /^job\/b.* 1 waiting/);
   await expectAll(page.locator(":focus"), /^job\/b$/);
   await keyboard.press("Enter");
   await rows(page, "Holders").waitFor();

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
-import { delimiter, join } from "node:path";
+import { basename, delimiter, join } from "node:path";
 import { chromium } from "playwright-core";
 import { eventually, KEY, WAIT_MS_MAX } from "./server.js";
 
@@ -39,15 +39,32 @@ export async function openPage(scope, url, options) {
     const target = new URL(request.url());
     if (target.origin !== new URL(url).origin || target.href.includes(KEY)) problems.push(target.href);
   });
+  if (process.env.TENURE_PAGE_DIRECTORY) await serveFromDisk(page, process.env.TENURE_PAGE_DIRECTORY);
   await page.goto(url);
   return page;
+}
+
+/**
+ * Replaces the files that the program contains, so that a change of the page needs no build.
+ * @param {Page} page
+ * @param {string} directory
+ */
+async function serveFromDisk(page, directory) {
+  await page.route(
+    (url) => url.pathname === "/",
+    // The headers are the server's, with its content security policy.
+    async (route) => route.fulfill({ response: await route.fetch(), path: join(directory, "index.html") }),
+  );
+  await page.route("**/dashboard/*", (route) =>
+    route.fulfill({ path: join(directory, basename(route.request().url())) }),
+  );
 }
 
 /** Opens a URL and signs in. @param {Scope} scope @param {string} url */
 export async function openDashboard(scope, url, key = KEY) {
   const page = await openPage(scope, url);
   await enterKey(page, key);
-  await page.getByRole("navigation").waitFor();
+  await page.getByRole("navigation", { name: "Views" }).waitFor();
   return page;
 }
 
@@ -84,6 +101,11 @@ export function rows(page, name) {
 /** @param {Page} page */
 export function chain(page) {
   return page.getByRole("list", { name: "Wait chain" }).getByRole("listitem");
+}
+
+/** The values of the figures on top of a view. @param {Page} page */
+export function tiles(page) {
+  return page.locator(".figures dd");
 }
 
 /** Waits until the text is visible. @param {Page} page @param {string | RegExp} text */

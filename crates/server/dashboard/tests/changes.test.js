@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { expectAll, expectText, openDashboard, press, rows } from "./browser.js";
-import { startServer } from "./server.js";
+import { expectAll, expectText, follow, openDashboard, press, rows } from "./browser.js";
+import { eventually, startServer } from "./server.js";
 
 test("changes appear once and in order, also after a pause", async (t) => {
   const server = await startServer(t);
@@ -18,8 +18,27 @@ test("changes appear once and in order, also after a pause", async (t) => {
   await expectAll(rows(page, "Changes"), /^a released/, /^a granted/);
   await page.getByLabel("Show").selectOption("Rows");
   await expectText(page, "Waiting for changes");
-  await server.request("PUT", "/v1/tables/ports/rows/a1", {}, { "If-None-Match": "*" });
+  await server.createRow("ports", "a1", {});
   await expectAll(rows(page, "Changes"), /^a1 table ports create/);
+});
+
+test("changes open with the recent past and the server's times, whatever the browser's clock says", async (t) => {
+  const server = await startServer(t, "--durability", "memory");
+  await server.release(await server.acquire("early"));
+  const page = await openDashboard(t, `${server.url}/#server`);
+  await page.clock.setFixedTime("2001-02-03");
+  await follow(page, "Changes");
+  await expectAll(rows(page, "Changes"), /^early released .* \w{3} \d+, \d\d:\d\d:\d\d$/, /^early granted/);
+  const { changes } = await server.request("GET", "/v1/changes?after=0", undefined, { Accept: "application/json" });
+  assert.equal(await page.locator("time").last().getAttribute("datetime"), changes[0].at);
+  await server.acquireMany(10_000);
+  const second = Math.floor(Date.now() / 1000);
+  // Changes of the present second are left to the stream.
+  await eventually(() => assert(Date.now() / 1000 > second + 1));
+  await page.reload();
+  await expectText(page, "Earlier changes are not shown");
+  assert.match(await rows(page, "Changes").first().innerText(), /^bulk\/09999/);
+  assert.match(await rows(page, "Changes").last().innerText(), /^bulk\/09800/);
 });
 
 test("too many changes are skipped, and the list says so", async (t) => {

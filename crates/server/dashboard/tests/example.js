@@ -18,6 +18,43 @@ export async function createChain(server) {
   await server.enqueue("db/schema", close);
 }
 
+/** A leader and two standbys. @param {Server} server @param {string} name */
+export async function createElection(server, name) {
+  const candidate = (/** @type {number} */ host) => ({ owner: `candidate-${host}`, note: `app@web${host}:70 elect` });
+  await server.acquire(name, candidate(1));
+  for (const host of [2, 3]) await server.enqueue(name, { ...candidate(host), wait: "24h" });
+}
+
+/** One run of a daily job. @param {Server} server @param {string} name @param {string} mark how `once` reports its end */
+export async function runJob(server, name, mark) {
+  const note = `cron@app1:5120 ${name}`;
+  const { lease } = await server.acquire(name, { owner: "once-1", at_least: "21h36m", note });
+  await server.request("POST", `/v1/locks/${encodeURIComponent(name)}/renew`, { lease, note: mark + note });
+  await server.release({ lease });
+}
+
+/** Of the kind `vm`: one that is orphaned in BUILD, then a failed, an active and an updating one. @param {Server} server */
+export async function createResources(server) {
+  const [dead, live] = [await server.openSession("compute@host4"), await server.openSession("compute@host5")];
+  const send = (/** @type {string} */ path, /** @type {object} */ body) =>
+    server.request("POST", `/v1/resources/vm/${path}`, { session: live.session, ...body });
+  const create = { op: "create", value: { image: "debian-13", cores: 2 } };
+  const { owner } = await send("web-7/begin", { ...create, ...dead });
+  await server.request("POST", `/v1/sessions/${owner}/end`, { reason: "host died" });
+  await send("web-2/fail", { token: (await send("web-2/begin", create)).token, reason: "no host has room" });
+  for (const id of ["web-1", "db-1"]) await send(`${id}/commit`, { token: (await send(`${id}/begin`, create)).token });
+  await send("db-1/begin", { op: "update", value: { ...create.value, cores: 8 }, note: "copying the disk" });
+}
+
+/** @param {Server} server */
+async function createData(server) {
+  await server.createConsumer("search-index");
+  await createResources(server);
+  await server.createRow("ports", "p1", { ip: "10.0.0.1", network: "blue", groups: ["default", "web"] });
+  await server.createRow("ports", "p2", { ip: "10.0.0.2", certificate: "MIIB".repeat(80) });
+  await server.createConsumer("billing");
+}
+
 /** @param {Server} server */
 async function createLocks(server) {
   await server.release(await server.acquire("payments/42", { note: "app@web1:91 refunds" }));
@@ -26,8 +63,10 @@ async function createLocks(server) {
   await createChain(server);
   await server.enqueue("payments/42", { note: "app@web1:91 refunds" });
   for (const note of ["train-a", "train-b", "evaluate"]) await server.acquire("gpu", { note, permits: 4 });
-  await server.release(await server.acquire("reports/nightly", { at_least: "2h" }));
-  await server.enqueue("reports/nightly", { note: "cron@app1:5120 report" });
+  await runJob(server, "nightly/backup", "failed, exit status 3: ");
+  await runJob(server, "nightly/report", "");
+  await createElection(server, "scheduler");
+  for (const name of ["1", "2", "3", "4"]) await server.acquire(`import/eu/${name}`, { note: "etl@app2:77 import" });
   await server.acquire(`cache/${"9f86d081884c7d65".repeat(4)}`, { note: "build 5531", mode: "shared" });
   await server.acquire("deploy/prod", { note: "release 2.14" });
   await server.request("POST", "/v1/locks/deploy/prod/recall", { within: "5m", reason: "hotfix" });
@@ -45,16 +84,31 @@ export async function* visitViews(page, server) {
   await createLocks(server);
   await expectText(page, "hotfix");
   yield "changes";
-  for (const [view, link, table] of [
+  await createData(server);
+  for (const [view, link = "", table] of [
     ["server", "Server", "Nodes"],
     ["sessions", "Sessions", "Sessions"],
     ["session", "s-1", "Grants"],
+    ["tables", "Data", "Tables"],
+    ["table", "ports", "Rows"],
+    ["row", "p2"],
+    [undefined, "Data", "Tables"],
+    ["consumers", "Consumers", "Consumers"],
+    ["resources", "Resources", "Kinds"],
+    ["kind", "vm", "In progress"],
+    ["resource", "db-1"],
+    ["jobs", "Jobs", "Jobs"],
+    ["job", "nightly/backup", "Last runs"],
     ["locks", "Locks", "Locks"],
+    ["folder", "import/eu/", "Locks"],
+    [undefined, "Locks", "Longest waits"],
+    ["election", "scheduler", "Standby"],
+    [undefined, "Locks", "Longest waits"],
     ["lock", "payments/42", "History"],
   ]) {
     await follow(page, link);
-    await rows(page, table).first().waitFor();
-    yield view;
+    await (table ? rows(page, table) : page.locator("pre")).first().waitFor();
+    if (view) yield view;
   }
   await press(page, "Break");
   yield "dialog";

@@ -1,21 +1,19 @@
-import assert from "node:assert/strict";
 import { test } from "node:test";
-import { chain, expectAll, expectText, follow, openDashboard, rows } from "./browser.js";
-import { eventually, startServer } from "./server.js";
+import { chain, expectAll, expectText, follow, openDashboard, press, rows } from "./browser.js";
+import { startServer } from "./server.js";
 
 test("a lock appears, is queued for and is released while the page is open", async (t) => {
   const server = await startServer(t);
   const page = await openDashboard(t, server.url);
   await expectText(page, "No lock is held");
   const first = await server.acquire("a", { note: "first" });
-  await expectAll(rows(page, "Locks"), /^a first .* (9|10) min/);
+  await expectAll(rows(page, "Locks"), /^a first \d+ m?s$/);
   const { granted } = await server.enqueue("a", { note: "second" });
-  await expectAll(rows(page, "Locks"), /1 waiting, longest .* next: second$/);
+  await expectAll(rows(page, "Longest waits"), /^a first .* 1 waiting, longest \d+ m?s$/);
   await server.release(first);
   await expectAll(rows(page, "Locks"), /^a second (?!.*waiting)/);
   await server.release(await granted);
-  await expectText(page, "No lock is held");
-  await page.getByLabel("Show").selectOption("All, by name");
+  await expectAll(rows(page, "Locks"), /^a free$/);
   await follow(page, "a");
   await expectAll(rows(page, "History"), /^second released/, /^first released/);
 });
@@ -26,34 +24,39 @@ test("the expected wait comes from the history, unless the holder takes much lon
   await server.enqueue("delayed");
   await server.release(await server.acquire("slow"));
   await server.acquire("slow");
-  await server.enqueue("slow");
+  await server.enqueue("slow", { wait: "24h" });
   const page = await openDashboard(t, `${server.url}/#lock?name=delayed`);
   await expectAll(rows(page, "Queue"), /about 2 h/);
-  await expectAll(chain(page), /has no holder\. It is unavailable for 2 h/);
+  await expectAll(chain(page), /has no holder/);
+  await expectText(page, /It is unavailable for 2\sh/);
   await page.goto(`${server.url}/#lock?name=slow`);
-  await expectAll(rows(page, "Queue"), /overdue usually \d/);
+  await expectAll(rows(page, "Queue"), / never unknown holder is overdue$/);
 });
 
-test("among 10,000 locks the longest wait is on top, and the others are on pages", async (t) => {
+test("the chain follows nested commands, and the dialog for a holder that waits names the root", async (t) => {
   const server = await startServer(t, "--durability", "memory");
-  await server.acquireMany(10_000);
-  await server.enqueue("bulk/09999");
-  // Times in responses can be a second old.
-  await eventually(async () => assert((await server.read("bulk/09999")).queue[0].waited > 2));
-  // More than a page of locks that are before it by name and by the length of their queues.
-  const names = Array.from({ length: 60 }, (_, index) => `bulk/00${100 + index}`);
-  await Promise.all(names.map((name) => server.enqueue(name).then(() => server.enqueue(name))));
+  await server.acquire("db/schema", { note: "migrate" });
+  const ledger = await server.acquire("ledger", await server.openSession("close-month"));
+  await server.enqueue("db/schema", { ...(await server.openSession("inner")), under: ledger.lease });
+  const payments = await server.acquire("payments", await server.openSession("settle"));
+  await server.enqueue("ledger", { ...(await server.openSession("inner")), under: payments.lease });
+  await server.enqueue("payments");
   const page = await openDashboard(t, server.url);
-  await expectText(page, "10,000");
-  await expectAll(rows(page, "Locks").first(), /^bulk\/09999/);
-  assert.equal(await rows(page, "Locks").count(), 50);
-  await follow(page, "All held locks, by name");
-  await follow(page, "Next page");
-  await expectAll(rows(page, "Locks").first(), /^bulk\/00050/);
-  await page.getByLabel("Name begins with").fill(" bulk/00007 ");
-  await expectAll(rows(page, "Locks"), /^bulk\/00007/);
-  await page.reload();
-  await expectAll(rows(page, "Locks"), /^bulk\/00007/);
+  await expectAll(rows(page, "Longest waits").last(), /^payments settle chain root: migrate, which holds db\/schema/);
+  await follow(page, "payments");
+  await expectAll(
+    chain(page),
+    /^payments is held by settle (?!.*root).* A command under its lock waits for ledger$/,
+    /^ledger is held by close-month (?!.*root).* waits for db\/schema$/,
+    /^db\/schema is held by migrate .* root/,
+  );
+  await expectAll(rows(page, "Holders"), /^settle waits for ledger/);
+  await press(page, "Break");
+  const dialog = page.getByRole("dialog");
+  await expectAll(dialog, /itself waits for ledger\. The root of the chain is migrate, which holds db\/schema\./);
+  await dialog.getByRole("link", { name: "db/schema" }).click();
+  await press(page, "Break: migrate");
+  await expectAll(dialog, /^Break db\/schema(?!.*itself waits)/);
 });
 
 test("the chain branches, follows owners without a session, and marks other tasks", async (t) => {
@@ -75,6 +78,8 @@ test("the chain branches, follows owners without a session, and marks other task
     /^leaf is shown above/,
     /by busy .* root/,
   );
+  await press(page, "Break: program");
+  await expectAll(page.getByRole("dialog"), /may wait for leaf\. The root of the chain is last, which holds leaf\./);
 });
 
 test("a cycle has no root, and neither has a chain that is too long to read", async (t) => {
@@ -92,13 +97,15 @@ test("a cycle has no root, and neither has a chain that is too long to read", as
     if (number > 0) await server.enqueue(`step-${number - 1}`, client);
   }
   await page.goto(`${server.url}/#lock?name=step-30`);
-  await expectAll(chain(page).last(), /^step-1 (?!.*root).* The search ends here/);
+  await expectAll(chain(page).last(), /^step-1 (?!.*root).* Not followed/);
 });
 
 test("a link with an invalid name gets a message", async (t) => {
   const server = await startServer(t);
   const page = await openDashboard(t, `${server.url}/#lock?name=..`);
   await expectText(page, "“..” is not a valid name");
+  await page.goto(`${server.url}/#lock?name=misspelled`);
+  await expectText(page, "The server knows no lock with this name");
   await page.goto(`${server.url}/#session?id=s-7`);
   await expectText(page, "This session has ended");
 });

@@ -126,13 +126,13 @@ export class Server {
     return this.request("POST", `/v1/locks/${encodeURIComponent(name)}/acquire`, { ttl, ...fields });
   }
 
-  /** Acquires `bulk/00000` and so on. @param {number} count a multiple of 250 */
-  async acquireMany(count) {
+  /** Acquires `bulk/00000` and so on. @param {number} count a multiple of 250 @param {object} fields */
+  async acquireMany(count, fields = { ttl: 600 }, suffix = "") {
     for (let first = 0; first < count; first += 250) {
       const locks = Array.from({ length: 250 }, (_, index) => ({
-        name: `bulk/${String(first + index).padStart(5, "0")}`,
+        name: `bulk/${String(first + index).padStart(5, "0")}${suffix}`,
       }));
-      await this.request("POST", "/v1/acquire", { locks, ttl: 600 });
+      await this.request("POST", "/v1/acquire", { locks, ...fields });
     }
   }
 
@@ -155,6 +155,17 @@ export class Server {
   async openSession(note) {
     const { session } = await this.request("POST", "/v1/sessions", { ttl: 600, note });
     return { session, note };
+  }
+
+  /** @param {string} table @param {string} key @param {object} value */
+  createRow(table, key, value) {
+    return this.request("PUT", `/v1/tables/${table}/rows/${encodeURIComponent(key)}`, value, { "If-None-Match": "*" });
+  }
+
+  /** A consumer that has processed all changes so far. @param {string} name */
+  async createConsumer(name) {
+    const { cursor } = await this.request("GET", "/v1/locks?limit=1");
+    await this.request("PUT", `/v1/consumers/${encodeURIComponent(name)}`, { cursor }, { "If-None-Match": "*" });
   }
 
   /** Returns the secret. @param {string} name @param {object} fields @returns {Promise<string>} */

@@ -34,7 +34,11 @@ for (const [where, start] of Object.entries(SETUPS)) {
     await page.goBack();
     await expectAll(chain(page), /^payments\/42/, /^billing\/ledger .* root/);
     await follow(page, "Locks");
-    await expectAll(rows(page, "Locks"), /1 waiting/, /1 waiting/, /^db\/schema .*close-month/);
+    await expectAll(rows(page, "Longest waits"), /^payments.* root: .*close-month/, /^billing.* 1 waiting/);
+    await expectAll(rows(page, "Locks"), /^billing/, /^db\/schema .*close-month/, /^payments/);
+    await page.goto(`${server.url}/#changes`);
+    await page.reload();
+    await expectText(page, "host died");
   });
 }
 
@@ -49,7 +53,7 @@ test("the page continues after a restart, also without the old data", async (t) 
   await server.acquire("after");
   await expectAll(rows(page, "Locks"), /^after/, /^before/);
   assert.equal(await page.getByRole("alert").innerText(), "");
-  await follow(page, "Changes");
+  await page.goto(`${server.url}/#changes?prefix=o`);
   await expectText(page, "Waiting for changes");
   await server.acquire("old");
   await expectAll(rows(page, "Changes"), /^old/);
@@ -57,8 +61,8 @@ test("the page continues after a restart, also without the old data", async (t) 
   server.deleteData();
   await server.start();
   await expectAll(rows(page, "Changes"), /gap/, /^old/);
-  await server.acquire("new");
-  await expectAll(rows(page, "Changes"), /^new/, /gap/, /^old/);
+  await server.acquire("other");
+  await expectAll(rows(page, "Changes"), /^other/, /gap/, /^old/);
 });
 
 test("nodes that are down are shown, also without a majority", async (t) => {

@@ -1,0 +1,65 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { chain, confirm, expectAll, expectText, follow, openDashboard, press, rows, tiles } from "./browser.js";
+import { createElection, runJob } from "./example.js";
+import { startServer } from "./server.js";
+
+const UNFINISHED = "Jobs whose last run did not finish";
+
+test("standbys of an election are no waiters, but other clients in its queue are", async (t) => {
+  const server = await startServer(t, "--durability", "memory");
+  await createElection(server, "cron/scheduler");
+  const page = await openDashboard(t, server.url);
+  await expectAll(rows(page, "Locks"), /^cron\/scheduler election app@web1.* Leader, 2 on standby$/);
+  await expectAll(tiles(page), /^1$/, /^0$/, /^0$/, /^–$/);
+  assert.equal(await page.locator("main .warning").count(), 0);
+  await follow(page, "cron/scheduler");
+  await expectAll(rows(page, "Standby"), /web2/, /web3/);
+  assert.equal(await page.locator("main .warning").or(chain(page)).or(page.getByText("Gives up")).count(), 0);
+  await server.enqueue("cron/scheduler", { note: "by mistake" });
+  await expectAll(rows(page, "Queue"), /by mistake/);
+  for (const name of ["a", "b", "c"]) await server.acquire(`cron/${name}`);
+  await follow(page, "Locks");
+  await expectAll(rows(page, "Longest waits"), /Leader, 2 on standby 1 waiting/);
+  await expectAll(rows(page, "Locks"), /^cron\/ folder 4 locks, 4 held 1 waiting$/);
+});
+
+test("jobs show how their runs ended, and an operator allows one to run again", async (t) => {
+  const server = await startServer(t, "--durability", "memory");
+  await runJob(server, "backup", "failed, exit status 3: ");
+  await runJob(server, "cleanup", "");
+  await runJob(server, "export", "stopped, signal 15: ");
+  const page = await openDashboard(t, server.url);
+  await expectAll(
+    rows(page, UNFINISHED),
+    /^export cron@app1:5120 export stopped signal 15/,
+    /^backup .* exit status 3/,
+  );
+  await follow(page, "Jobs");
+  await expectAll(rows(page, "Jobs"), /^backup cron@.* failed, .* allowed in 21 h/, /^cleanup .* finished/, /stopped/);
+  await follow(page, "backup");
+  await press(page, "Allow it to run again");
+  await confirm(page, "disk replaced");
+  await expectText(page, "backup can run again");
+  await expectText(page, "allowed now");
+  await runJob(server, "backup", "");
+  await expectAll(rows(page, "Last runs"), /finished/, /^cron@.* failed, exit status 3/);
+  await follow(page, "Locks");
+  await expectAll(rows(page, UNFINISHED), /^export/);
+});
+
+test("allowing a run changes nothing if another operator was faster, and stops no run", async (t) => {
+  const server = await startServer(t, "--durability", "memory");
+  for (const name of ["a", "b"]) await runJob(server, name, "failed: ");
+  const page = await openDashboard(t, `${server.url}/#jobs`);
+  await press(page, "Allow it to run again: a");
+  await server.request("POST", "/v1/locks/a/break", { any: true, reason: "first" });
+  await confirm(page, "second");
+  await expectText(page, "Nothing was changed: a was already allowed to run");
+  await press(page, "Allow it to run again: b");
+  await server.request("POST", "/v1/locks/b/break", { any: true, reason: "first" });
+  await server.acquire("b", { owner: "once-2" });
+  await confirm(page, "second");
+  await expectText(page, "Nothing was changed: b is running");
+  await expectAll(rows(page, "Jobs"), /allowed now$/, /running once-2 for/);
+});
