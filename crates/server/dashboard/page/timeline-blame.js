@@ -35,6 +35,7 @@ export class Blame {
     const roots = [...chains].map(([grant, parts]) => ({
       grant,
       chain: longest(parts).step,
+      isCertain: stepsOf(longest(parts).step).every(({ next }) => !next || isCertain(next.link)),
       blockedMs: coveredMs(parts),
     }));
     return roots.sort((a, b) => b.blockedMs - a.blockedMs);
@@ -43,11 +44,12 @@ export class Blame {
   /** The waits that a grant blocked, directly or through other locks, longest first. @param {Span} grant */
   blockedBy(grant) {
     this.#visits = 0;
-    const waits = groupBy(this.#blocked(grant, [grant]), ({ wait }) => wait);
+    const waits = groupBy(this.#blocked(grant, [grant], []), ({ wait }) => wait);
     /** @type {BlockedWait[]} */
     const blocked = [...waits].map(([wait, parts]) => ({
       wait,
       through: longest(parts).through,
+      isCertain: longest(parts).links.every(isCertain),
       blockedMs: coveredMs(parts),
     }));
     return blocked.sort((a, b) => b.blockedMs - a.blockedMs);
@@ -78,18 +80,19 @@ export class Blame {
   /**
    * @param {Interval} during
    * @param {Span[]} holders the last is the grant in question, and each other one is blocked by the next
-   * @returns {(Interval & { wait: Span, through: Span[] })[]}
+   * @param {Link[]} links between the holders
+   * @returns {(Interval & { wait: Span, through: Span[], links: Link[] })[]}
    */
-  #blocked(during, holders) {
+  #blocked(during, holders, links) {
     const waits = this.#visit(() => this.#waits.ofLock(holders[0].lock, during));
     return waits
       .filter((wait) => !isUpgrade(wait, holders[0]))
       .flatMap((wait) => {
         const waited = intersect(wait, during);
-        const further = this.#visit(() => [...this.#dependentsOf(wait).keys()])
-          .filter((grant) => holders.every(({ lock }) => lock !== grant.lock))
-          .flatMap((grant) => this.#blocked(intersect(grant, waited), [grant, ...holders]));
-        return [{ ...waited, wait, through: holders.slice(0, -1) }, ...further];
+        const further = this.#visit(() => [...this.#dependentsOf(wait)])
+          .filter(([grant]) => holders.every(({ lock }) => lock !== grant.lock))
+          .flatMap(([grant, link]) => this.#blocked(intersect(grant, waited), [grant, ...holders], [link, ...links]));
+        return [{ ...waited, wait, through: holders.slice(0, -1), links }, ...further];
       });
   }
 
@@ -118,12 +121,17 @@ export class Blame {
     return links;
   }
 
-  /** @param {() => Span[]} find */
+  /** @template T @param {() => T[]} find */
   #visit(find) {
     const spans = this.isCutOff ? [] : find();
     this.#visits += spans.length;
     return spans;
   }
+}
+
+/** @param {Step} step @returns {Step[]} */
+export function stepsOf(step) {
+  return [step, ...(step.next ? stepsOf(step.next.step) : [])];
 }
 
 /** Finds the spans that share more than an instant with an interval. */
@@ -146,6 +154,11 @@ class SpanIndex {
   ofAllLocks(interval) {
     return search(this.#all, interval);
   }
+}
+
+/** @param {Link} link */
+function isCertain(link) {
+  return link === "own" || link === "nested";
 }
 
 /** A holder that waits for more of its own lock is not its own blocker. @param {Span} wait @param {Span} grant */

@@ -12,12 +12,13 @@ import {
 } from "./components.js";
 import { element } from "./dom.js";
 import { formatCount } from "./format.js";
+import { stepsOf } from "./timeline-blame.js";
 import { formatMilliseconds, isIncident, lengthOf, outcomeOf, roleOf } from "./timeline-spans.js";
 import { formatExactDateTime } from "./timeline-time.js";
 import { button } from "./timeline-toolbar.js";
 
 /** @import { Content } from "./types.js" */
-/** @import { BlockedWait, Link, Root, Span, Step } from "./timeline-types.js" */
+/** @import { BlockedWait, Link, Root, Span } from "./timeline-types.js" */
 /** @typedef {{ roots: Root[], blocked: BlockedWait[], limits: string[] }} Explanation */
 /** @typedef {{ select(span: Span): void, zoomTo(span: Span): void, close(): void }} Commands */
 
@@ -99,7 +100,11 @@ function blockers(wait, { roots }, commands) {
       [lockLink(grant.lock), " was held by ", spanButton(grant, commands), !next && [" ", badge("warning", "root")]],
       next
         ? details(`${LINKS[next.link]} waited for ${next.wait.lock}`)
-        : details(`It caused ${share(main)}`, [outcomeOf(grant), " ", attribution(grant.by, grant.reason)]),
+        : details(`It ${main.isCertain ? "caused" : "may have caused"} ${share(main)}`, [
+            outcomeOf(grant),
+            " ",
+            attribution(grant.by, grant.reason),
+          ]),
     ),
   );
   const rest = others
@@ -112,12 +117,17 @@ function blockers(wait, { roots }, commands) {
 /** @param {Span} grant @param {Explanation} explanation @param {Commands} commands */
 function blockedWaits(grant, { blocked }, commands) {
   if (blocked.length === 0) return element("p", {}, "No client is known to have waited for this grant.");
-  const items = blocked.slice(0, BLOCKED_SHOWN_MAX).map(({ wait, through, blockedMs }) => {
+  const items = blocked.slice(0, BLOCKED_SHOWN_MAX).map(({ wait, through, isCertain, blockedMs }) => {
     const path = [...through, grant].slice(1).map(({ lock }) => ` → ${lock}`);
     return element(
       "li",
       { "data-key": wait.id },
-      element("span", {}, spanButton(wait, commands), details(["waited for ", lockLink(wait.lock), path])),
+      element(
+        "span",
+        {},
+        spanButton(wait, commands),
+        details(["waited for ", lockLink(wait.lock), path], !isCertain && "a holder in between may not have waited"),
+      ),
       element("strong", {}, formatMilliseconds(blockedMs)),
     );
   });
@@ -131,9 +141,4 @@ function blockedWaits(grant, { blocked }, commands) {
 /** @param {Span} span @param {Commands} commands */
 function spanButton(span, commands) {
   return button(clientName(span), () => commands.select(span), { class: "link" });
-}
-
-/** @param {Step} step @returns {Step[]} */
-function stepsOf(step) {
-  return [step, ...(step.next ? stepsOf(step.next.step) : [])];
 }

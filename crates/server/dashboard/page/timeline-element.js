@@ -70,7 +70,7 @@ export class TimelineElement extends HTMLElement {
     link: () => new URL(this.#hash({ ...this.#range, to: this.#commands.interval().to }), location.href).href,
     select: (/** @type {Span} */ span) => this.#select(span),
     open: (/** @type {Span} */ span) => this.#open(span),
-    reveal: (/** @type {Span} */ span) => this.#reveal(span),
+    reveal: this.#reveal.bind(this),
     close: () => this.#close(),
     draw: () => this.#drawRange(),
   };
@@ -190,9 +190,9 @@ export class TimelineElement extends HTMLElement {
     this.#details.focus({ preventScroll: true });
   }
 
-  /** @param {Span} span */
-  #reveal(span) {
-    this.#commands.zoomTo(span);
+  /** @param {Span} span @param {Interval} interval */
+  #reveal(span, interval) {
+    this.#commands.zoomTo(interval);
     this.#toolbar.element.scrollIntoView({ block: "nearest" });
     this.#open(span);
     this.#isRevealing = true;
@@ -268,7 +268,7 @@ function caption(interval, { changesSince }, now) {
   const stored = `The history reaches back ${formatMilliseconds(now - changesSince)}, to ${formatDateTime(changesSince)}`;
   return [
     element("span", { class: "shown-range" }, element("strong", {}, formatInterval(interval)), details(length, age)),
-    details(stored, interval.from < changesSince && "the shaded time has only the last grants of each lock"),
+    details(stored),
   ];
 }
 
@@ -290,6 +290,10 @@ function legend() {
     entry(bar("standby", 8), "standby"),
     entry(incidentMark("10", 9), "broken, expired, lost or failed"),
     entry(svgElement("path", { class: "action-mark", d: "M4 5H16L10 14Z" }), "recalled, opened or resized"),
+    entry(
+      svgElement("rect", { class: "unstored", width: "20", height: "18" }),
+      "before the history: only the last grants",
+    ),
     element("p", { id: "timeline-help" }, help),
   );
 }

@@ -14,6 +14,7 @@ import {
 import { element } from "./dom.js";
 import { formatCount } from "./format.js";
 import { outcomeBadge } from "./timeline-details.js";
+import { enclosing } from "./timeline-range.js";
 import { allSpans, formatMilliseconds, isBlocked, isIncident, lengthOf } from "./timeline-spans.js";
 import { formatDateTime } from "./timeline-time.js";
 import { button } from "./timeline-toolbar.js";
@@ -22,7 +23,7 @@ import { button } from "./timeline-toolbar.js";
 /** @import { Content } from "./types.js" */
 /** @import { Action, Interval, Span, Timeline } from "./timeline-types.js" */
 /** @typedef {{ spans: Span[], actions: Action[], total: number }} NotableEvents */
-/** @typedef {{ reveal(span: Span): void, zoomTo(interval: Interval): void }} Commands */
+/** @typedef {{ reveal(span: Span, interval: Interval): void, zoomTo(interval: Interval): void }} Commands */
 /** @typedef {{ key: string, at: number, open(): void, lock: string, event: Content, client?: Content, cause: Content }} Row */
 
 const INCIDENTS_MAX = 20;
@@ -69,14 +70,18 @@ export function eventTable({ spans, actions, total }, blame, commands) {
 
 /** @param {Span} span @param {Blame} blame @param {Commands} commands @returns {Row} */
 function spanRow(span, blame, commands) {
-  const row = { key: span.id, open: () => commands.reveal(span), lock: span.lock, client: clientName(span) };
+  const row = { key: span.id, open: () => commands.reveal(span, span), lock: span.lock, client: clientName(span) };
   const duration = formatMilliseconds(lengthOf(span));
   if (span.kind === "wait") {
     const [root] = blame.rootsOf(span);
-    const share =
-      root && details(`holder of ${root.grant.lock}`, `caused ${formatMilliseconds(root.blockedMs)} of the wait`);
+    const share = root && details(`holder of ${root.grant.lock}`, `${formatMilliseconds(root.blockedMs)} of the wait`);
     const cause = root
-      ? ["blocked by ", clientName(root.grant), share, blame.isCutOff && details("not all chains were followed")]
+      ? [
+          root.isCertain ? "blocked by " : "possibly blocked by ",
+          clientName(root.grant),
+          share,
+          blame.isCutOff && details("not all chains were followed"),
+        ]
       : "no holder is known";
     return {
       ...row,
@@ -93,7 +98,10 @@ function spanRow(span, blame, commands) {
     attribution(span.by, span.reason) ?? (span.reason && element("bdi", {}, span.reason)),
     details(`held for ${duration}`, effect),
   ];
-  return { ...row, at: span.to, event: outcomeBadge(span), cause };
+  // The ends of the waits show how the queue cleared, unless they would make the grant small.
+  const waits = blocked.map(({ wait }) => wait).filter((wait) => lengthOf(wait) <= 2 * lengthOf(span));
+  const open = () => commands.reveal(span, enclosing([span, ...waits]));
+  return { ...row, open, at: span.to, event: outcomeBadge(span), cause };
 }
 
 /** @param {Action} action @param {Commands} commands @returns {Row} */

@@ -119,6 +119,8 @@ export interface Step {
 export interface Root {
   grant: Span;
   chain: Step;
+  /** Every holder of the chain waited itself or through its own command. */
+  isCertain: boolean;
   blockedMs: number;
 }
 
@@ -126,5 +128,6 @@ export interface BlockedWait {
   wait: Span;
   /** The blocked holders between the wait and the grant, beginning with that of the wait's lock. */
   through: Span[];
+  isCertain: boolean;
   blockedMs: number;
 }

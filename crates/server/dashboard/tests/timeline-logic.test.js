@@ -64,6 +64,9 @@ test("a holder is the root only while it waits for nothing", () => {
     const between = [grant("a", "middle", 0, 100, holder), wait("b", "inner", 20, 80, waiter)];
     assert.deepEqual(roots(victim, root, ...between), ["root 60", "middle 30"]);
     assert.equal(blocked(root, victim, ...between).filter((found) => found === "victim 60").length, 1);
+    const blame = new Blame([victim, root, ...between]);
+    const indirect = blame.blockedBy(root).find((found) => found.wait === victim);
+    for (const found of [blame.rootsOf(victim)[0], indirect]) assert.equal(found?.isCertain, !("session" in holder));
   }
   assert.deepEqual(roots(victim, root, grant("a", "middle", 0, 100), wait("b", "stranger", 20, 80)), ["middle 90"]);
 });

@@ -55,7 +55,7 @@ test("the timeline of an incident", async (t) => {
   await enterKey(page, KEY);
 
   await t.test("shows who blocked whom, for how long, and who broke the lock", async () => {
-    const byDeploy = "blocked by deploy@ci2:310 migrate holder of db/schema · caused \\d+ m?s";
+    const byDeploy = "blocked by deploy@ci2:310 migrate holder of db/schema · \\d+ m?s of the wait";
     await expectAll(
       rows(page, "Notable events"),
       new RegExp(`waited \\d+ s db/schema billing@db1:977 close-month ${byDeploy}`),
@@ -156,7 +156,8 @@ test("50 lanes of 1,000 spans can be zoomed, dragged and searched by time", asyn
     route.fulfill({ json: busyTimeline(queryOf(route.request().url()), now) }),
   );
   await page.goto(`${server.url}/#timeline?duration=1000`);
-  await expectText(page, "the shaded time has only the last grants");
+  await expectText(page, /history reaches back 15\smin/);
+  assert.equal(await page.locator(".backdrop .unstored").getAttribute("width"), "10.000%");
   assert.equal(await page.getByRole("grid").locator(".lane").count(), 50);
   assert((await page.locator("lock-timeline *").count()) < 4000);
   await page.locator(".lane").last().scrollIntoViewIfNeeded();
