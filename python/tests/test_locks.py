@@ -1,5 +1,7 @@
 """Locks as threads use them."""
 
+import os
+import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -97,7 +99,7 @@ def test_threads_that_wait_for_each_other_are_told(locks: tenure.Tenure) -> None
 
     def work(first: str, second: str) -> None:
         try:
-            with locks.lock(first):
+            with locks.lock(first, note="" if first == "a" else None):
                 both_hold.wait(SOON)
                 with locks.lock(second):
                     pass
@@ -110,6 +112,8 @@ def test_threads_that_wait_for_each_other_are_told(locks: tenure.Tenure) -> None
     for thread in threads:
         thread.join(SOON)
     assert len(errors) == 1
+    assert f" {locks.why('a')['history'][-1]['owner']} has a and waits for b" in str(errors[0])
+    assert re.search(rf"\S+@\S+:{os.getpid()} \S+ has b and waits for a", str(errors[0]))
 
 
 def test_shared_holders_exclude_an_exclusive_one(locks: tenure.Tenure) -> None:

@@ -3,6 +3,7 @@
 import threading
 import time
 from collections.abc import Callable
+from datetime import datetime, timedelta, timezone
 from itertools import islice
 
 import pytest
@@ -28,6 +29,43 @@ def test_changes_come_in_order(locks: tenure.Tenure) -> None:
     assert (seen[1].table, seen[1].value, seen[2].value) == ("t", 1, 2)
     with locks.changes(after=seen[1].cursor) as rest:
         assert next(rest) == seen[2]
+
+
+def test_changes_have_their_time_and_their_outer_lock(locks: tenure.Tenure) -> None:
+    with locks.changes() as changes:
+        outer = locks.call("POST", f"/v1/locks/{locks.why('outer')['name']}/acquire", {})
+        locks.call("POST", f"/v1/locks/{locks.why('inner')['name']}/acquire", {"under": outer["lease"]})
+        first, second = islice(changes, 2)
+    assert (first.under, second.under) == (None, "outer")
+    assert first.at
+    assert abs(datetime.now(timezone.utc) - first.at) < timedelta(seconds=SOON)
+
+
+@pytest.mark.parametrize("consumer", [None, "reader"])
+def test_changes_are_read_from_a_time_on(locks: tenure.Tenure, consumer: str | None) -> None:
+    table = locks.table("t")
+    table.create("old", 1)
+    with locks.changes(since=timedelta(hours=1), table="t") as changes:
+        old = next(changes)
+    assert old.name == "old"
+    assert old.at
+    since = old.at + timedelta(milliseconds=1)
+    # The clock of the server can be a little behind that of this process.
+    eventually(lambda: datetime.now(timezone.utc) > since + timedelta(milliseconds=100))
+    table.create("new", 1)
+    with locks.changes(since=since, table="t", consumer=consumer) as changes:
+        assert next(changes).name == "new"
+
+
+def test_naive_time_is_local(run: Callable[..., Script], locks: tenure.Tenure) -> None:
+    locks.table("t").create("key", 1)
+    code = """
+        import datetime, tenure
+        since = datetime.datetime.now() - datetime.timedelta(hours=1)
+        changes = tenure.Tenure().changes(since=since, table="t")
+        print(next(changes).name)
+    """
+    assert run(code, TZ="EAST-9").line() == "key"
 
 
 def test_changes_are_selected(locks: tenure.Tenure) -> None:

@@ -4,7 +4,8 @@ import math
 import operator
 import os
 import re
-from datetime import timedelta
+import time
+from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from numbers import Integral, Real
 from typing import TypeAlias
@@ -93,6 +94,18 @@ def time_left(value: object) -> float | None:
 def ttl(value: object, argument: str) -> float:
     """How long something lasts without a renewal."""
     return seconds(value, argument, TTL_MIN)
+
+
+def past_time(value: object, argument: str) -> str:
+    """A `datetime`, or a `timedelta` back from now, in the form of RFC 3339."""
+    if isinstance(value, datetime):
+        timestamp = value.timestamp()
+    elif isinstance(value, timedelta):
+        timestamp = time.time() - seconds(value, argument, most=math.inf)
+    else:
+        raise TypeError(f"{argument} must be a datetime or a timedelta, not {_shown(value)}")
+    # The server knows no time before 1970.
+    return datetime.fromtimestamp(max(timestamp, 0), timezone.utc).isoformat(timespec="milliseconds")
 
 
 def count(value: object, argument: str, least: int = 1, most: int = COUNT_MAX) -> int:

@@ -303,7 +303,7 @@ def begin_block(entry: Entry, block: Block) -> None:
     """Ties an entry that exists to the block that begins. Raises `LockLostError` instead if it is not held."""
     if entry.block is None:
         block.watch(entry.abandon)
-        entry.scope.entries.pop(entry, None)
+        entry.scope.remove(entry)
         entry.block, entry.scope = block, _scope.current()
         if entry.ticket.wanted:
             entry.scope.add(entry)
@@ -312,10 +312,10 @@ def begin_block(entry: Entry, block: Block) -> None:
         raise loss
 
 
-async def end_block(entry: Entry, has_ended_now: bool) -> LockLostError | None:
+async def end_block(entry: Entry, has_ended_now: bool, raised: BaseException | None) -> LockLostError | None:
     """Releases an entry after `Entry.end`. Returns the loss if the lock was lost before."""
     try:
-        loss = await _locks.give_back(entry) if has_ended_now else None
+        loss = await _locks.give_back(entry, raised) if has_ended_now else None
         if entry.block:
             entry.block.end()
         return loss

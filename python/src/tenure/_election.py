@@ -32,7 +32,7 @@ class Leader:
 def candidacy(name: str, value: object, wait: object) -> Wanted:
     """The request of a candidate."""
     note = None if value is None else _arguments.line(value, "value")
-    return replace(_wanted.checked((name,), wait=wait, note=note), is_candidate=True)
+    return replace(_wanted.checked((name,), wait=wait, note=note), owner_prefix="candidate-")
 
 
 async def lead(client: Client, name: str, term: Callable[[], Awaitable[T]]) -> T | None:

@@ -6,8 +6,8 @@ Each request has one ID. It is repeated under it until it is answered, and cance
 from collections.abc import Mapping
 from typing import Any
 
-from tenure import _arguments, _keeper, _problems, _retry
-from tenure._client import NEW_SESSIONS_MAX, Client, ProcessState, new_request_id
+from tenure import _arguments, _keeper, _owners, _problems, _retry, _runs
+from tenure._client import NEW_SESSIONS_MAX, Client, new_request_id
 from tenure._clock import now
 from tenure._http import Request
 from tenure._lease import Cause, valid_until
@@ -19,7 +19,15 @@ from tenure._sync import Latch
 from tenure._ticket import Entry, Ticket, read_handle, write_handle
 from tenure._transport import quoted
 from tenure._wanted import Wanted
-from tenure.errors import LockHeldError, LockLostError, OutcomeUnknownError, RequestError, TenureError, UnavailableError
+from tenure.errors import (
+    DeadlockError,
+    LockHeldError,
+    LockLostError,
+    OutcomeUnknownError,
+    RequestError,
+    TenureError,
+    UnavailableError,
+)
 
 # The longest wait that a server accepts. The library waits longer by asking again.
 WAIT_MAX = 86400.0
@@ -76,12 +84,12 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
     if state.target.prefix:
         for name in names:
             _arguments.name(name, "the name of a lock, with the prefix of the URL,")
-    owner = _owner(state, client.is_async, entry, wanted)
-    fields = f'{wanted.fields(names, state.note)},"owner":"{owner}"'
+    ownership = _owners.choose(client, entry, wanted)
+    fields = f"{wanted.fields(names, state.note)},{ownership.fields()}"
     waiting, restarts = Waiting(now(), wanted.wait, state.transport.retry), 0
     while True:
         ticket = Ticket(client, state.keeper.open_session() or await _session(client, waiting), names, entry)
-        ticket.wanted, ticket.owner, began = wanted, owner, ticket.since
+        ticket.wanted, ticket.owner, began = ownership.wanted, ownership.owner, ticket.since
         try:
             await _request(ticket, fields, waiting)
             if ticket.valid_for():
@@ -96,18 +104,6 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
         restarts = restarts + 1 if now() - began < HELD_MIN or waiting.left(now()) == 0 else 0
         if restarts > NEW_SESSIONS_MAX:
             raise failure
-
-
-def _owner(state: ProcessState, is_async: bool, entry: Entry, wanted: Wanted) -> str:
-    """Nested blocks have one owner, so that the server sees who waits for whom. Others exclude each other."""
-    if entry.block:
-        thread, task = entry.scope.runner
-        if task and not is_async:
-            # A wait would block the event loop, and so all other tasks of the thread.
-            return f"{state.owner_prefix}-t{thread:x}"
-        if entry.scope.entries and (outer := entry.scope.innermost()):
-            return outer.ticket.owner
-    return f"{'candidate-' if wanted.is_candidate else ''}{state.owner_prefix}-{next(state.owners)}"
 
 
 def _detach(entry: Entry) -> None:
@@ -169,6 +165,8 @@ def _explained(ticket: Ticket, wanted: Wanted, error: RequestError, waited: floa
         raise _keeper.closed()
     if isinstance(error, LockHeldError):
         return _problems.held(wanted.label(), error.fields, waited, session.id, client.state().note)
+    if isinstance(error, DeadlockError) and error.cycle:
+        return _problems.deadlock(error, client.short)
     if error.code == "already_held":
         name = session.name_of(error.fields.get("token"))
         name = client.short(name) if name else wanted.label()
@@ -292,13 +290,18 @@ async def release(entry: Entry) -> bool:
         raise
 
 
-async def give_back(entry: Entry) -> LockLostError | None:
-    """Releases the ticket of an entry that has just ended, unless others need it. Returns the loss, if any."""
+async def give_back(entry: Entry, raised: BaseException | None = None) -> LockLostError | None:
+    """Releases the ticket of an entry that has just ended, unless others need it. Returns the loss, if any.
+
+    `raised`: the exception that has ended its block.
+    """
     ticket, loss = entry.ticket, entry.loss_before_end()
     if ticket.entries:
         return loss
     request = Request("POST", "/v1/release", f'{{"lease":{quoted(ticket.lease)}}}'.encode(), None, HEDGE_DELAY)
     try:
+        if raised is not None:
+            await _runs.record_error(ticket, raised, loss)
         if not loss:
             await ticket.client.transport().send(request)
             ticket.session.forget(ticket)

@@ -1,6 +1,6 @@
 """What responses that are no success mean for the caller."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from tenure._http import Response
@@ -85,6 +85,15 @@ def already_held(name: str, is_async: bool, is_reentrant: bool, error: RequestEr
     advice = "the outer grant does not cover this request" if is_reentrant else "reentrant=True shares the outer grant"
     text = f"this {'task' if is_async else 'thread'} holds {name} already: {advice}"
     return RequestError(text, code=error.code, fields=error.fields)
+
+
+def deadlock(error: DeadlockError, short: Callable[[str], str]) -> DeadlockError:
+    """The error of a server with the programs that wait for each other. `short` gives a name as the caller knows it."""
+    steps = [
+        f"{step.get('note') or step['owner']} has {short(step['name'])} and waits for {short(step['waits_for'])}"
+        for step in error.cycle
+    ]
+    return DeadlockError(f"deadlock: {', '.join(steps)}", code=error.code, fields=error.fields)
 
 
 def conflict(kind: str, name: str, error: ConflictError) -> ConflictError:

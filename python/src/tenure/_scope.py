@@ -26,7 +26,7 @@ ANCESTORS_MAX = 8
 class Scope:
     """The requests of one thread or task in one context of `contextvars`."""
 
-    __slots__ = ("entries", "id", "lineage", "refused_by", "runner")
+    __slots__ = ("entries", "id", "lineage", "prefixed", "refused_by", "runner")
 
     def __init__(self, runner: Runner, parent: "Scope | None") -> None:
         self.runner = runner
@@ -35,12 +35,21 @@ class Scope:
         """Its ID and those of the tasks that have started it, which may be waiting for it."""
         self.entries: dict[Entry, Frame | None] = {}
         """What later requests can be nested in, each with the frame that has to be running for that."""
+        self.prefixed: dict[Entry, None] = {}
+        """Those of jobs and elections, so that a request need not search thousands of others."""
         self.refused_by: int | None = None
         """The `id` of the mutex whose `acquire` has failed last."""
 
     def add(self, entry: "Entry") -> None:
         """Records a block, or a reentrant `acquire()`."""
         self.entries[entry] = entry.block.user if entry.block else None
+        if entry.ticket.wanted and entry.ticket.wanted.owner_prefix:
+            self.prefixed[entry] = None
+
+    def remove(self, entry: "Entry") -> None:
+        """Forgets an entry, if it is recorded."""
+        self.prefixed.pop(entry, None)
+        self.entries.pop(entry, None)
 
     def encloses(self, entry: "Entry") -> bool:
         """Whether the caller is nested in one of its entries."""

@@ -4,6 +4,7 @@ import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Any, Generic, TypeVar
 
 from tenure import _arguments, _process, _retry
@@ -45,6 +46,10 @@ class Change:
     topic: str | None = None
     fields: Mapping[str, Any] = field(default_factory=dict, repr=False)
     """All fields, as the HTTP API has them."""
+    at: datetime | None = None
+    """When it happened, in UTC. `None` for `resync`, and if an older version of the server has stored it."""
+    under: str | None = None
+    """Of a lock: the lock under which it was requested, as by a nested `tenure lock`."""
 
 
 @dataclass(frozen=True)
@@ -153,9 +158,14 @@ class EventStream(Generic[T]):
 class ChangeStream(EventStream[Change]):
     """Changes in the order in which they were committed; see `Tenure.changes`."""
 
-    def __init__(self, client: Client, after: str | None, filters: Mapping[str, object], consumer: object) -> None:
+    def __init__(
+        self, client: Client, after: str | None, filters: Mapping[str, object], consumer: object, since: object = None
+    ) -> None:
         super().__init__(client)
+        if after is not None and since is not None:
+            raise _arguments.invalid("after cannot be combined with since")
         self._after = after
+        self._since = None if since is None else _arguments.past_time(since, "since")
         self._filters = {name: _arguments.prefix(value, name) for name, value in filters.items() if value is not None}
         self._consumer = None if consumer in (None, "") else Consumer(client, _arguments.name(consumer, "consumer"))
 
@@ -166,7 +176,7 @@ class ChangeStream(EventStream[Change]):
         elif self._client.prefix:
             # It stands before the name of a lock, and before the table of a row: `_is_wanted` selects.
             filters["prefix"] = None
-        return "/v1/changes" + self._client.query(after=self._after, **filters)
+        return "/v1/changes" + self._client.query(after=self._since if self._after is None else self._after, **filters)
 
     def _is_wanted(self, change: Change, data: Mapping[str, Any]) -> bool:
         """Whether its name begins with the prefixes of the URL and of the caller."""
@@ -195,14 +205,24 @@ class ChangeStream(EventStream[Change]):
             value=data.get("value"),
             topic=data.get("topic"),
             fields=data,
+            # Python 3.10 does not read the Z.
+            at=datetime.fromisoformat(data["at"].replace("Z", "+00:00")) if data.get("at") else None,
+            under=self._client.short(data["under"]) if data.get("under") else None,
         )
         return [change] if self._is_wanted(change, data) else []
 
     async def open(self) -> None:
         if self._consumer and not self._consumer.has_begun:
+            if self._since:
+                # A consumer stores a cursor, not a time.
+                await self._connect()
+                self._disconnect()
             self._after = await self._consumer.begin(self._after)
+        await self._connect()
+
+    async def _connect(self) -> None:
         await super().open()
-        # The first event has the present position.
+        # The first event has the position at which the stream begins.
         while self._after is None and not self._is_closed:
             if event := await self._receive():
                 self._pending.extend(self._read(event))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import ssl
 from collections.abc import AsyncIterator, Callable, Generator, Iterator
+from datetime import datetime, timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
@@ -52,7 +53,7 @@ class Grant(_base.GrantBase):
         self._leave(error)
 
     def _leave(self, error: BaseException | None) -> None:
-        loss = run(_base.end_block(self._entry, self._entry.end()))
+        loss = run(_base.end_block(self._entry, self._entry.end(), error))
         if loss and error is None:
             raise loss
 
@@ -449,19 +450,21 @@ class Tenure:
         self,
         *,
         after: str | None = None,
+        since: datetime | timedelta | None = None,
         consumer: str | None = None,
         kind: str | None = None,
         table: str | None = None,
         topic: str | None = None,
         prefix: str | None = None,
     ) -> Events[Change]:
-        """Every change of locks, rows and resources in order. It begins now, or `after` the `cursor` of a change.
+        """Every change of locks, rows and resources in order. It begins now, `after` the `cursor` of a change, or
+        `since` a time: a `datetime` (local time if it is naive), or a `timedelta` back from now.
 
         As a `consumer` it continues where the last program with this name was. Asking for the next change means that
         the one before is done. This position is stored once a second, and at the end of `with`.
         """
         filters = {"kind": kind, "table": table, "topic": topic, "prefix": prefix}
-        return Events(ChangeStream(self._client, after, filters, consumer))
+        return Events(ChangeStream(self._client, after, filters, consumer, since))
 
     def publish(self, topic: Name, value: Any) -> None:
         """Sends a message to all who listen to the topic now."""

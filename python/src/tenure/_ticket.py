@@ -166,7 +166,7 @@ class Entry:
         cause = ticket.cause_of_loss() if ticket and ticket.tokens else None
         self._ends.append(own := Cause(*cause) if cause else Cause(reason))
         del self._ends[1:]
-        self.scope.entries.pop(self, None)
+        self.scope.remove(self)
         if ticket:
             ticket.entries.pop(self, None)
         self.silence()

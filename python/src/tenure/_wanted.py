@@ -2,6 +2,7 @@
 
 import math
 from dataclasses import dataclass, replace
+from typing import Literal
 
 from tenure import _arguments
 from tenure._transport import quoted
@@ -25,8 +26,8 @@ class Wanted:
     at_most: float | None = None
     reentrant: bool = False
     note: str | None = None
-    is_candidate: bool = False
-    """Whether it stands in an election, so that a long wait is normal."""
+    owner_prefix: Literal["", "candidate-", "once-"] = ""
+    """Tells the server that it stands in an election, so that a long wait is normal, or is a run of a job."""
 
     def label(self) -> str:
         """The locks, for messages."""
@@ -100,4 +101,5 @@ def checked_names(names: tuple[object, ...]) -> tuple[str, ...]:
 def once(name: object, every: object) -> Wanted:
     """The lock of a job that runs once per interval. The next run is possible after nine tenths of it, so that the
     jitter of a timer does not skip one."""
-    return checked((name,), wait=0.0, at_least=0.9 * _arguments.seconds(every, "every", least=0.001))
+    wanted = checked((name,), wait=0.0, at_least=0.9 * _arguments.seconds(every, "every", least=0.001))
+    return replace(wanted, owner_prefix="once-")

@@ -10,6 +10,7 @@ import contextlib
 import ssl
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from datetime import datetime, timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
@@ -75,7 +76,7 @@ class Grant(_base.GrantBase):
             block.end()
 
         async def release() -> None:
-            loss = await _base.end_block(self._entry, has_ended_now)
+            loss = await _base.end_block(self._entry, has_ended_now, error)
             if loss and (was_cancelled or error is None):
                 raise loss from error
 
@@ -464,19 +465,21 @@ class Tenure:
         self,
         *,
         after: str | None = None,
+        since: datetime | timedelta | None = None,
         consumer: str | None = None,
         kind: str | None = None,
         table: str | None = None,
         topic: str | None = None,
         prefix: str | None = None,
     ) -> Events[Change]:
-        """Every change of locks, rows and resources in order. It begins now, or `after` the `cursor` of a change.
+        """Every change of locks, rows and resources in order. It begins now, `after` the `cursor` of a change, or
+        `since` a time: a `datetime` (local time if it is naive), or a `timedelta` back from now.
 
         As a `consumer` it continues where the last program with this name was. Asking for the next change means that
         the one before is done. This position is stored once a second, and at the end of `async with`.
         """
         filters = {"kind": kind, "table": table, "topic": topic, "prefix": prefix}
-        return Events(ChangeStream(self._client, after, filters, consumer))
+        return Events(ChangeStream(self._client, after, filters, consumer, since))
 
     async def publish(self, topic: Name, value: Any) -> None:
         """Sends a message to all who listen to the topic now."""
