@@ -35,10 +35,17 @@ test("changes open with the recent past and the server's times, whatever the bro
   const second = Math.floor(Date.now() / 1000);
   // Changes of the present second are left to the stream.
   await eventually(() => assert(Date.now() / 1000 > second + 1));
+  /** For each attempt to read from a time, the number of its requests. @type {number[]} */
+  const attempts = [];
+  page.on("request", (request) => {
+    const after = new URL(request.url()).searchParams.get("after");
+    if (after) attempts.push(after.endsWith("Z") ? 1 : (attempts.pop() ?? 0) + 1);
+  });
   await page.reload();
   await expectText(page, "Earlier changes are not shown");
   assert.match(await rows(page, "Changes").first().innerText(), /^bulk\/09999/);
   assert.match(await rows(page, "Changes").last().innerText(), /^bulk\/09800/);
+  assert(Math.max(...attempts) < 8, `requests of each attempt: ${attempts}`);
 });
 
 test("too many changes are skipped, and the list says so", async (t) => {
