@@ -228,6 +228,8 @@ impl From<&LockChange> for ChangeEvent {
             reason: change.reason.clone(),
             waited,
             held,
+            under: change.under.clone(),
+            at: change.at.map(Into::into),
         }
     }
 }

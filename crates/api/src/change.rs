@@ -17,6 +17,7 @@ use crate::resource::StatusName;
 use crate::row::{Json, RowActionName};
 use crate::seconds::Seconds;
 use crate::session::SessionEndName;
+use crate::wall::Timestamp;
 use crate::wire;
 
 /// One change: the data of an `event: change`.
@@ -58,6 +59,13 @@ pub enum ChangeEvent {
         /// How long the lock was held (for the end of a grant).
         #[serde(default, skip_serializing_if = "Option::is_none")]
         held: Option<Seconds>,
+        /// The lock under which the request was made.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schema(value_type = Option<String>)]
+        under: Option<LockName>,
+        /// When it was committed. Absent if an earlier version of Tenure made it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        at: Option<Timestamp>,
     },
     /// A change of a row.
     Row {
@@ -92,6 +100,9 @@ pub enum ChangeEvent {
         #[serde(default, with = "wire::text_option")]
         #[schema(value_type = Option<String>)]
         by: Option<SessionId>,
+        /// When it was committed. Absent if an earlier version of Tenure made it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        at: Option<Timestamp>,
     },
     /// A change of a resource.
     Resource {
@@ -116,7 +127,21 @@ pub enum ChangeEvent {
         /// Its value, or the value that it gets when the work on it is done; null if it was deleted.
         #[schema(value_type = Option<serde_json::Value>)]
         value: Option<Json>,
+        /// When it was committed. Absent if an earlier version of Tenure made it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        at: Option<Timestamp>,
     },
+}
+
+impl ChangeEvent {
+    /// When it was committed, by the clock of the server that ordered it.
+    pub fn at(&self) -> Option<Timestamp> {
+        match self {
+            ChangeEvent::Lock { at, .. }
+            | ChangeEvent::Row { at, .. }
+            | ChangeEvent::Resource { at, .. } => *at,
+        }
+    }
 }
 
 /// A change with its cursor, for the long poll.
@@ -195,8 +220,8 @@ pub struct ChangesQuery {
     /// Whether changes of rows include the value before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<bool>,
-    /// A cursor. Absent: from now on; `0`: from the oldest change that is kept. The header `Last-Event-ID` has the same
-    /// effect.
+    /// A cursor, or a time (RFC 3339). Absent: from now on; `0`: from the oldest change that is kept. The header
+    /// `Last-Event-ID` has the same effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
     /// With `Accept: application/json`: how long to wait for changes, at most 10 minutes.

@@ -2,7 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{BadText, RowKey, RowValue};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
+
+use crate::code::names;
+use crate::seconds::Seconds;
+use crate::wire;
 
 /// `PUT /v1/consumers/{name}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -34,4 +38,55 @@ pub struct ConsumerSeen {
     pub cursor: String,
     /// Its revision. In quotation marks it is the `ETag`, and the value for `If-Match`.
     pub revision: u64,
+}
+
+/// `GET /v1/consumers`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ConsumersQuery {
+    /// Only consumers after this one: `next` of the previous page.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
+    #[param(value_type = Option<String>)]
+    pub after: Option<RowKey>,
+    /// The largest number of entries, 1 to 1,000; 100 if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<usize>,
+}
+
+/// A page of consumers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Consumers {
+    /// By name.
+    pub consumers: Vec<ConsumerLag>,
+    /// The `after` of the next page; null on the last page.
+    #[schema(value_type = Option<String>)]
+    pub next: Option<RowKey>,
+}
+
+/// A consumer, and how far it is behind.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ConsumerLag {
+    /// Its position.
+    #[serde(flatten)]
+    pub position: ConsumerSeen,
+    /// Whether there are changes after it.
+    pub state: ConsumerState,
+    /// The age of the first change after it, which its own filter may leave out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub behind: Option<Seconds>,
+}
+
+names! {
+    /// Whether a consumer has processed all changes.
+    ConsumerState {
+        /// There is no change after its position.
+        Current = "current",
+        /// There are changes after its position.
+        Behind = "behind",
+        /// Some changes after its position are no longer kept.
+        Expired = "expired",
+        /// The changes after its position could not be read in time.
+        Unknown = "unknown",
+    }
 }

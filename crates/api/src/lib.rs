@@ -31,15 +31,19 @@ mod change;
 mod change_filter;
 mod code;
 mod consumer;
+mod folder;
 mod lock;
 mod message;
 mod problem;
+mod purpose;
 mod resource;
 mod row;
 mod seconds;
 mod service;
 mod session;
+mod timeline;
 mod view;
+mod wait_chain;
 mod wall;
 mod wire;
 
@@ -49,7 +53,10 @@ pub use change::{
 };
 pub use change_filter::{ChangeFilter, ResourceFilter, RowFilter};
 pub use code::{BadReason, Code};
-pub use consumer::{ConsumerRequest, ConsumerSeen};
+pub use consumer::{
+    ConsumerLag, ConsumerRequest, ConsumerSeen, ConsumerState, Consumers, ConsumersQuery,
+};
+pub use folder::{Folder, FolderEntry, Folders, FoldersQuery};
 pub use lock::{
     AcquireRequest, BreakAnswer, BreakRequest, CheckAnswer, CheckRequest, ConvertRequest,
     EndedName, Grant, GrantedName, HandOverRequest, HistoryView, Holder, KindName, LockHolder,
@@ -59,10 +66,11 @@ pub use lock::{
 };
 pub use message::{MessageEvent, MessageKind, MessagesQuery, Published, RecoveredEvent};
 pub use problem::{CycleMember, Problem};
+pub use purpose::{PurposeName, Run, RunOutcome};
 pub use resource::{
     BeginRequest, ClaimRequest, Claimed, CommitRequest, FailRequest, OperationName,
-    RenewWorkRequest, ResourceView, Resources, ResourcesQuery, StatusName, WorkRenewed,
-    WorkSettled, since,
+    RenewWorkRequest, ResourceKind, ResourceKinds, ResourceView, Resources, ResourcesQuery,
+    StatusName, WorkRenewed, WorkSettled, since,
 };
 pub use row::{
     IdsRequest, IdsTaken, Json, PutRowQuery, RowActionName, RowKeys, RowSeen, RowWritten, Rows,
@@ -78,4 +86,6 @@ pub use session::{
     EndSessionRequest, HeldGrant, KeepAliveRequest, KeptAlive, OpenSessionRequest, SessionEndName,
     SessionEnded, SessionOpened, SessionView, Sessions, SessionsQuery,
 };
-pub use wall::today;
+pub use timeline::{Activity, Lane, LaneAction, Span, SpanKind, Timeline, TimelineQuery};
+pub use wait_chain::{ChainStep, ChainWaiter, LinkName, StepState, WaitChain};
+pub use wall::{NotTimestamp, Timestamp, today};

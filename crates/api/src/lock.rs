@@ -8,6 +8,7 @@ use tenure_core::{
 use utoipa::{IntoParams, ToSchema};
 
 use crate::code::{Code, names};
+use crate::purpose::{PurposeName, Run};
 use crate::seconds::Seconds;
 use crate::wire;
 
@@ -248,10 +249,13 @@ pub struct RecallAnswer {
 /// The result of a break.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BreakAnswer {
-    /// The number of holders that got the request.
+    /// The number of grants that were ended.
     pub broken: usize,
     /// Whether a waiter has the lock now.
     pub next_granted: bool,
+    /// Whether a delay was ended. Without this and without a broken grant, nothing has changed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub opened: bool,
 }
 
 /// A semaphore with a new size.
@@ -339,6 +343,21 @@ pub struct LockView {
     /// A cursor: a stream from here misses nothing that is newer than this view. For a page of locks it is in the page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
+    /// What it is used for, if it is an election or a scheduled job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub purpose: Option<PurposeName>,
+    /// The number of waiters that are candidates of an election, among the first 1,000.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<usize>,
+    /// The longest wait of the other waiters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub longest_wait: Option<Seconds>,
+    /// Whether it has been held twice as long as by any past holder, and for 2 s. Waits then have no estimate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub overdue: bool,
+    /// The last grant, if it was a run of a scheduled job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_run: Option<HistoryView>,
 }
 
 /// A waiter.
@@ -373,8 +392,14 @@ pub struct Waiter {
     /// Its client is not connected: it keeps its place, and the lock goes to the next connected waiter.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub absent: bool,
-    /// An estimate by the lock's history.
+    /// An estimate by the lock's history; null without any, for a standby, and if the lock is overdue.
     pub expected_in: Option<Seconds>,
+    /// Whether it is a candidate of an election.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub standby: bool,
+    /// Whether it waits as long as a request can. Clients that wait without a limit then repeat the request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unlimited: bool,
 }
 
 /// One past grant or wait.
@@ -406,6 +431,9 @@ pub struct HistoryView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub why: Option<Reason>,
+    /// The result, if it was a run of a scheduled job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<Run>,
 }
 
 /// A page of locks.
@@ -428,6 +456,8 @@ pub enum StateFilter {
     Held,
     /// With a queue.
     Waited,
+    /// Of scheduled jobs; only by name.
+    Job,
 }
 
 /// The order of a list of locks.

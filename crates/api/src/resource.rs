@@ -310,6 +310,27 @@ pub struct ResourcesQuery {
     pub limit: Option<usize>,
 }
 
+/// A page of the kinds of resources.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ResourceKinds {
+    /// By name.
+    pub kinds: Vec<ResourceKind>,
+    /// The `after` of the next page; null on the last page.
+    #[schema(value_type = Option<String>)]
+    pub next: Option<TableName>,
+}
+
+/// A kind that has resources.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ResourceKind {
+    /// Its name.
+    #[schema(value_type = String)]
+    pub kind: TableName,
+    /// The number of its resources; absent if the key covers only some.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resources: Option<usize>,
+}
+
 /// A page of resources.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Resources {
@@ -424,5 +445,6 @@ pub(crate) fn change_of(change: &RowChange) -> Option<ChangeEvent> {
         owner: change.topic.as_ref().and_then(|topic| topic.as_str().parse().ok()),
         reason: resource.as_ref().and_then(|resource| resource.reason.clone()),
         value: resource.map(|resource| resource.value.into()),
+        at: change.at.map(Into::into),
     })
 }

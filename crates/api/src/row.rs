@@ -284,6 +284,7 @@ impl From<&RowChange> for ChangeEvent {
             previous: None,
             previous_left_out: false,
             by: change.session,
+            at: change.at.map(Into::into),
         }
     }
 }

@@ -7,6 +7,7 @@ use tenure_core::{KeyName, LockName, Prefix, Role};
 use utoipa::ToSchema;
 
 use crate::seconds::Seconds;
+use crate::wall::Timestamp;
 use crate::wire;
 
 /// `GET /`: what this server is, and where its interface is described.
@@ -50,6 +51,9 @@ pub struct Info {
     /// The promises that the database does not keep with its settings, a sentence each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The server has all changes from this time on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changes_since: Option<Timestamp>,
 }
 
 /// The API key of a request.

@@ -118,11 +118,17 @@ pub struct SessionView {
     pub idle_for: Seconds,
     /// The time left.
     pub expires_in: Seconds,
-    /// Its grants.
+    /// Its grants; the list can end after 1,000.
     pub grants: Vec<HeldGrant>,
-    /// The lock that it waits for.
+    /// The locks that it waits for; the list can end after 1,000.
     #[schema(value_type = Vec<String>)]
     pub waits: Vec<LockName>,
+    /// The number of all its grants.
+    #[serde(default)]
+    pub grant_count: usize,
+    /// The number of all locks that it waits for.
+    #[serde(default)]
+    pub wait_count: usize,
     /// The number of rows that are bound to it.
     pub rows: usize,
 }

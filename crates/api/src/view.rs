@@ -1,6 +1,8 @@
 //! Views of locks and sessions on the wire. No view contains a lease, a handle or a request id.
 
-use tenure_core::{HistoryEntry, HolderView, LockKind, Sort, WaiterView};
+use std::time::Duration;
+
+use tenure_core::{HistoryEntry, HolderView, LockKind, Sort, WaiterView, limits};
 
 use crate::answer::claim_fields;
 use crate::lock::{
@@ -10,7 +12,10 @@ use crate::problem::CycleMember;
 use crate::seconds::Seconds;
 use crate::service::{LockCounts, Rates, Stats, TopLock};
 use crate::session::{HeldGrant, SessionView};
-use crate::wall::rfc3339;
+use crate::wall::Timestamp;
+
+/// Clients reduce the longest wait by the time that their request has taken so far.
+const UNLIMITED_WAIT_MIN: Duration = limits::WAIT_MAX.saturating_sub(Duration::from_secs(600));
 
 impl From<tenure_core::Holder> for Holder {
     fn from(holder: tenure_core::Holder) -> Self {
@@ -53,7 +58,9 @@ impl From<WaiterView> for Waiter {
             waited: Seconds(waiter.waited),
             wait_left: Seconds(waiter.wait_left),
             absent: waiter.absent,
-            expected_in: waiter.expected_in.map(Seconds),
+            expected_in: waiter.expected_in.filter(|_| !waiter.is_standby).map(Seconds),
+            standby: waiter.is_standby,
+            unlimited: waiter.waited + waiter.wait_left >= UNLIMITED_WAIT_MIN,
         }
     }
 }
@@ -61,6 +68,7 @@ impl From<WaiterView> for Waiter {
 impl From<HistoryEntry> for HistoryView {
     fn from(entry: HistoryEntry) -> Self {
         HistoryView {
+            run: entry.run().map(Into::into),
             token: entry.token,
             owner: entry.owner,
             note: entry.note,
@@ -68,7 +76,7 @@ impl From<HistoryEntry> for HistoryView {
             held: Seconds(entry.held),
             ended: entry.ended.into(),
             ended_ago: Seconds(entry.ended_ago),
-            at: rfc3339(entry.at),
+            at: Timestamp(entry.at).to_string(),
             by: entry.by,
             why: entry.why,
         }
@@ -77,7 +85,9 @@ impl From<HistoryEntry> for HistoryView {
 
 /// Without a cursor: the service adds it.
 impl From<tenure_core::LockView> for LockView {
-    fn from(lock: tenure_core::LockView) -> Self {
+    fn from(mut lock: tenure_core::LockView) -> Self {
+        let overdue = lock.is_overdue();
+        lock.queue.iter_mut().filter(|_| overdue).for_each(|waiter| waiter.expected_in = None);
         LockView {
             name: lock.name,
             state: match lock.state {
@@ -96,6 +106,11 @@ impl From<tenure_core::LockView> for LockView {
             queue: lock.queue.into_iter().map(Waiter::from).collect(),
             history: lock.history.into_iter().map(HistoryView::from).collect(),
             cursor: None,
+            purpose: lock.purpose.map(Into::into),
+            standby: Some(lock.standby).filter(|count| *count > 0),
+            longest_wait: lock.longest_wait.map(Seconds),
+            overdue,
+            last_run: lock.last_run.map(HistoryView::from),
         }
     }
 }
@@ -114,6 +129,8 @@ impl SessionView {
             expires_in: Seconds(session.expires_in),
             grants: session.grants.into_iter().map(grant).collect(),
             waits: session.waits,
+            grant_count: session.grant_count,
+            wait_count: session.wait_count,
             rows: session.rows,
         }
     }

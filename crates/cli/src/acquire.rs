@@ -2,7 +2,7 @@
 
 mod position;
 
-use std::ffi::OsStr;
+use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -32,8 +32,8 @@ pub(crate) struct AcquireOptions {
     pub(crate) note: Note,
     pub(crate) lock_delay: Option<Duration>,
     pub(crate) at_least: Option<Duration>,
-    /// Whether this is a candidate of an election.
-    pub(crate) is_candidate: bool,
+    /// The first word of the owner, which marks elections and jobs.
+    pub(crate) owner_label: Option<&'static str>,
     /// The exit status if the lock is not acquired.
     pub(crate) conflict: Exit,
 }
@@ -47,7 +47,7 @@ impl Default for AcquireOptions {
             note: Note::new("").expect("no text is a note"),
             lock_delay: None,
             at_least: None,
-            is_candidate: false,
+            owner_label: None,
             conflict: Exit::No,
         }
     }
@@ -68,8 +68,15 @@ impl AcquireOptions {
 }
 
 /// Default note of a holder: `user@host:pid program`, with the program that runs under the lock. Its arguments are left
-/// out, because they may be secret.
-pub(crate) fn note_for(program: &OsStr) -> Note {
+/// out, because they may be secret. Of nested `tenure` commands it names the innermost program.
+pub(crate) fn note_for(mut command: &[OsString]) -> Note {
+    while Path::new(&command[0]).file_name().is_some_and(|name| name == "tenure")
+        && let Some(at) =
+            command.iter().position(|word| word == "--").filter(|at| at + 1 < command.len())
+    {
+        command = &command[at + 1..];
+    }
+    let program = command[0].as_os_str();
     let own = default_note();
     let process = own.rsplit_once(' ').map_or(own.as_str(), |(process, _)| process);
     let program = Path::new(program).file_name().unwrap_or(program).to_string_lossy();
@@ -213,8 +220,8 @@ fn request<'a>(
     if let Some(at_least) = options.at_least {
         request = request.at_least(at_least);
     }
-    if options.is_candidate {
-        request = request.owner(&tenure.owner(tenure_core::CANDIDATE));
+    if let Some(label) = options.owner_label {
+        request = request.owner(&tenure.owner(label));
     }
     request.note(options.note.clone())
 }

@@ -24,6 +24,7 @@ mod failure;
 mod flag_variables;
 mod grant_variables;
 mod lease;
+mod local_time;
 mod lock_completion;
 mod multicall;
 mod output;

@@ -45,6 +45,8 @@ pub(crate) struct SupervisedCommand {
     pub(crate) command: Vec<OsString>,
     /// The note of the grant, if it may be changed to show in the history that the command was stopped.
     pub(crate) note: Option<Note>,
+    /// Whether the note also shows that the command failed.
+    pub(crate) is_job: bool,
     /// Session TTL of the grant.
     pub(crate) ttl: Duration,
     /// Time between SIGTERM and SIGKILL.
@@ -60,6 +62,18 @@ pub(crate) struct SupervisedCommand {
 impl SupervisedCommand {
     fn may_kill(&self) -> bool {
         self.kill || self.at_most.is_some()
+    }
+
+    /// The note that tells the history of a job that its command did not finish.
+    fn note_after(&self, ended: CommandEnd, is_late: bool) -> Option<Note> {
+        let note = self.note.as_ref().filter(|_| self.is_job)?;
+        Some(match ended {
+            _ if is_late => note.stopped("time limit"),
+            CommandEnd::Exited(0) => return None,
+            CommandEnd::Exited(status) => note.failed(u8::try_from(status).ok()),
+            CommandEnd::Signalled(signal) => note.stopped(&format!("signal {signal}")),
+            CommandEnd::SentinelKilled => note.stopped("killed"),
+        })
     }
 }
 
@@ -92,7 +106,15 @@ pub(crate) async fn run(
     };
     let launch = Launch { options, environment: environment(&grant) };
     let cannot = |error| Failure::new(Exit::Given(126), explain_spawn_error(&error));
-    let sentinel = Sentinel::start(launch).map_err(cannot)?;
+    let sentinel = match Sentinel::start(launch) {
+        Ok(sentinel) => sentinel,
+        Err(error) => {
+            let note = task.note_after(CommandEnd::Exited(126), false);
+            // The error of the start matters more than one of the release.
+            drop(release(grant, note, signals).await);
+            return Err(cannot(error));
+        }
+    };
     signals.exclude(sentinel.pid());
     let name = messages::join_names(grant.tokens().keys());
     let mut run = Supervisor {
@@ -367,12 +389,8 @@ impl Supervisor<'_> {
             let why = loss.map(|loss| messages::describe_loss(&loss.reason));
             return Err(lost(why.unwrap_or("it could not be renewed in time".into()), then));
         }
-        // Without a server, the release lasts as long as the grant, which can be minutes.
-        let released = tokio::select! {
-            biased;
-            released = self.grant.release() => released,
-            _ = signals.next_fatal() => Ok(()),
-        };
+        let note = self.task.note_after(ended, self.is_terminated);
+        let released = release(self.grant, note, signals).await;
         match &released {
             Err(ReleaseError::Lost(loss)) => {
                 let by_itself = "the command ended by itself";
@@ -393,6 +411,26 @@ impl Supervisor<'_> {
     }
 }
 
+/// Releases a grant, with a last note. Without a server that lasts as long as the grant, so a signal ends the wait.
+async fn release(
+    grant: Grant,
+    note: Option<Note>,
+    signals: &mut Signals,
+) -> Result<(), ReleaseError> {
+    let calls = async {
+        if let Some(note) = note {
+            // It fails only if the grant is lost, which the release reports.
+            drop(grant.set_note(note).await);
+        }
+        grant.release().await
+    };
+    tokio::select! {
+        biased;
+        released = calls => released,
+        _ = signals.next_fatal() => Ok(()),
+    }
+}
+
 /// Releases a grant that could not be renewed in time, and that the server may still have. The note is changed first,
 /// so that the history does not look as if the command had finished. Returns the loss if the server reports one.
 async fn give_up(tenure: &Tenure, grant: Grant, note: Option<Note>) -> Option<Loss> {
@@ -402,8 +440,7 @@ async fn give_up(tenure: &Tenure, grant: Grant, note: Option<Note>) -> Option<Lo
     std::mem::forget(grant);
     let calls = async {
         if let Some(note) = note {
-            let note = Note::cleaned(&format!("stopped, lock lost: {note}"));
-            raw.renew(lease, None, Some(note)).await?;
+            raw.renew(lease, None, Some(note.stopped("lock lost"))).await?;
         }
         raw.release(lease).await
     };

@@ -38,6 +38,8 @@ pub enum Answer {
         broken: usize,
         /// Whether a waiter got the lock.
         next_granted: bool,
+        /// Whether a delay was ended.
+        opened: bool,
     },
     /// The semaphore has a new size.
     Resized {

@@ -8,6 +8,7 @@ use crate::id::{Revision, SessionId, TicketId, Token};
 use crate::limits;
 use crate::row::{Row, RowName, RowValue};
 use crate::text::{KeyName, LockName, Note, Owner, Reason, Topic};
+use crate::time::WallTime;
 
 /// The result of one batch.
 #[derive(Clone, Debug, Default)]
@@ -57,6 +58,24 @@ impl Change {
         }
     }
 
+    /// When it was committed; `None` for the end of a session, and for rows that an earlier version wrote.
+    pub fn at(&self) -> Option<WallTime> {
+        match self {
+            Change::Lock(change) => change.at,
+            Change::Row(change) => change.at,
+            Change::SessionEnded { .. } => None,
+        }
+    }
+
+    /// Sets the time, which is stored beside an encoded change.
+    pub fn set_time(&mut self, at: Option<WallTime>) {
+        match self {
+            Change::Lock(change) => change.at = at,
+            Change::Row(change) => change.at = at,
+            Change::SessionEnded { .. } => {}
+        }
+    }
+
     /// The session that must be notified of this change: its end, or what happens to its grants without its
     /// own doing.
     pub fn affected_session(&self) -> Option<SessionId> {
@@ -92,6 +111,9 @@ pub struct RowChange {
     pub session: Option<SessionId>,
     /// The row before the write; `None`: it did not exist.
     pub previous: Option<PreviousRow>,
+    /// See [`Change::at`].
+    #[serde(skip)]
+    pub at: Option<WallTime>,
 }
 
 impl RowChange {
@@ -139,7 +161,7 @@ pub enum RowAction {
     Deleted,
 }
 
-/// One change of one lock.
+/// One change of one lock. Its encoding is part of the records in a database, so later fields are not encoded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockChange {
     /// Its position in the feed.
@@ -165,6 +187,12 @@ pub struct LockChange {
     /// In microseconds: how long the request has waited (`queued`, `granted`, `left`) or the grant has been
     /// held (all other actions).
     pub micros: u64,
+    /// See [`Change::at`].
+    #[serde(skip)]
+    pub at: Option<WallTime>,
+    /// The lock under which the request was made.
+    #[serde(skip)]
+    pub under: Option<LockName>,
 }
 
 impl LockChange {
@@ -182,6 +210,8 @@ impl LockChange {
             by: None,
             reason: None,
             micros: 0,
+            at: None,
+            under: None,
         }
     }
 }
@@ -235,6 +265,7 @@ mod tests {
             value: value.clone(),
             topic: Some(topic(to)),
             session: None,
+            at: None,
             previous: from.map(|from| PreviousRow { value, topic: Some(topic(from)) }),
         }
     }

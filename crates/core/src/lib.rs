@@ -52,7 +52,9 @@ mod command;
 mod id;
 mod machine;
 mod message;
+mod purpose;
 mod row;
+mod search;
 mod text;
 mod time;
 mod unanswered;
@@ -79,21 +81,23 @@ pub use id::{
     SessionSecret, TicketId, Token, Weight, lease_key,
 };
 pub use machine::Machine;
-pub use machine::single_record::{AttachedSession, Deadline, Participant};
+pub use machine::single_record::{AttachedSession, Deadline, Participant, owner_hash_in_session};
 pub use machine::snapshot::BadSnapshot;
 pub use machine::state::sequences::Sequences;
 pub use message::{Backlog, ListenerEvent, Message, MessageData};
+pub use purpose::{CANDIDATE, JOB, Purpose, RunEnd};
 pub use row::{
     Condition, IdCounter, Ids, Put, Row, RowDecision, RowName, RowValue, RowWritten, TakeIds,
     WriteRow,
 };
+pub use search::Search;
 pub use text::{
     BadText, KeyName, LockName, Note, Owner, Prefix, Reason, RequestId, RowKey, TableName, Topic,
 };
 pub use time::{Time, WallTime};
 pub use unanswered::{SubmitError, Superseded, Unready};
 pub use view::{
-    CANDIDATE, FirstHolder, GrantView, HistoryEntry, HolderView, LockKind, LockState, LockView,
-    Occupancy, Page, RowView, RowsPage, RowsView, SessionView, Sort, Stats, TableView, TablesView,
-    Usage, WaiterView,
+    FirstHolder, FoundLock, GrantView, HistoryEntry, HolderView, HolderWait, LockKind, LockState,
+    LockView, Occupancy, Page, RowView, RowsPage, RowsView, ScanPart, SessionView, Sort, Stats,
+    TableView, TablesView, Usage, WaitLink, WaiterView,
 };

@@ -78,6 +78,8 @@ pub const PREVIOUS_BYTES_MAX: usize = 8 * 1024;
 pub const CONSUMERS_MAX: usize = 1_000;
 /// Most entries in one page of a list.
 pub const PAGE_MAX: usize = 1_000;
+/// Locks that a search looks at while writes wait.
+pub const SCANNED_LOCKS_MAX: usize = 500;
 /// Number of bits in a token below its epoch.
 pub const TOKEN_BITS: u32 = 46;
 /// Upper bound of tokens: JSON readers keep integers below 2⁵³ exact.

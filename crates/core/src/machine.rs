@@ -12,6 +12,7 @@ mod deadlock;
 mod end;
 mod expiry;
 mod hand_over;
+mod inspection;
 mod listeners;
 mod lists;
 mod nested;
@@ -208,7 +209,10 @@ impl Machine {
         } else {
             ticket.waited(self.state.now)
         };
+        let under = self.outer_lock(id);
         self.applied.changes.push(Change::Lock(LockChange {
+            at: Some(self.state.wall),
+            under,
             revision: Revision(self.state.revision),
             name: name.clone(),
             action,
@@ -234,6 +238,7 @@ impl Machine {
         self.applied.changes.push(Change::Lock(LockChange {
             by: attribution.by.cloned(),
             reason: attribution.reason.cloned(),
+            at: Some(self.state.wall),
             ..LockChange::new(Revision(self.state.revision), name.clone(), action)
         }));
     }

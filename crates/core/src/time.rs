@@ -52,6 +52,12 @@ impl WallTime {
         WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }
 
+    /// The date that is earlier by `span`, in whole milliseconds; 1970 at the earliest.
+    #[must_use]
+    pub fn before(self, span: Duration) -> Self {
+        WallTime(self.0.saturating_sub(u64::try_from(span.as_millis()).unwrap_or(u64::MAX)))
+    }
+
     /// Time from `earlier` until this date; zero if `earlier` is not earlier.
     pub fn since(self, earlier: WallTime) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))

@@ -8,9 +8,13 @@ use serde::{Deserialize, Serialize};
 use crate::answer::{Ended, Holder, Recall};
 use crate::command::Claim;
 use crate::id::{Lease, Permits, Revision, SessionId, Token};
+use crate::purpose::{Purpose, RunEnd};
 use crate::row::{Row, RowValue};
 use crate::text::{KeyName, LockName, Note, Owner, Reason, RowKey, TableName, Topic};
 use crate::time::{Time, WallTime};
+
+/// A shorter hold is never overdue.
+const OVERDUE_MIN: Duration = Duration::from_secs(2);
 
 /// One lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +41,27 @@ pub struct LockView {
     pub history: Vec<HistoryEntry>,
     /// Revision of the state that this view shows.
     pub revision: Revision,
+    /// What it is used for.
+    pub purpose: Option<Purpose>,
+    /// Number of waiters that are candidates of an election.
+    pub standby: usize,
+    /// The longest wait of the other waiters.
+    pub longest_wait: Option<Duration>,
+    /// The longest of the past grants.
+    pub longest_hold: Option<Duration>,
+    /// The last grant, if it was a run of a scheduled job.
+    pub last_run: Option<HistoryEntry>,
+}
+
+impl LockView {
+    /// Whether a holder has held it twice as long as any past one, so that the past predicts nothing. A leader is never
+    /// overdue.
+    pub fn is_overdue(&self) -> bool {
+        let held = self.holders.first().map(|first| first.holder.held_for);
+        let is_longer = |(held, past): (Duration, Duration)| held > (2 * past).max(OVERDUE_MIN);
+        self.purpose != Some(Purpose::Election)
+            && held.zip(self.longest_hold).is_some_and(is_longer)
+    }
 }
 
 /// Whether a lock has a holder.
@@ -66,6 +91,8 @@ pub struct HolderView {
     pub key: KeyName,
     /// The request of an operator to release it, if there is one.
     pub recall: Option<Recall>,
+    /// The lock under which it was requested.
+    pub under: Option<LockName>,
 }
 
 /// What an exclusive request for a lock would find. It takes far less time to read than a [`LockView`].
@@ -123,6 +150,10 @@ pub struct WaiterView {
     pub absent: bool,
     /// Estimated time until the grant, from past grants; `None` without any.
     pub expected_in: Option<Duration>,
+    /// Whether it is a candidate of an election.
+    pub is_standby: bool,
+    /// The lock under which it was requested.
+    pub under: Option<LockName>,
 }
 
 /// One past grant.
@@ -150,6 +181,13 @@ pub struct HistoryEntry {
     pub why: Option<Reason>,
 }
 
+impl HistoryEntry {
+    /// How it ended, if it was a run of a scheduled job.
+    pub fn run(&self) -> Option<RunEnd> {
+        RunEnd::of(&self.owner, self.note.as_ref(), self.ended == Ended::Released)
+    }
+}
+
 /// One session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionView {
@@ -169,13 +207,59 @@ pub struct SessionView {
     pub grants: Vec<(LockName, Token)>,
     /// The locks that it waits for.
     pub waits: Vec<LockName>,
+    /// Number of its locks, including those that `grants` leaves out.
+    pub grant_count: usize,
+    /// Number of the locks that it waits for, including those that `waits` leaves out.
+    pub wait_count: usize,
     /// Number of rows that are deleted when it ends.
     pub rows: usize,
 }
 
-/// The first word of the owner of a candidate in an election, as in `candidate-7f3a`. A candidate waits for as long as
-/// the leader is healthy, so its wait is no sign of a problem.
-pub const CANDIDATE: &str = "candidate";
+/// A request through which a holder waits for another lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HolderWait {
+    /// The lock that it waits for.
+    pub lock: LockName,
+    /// What the request has to do with the holder.
+    pub link: WaitLink,
+    /// The owner of the request.
+    pub owner: Owner,
+    /// Its session.
+    pub session: Option<SessionId>,
+    /// Its note.
+    pub note: Option<Note>,
+}
+
+/// What a waiting request has to do with a holder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WaitLink {
+    /// It has the same owner.
+    Own,
+    /// It was made under the holder's lock.
+    Nested,
+    /// It has the same session. The holder may or may not depend on it.
+    Session,
+}
+
+/// A part of a search of all locks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScanPart {
+    /// In order of name.
+    pub found: Vec<FoundLock>,
+    /// The name after which the search continues; `None`: it is complete.
+    pub next: Option<LockName>,
+}
+
+/// A lock that a search found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FoundLock {
+    /// Its name.
+    pub name: LockName,
+    /// Whether it has a holder.
+    pub is_held: bool,
+    /// Number of waiters, without the standbys of an election.
+    pub waiters: usize,
+}
 
 /// Counts over the whole state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -194,7 +278,7 @@ pub struct Stats {
     pub grants: usize,
     /// Rows in tables.
     pub rows: usize,
-    /// Longest time that a current waiter has waited, unless it is a [`CANDIDATE`].
+    /// Longest time that a current waiter has waited, unless it is a [`CANDIDATE`](crate::CANDIDATE).
     pub oldest_wait: Duration,
     /// Longest time that a current holder has held a lock.
     pub oldest_hold: Duration,
@@ -213,8 +297,17 @@ pub struct Page<'a> {
     pub held: bool,
     /// Only locks with waiters.
     pub waited: bool,
+    /// Only locks of scheduled jobs; in order of name.
+    pub jobs: bool,
     /// The order.
     pub sort: Sort,
+}
+
+impl<'a> Page<'a> {
+    /// A page of all locks with a prefix.
+    pub fn by_name(prefix: &'a str, after: &'a str, limit: usize) -> Self {
+        Page { prefix, after, limit, held: false, waited: false, jobs: false, sort: Sort::Name }
+    }
 }
 
 /// The order of a list of locks. All except [`Sort::Name`] return the top `limit` locks and have no further

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_core::{
-    Command, GrantView, KeyName, KeyRecord, LockName, LockView, Occupancy, Page, RowName, RowView,
-    RowsPage, RowsView, SessionEnd, SessionHandle, SessionId, SessionView, Sort, Stats,
-    SubmitError, TableName, TableView, TablesView, Token, Usage,
+    Command, GrantView, HolderWait, KeyName, KeyRecord, LockName, LockView, Occupancy, Page,
+    RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionHandle, SessionId,
+    SessionView, Sort, Stats, SubmitError, TableName, TableView, TablesView, Token, Usage,
+    WallTime,
 };
 use tenure_store::{Cursor, Page as StorePage, Prefix, Store};
 use tokio::sync::watch;
@@ -65,7 +66,7 @@ impl Database {
             match coordinator.context.scope {
                 Scope::All => {
                     let from = coordinator.watcher.read_everything().await?;
-                    coordinator.feed.restart(from.clone());
+                    coordinator.feed.restart(from.clone(), coordinator.context.wall());
                     coordinator
                         .context
                         .spawn_until_stopped(coordinator.watcher.clone().watch_everything(from));
@@ -76,9 +77,8 @@ impl Database {
                 Scope::Own => {
                     let prefix = Prefix::new("").expect("the empty prefix is one");
                     let page = StorePage { after: None, limit: 1 };
-                    coordinator
-                        .feed
-                        .restart(coordinator.context.store.list(&prefix, page).await?.cursor);
+                    let from = coordinator.context.store.list(&prefix, page).await?.cursor;
+                    coordinator.feed.restart(from, coordinator.context.wall());
                 }
             }
             coordinator.context.spawn_until_stopped(coordinator.clone().run_timers());
@@ -129,8 +129,26 @@ impl Database {
     pub fn longest_queues(&self, max: usize) -> BoxFuture<'_, Result<Vec<LockView>, SubmitError>> {
         Box::pin(async move {
             let (prefix, after, sort) = ("", "", Sort::Waiters);
-            let page = Page { prefix, after, limit: max, held: false, waited: true, sort };
+            let page =
+                Page { prefix, after, limit: max, held: false, waited: true, jobs: false, sort };
             self.coordinator.lock_views(&page).await
+        })
+    }
+
+    /// The next part of a search of the locks that were observed; see [`Machine::scan`](tenure_core::Machine::scan).
+    pub fn scan(&self, prefix: &str, after: &str, search: Option<&Search>) -> ScanPart {
+        self.coordinator.locks.scan(prefix, after, search)
+    }
+
+    /// What the holder with this token waits for. Nested requests count if they were sent to this handle.
+    pub fn waits_of_holder<'a>(
+        &'a self,
+        name: &'a LockName,
+        token: Token,
+    ) -> BoxFuture<'a, Result<Vec<HolderWait>, SubmitError>> {
+        Box::pin(async move {
+            self.coordinator.ensure_observed().await?;
+            Ok(self.coordinator.locks.waits_of_holder(name, token))
         })
     }
 
@@ -254,6 +272,11 @@ impl Database {
         Box::pin(self.coordinator.rows.table_views(after, limit))
     }
 
+    /// The tables that clients cannot reach directly, as far as they were observed.
+    pub fn internal_tables(&self) -> Vec<TableView> {
+        self.coordinator.rows.index.internal_tables()
+    }
+
     /// Counts over everything that was observed.
     pub fn stats(&self) -> BoxFuture<'_, Result<Stats, SubmitError>> {
         Box::pin(self.coordinator.stats())
@@ -277,6 +300,21 @@ impl Database {
     /// The cursor before the oldest change that is kept here. A reader without a cursor can start from it.
     pub fn oldest(&self) -> Cursor {
         self.coordinator.feed.oldest()
+    }
+
+    /// The cursor before the first change at or after a time that is kept here.
+    pub fn cursor_before(&self, time: WallTime) -> Cursor {
+        self.coordinator.feed.cursor_before(time)
+    }
+
+    /// The time from which all changes are kept here.
+    pub fn changes_since(&self) -> WallTime {
+        self.coordinator.feed.complete_since()
+    }
+
+    /// Drops changes after this time. Otherwise only their number and size are limited.
+    pub fn keep_changes_for(&self, span: Duration) {
+        self.coordinator.feed.keep_for(span);
     }
 
     /// The cursor after the latest change in the database. Reads it if this handle does not observe all records.

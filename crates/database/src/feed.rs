@@ -3,11 +3,12 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
-use tenure_core::{Change, SessionId};
+use tenure_core::{Change, SessionId, WallTime};
 use tenure_store::Cursor;
 use tokio::sync::watch;
 
@@ -27,13 +28,26 @@ const OLDEST_CURSOR: &str = "0";
 /// The next event of a subscription.
 pub type Event = tenure_core::Event<Cursor>;
 
+/// The changes of one write.
 #[derive(Debug)]
+struct Entry {
+    cursor: Cursor,
+    changes: Vec<Change>,
+    /// When the write was observed. Its own time is that of another machine.
+    seen_at: WallTime,
+}
+
+#[derive(Debug, Default)]
 struct ChangeBuffer {
     /// Most entries that are kept.
     kept_max: usize,
+    /// How long entries are kept.
+    kept_for: Duration,
+    /// All changes from this time on are kept.
+    complete_since: WallTime,
     /// The number of the oldest entry.
     first: u64,
-    entries: VecDeque<(Cursor, Arc<[Change]>)>,
+    entries: VecDeque<Entry>,
     /// Cursors between the entries, each with the number of the next entry. A reader that returns with such a cursor
     /// need not read from the database.
     empty_cursors: VecDeque<(Cursor, u64)>,
@@ -71,25 +85,12 @@ pub(crate) struct Feed {
 impl Feed {
     /// A feed that keeps at most `kept_max` entries.
     pub(crate) fn new(kept_max: usize) -> Self {
-        let (entries, empty_cursors) = (VecDeque::new(), VecDeque::new());
-        let (first, bytes, gap_at, closed) = (0, 0, 0, false);
-        let (end, before) = (None, None);
-        let buffer = ChangeBuffer {
-            kept_max,
-            first,
-            entries,
-            empty_cursors,
-            bytes,
-            end,
-            before,
-            gap_at,
-            closed,
-        };
+        let buffer = ChangeBuffer { kept_max, kept_for: Duration::MAX, ..ChangeBuffer::default() };
         Feed { buffer: Arc::new(Mutex::new(buffer)), signal: watch::Sender::new(()) }
     }
 
     /// Adds the changes of one write.
-    pub(crate) fn push(&self, cursor: Cursor, changes: Vec<Change>) {
+    pub(crate) fn push(&self, cursor: Cursor, changes: Vec<Change>, now: WallTime) {
         let mut buffer = self.buffer.lock();
         let end = buffer.end.replace(cursor.clone());
         if changes.is_empty() {
@@ -104,14 +105,18 @@ impl Feed {
             buffer.before = end;
         }
         buffer.bytes += bytes_of(&changes);
-        buffer.entries.push_back((cursor, changes.into()));
+        buffer.entries.push_back(Entry { cursor, changes, seen_at: now });
         // The newest entry stays, however large it is.
         while buffer.entries.len() > buffer.kept_max
             || buffer.bytes > VALUES_KEPT_BYTES_MAX && buffer.entries.len() > 1
+            || buffer
+                .entries
+                .front()
+                .is_some_and(|oldest| now.since(oldest.seen_at) > buffer.kept_for)
         {
-            let Some((cursor, oldest)) = buffer.entries.pop_front() else { break };
-            buffer.before = Some(cursor);
-            buffer.bytes -= bytes_of(&oldest);
+            let Some(oldest) = buffer.entries.pop_front() else { break };
+            (buffer.before, buffer.complete_since) = (Some(oldest.cursor), oldest.seen_at);
+            buffer.bytes -= bytes_of(&oldest.changes);
             buffer.first += 1;
         }
         drop(buffer);
@@ -119,8 +124,9 @@ impl Feed {
     }
 
     /// Changes are missing: drops all entries and continues from `cursor`.
-    pub(crate) fn restart(&self, cursor: Cursor) {
+    pub(crate) fn restart(&self, cursor: Cursor, now: WallTime) {
         let mut buffer = self.buffer.lock();
+        buffer.complete_since = now;
         // The gap has a number of its own, so that a reader that had received everything before it is informed, too.
         buffer.first = buffer.next() + 1;
         buffer.entries.clear();
@@ -142,6 +148,25 @@ impl Feed {
     pub(crate) fn oldest(&self) -> Cursor {
         let buffer = self.buffer.lock();
         if buffer.entries.is_empty() { buffer.end() } else { buffer.before() }
+    }
+
+    /// The cursor before the first kept change at or after a time.
+    pub(crate) fn cursor_before(&self, time: WallTime) -> Cursor {
+        let buffer = self.buffer.lock();
+        let written_at = |entry: &Entry| entry.changes[0].at().unwrap_or(entry.seen_at);
+        match buffer.entries.partition_point(|entry| written_at(entry) < time) {
+            earlier if earlier == buffer.entries.len() => buffer.end(),
+            0 => buffer.before(),
+            earlier => buffer.entries[earlier - 1].cursor.clone(),
+        }
+    }
+
+    pub(crate) fn complete_since(&self) -> WallTime {
+        self.buffer.lock().complete_since
+    }
+
+    pub(crate) fn keep_for(&self, span: Duration) {
+        self.buffer.lock().kept_for = span;
     }
 
     pub(crate) fn close(&self) {
@@ -174,7 +199,7 @@ impl Feed {
         if after.as_str() == OLDEST_CURSOR || *after == buffer.before() {
             return Some(buffer.first);
         }
-        if let Some(index) = buffer.entries.iter().rposition(|(cursor, _)| cursor == after) {
+        if let Some(index) = buffer.entries.iter().rposition(|entry| entry.cursor == *after) {
             return Some(buffer.first + index as u64 + 1);
         }
         let (_, next) = buffer.empty_cursors.iter().rfind(|(cursor, _)| cursor == after)?;
@@ -296,7 +321,7 @@ impl Subscription {
             .expect("an index into the buffer fits into memory");
         let page = buffer.entries.range(from..).take(PAGE_MAX);
         let (mut changes, mut bytes) = (Vec::new(), 0);
-        for (cursor, changes_of_write) in page {
+        for Entry { cursor, changes: changes_of_write, .. } in page {
             self.at += 1;
             bytes += bytes_of(changes_of_write);
             changes.extend(changes_of_write.iter().map(|change| (cursor.clone(), change.clone())));
@@ -329,23 +354,37 @@ mod tests {
                 (Revision(revision), SessionId(7), tenure_core::SessionEnd::Closed);
             vec![Change::SessionEnded { revision, id, reason }]
         };
-        feed.push(Cursor::new("1"), vec![]);
-        feed.push(Cursor::new("2"), change(2));
-        feed.push(Cursor::new("3"), vec![]);
-        feed.push(Cursor::new("4"), change(4));
+        feed.push(Cursor::new("1"), vec![], WallTime(0));
+        feed.push(Cursor::new("2"), change(2), WallTime(0));
+        feed.push(Cursor::new("3"), vec![], WallTime(0));
+        feed.push(Cursor::new("4"), change(4), WallTime(0));
         let after = |cursor: &str| feed.number_after(&Cursor::new(cursor));
         assert_eq!(
             (after("1"), after("2"), after("3"), after("4")),
             (Some(0), Some(1), Some(1), Some(2))
         );
-        feed.push(Cursor::new("5"), change(5));
+        feed.push(Cursor::new("5"), change(5), WallTime(0));
         assert_eq!(
             (after("1"), after("3")),
             (None, Some(1)),
             "a change after the first cursor was dropped"
         );
-        feed.restart(Cursor::new("9"));
+        feed.restart(Cursor::new("9"), WallTime(0));
         assert_eq!(after("3"), None, "changes are missing after it");
+    }
+
+    #[test]
+    fn old_changes_are_dropped() {
+        let feed = Feed::new(CHANGES_KEPT_MAX);
+        feed.keep_for(Duration::from_millis(15));
+        for at in [10, 20, 30] {
+            let (revision, reason) = (Revision(at), tenure_core::SessionEnd::Closed);
+            let change = Change::SessionEnded { revision, id: SessionId(7), reason };
+            feed.push(Cursor::new(&at.to_string()), vec![change], WallTime(at));
+        }
+        assert_eq!(feed.complete_since(), WallTime(10));
+        let cursors = [0, 20, 21, 31].map(|at| feed.cursor_before(WallTime(at)));
+        assert_eq!(cursors, ["10", "10", "20", "30"].map(Cursor::new));
     }
 
     #[test]
@@ -355,7 +394,7 @@ mod tests {
         let mut reader =
             Subscription { buffer, signal, at: 0, direct: None, observes: true, session: None };
         assert_eq!(reader.next().now_or_never(), None);
-        feed.restart(Cursor::new("7"));
+        feed.restart(Cursor::new("7"), WallTime(0));
         assert_eq!(reader.next().now_or_never(), Some(Event::Resync(Cursor::new("7"))));
         assert_eq!(reader.next().now_or_never(), None);
     }

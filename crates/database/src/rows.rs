@@ -233,12 +233,14 @@ impl Rows {
             previous: seen.row().filter(|_| is_change).map(PreviousRow::from),
             content,
         };
+        let now = self.context.wall();
+        let value = record.encode(now);
         if self.context.has(InjectedBug::TellsBeforeCommit) {
-            let change = change_of(key, &record.encode()).map(Change::Row);
-            self.feed.push(self.feed.end(), change.into_iter().collect());
+            let change = change_of(key, &value).map(Change::Row);
+            self.feed.push(self.feed.end(), change.into_iter().collect(), now);
         }
         let (expected, floor) = (seen.expected, Some(seen.order));
-        let write = ConditionalWrite { key, value: Some(record.encode()), expected, floor };
+        let write = ConditionalWrite { key, value: Some(value), expected, floor };
         let outcome =
             self.context.write_with_timeout(write, |bytes| author.authorship_in(bytes)).await;
         if let WriteOutcome::Written(revision) = outcome {

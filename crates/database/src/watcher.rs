@@ -146,7 +146,7 @@ impl Watcher {
             };
             self.rows.index.end_recount();
             if !self.context.has(InjectedBug::HidesGaps) {
-                self.feed.restart(from.clone());
+                self.feed.restart(from.clone(), self.context.wall());
             }
             // The list does not contain records that were deleted meanwhile.
             for entry in self.locks.known_entries() {
@@ -167,14 +167,16 @@ impl Watcher {
             observer(&changes);
         }
         self.observe_record(&row.key, row.value, row.revision);
-        self.feed.push(row.cursor, changes);
+        self.feed.push(row.cursor, changes, self.context.wall());
     }
 
     /// What a write of a record changed.
     fn changes_of(&self, row: &Row) -> Vec<Change> {
         let Some(value) = &row.value else { return vec![] };
         if row.key.as_str().starts_with(LOCKS) {
-            return lock_changes(value);
+            let mut changes = lock_changes(value);
+            self.locks.add_outer_locks(&mut changes);
+            return changes;
         }
         if let Some(change) = change_of(&row.key, value) {
             return vec![Change::Row(change)];

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{Change, Revision, SessionId};
+use tenure_core::{Change, Revision, SessionId, WallTime};
 use tokio::sync::{mpsc, watch};
 
 use crate::runtime::Instant;
@@ -169,6 +169,17 @@ impl Feed {
         let ring = self.ring.lock();
         let end = ring.end();
         if ring.before_oldest() == end.revision { end } else { Cursor::OLDEST }
+    }
+
+    /// The cursor before the first kept change at or after a time.
+    pub(crate) fn cursor_before(&self, time: WallTime) -> Cursor {
+        let ring = self.ring.lock();
+        Cursor { revision: ring.before_time(time), ..ring.end() }
+    }
+
+    /// The time from which all changes are kept.
+    pub(crate) fn complete_since(&self) -> WallTime {
+        self.ring.lock().complete_since
     }
 
     /// The cursor after a change.

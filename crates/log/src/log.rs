@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use futures::future::BoxFuture;
-use tenure_core::{Command, Machine, Message, Revision, SessionId, SubmitError, Unready};
+use tenure_core::{Command, Machine, Message, Revision, SessionId, SubmitError, Unready, WallTime};
 use tokio::sync::watch;
 
 use crate::backup::Backup;
@@ -140,6 +140,16 @@ impl Log {
     /// The current equivalent of [`Cursor::OLDEST`]. A reader that has received nothing since resumes from here.
     pub fn oldest(&self) -> Cursor {
         self.node.state_machine.feed.oldest()
+    }
+
+    /// The cursor before the first kept change at or after a time.
+    pub fn cursor_before(&self, time: WallTime) -> Cursor {
+        self.node.state_machine.feed.cursor_before(time)
+    }
+
+    /// The time from which this node keeps all changes.
+    pub fn changes_since(&self) -> WallTime {
+        self.node.state_machine.feed.complete_since()
     }
 
     /// The cursor after a change. A reader that lists the state as of a revision and then subscribes from its cursor

@@ -6,6 +6,7 @@ mod changes;
 mod cluster;
 mod consumers;
 mod dashboard;
+mod inspection;
 mod keys;
 mod locks;
 mod messages;
@@ -47,8 +48,9 @@ macro_rules! routes {
 }
 
 /// The names that may contain `/`: everything up to the rest of the path belongs to them.
-const NAMES_WITH_SLASHES: [&str; 5] = [
+const NAMES_WITH_SLASHES: [&str; 6] = [
     "/v1/locks/{name}",
+    "/v1/wait_chains/{name}",
     "/v1/tables/{table}/rows/{key}",
     "/v1/resources/{kind}/{id}",
     "/v1/consumers/{name}",
@@ -78,6 +80,9 @@ routes! {
     "/v1/locks/{name}/resize" { POST operator::resize }
     "/v1/locks/{name}" { GET locks::one }
     "/v1/locks" { GET locks::list }
+    "/v1/wait_chains/{name}" { GET inspection::wait_chain }
+    "/v1/folders" { GET inspection::folders }
+    "/v1/timeline" { GET inspection::timeline }
 
     "/v1/sessions/{id}/keepalive" { POST sessions::keep_alive }
     "/v1/sessions/{id}/events" { GET sessions::events }
@@ -100,9 +105,11 @@ routes! {
     "/v1/resources/{kind}/{id}/renew" { POST resources::renew }
     "/v1/resources/{kind}/{id}" { GET resources::one }
     "/v1/resources/{kind}" { GET resources::list }
+    "/v1/resources" { GET resources::kinds }
 
     "/v1/changes" { GET changes::changes }
     "/v1/consumers/{name}" { GET consumers::get, PUT consumers::put, DELETE consumers::delete }
+    "/v1/consumers" { GET consumers::list }
     "/v1/topics/{topic}" { POST messages::publish }
     "/v1/messages" { GET messages::listen }
 

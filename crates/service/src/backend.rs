@@ -2,6 +2,7 @@
 
 #[cfg(feature = "database")]
 use futures::future::join_all;
+use tenure_api::Timestamp;
 use tenure_core::{
     Command, GrantView, KeyName, KeyRecord, LockName, LockView, Page, SessionEnd, SessionHandle,
     SessionId, SessionView, Stats, SubmitError, Token, Unready, Usage,
@@ -317,8 +318,12 @@ impl Backend {
         }
     }
 
-    /// Reads a cursor. `0` is the oldest change; which one that is changes with time, so it becomes a fixed cursor here.
+    /// Reads a cursor. `0` is the oldest change, and a time the first change from then on. Which one that is can change,
+    /// so it becomes a fixed cursor here.
     pub fn read_cursor(&self, text: &str) -> Result<Cursor, InvalidCursor> {
+        if let Ok(Timestamp(time)) = text.parse() {
+            return Ok(self.cursor_before(time));
+        }
         match self {
             #[cfg(feature = "log")]
             Backend::Log(log) if text == OLDEST => Ok(Cursor::Log(log.oldest())),

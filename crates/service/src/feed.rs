@@ -60,7 +60,9 @@ impl fmt::Display for Cursor {
 
 /// The text is not a cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid cursor: use `0` or a cursor returned by the changes feed")]
+#[error(
+    "invalid cursor: use `0`, a cursor returned by the changes feed, or a time like 2026-12-26T03:12:00Z"
+)]
 pub struct InvalidCursor;
 
 /// The next event of a subscription.

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use tenure_api::ChangeEvent;
 use tenure_core::{Caller, KeyName, NameScope, Prefix, Quota, Role};
 
 /// The API key behind a request. One value is shared by all requests of the key.
@@ -44,6 +45,21 @@ impl Identity {
     /// Whether the key's prefixes cover `name`.
     pub fn covers(&self, name: &str) -> bool {
         self.prefixes.is_empty() || self.prefixes.iter().any(|prefix| prefix.covers(name))
+    }
+
+    /// A change without the names that the key does not cover; `None` if it is the change of such a name.
+    pub fn visible_change(&self, mut change: ChangeEvent) -> Option<ChangeEvent> {
+        let is_covered = match &mut change {
+            ChangeEvent::Lock { name, under, .. } => {
+                under.take_if(|outer| !self.covers(outer.as_str()));
+                self.covers(name.as_str())
+            }
+            ChangeEvent::Row { table: parent, key, .. }
+            | ChangeEvent::Resource { resource: parent, id: key, .. } => {
+                self.covers(&format!("{parent}/{key}"))
+            }
+        };
+        is_covered.then_some(change)
     }
 
     /// An error for a name outside the key's prefixes, whether such a lock or row exists or not.

@@ -37,6 +37,7 @@ mod host;
 mod identity;
 #[cfg(feature = "injected-bugs")]
 mod injected_bug;
+mod inspection;
 mod messages;
 mod outage;
 mod page;
@@ -47,6 +48,7 @@ mod runtime;
 mod service;
 mod status;
 mod tables;
+mod timeline;
 
 pub use backend::Backend;
 pub use error::Error;

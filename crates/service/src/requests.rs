@@ -7,6 +7,7 @@ mod acquire;
 mod by_name;
 mod consumers;
 mod fields;
+mod folders;
 mod grants;
 mod locks;
 mod operator;
@@ -16,6 +17,7 @@ mod sessions;
 mod tables;
 #[cfg(all(test, feature = "log"))]
 mod tests;
+mod wait_chain;
 
 pub use by_name::{Freshness, NamedGrant};
 pub use fields::{HOLD_MAX, duration_within, visible_prefixes};

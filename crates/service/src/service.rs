@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tenure_core::{Answer, Command, Lease, Refusal, SubmitError};
+use tenure_core::{Answer, Command, Lease, Refusal, SubmitError, WallTime};
 use tenure_runtime::Runtime;
 
 use crate::backend::Backend;
@@ -75,6 +75,11 @@ impl Service {
             self.host.count(CountedEvent::LimitReached(denied.limit));
         }
         Error::refusal(refusal, identity)
+    }
+
+    /// The date and time of this machine.
+    pub(crate) fn date(&self) -> WallTime {
+        WallTime::of(self.runtime.date())
     }
 
     /// A new random lease.

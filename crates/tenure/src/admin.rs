@@ -69,7 +69,7 @@ impl<'a> Admin<'a> {
             Whose::Token(token) => (Some(token), None),
             Whose::Anyone => (None, Some(true)),
         };
-        let body = BreakRequest { reason: reason(why)?, token, any };
+        let body = BreakRequest { reason: reason(why)?, token, any, delay: None };
         let name = lock_name(name)?;
         self.client.call(Break { name, body }).await
     }

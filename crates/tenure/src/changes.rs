@@ -9,11 +9,12 @@ use std::pin::Pin;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::SystemTime;
 
 use futures::{Stream, StreamExt};
 use serde::{Deserialize, Serialize};
-use tenure_api::{ChangeEvent, ChangeFilter, LocksQuery, ResourceFilter, RowFilter};
-use tenure_core::{Prefix, TableName, Topic};
+use tenure_api::{ChangeEvent, ChangeFilter, LocksQuery, ResourceFilter, RowFilter, Timestamp};
+use tenure_core::{Prefix, TableName, Topic, WallTime};
 use tokio::sync::mpsc;
 
 pub use consumer::Consumer;
@@ -39,6 +40,11 @@ impl Cursor {
     /// The position before the oldest change that is kept.
     pub fn oldest() -> Self {
         Cursor("0".into())
+    }
+
+    /// The position before the first kept change at or after a time, by the server's clock.
+    pub fn before(time: SystemTime) -> Self {
+        Cursor(Timestamp(WallTime::of(time)).to_string())
     }
 
     /// The text to store.

@@ -235,8 +235,9 @@ impl fmt::Display for Cycle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, member) in self.members.iter().enumerate() {
             let then = if at == 0 { "" } else { ", " };
-            let CycleMember { owner, name, waits_for, .. } = member;
-            write!(f, "{then}{owner} has {name} and waits for {waits_for}")?;
+            let CycleMember { owner, note, name, waits_for, .. } = member;
+            let who = note.as_ref().filter(|note| !note.trim().is_empty()).unwrap_or(owner);
+            write!(f, "{then}{who} has {name} and waits for {waits_for}")?;
         }
         Ok(())
     }

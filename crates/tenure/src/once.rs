@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{BadText, LockName, Note};
+use tenure_core::{BadText, JOB, LockName, Note};
 
 use crate::error::{AcquireError, Error, Held, Refusal, RunError};
 use crate::grant::Grant;
 use crate::internal::ClientHandle;
+use crate::owner::Owner;
 use crate::request::{Attempt, Request, Wanted};
 use crate::text::IntoText;
 
@@ -54,23 +55,64 @@ impl<'a> Once<'a> {
     }
 
     /// Runs `work` if no program has done so within the interval. If the lock is lost, `work` is dropped as by
-    /// [`Grant::protect`].
+    /// [`Grant::protect`]. The history shows a run as stopped if `work` panics or is dropped, and otherwise as finished.
     pub async fn run<T>(self, work: impl AsyncFnOnce(&Grant) -> T) -> Result<Turn<T>, RunError> {
+        self.run_and_report(work, |_| false).await
+    }
+
+    /// Like [`run`](Once::run), but the history shows the run as failed if `work` returns an error.
+    pub async fn try_run<T, E>(
+        self,
+        work: impl AsyncFnOnce(&Grant) -> Result<T, E>,
+    ) -> Result<Turn<Result<T, E>>, RunError> {
+        self.run_and_report(work, Result::is_err).await
+    }
+
+    async fn run_and_report<T>(
+        self,
+        work: impl AsyncFnOnce(&Grant) -> T,
+        has_failed: fn(&T) -> bool,
+    ) -> Result<Turn<T>, RunError> {
+        let client = self.client;
+        let note = self.note.clone().and_then(Result::ok).or_else(|| client.options.note.clone());
+        let note = note.unwrap_or_else(|| Note::cleaned(""));
         let grant = match self.try_acquire().await.map_err(AcquireError::from)? {
             Attempt::Granted(grant) => grant,
             Attempt::Held(held) => return Ok(Turn::Skipped(held)),
         };
-        let done = grant.protect(work(&grant)).await?;
-        drop(grant);
+        let mut run = OpenRun { client, grant: Some(grant), note };
+        let grant = run.grant.as_ref().expect("it was just set");
+        let done = grant.protect(work(grant)).await?;
+        if has_failed(&done) {
+            // It fails only if the lock is lost; the history then shows the run as stopped.
+            drop(grant.set_note(run.note.failed(None)).await);
+        }
+        run.grant = None;
         Ok(Turn::Ran(done))
     }
 
     fn request(&self) -> Result<Request<'a>, Error> {
         let wanted = Wanted::exclusive(self.name.clone()?);
         let request = Request::new(self.client, [wanted]).at_least(self.every.mul_f64(0.9));
+        let request = request.owner(&Owner::new(&self.client.names, JOB));
         match &self.note {
             Some(note) => Ok(request.note(note.clone()?)),
             None => Ok(request),
         }
+    }
+}
+
+/// Marks a run as stopped if it is dropped while it has its grant.
+struct OpenRun<'a> {
+    client: &'a ClientHandle,
+    grant: Option<Grant>,
+    note: Note,
+}
+
+impl Drop for OpenRun<'_> {
+    fn drop(&mut self) {
+        let Some(grant) = self.grant.take() else { return };
+        let note = self.note.stopped("cancelled");
+        self.client.runtime.spawn(Box::pin(async move { drop(grant.set_note(note).await) }));
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_api::{LockView, Locks, LocksQuery};
+use tenure_api::{LockView, Locks, LocksQuery, WaitChain};
 use tenure_core::{LockName, Permits, RequestId};
 
 use crate::admin::Admin;
@@ -16,7 +16,7 @@ use crate::grant::handle::GrantHandle;
 use crate::internal::ClientHandle;
 use crate::internal::Denied;
 use crate::internal::acquire::{self, Lifetime};
-use crate::internal::calls::{GetLock, ListLocks};
+use crate::internal::calls::{GetLock, GetWaitChain, ListLocks};
 use crate::once::Once;
 use crate::owner::Owner;
 use crate::raw::Raw;
@@ -126,6 +126,12 @@ impl Tenure {
     pub async fn why(&self, name: impl IntoText<LockName>) -> Result<LockView, Error> {
         let name = name.into_text().map_err(|why| Refusal::text("name", &why))?;
         self.client.call(GetLock(name)).await
+    }
+
+    /// What the holders of a lock wait for, up to the holders that wait for nothing.
+    pub async fn wait_chain(&self, name: impl IntoText<LockName>) -> Result<WaitChain, Error> {
+        let name = name.into_text().map_err(|why| Refusal::text("name", &why))?;
+        self.client.call(GetWaitChain(name)).await
     }
 
     /// A page of the locks whose names begin with `prefix`, which replaces the prefix of the query.

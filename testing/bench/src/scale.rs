@@ -22,6 +22,8 @@ const READS: [&str; 6] = [
     "/v1/locks?limit=50&sort=waiters",
     "/v1/locks?limit=50&sort=held_for",
 ];
+/// The reads of the dashboard that visit all locks or all stored changes. The search finds nothing, which takes longest.
+const SCANS: [&str; 3] = ["/v1/folders", "/v1/folders?search=nothing", "/v1/timeline"];
 /// Connections that acquire the locks before a measurement.
 const FILLING_CONNECTIONS: usize = 64;
 /// Clients of the busy lock.
@@ -31,7 +33,7 @@ const SERVERS: usize = 4;
 const ROUNDS: usize = 5;
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Runs both measurements, and returns them as Markdown tables. The quick one has a hundredth of the locks.
+/// Runs all measurements, and returns them as Markdown tables. The quick one has a hundredth of the locks.
 ///
 /// # Errors
 /// If a server does not start, or rejects a request.
@@ -44,7 +46,7 @@ pub fn run(program: &Path, urls: &[String], is_quick: bool) -> Result<String, Be
         ("SQLite", ["--store", &sqlite], &[2_000, 20_000]),
     ];
     on_own_thread(async || {
-        let (mut reads, mut busy) = (Vec::new(), Vec::new());
+        let (mut reads, mut scans, mut busy) = (Vec::new(), Vec::new(), Vec::new());
         for (name, flags, sizes) in stores {
             let (_server, tenure) = start(program, flags).await?;
             let mut held = 0;
@@ -52,19 +54,23 @@ pub fn run(program: &Path, urls: &[String], is_quick: bool) -> Result<String, Be
                 eprintln!("{name}, {locks} locks");
                 fill(&tenure, std::mem::replace(&mut held, locks)..locks).await?;
                 let label = format!("{name}, {}", grouped(locks as f64));
-                reads.push([vec![label], measure_reads(&tenure).await?].concat());
+                scans.push([vec![label.clone()], measure_reads(&tenure, &SCANS).await?].concat());
+                reads.push([vec![label], measure_reads(&tenure, &READS).await?].concat());
             }
         }
         for url in urls {
             busy.push(measure_busy_lock(program, url).await?);
         }
-        let paths = READS.map(|path| path.rsplit('&').next().unwrap_or(path));
-        let head =
-            [&["locks held; ms"], &paths[..], &["longest cycle", "beside a reader"]].concat();
+        let head = |paths: &[&'static str]| {
+            let paths =
+                Vec::from_iter(paths.iter().filter_map(|path| path.rsplit(['&', '?']).next()));
+            [&["locks held; ms"], &paths[..], &["longest cycle", "beside a reader"]].concat()
+        };
         let busy_head = ["hand-overs/s", "one server", "four", "ratio"];
         Ok(format!(
-            "{}\n{}",
-            markdown::table(&head, 1, reads),
+            "{}\n{}\n{}",
+            markdown::table(&head(&READS), 1, reads),
+            markdown::table(&head(&SCANS), 1, scans),
             markdown::table(&busy_head, 1, busy)
         ))
     })
@@ -92,11 +98,11 @@ async fn fill(tenure: &Tenure, numbers: std::ops::Range<usize>) -> Result<(), Be
 }
 
 /// The median time of each read, and the longest acquire and release: alone, and beside a client that makes all reads.
-async fn measure_reads(tenure: &Tenure) -> Result<Vec<String>, BenchError> {
+async fn measure_reads(tenure: &Tenure, paths: &[&str]) -> Result<Vec<String>, BenchError> {
     let mut reader = tenure.server.connect().await?;
     let mut read = async |path| reader.expect(&tenure.server.get(path), 200).await.map(drop);
     let mut figures = Vec::new();
-    for path in READS {
+    for path in paths.iter().copied() {
         figures.push(median(repeat(async || read(path).await).await?));
     }
     let mut client = tenure.client("cycle").await?;
@@ -104,7 +110,8 @@ async fn measure_reads(tenure: &Tenure) -> Result<Vec<String>, BenchError> {
         let cycles = repeat(async || client.acquire().await.and(client.release().await)).await?;
         Ok::<_, BenchError>(cycles.into_iter().fold(0.0, f64::max))
     };
-    let (mut alone, mut beside, mut paths) = (Vec::new(), Vec::new(), READS.into_iter().cycle());
+    let (mut alone, mut beside, mut paths) =
+        (Vec::new(), Vec::new(), paths.iter().copied().cycle());
     for _ in 0..ROUNDS {
         alone.push(longest_cycle().await?);
         let reading = repeat(async || read(paths.next().expect("it is endless")).await);

@@ -211,7 +211,7 @@ pub struct RecallRequest {
     pub token: Option<Token>,
 }
 
-/// `POST …/break`: `token`, or `any` for any holder.
+/// `POST …/break`: `token`, `any` for any holder, or `delay`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BreakRequest {
@@ -223,9 +223,12 @@ pub struct BreakRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub token: Option<Token>,
-    /// Ends the grants of all holders.
+    /// Ends the grants of all holders, and any delay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub any: Option<bool>,
+    /// Ends only the delay, such as the interval of a scheduled job. Refused if the lock is held.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delay: Option<bool>,
 }
 
 /// `POST …/resize`.

@@ -93,7 +93,12 @@ fn broken(name: &LockName, whose: Whose, answer: &BreakAnswer) -> String {
         (Whose::Token(_), 0) => format!("{name}: there was nothing to break"),
         (Whose::Token(token), _) => format!("{name}: token {token} broken, {next}"),
         (Whose::Anyone, 0) if answer.next_granted => format!("{name}: {next}"),
-        (Whose::Anyone, 0) => format!("{name}: it was not held; any delay has ended"),
+        (Whose::Anyone, 0) if answer.opened => {
+            format!("{name}: it was not held; its delay has ended")
+        }
+        (Whose::Anyone, 0) => format!(
+            "{name}: nothing changed: no lock of this name is held or delayed (see: tenure ls)"
+        ),
         (Whose::Anyone, holders) => format!("{name}: {} broken, {next}", count(holders, "grant")),
     }
 }

@@ -1,12 +1,15 @@
 //! `tenure changes`: prints changes of locks, rows and resources. Other commands use its output, too.
 
+use std::time::SystemTime;
+
 use clap::{Args, ValueEnum};
-use tenure::{Changes, Cursor, Event, Tenure};
+use tenure::{ChangeStream, Changes, Cursor, Event, Tenure};
 use tenure_api::{ActionName, ChangeEvent, ChangesSeen, RowActionName, StatusName};
 
 use crate::arguments::Global;
 use crate::connection::Connection;
 use crate::failure::Failure;
+use crate::local_time;
 use crate::output::{
     self, Cell, Output, Style, clean, format_duration, json_line, messages, reader,
 };
@@ -33,12 +36,70 @@ pub(crate) struct ChangesArgs {
     /// Include the previous value of each row
     #[arg(long)]
     previous: bool,
-    /// Continue after this cursor (printed by --json); 0: from the oldest stored change
-    #[arg(long, value_name = "CURSOR")]
-    after: Option<String>,
+    #[command(flatten)]
+    start: Start,
     /// Continue where this consumer stopped; its position is stored. For a new consumer --after sets the start
     #[arg(long, value_name = "NAME")]
     consumer: Option<String>,
+}
+
+/// Where the changes begin, and whether they are printed with their times.
+#[derive(Args, Debug)]
+pub(super) struct Start {
+    /// Continue after this cursor (printed by --json); 0: from the oldest stored change
+    #[arg(long, value_name = "CURSOR")]
+    after: Option<String>,
+    /// Begin in the past: 10m, 03:12 or 2026-12-26T03:12, in local time unless it has an offset. Implies --times
+    #[arg(long, value_name = "TIME", value_parser = local_time::parse, conflicts_with = "after")]
+    since: Option<SystemTime>,
+    /// Begin each piped line with its time in UTC. A terminal always shows the local time
+    #[arg(long)]
+    times: bool,
+}
+
+impl Start {
+    pub(super) fn is_now(&self) -> bool {
+        self.after.is_none() && self.since.is_none()
+    }
+
+    /// The changes from this start on. Prints a message if they are no longer stored.
+    pub(super) async fn apply(
+        &self,
+        changes: Changes,
+        tenure: &Tenure,
+    ) -> Result<Changes, Failure> {
+        let Some(since) = self.since else {
+            return Ok(self
+                .after
+                .iter()
+                .fold(changes, |all, after| all.from(after.clone().into())));
+        };
+        match tenure.admin().info().await?.changes_since.map(SystemTime::from) {
+            None => {
+                return Err(Failure::usage(
+                    "--since needs a newer server (--after 0: all stored changes)",
+                ));
+            }
+            Some(stored) if stored > since => {
+                output::print_message(&format!(
+                    "changes are stored since {}",
+                    local_time::format(stored)
+                ));
+            }
+            Some(_) => {}
+        }
+        Ok(changes.from(Cursor::before(since)))
+    }
+
+    /// The time before the line of a change. Programs may read piped lines, so those get it only on request.
+    fn time_of(&self, change: &ChangeEvent, out: &Output) -> Option<Cell> {
+        let time = match out.is_interactive() {
+            true => change.at().map(|at| local_time::format(at.into())),
+            false if self.times || self.since.is_some() => change.at().map(|at| at.to_string()),
+            false => return None,
+        };
+        Some(Cell::new(time.as_deref().unwrap_or("-"), Style::Faint))
+    }
 }
 
 /// Kinds of changes.
@@ -53,20 +114,18 @@ enum Kind {
 pub(crate) fn run(arguments: ChangesArgs, global: &Global) -> Result<(), Failure> {
     Connection::new(global)?.run(async |connection| {
         let tenure = connection.connect().await?;
-        let changes = arguments.view(&tenure);
+        let (start, out) = (&arguments.start, connection.out());
+        let changes = start.apply(arguments.view(&tenure), &tenure).await?;
         match &arguments.consumer {
-            Some(name) => {
-                let begins_now = arguments.after.is_none();
-                consume(changes, name, begins_now, connection.out()).await
-            }
-            None => follow(changes, connection.out()).await,
+            Some(name) => consume(changes, name, start, out).await,
+            None => follow(changes.stream().await?, start, out).await,
         }
     })
 }
 
 impl ChangesArgs {
     fn view(&self, tenure: &Tenure) -> Changes {
-        let mut changes = after(tenure.changes(), self.after.clone()).prefix(&self.prefix);
+        let mut changes = tenure.changes().prefix(&self.prefix);
         if self.kind.contains(&Kind::Lock) {
             changes = changes.locks();
         }
@@ -86,20 +145,15 @@ impl ChangesArgs {
     }
 }
 
-/// The changes after a cursor, if there is one.
-pub(super) fn after(changes: Changes, cursor: Option<String>) -> Changes {
-    match cursor {
-        Some(cursor) => changes.from(Cursor::from(cursor)),
-        None => changes,
-    }
-}
-
 /// Prints changes until it is interrupted.
-pub(super) async fn follow(changes: Changes, out: &Output) -> Result<(), Failure> {
-    let mut changes = changes.stream().await?;
+pub(super) async fn follow(
+    mut changes: ChangeStream,
+    start: &Start,
+    out: &Output,
+) -> Result<(), Failure> {
     let showing = async {
         while let Some(event) = changes.next().await {
-            show(event?, out)?;
+            show(event?, start, out)?;
         }
         Ok(())
     };
@@ -107,14 +161,9 @@ pub(super) async fn follow(changes: Changes, out: &Output) -> Result<(), Failure
 }
 
 /// Prints changes for a consumer, and stores its position after each of them.
-async fn consume(
-    changes: Changes,
-    name: &str,
-    begins_now: bool,
-    out: &Output,
-) -> Result<(), Failure> {
+async fn consume(changes: Changes, name: &str, start: &Start, out: &Output) -> Result<(), Failure> {
     let mut changes = changes.consumer(name).await?;
-    if changes.is_new() && begins_now && !out.quiet && output::is_stderr_terminal() {
+    if changes.is_new() && start.is_now() && !out.quiet && output::is_stderr_terminal() {
         output::print_message(&format!(
             "{} is a new consumer and starts now (--after 0: with the oldest stored change)",
             clean(name)
@@ -122,7 +171,7 @@ async fn consume(
     }
     let showing = async {
         while let Some(event) = changes.next().await {
-            show(event?, out)?;
+            show(event?, start, out)?;
             changes.commit();
         }
         Ok(())
@@ -134,20 +183,19 @@ async fn consume(
     Ok(closed?)
 }
 
-fn show(event: Event, out: &Output) -> Result<(), Failure> {
-    show_behind(&[], event, out)
-}
-
-/// Prints an event after other cells, such as the time.
-pub(super) fn show_behind(first: &[Cell], event: Event, out: &Output) -> Result<(), Failure> {
-    let line = |cells: Vec<Cell>| out.cells(&[first, &cells].concat());
+fn show(event: Event, start: &Start, out: &Output) -> Result<(), Failure> {
     match event {
         Event::Change { cursor, change } if out.json => {
             out.json(&ChangesSeen { cursor: cursor.to_string(), change })
         }
-        Event::Change { change: change @ ChangeEvent::Lock { .. }, .. } => line(of_lock(&change)),
-        Event::Change { change: change @ ChangeEvent::Row { .. }, .. } => line(of_row(&change)),
-        Event::Change { change, .. } => line(of_resource(&change)),
+        Event::Change { change, .. } => {
+            let cells = match change {
+                ChangeEvent::Lock { .. } => of_lock(&change),
+                ChangeEvent::Row { .. } => of_row(&change),
+                ChangeEvent::Resource { .. } => of_resource(&change),
+            };
+            out.cells(&Vec::from_iter(start.time_of(&change, out).into_iter().chain(cells)))
+        }
         missing => {
             output::print_message(
                 "changes are missing here, they are no longer stored (current state: tenure ls, tenure table rows)",
@@ -212,7 +260,7 @@ fn of_row(change: &ChangeEvent) -> Vec<Cell> {
 }
 
 fn of_resource(change: &ChangeEvent) -> Vec<Cell> {
-    let ChangeEvent::Resource { resource, id, action, revision, owner, reason, value } = change
+    let ChangeEvent::Resource { resource, id, action, revision, owner, reason, value, .. } = change
     else {
         return Vec::new();
     };

@@ -50,7 +50,7 @@ pub(crate) fn run(arguments: ElectArgs, global: &Global) -> Result<(), Failure> 
     if arguments.listen {
         return connection.run(async |connection| follow(connection, arguments.name.get()).await);
     }
-    let connection = connection.session_note(acquire::note_for(&arguments.command[0]));
+    let connection = connection.session_note(acquire::note_for(&arguments.command));
     connection.run(async |connection| lead(connection, arguments).await)
 }
 
@@ -67,13 +67,15 @@ async fn lead(connection: &Connection, arguments: ElectArgs) -> Result<(), Failu
         command,
         // Followers read the note as the leader's value.
         note: None,
+        is_job: false,
         ttl,
         grace: grace.unwrap_or_else(|| supervised_command::default_grace(ttl)),
         kill: true,
         on_recall: None,
         at_most: None,
     };
-    let mut options = AcquireOptions { is_candidate: true, ..AcquireOptions::default() };
+    let mut options =
+        AcquireOptions { owner_label: Some(tenure_core::CANDIDATE), ..AcquireOptions::default() };
     if let Some(value) = value {
         options.note = value;
     }

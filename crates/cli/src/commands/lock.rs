@@ -75,11 +75,12 @@ pub(crate) struct LockArgs {
 /// Runs the command; this process exits with its status.
 pub(crate) fn run(arguments: LockArgs, global: &Global) -> Result<(), Failure> {
     let command = command(arguments.shell_line, arguments.command)?;
-    let process = acquire::note_for(&command[0]);
+    let process = acquire::note_for(&command);
     let note = arguments.note.unwrap_or_else(|| process.clone());
     let task = SupervisedCommand {
         command,
         note: Some(note.clone()),
+        is_job: false,
         ttl: arguments.ttl,
         grace: arguments.grace.unwrap_or_else(|| supervised_command::default_grace(arguments.ttl)),
         kill: !arguments.no_kill,

@@ -34,6 +34,9 @@ pub(crate) struct LsArgs {
     /// Only locks with waiting clients
     #[arg(long)]
     waited: bool,
+    /// Only scheduled jobs (tenure once), with the result of their last run
+    #[arg(long, conflicts_with_all = ["held", "waited", "sort"])]
+    jobs: bool,
     /// Include free locks
     #[arg(short, long, conflicts_with_all = ["held", "waited"])]
     all: bool,
@@ -58,9 +61,10 @@ enum Order {
 
 /// Lists them.
 pub(crate) fn run(arguments: LsArgs, global: &Global) -> Result<(), Failure> {
-    let state = match (arguments.held, arguments.waited) {
-        (true, _) => Some(StateFilter::Held),
-        (_, true) => Some(StateFilter::Waited),
+    let state = match (arguments.held, arguments.waited, arguments.jobs) {
+        (true, ..) => Some(StateFilter::Held),
+        (_, true, _) => Some(StateFilter::Waited),
+        (.., true) => Some(StateFilter::Job),
         _ => None,
     };
     let (sort, all) = match arguments.sort {
@@ -83,6 +87,7 @@ pub(crate) fn run(arguments: LsArgs, global: &Global) -> Result<(), Failure> {
             out.print_hint(match state {
                 Some(StateFilter::Held) => "no lock is held",
                 Some(StateFilter::Waited) => "no client is waiting",
+                Some(StateFilter::Job) => "there is no scheduled job",
                 None if only_busy => "no lock is held, waited for or unavailable",
                 None => "there are no locks",
             })?;
@@ -128,10 +133,11 @@ fn row(view: &LockView) -> Row {
     let holder = first.map_or("-".to_owned(), |held| {
         format!("{}{more}", messages::holder_name(held.holder.note.as_ref(), &held.holder.owner))
     });
-    let waited = if view.queue_length > 0 { Style::Alert } else { Style::Faint };
+    let waited =
+        if view.queue_length > view.standby.unwrap_or(0) { Style::Alert } else { Style::Faint };
     vec![
         ("LOCK", Cell::new(view.name.as_str(), Style::Strong)),
-        ("STATE", messages::describe_state(view).into()),
+        ("STATE", messages::describe_use(view).into()),
         ("HOLDER", holder.into()),
         (
             "HELD",

@@ -32,7 +32,7 @@ const REASON_TIMEOUT: Duration = Duration::from_secs(2);
 /// A shorter --every applies from the next run on; until then each start that would be due by it prints a message.
 ///
 /// A failed run counts: its exit status is returned, and there is no retry before the next interval. To run it again
-/// now: tenure break NAME --any --reason "run it again".
+/// now: tenure break NAME --any --reason "run it again". The results of all jobs: tenure ls --jobs.
 ///
 /// Needs a server, which measures the time between two runs.
 #[derive(Args, Debug)]
@@ -66,19 +66,21 @@ pub(crate) struct OnceArgs {
 
 /// Runs the command; this process exits with its status.
 pub(crate) fn run(arguments: OnceArgs, global: &Global) -> Result<(), Failure> {
-    let process = acquire::note_for(&arguments.command[0]);
+    let process = acquire::note_for(&arguments.command);
     let due_after = arguments.every.mul_f64(MIN_INTERVAL_FACTOR);
     let ttl = arguments.ttl.unwrap_or_else(|| default_ttl(due_after));
     let options = AcquireOptions {
         wait: WaitLimit::None,
         note: arguments.note.unwrap_or_else(|| process.clone()),
         at_least: Some(due_after),
+        owner_label: Some(tenure_core::JOB),
         conflict: Exit::Given(arguments.conflict),
         ..AcquireOptions::default()
     };
     let task = SupervisedCommand {
         command: arguments.command,
         note: Some(options.note.clone()),
+        is_job: true,
         ttl,
         grace: supervised_command::default_grace(ttl),
         kill: true,
@@ -171,6 +173,7 @@ mod tests {
             at: String::new(),
             by: None,
             why: None,
+            run: None,
         };
         LockView {
             name: LockName::new("nightly").unwrap(),
@@ -184,6 +187,11 @@ mod tests {
             queue: Vec::new(),
             history: vec![ran],
             cursor: None,
+            purpose: None,
+            standby: None,
+            longest_wait: None,
+            overdue: false,
+            last_run: None,
         }
     }
 

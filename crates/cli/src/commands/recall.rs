@@ -31,7 +31,7 @@ pub(crate) struct RecallArgs {
 /// What the operator can do next.
 fn next_steps(name: &LockName, asked: usize) -> String {
     if asked == 0 {
-        return "the lock is not held".to_owned();
+        return "nothing changed: no such holder (see: tenure ls)".to_owned();
     }
     let name = shell_word(name.as_str());
     format!(

@@ -117,9 +117,18 @@ fn row(view: &SessionView) -> Row {
         ("KEY", view.key.as_str().into()),
         ("IDLE", format_duration(view.idle_for.get()).into()),
         ("EXPIRES", format_duration(view.expires_in.get()).into()),
-        ("HOLDS", view.grants.len().to_string().into()),
-        ("WAITS", view.waits.len().to_string().into()),
+        ("HOLDS", grant_count(view).to_string().into()),
+        ("WAITS", wait_count(view).to_string().into()),
     ]
+}
+
+/// Servers of earlier versions report no numbers.
+fn grant_count(view: &SessionView) -> usize {
+    view.grant_count.max(view.grants.len())
+}
+
+fn wait_count(view: &SessionView) -> usize {
+    view.wait_count.max(view.waits.len())
 }
 
 fn describe(view: &SessionView, out: &Output) -> Result<(), Failure> {
@@ -139,6 +148,13 @@ fn describe(view: &SessionView, out: &Output) -> Result<(), Failure> {
     }
     for name in &view.waits {
         out.cells(&["waits for".into(), Cell::new(name.as_str(), Style::Strong)])?;
+    }
+    let left_out = [
+        ("holds", grant_count(view) - view.grants.len()),
+        ("waits for", wait_count(view) - view.waits.len()),
+    ];
+    for (verb, more) in left_out.into_iter().filter(|(_, more)| *more > 0) {
+        out.cells(&[Cell::new(format!("and {verb} {more} more (tenure ls)"), Style::Faint)])?;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! `tenure watch`: prints changes of locks.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use clap::Args;
 use tenure::Tenure;
@@ -11,6 +11,7 @@ use super::changes;
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
+use crate::local_time;
 use crate::output::{Cell, Output, Style, messages};
 
 /// Most current locks shown before the first change.
@@ -18,14 +19,13 @@ const HOLDERS_SHOWN_MAX: usize = 20;
 
 /// Print changes of locks as they happen
 #[derive(Args, Debug)]
-#[command(after_help = "Example:\n  tenure watch deploy/")]
+#[command(after_help = "Example:\n  tenure watch deploy/ --since 10m")]
 pub(crate) struct WatchArgs {
     /// Only names with this prefix
     #[arg(value_name = "PREFIX", value_parser = arguments::prefix, value_hint = arguments::LOCK_NAMES)]
     prefix: Option<Prefix>,
-    /// Continue after this cursor (printed by --json); 0: from the oldest stored change
-    #[arg(long, value_name = "CURSOR")]
-    after: Option<String>,
+    #[command(flatten)]
+    start: changes::Start,
 }
 
 /// Prints changes until it is interrupted.
@@ -35,17 +35,13 @@ pub(crate) fn run(arguments: WatchArgs, global: &Global) -> Result<(), Failure> 
         let out = connection.out();
         let prefix = arguments.prefix.as_ref().map_or("", |prefix| prefix.as_str());
         let locks = tenure.changes().locks().prefix(prefix);
-        // Stored changes have no time of day, and current holders do not belong before them.
-        if !out.is_interactive() || arguments.after.is_some() {
-            return changes::follow(changes::after(locks, arguments.after), out).await;
-        }
         // Opened before the holders are read: a change in between is printed twice, but not missed.
-        let mut changes = locks.stream().await?;
-        show_holders(&tenure, prefix, out).await?;
-        while let Some(event) = changes.next().await {
-            changes::show_behind(&[time_of_day(SystemTime::now())], event?, out)?;
+        let changes = arguments.start.apply(locks, &tenure).await?.stream().await?;
+        // Current holders do not belong before stored changes.
+        if out.is_interactive() && arguments.start.is_now() {
+            show_holders(&tenure, prefix, out).await?;
         }
-        Ok(())
+        changes::follow(changes, &arguments.start, out).await
     })
 }
 
@@ -57,7 +53,7 @@ async fn show_holders(tenure: &Tenure, prefix: &str, out: &Output) -> Result<(),
         ..LocksQuery::default()
     };
     let held = tenure.list(prefix, query).await?;
-    let now = time_of_day(SystemTime::now());
+    let now = Cell::new(local_time::format(SystemTime::now()), Style::Faint);
     for view in &held.locks {
         let name = Cell::new(view.name.as_str(), Style::Strong);
         out.cells(&[
@@ -72,11 +68,4 @@ async fn show_holders(tenure: &Tenure, prefix: &str, out: &Output) -> Result<(),
         (_, Some(_)) => out.print_hint("and more (tenure ls --held)"),
         _ => Ok(()),
     }
-}
-
-/// In UTC, like the server's log: `19:31:06Z`.
-fn time_of_day(now: SystemTime) -> Cell {
-    let seconds = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() % 86_400;
-    let (hours, minutes, seconds) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
-    Cell::new(format!("{hours:02}:{minutes:02}:{seconds:02}Z"), Style::Faint)
 }

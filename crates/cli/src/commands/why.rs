@@ -1,7 +1,12 @@
 //! `tenure why`: everything about one lock.
 
+mod bars;
+mod chain;
+
 use clap::Args;
-use tenure_api::{EndedName, HistoryView, KindName, LockView, Waiter};
+use serde::Serialize;
+use tenure::{Error, Refusal, Tenure};
+use tenure_api::{Code, HistoryView, KindName, LockView, WaitChain, Waiter};
 use tenure_core::LockName;
 
 use super::who;
@@ -22,7 +27,7 @@ const HISTORY: Columns<'_> = Columns {
     flexible: 2,
 };
 
-/// Show everything about a lock: holders, queue with expected waits, history
+/// Show everything about a lock: holders, what they wait for, queue with expected waits, history
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  tenure why deploy --history 20")]
 pub(crate) struct WhyArgs {
@@ -34,15 +39,38 @@ pub(crate) struct WhyArgs {
     history: usize,
 }
 
+/// What `--json` prints.
+#[derive(Serialize)]
+struct Explanation {
+    #[serde(flatten)]
+    view: LockView,
+    chain: Option<WaitChain>,
+}
+
 /// Shows it.
 pub(crate) fn run(arguments: WhyArgs, global: &Global) -> Result<(), Failure> {
     Connection::new(global)?.run(async |connection| {
         let tenure = connection.connect().await?;
         let mut view = tenure.why(arguments.name.clone()).await?;
         view.history.truncate(arguments.history);
-        let out = connection.out();
-        if out.json { out.json(&view) } else { show(&view, out) }
+        let (chain, out) = (read_chain(&tenure, arguments.name).await?, connection.out());
+        if out.json {
+            return out.json(&Explanation { view, chain });
+        }
+        show(&view, out)?;
+        if out.is_interactive() {
+            bars::show(&view, out)?;
+        }
+        chain.map_or(Ok(()), |chain| chain::show(&chain, out))
     })
+}
+
+/// `None`: the server is of an earlier version.
+async fn read_chain(tenure: &Tenure, name: LockName) -> Result<Option<WaitChain>, Failure> {
+    match tenure.wait_chain(name).await {
+        Err(Error::Refused(Refusal { code: Code::NotFound, .. })) => Ok(None),
+        chain => Ok(Some(chain?)),
+    }
 }
 
 fn show(view: &LockView, out: &Output) -> Result<(), Failure> {
@@ -51,14 +79,14 @@ fn show(view: &LockView, out: &Output) -> Result<(), Failure> {
         _ => "plain lock".to_owned(),
     };
     let token = view.latest_token.map_or(String::new(), |token| format!(", latest token {token}"));
-    let state = if view.holders.is_empty() { Style::Good } else { Style::Alert };
+    let state = if messages::needs_attention(view) { Style::Alert } else { Style::Good };
     out.cells(&[
         Cell::new(view.name.as_str(), Style::Strong),
         Cell::new(format!("({kind}{token}):"), Style::Faint),
         // On a terminal the holders follow below, so this line stays short.
         Cell::new(
             if out.is_interactive() {
-                messages::describe_state(view)
+                messages::describe_use(view)
             } else {
                 messages::describe_holders(view)
             },
@@ -71,7 +99,7 @@ fn show(view: &LockView, out: &Output) -> Result<(), Failure> {
     }
     if !view.queue.is_empty() {
         out.line("")?;
-        let rows: Vec<_> = view.queue.iter().map(waiter).collect();
+        let rows: Vec<_> = view.queue.iter().map(|it| waiter(it, view.overdue)).collect();
         out.list(QUEUE, &rows)?;
     }
     let hidden = view.queue_length.saturating_sub(view.queue.len());
@@ -80,13 +108,21 @@ fn show(view: &LockView, out: &Output) -> Result<(), Failure> {
     }
     if !view.history.is_empty() {
         out.line("")?;
-        let rows: Vec<_> = view.history.iter().map(past).collect();
+        let rows: Vec<_> = view.history.iter().map(|it| past(it, out)).collect();
         out.list(HISTORY, &rows)?;
     }
     Ok(())
 }
 
-fn waiter(waiter: &Waiter) -> Row {
+fn waiter(waiter: &Waiter, is_overdue: bool) -> Row {
+    let gives_up =
+        if waiter.unlimited { "never".to_owned() } else { format_duration(waiter.wait_left.get()) };
+    let expected = match waiter.expected_in {
+        Some(left) => format_duration(left.get()).into(),
+        None if waiter.standby => "standby".into(),
+        None if is_overdue => Cell::new("overdue", Style::Alert),
+        None => "?".into(),
+    };
     vec![
         ("", Cell::new(format!("{}.", waiter.position), Style::Faint)),
         (
@@ -99,19 +135,20 @@ fn waiter(waiter: &Waiter) -> Row {
                 .into(),
         ),
         ("WAITED", format_duration(waiter.waited.get()).into()),
-        ("GIVES UP IN", format_duration(waiter.wait_left.get()).into()),
-        (
-            "EXPECTED IN",
-            waiter.expected_in.map_or("?".to_owned(), |left| format_duration(left.get())).into(),
-        ),
+        ("GIVES UP IN", gives_up.into()),
+        ("EXPECTED IN", expected),
     ]
 }
 
-fn past(past: &HistoryView) -> Row {
+fn past(past: &HistoryView, out: &Output) -> Row {
     let by = past.by.as_ref().map_or(String::new(), |by| format!(" by {by}"));
     let why = past.why.as_ref().map_or(String::new(), |why| format!(": {why}"));
-    let style = if past.ended == EndedName::Released { Style::Plain } else { Style::Alert };
-    let ended = past.ended.as_str().replace('_', " ");
+    let style = if bars::is_incident(past) { Style::Alert } else { Style::Plain };
+    // Programs may read the piped words; there the note tells how a job ended.
+    let ended = match out.is_interactive() {
+        true => messages::describe_end(past),
+        false => past.ended.as_str().replace('_', " "),
+    };
     vec![
         ("PAST", messages::holder_name(past.note.as_ref(), &past.owner).into()),
         ("TOKEN", past.token.map_or("-".to_owned(), |token| token.to_string()).into()),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure::{Held, LossReason};
-use tenure_api::{Holder, LockView, Mode};
+use tenure_api::{EndedName, HistoryView, Holder, LockView, Mode, PurposeName, Run, RunOutcome};
 use tenure_core::{Note, Owner};
 
 use crate::output::{clean, count, format_duration, ordinal};
@@ -99,11 +99,47 @@ pub(crate) fn describe_holders(view: &LockView) -> String {
 }
 
 /// The state of a lock: `held for 2m10s`, `unavailable for 21h35m`, `free`.
-pub(crate) fn describe_state(view: &LockView) -> String {
+fn describe_state(view: &LockView) -> String {
     match (view.holders.first(), view.opens_in.get()) {
         (Some(first), _) => format!("held for {}", format_duration(first.holder.held_for.get())),
         (None, Duration::ZERO) => "free".to_owned(),
         (None, opens_in) => format!("unavailable for {}", format_duration(opens_in)),
+    }
+}
+
+/// Like [`describe_state`], with the words of elections and jobs: `leader, 2 on standby`, `failed (3), due in 21h35m`.
+pub(crate) fn describe_use(view: &LockView) -> String {
+    let held_for = view.holders.first().map(|first| format_duration(first.holder.held_for.get()));
+    match (view.purpose, held_for, &view.last_run) {
+        (Some(PurposeName::Election), Some(_), _) => {
+            format!("leader, {} on standby", view.standby.unwrap_or(0))
+        }
+        (Some(PurposeName::Job), Some(held_for), _) => format!("running for {held_for}"),
+        (Some(PurposeName::Job), None, Some(last)) => match view.opens_in.get() {
+            Duration::ZERO => format!("{}, due", describe_end(last)),
+            due_in => format!("{}, due in {}", describe_end(last), format_duration(due_in)),
+        },
+        _ => describe_state(view),
+    }
+}
+
+/// Whether a lock is held for ordinary work, or its job did not finish.
+pub(crate) fn needs_attention(view: &LockView) -> bool {
+    let run = view.last_run.as_ref().and_then(|last| last.run);
+    match view.holders.is_empty() {
+        true => run.is_some_and(|run| run.outcome != RunOutcome::Finished),
+        false => view.purpose.is_none(),
+    }
+}
+
+/// How a grant ended: `released`, `session ended`; of a job `finished`, `failed (3)`, `stopped`.
+pub(crate) fn describe_end(past: &HistoryView) -> String {
+    let ended = past.ended.as_str().replace('_', " ");
+    match past.run {
+        Some(Run { exit_status: Some(status), .. }) => format!("failed ({status})"),
+        Some(run) if past.ended == EndedName::Released => run.outcome.to_string(),
+        Some(run) => format!("{}, {ended}", run.outcome),
+        None => ended,
     }
 }
 

@@ -9,6 +9,7 @@ mod databases;
 mod examples;
 mod exits;
 mod guard;
+mod inspection;
 mod messages;
 mod operator;
 mod outages;

@@ -145,7 +145,7 @@ impl Machine {
     }
 
     /// The locks for which a ticket or upgrade waits.
-    fn wants_of(&self, id: TicketId) -> Vec<(LockName, Claim)> {
+    pub(super) fn wants_of(&self, id: TicketId) -> Vec<(LockName, Claim)> {
         if let Some(upgrade) = self.state.upgrades.get(&id) {
             return vec![(upgrade.name.clone(), Claim::Exclusive)];
         }

@@ -12,6 +12,7 @@ use crate::answer::{Ended, Granted, GrantedLock, Lost, LostGrant, LostReason};
 use crate::change::Action;
 use crate::id::{TicketId, Token, lease_key};
 use crate::limits;
+use crate::purpose::Purpose;
 use crate::text::LockName;
 use crate::time::Time;
 
@@ -136,16 +137,17 @@ impl Machine {
         self.index.deadlines.add_named(until, NamedDeadline::LockOpens(name.clone()));
     }
 
-    /// Ends the delay that keeps a lock unavailable, if there is one.
-    pub(super) fn end_delay(&mut self, name: &LockName, attribution: Attribution<'_>) {
+    /// Ends the delay that keeps a lock unavailable. Returns whether there was one.
+    pub(super) fn end_delay(&mut self, name: &LockName, attribution: Attribution<'_>) -> bool {
         let now = self.state.now;
-        let Some(lock) = self.state.locks.get_mut(name) else { return };
+        let Some(lock) = self.state.locks.get_mut(name) else { return false };
         let before = lock.opens_at();
         if before > now {
             lock.set_opens_at(now);
             self.index.deadlines.remove_named(before, NamedDeadline::LockOpens(name.clone()));
             self.record_lock_change(name, Action::Opened, attribution);
         }
+        before > now
     }
 
     /// The history entry for one lock of an ending grant.
@@ -283,6 +285,10 @@ impl Machine {
         if let Some(at) = ticket.granted_at.get() {
             self.index.granted.insert((at, id), ());
             usage.held += ticket.parts.as_slice().len() as u32;
+            if ticket.purpose() == Some(Purpose::Job) {
+                let names = ticket.parts.as_slice().iter().map(|part| part.name.clone());
+                self.index.job_locks.extend(names);
+            }
             if let TicketLife::Own { expires_at, .. } = ticket.life {
                 deadlines.add(expires_at, Due::Grant(id));
             }
@@ -303,7 +309,7 @@ impl Machine {
         if let Some(session) = ticket.session()
             && let Some(session) = self.state.sessions.get_mut(&session)
         {
-            session.tickets.insert(id);
+            session.add_ticket(id, ticket);
         }
     }
 
@@ -345,13 +351,14 @@ impl Machine {
         if let Some(session) = ticket.session()
             && let Some(session) = self.state.sessions.get_mut(&session)
         {
-            session.tickets.remove(&id);
+            session.remove_ticket(id, ticket);
         }
     }
 }
 
 impl Ended {
-    fn action(self) -> Action {
+    /// The change that reports the end of a grant.
+    pub fn action(self) -> Action {
         match self {
             Ended::Released | Ended::Cancelled | Ended::TimedOut | Ended::Over => Action::Released,
             Ended::Expired => Action::Expired,

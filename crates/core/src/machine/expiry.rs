@@ -82,6 +82,7 @@ impl Machine {
             // The lock has been idle since it was listed. It is kept while a delay is running.
             Some(idle_since) if idle_since == since && lock.opens_at() <= now => {
                 self.state.locks.remove(&name);
+                self.index.job_locks.remove(&name);
                 self.index.idle_locks -= 1;
             }
             Some(idle_since) => {

@@ -7,6 +7,7 @@ use std::ops::Bound;
 use super::Machine;
 use super::state::lock::Lock;
 use crate::limits;
+use crate::purpose::Purpose;
 use crate::text::LockName;
 use crate::time::Time;
 use crate::view::{LockView, Page, Sort};
@@ -17,7 +18,15 @@ impl Machine {
     /// The `max` locks with the most waiters. `queue` and `history` are left empty.
     pub fn longest_queues(&self, max: usize) -> Vec<LockView> {
         let (prefix, after, sort) = ("", "", Sort::Waiters);
-        self.locks(&Page { prefix, after, limit: max, held: false, waited: true, sort })
+        self.locks(&Page {
+            prefix,
+            after,
+            limit: max,
+            held: false,
+            waited: true,
+            jobs: false,
+            sort,
+        })
     }
 
     /// A page of locks with their holders; `queue` and `history` are left empty. Ties are in order of name.
@@ -40,8 +49,10 @@ impl Machine {
         &'a self,
         page: &Page<'a>,
     ) -> impl Iterator<Item = (&'a LockName, &'a Lock)> + use<'a> {
-        let held = page.held;
-        self.covered(page).filter(move |(_, lock)| !held || lock.is_held())
+        let Page { held, jobs, .. } = *page;
+        let is_job = move |lock| self.purpose_of(lock) == Some(Purpose::Job);
+        self.covered(page)
+            .filter(move |(_, lock)| (!held || lock.is_held()) && (!jobs || is_job(lock)))
     }
 
     /// Like [`Self::matching`], but held or not.
@@ -54,8 +65,9 @@ impl Machine {
             Sort::Name if after >= prefix && !after.is_empty() => Bound::Excluded(after),
             _ => Bound::Included(prefix),
         };
-        let locks: Locks<'a> = if page.waited {
-            let names = self.index.waited_locks.range::<str, _>((from, Bound::Unbounded));
+        let locks: Locks<'a> = if page.waited || page.jobs {
+            let index = if page.waited { &self.index.waited_locks } else { &self.index.job_locks };
+            let names = index.range::<str, _>((from, Bound::Unbounded));
             Box::new(names.map(|name| (name, self.known_lock(name))))
         } else {
             Box::new(self.state.locks.from::<str>(from))

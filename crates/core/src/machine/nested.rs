@@ -4,8 +4,10 @@ use super::Machine;
 use super::checks::RuleResult;
 use super::state::ticket::OwnerKey;
 use crate::answer::Answer;
+use crate::change::Change;
 use crate::command::Acquire;
 use crate::id::TicketId;
+use crate::text::LockName;
 
 impl Machine {
     pub(super) fn acquire_under(
@@ -14,6 +16,7 @@ impl Machine {
         under: &[u8; 32],
     ) -> RuleResult<Answer> {
         let parent = self.ticket_of_lease(under).filter(|id| self.ticket(*id).is_granted());
+        let earlier_changes = self.applied.changes.len();
         let answer = self.acquire(request, parent)?;
         let id = match &answer {
             Answer::Granted(granted) => Some(granted.ticket),
@@ -22,8 +25,20 @@ impl Machine {
         };
         if let Some((id, parent)) = id.zip(parent) {
             self.nested.insert(id, parent);
+            let outer = self.outer_lock(id);
+            for change in &mut self.applied.changes[earlier_changes..] {
+                if let Change::Lock(change) = change {
+                    change.under.clone_from(&outer);
+                }
+            }
         }
         Ok(answer)
+    }
+
+    /// The first lock of the grant under which a ticket was requested, while that is held.
+    pub(super) fn outer_lock(&self, id: TicketId) -> Option<LockName> {
+        let parent = self.state.tickets.get(&self.nested.parent(id)?)?;
+        parent.parts.as_slice().first().map(|part| part.name.clone())
     }
 
     /// The owners of a ticket and of its ancestors. All of them wait for what the ticket's session waits for.

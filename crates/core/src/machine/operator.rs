@@ -56,12 +56,13 @@ impl Machine {
         for id in &ids {
             names.append(&mut self.end(*id, Ended::Broken, attribution));
         }
+        let mut opened = false;
         if breaking.token.is_none() {
-            self.end_delay(&breaking.name, attribution);
+            opened = self.end_delay(&breaking.name, attribution);
             names.push(breaking.name.clone());
         }
         self.grant_waiters(names);
-        Ok(Answer::Broken { broken: ids.len(), next_granted: latest(self) != before })
+        Ok(Answer::Broken { broken: ids.len(), next_granted: latest(self) != before, opened })
     }
 
     /// Whether all locks of these tickets, held or waited for, are in the operator's scope.

@@ -83,6 +83,8 @@ impl Machine {
             lost: VecDeque::new(),
             sequences: Default::default(),
             request,
+            held: 0,
+            waiting: Default::default(),
         };
         self.state.sessions.insert(id, session);
         self.index_session(id);

@@ -24,7 +24,7 @@ use super::{Attribution, Machine, Mode};
 use crate::answer::{Ended, Granted, RecalledGrant, Refusal, SessionEnd};
 use crate::change::Settled;
 use crate::command::{Acquire, RequestName};
-use crate::id::{LeaseKey, RequestKey, SessionId, SessionSecret, TicketId, lease_key};
+use crate::id::{LeaseKey, RequestKey, SessionId, SessionSecret, TicketId, Token, lease_key};
 use crate::limits;
 use crate::text::{KeyName, LockName, Note, Owner, RequestId};
 use crate::time::{Time, WallTime};
@@ -81,6 +81,14 @@ impl Acquire {
     /// The [`Participant::owner_hash`] of the request's owner; `None` for a new owner.
     pub fn owner_hash(&self) -> Option<RequestKey> {
         owner_key_of(self, &owner_name(self)).map(|owner| owner.owner_hash())
+    }
+}
+
+/// The [`Participant::owner_hash`] of an owner as a change or a view names it.
+pub fn owner_hash_in_session(session: SessionId, owner: &Owner) -> RequestKey {
+    match owner.as_str().parse() == Ok(session) {
+        true => OwnerKey::Session(session).owner_hash(),
+        false => OwnerKey::InSession(session, owner.clone()).owner_hash(),
     }
 }
 
@@ -157,20 +165,24 @@ impl Machine {
     /// sessions of tickets must be attached before the first batch.
     pub fn attach_session(&mut self, attached: &AttachedSession, now: Time) {
         let AttachedSession { id, secret, ref key, ttl, expires_in } = *attached;
-        let tickets = self.state.tickets.iter();
-        let tickets = tickets.filter(|(_, ticket)| ticket.session() == Some(id));
-        let session = Session {
+        let mut session = Session {
             secret,
             key: key.clone(),
             note: None,
             ttl,
             last_seen: now,
             expires_at: now + expires_in.max(Duration::from_micros(1)),
-            tickets: tickets.map(|(ticket, _)| *ticket).collect(),
+            tickets: BTreeSet::new(),
             lost: Default::default(),
             sequences: Default::default(),
             request: None,
+            held: 0,
+            waiting: Default::default(),
         };
+        let tickets = self.state.tickets.iter();
+        for (ticket_id, ticket) in tickets.filter(|(_, ticket)| ticket.session() == Some(id)) {
+            session.add_ticket(*ticket_id, ticket);
+        }
         self.state.sessions.insert(id, session);
         self.index.usage.entry(key.clone()).or_default().sessions += 1;
     }
@@ -456,6 +468,21 @@ impl Machine {
             })
         };
         tickets.chain(upgrades).filter_map(party).collect()
+    }
+
+    /// The [`Participant::owner_hash`] and the session of the holder with this token.
+    pub fn owner_of_holder(
+        &self,
+        name: &LockName,
+        token: Token,
+    ) -> Option<(RequestKey, Option<SessionId>)> {
+        let id = self.ticket_of_token(name, token)?;
+        Some((self.ticket(id).owner_key(id).owner_hash(), self.ticket(id).session()))
+    }
+
+    /// Whether a scheduled job has held the lock.
+    pub fn has_job(&self) -> bool {
+        !self.index.job_locks.is_empty()
     }
 
     /// What each API key holds and waits for in this record.

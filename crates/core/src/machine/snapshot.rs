@@ -94,6 +94,9 @@ impl Machine {
             if lock.queue_length() > 0 {
                 self.index.waited_locks.insert(name.clone());
             }
+            if lock.last_run().is_some() {
+                self.index.job_locks.insert(name.clone());
+            }
             self.index.idle_locks += usize::from(lock.idle_since().is_some());
             if lock.opens_at() > now {
                 self.index

@@ -76,6 +76,8 @@ pub(super) struct Index {
     pub(super) held_locks: usize,
     /// Locks with waiters.
     pub(super) waited_locks: BTreeSet<LockName>,
+    /// Locks that a scheduled job has held. Another client may have held some of them since.
+    pub(super) job_locks: BTreeSet<LockName>,
     pub(super) rows: RowIndex,
 }
 

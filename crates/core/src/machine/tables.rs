@@ -91,7 +91,8 @@ impl Machine {
             after.or(before).expect("the row existed before or exists now");
         self.remove_if_empty(name.table());
         let name = name.clone();
-        let change = RowChange { revision, name, action, value, topic, session, previous };
+        let at = Some(self.state.wall);
+        let change = RowChange { revision, name, action, value, topic, session, previous, at };
         self.applied.changes.push(Change::Row(change));
     }
 
@@ -219,5 +220,11 @@ impl Machine {
             of_users.take(limit).filter_map(|(name, _)| self.table(name)).collect();
         let next = tables.last().filter(|_| tables.len() == limit).map(|last| last.table.clone());
         TablesView { tables, next }
+    }
+
+    /// The tables that clients cannot reach directly.
+    pub fn internal_tables(&self) -> Vec<TableView> {
+        let names = self.tables.by_name.keys().rev().take_while(|name| !name.is_of_users());
+        names.filter_map(|name| self.table(name)).collect()
     }
 }

@@ -4,16 +4,17 @@ use std::time::Duration;
 
 use super::Machine;
 use super::state::lock::{Kind, Lock, PastGrant};
-use super::state::ticket::{OwnerName, Ticket, TicketLife};
+use super::state::ticket::{Ticket, TicketLife};
 use crate::answer::Queued;
 use crate::command::Claim;
 use crate::id::{LeaseRecord, Permits, SessionId, TicketId, Token};
 use crate::limits;
+use crate::purpose::Purpose;
 use crate::text::{KeyName, LockName};
 use crate::time::Time;
 use crate::view::{
-    CANDIDATE, FirstHolder, GrantView, HistoryEntry, HolderView, LockKind, LockState, LockView,
-    Occupancy, SessionView, Stats, Usage, WaiterView,
+    FirstHolder, GrantView, HistoryEntry, HolderView, LockKind, LockState, LockView, Occupancy,
+    SessionView, Stats, Usage, WaiterView,
 };
 
 impl Machine {
@@ -24,7 +25,12 @@ impl Machine {
         let Some(lock) = self.state.locks.get(name) else { return view };
         view.holders = self.holder_views(name, lock);
         view.queue = self.waiter_views(name, lock);
-        let entry = |past: &PastGrant| HistoryEntry {
+        view.history = lock.history().rev().map(|past| self.history_entry(past)).collect();
+        view
+    }
+
+    fn history_entry(&self, past: &PastGrant) -> HistoryEntry {
+        HistoryEntry {
             token: Some(past.token),
             owner: past.owner.clone(),
             note: past.note.clone(),
@@ -35,9 +41,7 @@ impl Machine {
             at: past.wall,
             by: past.by.clone(),
             why: past.reason.clone(),
-        };
-        view.history = lock.history().rev().map(entry).collect();
-        view
+        }
     }
 
     /// Whether a lock is available, or what is in the way.
@@ -76,6 +80,8 @@ impl Machine {
             (Some(permits), _) | (None, Kind::Semaphore(permits)) => (LockKind::Semaphore, permits),
             (None, Kind::Plain) => (LockKind::Plain, Permits::ONE),
         };
+        let purpose = self.purpose_of(lock);
+        let (standby, longest_wait) = self.summarize_queue(lock, purpose);
         LockView {
             name: name.clone(),
             state: if lock.is_held() { LockState::Held } else { LockState::Free },
@@ -88,6 +94,11 @@ impl Machine {
             queue_length: lock.queue_length(),
             history: vec![],
             revision: self.revision(),
+            purpose,
+            standby,
+            longest_wait,
+            longest_hold: lock.history().map(|past| past.held).max(),
+            last_run: lock.last_run().map(|past| self.history_entry(past)),
         }
     }
 
@@ -98,6 +109,7 @@ impl Machine {
                 holder,
                 key: self.ticket(id).key.clone(),
                 recall: self.recall_of_lock(id, name),
+                under: self.outer_lock(id),
             })
         };
         lock.holders().take(limits::PAGE_MAX).filter_map(|(_, id)| view(id)).collect()
@@ -126,6 +138,8 @@ impl Machine {
                 wait_left: until.map_or(Duration::ZERO, |until| until.since(now)),
                 absent: self.ticket(id).is_absent(),
                 expected_in: usual.map(|hold| hold * u32::try_from(ahead + 1).unwrap_or(u32::MAX)),
+                is_standby: self.is_standby(self.ticket(id)),
+                under: self.outer_lock(id),
             })
             .collect()
     }
@@ -191,13 +205,10 @@ impl Machine {
     pub fn session(&self, id: SessionId) -> Option<SessionView> {
         let session = self.state.sessions.get(&id)?;
         let now = self.state.now;
-        let tickets = || session.tickets.iter().map(|id| self.ticket(*id));
-        let grants = tickets()
-            .filter(|ticket| ticket.is_granted())
-            .flat_map(|ticket| ticket.parts.as_slice());
-        let waits = tickets()
-            .filter(|ticket| !ticket.is_granted())
-            .flat_map(|ticket| ticket.parts.as_slice());
+        let tickets = session.tickets.iter().map(|id| self.ticket(*id));
+        let grants =
+            tickets.filter(|ticket| ticket.is_granted()).flat_map(|ticket| ticket.parts.as_slice());
+        let waits = || session.waiting.iter().flat_map(|id| self.ticket(id).parts.as_slice());
         Some(SessionView {
             id,
             note: session.note.clone(),
@@ -209,7 +220,9 @@ impl Machine {
                 .take(limits::PAGE_MAX)
                 .map(|part| (part.name.clone(), part.token))
                 .collect(),
-            waits: waits.take(limits::PAGE_MAX).map(|part| part.name.clone()).collect(),
+            waits: waits().take(limits::PAGE_MAX).map(|part| part.name.clone()).collect(),
+            grant_count: session.held,
+            wait_count: waits().count(),
             rows: self.rows_of(id),
         })
     }
@@ -252,10 +265,39 @@ impl Machine {
 
     /// Whether a waiter is a candidate of an election. A leader may request further locks as the same owner.
     fn is_standby(&self, ticket: &Ticket) -> bool {
-        let OwnerName::Named(owner) = &ticket.owner else { return false };
-        let owned = || self.index.owners.get(&ticket.persistent_owner()?);
-        owner.as_str().split('-').next() == Some(CANDIDATE)
-            && owned().is_none_or(|owned| owned.held.is_empty())
+        ticket.purpose() == Some(Purpose::Election) && self.first_grant_of_owner(ticket).is_none()
+    }
+
+    fn first_grant_of_owner(&self, ticket: &Ticket) -> Option<TicketId> {
+        self.index.owners.get(&ticket.persistent_owner()?)?.held.iter().next()
+    }
+
+    /// What a lock is used for, by its next waiter, its first holder or its last grant.
+    pub(super) fn purpose_of(&self, lock: &Lock) -> Option<Purpose> {
+        if lock.head().is_some_and(|id| self.is_standby(self.ticket(id))) {
+            return Some(Purpose::Election);
+        }
+        let Some((_, id)) = lock.holders().next() else {
+            return lock.last_run().map(|_| Purpose::Job);
+        };
+        let holder = self.ticket(id);
+        holder.purpose().filter(|_| self.first_grant_of_owner(holder) == Some(id))
+    }
+
+    /// The number of standbys, and the longest wait of the other waiters.
+    pub(super) fn summarize_queue(
+        &self,
+        lock: &Lock,
+        purpose: Option<Purpose>,
+    ) -> (usize, Option<Duration>) {
+        let waiters = || lock.queue().take(limits::PAGE_MAX).map(|id| self.ticket(id));
+        let standby = match purpose {
+            Some(Purpose::Election) => waiters().filter(|ticket| self.is_standby(ticket)).count(),
+            _ => 0,
+        };
+        let first = waiters().find(|ticket| !self.is_standby(ticket)).map(|first| first.arrived_at);
+        let upgrade = lock.upgrade().map(|id| self.state.upgrades[&id].arrived_at);
+        (standby, first.into_iter().chain(upgrade).min().map(|since| self.state.now.since(since)))
     }
 
     /// What an API key holds and waits for.

@@ -349,7 +349,8 @@ fn run_extreme_commands(steps: &[(u8, Seed)]) -> Result<(), TestCaseError> {
 /// Compares lists and counts, which come from indexes, with the locks themselves.
 fn check_indexes(machine: &Machine) {
     let (prefix, after, sort) = ("", "", Sort::Name);
-    let whole = Page { prefix, after, limit: usize::MAX, held: false, waited: false, sort };
+    let whole =
+        Page { prefix, after, limit: usize::MAX, held: false, waited: false, jobs: false, sort };
     let all = machine.locks(&whole);
     let age = |lock: &LockView| lock.holders.first().map(|first| first.holder.held_for);
     let holders = all.iter().flat_map(|lock| &lock.holders);
@@ -357,6 +358,12 @@ fn check_indexes(machine: &Machine) {
     assert_eq!(stats.grants, holders.clone().count());
     assert_eq!(stats.oldest_hold, holders.map(|one| one.holder.held_for).max().unwrap_or_default());
     assert_eq!(stats.waited, all.iter().filter(|lock| lock.queue_length > 0).count());
+    for session in machine.sessions(None, usize::MAX) {
+        assert_eq!(
+            (session.grant_count, session.wait_count),
+            (session.grants.len(), session.waits.len())
+        );
+    }
     let prefix = all.last().map_or("", |last| last.name.as_str());
     for sort in [Sort::Name, Sort::Waiters, Sort::HeldFor] {
         for page in [
@@ -385,13 +392,21 @@ fn check_indexes(machine: &Machine) {
 
 fn read_everything(machine: &Machine) {
     for sort in [Sort::Name, Sort::Waiters, Sort::HeldFor] {
-        let page =
-            Page { prefix: "", after: "", limit: usize::MAX, held: false, waited: false, sort };
+        let page = Page {
+            prefix: "",
+            after: "",
+            limit: usize::MAX,
+            held: false,
+            waited: false,
+            jobs: false,
+            sort,
+        };
         for summary in machine.locks(&page) {
             let lock = machine.lock(&summary.name);
             assert!(fits(&lock), "{lock:?}");
             for HolderView { holder, .. } in &lock.holders {
                 assert!(machine.check(&lock.name, holder.token).0, "a holder's token is current");
+                machine.waits_of_holder(&lock.name, holder.token);
             }
         }
     }

@@ -19,6 +19,7 @@ type Since = i64;
 pub(crate) struct RecordCounts {
     grants: u32,
     waiters: u32,
+    has_job: bool,
     /// When the oldest grant and the oldest wait began. Relative to the write until [`Self::set_origin`] is called.
     held_since: Since,
     waiting_since: Option<Since>,
@@ -31,6 +32,7 @@ impl RecordCounts {
         RecordCounts {
             grants: count(stats.grants),
             waiters: count(stats.waiters),
+            has_job: machine.has_job(),
             held_since: -micros(stats.oldest_hold),
             waiting_since: machine.oldest_wait().map(|waited| -micros(waited)),
         }
@@ -48,6 +50,11 @@ impl RecordCounts {
     pub(super) fn is_held(&self) -> bool {
         self.grants > 0
     }
+
+    /// 0 if all are standbys.
+    pub(super) fn waiters(&self) -> usize {
+        self.waiting_since.map_or(0, |_| self.waiters as usize)
+    }
 }
 
 /// The counts of all known records.
@@ -58,6 +65,7 @@ pub(crate) struct Counts {
     pub(super) idle: usize,
     /// The length of each queue that is not empty.
     queues: BTreeMap<LockName, u32>,
+    jobs: BTreeSet<LockName>,
     held: BTreeSet<(Since, LockName)>,
     waiting: BTreeSet<(Since, LockName)>,
 }
@@ -70,6 +78,11 @@ impl Counts {
             0 => self.queues.remove(name),
             waiters => self.queues.insert(name.clone(), waiters),
         };
+        if after.has_job {
+            self.jobs.insert(name.clone());
+        } else if before.has_job {
+            self.jobs.remove(name);
+        }
         let held_since = |counts: &RecordCounts| counts.is_held().then_some(counts.held_since);
         reorder(&mut self.held, name, held_since(before), held_since(after));
         reorder(&mut self.waiting, name, before.waiting_since, after.waiting_since);
@@ -96,6 +109,11 @@ impl Counts {
     /// Locks with waiters, in order of name.
     pub(super) fn waited(&self, from: Bound<&str>) -> impl Iterator<Item = &LockName> {
         self.queues.range::<str, _>((from, Bound::Unbounded)).map(|(name, _)| name)
+    }
+
+    /// Locks of scheduled jobs, in order of name.
+    pub(super) fn jobs(&self, from: Bound<&str>) -> impl Iterator<Item = &LockName> {
+        self.jobs.range::<str, _>((from, Bound::Unbounded))
     }
 
     /// The locks under the page's prefix that have waiters, longest queue first.

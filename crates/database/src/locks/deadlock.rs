@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use tenure_core::{
-    Acquire, Answer, Claim, Command, Cycle, CycleMember, LockName, Participant, Refusal,
-    RequestKey, SubmitError,
+    Answer, Claim, Command, Cycle, CycleMember, LockName, Participant, Refusal, RequestKey,
+    SubmitError,
 };
 use tenure_runtime::Moment;
 
@@ -23,39 +23,6 @@ const OWNERS_MAX: usize = 10_000;
 
 /// Holders and waiters of each lock whose record is being written, as if the write had succeeded.
 pub(crate) type PlannedParticipants = BTreeMap<LockName, Vec<Participant>>;
-
-/// Entries of [`OwnerNesting`] before owners without locks are removed.
-const NESTING_PRUNE_MIN: usize = 1_024;
-
-/// Maps an owner to the owner under whose locks it makes requests. The latter waits for the former.
-#[derive(Debug, Default)]
-pub(crate) struct OwnerNesting(BTreeMap<RequestKey, RequestKey>);
-
-impl OwnerNesting {
-    fn note(&mut self, owner: RequestKey, above: RequestKey) {
-        if !self.above(&above).contains(&owner) {
-            self.0.insert(owner, above);
-        }
-    }
-
-    /// An owner and all owners above it.
-    fn above(&self, owner: &RequestKey) -> Vec<RequestKey> {
-        std::iter::successors(Some(*owner), |owner| self.0.get(owner).copied()).collect()
-    }
-
-    /// An owner and all owners below it.
-    fn below(&self, owner: &RequestKey) -> Vec<RequestKey> {
-        let mut all = vec![*owner];
-        let mut at = 0;
-        while at < all.len() {
-            let next = self.0.iter().filter(|(_, above)| **above == all[at]);
-            let next: Vec<_> = next.map(|(below, _)| *below).collect();
-            all.extend(next);
-            at += 1;
-        }
-        all
-    }
-}
 
 /// An owner that the search visited: it blocks `at`, for which the owner at index `before` waits.
 struct PathStep {
@@ -111,36 +78,6 @@ impl Locks {
         Ok(reread)
     }
 
-    /// Records that a request is made under the lock of another owner. If that lock is not known here, reads the
-    /// records that the request asks for.
-    pub(crate) async fn note_nesting(
-        self: &Arc<Self>,
-        acquire: &Acquire,
-        under: &[u8; 32],
-    ) -> Result<(), SubmitError> {
-        let Some(owner_hash) = acquire.owner_hash() else { return Ok(()) };
-        if self.index.lock().locks_of_lease(under).is_empty() {
-            for want in &acquire.wants {
-                self.snapshot(&self.entry(&want.name), Some(self.context.now())).await?;
-            }
-        }
-        let names = self.index.lock().locks_of_lease(under);
-        let above = names.iter().find_map(|name| {
-            let entry = self.known_entry(name)?;
-            let machine = entry.state.lock().last_snapshot()?.open().ok()?;
-            machine.owner_hash_of_lease(under)
-        });
-        if let Some(above) = above {
-            let mut nesting = self.nesting.lock();
-            if nesting.0.len() >= NESTING_PRUNE_MIN {
-                let index = self.index.lock();
-                nesting.0.retain(|owner, _| !index.locks_of_owner(owner).is_empty());
-            }
-            nesting.note(owner_hash, above);
-        }
-        Ok(())
-    }
-
     fn cycle(
         self: &Arc<Self>,
         name: &LockName,
@@ -179,7 +116,11 @@ impl Locks {
         None
     }
 
-    fn parties_at(&self, name: &LockName, planned: &PlannedParticipants) -> Vec<Participant> {
+    pub(super) fn parties_at(
+        &self,
+        name: &LockName,
+        planned: &PlannedParticipants,
+    ) -> Vec<Participant> {
         if let Some(parties) = planned.get(name) {
             return parties.clone();
         }

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use tenure_core::{LockName, LockView, Page, Sort};
+use tenure_core::{LockName, LockView, Page, ScanPart, Search, Sort};
 
 use crate::locks::Locks;
 use crate::locks::counts::is_under;
 
+/// Records that a search decodes at once.
+const SCANNED_MAX: usize = 100;
 /// Names that are copied at once, while commands wait for the mutex.
 const NAMES_MAX: usize = 256;
 
@@ -26,6 +28,14 @@ impl Locks {
         entries.filter_map(|entry| self.listed_view(&entry, page)).take(page.limit).collect()
     }
 
+    /// The next part of a search of the known locks.
+    pub(crate) fn scan(&self, prefix: &str, after: &str, search: Option<&Search>) -> ScanPart {
+        let names: Vec<_> =
+            self.names_of(&Page::by_name(prefix, after, SCANNED_MAX)).take(SCANNED_MAX).collect();
+        let found = names.iter().filter_map(|name| self.found_lock(name, search)).collect();
+        ScanPart { found, next: names.get(SCANNED_MAX - 1).cloned() }
+    }
+
     /// The names that a page can have, in order.
     fn names_of(&self, page: &Page<'_>) -> impl Iterator<Item = LockName> {
         let continues = page.sort == Sort::Name && page.after >= page.prefix;
@@ -34,6 +44,8 @@ impl Locks {
             let from = after.as_deref().map_or(Bound::Included(page.prefix), Bound::Excluded);
             let names: Vec<LockName> = if page.waited {
                 self.index.lock().counts.waited(from).take(NAMES_MAX).cloned().collect()
+            } else if page.jobs {
+                self.index.lock().counts.jobs(from).take(NAMES_MAX).cloned().collect()
             } else {
                 let entries = self.entries.lock();
                 let names = entries.range::<str, _>((from, Bound::Unbounded)).map(|(name, _)| name);

@@ -62,7 +62,9 @@ impl LockRecord {
 pub(crate) fn lock_changes(value: &[u8]) -> Vec<Change> {
     // The first fields of a record.
     let decoded = decode_beginning::<(Authors, Time, WallTime, Vec<Change>)>(value);
-    decoded.map(|(.., changes)| changes).unwrap_or_default()
+    let Ok((_, _, wall, mut changes)) = decoded else { return Vec::new() };
+    changes.iter_mut().for_each(|change| change.set_time(Some(wall)));
+    changes
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! What readers see of locks.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use tenure_core::{
-    GrantView, LockName, LockView, Machine, Occupancy, Page, Queued, RecalledGrant, SessionId,
-    SessionView, Sort, SubmitError, TicketId, Token,
+    FoundLock, GrantView, HolderWait, LockName, LockView, Machine, Occupancy, Page, Participant,
+    Queued, RecalledGrant, Search, SessionId, SessionView, Sort, SubmitError, TicketId, Token,
+    WaitLink,
 };
 
 use crate::context::{read_error, unreadable_record};
@@ -70,7 +72,52 @@ impl Locks {
         if let Some(entry) = self.known_entry(name) {
             self.correct_dates(&entry, &mut view);
         }
+        let nesting = self.nesting.lock();
+        for held in &mut view.holders {
+            held.under = nesting.outer_lock(held.holder.session, &held.holder.owner);
+        }
+        for waiter in &mut view.queue {
+            waiter.under = nesting.outer_lock(waiter.session, &waiter.owner);
+        }
         Ok(view)
+    }
+
+    /// What a holder waits for, by the observed records: the closest links first.
+    pub(crate) fn waits_of_holder(&self, name: &LockName, token: Token) -> Vec<HolderWait> {
+        let machine = self.known_entry(name).and_then(|entry| self.machine_of(&entry));
+        let Some((owner, session)) = machine.and_then(|it| it.owner_of_holder(name, token)) else {
+            return Vec::new();
+        };
+        let below = self.nesting.lock().below(&owner);
+        let link_of = |party: &Participant| match party.owner_hash {
+            same if same == owner => Some(WaitLink::Own),
+            nested if below.contains(&nested) => Some(WaitLink::Nested),
+            _ => (session.is_some() && party.session == session).then_some(WaitLink::Session),
+        };
+        let waited: Vec<_> = self.index.lock().counts.waited(Bound::Unbounded).cloned().collect();
+        let mut waits = Vec::new();
+        for lock in waited {
+            for party in self.parties_at(&lock, &Default::default()) {
+                let Some(link) = link_of(&party).filter(|_| !party.holds) else { continue };
+                let Participant { owner, session, note, .. } = party;
+                waits.push(HolderWait { lock: lock.clone(), link, owner, session, note });
+            }
+        }
+        waits.sort_by_key(|wait| wait.link);
+        waits
+    }
+
+    /// The lock of a record, if a search finds it. Decodes the record only to search its clients.
+    pub(super) fn found_lock(&self, name: &LockName, search: Option<&Search>) -> Option<FoundLock> {
+        let entry = self.known_entry(name)?;
+        if search.is_some_and(|search| !search.is_in(name.as_str())) {
+            let machine = entry.state.lock().last_snapshot()?.open().ok()?;
+            return machine.scan("", "", search).found.pop();
+        }
+        let state = entry.state.lock();
+        state.last_snapshot()?.record.as_ref()?;
+        let (is_held, waiters) = (state.summary.counts.is_held(), state.summary.counts.waiters());
+        Some(FoundLock { name: name.clone(), is_held, waiters })
     }
 
     pub(crate) async fn occupancy(
@@ -136,6 +183,8 @@ impl Locks {
             if let Some(here) = machine.session(view.id) {
                 view.grants.extend(here.grants);
                 view.waits.extend(here.waits);
+                view.grant_count += here.grant_count;
+                view.wait_count += here.wait_count;
             }
         }
     }

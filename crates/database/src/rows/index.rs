@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{RequestKey, SessionId, TableName};
+use tenure_core::{RequestKey, SessionId, TableName, TableView};
 use tenure_runtime::Moment;
 use tenure_store::{Key, Revision};
 
@@ -120,6 +120,13 @@ impl RowIndex {
 
     pub(crate) fn count(&self) -> usize {
         self.known.lock().counts.tables.values().sum()
+    }
+
+    /// The tables with rows that clients cannot reach directly.
+    pub(crate) fn internal_tables(&self) -> Vec<TableView> {
+        let known = self.known.lock();
+        let internal = known.counts.tables.iter().filter(|(table, _)| !table.is_of_users());
+        internal.map(|(table, rows)| TableView { table: table.clone(), rows: *rows }).collect()
     }
 
     /// The number of rows in a table.

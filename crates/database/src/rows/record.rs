@@ -4,11 +4,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tenure_core::{
     IdCounter, PreviousRow, Revision, Row, RowAction, RowChange, RowKey, RowName, SessionId,
-    TableName, Topic,
+    TableName, Topic, WallTime,
 };
 use tenure_store::{Key, Prefix};
 
-use crate::record::{Authors, BadRecord, decode, encode};
+use crate::record::{Authors, BadRecord, decode, decode_beginning, encode};
 
 /// Prefix of the keys of rows.
 const ROWS: &str = "rows/";
@@ -79,8 +79,9 @@ impl RowContent {
 }
 
 impl RowRecord {
-    pub(super) fn encode(&self) -> Bytes {
-        encode(self)
+    /// The time of the write follows the record, where earlier versions ignore it.
+    pub(super) fn encode(&self, at: WallTime) -> Bytes {
+        encode(&(self, at))
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, BadRecord> {
@@ -91,7 +92,13 @@ impl RowRecord {
 /// What the write of a record changed. `None`: nothing, or it is not the record of a row.
 pub(crate) fn change_of(key: &Key, value: &[u8]) -> Option<RowChange> {
     let name = row_of(key)?;
-    let record = RowRecord::decode(value).ok().filter(|record| record.is_change)?;
+    let (record, at) = match decode_beginning::<(RowRecord, WallTime)>(value) {
+        Ok((record, at)) => (record, Some(at)),
+        Err(_) => (RowRecord::decode(value).ok()?, None),
+    };
+    if !record.is_change {
+        return None;
+    }
     let (revision, previous) = (record.content.revision(), record.previous);
     Some(match record.content {
         RowContent::Row(row) => RowChange {
@@ -102,10 +109,11 @@ pub(crate) fn change_of(key: &Key, value: &[u8]) -> Option<RowChange> {
             topic: row.topic,
             session: row.session,
             previous,
+            at,
         },
         RowContent::Deleted { topic, session, .. } => {
             let action = RowAction::Deleted;
-            RowChange { revision, name, action, value: None, topic, session, previous }
+            RowChange { revision, name, action, value: None, topic, session, previous, at }
         }
     })
 }
@@ -157,6 +165,17 @@ mod tests {
         let key = "k".repeat(tenure_core::limits::ROW_NAME_BYTES_MAX - table.len());
         let name = name(&table, &key);
         assert_eq!(row_of(&row_key(&name)), Some(name));
+    }
+
+    #[test]
+    fn record_is_read_with_and_without_its_time() {
+        let content = RowContent::deleted(None, Revision(4));
+        let record =
+            RowRecord { authors: Authors::default(), is_change: true, previous: None, content };
+        let time_of = |value: &[u8]| change_of(&row_key(&name("t", "k")), value).unwrap().at;
+        assert_eq!(time_of(&encode(&record)), None);
+        assert_eq!(time_of(&record.encode(WallTime(7))), Some(WallTime(7)));
+        assert_eq!(RowRecord::decode(&record.encode(WallTime(7))).unwrap(), record);
     }
 
     #[test]

@@ -21,6 +21,8 @@ impl Sessions {
             expires_in: state.remaining(now),
             grants: vec![],
             waits: vec![],
+            grant_count: 0,
+            wait_count: 0,
             rows: 0,
         })
     }

@@ -3,11 +3,11 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use tenure_core::{Change, SessionId};
+use tenure_core::{Change, LockName, SessionId, WallTime};
 use tokio::sync::mpsc;
 
 use super::cursor::Cursor;
-use crate::runtime::Instant;
+use crate::runtime::{Instant, wall_time};
 
 /// Bytes of changes that are kept.
 pub(super) const KEPT_BYTES_MAX: usize = 64 << 20;
@@ -36,6 +36,10 @@ pub(super) struct Ring {
     kept: Duration,
     changes_max: usize,
     pub(super) closed: bool,
+    // All changes from this time on are kept.
+    pub(super) complete_since: WallTime,
+    // The time of the last change that has one.
+    last_at: WallTime,
     // Readers of single sessions that have caught up.
     pub(super) sessions: HashMap<SessionId, Vec<mpsc::Sender<(Cursor, Change)>>>,
 }
@@ -46,6 +50,8 @@ pub(super) struct Block {
     changes: usize,
     bytes: Vec<u8>,
     since: Instant,
+    // The time of its first change.
+    at: WallTime,
 }
 
 impl Ring {
@@ -61,6 +67,8 @@ impl Ring {
             kept,
             changes_max,
             closed: false,
+            complete_since: wall_time(),
+            last_at: WallTime::default(),
             sessions: HashMap::new(),
         }
     }
@@ -78,16 +86,23 @@ impl Ring {
         let before = self.last;
         self.last = change.revision().0;
         self.notify_session(change);
+        if let Some(at) = change.at() {
+            // A replayed log has changes from before the start.
+            if self.last_at == WallTime::default() {
+                self.complete_since = self.complete_since.min(at);
+            }
+            self.last_at = at;
+        }
         if self.blocks.back().is_none_or(|block| block.bytes.len() >= BLOCK_BYTES) {
             if let Some(full) = self.blocks.back_mut() {
                 full.bytes.shrink_to_fit();
             }
-            self.blocks.push_back(Block { before, changes: 0, bytes: Vec::new(), since: now });
+            let at = self.last_at;
+            self.blocks.push_back(Block { before, changes: 0, bytes: Vec::new(), since: now, at });
         }
         let block = self.blocks.back_mut().expect("it was just added");
         let old = block.bytes.len();
-        block.bytes = postcard::to_extend(change, std::mem::take(&mut block.bytes))
-            .expect("plain data can be encoded");
+        block.bytes = encode(change, std::mem::take(&mut block.bytes));
         block.changes += 1;
         self.bytes += block.bytes.len() - old;
         self.changes += 1;
@@ -126,14 +141,32 @@ impl Ring {
             let gone = self.blocks.pop_front().expect("it was just checked");
             self.changes -= gone.changes;
             self.bytes -= gone.bytes.len();
+            self.complete_since = self.blocks.front().map_or(self.last_at, |oldest| oldest.at);
         }
     }
 
     pub(super) fn forget_all(&mut self) {
         self.blocks.clear();
         (self.changes, self.bytes) = (0, 0);
+        (self.complete_since, self.last_at) = (wall_time(), WallTime::default());
         // Their readers subscribe again and are notified of the gap.
         self.sessions.clear();
+    }
+
+    /// The revision before the first change at or after a time.
+    pub(super) fn before_time(&self, time: WallTime) -> u64 {
+        let first = self.blocks.partition_point(|block| block.at < time).max(1) - 1;
+        for block in self.blocks.iter().skip(first) {
+            let (mut before, mut bytes) = (block.before, block.bytes.as_slice());
+            while !bytes.is_empty() {
+                let (change, rest) = decode(bytes);
+                if change.at() >= Some(time) {
+                    return before;
+                }
+                (before, bytes) = (change.revision().0, rest);
+            }
+        }
+        self.last
     }
 
     pub(super) fn after(
@@ -147,8 +180,7 @@ impl Ring {
         for block in self.blocks.iter().skip(first) {
             let mut at = if position.0 == block.before { position.1 } else { 0 };
             while at < block.bytes.len() && !is_full(found.len(), bytes) {
-                let (change, rest) = postcard::take_from_bytes::<Change>(&block.bytes[at..])
-                    .expect("it was encoded by the feed");
+                let (change, rest) = decode(&block.bytes[at..]);
                 let behind = block.bytes.len() - rest.len();
                 bytes += behind - at;
                 at = behind;
@@ -164,4 +196,24 @@ impl Ring {
         }
         found
     }
+}
+
+/// Appends a change, with the fields that its own encoding lacks.
+fn encode(change: &Change, bytes: Vec<u8>) -> Vec<u8> {
+    let under = match change {
+        Change::Lock(change) => change.under.as_ref(),
+        Change::Row(_) | Change::SessionEnded { .. } => None,
+    };
+    postcard::to_extend(&(change, change.at(), under), bytes).expect("plain data can be encoded")
+}
+
+/// The first change, and the bytes after it.
+fn decode(bytes: &[u8]) -> (Change, &[u8]) {
+    let decoded = postcard::take_from_bytes::<(Change, Option<WallTime>, Option<LockName>)>(bytes);
+    let ((mut change, at, under), rest) = decoded.expect("it was encoded by the feed");
+    change.set_time(at);
+    if let Change::Lock(change) = &mut change {
+        change.under = under;
+    }
+    (change, rest)
 }

@@ -74,6 +74,7 @@ fn large_rows_come_in_several_events() {
     for revision in 1..=4 {
         let (table, key) = (TableName::new("t").unwrap(), RowKey::new("k").unwrap());
         let row = Change::Row(RowChange {
+            at: None,
             revision: Revision(revision),
             name: RowName::new(table, key).unwrap(),
             action: RowAction::Set,

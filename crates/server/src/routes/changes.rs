@@ -134,15 +134,7 @@ struct WantedChanges {
 
 impl WantedChanges {
     fn event(&self, change: &Change) -> Option<ChangeEvent> {
-        let event = self.wanted.event(change)?;
-        let is_covered = match &event {
-            ChangeEvent::Lock { name, .. } => self.caller.covers(name.as_str()),
-            ChangeEvent::Row { table: parent, key, .. }
-            | ChangeEvent::Resource { resource: parent, id: key, .. } => {
-                self.caller.covers(&format!("{parent}/{key}"))
-            }
-        };
-        is_covered.then_some(event)
+        self.caller.visible_change(self.wanted.event(change)?)
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::response::Response;
 use http::header;
-use tenure_api::{ConsumerRequest, ConsumerSeen, Problem, RowWritten};
+use tenure_api::{ConsumerRequest, ConsumerSeen, Consumers, ConsumersQuery, Problem, RowWritten};
 use tenure_core::{Revision, Role, RowKey};
 
 use super::call::Call;
@@ -58,6 +58,16 @@ pub(super) async fn delete(call: Call) -> Result<Response, Error> {
     let id = call.request_id(None)?;
     let deleted = call.app.service.delete_consumer(&caller, name, condition, id).await?;
     call.ok(&RowWritten { revision: deleted.revision.0 })
+}
+
+/// A page of consumers, and how far each is behind.
+#[utoipa::path(
+    get, path = "/v1/consumers", tag = "changes", params(ConsumersQuery),
+    responses((status = 200, body = Consumers), (status = "default", body = Problem))
+)]
+pub(super) async fn list(call: Call) -> Result<Response, Error> {
+    let caller = call.caller(Role::Read)?;
+    call.ok(&call.app.service.consumers(&caller, call.query()?).await?)
 }
 
 /// The consumer in the path, if the key covers it. A key that may read changes may store its position.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::response::Response;
 use tenure_api::{
     BeginRequest, ClaimRequest, Claimed, CommitRequest, FailRequest, Problem, RenewWorkRequest,
-    ResourceView, Resources, ResourcesQuery, WorkRenewed, WorkSettled,
+    ResourceKinds, ResourceView, Resources, ResourcesQuery, TablesQuery, WorkRenewed, WorkSettled,
 };
 use tenure_core::resource::Name;
 use tenure_core::{Role, RowKey, TableName};
@@ -116,6 +116,16 @@ pub(super) async fn list(call: Call) -> Result<Response, Error> {
     let (caller, kind) = (call.caller(Role::Read)?, kind(&call)?);
     let query: ResourcesQuery = call.query()?;
     call.ok(&call.app.service.resources(&caller, &kind, query).await?)
+}
+
+/// A page of the kinds that have resources.
+#[utoipa::path(
+    get, path = "/v1/resources", tag = "resources", params(TablesQuery),
+    responses((status = 200, body = ResourceKinds), (status = "default", body = Problem))
+)]
+pub(super) async fn kinds(call: Call) -> Result<Response, Error> {
+    let caller = call.caller(Role::Read)?;
+    call.ok(&call.app.service.resource_kinds(&caller, call.query()?).await?)
 }
 
 /// The kind in the path.

@@ -74,6 +74,7 @@ pub(super) async fn info(call: Call) -> Result<Response, Error> {
         capabilities: status.capabilities(),
         limits: bounds(settings, status.queue_max()),
         warnings: status.warnings,
+        changes_since: Some(call.app.backend.changes_since().into()),
     })
 }
 

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use tenure_api::SessionEndName;
-use tenure_core::{Action, Change, LockChange, LockName, SessionEnd, SessionId};
+use tenure_core::{Action, Change, LockChange, LockName, Purpose, SessionEnd, SessionId};
 use tokio::sync::mpsc;
 
 /// Events that wait to be logged; further ones are dropped.
@@ -45,7 +45,9 @@ pub(super) fn events_of(changes: &[Change], slow: Duration) -> Vec<AuditEvent> {
             Action::Released | Action::Expired | Action::SessionEnded | Action::Broken => {
                 freed.insert(&change.name, change);
             }
-            Action::Granted if u128::from(change.micros) > slow.as_micros() => {
+            Action::Granted
+                if u128::from(change.micros) > slow.as_micros() && !is_of_candidate(change) =>
+            {
                 let before = freed.get(&change.name).map(|before| Box::new((*before).clone()));
                 events.push(AuditEvent::SlowWait(Box::new(change.clone()), before));
             }
@@ -53,6 +55,11 @@ pub(super) fn events_of(changes: &[Change], slow: Duration) -> Vec<AuditEvent> {
         }
     }
     events
+}
+
+/// A standby waits for as long as the leader is healthy.
+fn is_of_candidate(change: &LockChange) -> bool {
+    change.owner.as_ref().and_then(Purpose::of) == Some(Purpose::Election)
 }
 
 fn event(action: Action) -> Option<&'static str> {
@@ -140,6 +147,13 @@ mod tests {
         let events = events_of(&changes, slow);
         let [AuditEvent::SlowWait(late, Some(before))] = &events[..] else { panic!("{events:?}") };
         assert_eq!((late.micros, before.micros), (4_000_000, 5_000_000));
+    }
+
+    #[test]
+    fn the_wait_of_a_standby_is_not_slow() {
+        let Change::Lock(granted) = change(Action::Granted, "a", 4_000_000) else { unreachable!() };
+        let owner = tenure_core::Owner::new("candidate-1").ok();
+        assert_eq!(events_of(&[Change::Lock(LockChange { owner, ..granted })], Duration::ZERO), []);
     }
 
     #[test]

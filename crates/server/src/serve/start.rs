@@ -334,7 +334,9 @@ async fn open(
         }
     });
     let backend = match &config.store {
-        Some(url) => Backend::Database(open_database(url, metrics, observer).await?),
+        Some(url) => {
+            Backend::Database(open_database(url, config.changes_kept, metrics, observer).await?)
+        }
         None => Backend::Log(open_log(config, peers, observer).await?),
     };
     Ok((backend, audit_events))
@@ -410,6 +412,7 @@ fn bind_peers(config: &ClusterConfig) -> Result<Arc<PeerTransport>, StartError> 
 
 async fn open_database(
     url: &StoreUrl,
+    changes_kept: Duration,
     metrics: &Metrics,
     observer: Observer,
 ) -> Result<Database, StartError> {
@@ -421,6 +424,7 @@ async fn open_database(
         observer: Some(observer),
     };
     let database = Database::open(options).await?;
+    database.keep_changes_for(changes_kept);
     for warning in &database.status().warnings {
         tracing::warn!(event = "store_warning", store = %url, warning);
     }

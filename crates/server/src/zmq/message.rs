@@ -111,6 +111,7 @@ mod tests {
         let named = |topic: Option<&str>| topic.map(|topic| Topic::new(topic).unwrap());
         let name = RowName::new(TableName::new("lport").unwrap(), RowKey::new("p1").unwrap());
         RowChange {
+            at: None,
             revision: Revision(7),
             name: name.unwrap(),
             action,

@@ -1,10 +1,33 @@
 //! The routes of the HTTP API, called without a socket. `transports` repeats these tests over each kind of connection.
 
+/// One test for each behaviour on each backend.
+macro_rules! everywhere {
+    ($($name:ident)+) => {
+        mod log {
+            $(
+                #[tokio::test]
+                async fn $name() {
+                    super::$name(super::Api::start().await).await;
+                }
+            )+
+        }
+        mod database {
+            $(
+                #[tokio::test]
+                async fn $name() {
+                    super::$name(super::over_a_database().await).await;
+                }
+            )+
+        }
+    };
+}
+
 mod backup;
 mod changes;
 mod consumers;
 mod dashboard;
 mod hostile;
+mod inspection;
 mod keys;
 mod locks;
 mod many;

@@ -1,25 +1,83 @@
 //! Consumers: readers of changes whose positions are stored here, each in a row of a table that users cannot reach.
 
+use std::time::Duration;
+
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use tenure_api::{BadReason, ConsumerRequest, ConsumerSeen};
+use tenure_api::{
+    BadReason, ChangeFilter, ConsumerLag, ConsumerRequest, ConsumerSeen, ConsumerState, Consumers,
+    ConsumersQuery, ResourceFilter, RowFilter, Seconds,
+};
 use tenure_core::{
-    Condition, DeniedBy, Put, Refusal, RequestId, RowKey, RowName, RowWritten, RowsPage, TableName,
-    limits,
+    Condition, DeniedBy, Prefix, Put, Refusal, RequestId, RowKey, RowName, RowView, RowWritten,
+    RowsPage, TableName, limits,
 };
 
-use crate::{Error, Identity, Service};
+use super::fields::{page_limit, visible_prefixes};
+use crate::{Error, Event, Identity, Service};
+
+/// Time limit for reading the changes after the positions of a page of consumers.
+const LAG_READ_MAX: Duration = Duration::from_secs(2);
 
 impl Service {
     /// The position up to which a consumer has processed all changes.
     pub fn consumer(&self, name: RowKey) -> BoxFuture<'_, Result<ConsumerSeen, Error>> {
         Box::pin(async move {
             let row = self.backend.row(&row_of(&name)?).await?;
-            let row = row.ok_or_else(|| Error::not_found("consumer"))?;
-            let stored = ConsumerRequest::from_value(&row.value);
-            let stored =
-                stored.map_err(|why| Error::bug(&format!("a consumer's position: {why}")))?;
-            Ok(ConsumerSeen { consumer: name, cursor: stored.cursor, revision: row.revision.0 })
+            position_in(row.ok_or_else(|| Error::not_found("consumer"))?)
         })
+    }
+
+    /// A page of the consumers that the key covers, and how far each is behind.
+    pub fn consumers<'a>(
+        &'a self,
+        identity: &'a Identity,
+        query: ConsumersQuery,
+    ) -> BoxFuture<'a, Result<Consumers, Error>> {
+        Box::pin(async move {
+            let (table, limit) = (TableName::of_consumers(), page_limit(query.limit)?);
+            let after = query.after.as_ref().map_or("", RowKey::as_str);
+            let page = RowsPage { table: &table, prefix: "", topic: None, after, limit };
+            let found = self.backend.rows(&page, &visible_prefixes(identity, "")?).await?;
+            let (mut consumers, deadline) = (Vec::new(), self.runtime.now() + LAG_READ_MAX);
+            for row in found.rows {
+                let position = position_in(row)?;
+                let lag = self.runtime.until(deadline, self.lag(identity, &position.cursor)).await;
+                let (state, behind) = lag.unwrap_or((ConsumerState::Unknown, None));
+                consumers.push(ConsumerLag { position, state, behind });
+            }
+            Ok(Consumers { consumers, next: found.next })
+        })
+    }
+
+    /// Whether changes that the key covers follow a cursor, and the age of the first.
+    async fn lag(&self, identity: &Identity, cursor: &str) -> (ConsumerState, Option<Seconds>) {
+        let Ok(cursor) = self.backend.read_cursor(cursor) else {
+            return (ConsumerState::Expired, None);
+        };
+        let (rows, resources) = (Some(RowFilter::default()), Some(ResourceFilter::default()));
+        let all = ChangeFilter { locks: Some(Prefix::default()), rows, resources };
+        let mut changes = self.backend.changes(Some(cursor));
+        loop {
+            tokio::task::yield_now().await;
+            let event = match changes.next().now_or_never() {
+                Some(event) => event,
+                None if changes.is_reading() => changes.next().await,
+                None => return (ConsumerState::Current, None),
+            };
+            let batch = match event {
+                Event::Changes(batch) => batch,
+                Event::Resync(_) | Event::Slow => return (ConsumerState::Expired, None),
+                Event::Stopping => return (ConsumerState::Unknown, None),
+            };
+            let visible = |(_, change): &(_, _)| identity.visible_change(all.event(change)?);
+            if let Some(first) = batch.iter().find_map(visible) {
+                return (
+                    ConsumerState::Behind,
+                    first.at().map(|at| Seconds(self.date().since(at.0))),
+                );
+            }
+        }
     }
 
     /// Stores a consumer's position. The condition keeps a late retry, or a program that was replaced, from moving it back.
@@ -75,6 +133,12 @@ impl Service {
         let denied = DeniedBy { limit: "consumers", max: limit as u64 };
         Err(self.refused(Refusal::Limit(denied), identity))
     }
+}
+
+fn position_in(row: RowView) -> Result<ConsumerSeen, Error> {
+    let stored = ConsumerRequest::from_value(&row.value);
+    let stored = stored.map_err(|why| Error::bug(&format!("a consumer's position: {why}")))?;
+    Ok(ConsumerSeen { consumer: row.key, cursor: stored.cursor, revision: row.revision.0 })
 }
 
 /// The row that stores a consumer's position.

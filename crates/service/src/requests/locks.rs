@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use tenure_api::{LockView, Locks, LocksQuery, Rates, SortName, StateFilter, Stats};
-use tenure_core::{LockName, Page, WallTime};
+use tenure_core::{LockName, Page};
 
 use super::fields::{page_limit, visible_prefixes};
 use crate::{Error, Identity, Service};
@@ -13,14 +13,18 @@ impl Service {
         Box::pin(async move {
             // Taken before the read: a stream from here may repeat what the view shows, but misses nothing.
             let cursor = Some(self.backend.cursor().to_string());
-            let mut lock = self.backend.lock(name).await?;
-            let now = WallTime::of(self.runtime.date());
-            for past in &mut lock.history {
-                // The clock of a log stands still while nothing has a deadline.
-                past.ended_ago = past.ended_ago.max(now.since(past.at));
-            }
-            Ok(LockView { cursor, ..LockView::from(lock) })
+            Ok(LockView { cursor, ..self.lock_view(self.backend.lock(name).await?) })
         })
+    }
+
+    /// A lock for the wire.
+    pub(super) fn lock_view(&self, mut lock: tenure_core::LockView) -> LockView {
+        let now = self.date();
+        for past in lock.history.iter_mut().chain(&mut lock.last_run) {
+            // The clock of a log stands still while nothing has a deadline.
+            past.ended_ago = past.ended_ago.max(now.since(past.at));
+        }
+        lock.into()
     }
 
     /// A page of the locks that the key covers.
@@ -37,19 +41,24 @@ impl Service {
             if sort != SortName::Name && query.after.is_some() {
                 return Err(Error::exclusive("after", "sort"));
             }
+            let jobs = query.state == Some(StateFilter::Job);
+            if sort != SortName::Name && jobs {
+                return Err(Error::exclusive("state=job", "sort"));
+            }
             let page = Page {
                 prefix: "",
                 after: query.after.as_ref().map_or("", |name| name.as_str()),
                 limit,
                 held: query.state == Some(StateFilter::Held),
                 waited: query.state == Some(StateFilter::Waited),
+                jobs,
                 sort: sort.into(),
             };
             let cursor = self.backend.latest_cursor().await?.to_string();
             let locks = self.backend.locks(&page, &prefixes).await?;
             let has_more = sort == SortName::Name && locks.len() == limit;
             let next = locks.last().map(|lock| lock.name.clone()).filter(|_| has_more);
-            let locks = locks.into_iter().map(LockView::from).collect();
+            let locks = locks.into_iter().map(|lock| self.lock_view(lock)).collect();
             Ok(Locks { locks, next, cursor })
         })
     }

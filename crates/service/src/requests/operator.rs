@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 use tenure_api::{
     BreakAnswer, BreakRequest, RecallAnswer, RecallRequest, ResizeAnswer, ResizeRequest,
 };
-use tenure_core::{Answer, Break, Command, LockName, RecallHolders, Resize, limits};
+use tenure_core::{Answer, Break, Command, LockName, RecallHolders, Resize, Token, limits};
 
 use super::fields::{at_most, permits};
 use crate::service::unexpected;
@@ -46,21 +46,35 @@ impl Service {
         request: BreakRequest,
     ) -> BoxFuture<'a, Result<BreakAnswer, Error>> {
         Box::pin(async move {
-            let token = match (request.token, request.any.unwrap_or(false)) {
-                (Some(_), true) => return Err(Error::exclusive("any", "token")),
-                (None, false) => return Err(Error::missing("token")),
-                (token, _) => token,
+            let (any, delay) = (request.any.unwrap_or(false), request.delay.unwrap_or(false));
+            let token = match (request.token, any, delay) {
+                (Some(_), true, _) => return Err(Error::exclusive("any", "token")),
+                (Some(_), _, true) => return Err(Error::exclusive("delay", "token")),
+                (_, true, true) => return Err(Error::exclusive("delay", "any")),
+                (None, false, false) => return Err(Error::missing("token")),
+                (token, ..) => token,
+            };
+            // No client gets the lock during a delay, so a break that follows at once ends no grant. A held lock gets a
+            // token that no grant has, and the refusal names the holder.
+            let is_held = delay && {
+                let view = self.backend.lock(&lock).await?;
+                if view.holders.is_empty() && view.opens_in.is_zero() {
+                    return Ok(BreakAnswer { broken: 0, next_granted: false, opened: false });
+                }
+                !view.holders.is_empty()
             };
             let end = Break {
                 caller: identity.caller(),
                 scope: identity.scope(),
                 name: lock,
                 reason: request.reason,
-                token,
+                token: token.or(is_held.then(Token::default)),
             };
             let answer = self.submit(identity, Command::Break(Box::new(end))).await;
             match answer.map_err(|error| error.of_break(token))? {
-                Answer::Broken { broken, next_granted } => Ok(BreakAnswer { broken, next_granted }),
+                Answer::Broken { broken, next_granted, opened } => {
+                    Ok(BreakAnswer { broken, next_granted, opened })
+                }
                 other => Err(unexpected(&other)),
             }
         })

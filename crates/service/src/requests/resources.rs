@@ -6,11 +6,11 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_api::{
     BadReason, BeginRequest, ClaimRequest, Claimed, Code, CommitRequest, FailRequest, KeptAlive,
-    RenewWorkRequest, ResourceView, Resources, ResourcesQuery, StatusName, WorkRenewed,
-    WorkSettled, today,
+    RenewWorkRequest, ResourceKind, ResourceKinds, ResourceView, Resources, ResourcesQuery,
+    StatusName, TablesQuery, WorkRenewed, WorkSettled, today,
 };
 use tenure_core::resource::{Begin, Claim, Name, Progress, Refusal, Resource, Settle, request_key};
-use tenure_core::{Answer, Command, RowKey, SessionHandle, TableName, limits};
+use tenure_core::{Answer, Command, RowKey, SessionHandle, TableName, TableView, limits};
 
 use super::fields::{HOLD_MAX, at_most, page_limit, visible_prefixes_in};
 use super::queue::key_revoked;
@@ -22,6 +22,32 @@ use crate::{Actor, Error, Identity, ResourcesPage, Service, resource_changed};
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 impl Service {
+    /// A page of the kinds of which the key may cover resources.
+    pub fn resource_kinds<'a>(
+        &'a self,
+        identity: &'a Identity,
+        query: TablesQuery,
+    ) -> BoxFuture<'a, Result<ResourceKinds, Error>> {
+        Box::pin(async move {
+            let limit = page_limit(query.limit)?;
+            let visible = |table: TableView| {
+                let kind = table
+                    .table
+                    .kind_of_resources()
+                    .filter(|kind| Some(kind) > query.after.as_ref())?;
+                let all = format!("{kind}/");
+                visible_prefixes_in(identity, &all, "").ok()?;
+                Some(ResourceKind { kind, resources: identity.covers(&all).then_some(table.rows) })
+            };
+            let mut kinds: Vec<_> =
+                self.backend.internal_tables().await?.into_iter().filter_map(visible).collect();
+            kinds.sort_by(|a, b| a.kind.cmp(&b.kind));
+            let next = kinds.get(limit).map(|_| kinds[limit - 1].kind.clone());
+            kinds.truncate(limit);
+            Ok(ResourceKinds { kinds, next })
+        })
+    }
+
     /// Begins to work on a resource, after a wait if another session works on it.
     pub fn begin_work<'a>(
         &'a self,

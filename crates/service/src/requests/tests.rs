@@ -68,7 +68,7 @@ async fn each_lost_lease_of_a_list_has_its_reason_and_its_operator() {
     let broken = service.acquire(&ops, acquire("a")).await.unwrap();
     let kept = service.acquire(&ops, acquire("b")).await.unwrap();
     let reason = Reason::new("host died").unwrap();
-    let end = BreakRequest { reason: reason.clone(), token: broken.token, any: None };
+    let end = BreakRequest { delay: None, reason: reason.clone(), token: broken.token, any: None };
     service.break_grant(&ops, LockName::new("a").unwrap(), end).await.unwrap();
     let leases = vec![broken.lease.unwrap(), kept.lease.unwrap()];
     let request = ReleaseRequest { leases, ..ReleaseRequest::default() };

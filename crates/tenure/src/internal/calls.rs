@@ -148,6 +148,14 @@ calls! {
         }
     };
 
+    GetWaitChain(LockName) -> WaitChain, |c, b| Read,
+    HttpCall::get(paths::wait_chain(&c.0)), b.service.wait_chain(&b.identity, &c.0), {
+        names_one_lock!(0);
+        fn shorten(chain: &mut WaitChain, shorten: Shorten<'_>) {
+            chain.steps.iter_mut().map(|step| &mut step.lock).for_each(shorten);
+        }
+    };
+
     /// The query's prefix includes that of the URL.
     ListLocks(LocksQuery) -> Locks, |c, b| Read,
     HttpCall::get(paths::query("/v1/locks", &c.0)), b.service.locks(&b.identity, c.0), {

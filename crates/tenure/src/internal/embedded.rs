@@ -70,6 +70,7 @@ impl Embedded {
     pub(crate) fn info(&self) -> Info {
         let status = self.service.backend().status();
         Info {
+            changes_since: Some(self.service.backend().changes_since().into()),
             key: InfoKey {
                 name: self.identity.name.clone(),
                 roles: vec![RoleName::Read, RoleName::Lock, RoleName::Operator],

@@ -16,9 +16,8 @@ pub(crate) struct TableWatchArgs {
     /// Only keys with this prefix
     #[arg(long, value_name = "PREFIX", default_value = "")]
     prefix: String,
-    /// Continue after this cursor (printed by --json); 0: from the oldest stored change
-    #[arg(long, value_name = "CURSOR")]
-    after: Option<String>,
+    #[command(flatten)]
+    start: changes::Start,
 }
 
 /// Prints changes until it is interrupted.
@@ -28,5 +27,6 @@ pub(super) async fn follow(
     out: &Output,
 ) -> Result<(), Failure> {
     let rows = tenure.changes().table(arguments.table).prefix(arguments.prefix);
-    changes::follow(changes::after(rows, arguments.after), out).await
+    let rows = arguments.start.apply(rows, tenure).await?;
+    changes::follow(rows.stream().await?, &arguments.start, out).await
 }

@@ -9,6 +9,7 @@ use crate::answer::Ended;
 use crate::command::Claim;
 use crate::id::{Permits, TicketId, Token};
 use crate::limits;
+use crate::purpose::Purpose;
 use crate::text::{KeyName, Note, Owner, Reason};
 use crate::time::{Time, WallTime};
 
@@ -246,6 +247,11 @@ impl Lock {
 
     pub(crate) fn history(&self) -> impl DoubleEndedIterator<Item = &PastGrant> {
         self.cold.iter().flat_map(|cold| cold.history.iter())
+    }
+
+    /// The last grant, if it was a run of a scheduled job.
+    pub(crate) fn last_run(&self) -> Option<&PastGrant> {
+        self.history().next_back().filter(|past| Purpose::of(&past.owner) == Some(Purpose::Job))
     }
 
     pub(crate) fn remember(&mut self, past: PastGrant) {

@@ -6,6 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::sequences::Sequences;
+use super::ticket::Ticket;
+use super::ticket_set::TicketSet;
 use crate::answer::{LostGrant, SessionEnd};
 use crate::id::{RequestKey, SessionId, SessionSecret, TicketId};
 use crate::limits;
@@ -28,6 +30,29 @@ pub(crate) struct Session {
     pub(crate) sequences: Sequences,
     /// Hash of the id of the request that opened it, if the client chose one.
     pub(crate) request: Option<RequestKey>,
+    /// Indexes of `tickets`, so that a view need not visit all: the number of held locks, and the waiting tickets.
+    #[serde(skip)]
+    pub(crate) held: usize,
+    #[serde(skip)]
+    pub(crate) waiting: TicketSet,
+}
+
+impl Session {
+    pub(crate) fn add_ticket(&mut self, id: TicketId, ticket: &Ticket) {
+        self.tickets.insert(id);
+        match ticket.is_granted() {
+            true => self.held += ticket.parts.as_slice().len(),
+            false => self.waiting.insert(id),
+        }
+    }
+
+    pub(crate) fn remove_ticket(&mut self, id: TicketId, ticket: &Ticket) {
+        self.tickets.remove(&id);
+        match ticket.is_granted() {
+            true => self.held -= ticket.parts.as_slice().len(),
+            false => self.waiting.remove(id),
+        }
+    }
 }
 
 /// How the latest ended sessions ended.

@@ -10,6 +10,7 @@ use super::requests::RequestIdentity;
 use crate::answer::OperatorAction;
 use crate::command::Claim;
 use crate::id::{LeaseRecord, RequestKey, SessionId, TicketId, Token};
+use crate::purpose::Purpose;
 use crate::text::{KeyName, LockName, Note, Owner, RequestId};
 use crate::time::Time;
 
@@ -202,6 +203,18 @@ impl Ticket {
     pub(crate) fn is_absent(&self) -> bool {
         let can_return = self.cold.as_ref().is_some_and(|cold| cold.client_knows_id);
         can_return && self.grace_until().is_some() && !self.is_granted() && self.session().is_some()
+    }
+
+    /// The owner, if the client chose it.
+    pub(crate) fn named_owner(&self) -> Option<&Owner> {
+        match &self.owner {
+            OwnerName::Named(owner) => Some(owner),
+            OwnerName::Session | OwnerName::Fresh => None,
+        }
+    }
+
+    pub(crate) fn purpose(&self) -> Option<Purpose> {
+        Purpose::of(self.named_owner()?)
     }
 
     /// The owner in its scope.

@@ -100,7 +100,9 @@ pub(crate) fn answer_text(answer: &Answer) -> String {
             format!("session ended {} {}", ended.released, ended.cancelled)
         }
         Answer::Recalled { asked } => format!("recalled {asked}"),
-        Answer::Broken { broken, next_granted } => format!("broken {broken} next {next_granted}"),
+        Answer::Broken { broken, next_granted, .. } => {
+            format!("broken {broken} next {next_granted}")
+        }
         Answer::Resized { permits, granted } => {
             format!("resized {} granted {granted}", permits.get())
         }

@@ -38,7 +38,7 @@ impl World {
                 format!("ended: {} released, {} cancelled{rows}", ended.released, ended.cancelled)
             }
             Answer::Recalled { asked } => format!("recalled: {asked} asked"),
-            Answer::Broken { broken, next_granted } => {
+            Answer::Broken { broken, next_granted, .. } => {
                 format!("broken: {broken}, next granted: {next_granted}")
             }
             Answer::Resized { permits, granted } => {
@@ -185,7 +185,7 @@ impl World {
         if !lock.opens_in.is_zero() {
             lines.push(format!("  opens in {}", seconds(lock.opens_in)));
         }
-        for HolderView { holder, key, recall } in &lock.holders {
+        for HolderView { holder, key, recall, .. } in &lock.holders {
             let note = holder.note.as_ref().map(|note| format!(" \"{note}\"")).unwrap_or_default();
             lines.push(format!(
                 "  holds: {} #{}{}{note}, key {key}, held {}, {} left{}",

@@ -53,7 +53,7 @@ impl World {
     }
 
     pub(super) fn format_row_change(&self, change: &RowChange) -> String {
-        let RowChange { revision, name, action, value, topic, session, previous } = change;
+        let RowChange { revision, name, action, value, topic, session, previous, .. } = change;
         let action = match action {
             RowAction::Created => "created",
             RowAction::Set => "set",

@@ -4,29 +4,8 @@ use axum::body::Body;
 use http::{Method, header};
 use serde_json::{Value, json};
 
+use super::tables::over_a_database;
 use super::{Api, KEY, Reply, request};
-
-/// One test for each behaviour on each backend.
-macro_rules! everywhere {
-    ($($name:ident)+) => {
-        mod log {
-            $(
-                #[tokio::test]
-                async fn $name() {
-                    super::$name(super::Api::start().await).await;
-                }
-            )+
-        }
-        mod database {
-            $(
-                #[tokio::test]
-                async fn $name() {
-                    super::$name(super::over_a_database().await).await;
-                }
-            )+
-        }
-    };
-}
 
 everywhere! {
     a_resource_is_created_changed_and_deleted
@@ -40,10 +19,6 @@ everywhere! {
     every_state_is_a_change
     a_key_sees_the_resources_under_its_prefixes
     invalid_requests_are_rejected_by_field_and_change_nothing
-}
-
-async fn over_a_database() -> Api {
-    Api::start_with("", |config| config.store = Some("memory:".parse().expect("a URL"))).await
 }
 
 async fn act(api: &Api, what: &str, session: &str, mut body: Value) -> Reply {

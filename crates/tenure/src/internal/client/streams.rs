@@ -36,8 +36,9 @@ impl Client {
         let namespace = self.namespace.clone();
         let without_prefix = move |mut event| {
             match &mut event {
-                FeedEvent::Change(_, ChangeEvent::Lock { name, .. }) => {
+                FeedEvent::Change(_, ChangeEvent::Lock { name, under, .. }) => {
                     *name = namespace.short(name.clone());
+                    *under = under.take().map(|outer| namespace.short(outer));
                 }
                 FeedEvent::Change(
                     _,

@@ -110,6 +110,33 @@ pub(crate) async fn a_task_runs_once_per_interval(world: World) {
     assert!(held.opens_in <= hour.mul_f64(0.9), "{:?}", held.opens_in);
 }
 
+pub(crate) async fn the_history_shows_how_a_task_ended(world: World) {
+    let once = |name| world.tenure.once(name, Duration::from_secs(3600));
+    let mut changes = world.tenure.changes().locks().stream().await.unwrap();
+    once("finished").try_run(async |_| Ok::<_, ()>(())).await.unwrap();
+    once("failed").try_run(async |_| Err::<(), _>(())).await.unwrap();
+    let (begun, has_begun) = tokio::sync::oneshot::channel();
+    let endless = once("stopped").run(async |_| {
+        begun.send(()).unwrap();
+        std::future::pending::<()>().await;
+    });
+    tokio::select! {
+        _ = has_begun => {}
+        ended = endless => panic!("{ended:?}"),
+    }
+    let mut ended = 0;
+    while ended < 3 {
+        let Event::Change { change, .. } = soon(changes.next()).await.unwrap().unwrap() else {
+            continue;
+        };
+        if let ChangeEvent::Lock { name, action: ActionName::Released, .. } = change {
+            let run = world.tenure.why(name.clone()).await.unwrap().history[0].run.unwrap();
+            assert_eq!(run.outcome.as_str(), name.as_str());
+            ended += 1;
+        }
+    }
+}
+
 pub(crate) async fn raw_leases_are_not_renewed_or_released(world: World) {
     let name = LockName::new("by-hand").unwrap();
     let request = AcquireRequest {

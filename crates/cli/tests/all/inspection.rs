@@ -1,0 +1,91 @@
+//! What an operator learns during and after trouble.
+
+use crate::server::{Process, Server, run};
+use crate::terminal::on_terminal;
+
+fn shown(server: &Server, line: &str) -> String {
+    run(on_terminal(server, line).env("NO_COLOR", "1")).stdout
+}
+
+#[test]
+fn why_names_the_root_of_nested_commands() {
+    let server = Server::start();
+    server.stdout_of(&["acquire", "db/schema", "--ttl", "10m", "--note", "deploy"]);
+    let start = |outer, inner| {
+        let process = Process::start(
+            &mut server.tenure(["lock", outer, "--", "tenure", "lock", inner, "--", "true"]),
+        );
+        server.await_waiters(inner, 1);
+        process
+    };
+    let jobs = [start("ledger", "db/schema"), start("payments", "ledger")];
+    let why = server.stdout_of(&["why", "payments"]);
+    let roots = Vec::from_iter(why.lines().filter(|line| line.contains("<- root")));
+    assert!(roots.len() == 1 && roots[0].contains("db/schema held by deploy"), "{why}");
+    let steps = &server.json(&["why", "payments"])["chain"]["steps"];
+    assert!(steps[0]["holder"]["note"].as_str().unwrap().ends_with(" true"), "{steps}");
+    let why = shown(&server, "tenure why db/schema");
+    assert!(why.contains("never") && why.contains('█') && !why.contains("WAIT CHAIN"), "{why}");
+    server.stdout_of(&["break", "db/schema", "--any", "--reason", "hangs"]);
+    assert_eq!(jobs.map(|job| job.end().code), [0, 0]);
+}
+
+#[test]
+fn deadlock_names_programs() {
+    let server = Server::start();
+    let done = run(&mut server.tenure([
+        "lock",
+        "a",
+        "--note",
+        "ann@vm:1 deploy",
+        "--",
+        "tenure",
+        "lock",
+        "a",
+        "--",
+        "true",
+    ]));
+    assert!(done.stderr.contains("ann@vm:1 deploy has a and waits for a"), "{}", done.stderr);
+}
+
+#[test]
+fn jobs_are_listed_with_the_end_of_their_last_run() {
+    let server = Server::start();
+    for (name, script) in [("a", "true"), ("b", "exit 3"), ("c", "kill $$")] {
+        run(&mut server.tenure(["once", name, "--every", "1d", "--", "sh", "-c", script]));
+    }
+    run(&mut server.tenure([
+        "once",
+        "d",
+        "--every",
+        "1d",
+        "--at-most",
+        "0.1",
+        "--",
+        "sleep",
+        "600",
+    ]));
+    let list = shown(&server, "tenure ls --jobs");
+    let states =
+        list.lines().skip(1).map(|line| line[1..].trim().split(", due in").next().unwrap());
+    assert_eq!(Vec::from_iter(states), ["finished", "failed (3)", "stopped", "stopped"], "{list}");
+    let again = || server.stdout_of(&["break", "b", "--any", "--reason", "again"]);
+    assert!(again().contains("its delay has ended"));
+    assert!(again().contains("nothing changed"));
+}
+
+#[test]
+fn past_changes_are_printed_with_their_times() {
+    let server = Server::start();
+    server.stdout_of(&["lock", "a", "--", "true"]);
+    let mut past = Process::start(&mut server.tenure(["watch", "--since", "1h"]));
+    past.wait_for_error("changes are stored since");
+    let line = past.line();
+    let (time, change) = line.split_once(' ').unwrap();
+    assert!(
+        time.parse::<tenure_api::Timestamp>().is_ok() && change.starts_with("granted"),
+        "{line}"
+    );
+    let mut plain = Process::start(&mut server.tenure(["changes", "--after", "0"]));
+    assert!(plain.line().starts_with("granted"));
+}

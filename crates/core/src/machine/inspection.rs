@@ -1,0 +1,79 @@
+//! Reads for operators: what a holder waits for, and a search of all locks.
+
+use std::ops::Bound;
+
+use super::Machine;
+use super::state::lock::Lock;
+use super::state::ticket::Ticket;
+use crate::id::{TicketId, Token};
+use crate::limits;
+use crate::search::Search;
+use crate::text::LockName;
+use crate::view::{FoundLock, HolderWait, ScanPart, WaitLink};
+
+impl Machine {
+    /// What the holder with this token waits for: itself, through requests under its locks, and in other tasks of its
+    /// session, in this order. A request can appear more than once.
+    pub fn waits_of_holder(&self, name: &LockName, token: Token) -> Vec<HolderWait> {
+        let Some(id) = self.ticket_of_token(name, token) else { return Vec::new() };
+        let ticket = self.ticket(id);
+        let owned = ticket.persistent_owner().and_then(|owner| self.index.owners.get(&owner));
+        let own = owned.into_iter().flat_map(|owned| owned.waiting.iter());
+        let own = own.chain(self.upgrades_of(id)).map(|id| (id, WaitLink::Own));
+        let nested = self.waits_of_descendants(id).into_iter().map(|id| (id, WaitLink::Nested));
+        let session = ticket.session().and_then(|id| self.state.sessions.get(&id));
+        let others = session.into_iter().flat_map(|session| session.waiting.iter());
+        let all = own.chain(nested).chain(others.map(|id| (id, WaitLink::Session)));
+        all.flat_map(|(id, link)| self.holder_waits(id, link)).take(limits::PAGE_MAX).collect()
+    }
+
+    pub(super) fn ticket_of_token(&self, name: &LockName, token: Token) -> Option<TicketId> {
+        self.state.locks.get(name)?.holders().find(|(held, _)| *held == token).map(|(_, id)| id)
+    }
+
+    fn holder_waits(&self, waiting: TicketId, link: WaitLink) -> Vec<HolderWait> {
+        let id = self.state.upgrades.get(&waiting).map_or(waiting, |upgrade| upgrade.ticket);
+        let ticket = self.ticket(id);
+        let wait = |(lock, _)| HolderWait {
+            lock,
+            link,
+            owner: ticket.display_owner(id),
+            session: ticket.session(),
+            note: ticket.note.clone(),
+        };
+        self.wants_of(waiting).into_iter().map(wait).collect()
+    }
+
+    /// Looks at the next [`limits::SCANNED_LOCKS_MAX`] locks with a prefix, in order of name.
+    pub fn scan(&self, prefix: &str, after: &str, search: Option<&Search>) -> ScanPart {
+        let is_after = after >= prefix && !after.is_empty();
+        let from = if is_after { Bound::Excluded(after) } else { Bound::Included(prefix) };
+        let locks = self.state.locks.from::<str>(from);
+        let locks = locks.take_while(|(name, _)| name.as_str().starts_with(prefix));
+        let mut part = ScanPart::default();
+        for (count, (name, lock)) in (1..=limits::SCANNED_LOCKS_MAX).zip(locks) {
+            if search.is_none_or(|search| self.is_found(search, name, lock)) {
+                let (is_held, mut waiters) = (lock.is_held(), lock.queue_length());
+                if waiters > 0 {
+                    waiters -= self.summarize_queue(lock, self.purpose_of(lock)).0;
+                }
+                part.found.push(FoundLock { name: name.clone(), is_held, waiters });
+            }
+            if count == limits::SCANNED_LOCKS_MAX {
+                part.next = Some(name.clone());
+            }
+        }
+        part
+    }
+
+    fn is_found(&self, search: &Search, name: &LockName, lock: &Lock) -> bool {
+        let holders = lock.holders().map(|(_, id)| id).take(limits::PAGE_MAX);
+        let mut tickets = holders.chain(lock.queue().take(limits::PAGE_MAX));
+        search.is_in(name.as_str()) || tickets.any(|id| is_of_client(search, self.ticket(id)))
+    }
+}
+
+fn is_of_client(search: &Search, ticket: &Ticket) -> bool {
+    search.finds_client(ticket.named_owner(), ticket.note.as_ref(), ticket.session())
+        || search.is_in(ticket.key.as_str())
+}

@@ -1,0 +1,137 @@
+//! Reads for operators. Those that visit many locks or changes do so in small parts, and let other requests run between
+//! them.
+
+use futures::FutureExt;
+use tenure_core::{
+    Change, FoundLock, HolderWait, LockChange, LockName, LockView, Page, ScanPart, Search,
+    SubmitError, TableView, Token, WallTime,
+};
+
+use crate::{Backend, Cursor, Event};
+
+/// Changes that one reader visits at most, in case they arrive as fast as it reads.
+const VISITED_CHANGES_MAX: usize = 2_000_000;
+
+impl Backend {
+    /// What the holder with this token waits for.
+    pub async fn waits_of_holder(
+        &self,
+        name: &LockName,
+        token: Token,
+    ) -> Result<Vec<HolderWait>, SubmitError> {
+        match self {
+            #[cfg(feature = "log")]
+            Backend::Log(log) => log.read_local(|machine| machine.waits_of_holder(name, token)),
+            #[cfg(feature = "database")]
+            Backend::Database(database) => database.waits_of_holder(name, token).await,
+        }
+    }
+
+    /// Visits the locks that a search finds, in order of name, until `visit` returns false. The prefixes are sorted, and
+    /// none begins with another.
+    pub(crate) async fn scan(
+        &self,
+        prefixes: &[String],
+        after: &str,
+        search: Option<&Search>,
+        mut visit: impl FnMut(FoundLock) -> bool,
+    ) -> Result<(), SubmitError> {
+        // The parts are read from this process. This read brings it up to date.
+        self.locks(&Page::by_name("", "", 0), &[String::new()]).await?;
+        for prefix in prefixes {
+            let mut next = Some(after.to_owned());
+            while let Some(after) = next {
+                let part = self.scan_part(prefix, &after, search)?;
+                if !part.found.into_iter().all(&mut visit) {
+                    return Ok(());
+                }
+                next = part.next.map(|name| name.to_string());
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    fn scan_part(
+        &self,
+        prefix: &str,
+        after: &str,
+        search: Option<&Search>,
+    ) -> Result<ScanPart, SubmitError> {
+        match self {
+            #[cfg(feature = "log")]
+            Backend::Log(log) => log.read_local(|machine| machine.scan(prefix, after, search)),
+            #[cfg(feature = "database")]
+            Backend::Database(database) => Ok(database.scan(prefix, after, search)),
+        }
+    }
+
+    /// A lock that a scan has found, as lists show it.
+    pub(crate) async fn listed_lock(
+        &self,
+        name: &LockName,
+    ) -> Result<Option<LockView>, SubmitError> {
+        let page = Page::by_name(name.as_str(), "", 1);
+        let mut locks = match self {
+            #[cfg(feature = "log")]
+            Backend::Log(log) => log.read_local(|machine| machine.locks(&page))?,
+            #[cfg(feature = "database")]
+            Backend::Database(database) => database.locks(&page).await?,
+        };
+        Ok(locks.pop().filter(|lock| lock.name == *name))
+    }
+
+    /// The tables that clients cannot reach directly, in no order.
+    pub(crate) async fn internal_tables(&self) -> Result<Vec<TableView>, SubmitError> {
+        match self {
+            #[cfg(feature = "log")]
+            Backend::Log(log) => log.read(|machine| machine.internal_tables()).await,
+            #[cfg(feature = "database")]
+            Backend::Database(database) => Ok(database.internal_tables()),
+        }
+    }
+
+    /// The cursor before the first kept change at or after a time.
+    pub(crate) fn cursor_before(&self, time: WallTime) -> Cursor {
+        match self {
+            #[cfg(feature = "log")]
+            Backend::Log(log) => Cursor::Log(log.cursor_before(time)),
+            #[cfg(feature = "database")]
+            Backend::Database(database) => Cursor::Database(database.cursor_before(time)),
+        }
+    }
+
+    /// The time from which this process keeps all changes.
+    pub fn changes_since(&self) -> WallTime {
+        match self {
+            #[cfg(feature = "log")]
+            Backend::Log(log) => log.changes_since(),
+            #[cfg(feature = "database")]
+            Backend::Database(database) => database.changes_since(),
+        }
+    }
+
+    /// Visits the kept changes of locks from a time on.
+    pub(crate) async fn visit_changes(&self, from: WallTime, mut visit: impl FnMut(LockChange)) {
+        let (mut changes, mut visited) = (self.changes(Some(self.cursor_before(from))), 0);
+        while visited < VISITED_CHANGES_MAX {
+            let Some(event) = changes.next().now_or_never() else { return };
+            let Event::Changes(batch) = event else {
+                // The oldest changes were dropped before they were read.
+                if visited > 0 || matches!(event, Event::Stopping) {
+                    return;
+                }
+                changes = self.changes(Some(self.cursor_before(from)));
+                visited += 1;
+                continue;
+            };
+            visited += batch.len();
+            for (_, change) in batch {
+                if let Change::Lock(change) = change {
+                    visit(change);
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! The timeline. The kept changes are read twice, so that memory does not grow with them: first to choose the locks and
+//! to count (`ranking`, `activity`), then to collect the spans of those locks (`lane`). The change that ends a grant or a
+//! wait has its length, so spans that began before the range need no earlier changes.
+
+mod activity;
+mod lane;
+mod ranking;
+mod span;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, try_join_all};
+use tenure_api::{BadReason, Lane, Timeline, TimelineQuery};
+use tenure_core::{Action, LockChange, LockName, LockView, Page, Search, Sort, WallTime};
+
+use crate::{Error, Identity, Service, duration_within, visible_prefixes};
+use activity::ActivityCounter;
+use lane::LaneBuilder;
+use ranking::Ranking;
+use span::Range;
+
+const DURATION_MIN: Duration = Duration::from_secs(1);
+const DURATION_DEFAULT: Duration = Duration::from_secs(30 * 60);
+const DURATION_MAX: Duration = Duration::from_secs(31 * 24 * 3600);
+const LANES_DEFAULT: usize = 50;
+const LANES_MAX: usize = 200;
+/// Locks whose present waiters count in the activity although they have no lane.
+const QUEUES_MAX: usize = 20;
+/// Locks that are read at the same time.
+const READS_MAX: usize = 8;
+
+/// The locks that a reader requests and its key covers.
+struct Selection {
+    prefixes: Vec<String>,
+    name: Option<LockName>,
+    search: Option<Search>,
+}
+
+impl Selection {
+    fn new(identity: &Identity, query: &TimelineQuery) -> Result<Self, Error> {
+        let prefix = match (&query.name, &query.prefix) {
+            (Some(_), Some(_)) => return Err(Error::exclusive("name", "prefix")),
+            (Some(name), None) => identity.must_cover(name).map(|()| name.as_str())?,
+            (None, prefix) => prefix.as_ref().map_or("", |prefix| prefix.as_str()),
+        };
+        let search = query.search.as_deref().and_then(Search::new);
+        Ok(Selection {
+            prefixes: visible_prefixes(identity, prefix)?,
+            name: query.name.clone(),
+            search,
+        })
+    }
+
+    fn has(&self, change: &LockChange) -> bool {
+        let LockChange { name, owner, note, session, .. } = change;
+        let is_found = |search: &Search| {
+            search.is_in(name.as_str())
+                || search.finds_client(owner.as_ref(), note.as_ref(), *session)
+        };
+        self.prefixes.iter().any(|prefix| name.as_str().starts_with(prefix))
+            && self.name.as_ref().is_none_or(|wanted| wanted == name)
+            && self.search.as_ref().is_none_or(is_found)
+    }
+}
+
+impl Service {
+    /// The grants and waits in a range of time, of locks that the key covers.
+    pub fn timeline<'a>(
+        &'a self,
+        identity: &'a Identity,
+        query: TimelineQuery,
+    ) -> BoxFuture<'a, Result<Timeline, Error>> {
+        Box::pin(async move {
+            let (selection, limit) = (Selection::new(identity, &query)?, lane_limit(&query)?);
+            let range = requested_range(&query, self.date())?;
+            let (mut ranking, mut activity) =
+                (Ranking::new(limit), ActivityCounter::new(range, self.date()));
+            let in_use = self.locks_in_use(&selection, limit.max(QUEUES_MAX)).await?;
+            self.count_changes(&selection, range, &mut ranking, &mut activity).await;
+            in_use.iter().for_each(|lock| ranking.add_lock(lock, range, self.date()));
+            let (chosen, more) = ranking.finish();
+            let waited = in_use.iter().filter(|lock| lock.longest_wait.is_some()).take(QUEUES_MAX);
+            let names = chosen.iter().chain(waited.map(|lock| &lock.name)).collect();
+            let mut lanes = BTreeMap::new();
+            for (lock, read_at) in self.read_locks(names).await? {
+                span::waits(&lock, read_at).for_each(|wait| activity.add_span(&wait));
+                if chosen.contains(&lock.name) {
+                    lanes.insert(lock.name.clone(), LaneBuilder::new(lock, read_at, range));
+                }
+            }
+            Ok(Timeline {
+                from: range.from.into(),
+                to: range.to.into(),
+                lanes: self.fill_lanes(identity, lanes, range).await,
+                now: self.date().into(),
+                changes_since: self.backend.changes_since().into(),
+                more,
+                activity: activity.finish(),
+            })
+        })
+    }
+
+    /// Locks that may need a lane without any kept change: the most waited first.
+    async fn locks_in_use(
+        &self,
+        selection: &Selection,
+        limit: usize,
+    ) -> Result<Vec<LockView>, Error> {
+        let mut locks = Vec::new();
+        if let Some(name) = &selection.name {
+            locks.push(self.backend.lock(name).await?);
+        } else if let Some(search) = &selection.search {
+            let mut names = Vec::new();
+            let add = |lock: tenure_core::FoundLock| {
+                names.push(lock.name);
+                names.len() <= limit
+            };
+            self.backend.scan(&selection.prefixes, "", Some(search), add).await?;
+            for name in &names {
+                locks.extend(self.backend.listed_lock(name).await?);
+            }
+        } else {
+            let all = Page::by_name("", "", limit + 1);
+            let most_waited = Page { waited: true, sort: Sort::Waiters, ..all };
+            for page in
+                [most_waited, Page { sort: Sort::HeldFor, ..all }, Page { jobs: true, ..all }]
+            {
+                locks.extend(self.backend.locks(&page, &selection.prefixes).await?);
+            }
+        }
+        Ok(locks)
+    }
+
+    async fn count_changes(
+        &self,
+        selection: &Selection,
+        range: Range,
+        ranking: &mut Ranking,
+        activity: &mut ActivityCounter,
+    ) {
+        let count = |change: LockChange| {
+            if !selection.has(&change) {
+                return;
+            }
+            if let (Action::Granted, Some(at)) = (change.action, change.at) {
+                activity.add_grant(at);
+            }
+            let name = change.name.clone();
+            if let Some(span) = span::ended_by(change).filter(|span| range.overlaps(span)) {
+                activity.add_span(&span);
+                ranking.add_span(name, &span);
+            }
+        };
+        self.backend.visit_changes(range.from, count).await;
+    }
+
+    /// Each lock with the time at which it was read.
+    async fn read_locks(
+        &self,
+        names: BTreeSet<&LockName>,
+    ) -> Result<Vec<(LockView, WallTime)>, Error> {
+        let mut locks = Vec::new();
+        for names in Vec::from_iter(names).chunks(READS_MAX) {
+            let read = try_join_all(names.iter().map(|name| self.backend.lock(name))).await?;
+            locks.extend(read.into_iter().map(|lock| (lock, self.date())));
+            tokio::task::yield_now().await;
+        }
+        Ok(locks)
+    }
+
+    async fn fill_lanes(
+        &self,
+        identity: &Identity,
+        mut lanes: BTreeMap<LockName, LaneBuilder>,
+        range: Range,
+    ) -> Vec<Lane> {
+        if !lanes.is_empty() {
+            let add = |change: LockChange| {
+                if let Some(lane) = lanes.get_mut(&change.name) {
+                    lane.add_change(change);
+                }
+            };
+            self.backend.visit_changes(range.from, add).await;
+        }
+        let mut lanes: Vec<Lane> = lanes.into_values().filter_map(LaneBuilder::finish).collect();
+        for span in lanes.iter_mut().flat_map(|lane| &mut lane.spans) {
+            span.under.take_if(|outer| !identity.covers(outer.as_str()));
+        }
+        lanes
+    }
+}
+
+fn lane_limit(query: &TimelineQuery) -> Result<usize, Error> {
+    Some(query.limit.unwrap_or(LANES_DEFAULT)).filter(|limit| *limit <= LANES_MAX).ok_or_else(
+        || {
+            Error::field(
+                "limit",
+                BadReason::Range,
+                format!("`limit` is a number from 0 to {LANES_MAX}"),
+            )
+        },
+    )
+}
+
+fn requested_range(query: &TimelineQuery, now: WallTime) -> Result<Range, Error> {
+    let duration = duration_within("duration", query.duration, DURATION_MIN, DURATION_MAX)?;
+    let to = query.to.map_or(now, WallTime::from);
+    Ok(Range { from: to.before(duration.unwrap_or(DURATION_DEFAULT)), to })
+}

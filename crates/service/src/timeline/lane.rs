@@ -1,0 +1,214 @@
+//! Collects the spans of one lock from its changes, its present state and its history.
+
+use std::collections::BTreeMap;
+
+use tenure_api::{Lane, LaneAction, Span, SpanKind};
+use tenure_core::{Action, LockChange, LockName, LockView, Token, WallTime, limits};
+
+use super::span::{self, Range};
+
+/// From this number of spans on, short ones are merged.
+const UNMERGED_SPANS_MAX: usize = 100;
+/// A span or a gap is short if this many fit into the range.
+const SHORT_SPANS_IN_RANGE: u32 = 300;
+/// Spans of one lane. Incidents and spans that have not ended have as much room again.
+const SPANS_MAX: usize = 700;
+const ACTIONS_MAX: usize = 100;
+
+pub(super) struct LaneBuilder {
+    lane: Lane,
+    /// Its history keeps only the grants whose end was not among the changes.
+    lock: LockView,
+    read_at: WallTime,
+    range: Range,
+    /// The start and the outer lock of grants that have not ended. The length of a grant leaves out the time in which no
+    /// node led, and the outer lock can end first.
+    begun: BTreeMap<Token, (WallTime, Option<LockName>)>,
+    /// The index of the last short grant, and of the last short wait.
+    last_short: [Option<usize>; 2],
+}
+
+impl LaneBuilder {
+    pub(super) fn new(lock: LockView, read_at: WallTime, range: Range) -> Self {
+        let (name, purpose) = (lock.name.clone(), lock.purpose.map(Into::into));
+        let lane = Lane { name, purpose, spans: Vec::new(), actions: Vec::new(), truncated: false };
+        LaneBuilder { lane, lock, read_at, range, begun: BTreeMap::new(), last_short: [None; 2] }
+    }
+
+    pub(super) fn add_change(&mut self, change: LockChange) {
+        // It may end a grant or a wait that the view still has.
+        let is_busy = !self.lock.holders.is_empty() || !self.lock.queue.is_empty();
+        let Some(at) = change.at.filter(|_| !is_busy || change.revision <= self.lock.revision)
+        else {
+            return;
+        };
+        match (change.action, change.token) {
+            (Action::Recalled | Action::Opened | Action::Resized, _) => self.add_action(at, change),
+            (action, token) => {
+                if let Some(token) = token.filter(|_| action == Action::Granted) {
+                    self.begin_grant(token, at, change.under.clone());
+                }
+                if let Some(span) = span::ended_by(change) {
+                    self.end_span(span);
+                }
+            }
+        }
+    }
+
+    fn add_action(&mut self, at: WallTime, change: LockChange) {
+        if at > self.range.to {
+            return;
+        }
+        self.lane.truncated |= self.lane.actions.len() == ACTIONS_MAX;
+        self.lane.actions.truncate(ACTIONS_MAX - 1);
+        let LockChange { action, by, reason, .. } = change;
+        self.lane.actions.push(LaneAction { at: at.into(), action: action.into(), by, reason });
+    }
+
+    fn begin_grant(&mut self, token: Token, at: WallTime, under: Option<LockName>) {
+        self.begun.insert(token, (at, under));
+        if self.begun.len() > limits::PAGE_MAX {
+            self.begun.pop_first();
+        }
+    }
+
+    fn end_span(&mut self, mut span: Span) {
+        if span.kind == SpanKind::Grant {
+            self.lock.history.retain(|past| past.token != span.token);
+            self.correct_start(&mut span);
+        }
+        self.add_span(span);
+    }
+
+    fn correct_start(&mut self, grant: &mut Span) {
+        if let Some((start, under)) = grant.token.and_then(|token| self.begun.remove(&token)) {
+            grant.start = start.into();
+            grant.under = grant.under.take().or(under);
+        }
+    }
+
+    fn add_span(&mut self, span: Span) {
+        if !self.range.overlaps(&span) {
+            return;
+        }
+        let is_incident = span::is_incident(&span);
+        let is_short =
+            !is_incident && span::length(&span) < self.range.length() / SHORT_SPANS_IN_RANGE;
+        if is_short && self.merge(&span) {
+            return;
+        }
+        let room = if is_incident || span.end.is_none() { 2 * SPANS_MAX } else { SPANS_MAX };
+        if self.lane.spans.len() >= room {
+            self.lane.truncated = true;
+            return;
+        }
+        if is_short {
+            self.last_short[usize::from(span.kind == SpanKind::Wait)] = Some(self.lane.spans.len());
+        }
+        self.lane.spans.push(span);
+    }
+
+    /// Extends the last short span of the same kind, if the lane is crowded and the gap is short.
+    fn merge(&mut self, span: &Span) -> bool {
+        let is_crowded = self.lane.spans.len() >= UNMERGED_SPANS_MAX;
+        let last = self.last_short[usize::from(span.kind == SpanKind::Wait)].filter(|_| is_crowded);
+        let Some(last) = last.map(|index| &mut self.lane.spans[index]) else { return false };
+        let (Some(last_end), Some(end)) = (last.end, span.end) else { return false };
+        let gap = span.start.0.since(last_end.0).max(last.start.0.since(end.0));
+        if gap >= self.range.length() / SHORT_SPANS_IN_RANGE {
+            return false;
+        }
+        let merged = span::bare(span.kind, last.start.min(span.start).0, Some(last_end.max(end).0));
+        *last = Span { count: Some(last.count.unwrap_or(1) + 1), ..merged };
+        true
+    }
+
+    /// `None`: nothing happened in the range.
+    pub(super) fn finish(mut self) -> Option<Lane> {
+        let history = std::mem::take(&mut self.lock.history);
+        let mut spans = Vec::from_iter(history.into_iter().rev().flat_map(span::of_history));
+        // A wait whose grant is among the changes has been added with it.
+        let is_begun =
+            |span: &Span| span.token.is_some_and(|token| self.begun.contains_key(&token));
+        spans.retain(|span| span.kind == SpanKind::Grant || !is_begun(span));
+        spans.extend(span::grants(&self.lock, self.read_at));
+        spans.extend(span::waits(&self.lock, self.read_at));
+        for mut span in spans {
+            self.correct_start(&mut span);
+            self.add_span(span);
+        }
+        self.lane.truncated |= self.lock.queue_length > self.lock.queue.len();
+        self.lane.spans.sort_by_key(|span| span.start);
+        Some(self.lane).filter(|lane| !lane.spans.is_empty() || !lane.actions.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tenure_api::ActionName;
+    use tenure_core::{Acquire, Batch, Change, Command, Machine, Revision, Time};
+
+    use super::*;
+
+    const HOUR: Range = Range { from: WallTime(0), to: WallTime(3_600_000) };
+
+    fn name() -> LockName {
+        LockName::new("a").unwrap()
+    }
+
+    /// A machine whose lock is granted at 1 s and expires at 3 s. Its clock misses 10 s in between.
+    fn expired() -> (Machine, Vec<Change>) {
+        let acquire = Command::Acquire(Box::new(Acquire::exclusive("a", Duration::from_secs(2))));
+        let batch = |seconds: u64, wall, commands| Batch {
+            now: Time::from_micros(seconds * 1_000_000),
+            wall: WallTime(wall),
+            commands,
+        };
+        let mut machine = Machine::new();
+        let mut changes = machine.apply(&batch(1, 1_000, vec![acquire])).changes;
+        changes.extend(machine.apply(&batch(3, 13_000, vec![])).changes);
+        (machine, changes)
+    }
+
+    fn times(lock: LockView, changes: &[Change]) -> Vec<(u64, Option<u64>)> {
+        let mut builder = LaneBuilder::new(lock, WallTime(20_000), HOUR);
+        for change in changes {
+            let Change::Lock(change) = change else { unreachable!() };
+            builder.add_change(change.clone());
+        }
+        let spans = builder.finish().unwrap().spans;
+        spans.iter().map(|span| (span.start.0.0, span.end.map(|end| end.0.0))).collect()
+    }
+
+    #[test]
+    fn grant_appears_once_from_changes_or_history() {
+        let (machine, changes) = expired();
+        assert_eq!(times(machine.lock(&name()), &changes), [(1_000, Some(13_000))]);
+        assert_eq!(times(machine.lock(&name()), &changes[..1]), [(1_000, Some(13_000))]);
+        assert_eq!(times(machine.lock(&name()), &[]), [(11_000, Some(13_000))]);
+    }
+
+    #[test]
+    fn grant_that_ended_after_the_view_was_read_is_still_open() {
+        let acquire = Command::Acquire(Box::new(Acquire::exclusive("a", Duration::from_secs(2))));
+        let mut machine = Machine::new();
+        machine.apply(&Batch::at(Time::ZERO, vec![acquire]));
+        assert_eq!(times(machine.lock(&name()), &expired().1), [(1_000, None)]);
+    }
+
+    #[test]
+    fn short_grants_are_merged_and_incidents_are_not() {
+        let mut builder = LaneBuilder::new(Machine::new().lock(&name()), HOUR.to, HOUR);
+        for number in 0..100_000 {
+            let action = if number == 77_777 { Action::Expired } else { Action::Released };
+            let change = LockChange::new(Revision(number), name(), action);
+            builder.add_change(LockChange { at: Some(WallTime(number * 30)), ..change });
+        }
+        let lane = builder.finish().unwrap();
+        assert_eq!((lane.spans.len(), lane.truncated), (UNMERGED_SPANS_MAX + 1, false));
+        assert_eq!(lane.spans.iter().map(|span| span.count.unwrap_or(1)).sum::<u64>(), 100_000);
+        assert!(lane.spans.iter().any(|span| span.ended == Some(ActionName::Expired)));
+    }
+}

@@ -1,0 +1,127 @@
+//! Makes spans of changes and of the view of a lock.
+
+use std::time::Duration;
+
+use tenure_api::{ActionName, RunOutcome, Span, SpanKind};
+use tenure_core::{
+    Action, HistoryEntry, HolderView, LockChange, LockView, Owner, Purpose, RunEnd, WaiterView,
+    WallTime,
+};
+
+/// The requested range of time.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Range {
+    pub(super) from: WallTime,
+    pub(super) to: WallTime,
+}
+
+impl Range {
+    pub(super) fn length(self) -> Duration {
+        self.to.since(self.from)
+    }
+
+    pub(super) fn overlaps(self, span: &Span) -> bool {
+        span.start.0 <= self.to && span.end.is_none_or(|end| end.0 >= self.from)
+    }
+}
+
+/// A span without a client.
+pub(super) fn bare(kind: SpanKind, start: WallTime, end: Option<WallTime>) -> Span {
+    Span {
+        kind,
+        start: start.into(),
+        end: end.map(Into::into),
+        count: None,
+        token: None,
+        owner: None,
+        session: None,
+        note: None,
+        under: None,
+        ended: None,
+        by: None,
+        reason: None,
+        standby: false,
+        run: None,
+    }
+}
+
+/// The grant or wait that a change ends.
+pub(super) fn ended_by(change: LockChange) -> Option<Span> {
+    let LockChange { action, token, owner, session, note, under, by, reason, micros, at, .. } =
+        change;
+    let kind = match action {
+        Action::Granted if micros > 0 => SpanKind::Wait,
+        // An upgrade that is given up has a token, and the length of its grant.
+        Action::Left if token.is_none() => SpanKind::Wait,
+        Action::Released
+        | Action::Expired
+        | Action::SessionEnded
+        | Action::Broken
+        | Action::HandedOver => SpanKind::Grant,
+        _ => return None,
+    };
+    let is_wait = kind == SpanKind::Wait;
+    let run = owner.as_ref().filter(|_| !is_wait);
+    let run = run.and_then(|owner| RunEnd::of(owner, note.as_ref(), action == Action::Released));
+    let (run, ended) = (run.map(Into::into), Some(action.into()));
+    let standby = is_wait && owner.as_ref().is_some_and(is_candidate);
+    let span = bare(kind, at?.before(Duration::from_micros(micros)), at);
+    Some(Span { token, owner, session, note, under, ended, by, reason, standby, run, ..span })
+}
+
+/// The grant of a history entry, and the wait before it.
+pub(super) fn of_history(past: HistoryEntry) -> impl Iterator<Item = Span> {
+    let (run, standby) = (past.run().map(Into::into), is_candidate(&past.owner));
+    let HistoryEntry { token, owner, note, waited, held, ended, at, by, why: reason, .. } = past;
+    let (owner, granted_at) = (Some(owner), at.before(held));
+    let client = Span { token, owner, note, ..bare(SpanKind::Grant, granted_at, Some(at)) };
+    let wait = (!waited.is_zero()).then(|| Span {
+        kind: SpanKind::Wait,
+        start: granted_at.before(waited).into(),
+        end: Some(granted_at.into()),
+        ended: Some(ActionName::Granted),
+        standby,
+        ..client.clone()
+    });
+    wait.into_iter().chain([Span { ended: Some(ended.action().into()), by, reason, run, ..client }])
+}
+
+/// The grants that had not ended when a lock was read.
+pub(super) fn grants(lock: &LockView, read_at: WallTime) -> impl Iterator<Item = Span> {
+    lock.holders.iter().map(move |HolderView { holder, under, .. }| Span {
+        token: Some(holder.token),
+        owner: Some(holder.owner.clone()),
+        session: holder.session,
+        note: holder.note.clone(),
+        under: under.clone(),
+        ..bare(SpanKind::Grant, read_at.before(holder.held_for), None)
+    })
+}
+
+/// The waits that had not ended when a lock was read.
+pub(super) fn waits(lock: &LockView, read_at: WallTime) -> impl Iterator<Item = Span> {
+    lock.queue.iter().map(move |waiter: &WaiterView| Span {
+        owner: Some(waiter.owner.clone()),
+        session: waiter.session,
+        note: waiter.note.clone(),
+        under: waiter.under.clone(),
+        standby: waiter.is_standby,
+        ..bare(SpanKind::Wait, read_at.before(waiter.waited), None)
+    })
+}
+
+/// The length of a span that has ended.
+pub(super) fn length(span: &Span) -> Duration {
+    span.end.map_or(Duration::MAX, |end| end.0.since(span.start.0))
+}
+
+/// Whether a holder lost its lock, or a job did not finish.
+pub(super) fn is_incident(span: &Span) -> bool {
+    use ActionName::{Broken, Expired, SessionEnded};
+    matches!(span.ended, Some(Broken | Expired | SessionEnded))
+        || span.run.is_some_and(|run| run.outcome != RunOutcome::Finished)
+}
+
+fn is_candidate(owner: &Owner) -> bool {
+    Purpose::of(owner) == Some(Purpose::Election)
+}
