@@ -106,6 +106,20 @@ async fn until_ready(node: &Node, ready: bool) {
     timeout(TIMEOUT, becomes).await.expect("in bounded time").unwrap();
 }
 
+// Writes until the prepared segment is used and the node has noticed that no other can be created.
+async fn fill_disk(node: &Node, disk: &FaultDisk) {
+    disk.set(|faults| faults.full = true);
+    let mut names = (0..).map(|number| format!("lock-{number}"));
+    while node.monitor.health.status().ready {
+        let answer = submit(node, acquire(&names.next().unwrap())).await;
+        assert!(
+            matches!(answer, Ok(_) | Err(SubmitError::Unavailable(Unready::StorageFull))),
+            "{answer:?}"
+        );
+    }
+    assert_eq!(node.monitor.health.status().reason, Some(Unready::StorageFull));
+}
+
 pub(super) fn is_held(node: &Node, name: &str) -> bool {
     let name = LockName::new(name).unwrap();
     !node.state_machine.state.read().machine.lock(&name).holders.is_empty()
@@ -150,17 +164,7 @@ async fn full_disk_is_noticed_early_and_leaves_space_for_releases() {
     let disk = FaultDisk::default();
     let node = start(&disk).await;
     granted(&node, "held").await;
-    disk.set(|faults| faults.full = true);
-    // The prepared segment fills up, and no other can be created.
-    let mut names = (0..).map(|number| format!("lock-{number}"));
-    while node.monitor.health.status().ready {
-        let answer = submit(&node, acquire(&names.next().unwrap())).await;
-        assert!(
-            matches!(answer, Ok(_) | Err(SubmitError::Unavailable(Unready::StorageFull))),
-            "{answer:?}"
-        );
-    }
-    assert_eq!(node.monitor.health.status().reason, Some(Unready::StorageFull));
+    fill_disk(&node, &disk).await;
     let refused = submit(&node, acquire("new")).await.unwrap_err();
     assert_eq!(refused, SubmitError::Unavailable(Unready::StorageFull));
     let released = submit(&node, release("held")).await.unwrap();
@@ -214,12 +218,9 @@ async fn queued_commands_are_rejected_on_a_full_disk_unless_they_free_space() {
     let disk = FaultDisk::default();
     let node = start(&disk).await;
     granted(&node, "held").await;
-    disk.set(|faults| faults.stuck = true);
-    let written = in_flight(&node, acquire("a")).await;
+    fill_disk(&node, &disk).await;
+    // Without the check of `submit`, like commands that were queued before the disk was full.
     let (grows, shrinks) = (enqueue(&node, acquire("b")), enqueue(&node, release("held")));
-    node.monitor.health.change(|flags| flags.full = true);
-    disk.set(|faults| faults.stuck = false);
-    assert!(written.await.unwrap().is_ok());
     let refused = grows.await.unwrap().unwrap_err();
     assert_eq!(refused, SubmitError::Unavailable(Unready::StorageFull));
     assert!(matches!(shrinks.await.unwrap().unwrap().answer, Answer::Released(_)));
