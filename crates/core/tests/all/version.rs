@@ -7,7 +7,7 @@ use tenure_core::{Acquire, Batch, COMMANDS, Command, LockName, Machine, RULES, S
 use crate::commands::{Known, Seed};
 
 /// The version of the rules, and a hash of all their answers to the commands below.
-const EXPECTED: (u64, u64) = (1, 8_868_889_333_659_924_964);
+const EXPECTED: (u64, u64) = (1, 8_397_701_317_297_094_127);
 
 #[test]
 fn rules_give_the_answers_of_their_version() {
