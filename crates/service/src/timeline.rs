@@ -206,5 +206,6 @@ fn lane_limit(query: &TimelineQuery) -> Result<usize, Error> {
 fn requested_range(query: &TimelineQuery, now: WallTime) -> Result<Range, Error> {
     let duration = duration_within("duration", query.duration, DURATION_MIN, DURATION_MAX)?;
     let to = query.to.map_or(now, WallTime::from);
-    Ok(Range { from: to.before(duration.unwrap_or(DURATION_DEFAULT)), to })
+    let from = to.before(duration.unwrap_or(DURATION_DEFAULT));
+    Ok(Range { from, to, is_live: query.to.is_none() })
 }

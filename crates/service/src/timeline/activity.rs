@@ -34,7 +34,7 @@ impl ActivityCounter {
     }
 
     pub(super) fn add_grant(&mut self, at: WallTime) {
-        if (self.range.from..=self.range.to).contains(&at) {
+        if self.range.from <= at && self.range.reaches(at) {
             self.grants[self.step_of(at)] += 1;
         }
     }
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn wait_counts_in_each_step_that_it_lasts() {
-        let range = Range { from: WallTime(10_000), to: WallTime(70_000) };
+        let range = Range { from: WallTime(10_000), to: WallTime(70_000), is_live: false };
         let mut counter = ActivityCounter::new(range, WallTime(13_000));
         counter.add_span(&bare(SpanKind::Wait, WallTime(5_000), Some(WallTime(11_500))));
         counter.add_span(&bare(SpanKind::Wait, WallTime(11_000), None));

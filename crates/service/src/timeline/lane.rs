@@ -56,7 +56,7 @@ impl LaneBuilder {
     }
 
     fn add_action(&mut self, at: WallTime, change: LockChange) {
-        if at > self.range.to {
+        if !self.range.reaches(at) {
             return;
         }
         self.lane.truncated |= self.lane.actions.len() == ACTIONS_MAX;
@@ -152,7 +152,7 @@ mod tests {
 
     use super::*;
 
-    const HOUR: Range = Range { from: WallTime(0), to: WallTime(3_600_000) };
+    const HOUR: Range = Range { from: WallTime(0), to: WallTime(3_600_000), is_live: false };
 
     fn name() -> LockName {
         LockName::new("a").unwrap()
@@ -196,6 +196,19 @@ mod tests {
         let mut machine = Machine::new();
         machine.apply(&Batch::at(Time::ZERO, vec![acquire]));
         assert_eq!(times(machine.lock(&name()), &expired().1), [(1_000, None)]);
+    }
+
+    #[test]
+    fn live_range_has_a_grant_whose_time_is_after_its_end() {
+        let (machine, changes) = expired();
+        let has_lane = |is_live| {
+            let range = Range { to: WallTime(999), is_live, ..HOUR };
+            let mut builder = LaneBuilder::new(machine.lock(&name()), range.to, range);
+            let Change::Lock(granted) = &changes[0] else { unreachable!() };
+            builder.add_change(granted.clone());
+            builder.finish().is_some()
+        };
+        assert_eq!([true, false].map(has_lane), [true, false]);
     }
 
     #[test]

@@ -13,6 +13,9 @@ use tenure_core::{
 pub(super) struct Range {
     pub(super) from: WallTime,
     pub(super) to: WallTime,
+    /// Whether it ends at the present. What has happened can then have a time after `to`: times are rounded, and come
+    /// from the clock of another node.
+    pub(super) is_live: bool,
 }
 
 impl Range {
@@ -20,8 +23,12 @@ impl Range {
         self.to.since(self.from)
     }
 
+    pub(super) fn reaches(self, time: WallTime) -> bool {
+        self.is_live || time <= self.to
+    }
+
     pub(super) fn overlaps(self, span: &Span) -> bool {
-        span.start.0 <= self.to && span.end.is_none_or(|end| end.0 >= self.from)
+        self.reaches(span.start.0) && span.end.is_none_or(|end| end.0 >= self.from)
     }
 }
 
