@@ -236,7 +236,13 @@ impl fmt::Display for Cycle {
         for (at, member) in self.members.iter().enumerate() {
             let then = if at == 0 { "" } else { ", " };
             let CycleMember { owner, note, name, waits_for, .. } = member;
-            let who = note.as_ref().filter(|note| !note.trim().is_empty()).unwrap_or(owner);
+            // Tasks of one program have the same note.
+            let is_shared = self.members.iter().filter(|other| other.note == *note).count() > 1;
+            let who = match note.as_ref().filter(|note| !note.trim().is_empty()) {
+                Some(note) if is_shared => format!("{note} ({owner})"),
+                Some(note) => note.clone(),
+                None => owner.clone(),
+            };
             write!(f, "{then}{who} has {name} and waits for {waits_for}")?;
         }
         Ok(())
