@@ -151,9 +151,10 @@ mod tests {
     use serde::de::DeserializeOwned;
     use serde_json::Value;
     use tenure_api::{
-        ActionName, BadReason, Code, EndReason, EndedName, KindName, LockState, LostName,
-        MessageKind, Mode, OperationName, RoleName, RowActionName, SessionEndName, SortName,
-        StateFilter, StatusName,
+        ActionName, BadReason, Code, ConsumerState, EndReason, EndedName, KindName, LinkName,
+        LockState, LostName, MessageKind, Mode, OperationName, PurposeName, RoleName,
+        RowActionName, RunOutcome, SessionEndName, SortName, SpanKind, StateFilter, StatusName,
+        StepState,
     };
     use utoipa::ToSchema;
 
@@ -261,8 +262,9 @@ mod tests {
                 };
             }
             let is_sent = is_sent!(
-                ActionName BadReason Code EndReason EndedName KindName LockState LostName MessageKind Mode
-                OperationName RoleName RowActionName SessionEndName SortName StateFilter StatusName
+                ActionName BadReason Code ConsumerState EndReason EndedName KindName LinkName LockState LostName
+                MessageKind Mode OperationName PurposeName RoleName RowActionName RunOutcome SessionEndName
+                SortName SpanKind StateFilter StatusName StepState
             );
             assert!(is_sent, "{schema} is unknown here, or the server has other names: {names}");
         }

@@ -25,9 +25,11 @@ fn why_names_the_root_of_nested_commands() {
     let steps = &server.json(&["why", "payments"])["chain"]["steps"];
     assert!(steps[0]["holder"]["note"].as_str().unwrap().ends_with(" true"), "{steps}");
     let why = shown(&server, "tenure why db/schema");
-    assert!(why.contains("never") && why.contains('█') && !why.contains("WAIT CHAIN"), "{why}");
+    assert!(why.contains("never") && !why.contains("WAIT CHAIN"), "{why}");
     server.stdout_of(&["break", "db/schema", "--any", "--reason", "hangs"]);
     assert_eq!(jobs.map(|job| job.end().code), [0, 0]);
+    let why = shown(&server, "tenure why db/schema");
+    assert!(why.lines().any(|line| line.contains("█x") && line.contains("deploy")), "{why}");
 }
 
 #[test]

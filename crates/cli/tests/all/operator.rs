@@ -198,7 +198,7 @@ fn ls_hides_free_locks_on_a_terminal_only() {
     let lines: Vec<_> = list.lines().map(str::trim_end).collect();
     assert!(lines[0].starts_with("LOCK     STATE"), "{list}");
     assert!(lines[1].starts_with("deploy   held for ") && lines[1].ends_with('…'), "{list}");
-    assert!(lines[2].starts_with("nightly  unavailable for 21h"), "{list}");
+    assert!(lines[2].starts_with("nightly  finished, due in 21h"), "{list}");
     assert_eq!(lines[3..], ["free locks are not shown (--all)"], "{list}");
     assert!(lines.iter().all(|line| line.chars().count() <= 80), "{list}");
     assert!(shown(&server, "tenure ls --all").contains("past     free"));
@@ -273,10 +273,10 @@ fn watch_starts_with_current_holders_and_shows_the_time() {
     let mut watch = on_terminal(&server, "tenure watch");
     let mut watch = Process::start(watch.env("NO_COLOR", "1"));
     let line = watch.line();
-    assert!(line.contains("Z now           deploy held by ann@ci-3 for "), "{line}");
+    assert!(line[8..].starts_with(" now           deploy held by ann@ci-3 for "), "{line}");
     server.stdout_of(&["acquire", "other"]);
     let line = watch.line();
-    assert!(line.as_bytes()[8] == b'Z' && line.contains("granted       other token"), "{line}");
+    assert!(line[8..].starts_with(" granted       other token"), "{line}");
 }
 
 #[test]

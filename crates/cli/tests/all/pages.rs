@@ -496,10 +496,11 @@ fn without_escapes(shown: &str) -> String {
     others.fold(first, |text, (_, rest)| text + rest).replace('\r', "\n")
 }
 
-/// The words of a text, with a placeholder for each number or secret.
+/// The words of a text, with a placeholder for each number, estimate, bar or secret.
 fn words(text: &str) -> Vec<&str> {
+    let varies = |c: char| c.is_ascii_digit() || "·█".contains(c);
     let is_known =
-        |word: &str| word.len() < SECRET_BYTES_MIN && !word.contains(|c: char| c.is_ascii_digit());
+        |word: &str| word.len() < SECRET_BYTES_MIN && !word.contains(varies) && word != "overdue";
     text.split_whitespace().map(|word| if is_known(word) { word } else { "#" }).collect()
 }
 

@@ -122,7 +122,7 @@ fn new_consumer_reports_where_it_starts() {
     let mut second = consume();
     server.stdout_of(&["table", "put", "t", "a", "--create", "1"]);
     let line = second.line();
-    assert!(line.starts_with("create        t/a revision"), "{line}");
+    assert!(line[8..].starts_with(" create        t/a revision"), "{line}");
 }
 
 #[test]

@@ -269,7 +269,7 @@ mod tests {
             "/v2",
             "/v1x",
             "/v1/lock",
-            "/v1/consumers",
+            "/v1/wait_chains",
             "/v1/sessions/a/b",
             "/v1/sessions/a/",
             "/v1/tables/a/b",

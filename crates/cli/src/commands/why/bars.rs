@@ -21,10 +21,11 @@ struct Bar {
     is_incident: bool,
 }
 
-/// Draws the bars, oldest first. Nothing if there is only one.
+/// Draws the bars, oldest first. Nothing if there is only one, or no past.
 pub(super) fn show(view: &LockView, out: &Output) -> Result<(), Failure> {
     let bars = bars_of(view);
-    let Some(range) = bars.iter().map(|bar| bar.arrived).max().filter(|_| bars.len() > 1) else {
+    let is_useful = bars.len() > 1 && !view.history.is_empty();
+    let Some(range) = bars.iter().map(|bar| bar.arrived).max().filter(|_| is_useful) else {
         return Ok(());
     };
     let row = |bar: &Bar| -> Row {
