@@ -380,7 +380,7 @@ mod tests {
         for at in [10, 20, 30] {
             let (revision, reason) = (Revision(at), tenure_core::SessionEnd::Closed);
             let change = Change::SessionEnded { revision, id: SessionId(7), reason };
-            feed.push(Cursor::new(&at.to_string()), vec![change], WallTime(at));
+            feed.push(Cursor::new(at.to_string()), vec![change], WallTime(at));
         }
         assert_eq!(feed.complete_since(), WallTime(10));
         let cursors = [0, 20, 21, 31].map(|at| feed.cursor_before(WallTime(at)));
