@@ -21,5 +21,6 @@ mod wait_chain;
 
 pub use by_name::{Freshness, NamedGrant};
 pub use fields::{HOLD_MAX, duration_within, visible_prefixes};
+pub(crate) use folders::folder_of;
 pub use queue::{AcquireOutcome, ReleaseOnDrop};
 pub use sessions::SessionEvent;

@@ -53,9 +53,10 @@ impl Selection {
     }
 
     fn has(&self, change: &LockChange) -> bool {
-        let LockChange { name, owner, note, session, .. } = change;
+        let LockChange { name, owner, note, session, by, .. } = change;
         let is_found = |search: &Search| {
             search.is_in(name.as_str())
+                || by.as_ref().is_some_and(|key| search.is_in(key.as_str()))
                 || search.finds_client(owner.as_ref(), note.as_ref(), *session)
         };
         self.prefixes.iter().any(|prefix| name.as_str().starts_with(prefix))
@@ -74,8 +75,9 @@ impl Service {
         Box::pin(async move {
             let (selection, limit) = (Selection::new(identity, &query)?, lane_limit(&query)?);
             let range = requested_range(&query, self.date())?;
+            let prefix = query.prefix.as_ref().map_or("", |prefix| prefix.as_str());
             let (mut ranking, mut activity) =
-                (Ranking::new(limit), ActivityCounter::new(range, self.date()));
+                (Ranking::new(limit, prefix), ActivityCounter::new(range, self.date()));
             let in_use = self.locks_in_use(&selection, limit.max(QUEUES_MAX)).await?;
             self.count_changes(&selection, range, &mut ranking, &mut activity).await;
             in_use.iter().for_each(|lock| ranking.add_lock(lock, range, self.date()));

@@ -6,7 +6,6 @@ import { element, svgElement } from "./dom.js";
 import { formatDuration, formatError, formatNumber } from "./format.js";
 import { unstored } from "./timeline-lanes.js";
 import { DEFAULT_DURATION_MS, rangeToQuery, withMargin } from "./timeline-range.js";
-import { readPreview } from "./timeline-source.js";
 import { formatMilliseconds, lengthOf } from "./timeline-spans.js";
 import { formatClock } from "./timeline-time.js";
 
@@ -48,9 +47,13 @@ const CHARTS = [
   },
 ];
 
-/** Has the same size while it loads, so that the page below does not move. @param {Filter} filter @returns {Promise<Content>} */
-export async function activityCharts(filter) {
-  const result = await readPreview(filter, 0);
+/**
+ * Has the same size while it loads, so that the page below does not move.
+ * @param {Timeline | Error | undefined} result
+ * @param {Filter} filter with which it was read
+ * @returns {Content}
+ */
+export function activityCharts(result, filter) {
   const timeline = result instanceof Error ? undefined : result;
   const charts = CHARTS.map((chart) =>
     element(

@@ -26,6 +26,7 @@ import {
 import { element } from "./dom.js";
 import { formatCount, formatDuration, formatMoment, formatNumber } from "./format.js";
 import { lastRun, nextRun, runClient, runOutcome } from "./runs.js";
+import { readPreview } from "./timeline-source.js";
 import { lockTimeline } from "./timeline-view.js";
 import { chainList, holderWaits, readChain, waitWarning } from "./wait-chain.js";
 
@@ -40,7 +41,8 @@ export const lockView = {
     const name = query.get("name") ?? "";
     const [lock, chain] = await Promise.all([readLock(name), readChain(name)]);
     if (lock.latest_token === null && lock.queue_length === 0 && lock.kind === "plain") return unknownLock(name);
-    const [timeline, charts] = await Promise.all([lockTimeline(name), activityCharts({ name })]);
+    const recent = await readPreview({ name }, 1);
+    const [timeline, charts] = [lockTimeline(recent, name), activityCharts(recent, { name })];
     const hasChain = waiterCount(lock) > 0 || chain.some(({ state }) => state === "waits" || state === "unknown");
     const hasHolders = lock.holders.length > 0;
     return [

@@ -19,13 +19,16 @@ import { element } from "./dom.js";
 import { formatDuration, formatNumber } from "./format.js";
 import { readPage, readPages } from "./lists.js";
 import { lockTable } from "./lock-table.js";
+import { recentIncidents } from "./recent-incidents.js";
 import { hasUnfinishedRun, jobTable } from "./runs.js";
+import { readPreview } from "./timeline-source.js";
 import { chainRoots, readChain } from "./wait-chain.js";
 
 /** @import { Content, Info, Lock, Stats, View } from "./types.js" */
 
 /** Rows of each list of what needs attention. */
 const ATTENTION_ROWS_MAX = 5;
+const RECENT_LANES_MAX = 10;
 const TABS = { "": "Overview", waits: "Longest waits", oldest: "Longest held" };
 
 /** @type {View} */
@@ -57,18 +60,19 @@ async function loadList(info, query) {
   if (query.has("search") || query.has("after")) return loadNames(query);
   if (query.get("show") === "waits") return loadLongestWaits(prefix);
   if (query.get("show") === "oldest") return loadLongestHeld(prefix);
-  const [stats, waited, jobs, charts, names] = await Promise.all([
+  const [stats, waited, jobs, recent, names] = await Promise.all([
     prefix ? undefined : readStats(info),
     readWaited(prefix),
     loadUnfinishedJobs(info, prefix),
-    activityCharts({ prefix }),
+    readPreview({ prefix }, RECENT_LANES_MAX),
     loadNames(query),
   ]);
   return [
     totals(stats, waited),
     await loadTopWaits(waited, prefix),
     jobs,
-    charts && section("Activity", charts),
+    recentIncidents(recent),
+    section("Activity", activityCharts(recent, { prefix })),
     section("By name", names),
   ];
 }
@@ -113,7 +117,7 @@ async function loadTopWaits({ locks, isCutOff }, prefix) {
 /** @param {string | null} prefix */
 async function loadLongestWaits(prefix) {
   const { locks, isCutOff } = await readWaited(prefix);
-  if (locks.length === 0) return emptyState("No client waits.");
+  if (locks.length === 0) return emptyState("No client waits now. ", link("#timeline", { prefix }, "Past waits"));
   const total = `${isCutOff ? "at least " : ""}${formatNumber(locks.length)}`;
   return [
     lockTable("Longest waits", toEntries(locks.slice(0, ROWS_MAX))),
@@ -164,13 +168,17 @@ async function loadUnfinishedJobs(info, prefix) {
 async function loadNames(query) {
   const [prefix, search, after] = ["prefix", "search", "after"].map((name) => query.get(name));
   const { items, next } = await readPage("v1/folders", "entries", { prefix, search, after, limit: ROWS_MAX });
-  return [items.length > 0 ? lockTable("Locks", items, { search }) : noLocks(query), pageLinks("#locks", query, next)];
+  return [
+    items.length > 0 ? lockTable("Locks", items, { search }) : noLocks(query),
+    pageLinks("#locks", query, next),
+    search && details(link("#timeline", { prefix, search }, "Search past holders and waiters on the timeline")),
+  ];
 }
 
 /** @param {URLSearchParams} query */
 function noLocks(query) {
   if (query.has("after")) return emptyState("There are no further locks.");
-  if (query.has("search")) return emptyState(`No name, holder or waiter matches “${query.get("search")}”.`);
+  if (query.has("search")) return emptyState(`No name, holder or waiter matches “${query.get("search")}” now.`);
   if (query.has("prefix")) return emptyState(`No name begins with “${query.get("prefix")}”. Names are case-sensitive.`);
   return emptyState("No lock is held. Take one: ", element("code", {}, "tenure lock demo -- sleep 60"));
 }

@@ -40,7 +40,11 @@ export const sessionsView = {
     if (query.has("search")) return loadMatches(query, info);
     const { items, next } = await readPage("v1/sessions", "sessions", { after: query.get("after"), limit: ROWS_MAX });
     const none = noMatch(query, next, "session") ?? emptyState("No session is open.");
-    return [items.length > 0 ? sessionTable(items, info) : none, pageLinks("#sessions", query, next)];
+    return [
+      items.length > 0 ? sessionTable(items, info) : none,
+      pageLinks("#sessions", query, next),
+      details(["Holders without a session are only listed under ", link("#locks", {}, "Locks")]),
+    ];
   },
 };
 

@@ -19,7 +19,7 @@ import { button } from "./timeline-toolbar.js";
 
 /** @import { Content } from "./types.js" */
 /** @import { BlockedWait, Link, Root, Span } from "./timeline-types.js" */
-/** @typedef {{ roots: Root[], blocked: BlockedWait[], limits: string[] }} Explanation */
+/** @typedef {{ roots: Root[], blocked: BlockedWait[], wait?: Span, limits: string[] }} Explanation */
 /** @typedef {{ select(span: Span): void, zoomTo(span: Span): void, close(): void }} Commands */
 
 const ROOTS_SHOWN_MAX = 3;
@@ -29,7 +29,7 @@ const BLOCKED_SHOWN_MAX = 20;
 /** @type {Record<Link, string>} */
 const LINKS = {
   own: "It",
-  nested: "A command under its lock",
+  nested: "A command that it started",
   nested_in_shared: "A command under one of the holders",
   session: "Another task of its session",
 };
@@ -50,7 +50,7 @@ export function spanDetails(span, explanation, commands) {
     : explanation
       ? [blame(span, explanation, commands), explanation.limits.map((limit) => details(limit))]
       : element("p", {}, "Loading…");
-  return [heading, facts(span), element("div", { class: "causes" }, causes)];
+  return [heading, facts(span, explanation?.wait, commands), element("div", { class: "causes" }, causes)];
 }
 
 /** @param {Span} span */
@@ -66,12 +66,16 @@ export function relatedIds({ roots, blocked }) {
   return new Set([...spans, ...blocked.flatMap(({ wait, through }) => [wait, ...through])].map(({ id }) => id));
 }
 
-/** @param {Span} span */
-function facts(span) {
+/** @param {Span} span @param {Span | undefined} wait before a grant @param {Commands} commands */
+function facts(span, wait, commands) {
   /** @type {[string, Content][]} */
   const entries = [
     ["Lock", [lockLink(span.lock), span.under && details(["under ", lockLink(span.under)])]],
     [span.kind === "wait" ? "Waited" : "Held for", formatMilliseconds(lengthOf(span))],
+    [
+      "Waited before",
+      wait && button(formatMilliseconds(lengthOf(wait)), () => commands.select(wait), { class: "link" }),
+    ],
     ["Start", formatExactDateTime(span.from)],
     ["End", span.isOpen ? "not yet" : formatExactDateTime(span.to)],
     ["Ended by", span.by && element("bdi", {}, span.by)],
@@ -97,7 +101,12 @@ function blockers(wait, { roots }, commands) {
     element(
       "li",
       { class: next ? undefined : "root" },
-      [lockLink(grant.lock), " was held by ", spanButton(grant, commands), !next && [" ", badge("warning", "root")]],
+      [
+        lockLink(grant.lock),
+        " was held by ",
+        spanButton(grant, commands),
+        !next && [" ", badge("warning", "chain root")],
+      ],
       next
         ? details(`${LINKS[next.link]} waited for ${next.wait.lock}`)
         : details(`It ${main.isCertain ? "caused" : "may have caused"} ${share(main)}`, [

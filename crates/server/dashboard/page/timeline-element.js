@@ -134,7 +134,8 @@ export class TimelineElement extends HTMLElement {
     const history = await this.#reader.read(this.#filter, this.#range, this.#selectedId);
     if (history && history !== this.#history) {
       this.#history = history;
-      update(this.#events, eventTable(history.events, history.blame, this.#commands));
+      const hasLanes = history.timeline.lanes.length > 0;
+      update(this.#events, hasLanes && eventTable(history.events, history.blame, this.#commands));
       this.#drawSelection();
     } else if (!isNew) {
       return;
@@ -212,14 +213,16 @@ export class TimelineElement extends HTMLElement {
     this.#syncTimer = window.setTimeout(() => {
       // A link changes the URL a moment before the view is closed.
       if (!location.hash.startsWith("#timeline")) return;
-      history.replaceState(null, "", this.#hash(this.#chosenRange));
+      // The browser's Back returns to the bar that was selected before.
+      const isNewSelection = (currentQuery().get("selected") ?? undefined) !== this.#selectedId;
+      history[isNewSelection ? "pushState" : "replaceState"](null, "", this.#hash(this.#chosenRange));
       this.#read().catch((error) => this.#toolbar.report(element("span", { class: "bad" }, formatError(error))));
     }, SYNC_DELAY_MS);
   }
 
   /** @param {TimeRange | undefined} range */
   #hash(range) {
-    const query = Object.fromEntries(new URLSearchParams(location.hash.replace(/^[^?]*/, "")));
+    const query = Object.fromEntries(currentQuery());
     // Colons need no escape, and the time stays readable in a chat.
     return withQuery("#timeline", { ...query, ...rangeToQuery(range), selected: this.#selectedId }).replaceAll(
       "%3A",
@@ -242,7 +245,7 @@ export class TimelineElement extends HTMLElement {
     this.#toolbar.show(this.#range);
     update(this.#strip, overviewStrip(this.#overview, interval, Math.max(this.#strip.clientWidth, 1)));
     update(this.#caption, caption(interval, timeline, this.#now));
-    const more = `More locks were in use. These ${timeline.lanes.length} have the incidents and the longest waits and holds.`;
+    const more = "More locks were in use. These have the incidents, the longest waits, and a folder's longest holds.";
     update(this.#notes, timeline.hasMore && notice("plain", more, " Filter to see others."));
   }
 
@@ -257,6 +260,11 @@ export class TimelineElement extends HTMLElement {
     update(this.#details, span && spanDetails(span, explanation, this.#commands));
     if (hadFocus && !this.#details.contains(document.activeElement)) this.#details.focus({ preventScroll: true });
   }
+}
+
+/** The query of the view, which follows the `#`. */
+export function currentQuery() {
+  return new URLSearchParams(location.hash.replace(/^[^?]*/, ""));
 }
 
 customElements.define("lock-timeline", TimelineElement);

@@ -4,7 +4,7 @@ import { Blame } from "./timeline-blame.js";
 import { notableEvents } from "./timeline-events.js";
 import { enclosing } from "./timeline-range.js";
 import { Poll, readTimeline } from "./timeline-source.js";
-import { allSpans, lengthOf, openWaitId } from "./timeline-spans.js";
+import { allSpans, isBlocked, isIncident, LONG_WAIT_MS_MIN, lengthOf, openWaitId } from "./timeline-spans.js";
 
 /** @import { Explanation } from "./timeline-details.js" */
 /** @import { Filter, Span, TimeRange, Timeline } from "./timeline-types.js" */
@@ -98,10 +98,13 @@ export class History {
     const blocked = span.kind === "grant" ? this.blame.blockedBy(span) : [];
     const limits = [
       span.from < this.timeline.changesSince && "It began before the stored changes, so waits can be missing.",
-      source?.hasMore && `Only ${CONTEXT_LANES_MAX} locks of that time were compared, so a chain can go further.`,
+      source && mayLackWaits(source, span) && "Too many locks had waiters to compare all, so a chain can go further.",
       this.blame.isCutOff && "There are too many chains to follow all of them.",
     ];
-    return { roots, blocked, limits: limits.filter((limit) => typeof limit === "string") };
+    const isItsWait = (/** @type {Span} */ { kind, lock, token }) =>
+      kind === "wait" && lock === span.lock && token === span.token;
+    const wait = span.kind === "grant" && span.token !== undefined ? this.#spans.find(isItsWait) : undefined;
+    return { roots, blocked, wait, limits: limits.filter((limit) => typeof limit === "string") };
   }
 }
 
@@ -130,6 +133,18 @@ function findSpan(spans, id) {
 /** @param {Timeline} timeline @param {Span} span */
 function isExplainedBy(timeline, span) {
   return !timeline.hasMore && timeline.from <= span.from && (span.to <= timeline.to || timeline.isPresent);
+}
+
+/**
+ * Whether waits that matter for a span can be missing. A lane with neither a long wait nor an incident shows that all
+ * locks with long waits have a lane.
+ * @param {Timeline} timeline
+ * @param {Span} span
+ */
+function mayLackWaits({ hasMore, lanes }, span) {
+  const isLong = (/** @type {Span} */ other) => lengthOf(other) >= LONG_WAIT_MS_MIN;
+  const isPreferred = (/** @type {Span} */ other) => isIncident(other) || (isBlocked(other) && isLong(other));
+  return hasMore && (!isLong(span) || lanes.every((lane) => lane.spans.some(isPreferred)));
 }
 
 /** @param {Span[]} spans */

@@ -9,7 +9,7 @@ import { ACTIVE_BAR_ID, axis, backdrop, track } from "./timeline-lanes.js";
 import { layOut, nearest, within } from "./timeline-layout.js";
 import { timeAt } from "./timeline-range.js";
 import { lengthOf } from "./timeline-spans.js";
-import { formatZone } from "./timeline-time.js";
+import { formatDateTime, formatZone } from "./timeline-time.js";
 import { PAN_PART, ZOOM_FACTOR } from "./timeline-toolbar.js";
 
 /** @import { Emphasis } from "./timeline-lanes.js" */
@@ -93,7 +93,7 @@ export class Plot {
     update(this.#zone, formatZone(scale.to));
     update(this.#ticks, axis(scale));
     update(this.#backdrop, backdrop(scale, timeline.changesSince));
-    update(this.#grid, rows.length > 0 ? rows : emptyRow());
+    update(this.#grid, rows.length > 0 ? rows : emptyRow(scale.to, timeline.changesSince));
     this.#blankLanes.disconnect();
     for (const row of this.#grid.querySelectorAll(".blank")) this.#blankLanes.observe(row);
     if (document.getElementById(ACTIVE_BAR_ID)) this.#grid.setAttribute("aria-activedescendant", ACTIVE_BAR_ID);
@@ -199,7 +199,11 @@ function isNearScreen(row) {
   return bottom > -NEAR_SCREEN_PIXELS && top < innerHeight + NEAR_SCREEN_PIXELS;
 }
 
-function emptyRow() {
-  const text = "No lock was held in this range. Zoom out, or change the filter.";
+/** @param {number} to @param {number} changesSince */
+function emptyRow(to, changesSince) {
+  const text =
+    to < changesSince
+      ? `This range is not stored. The history begins at ${formatDateTime(changesSince)}.`
+      : "Nothing was found in this range. Zoom out, or change the filter.";
   return element("div", { role: "row" }, element("p", { role: "gridcell", class: "no-lanes" }, text));
 }

@@ -13,6 +13,8 @@ const OUTCOMES = {
   granted: "granted",
   left: "not granted",
 };
+/** The server prefers locks with such a wait to all that were only held. */
+export const LONG_WAIT_MS_MIN = 1000;
 /** What a client puts before its note if a run has not finished. */
 export const RUN_MARK = /^(failed(, exit status \d+)?|stopped, (?<cause>[^:]*)): /;
 

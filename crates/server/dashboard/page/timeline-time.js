@@ -13,7 +13,8 @@ const TICK_STEPS_MS = [
   ...[1, 2, 7].map((days) => days * DAY_MS),
 ];
 const ZONE = new Intl.DateTimeFormat("en", { timeZoneName: "longOffset" });
-const TYPED_TIME = /^(?:(\d{4}-\d\d-\d\d)[T ])?(\d\d?):(\d\d)(:\d\d(?:\.\d+)?)? ?(Z|UTC|[+-]\d\d:\d\d)?$/i;
+const TYPED_TIME =
+  /^(?:(\d{4}-\d\d-\d\d|[a-z]{3} \d\d?)(?:T|,? ))?(\d\d?):(\d\d)(:\d\d(?:\.\d+)?)? ?(Z|UTC|[+-]\d\d:\d\d)?$/i;
 
 /** Round local times. @param {Interval} interval @param {number} countMax */
 export function ticksOf(interval, countMax) {
@@ -61,7 +62,7 @@ export function formatZone(time) {
 }
 
 /**
- * The interval around a time that the user has typed. A time without a date is the last such time.
+ * The interval around a time that the user has typed. A time without a date or a year is the last such time.
  * @param {string} text
  * @param {number} now
  * @returns {Interval | undefined}
@@ -71,10 +72,20 @@ export function parseTypedTime(text, now) {
   if (!match) return undefined;
   const [, date, hours, minutes, seconds, zone = ""] = match;
   const clock = `${hours.padStart(2, "0")}:${minutes}${seconds ?? ""}${zone.replace(/utc|z/i, "Z")}`;
-  const dates = date ? [date] : [1, 0, -1, -2].map((days) => localText(now + days * DAY_MS).slice(0, 10));
-  const time = dates.map((day) => Date.parse(`${day}T${clock}`)).find((time) => time <= now);
+  const time = datesOf(date, now)
+    .map((day) => Date.parse(`${day}T${clock}`))
+    .find((time) => time <= now);
   if (time === undefined) return undefined;
   return seconds ? { from: time - 30_000, to: time + 30_000 } : { from: time - 120_000, to: time + 180_000 };
+}
+
+/** The days that typed text can mean, latest first. @param {string | undefined} date @param {number} now */
+function datesOf(date, now) {
+  if (date?.includes("-")) return [date];
+  // Another zone can be a day ahead.
+  const days = Array.from({ length: date ? 367 : 4 }, (_, index) => now + (1 - index) * DAY_MS);
+  const matching = days.filter((day) => !date || formatDay(day).toLowerCase() === date.toLowerCase());
+  return matching.map((day) => localText(day).slice(0, 10));
 }
 
 /** @param {number} time @param {number} step */

@@ -4,11 +4,10 @@ import { withQuery } from "./api.js";
 import { emptyState, prefixFilter, searchFilter } from "./components.js";
 import { byId, element } from "./dom.js";
 import { formatError } from "./format.js";
-import { TimelineElement } from "./timeline-element.js";
+import { currentQuery, TimelineElement } from "./timeline-element.js";
 import { axis, backdrop, track } from "./timeline-lanes.js";
 import { layOut } from "./timeline-layout.js";
 import { DEFAULT_DURATION_MS, fittedRange, intervalOf, rangeToQuery } from "./timeline-range.js";
-import { readPreview } from "./timeline-source.js";
 import { formatMilliseconds } from "./timeline-spans.js";
 import { formatInterval, formatZone } from "./timeline-time.js";
 
@@ -27,9 +26,13 @@ export const timelineView = {
   },
 };
 
-/** The recent past of one lock, with a link to its timeline. @param {string} name @returns {Promise<Content>} */
-export async function lockTimeline(name) {
-  const timeline = await readPreview({ name }, 1);
+/**
+ * The recent past of one lock, with a link to its timeline.
+ * @param {import("./timeline-types.js").Timeline | Error | undefined} timeline
+ * @param {string} name
+ * @returns {Content}
+ */
+export function lockTimeline(timeline, name) {
   if (!timeline) return emptyState("Loading…");
   if (timeline instanceof Error) return emptyState(formatError(timeline));
   const link = element("a", { href: withQuery("#timeline", { name }) }, "Open the timeline");
@@ -55,8 +58,7 @@ export async function lockTimeline(name) {
 function allLocksLink() {
   const link = element("a", { href: "#timeline" }, "All locks");
   link.onclick = () => {
-    const query = new URLSearchParams(location.hash.replace(/^[^?]*/, ""));
-    link.href = withQuery("#timeline", { ...Object.fromEntries(query), name: null });
+    link.href = withQuery("#timeline", { ...Object.fromEntries(currentQuery()), name: null });
   };
   return link;
 }

@@ -8,7 +8,7 @@ import { formatCount, formatDuration } from "./format.js";
 /** @import { Content, Holder, Step } from "./types.js" */
 /** @typedef {Step & { waits: Link[] }} Link `waits`: the holders of the locks that this holder waits for. */
 
-const WAITERS = { own: "This holder", nested: "A command under its lock", session: "Another task in its session" };
+const WAITERS = { own: "This holder", nested: "A command that it started", session: "Another task in its session" };
 
 /** One link for each holder of the lock. @param {string} name */
 export async function readChain(name) {

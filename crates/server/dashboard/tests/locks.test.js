@@ -46,7 +46,7 @@ test("the chain follows nested commands, and the dialog for a holder that waits 
   await follow(page, "payments");
   await expectAll(
     chain(page),
-    /^payments is held by settle (?!.*root).* A command under its lock waits for ledger$/,
+    /^payments is held by settle (?!.*root).* A command that it started waits for ledger$/,
     /^ledger is held by close-month (?!.*root).* waits for db\/schema$/,
     /^db\/schema is held by migrate .* root/,
   );

@@ -145,7 +145,8 @@ test("ticks and typed times are local, also when daylight saving time begins", (
   assert.equal(typed("3:12:00"), "2025-03-30T01:12:00.000Z");
   assert.equal(typed("23:00:00"), "2025-03-29T22:00:00.000Z");
   assert.equal(typed("2025-03-01 03:12:00 utc"), "2025-03-01T03:12:00.000Z");
-  for (const text of ["25:00", "2026-01-01 03:12", "noon"]) assert.equal(typed(text), undefined);
+  assert.equal(typed("Dec 26, 19:12:04"), "2024-12-26T18:12:04.000Z");
+  for (const text of ["25:00", "Dez 26, 19:12", "2026-01-01 03:12", "noon"]) assert.equal(typed(text), undefined);
 });
 
 test("a read is repeated after ten times its duration, and only the last of the waiting subjects is read", async (t) => {

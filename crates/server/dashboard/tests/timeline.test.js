@@ -92,10 +92,37 @@ test("the timeline of an incident", async (t) => {
     await page.goto(link);
     await expectAll(
       items(page, "Blocked by"),
-      /^payments\/42 was held by pay@db3.* A command under its lock waited for billing\/ledger$/,
+      /^payments\/42 was held by pay@db3.* A command that it started waited for billing\/ledger$/,
       /^billing\/ledger was held by billing@db1.* waited for db\/schema$/,
-      /^db\/schema was held by deploy@ci2:310 migrate root .* broken by alice: migration hangs$/,
+      /^db\/schema was held by deploy@ci2:310 migrate chain root .* broken by alice: migration hangs$/,
     );
+  });
+
+  await t.test("is reached from the first page, and Back returns to the last selection", async () => {
+    await follow(page, "Locks");
+    const recent = rows(page, "Lost locks and long waits in the last 30 min");
+    await expectAll(
+      recent,
+      /db\/schema deploy@ci2:310 migrate broken by alice: migration hangs$/,
+      ...Array(3).fill(/waited \d+ s$/),
+    );
+    await recent.filter({ hasText: "refunds" }).getByRole("link").first().click();
+    await changed(page, "selected", () => items(page, "Blocked by").getByRole("button", { name: "settle" }).click());
+    await expectAll(details(page), /^Grant: pay@db3/);
+    await page.goBack();
+    await expectAll(details(page), /^Wait: app@web2/);
+  });
+
+  await t.test("is searched by the operator's key, and a grant leads to its wait", async () => {
+    await open("?search=alic");
+    await expectAll(page.getByRole("grid").getByRole("rowheader"), /^db\/schema$/);
+    await bar(page, /^Grant: billing@db1/).click();
+    await details(page)
+      .getByRole("button", { name: /^\d+ s$/ })
+      .click();
+    await expectAll(items(page, "Blocked by"), /^db\/schema was held by deploy/);
+    await open("?to=2020-01-01T00:00:00Z");
+    await expectText(page, "This range is not stored");
   });
 
   await t.test("works with the keyboard, and keeps the focus when a lane appears", async () => {
@@ -117,10 +144,10 @@ test("the timeline of an incident", async (t) => {
     const { granted } = await server.enqueue("live", { note: "second", ttl: 1 });
     await open("?name=live&duration=120");
     await bar(page, /^Wait: second.*still waiting$/).click();
-    await expectAll(items(page, "Blocked by"), /^live was held by first root .* still held$/);
+    await expectAll(items(page, "Blocked by"), /^live was held by first chain root .* still held$/);
     await server.release(first);
     await granted;
-    await expectAll(details(page), /^Wait: second granted .* live was held by first root .* released$/);
+    await expectAll(details(page), /^Wait: second granted .* live was held by first chain root .* released$/);
     await bar(page, /^Grant: second.*expired$/).waitFor();
     assert.equal(await page.locator(".track .incident-mark").count(), 1);
   });

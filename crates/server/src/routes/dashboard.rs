@@ -41,6 +41,7 @@ const FILES: &[(&str, &str)] = embed![
     "main.js",
     "page.css",
     "recent-changes.js",
+    "recent-incidents.js",
     "resources-view.js",
     "runs.js",
     "server-status.js",

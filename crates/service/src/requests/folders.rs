@@ -80,10 +80,10 @@ impl Folding {
         let name = lock.name.as_str();
         if self.names.is_empty() || !name.starts_with(&self.open.prefix) {
             self.close_folder();
-            let Some(separator) = name[self.prefix_bytes..].find(SEPARATORS) else {
+            let Some(folder) = folder_of(&lock.name, self.prefix_bytes) else {
                 return self.entries.push(Entry { folder: None, last: lock.name });
             };
-            self.open.prefix = name[..=self.prefix_bytes + separator].to_owned();
+            self.open.prefix = folder.to_owned();
         }
         self.open.locks += 1;
         self.open.held += usize::from(lock.is_held);
@@ -107,6 +107,12 @@ impl Folding {
         self.close_folder();
         self.entries
     }
+}
+
+/// The first folder of a name below a prefix of this length.
+pub(crate) fn folder_of(name: &LockName, prefix_bytes: usize) -> Option<&str> {
+    let separator = name.as_str().get(prefix_bytes..)?.find(SEPARATORS)?;
+    Some(&name.as_str()[..=prefix_bytes + separator])
 }
 
 /// The deepest folder that has both names, so that a reader need not open folders with one entry.
