@@ -4,7 +4,7 @@ import { attribution, badge, clientName, details, link, lockLink, section, table
 import { outcomeBadge } from "./timeline-details.js";
 import { notableEvents } from "./timeline-events.js";
 import { DEFAULT_DURATION_MS, rangeOf, rangeToQuery, withMargin } from "./timeline-range.js";
-import { formatMilliseconds, LONG_WAIT_MS_MIN, lengthOf } from "./timeline-spans.js";
+import { formatMilliseconds, isTrouble, lengthOf } from "./timeline-spans.js";
 import { formatClock } from "./timeline-time.js";
 
 /** @import { Span, Timeline } from "./timeline-types.js" */
@@ -16,7 +16,7 @@ export function recentIncidents(timeline) {
   if (!timeline || timeline instanceof Error) return undefined;
   const ended = notableEvents(timeline).spans.filter((span) => !span.isOpen && !span.run);
   const losses = ended.filter((span) => span.kind === "grant");
-  const waits = ended.filter((span) => span.kind === "wait" && lengthOf(span) >= LONG_WAIT_MS_MIN);
+  const waits = ended.filter((span) => span.kind === "wait" && isTrouble(span));
   const rows = [losses, waits].flatMap((spans) => spans.slice(0, ROWS_OF_KIND_MAX));
   if (rows.length === 0) return undefined;
   const title = `Lost locks and long waits in the last ${formatMilliseconds(DEFAULT_DURATION_MS)}`;

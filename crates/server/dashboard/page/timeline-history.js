@@ -4,7 +4,7 @@ import { Blame } from "./timeline-blame.js";
 import { notableEvents } from "./timeline-events.js";
 import { enclosing } from "./timeline-range.js";
 import { Poll, readTimeline } from "./timeline-source.js";
-import { allSpans, isBlocked, isIncident, LONG_WAIT_MS_MIN, lengthOf, openWaitId } from "./timeline-spans.js";
+import { allSpans, isTrouble, LONG_WAIT_MS_MIN, lengthOf, openWaitId } from "./timeline-spans.js";
 
 /** @import { Explanation } from "./timeline-details.js" */
 /** @import { Filter, Span, TimeRange, Timeline } from "./timeline-types.js" */
@@ -142,9 +142,7 @@ function isExplainedBy(timeline, span) {
  * @param {Span} span
  */
 function mayLackWaits({ hasMore, lanes }, span) {
-  const isLong = (/** @type {Span} */ other) => lengthOf(other) >= LONG_WAIT_MS_MIN;
-  const isPreferred = (/** @type {Span} */ other) => isIncident(other) || (isBlocked(other) && isLong(other));
-  return hasMore && (!isLong(span) || lanes.every((lane) => lane.spans.some(isPreferred)));
+  return hasMore && (lengthOf(span) < LONG_WAIT_MS_MIN || lanes.every((lane) => lane.spans.some(isTrouble)));
 }
 
 /** @param {Span[]} spans */

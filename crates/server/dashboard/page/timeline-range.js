@@ -1,6 +1,6 @@
 // Computes the range of time that the timeline shows.
 
-import { allSpans, isBlocked, lengthOf } from "./timeline-spans.js";
+import { allSpans, isBlocked, isTrouble, lengthOf } from "./timeline-spans.js";
 
 /** @import { Interval, TimeRange, Timeline } from "./timeline-types.js" */
 
@@ -69,16 +69,17 @@ export function timeAt(position, interval) {
 }
 
 /**
- * The range in which something happened. Leaders, standbys and other holders that simply stay do not widen it, unless
- * there is nothing else.
+ * The range of the incidents and long waits, or else that in which anything happened. Leaders, standbys and other
+ * holders that simply stay do not widen it, unless there is nothing else.
  * @param {Timeline} timeline
  * @returns {TimeRange}
  */
 export function fittedRange(timeline) {
   const spans = allSpans(timeline);
   const eventful = spans.filter((span) => !span.isOpen || isBlocked(span));
-  if (spans.length === 0) return { duration: DEFAULT_DURATION_MS };
-  const { from, to } = enclosing(eventful.length > 0 ? eventful : spans);
+  const shown = [spans.filter(isTrouble), eventful, spans].find((candidates) => candidates.length > 0);
+  if (!shown) return { duration: DEFAULT_DURATION_MS };
+  const { from, to } = enclosing(shown);
   const fitted = withMargin({ from: Math.max(from, timeline.from), to });
   const range = rangeOf(fitted, timeline.now);
   if (range.to) return range;

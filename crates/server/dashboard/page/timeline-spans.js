@@ -68,6 +68,11 @@ export function isBlocked(span) {
   return span.kind === "wait" && !span.standby && !span.count;
 }
 
+/** An incident or a long wait. @param {Span} span */
+export function isTrouble(span) {
+  return isIncident(span) || (isBlocked(span) && lengthOf(span) >= LONG_WAIT_MS_MIN);
+}
+
 /** @param {Span} span */
 export function roleOf(span) {
   if (span.kind === "wait") return span.standby ? "Standby" : "Wait";

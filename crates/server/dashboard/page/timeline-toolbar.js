@@ -44,7 +44,10 @@ export class Toolbar {
         "aria-pressed": String(!range.to && range.duration === duration),
       }),
     );
-    update(this.#ranges, [button("Fit", fit, { title: "Show all stored activity" }), presets]);
+    update(this.#ranges, [
+      button("Fit", fit, { title: "Show the incidents and long waits, or else all activity" }),
+      presets,
+    ]);
     update(this.#moves, [
       symbolButton("←", "Earlier", () => pan(-PAN_PART)),
       symbolButton("−", "Zoom out", () => zoom(ZOOM_FACTOR)),

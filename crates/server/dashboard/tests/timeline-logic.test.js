@@ -122,8 +122,10 @@ test("overlapping waits get at most four rows: the longest, and the selected one
 
 test("the fitted range shows a scene that is ten minutes old, unless a client still waits", () => {
   const leader = grant("a", "leader", 0, NOW, { isOpen: true });
-  const scene = grant("a", "deploy", NOW - 620_000, NOW - 600_000);
-  assert.deepEqual(fittedRange(lastHour(leader, scene)), { to: NOW - 598_000, duration: 24_000 });
+  const scene = grant("a", "deploy", NOW - 620_000, NOW - 600_000, { ended: "broken" });
+  const routine = grant("b", "shop", NOW - 61_000, NOW - 60_000);
+  assert.deepEqual(fittedRange(lastHour(leader, scene, routine)), { to: NOW - 598_000, duration: 24_000 });
+  assert.deepEqual(fittedRange(lastHour(leader, routine)), { to: NOW - 59_900, duration: 1200 });
   const waiting = wait("a", "job", NOW - 5000, NOW, { isOpen: true });
   assert.deepEqual(fittedRange(lastHour(leader, scene, waiting)), { duration: 682_000 });
 });
