@@ -129,11 +129,13 @@ pub enum Command {
     },
     /// Sets the TTL of a grant, also if the grant then ends earlier.
     Shorten(Box<Shorten>),
+    /// Ends the delay of a lock that is not held.
+    EndDelay(Box<EndDelay>),
 }
 
 /// Version of the command set, raised with each new kind of command. A cluster uses only commands that all of
 /// its nodes know, so nodes can be upgraded one after the other.
-pub const COMMANDS: u64 = 3;
+pub const COMMANDS: u64 = 4;
 
 impl Command {
     /// An acquire, optionally under the locks of the lease `under`.
@@ -147,6 +149,7 @@ impl Command {
     /// The first version of the command set that has this command.
     pub fn version(&self) -> u64 {
         match self {
+            Command::EndDelay(_) => 4,
             Command::Shorten(_) => 3,
             Command::Absent { .. } | Command::AcquireUnder { .. } => 2,
             _ => 1,
@@ -449,6 +452,19 @@ pub struct Break {
     pub reason: Reason,
     /// The holder's token; `None`: every holder, and also any delay that keeps the lock unavailable.
     pub token: Option<Token>,
+}
+
+/// Like a [`Break`] without a token, but refused if the lock is held.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndDelay {
+    /// The operator.
+    pub caller: Caller,
+    /// The names that the operator may act on.
+    pub scope: NameScope,
+    /// The lock.
+    pub name: LockName,
+    /// The reason, shown in the changes.
+    pub reason: Reason,
 }
 
 /// Changes the number of permits of a busy semaphore, until it is idle.

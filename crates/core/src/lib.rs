@@ -72,9 +72,9 @@ pub use answer::{
 pub use backend::{Event, Reply};
 pub use change::{Action, Applied, Change, LockChange, PreviousRow, RowAction, RowChange, Settled};
 pub use command::{
-    Acquire, Batch, Break, COMMANDS, Caller, Cancel, Claim, Command, Convert, Detach, EndSession,
-    EndedBy, HandOver, KeyRecord, Life, NameScope, OldSecret, OpenSession, Quota, RecallHolders,
-    Release, Renew, RequestName, Resize, Role, Shorten, Target, Want,
+    Acquire, Batch, Break, COMMANDS, Caller, Cancel, Claim, Command, Convert, Detach, EndDelay,
+    EndSession, EndedBy, HandOver, KeyRecord, Life, NameScope, OldSecret, OpenSession, Quota,
+    RecallHolders, Release, Renew, RequestName, Resize, Role, Shorten, Target, Want,
 };
 pub use id::{
     Lease, LeaseKey, LeaseRecord, Permits, RequestKey, Revision, SessionHandle, SessionId,

@@ -124,6 +124,7 @@ impl Machine {
             }
             Command::AcquireUnder { acquire, under } => self.acquire_under(acquire, under),
             Command::Shorten(shorten) => self.shorten(shorten),
+            Command::EndDelay(end) => self.end_only_delay(end),
         }
     }
 

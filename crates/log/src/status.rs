@@ -126,6 +126,7 @@ fn grows_state(command: &Command) -> bool {
         | Command::HandOver(_)
         | Command::Recall(_)
         | Command::Break(_)
+        | Command::EndDelay(_)
         | Command::Resize(_)
         | Command::KeepAlive { .. }
         | Command::EndSession(_)

@@ -6,7 +6,7 @@ use super::state::ticket::RecallRecord;
 use super::{Attribution, Machine};
 use crate::answer::{Answer, Ended, OperatorAction, Refusal};
 use crate::change::{Action, Settled};
-use crate::command::{Break, NameScope, RecallHolders, Resize};
+use crate::command::{Break, EndDelay, NameScope, RecallHolders, Resize};
 use crate::id::{Permits, TicketId, Token};
 use crate::limits;
 use crate::text::LockName;
@@ -63,6 +63,15 @@ impl Machine {
         }
         self.grant_waiters(names);
         Ok(Answer::Broken { broken: ids.len(), next_granted: latest(self) != before, opened })
+    }
+
+    /// Ends no grant: a client may have got the lock since the operator saw its delay.
+    pub(super) fn end_only_delay(&mut self, end: &EndDelay) -> RuleResult<Answer> {
+        let EndDelay { caller, scope, name, reason } = end.clone();
+        if scope.covers(&name) && !self.holders_of(&name, None).is_empty() {
+            return refuse(Refusal::Held(self.held_by(&name)));
+        }
+        self.break_grants(&Break { caller, scope, name, reason, token: None })
     }
 
     /// Whether all locks of these tickets, held or waited for, are in the operator's scope.

@@ -199,6 +199,7 @@ impl Naive {
             | Command::MakeTable { .. }
             | Command::DropTable { .. }
             | Command::AcquireUnder { .. }
+            | Command::EndDelay(_)
             | Command::TakeIds(_) => Err("is not in the model".into()),
         }
     }

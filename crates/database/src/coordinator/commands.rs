@@ -22,7 +22,11 @@ impl Coordinator {
                 return self.locks.submit_to_lock(&name, Command::Acquire(acquire)).await;
             }
             Command::Acquire(acquire) => return self.locks.acquire_several(*acquire).await,
-            Command::Convert(_) | Command::Recall(_) | Command::Break(_) | Command::Resize(_) => {
+            Command::Convert(_)
+            | Command::Recall(_)
+            | Command::Break(_)
+            | Command::EndDelay(_)
+            | Command::Resize(_) => {
                 let name = lock_of_command(&command).clone();
                 return self.locks.submit_to_lock(&name, command).await;
             }
@@ -58,6 +62,7 @@ fn lock_of_command(command: &Command) -> &LockName {
         Command::Convert(convert) => &convert.name,
         Command::Recall(recall) => &recall.name,
         Command::Break(breaking) => &breaking.name,
+        Command::EndDelay(end) => &end.name,
         Command::Resize(resize) => &resize.name,
         _ => unreachable!("the caller passes commands for one lock only"),
     }

@@ -3,13 +3,16 @@
 
 use futures::future::BoxFuture;
 use tenure_api::{
-    BreakAnswer, BreakRequest, RecallAnswer, RecallRequest, ResizeAnswer, ResizeRequest,
+    BreakAnswer, BreakRequest, Code, RecallAnswer, RecallRequest, ResizeAnswer, ResizeRequest,
 };
-use tenure_core::{Answer, Break, Command, LockName, RecallHolders, Resize, Token, limits};
+use tenure_core::{Answer, Break, Command, EndDelay, LockName, RecallHolders, Resize, limits};
 
 use super::fields::{at_most, permits};
 use crate::service::unexpected;
 use crate::{Error, Identity, Service};
+
+const DELAY_NOT_SUPPORTED: &str = "`delay` works once all nodes are upgraded and have been reached; \
+    `tenure break NAME --any` also ends a delay, and any grant";
 
 impl Service {
     /// Requests that holders release a lock soon. Ends no grant.
@@ -54,27 +57,20 @@ impl Service {
                 (None, false, false) => return Err(Error::missing("token")),
                 (token, ..) => token,
             };
-            // No client gets the lock during a delay, so a break that follows at once ends no grant. A held lock gets a
-            // token that no grant has, and the refusal names the holder.
-            let is_held = delay && {
-                let view = self.backend.lock(&lock).await?;
-                if view.holders.is_empty() && view.opens_in.is_zero() {
-                    return Ok(BreakAnswer { broken: 0, next_granted: false, opened: false });
+            let (caller, scope, reason) = (identity.caller(), identity.scope(), request.reason);
+            let command = match delay {
+                true => Command::EndDelay(Box::new(EndDelay { caller, scope, name: lock, reason })),
+                false => {
+                    Command::Break(Box::new(Break { caller, scope, name: lock, reason, token }))
                 }
-                !view.holders.is_empty()
             };
-            let end = Break {
-                caller: identity.caller(),
-                scope: identity.scope(),
-                name: lock,
-                reason: request.reason,
-                token: token.or(is_held.then(Token::default)),
-            };
-            let answer = self.submit(identity, Command::Break(Box::new(end))).await;
+            let answer = self.submit(identity, command).await;
             match answer.map_err(|error| error.of_break(token))? {
                 Answer::Broken { broken, next_granted, opened } => {
                     Ok(BreakAnswer { broken, next_granted, opened })
                 }
+                // The cluster has written an older command in its place.
+                Answer::Done => Err(Error::with_detail(Code::NotSupported, DELAY_NOT_SUPPORTED)),
                 other => Err(unexpected(&other)),
             }
         })

@@ -23,7 +23,7 @@ impl World {
             "absent" => self.absent(&mut words),
             "convert" => self.convert(&mut words),
             "hand_over" => self.hand_over(&mut words),
-            "recall" | "break" | "resize" => operate(&verb, &mut words),
+            "recall" | "break" | "end_delay" | "resize" => operate(&verb, &mut words),
             "open" | "keep_alive" | "end" => self.session_command(&verb, &mut words),
             "row" | "delete" | "table" | "drop" | "ids" => self.table_command(&verb, &mut words),
             "resume" => Ok(("resume".into(), Command::NewTerm)),
@@ -290,6 +290,7 @@ fn operate(verb: &str, words: &mut Words) -> Read<(String, Command)> {
         "recall" => {
             Command::Recall(Box::new(RecallHolders { caller, name, within, reason, token }))
         }
+        "end_delay" => Command::EndDelay(Box::new(EndDelay { caller, scope, name, reason })),
         _ => Command::Break(Box::new(Break { caller, scope, name, reason, token })),
     };
     Ok((label, command))
