@@ -64,6 +64,10 @@ impl SupervisedCommand {
         self.kill || self.at_most.is_some()
     }
 
+    fn note_after_loss(&self) -> Option<Note> {
+        self.note.as_ref().map(|note| note.stopped("lock lost"))
+    }
+
     /// The note that tells the history of a job that its command did not finish.
     fn note_after(&self, ended: CommandEnd, is_late: bool) -> Option<Note> {
         let note = self.note.as_ref().filter(|_| self.is_job)?;
@@ -375,17 +379,20 @@ impl Supervisor<'_> {
             // The sentinel would have stopped the command in time, so it had ended before; only this process, which was
             // stopped itself, learned of it late.
             if is_late && !self.is_terminated && matches!(ended, CommandEnd::Exited(_)) {
+                if let Some(failed) = self.task.note_after(ended, false) {
+                    give_up(tenure, self.grant, Some(failed)).await;
+                }
                 return exit_status(ended);
             }
             let then = describe_stop(group).await;
             if loss.reason == LossReason::Unreachable {
-                give_up(tenure, self.grant, self.task.note).await;
+                give_up(tenure, self.grant, self.task.note_after_loss()).await;
             }
             return Err(lost(messages::describe_loss(&loss.reason), then));
         }
         if self.is_terminated && self.ends_at.is_none_or(|at| Boottime::now() < at) {
             let then = describe_stop(group).await;
-            let loss = give_up(tenure, self.grant, self.task.note).await;
+            let loss = give_up(tenure, self.grant, self.task.note_after_loss()).await;
             let why = loss.map(|loss| messages::describe_loss(&loss.reason));
             return Err(lost(why.unwrap_or("it could not be renewed in time".into()), then));
         }
@@ -440,7 +447,7 @@ async fn give_up(tenure: &Tenure, grant: Grant, note: Option<Note>) -> Option<Lo
     std::mem::forget(grant);
     let calls = async {
         if let Some(note) = note {
-            raw.renew(lease, None, Some(note.stopped("lock lost"))).await?;
+            raw.renew(lease, None, Some(note)).await?;
         }
         raw.release(lease).await
     };

@@ -47,6 +47,11 @@ impl Cursor {
         Cursor(Timestamp(WallTime::of(time)).to_string())
     }
 
+    /// Whether it always means the same change. The oldest kept one, also of those after a time, becomes a later one.
+    fn is_fixed(&self) -> bool {
+        *self != Cursor::oldest() && self.0.parse::<Timestamp>().is_err()
+    }
+
     /// The text to store.
     pub fn as_str(&self) -> &str {
         &self.0
@@ -345,5 +350,17 @@ fn event(received: FeedEvent) -> Option<Event> {
         FeedEvent::Change(cursor, change) => Some(Event::Change { cursor: Cursor(cursor), change }),
         FeedEvent::Resync(cursor) => Some(Event::Resync { cursor: Cursor(cursor) }),
         FeedEvent::Position(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_cursor_from_the_server_is_fixed() {
+        let cursors =
+            [Cursor("0.42".into()), Cursor::oldest(), Cursor::before(SystemTime::UNIX_EPOCH)];
+        assert_eq!(cursors.map(|cursor| cursor.is_fixed()), [true, false, false]);
     }
 }

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_api::RenewRequest;
 use tenure_core::{BadText, JOB, LockName, Note};
 
 use crate::error::{AcquireError, Error, Held, Refusal, RunError};
 use crate::grant::Grant;
 use crate::internal::ClientHandle;
+use crate::internal::calls::Renew;
 use crate::owner::Owner;
 use crate::request::{Attempt, Request, Wanted};
 use crate::text::IntoText;
@@ -55,7 +57,8 @@ impl<'a> Once<'a> {
     }
 
     /// Runs `work` if no program has done so within the interval. If the lock is lost, `work` is dropped as by
-    /// [`Grant::protect`]. The history shows a run as stopped if `work` panics or is dropped, and otherwise as finished.
+    /// [`Grant::protect`]. The history shows a run as stopped if `work` panics or is dropped or the connection is closed,
+    /// and otherwise as finished.
     pub async fn run<T>(self, work: impl AsyncFnOnce(&Grant) -> T) -> Result<Turn<T>, RunError> {
         self.run_and_report(work, |_| false).await
     }
@@ -80,7 +83,10 @@ impl<'a> Once<'a> {
             Attempt::Granted(grant) => grant,
             Attempt::Held(held) => return Ok(Turn::Skipped(held)),
         };
-        let mut run = OpenRun { client, grant: Some(grant), note };
+        let (lease, closed) = (Some(grant.lease()), Some(note.stopped("client closed")));
+        let on_close = Arc::new(Renew(RenewRequest { lease, note: closed, ..Default::default() }));
+        client.open_runs.add(&on_close);
+        let mut run = OpenRun { client, grant: Some(grant), note, on_close };
         let grant = run.grant.as_ref().expect("it was just set");
         let done = grant.protect(work(grant)).await?;
         if has_failed(&done) {
@@ -107,12 +113,17 @@ struct OpenRun<'a> {
     client: &'a ClientHandle,
     grant: Option<Grant>,
     note: Note,
+    /// The client sends it if it is closed while this exists.
+    on_close: Arc<Renew>,
 }
 
 impl Drop for OpenRun<'_> {
     fn drop(&mut self) {
         let Some(grant) = self.grant.take() else { return };
-        let note = self.note.stopped("cancelled");
-        self.client.runtime.spawn(Box::pin(async move { drop(grant.set_note(note).await) }));
+        let (note, on_close) = (self.note.stopped("cancelled"), self.on_close.clone());
+        self.client.runtime.spawn(Box::pin(async move {
+            drop(grant.set_note(note).await);
+            drop(on_close);
+        }));
     }
 }

@@ -117,15 +117,15 @@ impl Consumer {
                 Ok(received) => received,
                 Err(error) => return Some(Err(error)),
             };
-            let was_oldest = self.returned == Cursor::oldest();
+            let was_fixed = self.returned.is_fixed();
             self.returned = Cursor(position(&received).to_owned());
             if let Some(event) = event(received) {
                 self.has_uncommitted = true;
                 return Some(Ok(event));
             }
-            // The oldest change is a later one after some time, so a consumer that begins there needs a stored position
-            // at once. After that it is rarely stored without events, because each write is a change, too.
-            let is_first = was_oldest && self.returned != Cursor::oldest();
+            // The first fixed position is stored at once, so that a gap after it is noticed. Later ones are rarely stored
+            // without events, because each write is a change, too.
+            let is_first = !was_fixed && self.returned.is_fixed();
             let is_due = self.changes.client.now().since(self.committed_at) >= STORE_IDLE_INTERVAL;
             if !self.has_uncommitted && (is_first || is_due) {
                 self.commit();

@@ -7,11 +7,12 @@ mod streams;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, join_all, pending};
 use tenure_core::Note;
 use tenure_runtime::{Moment, Runtime};
 use tokio::sync::{Mutex, oneshot, watch};
 
+use super::calls::Renew;
 use super::cleanup::{Cleanup, CleanupTask};
 use super::inline::InlineCalls;
 use super::lease::{HeldGrant, Phase, SessionState};
@@ -25,6 +26,8 @@ use crate::reachability::Reachability;
 
 /// Longest time that closing takes.
 const CLOSE_MAX: Duration = Duration::from_secs(5);
+/// The part of it for the notes of jobs.
+const STOP_RUNS_MAX: Duration = Duration::from_secs(1);
 
 /// What the user has set.
 #[derive(Clone, Debug)]
@@ -50,6 +53,8 @@ pub(crate) struct Client {
     pub(crate) names: UniqueNames,
     /// The grants that belong to no session.
     pub(crate) grants_with_ttl: WeakList<HeldGrant>,
+    /// For each job that has not ended, the renewal that marks its run as stopped.
+    pub(crate) open_runs: WeakList<Renew>,
     #[cfg(feature = "testing")]
     pub(crate) faults: super::faults::Faults,
     router: Arc<Router>,
@@ -79,6 +84,7 @@ impl Client {
             cleanup,
             inline_calls: InlineCalls::default(),
             grants_with_ttl: WeakList::default(),
+            open_runs: WeakList::default(),
             #[cfg(feature = "testing")]
             faults: Default::default(),
             router,
@@ -123,6 +129,7 @@ impl Client {
                 return Ok(());
             }
             let deadline = self.now() + CLOSE_MAX;
+            self.stop_runs().await;
             for grant in self.grants_with_ttl.all() {
                 if grant.entry.phase() == Phase::Held {
                     self.release_later(&grant);
@@ -144,5 +151,12 @@ impl Client {
             let late = Error::Unavailable { retry_after: Duration::ZERO, why };
             released.and(ended).ok_or(late)?.into_iter().collect()
         })
+    }
+
+    /// The end of a session releases its grants, and a run that is released without a note counts as finished.
+    async fn stop_runs(&self) {
+        let runs = self.open_runs.take();
+        let marks = join_all(runs.iter().map(|run| self.retry_until(&**run, pending::<()>())));
+        drop(self.runtime.until(self.now() + STOP_RUNS_MAX, marks).await);
     }
 }

@@ -113,6 +113,10 @@ behaviors!(local_cursors on rethinkdb: {
     changes::a_consumer_in_another_process_continues_after_a_resync,
 });
 
+behaviors!(several_programs on server, sqlite: {
+    views::a_task_that_is_running_at_the_close_is_stopped,
+});
+
 behaviors!(over_a_log on embedded, server: {
     views::an_invalid_cursor_is_rejected,
 });

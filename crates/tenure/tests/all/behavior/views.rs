@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure::api::{AcquireRequest, ActionName, ChangeEvent, SessionsQuery};
 use tenure::{Attempt, Error, Event, GrantError, LockName, LocksQuery, Seconds, Turn};
 
-use crate::world::{World, soon, until, watch};
+use crate::world::{World, soon, until, wait_until, watch};
 
 pub(crate) async fn a_new_note_is_seen_by_others(world: World) {
     let grant = world.tenure.lock("a").note("starting").acquire().await.unwrap();
@@ -134,6 +134,19 @@ pub(crate) async fn the_history_shows_how_a_task_ended(world: World) {
             assert_eq!(run.outcome.as_str(), name.as_str());
             ended += 1;
         }
+    }
+}
+
+pub(crate) async fn a_task_that_is_running_at_the_close_is_stopped(world: World) {
+    let closing = world.another().await;
+    let once = |name| closing.once(name, Duration::from_secs(3600));
+    once("finished").run(async |_| ()).await.unwrap();
+    let _lost = once("stopped").run(async |_| closing.clone().close().await.unwrap()).await;
+    for name in ["finished", "stopped"] {
+        let history = async || world.tenure.why(name).await.unwrap().history;
+        // A database can learn of the end of a session later.
+        wait_until(async || !history().await.is_empty()).await;
+        assert_eq!(history().await[0].run.unwrap().outcome.as_str(), name);
     }
 }
 
