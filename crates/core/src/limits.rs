@@ -78,6 +78,8 @@ pub const PREVIOUS_BYTES_MAX: usize = 8 * 1024;
 pub const CONSUMERS_MAX: usize = 1_000;
 /// Most entries in one page of a list.
 pub const PAGE_MAX: usize = 1_000;
+/// Shorter waits are part of normal work.
+pub const LONG_WAIT_MIN: Duration = Duration::from_secs(1);
 /// Locks that a search looks at while writes wait.
 pub const SCANNED_LOCKS_MAX: usize = 500;
 /// Number of bits in a token below its epoch.

@@ -242,10 +242,10 @@ pub enum WaitLink {
 }
 
 /// A part of a search of all locks.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ScanPart {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScanPart<T> {
     /// In order of name.
-    pub found: Vec<FoundLock>,
+    pub found: Vec<T>,
     /// The name after which the search continues; `None`: it is complete.
     pub next: Option<LockName>,
 }

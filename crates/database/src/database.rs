@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_core::{
-    Command, GrantView, HolderWait, KeyName, KeyRecord, LockName, LockView, Occupancy, Page,
-    RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionHandle, SessionId,
-    SessionView, Sort, Stats, SubmitError, TableName, TableView, TablesView, Token, Usage,
-    WallTime,
+    Command, FoundLock, GrantView, HolderWait, KeyName, KeyRecord, LockName, LockView, Occupancy,
+    Page, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionHandle,
+    SessionId, SessionView, Sort, Stats, SubmitError, TableName, TableView, TablesView, Token,
+    Usage, WallTime,
 };
 use tenure_store::{Cursor, Page as StorePage, Prefix, Store};
 use tokio::sync::watch;
@@ -136,7 +136,7 @@ impl Database {
     }
 
     /// The next part of a search of the locks that were observed; see [`Machine::scan`](tenure_core::Machine::scan).
-    pub fn scan(&self, prefix: &str, after: &str, search: Option<&Search>) -> ScanPart {
+    pub fn scan(&self, prefix: &str, after: &str, search: Option<&Search>) -> ScanPart<FoundLock> {
         self.coordinator.locks.scan(prefix, after, search)
     }
 

@@ -1,10 +1,12 @@
 //! Reads for operators. Those that visit many locks or changes do so in small parts, and let other requests run between
 //! them.
 
+use std::ops::Range;
+
 use futures::FutureExt;
 use tenure_core::{
-    Change, FoundLock, HolderWait, LockChange, LockName, LockView, Page, ScanPart, Search,
-    SubmitError, TableView, Token, WallTime,
+    Change, FoundLock, HistoryEntry, HolderWait, LockChange, LockName, LockView, Page, ScanPart,
+    Search, SubmitError, TableView, Token, WallTime,
 };
 
 use crate::{Backend, Cursor, Event};
@@ -34,22 +36,36 @@ impl Backend {
         prefixes: &[String],
         after: &str,
         search: Option<&Search>,
-        mut visit: impl FnMut(FoundLock) -> bool,
+        visit: impl FnMut(FoundLock) -> bool,
     ) -> Result<(), SubmitError> {
         // The parts are read from this process. This read brings it up to date.
         self.locks(&Page::by_name("", "", 0), &[String::new()]).await?;
-        for prefix in prefixes {
-            let mut next = Some(after.to_owned());
-            while let Some(after) = next {
-                let part = self.scan_part(prefix, &after, search)?;
-                if !part.found.into_iter().all(&mut visit) {
-                    return Ok(());
-                }
-                next = part.next.map(|name| name.to_string());
-                tokio::task::yield_now().await;
+        let part = |prefix: &str, after: &str| self.scan_part(prefix, after, search);
+        visit_parts(prefixes, after, part, visit).await
+    }
+
+    /// Visits past grants that ended in a range of time, and were lost or followed a long wait. Over a database it finds
+    /// none, because each history would take a read.
+    pub(crate) async fn visit_troubled_grants(
+        &self,
+        prefixes: &[String],
+        ends: Range<WallTime>,
+        mut visit: impl FnMut(LockName, HistoryEntry),
+    ) -> Result<(), SubmitError> {
+        let part = |prefix: &str, after: &str| match self {
+            #[cfg(feature = "log")]
+            Backend::Log(log) => log.read_local(|it| it.scan_troubled_grants(prefix, after, &ends)),
+            #[cfg(feature = "database")]
+            Backend::Database(_) => {
+                let _unused = (prefix, after, &ends);
+                Ok(ScanPart { found: Vec::new(), next: None })
             }
-        }
-        Ok(())
+        };
+        let visit = |(name, past)| {
+            visit(name, past);
+            true
+        };
+        visit_parts(prefixes, "", part, visit).await
     }
 
     fn scan_part(
@@ -57,7 +73,7 @@ impl Backend {
         prefix: &str,
         after: &str,
         search: Option<&Search>,
-    ) -> Result<ScanPart, SubmitError> {
+    ) -> Result<ScanPart<FoundLock>, SubmitError> {
         match self {
             #[cfg(feature = "log")]
             Backend::Log(log) => log.read_local(|machine| machine.scan(prefix, after, search)),
@@ -134,4 +150,25 @@ impl Backend {
             tokio::task::yield_now().await;
         }
     }
+}
+
+/// Visits what each part has found, until `visit` returns false.
+async fn visit_parts<T>(
+    prefixes: &[String],
+    after: &str,
+    read_part: impl Fn(&str, &str) -> Result<ScanPart<T>, SubmitError>,
+    mut visit: impl FnMut(T) -> bool,
+) -> Result<(), SubmitError> {
+    for prefix in prefixes {
+        let mut next = Some(after.to_owned());
+        while let Some(after) = next {
+            let part = read_part(prefix, &after)?;
+            if !part.found.into_iter().all(&mut visit) {
+                return Ok(());
+            }
+            next = part.next.map(|name| name.to_string());
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(())
 }

@@ -7,12 +7,17 @@ mod lane;
 mod ranking;
 mod span;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, try_join_all};
 use tenure_api::{BadReason, Lane, Timeline, TimelineQuery};
-use tenure_core::{Action, LockChange, LockName, LockView, Page, Search, Sort, WallTime};
+use tenure_core::limits::PAGE_MAX;
+use tenure_core::{
+    Action, HistoryEntry, KeyName, LockChange, LockName, LockView, Note, Owner, Page, Search,
+    SessionId, Sort, WallTime,
+};
 
 use crate::{Error, Identity, Service, duration_within, visible_prefixes};
 use activity::ActivityCounter;
@@ -54,14 +59,24 @@ impl Selection {
 
     fn has(&self, change: &LockChange) -> bool {
         let LockChange { name, owner, note, session, by, .. } = change;
-        let is_found = |search: &Search| {
-            search.is_in(name.as_str())
-                || by.as_ref().is_some_and(|key| search.is_in(key.as_str()))
-                || search.finds_client(owner.as_ref(), note.as_ref(), *session)
-        };
         self.prefixes.iter().any(|prefix| name.as_str().starts_with(prefix))
             && self.name.as_ref().is_none_or(|wanted| wanted == name)
-            && self.search.as_ref().is_none_or(is_found)
+            && self.finds(name, owner.as_ref(), note.as_ref(), *session, by.as_ref())
+    }
+
+    fn finds(
+        &self,
+        name: &LockName,
+        owner: Option<&Owner>,
+        note: Option<&Note>,
+        session: Option<SessionId>,
+        by: Option<&KeyName>,
+    ) -> bool {
+        self.search.as_ref().is_none_or(|search| {
+            search.is_in(name.as_str())
+                || by.is_some_and(|key| search.is_in(key.as_str()))
+                || search.finds_client(owner, note, session)
+        })
     }
 }
 
@@ -81,6 +96,7 @@ impl Service {
             let in_use = self.locks_in_use(&selection, limit.max(QUEUES_MAX)).await?;
             self.count_changes(&selection, range, &mut ranking, &mut activity).await;
             in_use.iter().for_each(|lock| ranking.add_lock(lock, range, self.date()));
+            self.rank_earlier_trouble(&selection, range, &mut ranking).await?;
             let (chosen, more) = ranking.finish();
             let waited = in_use.iter().filter(|lock| lock.longest_wait.is_some()).take(QUEUES_MAX);
             let names = chosen.iter().chain(waited.map(|lock| &lock.name)).collect();
@@ -124,10 +140,14 @@ impl Service {
             }
         } else {
             let all = Page::by_name("", "", limit + 1);
-            let most_waited = Page { waited: true, sort: Sort::Waiters, ..all };
-            for page in
-                [most_waited, Page { sort: Sort::HeldFor, ..all }, Page { jobs: true, ..all }]
-            {
+            // The longest queues can be those of elections.
+            let waited = Page { waited: true, sort: Sort::Waiters, limit: PAGE_MAX, ..all };
+            locks = self.backend.locks(&waited, &selection.prefixes).await?;
+            locks.sort_by_key(|lock| Reverse(lock.longest_wait));
+            locks.truncate(all.limit);
+            // With a prefix, the order by age would visit all older grants while writes wait.
+            let sort = if selection.prefixes == [""] { Sort::HeldFor } else { Sort::Name };
+            for page in [Page { sort, ..all }, Page { jobs: true, ..all }] {
                 locks.extend(self.backend.locks(&page, &selection.prefixes).await?);
             }
         }
@@ -155,6 +175,27 @@ impl Service {
             }
         };
         self.backend.visit_changes(range.from, count).await;
+    }
+
+    /// Finds incidents and long waits before the kept changes, in the histories of all locks.
+    async fn rank_earlier_trouble(
+        &self,
+        selection: &Selection,
+        range: Range,
+        ranking: &mut Ranking,
+    ) -> Result<(), Error> {
+        let ends = range.from..self.backend.changes_since();
+        if ends.is_empty() || selection.name.is_some() {
+            return Ok(());
+        }
+        let add = |name: LockName, past: HistoryEntry| {
+            if selection.finds(&name, Some(&past.owner), past.note.as_ref(), None, past.by.as_ref())
+            {
+                let spans = span::of_history(past).filter(|span| range.overlaps(span));
+                spans.for_each(|span| ranking.add_span(name.clone(), &span));
+            }
+        };
+        Ok(self.backend.visit_troubled_grants(&selection.prefixes, ends, add).await?)
     }
 
     /// Each lock with the time at which it was read.

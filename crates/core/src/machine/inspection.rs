@@ -1,15 +1,17 @@
 //! Reads for operators: what a holder waits for, and a search of all locks.
 
-use std::ops::Bound;
+use std::ops::Range;
 
 use super::Machine;
-use super::state::lock::Lock;
+use super::state::lock::{Lock, PastGrant};
 use super::state::ticket::Ticket;
+use crate::answer::Ended;
 use crate::id::{TicketId, Token};
 use crate::limits;
 use crate::search::Search;
 use crate::text::LockName;
-use crate::view::{FoundLock, HolderWait, ScanPart, WaitLink};
+use crate::time::WallTime;
+use crate::view::{FoundLock, HistoryEntry, HolderWait, Page, ScanPart, WaitLink};
 
 impl Machine {
     /// What the holder with this token waits for: itself, through requests under its locks, and in other tasks of its
@@ -45,20 +47,44 @@ impl Machine {
     }
 
     /// Looks at the next [`limits::SCANNED_LOCKS_MAX`] locks with a prefix, in order of name.
-    pub fn scan(&self, prefix: &str, after: &str, search: Option<&Search>) -> ScanPart {
-        let is_after = after >= prefix && !after.is_empty();
-        let from = if is_after { Bound::Excluded(after) } else { Bound::Included(prefix) };
-        let locks = self.state.locks.from::<str>(from);
-        let locks = locks.take_while(|(name, _)| name.as_str().starts_with(prefix));
-        let mut part = ScanPart::default();
-        for (count, (name, lock)) in (1..=limits::SCANNED_LOCKS_MAX).zip(locks) {
-            if search.is_none_or(|search| self.is_found(search, name, lock)) {
+    pub fn scan(&self, prefix: &str, after: &str, search: Option<&Search>) -> ScanPart<FoundLock> {
+        self.scan_with(prefix, after, |name, lock| {
+            search.is_none_or(|search| self.is_found(search, name, lock)).then(|| {
                 let (is_held, mut waiters) = (lock.is_held(), lock.queue_length());
                 if waiters > 0 {
                     waiters -= self.summarize_queue(lock, self.purpose_of(lock)).0;
                 }
-                part.found.push(FoundLock { name: name.clone(), is_held, waiters });
-            }
+                FoundLock { name: name.clone(), is_held, waiters }
+            })
+        })
+    }
+
+    /// Like [`Self::scan`], for past grants that ended in a range of time, and were lost or followed a long wait.
+    pub fn scan_troubled_grants(
+        &self,
+        prefix: &str,
+        after: &str,
+        ends: &Range<WallTime>,
+    ) -> ScanPart<(LockName, HistoryEntry)> {
+        let is_wanted = |past: &&PastGrant| {
+            let is_lost = !matches!(past.ended, Ended::Released | Ended::HandedOver);
+            ends.contains(&past.wall) && (is_lost || past.waited >= limits::LONG_WAIT_MIN)
+        };
+        self.scan_with(prefix, after, |name, lock| {
+            lock.history().filter(is_wanted).map(|past| (name.clone(), self.history_entry(past)))
+        })
+    }
+
+    fn scan_with<'a, Found: IntoIterator>(
+        &'a self,
+        prefix: &'a str,
+        after: &'a str,
+        find: impl Fn(&'a LockName, &'a Lock) -> Found,
+    ) -> ScanPart<Found::Item> {
+        let locks = self.covered(&Page::by_name(prefix, after, 0));
+        let mut part = ScanPart { found: Vec::new(), next: None };
+        for (count, (name, lock)) in (1..=limits::SCANNED_LOCKS_MAX).zip(locks) {
+            part.found.extend(find(name, lock));
             if count == limits::SCANNED_LOCKS_MAX {
                 part.next = Some(name.clone());
             }

@@ -56,7 +56,7 @@ impl Machine {
     }
 
     /// Like [`Self::matching`], but held or not.
-    fn covered<'a>(
+    pub(super) fn covered<'a>(
         &'a self,
         page: &Page<'a>,
     ) -> impl Iterator<Item = (&'a LockName, &'a Lock)> + use<'a> {

@@ -29,7 +29,7 @@ impl Machine {
         view
     }
 
-    fn history_entry(&self, past: &PastGrant) -> HistoryEntry {
+    pub(super) fn history_entry(&self, past: &PastGrant) -> HistoryEntry {
         HistoryEntry {
             token: Some(past.token),
             owner: past.owner.clone(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use tenure_core::{LockName, LockView, Page, ScanPart, Search, Sort};
+use tenure_core::{FoundLock, LockName, LockView, Page, ScanPart, Search, Sort};
 
 use crate::locks::Locks;
 use crate::locks::counts::is_under;
@@ -29,7 +29,12 @@ impl Locks {
     }
 
     /// The next part of a search of the known locks.
-    pub(crate) fn scan(&self, prefix: &str, after: &str, search: Option<&Search>) -> ScanPart {
+    pub(crate) fn scan(
+        &self,
+        prefix: &str,
+        after: &str,
+        search: Option<&Search>,
+    ) -> ScanPart<FoundLock> {
         let names: Vec<_> =
             self.names_of(&Page::by_name(prefix, after, SCANNED_MAX)).take(SCANNED_MAX).collect();
         let found = names.iter().filter_map(|name| self.found_lock(name, search)).collect();

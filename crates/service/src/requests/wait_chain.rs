@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
 use tenure_api::{ChainStep, ChainWaiter, StepState, WaitChain};
-use tenure_core::{HolderView, HolderWait, LockName, LockView, Purpose, WaitLink};
+use tenure_core::{Claim, HolderView, HolderWait, LockName, LockView, Purpose, WaitLink};
 
 use crate::{Error, Identity, Service};
 
@@ -77,7 +77,7 @@ impl ChainSearch<'_> {
             }
             self.locks_read += 1;
             let lock = backend.lock(&wait.lock).await?;
-            if !is_within_session(&wait, &lock) {
+            if !is_within_session(&wait, &lock) && !can_share(&wait, &lock) {
                 state = StepState::Waits;
                 self.follow_lock(lock, depth + 1, Some(wait.into())).await?;
             }
@@ -90,6 +90,13 @@ impl ChainSearch<'_> {
 /// A program can stand by in an election while it works under other locks.
 fn is_standby_of_session(wait: &HolderWait) -> bool {
     wait.link == WaitLink::Session && Purpose::of(&wait.owner) == Some(Purpose::Election)
+}
+
+/// A request for several locks is in the queue of each, also of one whose holders it could join.
+fn can_share(wait: &HolderWait, lock: &LockView) -> bool {
+    let is_next =
+        lock.queue.first().is_some_and(|it| it.owner == wait.owner && it.claim == Claim::Shared);
+    is_next && lock.holders.first().is_some_and(|held| held.holder.claim == Claim::Shared)
 }
 
 /// Tasks of one program often wait for each other's locks. That does not delay the holder.

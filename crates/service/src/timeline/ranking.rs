@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tenure_api::{ActionName, Span, SpanKind};
+use tenure_core::limits::LONG_WAIT_MIN;
 use tenure_core::{LockName, LockView, WallTime};
 
 use super::span::{self, Range};
 use crate::requests::folder_of;
 
-/// Shorter waits are part of normal work.
-const LONG_WAIT_MIN: Duration = Duration::from_secs(1);
 /// If not all locks get a lane, this many of one folder do without a long wait, a break or a failed job.
 const ROUTINE_LANES_IN_FOLDER: usize = 3;
 

@@ -11,6 +11,7 @@ everywhere! {
     chain_and_timeline_follow_nested_requests
     key_sees_no_name_outside_its_prefixes
     standby_is_no_waiter
+    elections_do_not_hide_a_waiter
     failed_job_is_listed_and_allowed_again
     names_are_folded_and_searched
     session_counts_more_locks_than_it_lists
@@ -137,6 +138,48 @@ async fn key_sees_no_name_outside_its_prefixes(api: Api) {
         "{}",
         changes.text
     );
+}
+
+#[tokio::test]
+async fn timeline_finds_a_break_whose_change_was_dropped() {
+    let api = Api::start_with("", |config| config.changes_kept = std::time::Duration::ZERO).await;
+    api.take("zz").await;
+    api.post("/v1/locks/zz/break", json!({"any": true, "reason": "hangs"})).await;
+    let broken_at = api.get("/v1/locks/zz").await.json["history"][0]["at"].clone();
+    let mut numbers = 0..100_000;
+    while api.get("/v1").await.json["changes_since"].as_str() <= broken_at.as_str() {
+        api.take(&format!("a{}", numbers.next().unwrap())).await;
+    }
+    let lanes = &api.get("/v1/timeline?limit=1").await.json["lanes"];
+    assert_eq!(each(lanes, "/name"), json!(["zz"]));
+}
+
+#[tokio::test]
+async fn chain_leaves_out_holders_that_a_request_could_join() {
+    let api = Api::start().await;
+    acquire(&api, "b", json!({"mode": "shared", "note": "reader"})).await;
+    acquire(&api, "c", json!({"note": "writer"})).await;
+    acquire(&api, "a", json!({"owner": "ann", "note": "ann"})).await;
+    let locks = json!([{"name": "b", "mode": "shared"}, {"name": "c", "mode": "shared"}]);
+    let both = json!({"locks": locks, "owner": "ann", "wait": 600, "hold": 0});
+    assert_eq!(api.post("/v1/acquire", both).await.code(), (409, "waiting"));
+    let steps = &api.get("/v1/wait_chains/a").await.json["steps"];
+    assert_eq!(each(steps, "/holder/note"), json!(["ann", "writer"]));
+}
+
+async fn elections_do_not_hide_a_waiter(api: Api) {
+    for (election, candidate) in (0..25).flat_map(|it| [(it, 1), (it, 2), (it, 3)]) {
+        let owner = format!("candidate-{election}-{candidate}");
+        acquire(&api, &format!("e{election}"), json!({"owner": owner})).await;
+    }
+    acquire(&api, "stuck", json!({})).await;
+    acquire(&api, "stuck", json!({})).await;
+    let has_lane = |past: &Value| past["lanes"][0]["name"] == "stuck";
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+    // It counts more than an election once its wait has a length.
+    while !has_lane(&api.get("/v1/timeline?limit=1").await.json) {
+        assert!(std::time::Instant::now() < deadline, "the waiter has no lane");
+    }
 }
 
 async fn standby_is_no_waiter(api: Api) {
