@@ -105,7 +105,7 @@ type Job func(ctx context.Context, grant *Grant) error
 // reports whether the job ran. The error joins those of the job and of [Grant.Unlock].
 //
 // A run counts even if the job panics or returns an error. It is then recorded as failed, or as stopped if the
-// context of the job has ended.
+// context of the job has ended. A run that is in progress at [Client.Close] is recorded as stopped.
 func (c *Client) Once(
 	ctx context.Context, name string, every time.Duration, job Job, options ...LockOption,
 ) (bool, error) {
@@ -153,6 +153,7 @@ func (c *Client) Close() (err error) {
 	if s, t := c.session, c.transport; s != nil {
 		s.watch()
 		r := &request{path: s.path + "/end", body: "{" + s.secret + "}", deadline: time.Now().Add(t.timeout)}
+		s.recordOpenRuns(min(closingOutcomesDelayMax, t.timeout/2))
 		res := t.call(context.Background(), r, c.foreground)
 		if res == nil || res.rejection != nil && res.Code != "session_ended" {
 			err = t.explain(ErrUnknown)
@@ -189,8 +190,10 @@ func (job Job) recordingFailure(caller context.Context) Job {
 		outcome := "failed" // also after a panic
 		defer func() {
 			if outcome != "" {
-				grant.recordOutcome(outcome)
+				grant.session.setOutcome(grant, outcome)
+				grant.recordOutcome(grant.session.ctx, outcome)
 			}
+			grant.session.setOutcome(grant, "")
 		}()
 		err := job(ctx, grant)
 		if err == nil {

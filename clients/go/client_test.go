@@ -405,6 +405,75 @@ func TestFailedRunIsReleasedIfItsOutcomeGetsNoResponse(t *testing.T) {
 	expect(t, len(s.view("a").Holders), 0)
 }
 
+// startRun returns when a job has begun that ends with its context, and without an error.
+func startRun(t *testing.T, c *Client, name string) {
+	begun := make(chan struct{})
+	go c.Once(background, name, time.Hour, func(ctx context.Context, _ *Grant) error {
+		close(begun)
+		<-ctx.Done()
+		return nil
+	})
+	receive(t, begun)
+}
+
+func TestCloseRecordsOpenRunsAsStopped(t *testing.T) {
+	s := newServer(t)
+	c := s.client()
+	startRun(t, c, "a")
+	startRun(t, c, "b")
+	expect(t, c.Close(), nil)
+	for _, name := range []string{"a", "b"} {
+		run := s.view(name).History[0]
+		expect(t, run.Run.Outcome, "stopped")
+		expect(t, run.Note, "stopped, client closed: "+defaultNote())
+	}
+}
+
+func TestCloseKeepsTheOutcomeOfAJobThatHasReturned(t *testing.T) {
+	s, finished := newServer(t), make(chan struct{})
+	defer close(finished)
+	for outcome, test := range map[string]struct {
+		err      error
+		heldVerb string
+		renewals int32
+	}{"finished": {nil, "release", 0}, "failed": {errors.New("failure"), "renew", 2}} {
+		var renewals atomic.Int32
+		var isHolding atomic.Bool
+		held := make(chan struct{})
+		c := s.client(WithURL(s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			if isVerb(r, "renew") {
+				renewals.Add(1)
+			}
+			if isVerb(r, test.heldVerb) && !isHolding.Swap(true) {
+				close(held)
+				<-finished
+			} else {
+				next.ServeHTTP(w, r)
+			}
+		})))
+		go c.Once(background, outcome, time.Hour, func(context.Context, *Grant) error { return test.err })
+		receive(t, held)
+		expect(t, c.Close(), nil)
+		expect(t, s.view(outcome).History[0].Run.Outcome, outcome)
+		expect(t, renewals.Load(), test.renewals)
+	}
+}
+
+func TestCloseEndsTheSessionIfAnOutcomeGetsNoResponse(t *testing.T) {
+	s, finished := newServer(t), make(chan struct{})
+	defer close(finished)
+	c := s.client(WithURL(s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if isVerb(r, "renew") {
+			<-finished
+		} else {
+			next.ServeHTTP(w, r)
+		}
+	})))
+	startRun(t, c, "a")
+	expect(t, c.Close(), nil)
+	expect(t, len(s.view("a").Holders), 0)
+}
+
 func TestJobThatPanicsReleasesItsLock(t *testing.T) {
 	s := newServer(t)
 	defer func() {

@@ -12,6 +12,9 @@ import (
 // outcomeDelayMax bounds the request that records the outcome of a run, which delays the release.
 const outcomeDelayMax = 2 * time.Second
 
+// closingOutcomesDelayMax bounds all those requests of [Client.Close], which delay the end of the session.
+const closingOutcomesDelayMax = time.Second
+
 // A Grant is a lock that a [Client] has acquired. Its methods are safe for concurrent use.
 type Grant struct {
 	id      Holder
@@ -61,6 +64,9 @@ func (s *session) admit(a *acquisition, res *response, losses uint64) *Grant {
 	g.ctx, g.cancel = context.WithCancelCause(context.WithValue(context.WithoutCancel(a.caller), s.client, g))
 	g.unlock = sync.OnceValue(g.release)
 	s.grants[g.id] = g
+	if a.ownerPrefix == oncePrefix {
+		s.outcomes[g] = "stopped, client closed"
+	}
 	return g
 }
 
@@ -84,12 +90,12 @@ func (g *Grant) release() error {
 
 // recordOutcome puts the outcome of a run before the note. It tries after a loss too, because the server may still
 // have the grant.
-func (g *Grant) recordOutcome(outcome string) {
+func (g *Grant) recordOutcome(ctx context.Context, outcome string) {
 	note, c := outcome+": "+g.note, g.session.client
 	note = strings.ToValidUTF8(note[:min(len(note), noteBytesMax)], "")
 	r := &request{path: "renew", body: `{"lease":` + *g.lease + `,"note":` + quote(note) + "}"}
 	r.deadline = time.Now().Add(outcomeDelayMax)
-	ctx, cancel := context.WithDeadline(g.session.ctx, r.deadline)
+	ctx, cancel := context.WithDeadline(ctx, r.deadline)
 	defer cancel()
 	c.transport.call(ctx, r, c.foreground)
 }

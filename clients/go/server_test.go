@@ -141,7 +141,10 @@ type lockView struct {
 		Token                uint64
 		Note, Owner, Session string
 	}
-	History     []struct{ Note, Owner string }
+	History []struct {
+		Note, Owner string
+		Run         struct{ Outcome string }
+	}
 	QueueLength int `json:"queue_length"`
 }
 

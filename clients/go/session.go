@@ -33,6 +33,7 @@ type session struct {
 	validUntil time.Time
 	timer      *time.Timer
 	grants     map[Holder]*Grant // by name and token
+	outcomes   map[*Grant]string // of the open runs, if the client is closed now
 }
 
 // lostGrant is an entry of "lost" in the response to a keep-alive.
@@ -42,7 +43,7 @@ type lostGrant struct {
 }
 
 func startSession(c *Client, sent time.Time, res *response) *session {
-	s := &session{client: c, grants: map[Holder]*Grant{}}
+	s := &session{client: c, grants: map[Holder]*Grant{}, outcomes: map[*Grant]string{}}
 	s.path, s.secret = "sessions/"+strings.Trim(res.field("id"), `"`), `"session":`+res.field("session")
 	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
 	s.timer = time.AfterFunc(forever, s.watch)
@@ -141,6 +142,37 @@ func (s *session) endAfter(res *response) bool {
 func (s *session) release(body string) {
 	r := &request{path: "release", body: body, deadline: time.Now().Add(forever)}
 	s.client.transport.call(s.ctx, r, s.client.background)
+}
+
+// setOutcome changes what [Client.Close] records for a run: nothing if it is empty. A job that returns after Close
+// has ended its context changes nothing.
+func (s *session) setOutcome(run *Grant, outcome string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.client.ctx.Err() != nil {
+		return
+	} else if outcome == "" {
+		delete(s.outcomes, run)
+	} else {
+		s.outcomes[run] = outcome
+	}
+}
+
+// recordOpenRuns precedes the end of the session, after which the server would show them as finished.
+func (s *session) recordOpenRuns(limit time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	var requests sync.WaitGroup
+	s.mu.Lock()
+	for run, outcome := range s.outcomes {
+		requests.Add(1)
+		go func() {
+			defer requests.Done()
+			run.recordOutcome(ctx, outcome)
+		}()
+	}
+	s.mu.Unlock()
+	requests.Wait()
 }
 
 // timeLeft is the time until the end by the monotonic or the wall clock, whichever is less: the first stops while
