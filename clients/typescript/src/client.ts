@@ -61,7 +61,8 @@ export class Tenure implements AsyncDisposable {
 
   /**
    * Runs a block unless any program has begun it in the last 90 % of `every` milliseconds. A run that throws counts. It
-   * is recorded as failed, or as stopped if the signal of its grant is aborted.
+   * is recorded as failed, or as stopped if the signal of its grant is aborted. A run that is in progress at
+   * `close` is recorded as stopped.
    */
   async once<T>(name: string, every: number, block: Block<T>, options: JobOptions = {}): Promise<Run<T>> {
     demand(isAtLeast(every, 1), "every must be a positive number of milliseconds");
@@ -69,12 +70,15 @@ export class Tenure implements AsyncDisposable {
     // Schedulers can start a job a little early.
     const grant = await this.#acquire(name, { ...options, wait: 0, atLeast: 0.9 * every }, "once-").catch(nullIfHeld);
     if (!grant) return { ran: false };
+    const note = options.note ?? this.#service.settings.note;
     const run = async () => {
+      grant.setClosingNote(`stopped, client closed: ${note}`);
       try {
         return await block(grant);
       } catch (error) {
         const outcome = options.signal?.aborted || grant.loss ? "stopped, cancelled" : "failed";
-        await grant.tryToSetNote(`${outcome}: ${options.note ?? this.#service.settings.note}`);
+        grant.setClosingNote(`${outcome}: ${note}`);
+        await grant.tryToSetNote(`${outcome}: ${note}`);
         throw error;
       }
     };

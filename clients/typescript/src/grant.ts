@@ -73,12 +73,19 @@ export class Grant implements AsyncDisposable {
   }
 
   /** @internal Shortens a long note. Also tries after a loss, as the server may still have the grant. Never rejects. */
-  async tryToSetNote(note: string): Promise<void> {
+  async tryToSetNote(note: string, limitMs = SET_NOTE_MAX_MS): Promise<void> {
     if (this.#session.ending) return;
     const { read } = new TextEncoder().encodeInto(note, new Uint8Array(NOTE_BYTES_MAX));
-    const task = new Task();
-    const renewed = this.#session.servers.call(task, "renew", { lease: this.#lease, note: note.slice(0, read) });
-    await within<unknown>(SET_NOTE_MAX_MS, renewed, async () => task.stop(undefined)).catch(() => {});
+    const [task, { servers, noteGate }] = [new Task(), this.#session];
+    const body = { lease: this.#lease, note: note.slice(0, read) };
+    const renewed = noteGate.enter(task).then(() => servers.call(task, "renew", body));
+    await within<unknown>(limitMs, renewed, async () => task.stop(undefined)).catch(() => {});
+    noteGate.leave(task);
+  }
+
+  /** @internal The note that it gets if the client is closed before the release. */
+  setClosingNote(note: string): void {
+    if (!this.#release) this.#session.closingNotes.set(this, note);
   }
 
   /** @internal The first loss counts, and none after the release. */
@@ -97,6 +104,7 @@ export class Grant implements AsyncDisposable {
   async #free(): Promise<void> {
     const { loss } = this;
     this.#session.grants.delete(this);
+    this.#session.closingNotes.delete(this);
     // By lease, because the server then reports a loss. It may also still have a grant that counts as lost here.
     const released = this.#session.release("release", { lease: this.#lease });
     if (loss) throw loss;

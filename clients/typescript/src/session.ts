@@ -1,3 +1,4 @@
+import { setImmediate } from "node:timers/promises";
 import type { Acquire } from "./acquire.js";
 import { backoffMs, now } from "./clock.js";
 import type { Problem } from "./errors.js";
@@ -12,6 +13,7 @@ const STOPPING_MS = 100;
 const TICK_MAX_MS = 1000;
 const KEEP_ALIVE_LATE_MS = 1000;
 const EXIT_MAX_MS = 1000;
+const CLOSING_NOTES_MAX_MS = 1000;
 
 /** The sessions that have not ended. A client stays open at exit, because other listeners may still take locks. */
 const sessions = new Set<Session>();
@@ -23,6 +25,9 @@ process.on("beforeExit", () => {
 export class Session {
   readonly grants = new Set<Grant>();
   readonly acquires = new Set<Acquire>();
+  /** The outcomes of the open runs. Without them, the server would show the runs of a closed client as finished. */
+  readonly closingNotes = new Map<Grant, string>();
+  readonly noteGate = new Gate(16);
   readonly servers: Servers;
   readonly opened: Opened;
   /** Why the session has ended. */
@@ -61,11 +66,16 @@ export class Session {
 
   /** Ends the grants, and then the session at the server. After the limit, that is left to the TTL. */
   async close(limitMs: number): Promise<void> {
+    const deadline = now() + limitMs;
+    // A block may have returned whose promise has not settled yet.
+    if (this.closingNotes.size > 0) await setImmediate();
     if (this.ending) return;
+    const notes = [...this.closingNotes].map(([grant, note]) => grant.tryToSetNote(note, CLOSING_NOTES_MAX_MS));
     this.end({ reason: "closed" });
+    if (notes.length > 0) await Promise.all(notes);
     const task = new Task();
     const ended = this.servers.call(task, `sessions/${this.opened.id}/end`, { session: this.opened.session });
-    await within<unknown>(limitMs, ended, async () => task.stop(this.ending)).catch(() => {});
+    await within<unknown>(Math.max(deadline - now(), 1), ended, async () => task.stop(this.ending)).catch(() => {});
   }
 
   /** Repeats a release until the server has responded. Has no reply if the session ends first. Never rejects. */

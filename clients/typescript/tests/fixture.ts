@@ -26,7 +26,7 @@ process.on("warning", (warning) => assert.fail(warning));
 
 export interface View {
   holders: { token: number; owner: string; note: string; session: string }[];
-  history: { owner: string; note: string }[];
+  history: { owner: string; note: string; run?: { outcome: string } }[];
   queue_length: number;
 }
 

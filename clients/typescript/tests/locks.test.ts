@@ -272,6 +272,52 @@ test("failed run is released if its outcome gets no response", async (t) => {
   assert.deepEqual([proxy.sent("renew").length, (await server.view("unrecorded")).holders], [1, []]);
 });
 
+test("close records open runs as stopped", async (t) => {
+  const locks = server.client(t);
+  const names = Array.from({ length: 20 }, (_, number) => `closed/${number}`);
+  let begun = 0;
+  const block = ({ signal }: Grant) => {
+    begun++;
+    return new Promise((resolve) => signal.addEventListener("abort", resolve));
+  };
+  const runs = names.map((name) => assert.rejects(locks.once(name, 600_000, block, { note: "here" }), LockLostError));
+  await eventually(() => begun === names.length);
+  await Promise.all([locks.close(), ...runs]);
+  for (const name of names) {
+    const [last] = (await server.view(name)).history;
+    assert.deepEqual([last?.run?.outcome, last?.note], ["stopped", "stopped, client closed: here"]);
+  }
+});
+
+test("run whose block returns directly before close has finished, without a further request", async (t) => {
+  const proxy = await FaultProxy.start(t, server);
+  proxy.faults.release = () => {};
+  const locks = server.client(t, { url: proxy.url });
+  await new Promise((resolve) => locks.once("closed/finished", 600_000, resolve).catch(() => {}));
+  await locks.close();
+  const [last] = (await server.view("closed/finished")).history;
+  assert.deepEqual([last?.run?.outcome, proxy.sent("renew").length], ["finished", 0]);
+});
+
+test("run has failed if close overtakes its outcome", async (t) => {
+  const [proxy, failure] = [await FaultProxy.start(t, server), new Error("failure")];
+  const locks = server.client(t, { url: proxy.url });
+  const held = new Promise((resolve) => proxy.once("renew", resolve));
+  const failed = locks.once("closed/failed", 600_000, () => Promise.reject(failure));
+  await held;
+  await Promise.all([locks.close(), assert.rejects(failed, failure)]);
+  assert.equal((await server.view("closed/failed")).history[0]?.run?.outcome, "failed");
+});
+
+test("close ends the session if an outcome gets no response", async (t) => {
+  const proxy = await FaultProxy.start(t, server);
+  proxy.faults.renew = () => {};
+  const locks = server.client(t, { url: proxy.url });
+  const block = () => locks.close();
+  await assert.rejects(locks.once("closed/unrecorded", 600_000, block), LockLostError);
+  assert.deepEqual([proxy.sent("renew").length, (await server.view("closed/unrecorded")).holders], [1, []]);
+});
+
 test("once shares its interval with the command line", async (t) => {
   const locks = server.client(t);
   const command = (name: string) =>
