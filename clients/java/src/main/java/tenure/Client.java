@@ -2,9 +2,12 @@ package tenure;
 
 import java.io.IOException;
 import java.lang.System.Logger.Level;
+import java.util.HashSet;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
@@ -18,6 +21,8 @@ final class Client {
     static final int HELD_REQUESTS_MAX = 64;
     /** Enough to leave one silent server. */
     private static final long CLOSE_NANOS_MAX = TimeUnit.SECONDS.toNanos(6);
+    /** The part of that for the outcomes of all open runs. */
+    private static final long OUTCOMES_NANOS_MAX = TimeUnit.SECONDS.toNanos(1);
 
     final Servers servers;
     final String note;
@@ -108,8 +113,13 @@ final class Client {
         Session last = session;
         try {
             if (last != null && !last.hasEnded()) {
-                last.end(new Loss("closed", "", "")).forEach(Grant::awaitNotice);
+                // The server may still have the grant of a run that counts as lost here.
+                var grants = new HashSet<>(prefixedGrants);
+                List<Grant> lost = last.end(new Loss("closed", "", ""));
+                lost.forEach(Grant::awaitNotice);
+                grants.addAll(lost);
                 long deadlineNanos = System.nanoTime() + Math.min(servers.retryNanos, CLOSE_NANOS_MAX);
+                recordOutcomes(grants.stream().filter(Grant::isRun).toList());
                 var call = new Call(servers, last.path + "/end", last.form, deadlineNanos);
                 Threads.uninterruptibly(() -> call.send(unlimited, "", 0));
             }
@@ -117,6 +127,24 @@ final class Client {
             servers.log(Level.WARNING, "The locks are free when the session expires: " + e.getMessage());
         } finally {
             servers.close();
+        }
+    }
+
+    /** Precedes the end of the session, after which the server would show these runs as finished. */
+    private void recordOutcomes(List<Grant> runs) {
+        long deadlineNanos = System.nanoTime() + OUTCOMES_NANOS_MAX;
+        Servers.Route route = servers.route();
+        var pending = new CountDownLatch(runs.size());
+        for (Grant run : runs) {
+            // On other threads, because one attempt can take longer than the limit.
+            Threads.SESSIONS.execute(() -> {
+                run.recordOutcome();
+                pending.countDown();
+            });
+        }
+        if (!Threads.uninterruptibly(() -> pending.await(deadlineNanos - System.nanoTime(), TimeUnit.NANOSECONDS))) {
+            // The rest of the time is too short to leave a silent server.
+            servers.move(route, "the outcome of a run has no response");
         }
     }
 

@@ -26,6 +26,8 @@ public final class Grant implements AutoCloseable {
     private final Set<CompletableFuture<LockLostException>> notices = ConcurrentHashMap.newKeySet();
     private final AtomicBoolean isClosed = new AtomicBoolean();
     private volatile Loss loss;
+    /** That of a run if the client is closed before the release. */
+    private volatile String outcome = "stopped, client closed";
 
     Grant(Client client, Session session, String name, String ownerPrefix, String owner, Response response) {
         this.client = client;
@@ -117,8 +119,20 @@ public final class Grant implements AutoCloseable {
         return loss != null;
     }
 
+    boolean isRun() {
+        return ownerPrefix.equals("once-");
+    }
+
+    /** Records why a run has not finished. A task that ends after its session changes nothing. */
+    void abortRun(String outcome) {
+        if (!session.hasEnded()) {
+            this.outcome = outcome;
+            recordOutcome();
+        }
+    }
+
     /** Puts the outcome of a run before the note. Also tries after a loss, as the server may still have the grant. */
-    void recordOutcome(String outcome) {
+    void recordOutcome() {
         String form = Call.field("lease", lease).substring(1) + Call.field("note", outcome + ": " + client.note);
         var call = new Call(client.servers, "/v1/renew", form, System.nanoTime() + OUTCOME_RETRY_NANOS);
         try {

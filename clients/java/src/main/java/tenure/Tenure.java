@@ -99,7 +99,8 @@ public final class Tenure implements AutoCloseable {
 
     /**
      * Runs a task, unless a run on any machine is in progress or has begun within 90 % of {@code every}. A run that
-     * throws counts. It is recorded as failed, or as stopped after an interruption, a cancellation or a loss.
+     * throws counts. It is recorded as failed, or as stopped after an interruption, a cancellation or a loss. A run
+     * that is in progress at {@link #close} is recorded as stopped.
      *
      * @return whether the task has run
      */
@@ -164,7 +165,7 @@ public final class Tenure implements AutoCloseable {
                     || e instanceof CancellationException
                     || Thread.currentThread().isInterrupted()
                     || grant.isLost();
-            grant.recordOutcome(isStopped ? "stopped, cancelled" : "failed");
+            grant.abortRun(isStopped ? "stopped, cancelled" : "failed");
             throw e;
         }
     }

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.CountDownLatch;
 import org.junit.jupiter.api.Test;
 
 /** What the server learns about the runs of {@link Tenure#once}. */
@@ -37,6 +38,53 @@ final class RunsTest extends Fixture {
     }
 
     @Test
+    void closeRecordsOpenRunsAsStopped() throws Exception {
+        startRun(locks, "returning", grant -> grant.lost().get());
+        startRun(locks, "throwing", grant -> {
+            throw grant.lost().get();
+        });
+        locks.close();
+        for (String name : List.of("returning", "throwing")) {
+            assertEquals("stopped", server.view(name).text("history.0.run.outcome"));
+            assertRun(name, "stopped, client closed: ");
+        }
+    }
+
+    @Test
+    void runHasFinishedIfCloseOvertakesItsRelease() throws Exception {
+        Proxy proxy = own(new Proxy(server));
+        Tenure client = own(builder(proxy.url).build());
+        closeBefore("POST /v1/release", proxy, client);
+        client.once("a", EVERY, grant -> {});
+        assertEquals("finished", server.view("a").text("history.0.run.outcome"));
+        assertEquals(0, proxy.count("POST /v1/renew"));
+    }
+
+    @Test
+    void runHasFailedIfCloseOvertakesItsOutcome() throws Exception {
+        Proxy proxy = own(new Proxy(server));
+        Tenure client = own(builder(proxy.url).build());
+        closeBefore("POST /v1/renew", proxy, client);
+        runAndThrow(client, "a", new IOException());
+        assertEquals("failed", server.view("a").text("history.0.run.outcome"));
+    }
+
+    @Test
+    void closeWithAnOpenRunLeavesASilentServer() throws Exception {
+        Proxy proxy = own(new Proxy(server));
+        Tenure client = own(builder(proxy.url + "," + server.url).build());
+        startRun(client, "a", grant -> grant.lost().get());
+        var closed = new CountDownLatch(1);
+        proxy.rule = request -> {
+            closed.await();
+            return null;
+        };
+        client.close();
+        closed.countDown();
+        assertTrue(server.isFree("a"));
+    }
+
+    @Test
     void onlyTheLockOfTheJobIsARun() throws Exception {
         locks.acquire("outer");
         locks.once("job", EVERY, grant -> locks.acquire("inner").close());
@@ -53,6 +101,28 @@ final class RunsTest extends Fixture {
             server.awaitQueue("job", 1);
             assertThrows(DeadlockException.class, () -> locks.acquire("b", Duration.ofSeconds(20)));
         });
+    }
+
+    /** Returns when the task has begun on another thread. */
+    private static void startRun(Tenure client, String name, Tenure.Task<Exception> task) throws InterruptedException {
+        var begun = new CountDownLatch(1);
+        new Job<>(() -> client.once(name, EVERY, grant -> {
+            begun.countDown();
+            task.run(grant);
+        }));
+        eventually(() -> begun.getCount() == 0);
+    }
+
+    /** Closes the client instead of passing on the first request that begins so. */
+    private static void closeBefore(String beginning, Proxy proxy, Tenure client) {
+        proxy.rule = request -> {
+            if (!request.startsWith(beginning)) {
+                return proxy.forward(request);
+            }
+            proxy.rule = proxy::forward;
+            client.close();
+            return null;
+        };
     }
 
     private static void runAndThrow(Tenure client, String name, Exception error) {
