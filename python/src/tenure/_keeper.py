@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any
 from urllib.parse import quote
 
-from tenure import _process, _retry, _self_wait
+from tenure import _process, _retry, _runs, _self_wait
 from tenure._clock import now
 from tenure._events import EventReader
 from tenure._exit import CLOSE_MAX
@@ -190,7 +190,8 @@ class Keeper:
 
         Thousands of tasks can be cancelled at once, which must not delay the next keep-alive.
         """
-        while (ticket := session.next_release()) and not session.is_over() and now() < until:
+        # After `close`, a release could overtake the outcome of its run.
+        while (ticket := session.next_release()) and not (self.is_closed or session.is_over()) and now() < until:
             try:
                 self._post(*ticket.release_request(), _timeout(session))
             except TenureError as error:
@@ -201,14 +202,23 @@ class Keeper:
 
     def _end(self, session: Session) -> None:
         until = now() + CLOSE_MAX / 2
+        self._record_open_runs(session, until)
         for called in list(session.closing_callbacks):
             called.wait(until - now())
         # If a step fails, the locks expire with the session.
         with contextlib.suppress(TenureError):
             for ticket in list(session.tickets):
-                if ticket.outlasts_session:
+                # After a hand-over, the server would no longer show the lock as that of a job.
+                if ticket.outlasts_session and ticket.reserved_until < now() + 2 * CLOSE_MAX:
                     self._outlast(ticket)
             self._post(f"/v1/sessions/{session.id}/end", {"session": session.secret}, CLOSE_MAX)
+
+    def _record_open_runs(self, session: Session, until: float) -> None:
+        """After the end of the session, the server would show them as finished."""
+        for ticket in list(session.tickets):
+            if (outcome := ticket.outcome) and ticket.lease and (left := until - now()) > 0:
+                with contextlib.suppress(TenureError):
+                    self._post("/v1/renew", _runs.renewal(ticket, outcome), left)
 
     def _outlast(self, ticket: Ticket) -> None:
         """Moves a grant out of the session, for as long as the program waits for the end of that."""

@@ -90,6 +90,8 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
     while True:
         ticket = Ticket(client, state.keeper.open_session() or await _session(client, waiting), names, entry)
         ticket.wanted, ticket.owner, began = ownership.wanted, ownership.owner, ticket.since
+        if ownership.wanted.owner_prefix == "once-":
+            ticket.outcome, ticket.reserved_until = "stopped, client closed", began + 0.99 * wanted.at_least
         try:
             await _request(ticket, fields, waiting)
             if ticket.valid_for():
@@ -300,8 +302,8 @@ async def give_back(entry: Entry, raised: BaseException | None = None) -> LockLo
         return loss
     request = Request("POST", "/v1/release", f'{{"lease":{quoted(ticket.lease)}}}'.encode(), None, HEDGE_DELAY)
     try:
-        if raised is not None:
-            await _runs.record_error(ticket, raised, loss)
+        if ticket.outcome:
+            await _runs.record_end(ticket, raised, loss)
         if not loss:
             await ticket.client.transport().send(request)
             ticket.session.forget(ticket)

@@ -13,20 +13,30 @@ from tenure.errors import LockLostError, TenureError
 log = logging.getLogger("tenure")
 
 
-async def record_error(ticket: Ticket, error: BaseException, loss: LockLostError | None) -> None:
-    """Puts the outcome before the note, if the ticket is that of a job. Makes one attempt."""
+async def record_end(ticket: Ticket, error: BaseException | None, loss: LockLostError | None) -> None:
+    """Records the outcome of a run whose function has ended. Makes one attempt."""
+    if loss and loss.reason == "closed":
+        # The keeper records it.
+        return
     # After any other loss the server has recorded the end, or the grant belongs to another process.
-    if not (ticket.wanted and ticket.wanted.owner_prefix == "once-") or (loss and loss.reason != "unreachable"):
+    may_be_held = not loss or loss.reason == "unreachable"
+    outcome = _outcome(error, is_lost=loss is not None) if error is not None and may_be_held else None
+    ticket.outcome = outcome
+    if not outcome:
         return
-    if not (outcome := _outcome(error, is_lost=loss is not None)):
-        return
-    note = f"{outcome}: {ticket.client.state().note}".encode()[:NOTE_BYTES_MAX].decode(errors="ignore")
-    request = Request("POST", "/v1/renew", encode({"lease": ticket.lease, "note": note}), None, HEDGE_DELAY)
+    request = Request("POST", "/v1/renew", encode(renewal(ticket, outcome)), None, HEDGE_DELAY)
     try:
         await ticket.client.transport().send(request)
+        ticket.outcome = None
     except TenureError as failure:
         raise_if_from_handler(failure)
         log.warning("the run of %s may not be recorded as %s: %s", ticket.name, outcome, failure)
+
+
+def renewal(ticket: Ticket, outcome: str) -> dict[str, str]:
+    """The body of the request that puts the outcome before the note."""
+    note = f"{outcome}: {ticket.client.state().note}".encode()[:NOTE_BYTES_MAX].decode(errors="ignore")
+    return {"lease": ticket.lease, "note": note}
 
 
 def _outcome(error: BaseException, is_lost: bool) -> str | None:

@@ -51,6 +51,10 @@ class Ticket(GrantState):
         self.may_exist = False
         """Whether the server may have the request, although the last attempt was rejected."""
         self.lease = ""
+        self.outcome: str | None = None
+        """That of a run if the client is closed now. `None` if there is nothing to record."""
+        self.reserved_until = 0.0
+        """Before this time no other client gets the lock of a run, even if it is released."""
         self.undo: tuple[str, Mapping[str, Any]] | None = None
         """Path and body of the request that ends it, if that is no release."""
         self.is_handed_over = False
