@@ -174,12 +174,15 @@ async fn elections_do_not_hide_a_waiter(api: Api) {
     }
     acquire(&api, "stuck", json!({})).await;
     acquire(&api, "stuck", json!({})).await;
-    let has_lane = |past: &Value| past["lanes"][0]["name"] == "stuck";
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
     // It counts more than an election once its wait has a length.
-    while !has_lane(&api.get("/v1/timeline?limit=1").await.json) {
-        assert!(std::time::Instant::now() < deadline, "the waiter has no lane");
-    }
+    while api.get("/v1/locks/stuck").await.json["longest_wait"]
+        .as_f64()
+        .is_some_and(|it| it < 0.002)
+    {}
+    let path = "/v1/locks?state=waited&prefix=stuck";
+    read(&api, path, |list| list["locks"][0].is_object()).await;
+    let lanes = &api.get("/v1/timeline?limit=1").await.json["lanes"];
+    assert_eq!(each(lanes, "/name"), json!(["stuck"]));
 }
 
 async fn standby_is_no_waiter(api: Api) {
