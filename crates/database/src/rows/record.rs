@@ -169,11 +169,13 @@ mod tests {
 
     #[test]
     fn record_is_read_with_and_without_its_time() {
-        let content = RowContent::deleted(None, Revision(4));
-        let record =
-            RowRecord { authors: Authors::default(), is_change: true, previous: None, content };
-        let time_of = |value: &[u8]| change_of(&row_key(&name("t", "k")), value).unwrap().at;
-        assert_eq!(time_of(&encode(&record)), None);
+        // Written by a program that stored no time.
+        let old = include_bytes!("../../tests/written/row");
+        let record = RowRecord::decode(old).unwrap();
+        let change = |value: &[u8]| change_of(&row_key(&name("t", "k")), value).unwrap();
+        assert_eq!(change(old).value.unwrap().as_str(), r#"{"a":1}"#);
+        let time_of = |value: &[u8]| change(value).at;
+        assert_eq!(time_of(old), None);
         assert_eq!(time_of(&record.encode(WallTime(7))), Some(WallTime(7)));
         assert_eq!(RowRecord::decode(&record.encode(WallTime(7))).unwrap(), record);
     }
