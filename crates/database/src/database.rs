@@ -128,9 +128,7 @@ impl Database {
     /// The `max` locks with the longest queues.
     pub fn longest_queues(&self, max: usize) -> BoxFuture<'_, Result<Vec<LockView>, SubmitError>> {
         Box::pin(async move {
-            let (prefix, after, sort) = ("", "", Sort::Waiters);
-            let page =
-                Page { prefix, after, limit: max, held: false, waited: true, jobs: false, sort };
+            let page = Page { waited: true, sort: Sort::Waiters, ..Page::by_name("", "", max) };
             self.coordinator.lock_views(&page).await
         })
     }

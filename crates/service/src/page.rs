@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     fn page(sort: Sort) -> Page<'static> {
-        Page { prefix: "", after: "", limit: 3, held: false, waited: false, jobs: false, sort }
+        Page { sort, ..Page::by_name("", "", 3) }
     }
 
     fn lock(name: &str, queue_length: usize) -> LockView {

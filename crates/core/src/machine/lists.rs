@@ -17,16 +17,7 @@ type Locks<'a> = Box<dyn Iterator<Item = (&'a LockName, &'a Lock)> + 'a>;
 impl Machine {
     /// The `max` locks with the most waiters. `queue` and `history` are left empty.
     pub fn longest_queues(&self, max: usize) -> Vec<LockView> {
-        let (prefix, after, sort) = ("", "", Sort::Waiters);
-        self.locks(&Page {
-            prefix,
-            after,
-            limit: max,
-            held: false,
-            waited: true,
-            jobs: false,
-            sort,
-        })
+        self.locks(&Page { waited: true, sort: Sort::Waiters, ..Page::by_name("", "", max) })
     }
 
     /// A page of locks with their holders; `queue` and `history` are left empty. Ties are in order of name.

@@ -348,9 +348,7 @@ fn run_extreme_commands(steps: &[(u8, Seed)]) -> Result<(), TestCaseError> {
 
 /// Compares lists and counts, which come from indexes, with the locks themselves.
 fn check_indexes(machine: &Machine) {
-    let (prefix, after, sort) = ("", "", Sort::Name);
-    let whole =
-        Page { prefix, after, limit: usize::MAX, held: false, waited: false, jobs: false, sort };
+    let whole = Page::by_name("", "", usize::MAX);
     let all = machine.locks(&whole);
     let age = |lock: &LockView| lock.holders.first().map(|first| first.holder.held_for);
     let holders = all.iter().flat_map(|lock| &lock.holders);
@@ -392,15 +390,7 @@ fn check_indexes(machine: &Machine) {
 
 fn read_everything(machine: &Machine) {
     for sort in [Sort::Name, Sort::Waiters, Sort::HeldFor] {
-        let page = Page {
-            prefix: "",
-            after: "",
-            limit: usize::MAX,
-            held: false,
-            waited: false,
-            jobs: false,
-            sort,
-        };
+        let page = Page { sort, ..Page::by_name("", "", usize::MAX) };
         for summary in machine.locks(&page) {
             let lock = machine.lock(&summary.name);
             assert!(fits(&lock), "{lock:?}");

@@ -35,7 +35,7 @@ export function formatClock(time) {
 }
 
 /** "03:12:45.120". @param {number} time */
-export function formatExactClock(time) {
+function formatExactClock(time) {
   return localText(time).slice(11, 23);
 }
 

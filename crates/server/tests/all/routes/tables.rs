@@ -6,28 +6,6 @@ use serde_json::{Value, json};
 
 use super::{Api, KEY, Reply, request};
 
-/// One test for each behaviour on each backend.
-macro_rules! everywhere {
-    ($($name:ident)+) => {
-        mod log {
-            $(
-                #[tokio::test]
-                async fn $name() {
-                    super::$name(super::Api::start().await).await;
-                }
-            )+
-        }
-        mod database {
-            $(
-                #[tokio::test]
-                async fn $name() {
-                    super::$name(super::over_a_database().await).await;
-                }
-            )+
-        }
-    };
-}
-
 everywhere! {
     a_write_happens_only_on_its_condition
     a_write_without_a_condition_is_rejected
