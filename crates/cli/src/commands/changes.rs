@@ -38,7 +38,7 @@ pub(crate) struct ChangesArgs {
     previous: bool,
     #[command(flatten)]
     start: Start,
-    /// Continue where this consumer stopped; its position is stored. For a new consumer --after sets the start
+    /// Continue where this consumer stopped; its position is stored. For a new consumer --after or --since sets the start
     #[arg(long, value_name = "NAME")]
     consumer: Option<String>,
 }
@@ -69,10 +69,10 @@ impl Start {
         tenure: &Tenure,
     ) -> Result<Changes, Failure> {
         let Some(since) = self.since else {
-            return Ok(self
-                .after
-                .iter()
-                .fold(changes, |all, after| all.from(after.clone().into())));
+            return Ok(match &self.after {
+                Some(cursor) => changes.from(Cursor::from(cursor.clone())),
+                None => changes,
+            });
         };
         match tenure.admin().info().await?.changes_since.map(SystemTime::from) {
             None => {
