@@ -6,10 +6,10 @@ use std::process::Command;
 use tenure_test_databases::{Database, Running};
 
 use crate::step::{cargo, program_path, run_command};
-use crate::{Outcome, clients, servers};
+use crate::{Outcome, clients, servers, tools};
 
-/// The profile of the packages, so that the figures are those of the program that users install.
-const PROFILE: &str = "dist";
+/// The figures are those of the program that users install.
+const PROFILE: &str = "release";
 /// Options for the other benchmarks. Without one of them, the server is measured.
 const CLIENTS: &str = "--clients";
 const CLUSTER: &str = "--cluster";
@@ -21,11 +21,11 @@ const LOCK_DATABASES: [&str; 5] = ["etcd", "postgres", "redis", "zookeeper", "my
 /// Databases of the benchmarks `--scale` and `--tables`. They also measure SQLite, which needs no server.
 const TABLE_DATABASES: [&str; 4] = ["etcd", "postgres", "redis", "mysql"];
 
-/// Installs missing databases, builds as for packages, and runs a benchmark, which gets the remaining arguments.
+/// Installs missing databases, builds the release, and runs a benchmark, which gets the remaining arguments.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     match arguments {
         [CLIENTS, ..] => {
-            clients::install_tools()?;
+            tools::provide(clients::TOOLS)?;
             run_with_peers(root, "tenure-versus", &["redis"], arguments)
         }
         [CLUSTER, rest @ ..] => run_with_peers(root, "tenure-cluster", &["etcd"], rest),
@@ -62,8 +62,6 @@ fn measure_servers(root: &Path, program: &str, arguments: &[&str]) -> Outcome {
 fn build(root: &Path, benchmark: &str) -> Result<Command, String> {
     let mut build = cargo(root, &["build", "--locked", "--profile", PROFILE]);
     build.args(["-p", "tenure-cli", "-p", "tenure-bench", "--features", "tenure-bench/databases"]);
-    // As in the programs of the library's users. The server does not use it.
-    build.args(["--config", &format!("profile.{PROFILE}.package.tenure.opt-level=3")]);
     build.args(["--bin", "tenure", "--bin", benchmark]);
     run_command(build)?;
     Ok(Command::new(program_path(PROFILE, benchmark)))

@@ -4,23 +4,14 @@
 use std::path::Path;
 use std::process::Command;
 
-use tenure_test_databases::{install, missing};
-
-use crate::Outcome;
 use crate::step::{program_path, run_command};
-use crate::suite;
+use crate::tools::{self, GO, JDK, MAVEN, MICROMAMBA, NODE, OPENSSL, SHELLCHECK, Tool};
+use crate::{Outcome, rust_tests};
 
+pub(crate) const TOOLS: &[Tool] = &[GO, JDK, MAVEN, MICROMAMBA, NODE, OPENSSL, SHELLCHECK];
 const LANGUAGES: [&str; 3] = ["go", "typescript", "java"];
-/// Programs that the scripts need, and their Debian packages.
-const TOOLS: [(&str, &str); 5] = [
-    ("javac", "openjdk-17-jdk-headless"),
-    ("mvn", "maven"),
-    ("npm", "npm"),
-    ("openssl", "openssl"),
-    ("shellcheck", "shellcheck"),
-];
 
-/// Builds the program, and checks these clients, or all.
+/// Checks format, linter, types, tests and installation of these clients, or of all.
 ///
 /// # Errors
 /// If a language is unknown or a command fails.
@@ -28,32 +19,9 @@ pub(crate) fn run(root: &Path, languages: &[&str]) -> Outcome {
     if !languages.iter().all(|language| LANGUAGES.contains(language)) {
         return Err(format!("usage: cargo xtask clients [{}]...", LANGUAGES.join("|")));
     }
-    suite::build(root)?;
-    check_named(root, if languages.is_empty() { &LANGUAGES } else { languages })
-}
-
-/// Checks format, linter, types, tests and installation. The debug program must have been built.
-///
-/// # Errors
-/// If a command fails, with its command line.
-pub(crate) fn check(root: &Path) -> Outcome {
-    check_named(root, &LANGUAGES)
-}
-
-/// # Errors
-/// If a tool is missing and cannot be installed.
-pub(crate) fn install_tools() -> Outcome {
-    if missing("go") {
-        return Err("the tests need Go 1.26 on PATH; Debian's is too old".to_owned());
-    }
-    let absent = TOOLS.into_iter().filter(|(program, _)| missing(program));
-    let packages: Vec<&str> = absent.map(|(_, package)| package).collect();
-    if packages.is_empty() { Ok(()) } else { install(&packages).map_err(|error| error.to_string()) }
-}
-
-fn check_named(root: &Path, languages: &[&str]) -> Outcome {
-    install_tools()?;
-    for language in languages {
+    tools::provide(TOOLS)?;
+    rust_tests::build_program(root)?;
+    for language in if languages.is_empty() { &LANGUAGES } else { languages } {
         let directory = root.join("clients").join(language);
         let mut shellcheck = Command::new("shellcheck");
         shellcheck.args(["bench", "check", "driver"]).current_dir(&directory);

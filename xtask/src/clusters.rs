@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 use tenure_test_databases::{CLUSTERS, ClusterKind};
 
-use crate::step::{cargo, program_path, run_command};
-use crate::{Outcome, servers};
+use crate::step::program_path;
+use crate::{Outcome, rust_tests, servers};
 
 /// Time limit for all tests with faults, longer than the default: all servers of a cluster share one machine, and
 /// `tenure vet` skips the tests that are left when the time is over.
@@ -35,7 +35,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let program = match program {
         Some(program) => program,
         None => {
-            run_command(cargo(root, &["build", "--locked", "--bin", "tenure"]))?;
+            rust_tests::build_program(root)?;
             program_path("debug", "tenure")
         }
     };

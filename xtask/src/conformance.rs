@@ -3,34 +3,40 @@
 use std::path::Path;
 
 use crate::pytest::Pytest;
-use crate::{Outcome, clients, suite};
+use crate::tools::{self, PYTHON, Tool};
+use crate::{Outcome, clients, rust_tests};
 
+pub(crate) const TOOLS: &[Tool] = &[PYTHON, Tool::PythonVenv];
 const SUITE: &str = "conformance";
 
-/// Builds the program, and tests the client with this driver. Without a driver, it is [`check`].
+/// Arguments: none for the clients of this repository, `--all` to test the suite itself too, or the command of a driver.
 ///
 /// # Errors
 /// If a command fails, with its command line.
-pub(crate) fn run(root: &Path, driver: &[&str]) -> Outcome {
-    // It also builds the driver of the library.
-    suite::build(root)?;
-    if driver.is_empty() {
-        clients::check(root)?;
-        return check(root);
+pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
+    match arguments {
+        [] => test_own_clients(root, &["-m", "not self_test"]),
+        ["--all"] => test_own_clients(root, &[]),
+        driver => test_driver(root, driver),
     }
-    let option = format!("--driver={}", shell_words(driver));
-    Pytest::install(root, SUITE)?.test("tests/test_clients.py", &[&option])
 }
 
-/// Checks format, linter and types of the suite, and runs all its tests. The tests of the workspace and the drivers of
-/// the clients must have been built.
-///
-/// # Errors
-/// If a command fails, with its command line.
-pub(crate) fn check(root: &Path) -> Outcome {
+fn test_own_clients(root: &Path, options: &[&str]) -> Outcome {
+    tools::provide(&[TOOLS, clients::TOOLS].concat())?;
+    if !rust_tests::is_built() {
+        // Builds the program and all drivers.
+        clients::run(root, &[])?;
+    }
     let suite = Pytest::install(root, SUITE)?;
     suite.lint()?;
-    suite.test("tests", &[])
+    suite.test("tests", options)
+}
+
+fn test_driver(root: &Path, driver: &[&str]) -> Outcome {
+    tools::provide(TOOLS)?;
+    rust_tests::build_program(root)?;
+    let option = format!("--driver={}", shell_words(driver));
+    Pytest::install(root, SUITE)?.test("tests/test_clients.py", &[&option])
 }
 
 /// One string that a shell splits into these words.

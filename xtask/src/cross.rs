@@ -7,7 +7,8 @@ use std::process::Command;
 
 use tenure_test_databases::missing;
 
-use crate::step::{Steps, command_line, program_path, run_command};
+use crate::step::{command_line, program_path, run_command};
+use crate::tools::{self, Tool};
 use crate::{Outcome, python};
 
 /// A version for which conda-forge has the compiler and the standard libraries of all targets.
@@ -68,12 +69,12 @@ struct Target {
 /// # Errors
 /// If micromamba is missing. If a command fails, with its command line.
 pub(crate) fn check(root: &Path) -> Outcome {
-    let mut steps = Steps::new();
-    steps.run("compilers", || install_rust().and_then(|()| install_zig()))?;
+    install_rust()?;
+    install_zig()?;
     for target in &TARGETS {
-        steps.run(target.name, || run_command(cargo_check(root, target)))?;
+        println!("\n==> {}", target.name);
+        run_command(cargo_check(root, target))?;
     }
-    println!("{}", steps.summary());
     Ok(())
 }
 
@@ -97,6 +98,7 @@ fn install_rust() -> Outcome {
 fn install_zig() -> Outcome {
     if !zig().exists() {
         let environment = path("pip");
+        tools::provide(&[Tool::PythonVenv])?;
         python::create_environment(&environment)?;
         let mut install = Command::new(environment.join("bin/pip"));
         install.args(["install", "--quiet", "--disable-pip-version-check", "--target"]);

@@ -3,17 +3,15 @@
 use std::path::Path;
 use std::process::Command;
 
-use tenure_test_databases::install;
+use crate::step::{program_path, run_command};
+use crate::tools::{self, NODE, Tool};
+use crate::{Outcome, rust_tests};
 
-use crate::Outcome;
-use crate::step::{cargo, program_path, run_command};
-
+pub(crate) const TOOLS: &[Tool] =
+    &[NODE, Tool::Program("chromium", "chromium"), Tool::Library("fonts-liberation")];
 const DIRECTORY: &str = "crates/server/dashboard";
-/// Programs that the checks need, each with its Debian packages.
-const PROGRAMS: [(&str, &[&str]); 2] =
-    [("npm", &["nodejs", "npm"]), ("chromium", &["chromium", "fonts-liberation"])];
 
-/// Builds the program, because it contains the page. Then runs the checks, or takes screenshots.
+/// Builds the program, because it contains the page. Then checks format, linter, types and tests, or takes screenshots.
 ///
 /// # Errors
 /// If an argument is unknown or a command fails.
@@ -23,26 +21,8 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
         ["--screenshots"] => "screenshots",
         _ => return Err("usage: cargo xtask dashboard [--screenshots]".to_owned()),
     };
-    // With the features of the tests, so that no dependency is built twice.
-    run_command(cargo(root, &["test", "--locked", "--workspace", "--no-run"]))?;
-    run_script(root, script)
-}
-
-/// Checks format, linter, types and tests. The tests start `tenure` from the debug profile, which must have been built.
-///
-/// # Errors
-/// If a command fails, with its command line.
-pub(crate) fn check(root: &Path) -> Outcome {
-    run_script(root, "check")
-}
-
-/// Runs a script of `package.json`, after installing what it needs.
-fn run_script(root: &Path, script: &str) -> Outcome {
-    for (program, packages) in PROGRAMS {
-        if Command::new(program).arg("--version").output().is_err() {
-            install(packages).map_err(|error| error.to_string())?;
-        }
-    }
+    tools::provide(TOOLS)?;
+    rust_tests::build_program(root)?;
     let npm = |arguments: &[&str]| {
         let mut command = Command::new("npm");
         command.args(arguments).current_dir(root.join(DIRECTORY));

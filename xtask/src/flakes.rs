@@ -4,13 +4,12 @@
 
 use std::num::NonZero;
 use std::path::Path;
-use std::process::Command;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread::{self, available_parallelism};
-use std::time::Instant;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 
-use crate::suite::{self, TestProgram};
-use crate::{Outcome, ci, scratch};
+use crate::jobs::{Queue, Runner};
+use crate::rust_tests::{self, processors};
+use crate::{Outcome, scratch, tools};
 
 const RUNS_DEFAULT: usize = 10;
 /// Test programs that run at once, for each processor. Each of them waits for much of its time.
@@ -21,28 +20,28 @@ const PROGRAMS_PER_PROCESSOR: usize = 2;
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let runs = arguments.first().and_then(|runs| runs.parse().ok()).map(NonZero::get);
     let (runs, filters) = runs.map_or((RUNS_DEFAULT, arguments), |runs| (runs, &arguments[1..]));
-    ci::install_databases()?;
-    let mut programs = suite::build(root)?;
+    tools::provide(rust_tests::TOOLS)?;
+    let mut programs = rust_tests::build(root)?;
     programs.retain(|program| !program.is_simulation());
-    let queue: Vec<_> =
-        (1..=runs).flat_map(|run| programs.iter().map(move |it| (run, it))).collect();
     let scratch = scratch::create_in_memory()?;
-    let processors = available_parallelism().map_or(1, NonZero::get);
-    let failures = beside_busy_loops(processors, || {
-        let directory = scratch.as_ref().map(|scratch| scratch.path());
-        let run = |program: &TestProgram| failure_of(program.command(directory).args(filters));
-        count_failures(&queue, processors * PROGRAMS_PER_PROCESSOR, run)
-    });
-    let count = programs.len();
-    let summary = format!("{runs} runs of {count} programs beside {processors} busy loops");
-    if failures > 0 {
-        return Err(format!("{summary}: {failures} failed"));
+    let mut jobs = Vec::new();
+    for run in 1..=runs {
+        for program in &programs {
+            let mut job = program.job(scratch.as_ref().map(|scratch| scratch.path()));
+            job.name = format!("run {run}: {}", job.name);
+            job.command.arg("--quiet").args(filters);
+            jobs.push(job);
+        }
     }
-    println!("{summary}: all passed");
+    let runner = Runner::new("flakes", jobs.len())?;
+    let at_once = processors() * PROGRAMS_PER_PROCESSOR;
+    beside_busy_loops(processors(), || runner.run(Queue { jobs, at_once }));
+    runner.finish()?;
+    println!("All {runs} runs passed beside {} busy loops.", processors());
     Ok(())
 }
 
-fn beside_busy_loops<T>(loops: usize, work: impl FnOnce() -> T) -> T {
+fn beside_busy_loops(loops: usize, work: impl FnOnce()) {
     static IS_DONE: AtomicBool = AtomicBool::new(false);
     for _ in 0..loops {
         thread::spawn(|| {
@@ -51,39 +50,6 @@ fn beside_busy_loops<T>(loops: usize, work: impl FnOnce() -> T) -> T {
             }
         });
     }
-    let done = work();
+    work();
     IS_DONE.store(true, Ordering::Relaxed);
-    done
-}
-
-fn count_failures(
-    queue: &[(usize, &TestProgram)],
-    at_once: usize,
-    failure_of: impl Fn(&TestProgram) -> Option<String> + Sync,
-) -> usize {
-    let (next, failures) = (AtomicUsize::new(0), AtomicUsize::new(0));
-    let work = || {
-        while let Some((run, program)) = queue.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let began = Instant::now();
-            let failure = failure_of(program);
-            let result = if failure.is_some() { "FAILED" } else { "ok" };
-            let (name, seconds) = (program.name(), began.elapsed().as_secs());
-            println!("run {run:>2}  {name:<50} {seconds:>4} s  {result}");
-            if let Some(output) = failure {
-                failures.fetch_add(1, Ordering::Relaxed);
-                println!("{output}");
-            }
-        }
-    };
-    thread::scope(|scope| (0..at_once).for_each(|_| drop(scope.spawn(work))));
-    failures.into_inner()
-}
-
-/// Runs a program, and returns its output if it fails.
-fn failure_of(program: &mut Command) -> Option<String> {
-    match program.arg("--quiet").output() {
-        Ok(output) if output.status.success() => None,
-        Ok(output) => Some(suite::text_of(&output)),
-        Err(error) => Some(error.to_string()),
-    }
 }

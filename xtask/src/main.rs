@@ -1,10 +1,10 @@
 //! `cargo xtask`: commands for contributors.
 //!
-//! Each command is a module that runs other programs through `step`, and returns an [`Outcome`]. `ci` calls most of them.
-//! Tests in other languages use the program that `suite` has built with the Rust tests, so that nothing is compiled twice.
+//! Each command is a module that runs other programs through `step`, and returns an [`Outcome`]. `levels` runs most of them
+//! as `jobs`, side by side. Tests in other languages use the program that `rust_tests` has built, so that nothing is compiled
+//! twice.
 
 mod bench;
-mod ci;
 mod clients;
 mod clusters;
 mod conformance;
@@ -13,33 +13,43 @@ mod dashboard;
 mod demo;
 mod flakes;
 mod fuzz;
+mod jobs;
+mod levels;
+mod lint;
 mod newest;
+mod openstack;
 mod packages;
 mod pytest;
 mod python;
 mod redis_port;
+mod rust_tests;
 mod scratch;
 mod servers;
 mod step;
-mod suite;
 mod tidy;
+mod tools;
 mod torture;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use levels::Level;
+
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
   demo [--listen ADDRESS]   build a small program, start a server and take a lock; the server runs until Ctrl-C
-  test                      run the unit tests, in seconds
-  ci                        run all checks: format, clippy, tidy, tests, documentation, clients, Redis port, dashboard, packages
+  test                      test rules, log, routes, library and `tenure lock`; needs only Rust and a C compiler
+  ci                        run linters, and test real databases, five clients, Redis port and dashboard; installs what it needs
+  ci --all                  both, and packages, newest databases, OpenStack, all seeds, and each `--all` below
   flakes [RUNS] [NAME...]   run the Rust tests ten times, or this often, on busy processors; or only these, or `--skip NAME`
   fuzz [INPUTS]             give each parser of the server 100,000 changed inputs, or this many
-  python                    check the Python package: format, linter, types, and tests with the built program
+  python [--all]            check the Python package: format, linter, types, and tests with the newest Python, or also the oldest
   clients [LANGUAGE...]     check the clients for go, typescript and java: format, linter, types, tests and installation
   redis-port [--all]        test the Redis port: commands, faults, and three lock libraries, or all that the manual lists
-  conformance [DRIVER...]   test the clients and the command line under faults; or another client, by the command of its driver
+  conformance [--all]       test the clients and the command line under faults; --all also tests the suite itself
+  conformance DRIVER...     test another client, by the command of its driver
+  openstack                 run the recipes for OpenStack in its own programs
   dashboard [--screenshots] check the dashboard: format, linter, types, and tests in Chromium; or take screenshots of it
   packages [PROGRAM]        make all packages from this program or the debug one, try them, and print their sizes
   tidy                      check the house rules that the compiler and clippy do not know
@@ -76,20 +86,22 @@ fn main() -> ExitCode {
     let owned: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = owned.iter().map(String::as_str).collect();
     let outcome = match arguments.as_slice() {
-        ["ci"] => ci::run(&root()),
-        ["test"] => ci::run_unit_tests(&root()),
+        ["test"] => levels::run(&root(), Level::Test),
+        ["ci"] => levels::run(&root(), Level::Ci),
+        ["ci", "--all"] => levels::run(&root(), Level::All),
         ["flakes", rest @ ..] => flakes::run(&root(), rest),
         ["fuzz", rest @ ..] => fuzz::run(&root(), rest),
         ["newest", rest @ ..] => newest::run(&root(), rest),
         [newest::INSTALLED, name] => newest::check_installed(name),
-        ["python"] => python::check(&root()),
+        ["python", rest @ ..] => python::run(&root(), rest),
+        ["openstack"] => openstack::run(&root()),
         ["clients", languages @ ..] => clients::run(&root(), languages),
         ["redis-port", rest @ ..] => redis_port::run(&root(), rest),
-        ["conformance", driver @ ..] => conformance::run(&root(), driver),
+        ["conformance", rest @ ..] => conformance::run(&root(), rest),
         ["dashboard", rest @ ..] => dashboard::run(&root(), rest),
         ["packages", rest @ ..] => packages::run(&root(), rest),
         ["tidy"] => tidy::run(&root()),
-        ["alone"] => ci::check_backends_alone(&root()),
+        ["alone"] => lint::check_backends_alone(&root()),
         ["cross"] => cross::check(&root()),
         ["servers", rest @ ..] => servers::run(&root(), rest),
         ["clusters", rest @ ..] => clusters::run(&root(), rest),

@@ -3,12 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use tenure_test_databases::{Database, Running, ServerError, missing, mysql};
+use tenure_test_databases::{Database, Running, ServerError, mysql};
 
 use crate::clusters::{self, Row};
-use crate::step::{cargo, program_path, run_command};
-use crate::{Outcome, python, suite};
+use crate::step::{program_path, run_command, text_of};
+use crate::tools::{self, GO, MICROMAMBA, Tool, version_in};
+use crate::{Outcome, python, rust_tests};
 
+pub(crate) const TOOLS: &[Tool] = &[GO, MICROMAMBA];
 /// The argument by which this program runs itself, with the programs of one database first on the search path.
 pub(crate) const INSTALLED: &str = "newest-installed";
 const PAGE: &str = "docs/databases.md";
@@ -73,16 +75,16 @@ const ALL: [Newest; 5] = [
 
 /// Arguments: `[--write] [NAME…]`.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
-    // With the features of the tests, so that no dependency is built twice.
-    run_command(cargo(root, &["test", "--locked", "--workspace", "--no-run"]))?;
+    tools::provide(TOOLS)?;
+    rust_tests::build_program(root)?;
     match arguments {
         ["--write"] => write_table(&root.join(PAGE), &check(&[])?),
         names => check(names).map(drop),
     }
 }
 
-/// Tests these databases, or all, with the debug program, which must have been built. Returns the rows of a table.
-pub(crate) fn check(names: &[&str]) -> Result<String, String> {
+/// Tests these databases, or all. Returns the rows of a table.
+fn check(names: &[&str]) -> Result<String, String> {
     let chosen: Vec<&Newest> = match names {
         [] => ALL.iter().collect(),
         _ => names.iter().map(|name| find(name)).collect::<Result<_, _>>()?,
@@ -98,7 +100,7 @@ pub(crate) fn check(names: &[&str]) -> Result<String, String> {
         let output = test.args([INSTALLED, database.name]).env("PATH", path).output();
         let output = output.map_err(|error| error.to_string())?;
         if !output.status.success() {
-            return Err(format!("{}: {}", database.title, suite::text_of(&output)));
+            return Err(format!("{}: {}", database.title, text_of(&output)));
         }
         rows += &String::from_utf8_lossy(&output.stdout);
     }
@@ -110,8 +112,7 @@ pub(crate) fn check(names: &[&str]) -> Result<String, String> {
 pub(crate) fn check_installed(name: &str) -> Outcome {
     let database = find(name)?;
     let printed = Command::new(database.server).arg("--version").output();
-    let printed =
-        suite::text_of(&printed.map_err(|error| format!("{}: {error}", database.server))?);
+    let printed = text_of(&printed.map_err(|error| format!("{}: {error}", database.server))?);
     let version = version_in(&printed).ok_or(format!("no version in `{printed}`"))?;
     let running = (database.start)().map_err(|error| error.to_string())?;
     let report = clusters::vet(&program_path("debug", "tenure"), &running.url)?;
@@ -146,10 +147,6 @@ fn install(database: &Newest, directory: &Path) -> Result<PathBuf, String> {
             go
         }
     };
-    let installer = command.get_program().to_string_lossy().into_owned();
-    if missing(&installer) {
-        return Err(format!("install `{installer}`, which gets the newest {}", database.title));
-    }
     run_command(command)?;
     let programs = prefix.join("bin");
     if database.name == "valkey" && !programs.join("redis-server").exists() {
@@ -157,12 +154,6 @@ fn install(database: &Newest, directory: &Path) -> Result<PathBuf, String> {
         linked.map_err(|error| error.to_string())?;
     }
     Ok(programs)
-}
-
-/// The first number with a dot.
-fn version_in(text: &str) -> Option<&str> {
-    let mut words = text.split_whitespace().map(|word| word.trim_start_matches(['v', '=']));
-    words.find(|word| word.starts_with(char::is_numeric) && word.contains('.'))
 }
 
 fn write_table(page: &Path, rows: &str) -> Outcome {
@@ -174,16 +165,4 @@ fn write_table(page: &Path, rows: &str) -> Outcome {
     let head = "| database | version | checks passed |\n| --- | --- | --- |";
     let text = format!("{before}{TABLE_BEGIN}\n\n{head}\n{rows}\n{TABLE_END}{after}");
     std::fs::write(page, text).map_err(describe)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::version_in;
-
-    #[test]
-    fn version_is_found_as_each_server_prints_it() {
-        assert_eq!(version_in("/tmp/.t1/bin/mysqld  Ver 9.6.0 for Linux"), Some("9.6.0"));
-        assert_eq!(version_in("Valkey server v=9.1.0 sha=0:1"), Some("9.1.0"));
-        assert_eq!(version_in("nats-server: v2.15.4\n"), Some("2.15.4"));
-    }
 }

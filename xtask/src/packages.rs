@@ -4,29 +4,33 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use tenure_test_databases::{install, missing};
+use tenure_test_databases::is_root;
 
-use crate::step::{cargo, program_path, run_command};
-use crate::{Outcome, python, servers};
+use crate::step::{program_path, run_command};
+use crate::tools::{self, OPENSSL, PYTHON, SHELLCHECK, Tool};
+use crate::{Outcome, python, rust_tests};
 
-/// Programs that the scripts and their tests need, and their Debian packages.
-const TOOLS: [(&str, &str); 12] = [
-    ("buildah", "buildah"),
-    ("dnsmasq", "dnsmasq-base"),
-    ("ip", "iproute2"),
-    ("lintian", "lintian"),
-    ("mandb", "man-db"),
-    ("mmdebstrap", "mmdebstrap"),
-    ("openssl", "openssl"),
-    ("prometheus", "prometheus"),
-    ("shellcheck", "shellcheck"),
-    ("strace", "strace"),
-    ("systemd-nspawn", "systemd-container"),
-    ("update-ca-certificates", "ca-certificates"),
+pub(crate) const TOOLS: &[Tool] = &[
+    Tool::Root,
+    Tool::Database("postgres"),
+    Tool::Program("buildah", "buildah"),
+    Tool::Program("dnsmasq", "dnsmasq-base"),
+    Tool::Program("ip", "iproute2"),
+    Tool::Program("lintian", "lintian"),
+    Tool::Program("mandb", "man-db"),
+    Tool::Program("mmdebstrap", "mmdebstrap"),
+    Tool::Program("prometheus", "prometheus"),
+    Tool::Program("strace", "strace"),
+    Tool::Program("systemd-nspawn", "systemd-container"),
+    Tool::Program("update-ca-certificates", "ca-certificates"),
+    Tool::PythonVenv,
+    OPENSSL,
+    PYTHON,
+    SHELLCHECK,
 ];
 /// The scripts in `packaging` that make one package each.
 const SCRIPTS: [&str; 4] = ["deb.sh", "tarball.sh", "wheel.sh", "image.sh"];
-const SHELLCHECK: &str = "shellcheck -x packaging/*.sh packaging/tests/*.sh packaging/debian/p*";
+const LINT_SCRIPTS: &str = "shellcheck -x packaging/*.sh packaging/tests/*.sh packaging/debian/p*";
 
 /// Makes and tries the packages of the given program, or of the debug program, which it builds.
 ///
@@ -35,30 +39,28 @@ const SHELLCHECK: &str = "shellcheck -x packaging/*.sh packaging/tests/*.sh pack
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     match arguments {
         [] => {
-            // With the features of the tests, so that no dependency is built twice.
-            run_command(cargo(root, &["test", "--locked", "--workspace", "--no-run"]))?;
-            check(root)
+            tools::provide(TOOLS)?;
+            make_and_try(root, &build_stripped(root)?, "0")
         }
-        [program] if !program.starts_with('-') => make_and_try(root, Path::new(program), "6"),
+        [program] if !program.starts_with('-') => {
+            tools::provide(TOOLS)?;
+            make_and_try(root, Path::new(program), "6")
+        }
         _ => Err("usage: cargo xtask packages [PROGRAM]".to_owned()),
     }
 }
 
-/// Makes and tries the packages of the debug program, which must have been built.
-///
-/// # Errors
-/// If a command fails, with its command line.
-pub(crate) fn check(root: &Path) -> Outcome {
-    // Compression would take minutes with debug information, or at the usual level.
+/// The debug program without its symbols, which would take long to compress.
+fn build_stripped(root: &Path) -> Result<PathBuf, String> {
+    rust_tests::build_program(root)?;
     let stripped = program_path("debug", "tenure-stripped");
     let mut strip = Command::new("strip");
     strip.arg("-o").arg(&stripped).arg(program_path("debug", "tenure"));
     run_command(strip)?;
-    make_and_try(root, &stripped, "0")
+    Ok(stripped)
 }
 
 fn make_and_try(root: &Path, program: &Path, xz_level: &str) -> Outcome {
-    install_tools()?;
     let python = lint(root)?;
     let packages = program_path("packaging", "packages");
     if packages.exists() {
@@ -79,19 +81,10 @@ fn make_and_try(root: &Path, program: &Path, xz_level: &str) -> Outcome {
     run_command(sizes)
 }
 
-fn install_tools() -> Outcome {
-    let absent = TOOLS.into_iter().filter(|(program, _)| missing(program));
-    let packages: Vec<&str> = absent.map(|(_, package)| package).collect();
-    if !packages.is_empty() {
-        install(&packages).map_err(|error| error.to_string())?;
-    }
-    servers::install_named(&["postgres"])
-}
-
 /// Checks the scripts and their tests. Returns the interpreter that has the libraries for the tests.
 fn lint(root: &Path) -> Result<PathBuf, String> {
     let mut shellcheck = Command::new("sh");
-    shellcheck.args(["-c", SHELLCHECK]).current_dir(root);
+    shellcheck.args(["-c", LINT_SCRIPTS]).current_dir(root);
     run_command(shellcheck)?;
     let environment = program_path("packaging", "python");
     python::create_environment(&environment)?;
@@ -111,6 +104,5 @@ fn lint(root: &Path) -> Result<PathBuf, String> {
 
 /// The program that runs its arguments as root.
 fn as_root() -> &'static str {
-    let user = Command::new("id").arg("-u").output();
-    if user.is_ok_and(|user| user.stdout.trim_ascii() == b"0") { "env" } else { "sudo" }
+    if is_root() { "env" } else { "sudo" }
 }

@@ -1,14 +1,19 @@
-//! Checks the Python package with the oldest and the newest Python that it supports.
+//! Checks the Python package with the newest Python that it supports, or also with the oldest.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
 
-use tenure_test_databases::{install, missing};
+use tenure_test_databases::missing;
 
 use crate::step::{command_line, program_path, run_command};
-use crate::{Outcome, servers};
+use crate::tools::{self, Tool};
+use crate::{Outcome, rust_tests};
+
+/// For the tests of row locks, and as the broker of Celery.
+pub(crate) const TOOLS: &[Tool] =
+    &[Tool::Database("postgres"), Tool::Database("mysql"), Tool::Database("redis")];
 
 /// Older versions do not install dependency groups.
 pub(crate) const PIP: &str = "pip>=25.1";
@@ -22,9 +27,6 @@ const NEWEST_ONLY: [(&str, &str); 1] = [(
     "it expects the tests of tooz 9, which needs Python 3.11",
 )];
 
-/// For the tests of row locks, and as the broker of Celery.
-const DATABASES: [&str; 3] = ["postgres", "mysql", "redis"];
-
 /// Fails unless the interpreter can create virtual environments and has the headers with which pip compiles uWSGI.
 const COMPLETENESS_CHECK: &str =
     "import ensurepip, os, sysconfig, venv; os.stat(sysconfig.get_path('include') + '/Python.h')";
@@ -33,17 +35,22 @@ const COMPLETENESS_CHECK: &str =
 const UWSGI_BUILD: [(&str, &str); 2] =
     [("UWSGI_PROFILE", "minimal"), ("UWSGI_EMBED_PLUGINS", "python")];
 
-/// Checks format, linter and types with the newest Python, and runs the tests with both. The tests start `tenure` from
-/// the debug profile, which must have been built.
+/// Checks format, linter, types and tests with the newest Python. With `--all`, the tests also run with the oldest.
 ///
 /// # Errors
 /// If an interpreter is missing, with what to install. If a command fails, with its command line.
-pub(crate) fn check(root: &Path) -> Outcome {
-    servers::install_named(&DATABASES)?;
-    let [oldest, newest] = VERSIONS.map(|version| Environment::create(root, version));
-    let environments = [oldest?, newest?];
+pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
+    let versions = match arguments {
+        [] => &VERSIONS[1..],
+        ["--all"] => &VERSIONS,
+        _ => return Err("usage: cargo xtask python [--all]".to_owned()),
+    };
+    tools::provide(TOOLS)?;
+    let environments = versions.iter().map(|version| Environment::create(root, version));
+    let environments = environments.collect::<Result<Vec<_>, _>>()?;
+    rust_tests::build_program(root)?;
     run_concurrently(&environments, Environment::install)?;
-    let [_, newest] = &environments;
+    let newest = environments.last().expect("there is at least one version");
     run_command(newest.module(&["ruff", "format", "--check", "."]))?;
     run_command(newest.module(&["ruff", "check", "."]))?;
     run_command(newest.module(&["mypy"]))?;
@@ -51,14 +58,9 @@ pub(crate) fn check(root: &Path) -> Outcome {
     run_concurrently(&environments, Environment::test)
 }
 
-/// Creates a virtual environment of the system's Python. Installs the module for it if necessary, because Debian has that
-/// in a separate package.
+/// Creates a virtual environment of the system's Python, which needs [`Tool::PythonVenv`].
 pub(crate) fn create_environment(environment: &Path) -> Outcome {
-    let python = Path::new("python3");
-    if !can_run(python, "import ensurepip, venv") {
-        install(&["python3-venv"]).map_err(|error| error.to_string())?;
-    }
-    create_environment_of(python, environment)
+    create_environment_of(Path::new("python3"), environment)
 }
 
 /// A virtual environment for the package.

@@ -3,33 +3,34 @@
 use std::path::Path;
 
 use crate::pytest::Pytest;
-use crate::{Outcome, clients, servers, suite};
+use crate::tools::{self, GO, JDK, MAVEN, NODE, OPENSSL, PYTHON, Tool};
+use crate::{Outcome, rust_tests};
 
-/// Builds the program, and runs the tests with three libraries, or with all.
+pub(crate) const TOOLS: &[Tool] =
+    &[GO, JDK, MAVEN, NODE, OPENSSL, PYTHON, Tool::PythonVenv, Tool::Database("redis")];
+/// What `--all` needs besides.
+pub(crate) const ALL_LIBRARIES_TOOLS: &[Tool] = &[
+    Tool::Program("php", "php-cli"),
+    Tool::Library("php-illuminate-cache"),
+    Tool::Library("php-illuminate-redis"),
+    Tool::Library("php-predis"),
+    Tool::Library("php-redis"),
+    Tool::Program("ruby", "ruby"),
+    Tool::Library("ruby-redis"),
+];
+
+/// Checks format, linter and types of the tests, and runs them with three libraries, or with all.
 ///
 /// # Errors
 /// If an argument is unknown or a command fails.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
-    let options: &[&str] = match arguments {
-        [] => &[],
-        ["--all"] => &["--all-libraries"],
+    let (more_tools, options): (&[Tool], &[&str]) = match arguments {
+        [] => (&[], &[]),
+        ["--all"] => (ALL_LIBRARIES_TOOLS, &["--all-libraries"]),
         _ => return Err("usage: cargo xtask redis-port [--all]".to_owned()),
     };
-    suite::build(root)?;
-    check_with(root, options)
-}
-
-/// Checks format, linter and types of the tests, and runs them. The debug program must have been built.
-///
-/// # Errors
-/// If a command fails, with its command line.
-pub(crate) fn check(root: &Path) -> Outcome {
-    check_with(root, &[])
-}
-
-fn check_with(root: &Path, options: &[&str]) -> Outcome {
-    clients::install_tools()?;
-    servers::install_named(&["redis"])?;
+    tools::provide(&[TOOLS, more_tools].concat())?;
+    rust_tests::build_program(root)?;
     let suite = Pytest::install(root, "redis-port")?;
     suite.lint()?;
     suite.test("tests", options)

@@ -1,43 +1,9 @@
-//! Runs other programs, and measures how long each step of a command takes.
+//! Runs other programs.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::process::{Command, Output};
 
 use crate::Outcome;
-
-/// The steps so far, for the summary at the end.
-pub(crate) struct Steps {
-    started: Instant,
-    durations: Vec<(&'static str, Duration)>,
-}
-
-impl Steps {
-    pub(crate) fn new() -> Self {
-        Self { started: Instant::now(), durations: Vec::new() }
-    }
-
-    /// Runs one step, and prints its name before its output.
-    ///
-    /// # Errors
-    /// If the step fails, with the summary and the name of the step.
-    pub(crate) fn run(&mut self, name: &'static str, work: impl FnOnce() -> Outcome) -> Outcome {
-        println!("\n==> {name}");
-        let started = Instant::now();
-        let outcome = work();
-        self.durations.push((name, started.elapsed()));
-        outcome.map_err(|message| format!("{}\n{name} FAILED: {message}", self.summary()))
-    }
-
-    /// One line for each step, and the total time.
-    pub(crate) fn summary(&self) -> String {
-        let mut lines = String::from("\n");
-        for (name, duration) in &self.durations {
-            lines += &format!("{:>8.1} s  {name}\n", duration.as_secs_f64());
-        }
-        lines + &format!("{:>8.1} s  total", self.started.elapsed().as_secs_f64())
-    }
-}
 
 /// A cargo command in the root directory. Uses the cargo that started this program, and so the same toolchain.
 pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
@@ -74,4 +40,9 @@ pub(crate) fn command_line(command: &Command) -> String {
     let mut words = vec![program.file_name().unwrap_or_default().to_string_lossy().into_owned()];
     words.extend(command.get_args().map(|word| word.to_string_lossy().into_owned()));
     words.join(" ")
+}
+
+/// Standard output, and then standard error.
+pub(crate) fn text_of(Output { stdout, stderr, .. }: &Output) -> String {
+    String::from_utf8_lossy(&[stdout.as_slice(), stderr].concat()).into_owned()
 }

@@ -34,4 +34,8 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if "command" in metafunc.fixturenames:
         given = metafunc.config.getoption("driver")
         clients = {"driver": shlex.split(given)} if given else CLIENTS
-        metafunc.parametrize("command", clients.values(), ids=list(clients))
+        commands = [
+            pytest.param(command, id=name, marks=[pytest.mark.self_test] if command is REFERENCE else [])
+            for name, command in clients.items()
+        ]
+        metafunc.parametrize("command", commands)

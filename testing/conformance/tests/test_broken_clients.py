@@ -53,6 +53,7 @@ BUGS = [
 ]
 
 
+@pytest.mark.self_test
 @pytest.mark.parametrize(
     ("bug", "scenario", "message"), BUGS, ids=[f"{scenario.name}-{bug}" for bug, scenario, _ in BUGS]
 )

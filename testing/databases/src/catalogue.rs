@@ -27,8 +27,8 @@ impl Database {
 /// Installs what these databases need and what is missing: system packages, as root or with `sudo`, and Cassandra
 /// itself.
 pub fn install_missing(databases: &[&Database]) -> Result<(), ServerError> {
-    let absent = databases.iter().filter(|database| !(database.is_installed)());
-    let packages: Vec<&str> = absent.flat_map(|database| database.packages).copied().collect();
+    let packages = databases.iter().flat_map(|database| database.missing_packages());
+    let packages: Vec<&str> = packages.copied().collect();
     if !packages.is_empty() {
         install(&packages)?;
     }

@@ -22,6 +22,11 @@ pub struct Running {
 }
 
 impl Database {
+    /// The Debian packages that it needs, unless it is installed.
+    pub fn missing_packages(&self) -> &'static [&'static str] {
+        if (self.is_installed)() { &[] } else { self.packages }
+    }
+
     /// Starts a server, and waits until it accepts clients.
     pub fn start(&self) -> Result<Running, ServerError> {
         (self.start)()

@@ -6,26 +6,6 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::process::ServerError;
 
-/// Programs that tests need besides the databases, and their Debian packages.
-const TOOLS: [(&str, &str); 5] = [
-    ("curl", "curl"),
-    ("etcdctl", "etcd-client"),
-    ("jq", "jq"),
-    ("openssl", "openssl"),
-    ("pgbouncer", "pgbouncer"),
-];
-
-/// Installs missing programs that tests need.
-///
-/// # Errors
-///
-/// If that fails, with the packages to install.
-pub fn install_tools() -> Result<(), ServerError> {
-    let absent = TOOLS.into_iter().filter(|(program, _)| missing(program));
-    let packages: Vec<&str> = absent.map(|(_, package)| package).collect();
-    if packages.is_empty() { Ok(()) } else { install(&packages) }
-}
-
 /// Whether the program of a package is missing. Debian has some programs outside of the search path.
 pub fn missing(program: &str) -> bool {
     let places = std::env::var_os("PATH").unwrap_or_default();
@@ -82,6 +62,6 @@ fn apt(arguments: &[&str]) -> Result<(), ServerError> {
 }
 
 /// Whether this process runs as root.
-pub(crate) fn is_root() -> bool {
+pub fn is_root() -> bool {
     Command::new("id").arg("-u").output().is_ok_and(|id| id.stdout.trim_ascii() == b"0")
 }

@@ -25,6 +25,6 @@ pub mod zookeeper;
 pub use catalogue::{DATABASES, install_missing};
 pub use clusters::{CLUSTERS, ClusterKind, RunningCluster};
 pub use database::{Database, Running};
-pub use install::{install, install_tools, missing, needed};
-pub use process::{Server, ServerError, free_port, listens, wait_until};
+pub use install::{install, is_root, missing, needed};
+pub use process::{NO_DATABASES, Server, ServerError, free_port, listens, wait_until};
 pub use scratch::scratch;

@@ -26,6 +26,9 @@ const PORTS_FOR_A_PROCESS: u32 = 61;
 /// Lines of the server's log in an error.
 const LOG_LINES_SHOWN: usize = 30;
 
+/// With this variable no server starts, so that a machine with databases notices a test that fails on one without.
+pub const NO_DATABASES: &str = "TENURE_NO_DATABASES";
+
 /// The supervisor: a shell that starts the server as its child. It reads one command per line: `start`, `stop` and
 /// `kill`, `pause` (freezes the server) and `resume`, and answers each with a line. Its input ends when
 /// this process ends for any reason; then it kills the server and deletes the directory. It has its own process
@@ -89,6 +92,10 @@ impl Server {
     pub fn new(
         command: impl FnOnce(&Path) -> Result<Command, ServerError>,
     ) -> Result<Self, ServerError> {
+        if std::env::var_os(NO_DATABASES).is_some() {
+            let remedy = "leave this test to `cargo xtask ci`, in xtask/src/levels/selection.rs";
+            return Err(ServerError::new("`cargo xtask test` starts no database", remedy));
+        }
         let failed = |error| ServerError::new("creating a server's directory", error);
         // The supervisor deletes the directory.
         let directory = TempDir::with_prefix("tenure-server-").map_err(failed)?.keep();

@@ -26,13 +26,6 @@ COMMANDS = {
         ["javac", "-proc:none", "--class-path", "jars/*", "SpringDriver.java", "Unsupported.java"],
     ],
 }
-# For each language, Debian's packages, and a program that makes one of them unnecessary.
-PACKAGES: dict[str, dict[str, str | None]] = {
-    "node": {"npm": "npm"},
-    "java": {"openjdk-17-jdk-headless": "javac", "maven": "mvn"},
-    "php": dict.fromkeys(["php-cli", "php-redis", "php-predis", "php-illuminate-cache", "php-illuminate-redis"]),
-    "ruby": dict.fromkeys(["ruby", "ruby-redis"]),
-}
 
 
 @functools.cache
@@ -43,7 +36,6 @@ def install(language: str) -> Path:
     stamp = target / "fingerprint"
     with (INSTALLED / f"{language}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        _install_packages(PACKAGES.get(language, {}))
         if not stamp.exists() or stamp.read_text() != fingerprint:
             shutil.rmtree(target, ignore_errors=True)
             shutil.copytree(SOURCES / language, target)
@@ -59,20 +51,3 @@ def _fingerprint(language: str) -> str:
         if path.is_file():
             digest.update(path.name.encode() + path.read_bytes())
     return digest.hexdigest()
-
-
-def _install_packages(packages: dict[str, str | None]) -> None:
-    missing = [name for name, program in packages.items() if not (shutil.which(program) if program else _has(name))]
-    if not missing:
-        return
-    sudo = [] if os.geteuid() == 0 else ["sudo"]
-    apt = [*sudo, "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qq", "-o", "DPkg::Lock::Timeout=600"]
-    with (INSTALLED / "apt.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        subprocess.run([*apt, "update"], check=True)
-        subprocess.run([*apt, "install", "--yes", "--no-install-recommends", *missing], check=True)
-
-
-def _has(package: str) -> bool:
-    query = ["dpkg-query", "--show", "--showformat=${db:Status-Status}", package]
-    return subprocess.run(query, capture_output=True, text=True, check=False).stdout == "installed"

@@ -105,7 +105,7 @@ fn cluster_without_faults_returns_no_errors() {
 #[test]
 fn seed_determines_the_run_of_a_cluster() {
     let plan = plan(3);
-    let (once, again) = (run_all(40, &plan), run_all(40, &plan));
+    let (once, again) = (run_all(seeds(40), &plan), run_all(seeds(40), &plan));
     for (one, two) in once.iter().zip(&again) {
         assert_eq!(one.fingerprint, two.fingerprint, "seed {}", one.seed);
         assert_eq!(one.counts, two.counts, "seed {}", one.seed);

@@ -55,7 +55,7 @@ fn clients_are_served_while_one_server_over_a_database_fails() {
 #[test]
 fn seed_determines_the_run_with_a_failing_minority() {
     let plan = plan(Some(5));
-    for (one, two) in run_all(5, &plan).iter().zip(&run_all(5, &plan)) {
+    for (one, two) in run_all(seeds(5), &plan).iter().zip(&run_all(seeds(5), &plan)) {
         assert_eq!(one.fingerprint, two.fingerprint, "seed {}", one.seed);
         assert_eq!(one.counts, two.counts, "seed {}", one.seed);
     }

@@ -50,7 +50,7 @@ fn resources_without_faults_cause_no_errors() {
 
 #[test]
 fn seed_determines_the_run_of_resources() {
-    let (once, again) = (run_all(25, &plan()), run_all(25, &plan()));
+    let (once, again) = (run_all(seeds(25), &plan()), run_all(seeds(25), &plan()));
     for (one, two) in once.iter().zip(&again) {
         assert_eq!(one.fingerprint, two.fingerprint, "seed {}", one.seed);
         assert_eq!(one.counts, two.counts, "seed {}", one.seed);

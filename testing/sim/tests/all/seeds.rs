@@ -1,5 +1,4 @@
-//! Runs locks on the database engine with many seeds. `TENURE_SIM_SEEDS` sets how many, beyond what a test run should
-//! take.
+//! Runs locks on the database engine with many seeds.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,10 +12,19 @@ use tenure_sim::{FaultLevel, Plan, Report, run};
 /// Lines of the trace that a failure shows.
 const SHOWN: usize = 60;
 
-/// The number of seeds to run: `usual`, unless `TENURE_SIM_SEEDS` says otherwise.
-pub(crate) fn seeds(usual: u64) -> u64 {
-    let asked = std::env::var("TENURE_SIM_SEEDS").ok();
-    asked.and_then(|seeds| seeds.parse().ok()).unwrap_or(usual)
+/// The number of seeds to run: `TENURE_SIM_SEEDS`, or else a share of `all`.
+pub(crate) fn seeds(all: u64) -> u64 {
+    number_in("TENURE_SIM_SEEDS").unwrap_or_else(|| (all * percent()).div_ceil(100))
+}
+
+/// The share of its seeds that a test runs. `cargo xtask test` and `ci` lower it.
+fn percent() -> u64 {
+    number_in("TENURE_SIM_PERCENT").unwrap_or(100)
+}
+
+fn number_in(variable: &str) -> Option<u64> {
+    let text = std::env::var(variable).ok().filter(|text| !text.is_empty())?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable} is `{text}`, not a number")))
 }
 
 /// Runs seeds on all cores, over a database.
@@ -83,7 +91,8 @@ pub(crate) fn all_hold_by(
     );
 }
 
-/// Requires that each of these events happened: a run in which nothing happens proves nothing.
+/// Requires that each of these events happened: a run in which nothing happens proves nothing. A share of the seeds
+/// can miss the rare ones, and must have half of them.
 #[track_caller]
 pub(crate) fn all_happen(reports: &[Report], must_happen: &[&str]) {
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
@@ -91,8 +100,13 @@ pub(crate) fn all_happen(reports: &[Report], must_happen: &[&str]) {
         *counts.entry(what).or_default() += times;
     }
     println!("{counts:?}");
-    for what in must_happen {
-        assert!(counts.get(what).is_some_and(|times| *times > 20), "{what}: {counts:?}");
+    let times = |what: &str| counts.get(what).copied().unwrap_or(0);
+    if percent() < 100 {
+        let absent: Vec<_> = must_happen.iter().filter(|what| times(what) == 0).collect();
+        assert!(absent.len() <= must_happen.len() / 2, "{absent:?} did not happen");
+    } else {
+        let rare: Vec<_> = must_happen.iter().filter(|what| times(what) <= 20).collect();
+        assert!(rare.is_empty(), "{rare:?} happened too rarely");
     }
 }
 
@@ -169,7 +183,7 @@ fn locks_without_faults_cause_no_errors() {
 #[test]
 fn seed_determines_the_run() {
     let plan = Plan::default();
-    let (once, again) = (run_all(25, &plan), run_all(25, &plan));
+    let (once, again) = (run_all(seeds(25), &plan), run_all(seeds(25), &plan));
     for (one, two) in once.iter().zip(&again) {
         assert_eq!(one.fingerprint, two.fingerprint, "seed {}", one.seed);
         assert_eq!(one.counts, two.counts, "seed {}", one.seed);

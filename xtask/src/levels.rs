@@ -1,0 +1,176 @@
+//! The three levels of tests: `test`, `ci` and `ci --all`. They share one build.
+
+mod selection;
+
+use std::path::Path;
+use std::thread;
+use std::time::Instant;
+
+use tenure_test_databases::NO_DATABASES;
+
+use crate::jobs::{Job, Queue, Runner, minutes};
+use crate::rust_tests::{self, TestProgram, processors};
+use crate::tools::{self, Tool};
+use crate::{
+    Outcome, clients, conformance, dashboard, lint, newest, openstack, packages, python,
+    redis_port, scratch,
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Level {
+    /// Needs only Rust and a C compiler.
+    Test,
+    /// With [`Level::Test`], what every change must pass.
+    Ci,
+    /// Both, and what is slow, or can fail without any change.
+    All,
+}
+
+/// The jobs of a level.
+struct Plan {
+    /// One after the other.
+    queues: Vec<Queue>,
+    /// Jobs that only compute. They use the time in which the others wait.
+    background: Vec<Job>,
+}
+
+/// Runs the tests of a level, and names what it has left out.
+///
+/// # Errors
+/// If a tool is missing or a check fails.
+pub(crate) fn run(root: &Path, level: Level) -> Outcome {
+    let started = Instant::now();
+    if level != Level::Test {
+        tools::provide(&level.tools())?;
+        lint::check_quickly(root)?;
+    }
+    let programs = rust_tests::build(root)?;
+    let scratch = scratch::create_in_memory()?;
+    let rust = RustJobs::select(level, programs, scratch.as_ref().map(|it| it.path()))?;
+    let count = format!("{} of {} Rust tests", rust.selected, rust.total);
+    let outcome = Plan::new(root, level, rust).run(level);
+    println!("\nLeft out:\n{}\n", level.left_out());
+    outcome?;
+    println!("All passed, among them {count}, in {} minutes.", minutes(started.elapsed()));
+    Ok(())
+}
+
+impl Level {
+    fn tools(self) -> Vec<Tool> {
+        let ci = [
+            rust_tests::TOOLS,
+            python::TOOLS,
+            clients::TOOLS,
+            conformance::TOOLS,
+            redis_port::TOOLS,
+            dashboard::TOOLS,
+        ];
+        let more =
+            [redis_port::ALL_LIBRARIES_TOOLS, openstack::TOOLS, newest::TOOLS, packages::TOOLS];
+        match self {
+            Level::Test => Vec::new(),
+            Level::Ci => ci.concat(),
+            Level::All => [ci.concat(), more.concat()].concat(),
+        }
+    }
+
+    /// The share of its seeds that each test of the simulation runs.
+    fn seeds_percent(self) -> u32 {
+        match self {
+            Level::Test => 2,
+            Level::Ci => 10,
+            Level::All => 100,
+        }
+    }
+
+    fn left_out(self) -> String {
+        let test = "  cargo xtask test       rules, log, routes, library and `tenure lock`, without databases";
+        let ci = "  cargo xtask ci         linters, real databases, the other commands of `tenure`, five clients,\n\
+                  \x20                        Redis port, dashboard";
+        let all = "  cargo xtask ci --all   packages, newest databases, OpenStack, all seeds, Python 3.10,\n\
+                   \x20                        all Redis lock libraries, tests of the test suites";
+        let others = "  cargo xtask alone, bench, clusters, cross, flakes, fuzz and torture: see CONTRIBUTING.md";
+        match self {
+            Level::Test => [ci, all].join("\n"),
+            Level::Ci => [test, all].join("\n"),
+            Level::All => others.to_owned(),
+        }
+    }
+}
+
+impl Plan {
+    fn new(root: &Path, level: Level, rust: RustJobs) -> Self {
+        let RustJobs { simulation, others, .. } = rust;
+        if level == Level::Test {
+            let queue = Queue { jobs: others, at_once: processors() };
+            return Plan { queues: vec![queue], background: simulation };
+        }
+        let with_all = |command| match level {
+            Level::All => Job::xtask(&[command, "--all"]),
+            _ => Job::xtask(&[command]),
+        };
+        // Python takes longest. `clients` builds the drivers for `conformance`.
+        let mut in_pairs = vec![with_all("python")];
+        in_pairs.extend(others);
+        in_pairs.extend([Job::xtask(&["clients"]), Job::xtask(&["dashboard"])]);
+        // Each of these runs many nodes at once, and measures their time limits.
+        let mut alone = vec![with_all("conformance"), with_all("redis-port")];
+        if level == Level::All {
+            in_pairs.extend([Job::xtask(&["openstack"]), Job::xtask(&["newest"])]);
+            alone.push(Job::xtask(&["packages"]));
+        }
+        Plan {
+            queues: vec![Queue { jobs: in_pairs, at_once: 2 }, Queue { jobs: alone, at_once: 1 }],
+            background: lint::compiling_jobs(root).into_iter().chain(simulation).collect(),
+        }
+    }
+
+    fn run(self, level: Level) -> Outcome {
+        let queued: usize = self.queues.iter().map(|queue| queue.jobs.len()).sum();
+        let name = format!("{level:?}").to_lowercase();
+        let runner = Runner::new(&name, queued + self.background.len())?;
+        let jobs = self.background.into_iter().map(Job::with_low_priority).collect();
+        thread::scope(|scope| {
+            scope.spawn(|| runner.run(Queue { jobs, at_once: 1 }));
+            self.queues.into_iter().for_each(|queue| runner.run(queue));
+        });
+        runner.finish()
+    }
+}
+
+/// The Rust tests of a level.
+#[derive(Default)]
+struct RustJobs {
+    simulation: Vec<Job>,
+    others: Vec<Job>,
+    selected: usize,
+    total: usize,
+}
+
+impl RustJobs {
+    fn select(
+        level: Level,
+        mut programs: Vec<TestProgram>,
+        scratch: Option<&Path>,
+    ) -> Result<Self, String> {
+        // Long jobs first, so that none of them runs alone at the end.
+        programs.sort_by_key(|program| (!program.is_integration_test(), program.package.clone()));
+        let mut jobs = RustJobs::default();
+        for program in programs {
+            let mut tests = program.list()?;
+            jobs.total += tests.len();
+            tests.retain(|test| selection::includes(level, &program.package, test));
+            jobs.selected += tests.len();
+            if tests.is_empty() {
+                continue;
+            }
+            let mut job = program.job(scratch);
+            job.name += &format!(" ({})", tests.len());
+            job.command.arg("--exact").args(tests);
+            job.command.env("TENURE_SIM_PERCENT", level.seeds_percent().to_string());
+            job.command.envs((level == Level::Test).then_some((NO_DATABASES, "1")));
+            if program.is_simulation() { &mut jobs.simulation } else { &mut jobs.others }.push(job);
+        }
+        Ok(jobs)
+    }
+}

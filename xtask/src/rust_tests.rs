@@ -1,0 +1,150 @@
+//! Builds the Rust tests, and makes jobs of them.
+//!
+//! There is one build, with the features of the whole workspace. A selection of packages would have other features, and
+//! cargo would compile most dependencies again for it.
+
+use std::num::NonZero;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::thread::available_parallelism;
+
+use serde_json::Value;
+
+use crate::Outcome;
+use crate::jobs::{IS_BUILT, Job};
+use crate::step::{cargo, command_line};
+use crate::tools::{OPENSSL, Tool};
+
+/// What the tests start, besides the program.
+pub(crate) const TOOLS: &[Tool] = &[
+    Tool::Database("cassandra"),
+    Tool::Database("etcd"),
+    Tool::Database("mysql"),
+    Tool::Database("nats"),
+    Tool::Database("postgres"),
+    Tool::Database("redis"),
+    Tool::Database("zookeeper"),
+    Tool::Program("curl", "curl"),
+    Tool::Program("etcdctl", "etcd-client"),
+    Tool::Program("jq", "jq"),
+    Tool::Program("pgbouncer", "pgbouncer"),
+    OPENSSL,
+];
+
+pub(crate) const SIMULATION: &str = "tenure-sim";
+
+/// How many tests of a program run at once, for each processor. Most wait for much of their time.
+const TESTS_PER_PROCESSOR: usize = 2;
+
+/// A program that cargo has built from tests.
+pub(crate) struct TestProgram {
+    pub(crate) package: String,
+    /// Its source, such as `src/lib.rs`.
+    source: String,
+    path: PathBuf,
+    /// The directory of the package, which tests expect as their working directory.
+    directory: PathBuf,
+}
+
+/// Builds all test programs, and with them the program `tenure` and the examples.
+pub(crate) fn build(root: &Path) -> Result<Vec<TestProgram>, String> {
+    let format = "--message-format=json-render-diagnostics";
+    let mut build = cargo(root, &["test", "--locked", "--workspace", "--no-run", format]);
+    let built = build.stderr(Stdio::inherit()).output().map_err(|error| error.to_string())?;
+    if !built.status.success() {
+        return Err(command_line(&build));
+    }
+    let messages = String::from_utf8_lossy(&built.stdout);
+    let programs: Vec<TestProgram> = messages.lines().filter_map(parse_message).collect();
+    if programs.is_empty() { Err("cargo built no tests".to_owned()) } else { Ok(programs) }
+}
+
+/// Builds `target/debug/tenure` for tests in other languages, unless the caller has.
+pub(crate) fn build_program(root: &Path) -> Outcome {
+    if is_built() { Ok(()) } else { build(root).map(drop) }
+}
+
+/// Whether this process is a job of `ci`, which has built what the job needs.
+pub(crate) fn is_built() -> bool {
+    std::env::var_os(IS_BUILT).is_some()
+}
+
+pub(crate) fn processors() -> usize {
+    available_parallelism().map_or(1, NonZero::get)
+}
+
+/// Parses a JSON message of cargo. Returns `None` if it does not announce a test program.
+fn parse_message(message: &str) -> Option<TestProgram> {
+    let message: Value = serde_json::from_str(message).ok()?;
+    if message["profile"]["test"] != true {
+        return None;
+    }
+    let directory = Path::new(message["manifest_path"].as_str()?).parent()?.to_owned();
+    let path = PathBuf::from(message["executable"].as_str()?);
+    let source = Path::new(message["target"]["src_path"].as_str()?).strip_prefix(&directory);
+    let source = source.ok()?.to_str()?.to_owned();
+    let package = message["package_id"].as_str()?;
+    // `path+file:///…/testing/sim#tenure-sim@0.1.0`, or `…/crates/tenure#0.1.0` if directory and package have one name.
+    let named = package.rsplit('#').next()?.split_once('@').map(|(name, _)| name);
+    let package = named.or_else(|| directory.file_name()?.to_str())?.to_owned();
+    Some(TestProgram { package, source, path, directory })
+}
+
+impl TestProgram {
+    pub(crate) fn is_simulation(&self) -> bool {
+        self.package == SIMULATION
+    }
+
+    /// Whether it has the tests of the directory `tests`, which take longer than unit tests.
+    pub(crate) fn is_integration_test(&self) -> bool {
+        self.source.starts_with("tests")
+    }
+
+    /// The names of its tests.
+    pub(crate) fn list(&self) -> Result<Vec<String>, String> {
+        let mut list = Command::new(&self.path);
+        list.args(["--list", "--format=terse"]).stderr(Stdio::inherit());
+        let listed = list.output().ok().filter(|listed| listed.status.success());
+        let listed = listed.ok_or_else(|| command_line(&list))?;
+        let text = String::from_utf8_lossy(&listed.stdout);
+        Ok(text.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+    }
+
+    /// A job that runs all its tests, unless the caller adds arguments.
+    pub(crate) fn job(&self, scratch: Option<&Path>) -> Job {
+        // A test of the simulation uses all processors.
+        let threads = if self.is_simulation() { 1 } else { processors() * TESTS_PER_PROCESSOR };
+        let mut command = Command::new(&self.path);
+        command.current_dir(&self.directory).env("CARGO_MANIFEST_DIR", &self.directory);
+        command.env("RUST_TEST_THREADS", threads.to_string());
+        command.envs(scratch.map(|scratch| ("TMPDIR", scratch)));
+        Job {
+            name: format!("{} {}", self.package, self.source),
+            command,
+            retry: "cargo test --workspace --tests NAME_OF_THE_TEST".to_owned(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_message;
+
+    #[test]
+    fn only_test_programs_are_found() {
+        let message = |test: bool| {
+            format!(
+                r#"{{"reason":"compiler-artifact","package_id":"path+file:///w/testing/sim#tenure-sim@0.1.0",
+                "manifest_path":"/w/testing/sim/Cargo.toml","target":{{"src_path":"/w/testing/sim/src/lib.rs"}},
+                "profile":{{"test":{test}}},"executable":"/t/all-1"}}"#
+            )
+        };
+        assert_eq!(parse_message(&message(true)).unwrap().job(None).name, "tenure-sim src/lib.rs");
+        let unnamed = message(true)
+            .replace("testing/sim#tenure-sim@", "crates/tenure#")
+            .replace("/sim/", "/tenure/");
+        assert_eq!(parse_message(&unnamed).unwrap().package, "tenure");
+        assert!(parse_message(&message(false)).is_none());
+        assert!(parse_message("warning: something else").is_none());
+    }
+}
