@@ -243,6 +243,10 @@ impl RowOperation {
         if update.to.is_some() {
             return Ok(row.holder == update.to && row.atomic_key == update.expected_key.next());
         }
+        if row.holder == update.from {
+            // Another program has raised the key of the locked row.
+            return Ok(false);
+        }
         // It was released, and another engine may have locked it since. The row can only have been lost
         // before if this engine was declared dead.
         Ok(registry::state(sql, self.engine.id()).await? == EngineState::Live)

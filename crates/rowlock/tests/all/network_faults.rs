@@ -103,6 +103,24 @@ async fn write_without_a_response_happens_once(server: &'static Server) {
     assert_eq!(fixture.column("status").await[1].as_deref(), Some("DONE"));
 }
 
+/// Heat raises the key of a locked row when it writes metadata.
+async fn repeated_release_after_a_foreign_write_reports_the_loss(server: &'static Server) {
+    let (fixture, proxy, proxied_rows, direct) = proxied_rows(server).await;
+    let mut row = ours(proxied_rows.take(fixture.id(1)).await.unwrap());
+    fixture.run("UPDATE resource SET atomic_key = atomic_key + 1").await;
+    proxy.hold_answers();
+    let lost = row.release().await;
+    assert!(matches!(lost, Err(Error::Unknown(_))), "{lost:?}");
+    proxy.let_go();
+    let is_settled = |result: &Result<(), Error>| !matches!(result, Err(Error::Unknown(_)));
+    let repeated =
+        eventually("it is settled", async || Some(row.release().await).filter(is_settled));
+    let repeated = repeated.await;
+    assert!(matches!(repeated, Err(Error::Lost { .. })), "{repeated:?}");
+    drop(row);
+    ours(direct.take(fixture.id(1)).wait(Duration::from_secs(60)).await.unwrap());
+}
+
 async fn invalid_value_is_rejected_after_an_unknown_outcome(server: &'static Server) {
     let (fixture, proxy, proxied_rows, _) = proxied_rows(server).await;
     let mut row = ours(proxied_rows.take(fixture.id(1)).await.unwrap());
@@ -140,5 +158,6 @@ on_servers! {
     take_without_a_response_is_unknown_and_released,
     a_take_that_arrives_late_locks_nothing,
     write_without_a_response_happens_once,
+    repeated_release_after_a_foreign_write_reports_the_loss,
     invalid_value_is_rejected_after_an_unknown_outcome
 }
