@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 import sqlalchemy
-from conftest import SOON, program
+from conftest import SOON, eventually, program
 from databases import MariaDb, Postgres
 
 import tenure
@@ -229,6 +229,19 @@ def test_lost_answer_changes_nothing(heat: Heat, is_executed: bool) -> None:
     assert number > 8
     for lost in range(number):
         work(itertools.count(), lost)
+
+
+def test_lost_answer_to_the_release_of_a_row_that_others_have_written_leaves_it_free(heat: Heat) -> None:
+    """Heat raises the key of a locked row when it writes metadata."""
+    lost: list[int] = []
+    commits = iter(lambda: lost.pop() if lost else 0, None)
+    with RowLocks(lambda: FaultyConnection(heat.connect(), commits, lost=1, is_executed=False), ttl="1h") as locks:
+        row = locks.table("resource").lock(42, {"status": "IN_PROGRESS"})
+        heat.change("UPDATE resource SET atomic_key = atomic_key + 1")
+        lost.append(1)
+        with pytest.raises(tenure.LockLostError):
+            row.release({"status": "COMPLETE"})
+        eventually(lambda: heat.row()[:2] == ("IN_PROGRESS", None))
 
 
 @pytest.mark.parametrize("has_autocommit", [False, True])

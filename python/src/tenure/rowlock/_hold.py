@@ -276,6 +276,9 @@ class Hold:
             return False
         if update.new is not None:
             return row.holder == update.new and row.key == update.key + 1
+        if row.holder == update.old:
+            # Another program has raised the key of the locked row.
+            return False
         # It was released, and others may have locked it since. It was lost before only if this engine is dead.
         return _engine.state(self._database, self._engine.id)[0] == "live"
 
