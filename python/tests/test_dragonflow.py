@@ -19,7 +19,7 @@ from types import ModuleType
 from typing import Any
 
 import pytest
-from conftest import KEY, SOON, Server
+from conftest import KEY, SOON, Server, eventually
 
 import tenure
 from tenure.dragonflow import DbDriver, Publisher, PubSub, Subscriber
@@ -120,9 +120,14 @@ def parameters(method: Callable[..., Any]) -> list[tuple[str, Any]]:
     return [(one.name, one.default) for one in inspect.signature(method).parameters.values()]
 
 
-def test_topics_select_rows(settings: Any) -> None:
+@pytest.fixture
+def driver(settings: Any) -> DbDriver:
     driver = DbDriver()
     driver.initialize("127.0.0.1", 1, config=settings)
+    return driver
+
+
+def test_topics_select_rows(driver: DbDriver) -> None:
     driver.create_key("lport", "p1", "v1", "tenant-1")
     driver.create_key("lport", "p2", "v2", "tenant-2")
     assert driver.get_all_keys("lport", "tenant-1") == ["p1"]
@@ -133,6 +138,35 @@ def test_topics_select_rows(settings: Any) -> None:
     for call in (driver.delete_key, lambda table, key: driver.set_key(table, key, "v")):
         with pytest.raises(importlib.import_module("dragonflow.common.exceptions").DBKeyNotFound, match="p3"):
             call("lport", "p3")
+
+
+def test_lock_is_released_only_with_its_token(driver: DbDriver) -> None:
+    first = driver.acquire_lock("n1")
+    assert not driver.release_lock("n1", first + 1)
+    with pytest.raises(tenure.LockHeldError, match="dragonflow/n1"):
+        driver.acquire_lock("n1", wait=0)
+    assert driver.release_lock("n1", first)
+    second = driver.acquire_lock("n1", wait=0)
+    assert second > first
+    assert not driver.release_lock("n1", first)
+    assert driver.release_lock("n1", second)
+
+
+def test_lost_lock_stops_writes_until_its_release(driver: DbDriver) -> None:
+    driver.create_key("lost", "n2", "before")
+    token = driver.acquire_lock("n2", at_most=1)
+    eventually(lambda: not driver._grants["n2", token][0].valid_for)
+    for write, arguments in (
+        (driver.create_key, ["n3", "late"]),
+        (driver.set_key, ["n2", "late"]),
+        (driver.delete_key, ["n2"]),
+        (driver.delete_table, []),
+    ):
+        with pytest.raises(tenure.LockLostError):
+            write("lost", *arguments)
+    assert driver.get_all_entries("lost") == ["before"]
+    assert not driver.release_lock("n2", token)
+    driver.delete_table("lost")
 
 
 class Events:

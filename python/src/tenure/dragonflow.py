@@ -1,7 +1,8 @@
-"""Drivers for Dragonflow 4.0.0: its database is Tenure's tables, and its events are Tenure's messages.
+"""Drivers for Dragonflow 4.0.0: its database, its events and its locks are Tenure's tables, messages and locks.
 
-Dragonflow finds them by the names `tenure_nb_db_driver` and `tenure_pubsub_driver`. They have the methods of its
-`DbApi` and `PubSubApi`, but do not inherit from them: those modules import much that this one does not need.
+Dragonflow finds them by the names `tenure_nb_db_driver`, `tenure_locking_nb_db_driver` and `tenure_pubsub_driver`. They
+have the methods of its `DbApi` and `PubSubApi`, but do not inherit from them: those modules import much that this one
+does not need.
 """
 
 import contextlib
@@ -9,13 +10,28 @@ import functools
 import importlib
 import logging
 import threading
+import traceback
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from tenure import ConflictError, Events, Message, OutcomeUnknownError, RequestError, Table, Tenure
+from tenure import (
+    ConflictError,
+    Events,
+    Grant,
+    LockHeldError,
+    Message,
+    OutcomeUnknownError,
+    RequestError,
+    Table,
+    Tenure,
+    _scope,
+)
+from tenure._arguments import Duration
 
 log = logging.getLogger("tenure")
 
+# Before the name of each lock.
+LOCK_PREFIX = "dragonflow/"
 # The topic that every controller listens to.
 SEND_ALL_TOPIC = "D"
 # What tells a controller to read the database again.
@@ -29,9 +45,13 @@ def _connect(hosts: Iterable[str]) -> Tenure:
     return Tenure(",".join(host if "://" in host else f"http://{host}" for host in hosts))
 
 
-def _not_found(key: str) -> Exception:
+def _exceptions() -> Any:
     # Imported late: nothing of Dragonflow is needed to import this module.
-    error: Exception = importlib.import_module("dragonflow.common.exceptions").DBKeyNotFound(key=key)
+    return importlib.import_module("dragonflow.common.exceptions")
+
+
+def _not_found(key: str) -> Exception:
+    error: Exception = _exceptions().DBKeyNotFound(key=key)
     return error
 
 
@@ -39,21 +59,46 @@ class DbDriver:
     """The database. Values are texts; a topic selects rows, and is no part of the key."""
 
     _tenure: Tenure
+    # By name and token, each with the thread or green thread that has acquired it.
+    _grants: dict[tuple[str, int], tuple[Grant, _scope.Scope]]
 
     def initialize(self, db_ip: str, db_port: int, **args: Any) -> None:
         """Sets the servers: those of `remote_db_hosts`, if there is a configuration."""
         config = args.get("config")
         self._tenure = _connect(config.remote_db_hosts if config else [f"{db_ip}:{db_port}"])
+        self._grants = {}
+
+    def acquire_lock(self, name: str, wait: Duration | None = None, at_most: Duration | None = None) -> int:
+        """Waits for the lock `dragonflow/NAME`, and returns its fencing token. The arguments are as for `Tenure.lock`.
+
+        If the lock is lost, this thread's writes raise `LockLostError` until `release_lock`.
+        """
+        grant = self._tenure.lock(f"{LOCK_PREFIX}{name}", wait=wait, at_most=at_most).acquire()
+        self._grants[name, grant.token] = grant, _scope.current()
+        return grant.token
+
+    def release_lock(self, name: str, token: int) -> bool:
+        """Releases a lock. False: it was lost or released before."""
+        held = self._grants.pop((name, token), None)
+        return held is not None and held[0].release()
 
     def _table(self, name: str) -> Table:
         return self._tenure.table(name)
+
+    def _table_to_write(self, name: str) -> Table:
+        """Raises `LockLostError` if the caller has lost a lock, because what it has read may be out of date."""
+        caller = _scope.current()
+        for grant, scope in list(self._grants.values()):
+            if scope is caller:
+                grant.check()
+        return self._table(name)
 
     def create_table(self, table: str) -> None:
         """Does nothing: a table exists from its first row on."""
 
     def delete_table(self, table: str) -> None:
         """Deletes all rows."""
-        rows = self._table(table)
+        rows = self._table_to_write(table)
         for row in rows.rows():
             with contextlib.suppress(ConflictError):
                 rows.delete(row.key)
@@ -68,21 +113,21 @@ class DbDriver:
     def set_key(self, table: str, key: str, value: str, topic: str | None = None) -> None:
         """Replaces a value. Raises `DBKeyNotFound`."""
         try:
-            self._table(table).set(key, value, topic=topic)
+            self._table_to_write(table).set(key, value, topic=topic)
         except ConflictError:
             raise _not_found(key) from None
 
     def create_key(self, table: str, key: str, value: str, topic: str | None = None) -> None:
         """Writes a new row, or replaces it: Dragonflow's services create their own rows whenever they start."""
         try:
-            self._table(table).create(key, value, topic=topic)
+            self._table_to_write(table).create(key, value, topic=topic)
         except ConflictError:
-            self._table(table).put(key, value, topic=topic)
+            self._table_to_write(table).put(key, value, topic=topic)
 
     def delete_key(self, table: str, key: str, topic: str | None = None) -> None:  # noqa: ARG002
         """Deletes a row. Raises `DBKeyNotFound`."""
         try:
-            self._table(table).delete(key)
+            self._table_to_write(table).delete(key)
         except ConflictError:
             raise _not_found(key) from None
 
@@ -103,6 +148,37 @@ class DbDriver:
 
     def set_neutron_server(self, is_neutron_server: bool) -> None:
         """Does nothing: the driver is the same for the Neutron server and for controllers."""
+
+
+class LockingDbDriver(DbDriver):
+    """The same database. Besides, Dragonflow's `wrap_db_lock` takes its locks there, and not in Neutron's database."""
+
+    def initialize(self, db_ip: str, db_port: int, **args: Any) -> None:
+        """Sets the servers, and replaces the functions with which `wrap_db_lock` stores a lock.
+
+        The decorator itself was applied at import, before any setting was read. It looks these up in each call.
+        """
+        super().initialize(db_ip, db_port, **args)
+        module: Any = importlib.import_module("dragonflow.db.neutron.lockedobjects_db")
+        at_most = args["config"].distributed_lock_ttl
+
+        def acquire(object_id: str) -> int:
+            # As long as Dragonflow's own attempts take.
+            wait = module.LOCK_MAX_RETRIES * module.LOCK_MAX_RETRY_INTERVAL
+            try:
+                return self.acquire_lock(object_id, wait, at_most)
+            except LockHeldError as error:
+                raise _exceptions().DBLockFailed(oid=object_id, sid=None) from error
+
+        module._test_and_create_object = lambda _: None
+        module._acquire_lock, module._release_lock = acquire, self.release_lock
+        # Commits after 4.0.0 have this method. It counts the present call, too, so that they never take a lock.
+        module.wrap_db_lock.is_within_wrapper = staticmethod(_is_nested)
+
+
+def _is_nested() -> bool:
+    """Whether the present call of `wrap_db_lock` is inside another one."""
+    return sum(frame.f_code.co_name == "wrap_db_lock" for frame, _ in traceback.walk_stack(None)) > 1
 
 
 class _Agent:
