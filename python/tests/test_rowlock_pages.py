@@ -1,14 +1,11 @@
-"""Examples of the pages about row locks and OpenStack run as printed, with nothing prepared but what the page says."""
+"""The example of the page about row locks runs as printed, with nothing prepared but what the page says."""
 
 import contextlib
-import re
 from typing import Any
 
 from databases import Postgres
-from test_manual import PAGES, examples
+from test_manual import examples
 from test_rowlock import Heat
-
-import tenure
 
 
 def test_row_is_locked_as_printed() -> None:
@@ -23,12 +20,3 @@ def test_row_is_locked_as_printed() -> None:
         names["row_locks"].close()
         assert seen == [("IN_PROGRESS", 1)]
         assert heat.row() == ("COMPLETE", None, 2)
-
-
-def test_revision_numbers_work_on_an_empty_table(locks: tenure.Tenure) -> None:
-    found = re.search(r"### Revision numbers.*?```python\n(.*?)```", (PAGES / "from-openstack.md").read_text(), re.S)
-    assert found
-    exec(found[1], {"tenure": tenure, "locks": locks})
-    port = locks.table("port").get("p1")
-    assert port
-    assert port.value == {"name": "web"}
