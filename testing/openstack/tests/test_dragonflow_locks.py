@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from conftest import KEY, SOON, Server, await_waiters, break_lock, holders
+from conftest import KEY, SOON, Server, await_waiters, break_lock, eventually, holders
 from steps import Steps
 
 import tenure
@@ -116,6 +116,7 @@ def test_lost_lock_stops_no_other_green_thread(fork: Fork, steps: Steps, locks: 
     late = worker.begin("create_subnet", network, "late")
     hanging = steps.next()
     break_lock(locks, f"dragonflow/{network}")
+    eventually(lambda: worker.call("has_lost_a_lock"))
     change = worker.begin("create_subnet", network, "other")
     steps.next().resume()
     change.result(SOON)

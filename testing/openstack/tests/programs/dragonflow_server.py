@@ -78,6 +78,10 @@ def rename_network(code: str, network_id: str, name: str) -> None:
     exec(code, {"nb_api": driver.nb_api, "network_id": network_id, "network": network})
 
 
+def has_lost_a_lock() -> bool:
+    return any(not grant.valid_for for grant, _ in driver.nb_api.driver._grants.values())
+
+
 def limit_retries(count: int) -> None:
     lockedobjects_db.LOCK_MAX_RETRIES = count
 
@@ -90,5 +94,6 @@ fork_workers(
     create_subnet_for_router,
     are_calls_nested,
     rename_network,
+    has_lost_a_lock,
     limit_retries,
 )
