@@ -118,7 +118,8 @@ async fn repeated_release_after_a_foreign_write_reports_the_loss(server: &'stati
     let repeated = repeated.await;
     assert!(matches!(repeated, Err(Error::Lost { .. })), "{repeated:?}");
     drop(row);
-    ours(direct.take(fixture.id(1)).wait(Duration::from_secs(60)).await.unwrap());
+    let take = direct.take(fixture.id(1)).wait(Duration::from_secs(60)).await.unwrap();
+    ours(take).release().await.unwrap();
 }
 
 async fn invalid_value_is_rejected_after_an_unknown_outcome(server: &'static Server) {
