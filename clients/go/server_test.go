@@ -209,7 +209,8 @@ func receive[T any](t *testing.T, channel <-chan T) T {
 
 func eventually(t *testing.T, event string, hasHappened func() bool) {
 	t.Helper()
-	for start := time.Now(); !hasHappened(); time.Sleep(2 * time.Millisecond) {
+	// Ever more slowly, because the view of a long queue keeps the server from filling it.
+	for start := time.Now(); !hasHappened(); time.Sleep(2*time.Millisecond + time.Since(start)/20) {
 		if time.Since(start) > eventDelayMax {
 			t.Fatalf("it has not happened that %s", event)
 		}

@@ -6,6 +6,7 @@ The child of such a fork can hang or crash if another thread was running, or was
 import ctypes
 import os
 import signal
+import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -38,6 +39,7 @@ def _try_fork() -> int | None:
     go, tell_go = os.pipe()
     try:
         if not (child := int(ctypes.PyDLL(None).fork())):
+            _forget_waiting_threads()
             os.read(go, 1)
         elif _sleeping_threads() == before:
             os.write(tell_go, b"x")
@@ -49,6 +51,13 @@ def _try_fork() -> int | None:
     finally:
         os.close(go)
         os.close(tell_go)
+
+
+def _forget_waiting_threads() -> None:
+    """From 3.13 on, the interpreter has a table that points into the stacks of waiting threads. New threads of the
+    child reuse these stacks, and the release of a lock can then crash. uWSGI's fork hooks clear the table, too."""
+    if sys.version_info >= (3, 13):
+        ctypes.PyDLL(None)._PyParkingLot_AfterFork()
 
 
 def _sleeping_threads() -> dict[str, list[str]] | None:

@@ -21,15 +21,19 @@ pub(crate) fn run(root: &Path, languages: &[&str]) -> Outcome {
     }
     tools::provide(TOOLS)?;
     rust_tests::build_program(root)?;
-    for language in if languages.is_empty() { &LANGUAGES } else { languages } {
-        let directory = root.join("clients").join(language);
-        let mut shellcheck = Command::new("shellcheck");
-        shellcheck.args(["bench", "check", "driver"]).current_dir(&directory);
-        let mut check = Command::new(directory.join("check"));
-        check.env("TENURE_BIN", program_path("debug", "tenure"));
-        run_command(shellcheck)
-            .and_then(|()| run_command(check))
-            .map_err(|why| format!("{language}: {why}"))?;
-    }
-    Ok(())
+    let languages = if languages.is_empty() { &LANGUAGES } else { languages };
+    // Continues after a failure, because the conformance suite needs the driver of each.
+    let failures: Vec<String> = languages.iter().filter_map(|it| check(root, it).err()).collect();
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
+}
+
+fn check(root: &Path, language: &str) -> Outcome {
+    let directory = root.join("clients").join(language);
+    let mut shellcheck = Command::new("shellcheck");
+    shellcheck.args(["bench", "check", "driver"]).current_dir(&directory);
+    let mut check = Command::new(directory.join("check"));
+    check.env("TENURE_BIN", program_path("debug", "tenure"));
+    run_command(shellcheck)
+        .and_then(|()| run_command(check))
+        .map_err(|why| format!("{language}: {why}"))
 }

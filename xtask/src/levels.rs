@@ -109,12 +109,13 @@ impl Plan {
             Level::All => Job::xtask(&[command, "--all"]),
             _ => Job::xtask(&[command]),
         };
-        // Python takes longest. `clients` builds the drivers for `conformance`.
+        // Python takes longest.
         let mut in_pairs = vec![with_all("python")];
         in_pairs.extend(others);
-        in_pairs.extend([Job::xtask(&["clients"]), Job::xtask(&["dashboard"])]);
-        // Each of these runs many nodes at once, and measures their time limits.
-        let mut alone = vec![with_all("conformance"), with_all("redis-port")];
+        in_pairs.push(Job::xtask(&["dashboard"]));
+        // Each of these needs all processors to keep its time limits. `clients` builds the drivers for `conformance`.
+        let mut alone =
+            vec![Job::xtask(&["clients"]), with_all("conformance"), with_all("redis-port")];
         if level == Level::All {
             in_pairs.extend([Job::xtask(&["openstack"]), Job::xtask(&["newest"])]);
             alone.push(Job::xtask(&["packages"]));

@@ -172,7 +172,10 @@ export async function refusingUrl(t: TestContext, server: Server): Promise<strin
 }
 
 export async function eventually<T>(probe: () => T | Promise<T>): Promise<NonNullable<T>> {
-  for (const start = performance.now(); performance.now() - start < WAIT_MAX_MS; await sleep(10)) {
+  const start = performance.now();
+  const elapsedMs = () => performance.now() - start;
+  // Ever more slowly, because the view of a long queue keeps the server from filling it.
+  for (; elapsedMs() < WAIT_MAX_MS; await sleep(10 + elapsedMs() / 20)) {
     const result = await probe();
     if (result) return result;
   }

@@ -16,7 +16,7 @@ from typing import Any
 
 import relay
 import wire
-from waiting import log, wait_until
+from waiting import LIMIT, log, wait_until
 
 ROOT = Path(__file__).resolve().parents[3]
 PROGRAM = os.environ.get("TENURE_BIN", str(ROOT / "target/debug/tenure"))
@@ -205,11 +205,11 @@ class Cluster:
         """Those of the holders."""
         return [holder["token"] for holder in (await self.view(name))["holders"]]
 
-    async def wait_for_queue(self, name: str, length: int) -> None:
+    async def wait_for_queue(self, name: str, length: int, limit: float = LIMIT) -> None:
         async def has_length() -> bool:
             return bool((await self.view(name))["queue_length"] == length)
 
-        await wait_until(f"the queue has {length} waiters", has_length)
+        await wait_until(f"the queue has {length} waiters", has_length, limit)
 
     async def wait_until_free(self, name: str) -> None:
         async def is_free() -> bool:

@@ -8,7 +8,7 @@ from cluster import Fields
 from driver import Driver
 from fixture import Fixture, run
 from proxy import NOT_EXECUTED, OUTCOME_UNKNOWN, Exchange, Gate, disconnect, once
-from waiting import wait_until
+from waiting import LIMIT, wait_until
 
 # TTLs of the session, in seconds. A correct client that must keep its lock has at least half of `TTL` to spare.
 TTL = 15.0
@@ -250,7 +250,8 @@ async def thousand_waiters_do_not_delay_keep_alives(fixture: Fixture) -> None:
     for number in range(1000):
         driver.send(f"acquire waiter{number} busy forever")
     await expect_held(fixture, driver, "a", token)
-    await cluster.wait_for_queue("busy", 1000)
+    # Clients that poll keep three unoptimised nodes busy for half a minute, on processors that all scenarios share.
+    await cluster.wait_for_queue("busy", 1000, limit=10 * LIMIT)
 
 
 @rule(15)

@@ -77,10 +77,12 @@ abstract class Fixture {
     private final Deque<AutoCloseable> resources = new ConcurrentLinkedDeque<>();
 
     static void eventually(BooleanSupplier condition) throws InterruptedException {
-        long deadline = System.nanoTime() + LIMIT.toNanos();
+        long start = System.nanoTime();
         while (!condition.getAsBoolean()) {
-            assertTrue(deadline - System.nanoTime() > 0, "the condition never became true");
-            Thread.sleep(5);
+            Duration elapsed = Duration.ofNanos(System.nanoTime() - start);
+            assertTrue(elapsed.compareTo(LIMIT) < 0, "the condition never became true");
+            // Ever more slowly, because the view of a long queue keeps the server from filling it.
+            Thread.sleep(5 + elapsed.toMillis() / 20);
         }
     }
 
