@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::step::{program_path, run_command};
-use crate::tools::{self, GO, JDK, MAVEN, MICROMAMBA, NODE, OPENSSL, SHELLCHECK, Tool};
+use crate::tools::{self, GO, JDK, MAVEN, MICROMAMBA, NODE, NPM, OPENSSL, SHELLCHECK, Tool};
 use crate::{Outcome, rust_tests};
 
-pub(crate) const TOOLS: &[Tool] = &[GO, JDK, MAVEN, MICROMAMBA, NODE, OPENSSL, SHELLCHECK];
+pub(crate) const TOOLS: &[Tool] = &[GO, JDK, MAVEN, MICROMAMBA, NODE, NPM, OPENSSL, SHELLCHECK];
 const LANGUAGES: [&str; 3] = ["go", "typescript", "java"];
 
 /// Checks format, linter, types, tests and installation of these clients, or of all.

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::step::{program_path, run_command};
-use crate::tools::{self, NODE, Tool};
+use crate::tools::{self, NODE, NPM, Tool};
 use crate::{Outcome, rust_tests};
 
 pub(crate) const TOOLS: &[Tool] =
-    &[NODE, Tool::Program("chromium", "chromium"), Tool::Library("fonts-liberation")];
+    &[NODE, NPM, Tool::Program("chromium", "chromium"), Tool::Library("fonts-liberation")];
 const DIRECTORY: &str = "crates/server/dashboard";
 
 /// Builds the program, because it contains the page. Then checks format, linter, types and tests, or takes screenshots.

@@ -1,18 +1,24 @@
-//! Runs commands side by side. Each writes to a log of its own, which is printed if it fails.
+//! Runs commands side by side. Each writes to a log of its own, whose end is printed if it fails.
 
 use std::fs::{self, File};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::Outcome;
 use crate::step::program_path;
 
-/// Tells a command of this program that its caller has built everything. Cargo would wait for the job that runs clippy.
+/// Tells a command of this program that its caller has built everything. Cargo would wait for the job that runs rustdoc.
 pub(crate) const IS_BUILT: &str = "XTASK_IS_BUILT";
+
+/// Lines at the end of a failed job's log that are printed.
+const LINES_SHOWN: usize = 200;
+/// How often a long job says that it is still running.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(120);
 
 /// A command whose output is of interest only if it fails.
 pub(crate) struct Job {
@@ -44,6 +50,12 @@ impl Job {
         command.args(arguments).env(IS_BUILT, "1");
         let name = arguments.join(" ");
         Job { retry: format!("cargo xtask {name}"), name, command }
+    }
+
+    /// The same job with a variable that decides its result.
+    pub(crate) fn with_variable(mut self, name: &str, value: &str) -> Self {
+        self.command.env(name, value);
+        Job { retry: format!("{name}={value} {}", self.retry), ..self }
     }
 
     /// The same job, on the processor time that others leave.
@@ -98,9 +110,12 @@ impl Runner {
         let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
         let log = self.logs.join(words.join("-") + ".log");
         let started = Instant::now();
-        let failure = match File::create(&log).and_then(|file| succeeds(command, file)) {
+        let run = || File::create(&log).and_then(|file| succeeds(command, file));
+        let say_running =
+            || println!("{:>7}  running {:>5}  {name}", "", minutes(started.elapsed()));
+        let failure = match with_progress(run, say_running) {
             Ok(true) => None,
-            Ok(false) => Some(String::from_utf8_lossy(&fs::read(&log).unwrap_or_default()).into()),
+            Ok(false) => Some(end_of(&log)),
             Err(error) => Some(format!("{name}: {error}")),
         };
         // Held while printing, so that the output of two jobs does not mix.
@@ -110,7 +125,7 @@ impl Runner {
         }
         let result = if failure.is_some() { "FAILED" } else { "ok" };
         let (number, time) = (ended.len() + 1, minutes(started.elapsed()));
-        println!("{number:>4}/{}  {result:<6} {time:>6}  {name}", self.total);
+        println!("{:>7}  {result:<7} {time:>5}  {name}", format!("{number}/{}", self.total));
         ended.push(failure.map_or(Ok(()), |_| Err(format!("  {name}; repeat it: {retry}"))));
     }
 }
@@ -118,6 +133,28 @@ impl Runner {
 /// Minutes and seconds, such as `2:05`.
 pub(crate) fn minutes(duration: Duration) -> String {
     format!("{}:{:02}", duration.as_secs() / 60, duration.as_secs() % 60)
+}
+
+/// Calls `report` from time to time, until `work` has ended.
+fn with_progress<T>(work: impl FnOnce() -> T, report: impl Fn() + Send) -> T {
+    let (running, ended) = mpsc::channel::<()>();
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                report();
+            }
+        });
+        let _running = running;
+        work()
+    })
+}
+
+fn end_of(log: &Path) -> String {
+    let bytes = fs::read(log).unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let lines: Vec<&str> = text.lines().collect();
+    let shown = lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n");
+    format!("{shown}\n\nAll of this output is in {}", log.display())
 }
 
 fn succeeds(mut command: Command, log: File) -> io::Result<bool> {

@@ -42,7 +42,7 @@ pub(crate) fn run(root: &Path, level: Level) -> Outcome {
     let started = Instant::now();
     if level != Level::Test {
         tools::provide(&level.tools())?;
-        lint::check_quickly(root)?;
+        lint::check(root)?;
     }
     let programs = rust_tests::build(root)?;
     let scratch = scratch::create_in_memory()?;
@@ -56,7 +56,7 @@ pub(crate) fn run(root: &Path, level: Level) -> Outcome {
 }
 
 impl Level {
-    fn tools(self) -> Vec<Tool> {
+    pub(crate) fn tools(self) -> Vec<Tool> {
         let ci = [
             rust_tests::TOOLS,
             python::TOOLS,
@@ -168,9 +168,13 @@ impl RustJobs {
             let mut job = program.job(scratch);
             job.name += &format!(" ({})", tests.len());
             job.command.arg("--exact").args(tests);
-            job.command.env("TENURE_SIM_PERCENT", level.seeds_percent().to_string());
             job.command.envs((level == Level::Test).then_some((NO_DATABASES, "1")));
-            if program.is_simulation() { &mut jobs.simulation } else { &mut jobs.others }.push(job);
+            if program.is_simulation() {
+                let percent = level.seeds_percent().to_string();
+                jobs.simulation.push(job.with_variable("TENURE_SIM_PERCENT", &percent));
+            } else {
+                jobs.others.push(job);
+            }
         }
         Ok(jobs)
     }

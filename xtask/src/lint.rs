@@ -19,26 +19,27 @@ const DRIVERS_WITH_STAND_INS: [&str; 2] = ["ramcloud", "rethinkdb"];
 /// Features for the simulation, which the released program must not have.
 const TEST_FEATURES: [&str; 3] = ["simulated", "simulation", "injected-bugs"];
 
-/// The checks that take seconds: format, house rules and features.
-pub(crate) fn check_quickly(root: &Path) -> Outcome {
+/// Format, house rules, features and clippy.
+pub(crate) fn check(root: &Path) -> Outcome {
     install_components(root)?;
     run_command(cargo(root, &["fmt", "--all", "--check"]))?;
     tidy::run(root)?;
-    check_no_test_features(root)
+    check_no_test_features(root)?;
+    let mut clippy = cargo(root, &["clippy", "--locked", "--workspace", "--all-targets"]);
+    clippy.args(["--all-features", "--", "-D", "warnings"]);
+    run_command(clippy)
 }
 
-/// The checks that compile. They must run one after the other, because cargo builds one thing at a time.
+/// Further checks that compile. They must run one after the other, because cargo builds one thing at a time.
 pub(crate) fn compiling_jobs(root: &Path) -> Vec<Job> {
     let job = |name: &str, arguments: &str| {
         let command = cargo(root, &arguments.split(' ').collect::<Vec<_>>());
         Job { name: name.to_owned(), retry: command_line(&command), command }
     };
     // With the same features as clippy, whose metadata of the dependencies is reused.
-    let mut documentation = job("rustdoc", "doc --locked --workspace --no-deps --all-features");
-    documentation.command.env("RUSTDOCFLAGS", "-D warnings");
+    let documentation = job("rustdoc", "doc --locked --workspace --no-deps --all-features");
     vec![
-        job("clippy", "clippy --locked --workspace --all-targets --all-features -- -D warnings"),
-        documentation,
+        documentation.with_variable("RUSTDOCFLAGS", "-Dwarnings"),
         job("examples of rustdoc", "test --locked --workspace --doc"),
         job("program of the demo", "check --locked --package tenure-cli --no-default-features"),
     ]

@@ -42,6 +42,7 @@ usage: cargo xtask COMMAND
   test                      test rules, log, routes, library and `tenure lock`; needs only Rust and a C compiler
   ci                        run linters, and test real databases, five clients, Redis port and dashboard; installs what it needs
   ci --all                  both, and packages, newest databases, OpenStack, all seeds, and each `--all` below
+  tools                     install what `ci` needs, or name all that is missing
   flakes [RUNS] [NAME...]   run the Rust tests ten times, or this often, on busy processors; or only these, or `--skip NAME`
   fuzz [INPUTS]             give each parser of the server 100,000 changed inputs, or this many
   python [--all]            check the Python package: format, linter, types, and tests with the newest Python, or also the oldest
@@ -89,6 +90,7 @@ fn main() -> ExitCode {
         ["test"] => levels::run(&root(), Level::Test),
         ["ci"] => levels::run(&root(), Level::Ci),
         ["ci", "--all"] => levels::run(&root(), Level::All),
+        ["tools"] => tools::provide(&Level::Ci.tools()),
         ["flakes", rest @ ..] => flakes::run(&root(), rest),
         ["fuzz", rest @ ..] => fuzz::run(&root(), rest),
         ["newest", rest @ ..] => newest::run(&root(), rest),

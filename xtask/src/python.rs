@@ -45,9 +45,9 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
         ["--all"] => &VERSIONS,
         _ => return Err("usage: cargo xtask python [--all]".to_owned()),
     };
-    tools::provide(TOOLS)?;
     let environments = versions.iter().map(|version| Environment::create(root, version));
     let environments = environments.collect::<Result<Vec<_>, _>>()?;
+    tools::provide(TOOLS)?;
     rust_tests::build_program(root)?;
     run_concurrently(&environments, Environment::install)?;
     let newest = environments.last().expect("there is at least one version");

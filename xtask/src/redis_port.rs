@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use crate::pytest::Pytest;
-use crate::tools::{self, GO, JDK, MAVEN, NODE, OPENSSL, PYTHON, Tool};
+use crate::tools::{self, GO, JDK, MAVEN, NODE, NPM, OPENSSL, PYTHON, Tool};
 use crate::{Outcome, rust_tests};
 
 pub(crate) const TOOLS: &[Tool] =
-    &[GO, JDK, MAVEN, NODE, OPENSSL, PYTHON, Tool::PythonVenv, Tool::Database("redis")];
+    &[GO, JDK, MAVEN, NODE, NPM, OPENSSL, PYTHON, Tool::PythonVenv, Tool::Database("redis")];
 /// What `--all` needs besides.
 pub(crate) const ALL_LIBRARIES_TOOLS: &[Tool] = &[
     Tool::Program("php", "php-cli"),

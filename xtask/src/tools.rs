@@ -12,7 +12,7 @@ use crate::Outcome;
 pub(crate) enum Tool {
     /// A program, and its Debian package.
     Program(&'static str, &'static str),
-    /// A Debian package without a program.
+    /// A Debian package without a program. Other systems are assumed to have its content.
     Library(&'static str),
     /// A database, by its name.
     Database(&'static str),
@@ -35,8 +35,8 @@ pub(crate) struct Toolchain {
 }
 
 pub(crate) const GO: Tool = toolchain(&["go", "version"], (1, 26), "Go 1.26 or newer");
-pub(crate) const NODE: Tool =
-    toolchain(&["node", "--version"], (20, 5), "Node.js 20.5 or newer, with npm");
+pub(crate) const NODE: Tool = toolchain(&["node", "--version"], (20, 5), "Node.js 20.5 or newer");
+pub(crate) const NPM: Tool = toolchain(&["npm", "--version"], (9, 0), "npm 9 or newer");
 pub(crate) const PYTHON: Tool =
     toolchain(&["python3", "--version"], (3, 11), "Python 3.11 or newer, as `python3`");
 pub(crate) const MICROMAMBA: Tool = toolchain(
@@ -85,7 +85,7 @@ pub(crate) fn version_in(text: &str) -> Option<&str> {
 }
 
 /// The standard output of a command, or `None` if it fails.
-pub(crate) fn output_of(command: &[&str]) -> Option<String> {
+fn output_of(command: &[&str]) -> Option<String> {
     let output =
         Command::new(command[0]).args(&command[1..]).stderr(Stdio::null()).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
@@ -108,7 +108,7 @@ impl Missing {
                     found.packages.extend(missing(program).then_some(package));
                 }
                 Tool::Library(package) => {
-                    found.packages.extend((!has_package(package)).then_some(package));
+                    found.packages.extend(lacks_package(package).then_some(package));
                 }
                 Tool::Database(name) => found.packages.extend(database(name).missing_packages()),
                 Tool::PythonVenv => {
@@ -144,7 +144,10 @@ impl Missing {
                 (true, false) => format!("packages, which the next run installs: {packages}"),
             });
         }
-        Some(format!("This command needs what is missing here:\n  - {}", lines.join("\n  - ")))
+        Some(format!(
+            "Missing or too old (see CONTRIBUTING.md, Tools):\n  - {}",
+            lines.join("\n  - ")
+        ))
     }
 }
 
@@ -157,18 +160,23 @@ fn database(name: &str) -> &'static Database {
     Database::named(name).expect("the lists of tools name only known databases")
 }
 
-fn has_package(package: &str) -> bool {
+fn lacks_package(package: &str) -> bool {
     let query = ["dpkg-query", "--show", "--showformat=${db:Status-Status}", package];
-    output_of(&query).is_some_and(|status| status == "installed")
+    !missing(query[0]) && output_of(&query).is_none_or(|status| status != "installed")
 }
 
 fn has_apt() -> bool {
     !missing("apt-get")
 }
 
-/// `sudo` may ask for a password.
 fn can_become_root() -> bool {
-    is_root() || Command::new("sudo").arg("true").status().is_ok_and(|status| status.success())
+    let mut sudo = Command::new("sudo");
+    sudo.args([
+        "--prompt",
+        "The tests need packages or namespaces. Password of %p for sudo: ",
+        "true",
+    ]);
+    is_root() || sudo.status().is_ok_and(|status| status.success())
 }
 
 #[cfg(test)]

@@ -31,6 +31,8 @@ fn is_quick(package: &str, test: &str) -> bool {
             !test.contains("::databases::")
                 && !test.split([':', '_']).any(|word| DATABASES.contains(&word))
         }
+        // It needs Perl.
+        "tenure-cli" if test.ends_with("container_reaps_orphans") => false,
         "tenure-cli" => LOCK_COMMAND.iter().any(|module| test.starts_with(module)),
         _ => false,
     }

@@ -107,7 +107,9 @@ impl ServerProcess {
     /// Sends a signal by name.
     pub(super) async fn signal(&self, name: &str) {
         let id = self.process.id().expect("it runs").to_string();
-        let sent = Command::new("/bin/kill").args(["-s", name, &id]).status().await.unwrap();
+        // The shell's own, because not every Linux has the program `kill`.
+        let kill = ["-c", r#"kill -s "$0" "$1""#, name, &id];
+        let sent = Command::new("sh").args(kill).status().await.unwrap();
         assert!(sent.success());
     }
 
