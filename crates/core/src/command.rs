@@ -11,6 +11,7 @@ use crate::id::{
 use crate::row::{TakeIds, WriteRow};
 use crate::text::{KeyName, LockName, Note, Owner, Prefix, Reason, RequestId, TableName};
 use crate::time::{Time, WallTime};
+use crate::version::FormatVersion;
 
 /// Commands that are stored and applied together, with the time at which the batch was closed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,11 +132,12 @@ pub enum Command {
     Shorten(Box<Shorten>),
     /// Ends the delay of a lock that is not held.
     EndDelay(Box<EndDelay>),
+    /// Raises the format version.
+    RaiseFormat {
+        /// The new version. A lower one than the current is ignored.
+        to: FormatVersion,
+    },
 }
-
-/// Version of the command set, raised with each new kind of command. A cluster uses only commands that all of
-/// its nodes know, so nodes can be upgraded one after the other.
-pub const COMMANDS: u64 = 4;
 
 impl Command {
     /// An acquire, optionally under the locks of the lease `under`.
@@ -143,25 +145,6 @@ impl Command {
         match under {
             Some(lease) => Command::AcquireUnder { acquire, under: lease.hash() },
             None => Command::Acquire(acquire),
-        }
-    }
-
-    /// The first version of the command set that has this command.
-    pub fn version(&self) -> u64 {
-        match self {
-            Command::EndDelay(_) => 4,
-            Command::Shorten(_) => 3,
-            Command::Absent { .. } | Command::AcquireUnder { .. } => 2,
-            _ => 1,
-        }
-    }
-
-    /// The nearest command that nodes with this version of the command set know.
-    pub fn for_version(self, version: u64) -> Self {
-        match self {
-            known if known.version() <= version => known,
-            Command::AcquireUnder { acquire, .. } => Command::Acquire(acquire),
-            _ => Command::Tick,
         }
     }
 }

@@ -58,6 +58,7 @@ mod search;
 mod text;
 mod time;
 mod unanswered;
+mod version;
 mod view;
 
 /// Version of the rules. All nodes must compute the same state from one log, so nodes with different versions
@@ -72,9 +73,9 @@ pub use answer::{
 pub use backend::{Event, Reply};
 pub use change::{Action, Applied, Change, LockChange, PreviousRow, RowAction, RowChange, Settled};
 pub use command::{
-    Acquire, Batch, Break, COMMANDS, Caller, Cancel, Claim, Command, Convert, Detach, EndDelay,
-    EndSession, EndedBy, HandOver, KeyRecord, Life, NameScope, OldSecret, OpenSession, Quota,
-    RecallHolders, Release, Renew, RequestName, Resize, Role, Shorten, Target, Want,
+    Acquire, Batch, Break, Caller, Cancel, Claim, Command, Convert, Detach, EndDelay, EndSession,
+    EndedBy, HandOver, KeyRecord, Life, NameScope, OldSecret, OpenSession, Quota, RecallHolders,
+    Release, Renew, RequestName, Resize, Role, Shorten, Target, Want,
 };
 pub use id::{
     Lease, LeaseKey, LeaseRecord, Permits, RequestKey, Revision, SessionHandle, SessionId,
@@ -96,6 +97,7 @@ pub use text::{
 };
 pub use time::{Time, WallTime};
 pub use unanswered::{SubmitError, Superseded, Unready};
+pub use version::FormatVersion;
 pub use view::{
     FirstHolder, FoundLock, GrantView, HistoryEntry, HolderView, HolderWait, LockKind, LockState,
     LockView, Occupancy, Page, RowView, RowsPage, RowsView, ScanPart, SessionView, Sort, Stats,

@@ -35,6 +35,7 @@ use crate::id::{Revision, TicketId, Token, lease_key};
 use crate::limits;
 use crate::text::{KeyName, LockName, Reason};
 use crate::time::Time;
+use crate::version::FormatVersion;
 use checks::{RuleResult, invalid};
 use state::lock::Lock;
 use state::nested::Nested;
@@ -54,6 +55,7 @@ pub struct Machine {
     nested: Nested,
     /// See [`Machine::shortenings`]. Not part of `State`, for the same reason.
     shortenings: u64,
+    format: FormatVersion,
     index: Index,
     /// The result of the current batch so far.
     applied: Applied,
@@ -86,6 +88,7 @@ impl Machine {
         self.purge_old_records();
         let mut answers = Vec::with_capacity(batch.commands.len());
         for command in &batch.commands {
+            self.raise_format(command.version());
             answers.push(self.execute(command).unwrap_or_else(Answer::Refused));
         }
         let applied = std::mem::take(&mut self.applied);
@@ -94,7 +97,7 @@ impl Machine {
 
     fn execute(&mut self, command: &Command) -> RuleResult<Answer> {
         match command {
-            Command::Tick => Ok(Answer::Done),
+            Command::Tick | Command::RaiseFormat { .. } => Ok(Answer::Done),
             Command::NewTerm => Ok(self.begin_term()),
             Command::RaiseEpoch { epoch } => self.raise_epoch(*epoch),
             Command::Acquire(acquire) => self.acquire(acquire, None),
@@ -141,6 +144,16 @@ impl Machine {
     /// The epoch, the upper part of tokens and cursors.
     pub fn epoch(&self) -> u64 {
         self.state.epoch
+    }
+
+    /// The version that a program must know to use this state.
+    pub fn format(&self) -> FormatVersion {
+        self.format
+    }
+
+    /// Raises the format version, unless it is as high already.
+    pub fn raise_format(&mut self, to: FormatVersion) {
+        self.format = self.format.max(to);
     }
 
     /// The time of the next deadline.

@@ -117,6 +117,7 @@ fn grows_state(command: &Command) -> bool {
         Command::Tick
         | Command::NewTerm
         | Command::RaiseEpoch { .. }
+        | Command::RaiseFormat { .. }
         | Command::Renew(_)
         | Command::Shorten(_)
         | Command::Release(_)

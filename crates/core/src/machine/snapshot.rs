@@ -7,6 +7,7 @@ use super::state::nested::Nested;
 use super::state::tables::Tables;
 use crate::id::{SessionId, TicketId};
 use crate::text::KeyName;
+use crate::version::FormatVersion;
 
 /// First byte of a snapshot, raised with each change of the format.
 const VERSION: u8 = 4;
@@ -32,7 +33,7 @@ impl Machine {
     /// The whole state as bytes: equal states give equal bytes.
     pub fn snapshot(&self) -> Vec<u8> {
         let bytes = vec![VERSION];
-        let whole = (&self.state, &self.tables, &self.nested);
+        let whole = (&self.state, &self.tables, &self.nested, self.format);
         postcard::to_extend(&whole, bytes).expect("plain data can be written to memory")
     }
 
@@ -49,11 +50,15 @@ impl Machine {
             Some((&VERSION, rest)) => {
                 let ((state, tables), rest) = postcard::take_from_bytes::<(State, Tables)>(rest)?;
                 // Snapshots of the first programs with this format end here.
-                let nested = match rest.is_empty() {
-                    true => Nested::default(),
+                let (nested, rest) = match rest.is_empty() {
+                    true => (Nested::default(), rest),
+                    false => postcard::take_from_bytes(rest)?,
+                };
+                let format = match rest.is_empty() {
+                    true => FormatVersion::FIRST,
                     false => postcard::from_bytes(rest)?,
                 };
-                let mut machine = Machine { tables, nested, ..Machine::indexed(state) };
+                let mut machine = Machine { tables, nested, format, ..Machine::indexed(state) };
                 machine.index_rows();
                 Ok(machine)
             }

@@ -28,7 +28,8 @@ fn assert_outcome(batches: &[u8], snapshot: &[u8]) {
     for batch in &batches {
         machine.apply(batch);
     }
-    let restored = Machine::restore(snapshot).expect("an old snapshot is read");
+    let mut restored = Machine::restore(snapshot).expect("an old snapshot is read");
+    restored.raise_format(machine.format());
     assert_eq!(machine.snapshot(), restored.snapshot());
     assert!(restored.snapshot().starts_with(snapshot), "older programs can read it");
 }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use tenure_core::{Acquire, Batch, COMMANDS, Command, LockName, Machine, RULES, Shorten, Time};
+use tenure_core::{
+    Acquire, Batch, Command, FormatVersion, LockName, Machine, RULES, Shorten, Time,
+};
 
 use crate::commands::{Known, Seed};
 
@@ -40,7 +42,7 @@ fn older_nodes_get_only_commands_that_they_know() {
     let acquire = Box::new(Acquire::exclusive("a", Duration::MAX));
     let under = Command::AcquireUnder { acquire: acquire.clone(), under: [0; 32] };
     let for_version = |version| [&shorten, &under].map(|it| it.clone().for_version(version));
-    assert_eq!(for_version(1), [Command::Tick, Command::Acquire(acquire)]);
-    assert_eq!(for_version(2), [Command::Tick, under.clone()]);
-    assert_eq!(for_version(COMMANDS), [shorten.clone(), under.clone()]);
+    assert_eq!(for_version(FormatVersion::FIRST), [Command::Tick, Command::Acquire(acquire)]);
+    assert_eq!(for_version(FormatVersion::NESTING), [Command::Tick, under.clone()]);
+    assert_eq!(for_version(FormatVersion::LATEST), [shorten.clone(), under.clone()]);
 }

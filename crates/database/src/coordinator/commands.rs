@@ -49,6 +49,7 @@ impl Coordinator {
             // itself.
             Command::Tick
             | Command::NewTerm
+            | Command::RaiseFormat { .. }
             | Command::Detach(_)
             | Command::AnnounceListeners { .. }
             | Command::Absent { .. } => Answer::Done,

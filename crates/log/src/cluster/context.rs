@@ -114,7 +114,7 @@ impl ClusterContext {
     /// Converts commands to what every member can apply. Once the log has a command of a newer kind, all members must
     /// know it.
     pub(crate) fn compatible_with_all(&self, commands: Vec<Command>) -> Vec<Command> {
-        let in_log = self.state_machine.commands_version();
+        let in_log = self.state_machine.format();
         if commands.iter().all(|command| command.version() <= in_log) {
             return commands;
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{COMMANDS, RULES};
+use tenure_core::{FormatVersion, RULES};
 
 use super::handshake::{Handshake, NodeInfo, not_a_member, send_handshake};
 use super::membership::MembershipView;
@@ -27,7 +27,7 @@ pub(crate) struct Dialer {
     pub(super) membership: Arc<MembershipView>,
     pub(super) rollback_detector: RollbackDetector,
     /// The command version that each node had at the last handshake.
-    commands: Mutex<BTreeMap<u64, u64>>,
+    commands: Mutex<BTreeMap<u64, FormatVersion>>,
     is_rejected_as_removed: AtomicBool,
 }
 
@@ -92,10 +92,10 @@ impl Dialer {
     }
 
     /// The version of the commands that a node knows. One that has not been reached yet may have the first.
-    pub(super) fn commands_version(&self, node: u64) -> u64 {
+    pub(super) fn commands_version(&self, node: u64) -> FormatVersion {
         match node == self.membership.node {
-            true => COMMANDS,
-            false => self.commands.lock().get(&node).copied().unwrap_or(1),
+            true => FormatVersion::LATEST,
+            false => self.commands.lock().get(&node).copied().unwrap_or_default(),
         }
     }
 }

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tenure_core::{COMMANDS, Command, Unready};
+use tenure_core::{Command, FormatVersion, Unready};
 
 use super::context::{ClusterContext, LEADER_RETRY_DELAY, NO_QUORUM_AFTER};
 use super::membership::Leadership;
@@ -72,9 +72,11 @@ async fn forward_next(context: &ClusterContext, leadership: Leadership) {
     if drained.commands.is_empty() {
         return;
     }
-    let version = leadership.leader.map_or(1, |leader| context.dialer().commands_version(leader));
-    let version = version.max(context.state_machine.commands_version());
-    if version < COMMANDS {
+    let version = leadership
+        .leader
+        .map_or(FormatVersion::FIRST, |leader| context.dialer().commands_version(leader));
+    let version = version.max(context.state_machine.format());
+    if version < FormatVersion::LATEST {
         drained.commands = drained.commands.into_iter().map(|it| it.for_version(version)).collect();
     }
     let (id, commands) = context.queue().forward(leadership.term, drained);

@@ -3,7 +3,7 @@
 use std::io;
 
 use serde::{Deserialize, Serialize};
-use tenure_core::COMMANDS;
+use tenure_core::FormatVersion;
 use tokio::io::AsyncWriteExt;
 
 use super::frame::{frame, read_frame};
@@ -62,7 +62,7 @@ pub(super) async fn send_handshake(
     stream: &mut Box<dyn Stream>,
     handshake: Handshake,
     expected: &Member,
-) -> io::Result<(HandshakeReply, u64)> {
+) -> io::Result<(HandshakeReply, FormatVersion)> {
     let to = handshake.to;
     stream.write_all(&frame(PROTOCOL, &handshake)).await?;
     stream.flush().await?;
@@ -89,14 +89,14 @@ pub(super) async fn send_reply(
     stream: &mut Box<dyn Stream>,
     reply: Result<HandshakeReply, String>,
 ) -> io::Result<()> {
-    stream.write_all(&frame(PROTOCOL, &(reply, COMMANDS))).await?;
+    stream.write_all(&frame(PROTOCOL, &(reply, FormatVersion::LATEST))).await?;
     stream.flush().await
 }
 
 /// Nodes of the first version send no command version after their reply, and ignore the one that they get.
-fn decode_reply(body: &[u8]) -> io::Result<(Result<HandshakeReply, String>, u64)> {
+fn decode_reply(body: &[u8]) -> io::Result<(Result<HandshakeReply, String>, FormatVersion)> {
     let (reply, rest) = postcard::take_from_bytes(body).map_err(invalid)?;
-    Ok((reply, if rest.is_empty() { 1 } else { decode(rest)? }))
+    Ok((reply, if rest.is_empty() { FormatVersion::FIRST } else { decode(rest)? }))
 }
 
 /// Why a node is rejected that has another log than the one it joined with.
@@ -175,9 +175,9 @@ mod tests {
     fn first_version_and_newer_nodes_can_connect() {
         let reply = Ok::<_, String>(HandshakeReply { node: OWN, known_position: None });
         let first = postcard::to_stdvec(&reply).unwrap();
-        let newer = postcard::to_stdvec(&(&reply, COMMANDS)).unwrap();
-        assert_eq!(decode_reply(&first).unwrap().1, 1);
-        assert_eq!(decode_reply(&newer).unwrap().1, COMMANDS);
+        let newer = postcard::to_stdvec(&(&reply, FormatVersion::LATEST)).unwrap();
+        assert_eq!(decode_reply(&first).unwrap().1, FormatVersion::FIRST);
+        assert_eq!(decode_reply(&newer).unwrap().1, FormatVersion::LATEST);
         let read: Result<HandshakeReply, String> = decode(&newer).unwrap();
         assert_eq!(read.unwrap().node, OWN, "as a node of the first version reads it");
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use openraft::{EntryPayload, StoredMembership};
 use parking_lot::{Mutex, RwLock};
-use tenure_core::{Answer, Applied, Command, Machine, Time};
+use tenure_core::{Answer, Applied, Command, FormatVersion, Machine, Time};
 
 use super::replies::{can_be_repeated, reply, withhold_unconfirmed};
 use super::state::AppliedState;
@@ -41,7 +41,6 @@ pub(crate) struct StateMachine {
     deadline_micros: AtomicU64,
     // False while the log is replayed: the observer is called for new changes only.
     live: AtomicBool,
-    commands_version: AtomicU64,
     /// Whether the next snapshot is made from memory, however large the state is.
     pub(super) in_place_once: AtomicBool,
     /// Held while a snapshot is made: the files that a copy is made from must not change.
@@ -70,7 +69,6 @@ impl StateMachine {
             observer,
             files: Mutex::new(Some(Arc::new(files))),
             live: AtomicBool::new(false),
-            commands_version: AtomicU64::new(1),
             in_place_once: AtomicBool::new(false),
             snapshot_lock: Mutex::default(),
             purge_upto: Mutex::new(None),
@@ -123,9 +121,9 @@ impl StateMachine {
             && members.log_id().map(entry_id) >= members_from
     }
 
-    /// The highest version of the commands that were applied since the start.
-    pub(crate) fn commands_version(&self) -> u64 {
-        self.commands_version.load(Ordering::Acquire)
+    /// The format version as of the last applied entry.
+    pub(crate) fn format(&self) -> FormatVersion {
+        self.state.read().machine.format()
     }
 
     /// Marks all waiting requests as unconfirmed, because connections may have been lost. Those that no node announces a
@@ -191,9 +189,6 @@ impl StateMachine {
             EntryPayload::Normal(proposal) if proposal.is_void(term) => return Vec::new(),
             EntryPayload::Normal(proposal) => proposal,
         };
-        if let Some(version) = proposal.batch.commands.iter().map(Command::version).max() {
-            self.commands_version.fetch_max(version, Ordering::Release);
-        }
         let mut applied = state.machine.apply(&proposal.batch);
         on_apply(&state.machine, &applied.changes);
         if proposal.origin.is_some() {
