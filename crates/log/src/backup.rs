@@ -11,9 +11,9 @@ use tenure_core::{Answer, Batch, Command, Machine, Stats, limits};
 use crate::disk::{Directory, Disk};
 use crate::envelope::{Kind, Unreadable};
 use crate::error::OpenError;
-use crate::node::read_state;
 use crate::runtime::random;
 use crate::snapshot::{self, Meta, Snapshot, Snapshots};
+use crate::stored_state::{UNFINISHED_RESTORE, read_state};
 use crate::wal::identity::{IDENTITY_FILE, IdentityFile, has_log};
 use crate::wal::record::{EntryId, FIRST_NODE, Member, Members};
 use crate::wal::segment::{Identity, segment_number};
@@ -111,11 +111,12 @@ pub enum RestoreError {
 /// new epoch makes all its tokens, session ids and cursors higher than those of the old log. It defaults to the
 /// backup's epoch + 1. If two backups of one log are restored, the second needs a higher epoch than the first.
 ///
-/// `file` can also be the directory of a stopped node, such as the last one of a cluster.
+/// `file` can also be the directory of a stopped node, such as the last one of a cluster. It is only read.
 pub fn restore(file: &Path, dir: &Path, epoch: Option<u64>) -> Result<Restored, RestoreError> {
     let mut machine = state_in(file)?;
     raise_epoch(&mut machine, epoch)?;
-    write_log(dir, &machine)?;
+    write_log(Arc::new(Directory::open(dir)?), dir, &machine)?;
+    sync_name(dir).map_err(|error| OpenError::Io { what: "sync", path: dir.into(), error })?;
     Ok(Restored { epoch: machine.epoch(), stats: machine.stats() })
 }
 
@@ -123,7 +124,10 @@ fn state_in(file: &Path) -> Result<Machine, RestoreError> {
     let no_backup = |why: String| RestoreError::NoBackup { file: file.into(), why };
     if !file.is_dir() {
         let bytes = read(file)?;
-        Machine::restore(decode(file, &bytes)?).map_err(|error| no_backup(error.to_string()))
+        Machine::restore(decode(file, &bytes)?).map_err(|error| {
+            OpenError::newer_snapshot(file, &error)
+                .map_or_else(|| no_backup(error.to_string()), Into::into)
+        })
     } else if has_log(file) {
         Ok(read_state(file)?)
     } else {
@@ -155,17 +159,17 @@ fn raise_epoch(machine: &mut Machine, epoch: Option<u64>) -> Result<(), RestoreE
     if applied.answers == [Answer::Done] { Ok(()) } else { Err(RestoreError::Epoch { of }) }
 }
 
-/// Writes the files of a node that received its state from another one and has no log entries yet. The identity file is
-/// written last: without it, a start rejects the other files.
-fn write_log(dir: &Path, machine: &Machine) -> Result<(), RestoreError> {
+/// Writes the files of a node that received its state from another one and has no log entries yet. Replaces those
+/// of an unfinished restore.
+fn write_log(disk: Arc<dyn Disk>, dir: &Path, machine: &Machine) -> Result<(), RestoreError> {
     let failed = |error| OpenError::Io { what: "write a log into", path: dir.into(), error };
-    let disk: Arc<dyn Disk> = Arc::new(Directory::open(dir)?);
+    let files = disk.list().map_err(failed)?;
+    let is_unfinished = files.iter().any(|(name, _)| name == UNFINISHED_RESTORE);
     let is_of_log = |(name, _): &(String, u64)| {
-        name == IDENTITY_FILE
-            || segment_number(name).is_some()
-            || snapshot::snapshot_index(name).is_some()
+        let is_restored = name == IDENTITY_FILE || snapshot::snapshot_index(name).is_some();
+        segment_number(name).is_some() || (is_restored && !is_unfinished)
     };
-    if disk.list().map_err(failed)?.iter().any(is_of_log) {
+    if files.iter().any(is_of_log) {
         return Err(RestoreError::Occupied { dir: dir.into() });
     }
     let log = random();
@@ -178,17 +182,15 @@ fn write_log(dir: &Path, machine: &Machine) -> Result<(), RestoreError> {
         id: format!("restored-{log:016x}"),
     };
     let snapshot = Snapshot { meta: meta.received(), state: Arc::new(machine.snapshot()) };
-    let written = Snapshots::on_disk(disk.clone(), log, None)
-        .save(&snapshot)
-        .and_then(|_| IdentityFile::create(&*disk, Identity { log, node: FIRST_NODE }))
-        .and_then(|_| sync_name(dir));
-    if let Err(error) = written {
-        // Lets the next attempt find an empty directory. If a file cannot be removed, that attempt reports it.
-        let _ = disk.remove(IDENTITY_FILE);
-        let _ = disk.remove(&snapshot::snapshot_name(FIRST_ENTRY.index));
-        return Err(failed(error).into());
-    }
-    Ok(())
+    let write = || {
+        disk.create(UNFINISHED_RESTORE, 0)?;
+        disk.sync_names()?;
+        Snapshots::on_disk(disk.clone(), log, None).save(&snapshot)?;
+        IdentityFile::create(&*disk, Identity { log, node: FIRST_NODE })?;
+        disk.remove(UNFINISHED_RESTORE)?;
+        disk.sync_names()
+    };
+    Ok(write().map_err(failed)?)
 }
 
 /// Makes the new directory survive a crash.

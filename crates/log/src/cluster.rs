@@ -4,7 +4,8 @@
 //! - **Start.** `bootstrap` forms a new cluster, waits to be added to one, or resumes as a member.
 //! - **Connections.** A node keeps a `peer_connection` to each other node, which carries concurrent calls. The `dialer` opens it
 //!   over the caller's `transport`. At the other end, the `acceptor` reads the `handshake`, `admission` checks that the caller is
-//!   a member with the data that it joined with, and `rpc_handlers` answers its requests.
+//!   a member with the data that it joined with and a program that is new enough, and `rpc_handlers`
+//!   answers its requests.
 //! - **Writes.** Each node accepts commands. Its `forwarder` sends one batch at a time to the `leader_inbox`, where the leader
 //!   adds the time and proposes it. The leader sends no answers: each node applies the committed entry and replies to its own
 //!   clients. A batch belongs to one term, so after a change of leader the log shows whether it was executed.
@@ -42,7 +43,7 @@ pub(crate) mod peer_connection;
 mod pre_vote;
 mod readiness;
 pub(crate) mod report;
-pub(crate) mod rollback_detector;
+mod rollback_detector;
 mod rpc_handlers;
 mod slow_leader;
 pub(crate) mod tasks;

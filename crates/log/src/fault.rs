@@ -26,6 +26,8 @@ pub enum Fault {
     Removed,
     /// This node has applied entries that the others lack.
     Diverged,
+    /// The cluster has a format version that this program does not know.
+    TooOld,
 }
 
 impl fmt::Display for Fault {
@@ -52,6 +54,9 @@ impl fmt::Display for Fault {
                 "the commands of this node are not committed in time: check the network between the nodes, and their disks",
             ),
             Fault::Removed => f.write_str("this node was removed from the cluster: stop it"),
+            Fault::TooOld => f.write_str(
+                "the program of this node is too old for the cluster: install a newer version of Tenure",
+            ),
             Fault::Diverged => f.write_str(
                 "this node has entries that the others have lost (see `entries_forgotten` in its log messages)",
             ),

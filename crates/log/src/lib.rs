@@ -74,6 +74,8 @@ mod raft;
 mod runtime;
 mod snapshot;
 mod status;
+mod stored_state;
+mod versions;
 mod wal;
 
 pub use backup::{Backup, RestoreError, Restored, restore};
@@ -97,4 +99,5 @@ pub use outcome::{Outcome, Reply};
 pub use runtime::{Simulation, Sleep, simulate};
 pub use status::{Durability, NodeStatus};
 pub use tenure_core::{SubmitError, Superseded, Unready};
+pub use versions::{NodeVersion, Program};
 pub use wal::identity::has_log;

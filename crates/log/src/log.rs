@@ -19,6 +19,7 @@ use crate::options::Options;
 use crate::outcome::Reply;
 use crate::runtime::blocking;
 use crate::status::NodeStatus;
+use crate::versions::NodeVersion;
 
 /// A running node. Clones are cheap and share it. It stops with [`Log::stop`], or when the last clone is dropped.
 #[derive(Clone)]
@@ -166,6 +167,14 @@ impl Log {
     /// The state of the cluster. `None` on a single node.
     pub async fn cluster(&self) -> Option<Report> {
         self.node.cluster.as_ref()?.report().await
+    }
+
+    /// The version of this node, or that of a peer at the last handshake. `None` if there was none.
+    pub fn version_of(&self, node: u64) -> Option<NodeVersion> {
+        match node == self.status().node {
+            true => Some(self.node.versions.own(self.node.state_machine.format())),
+            false => self.node.versions.of_peer(node),
+        }
     }
 
     /// Tells the other nodes that this one is about to stop. Resolves once all of them have said the same or are down,

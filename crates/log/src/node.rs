@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
-use tenure_core::{Machine, Time};
+use tenure_core::Time;
 use tokio::sync::{oneshot, watch};
 
 use crate::cluster::config::Cluster;
@@ -40,6 +40,8 @@ use crate::raft::types::Raft;
 use crate::runtime::{blocking, random, timeout};
 use crate::snapshot::{self, Snapshots};
 use crate::status::{Durability, Health};
+use crate::stored_state::{UNFINISHED_RESTORE, check_no_gap, read_snapshot};
+use crate::versions::Versions;
 use crate::wal::identity::{IDENTITY_FILE, IdentityFile};
 use crate::wal::record::{FIRST_NODE, Member};
 use crate::wal::segment::Identity;
@@ -61,6 +63,7 @@ pub(crate) struct Node {
     pub(crate) monitor: Arc<Monitor>,
     /// The handle to the tasks of a cluster node. `None` on a single node.
     pub(crate) cluster: Option<ClusterHandle>,
+    pub(crate) versions: Arc<Versions>,
     stopping: Arc<AtomicBool>,
     ended: watch::Receiver<bool>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -74,6 +77,7 @@ struct NodeParts {
     snapshot_log_bytes: u64,
     identity: Identity,
     cluster: Option<Cluster>,
+    versions: Arc<Versions>,
     // For error messages.
     dir: PathBuf,
 }
@@ -114,6 +118,7 @@ impl Node {
         let failed = |what, error| OpenError::Io { what, path: path.clone(), error };
         let (state_machine, monitor) =
             (parts.state_machine.clone(), parts.state_machine.monitor.clone());
+        let versions = parts.versions.clone();
         let stopping = Arc::new(AtomicBool::new(false));
         let (started, start) = oneshot::channel();
         let (end, ended) = watch::channel(false);
@@ -124,7 +129,7 @@ impl Node {
             failed("start a thread for", error)
         })?;
         let threads = Mutex::new(threads);
-        let node = Node { state_machine, monitor, cluster, stopping, ended, threads };
+        let node = Node { state_machine, monitor, cluster, versions, stopping, ended, threads };
         match start.await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => return Err(error),
@@ -133,7 +138,7 @@ impl Node {
         let mut status = node.monitor.health.watch();
         let ready = status.wait_for(|status| status.ready);
         if node.cluster.is_some() {
-            clustered::until_ready(ready, node.ended.clone()).await;
+            clustered::until_ready(ready, &node).await?;
         } else {
             // The node also opens with a slow or full disk: its status shows that.
             drop(timeout(FIRST_WRITE_TIMEOUT, ready).await);
@@ -188,18 +193,6 @@ impl Drop for Node {
     }
 }
 
-/// The state in the directory of a stopped node, after all its entries. A follower does not store which of them are
-/// committed, and their clients were told nothing else than success or an unknown outcome.
-pub(crate) fn read_state(dir: &Path) -> Result<Machine, OpenError> {
-    let disk = Arc::new(Directory::open(dir)?);
-    let parts = on_disk(disk, dir.into(), SEGMENT_BYTES, 0, Options::disk(dir))?;
-    let end = parts.store.position().end;
-    let state = parts.state_machine.files().and_then(|files| files.replay(end, || false));
-    parts.state_machine.monitor.stop();
-    parts.state_machine.close();
-    state.map_err(|error| not_replayed(dir, error))
-}
-
 async fn open_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, OpenError> + Send + 'static,
 ) -> Result<T, OpenError> {
@@ -237,6 +230,7 @@ fn in_memory(options: Options) -> Result<NodeParts, OpenError> {
         snapshot_log_bytes,
         identity: Identity { log: 0, node: FIRST_NODE },
         cluster: None,
+        versions: Arc::new(Versions::new(options.program, options.format_version)),
         dir: "memory".into(),
     })
 }
@@ -257,42 +251,15 @@ fn on_disk(
         return Err(OpenError::Cluster { dir, why });
     }
     let monitor = monitor(Durability::Disk, identity.node);
-    let found = snapshot::find(&*disk, &dir, identity.log)?;
+    let versions = Arc::new(Versions::new(options.program, options.format_version));
+    let (state, mut found) = read_snapshot(&*disk, &dir, &identity_file, versions.format_max())?;
     monitor
         .metrics
         .set_snapshot_bytes(found.newest.as_ref().map_or(0, |newest| newest.state.len()));
-    let state = match &found.newest {
-        Some(snapshot) => AppliedState::restore(snapshot).map_err(|why| OpenError::Foreign {
-            file: dir.join(snapshot::snapshot_name(snapshot_index(snapshot))),
-            why,
-        })?,
-        None => AppliedState::default(),
-    };
     let (wal, log) = Wal::open(disk.clone(), &dir, identity_file, segment_bytes, monitor.clone())?;
-    let covered = found.newest.as_ref().and_then(|snapshot| snapshot.meta.last);
-    let purged = wal.durable().purged;
-    // The log begins after the newest intact snapshot: the entries between them were in a corrupt one.
-    if purged.map(|id| id.index) > covered.map(|id| id.index) {
-        return Err(found.damaged.into_iter().next().unwrap_or_else(|| OpenError::Damaged {
-            file: dir.join(snapshot::snapshot_name(purged.map_or(0, |id| id.index))),
-            offset: 0,
-            why: "it is missing, and the log does not reach back that far".into(),
-        }));
-    }
-    // An entry is synced before it is applied, and applied before it is in a snapshot, corrupt or not. Only a snapshot
-    // that another node sent may be ahead of the log.
-    let received =
-        found.newest.as_ref().filter(|newest| newest.meta.is_received()).map(snapshot_index);
-    if let Some(reached) = found.reached
-        && Some(reached) > wal.durable().last.map(|id| id.index)
-        && found.reached != received
-    {
-        let file = dir.join(snapshot::snapshot_name(reached));
-        let why = "the log ends before the last entry in it".into();
-        return Err(OpenError::Damaged { file, offset: 0, why });
-    }
+    check_no_gap(&dir, &mut found, wal.durable())?;
     remove_damaged(&*disk, &dir, &found.damaged)?;
-    let covered = covered.map(|id| id.index);
+    let covered = found.newest.as_ref().and_then(|newest| newest.meta.last).map(|id| id.index);
     let uncovered = log.appended.iter().filter(|(last, _)| Some(*last) > covered);
     monitor.metrics.logged(uncovered.map(|(_, bytes)| bytes).sum());
     let store = LogStore::on_disk(wal, monitor.metrics.clone());
@@ -304,7 +271,16 @@ fn on_disk(
     let state_machine = StateMachine::new(state, feed, monitor, options.observer, files);
     let (state_machine, snapshot_log_bytes) = (Arc::new(state_machine), options.snapshot_log_bytes);
     let (stamp, cluster) = (log.stamp, options.cluster);
-    Ok(NodeParts { store, state_machine, stamp, snapshot_log_bytes, identity, cluster, dir })
+    Ok(NodeParts {
+        store,
+        state_machine,
+        stamp,
+        snapshot_log_bytes,
+        identity,
+        cluster,
+        versions,
+        dir,
+    })
 }
 
 fn remove_damaged(disk: &dyn Disk, dir: &Path, snapshots: &[OpenError]) -> Result<(), OpenError> {
@@ -321,15 +297,14 @@ fn remove_damaged(disk: &dyn Disk, dir: &Path, snapshots: &[OpenError]) -> Resul
     Ok(())
 }
 
-fn snapshot_index(snapshot: &snapshot::Snapshot) -> u64 {
-    snapshot.meta.last.map_or(0, |last| last.index)
-}
-
 // Opens the identity of the log, or creates a new one.
 fn identity_file(disk: &dyn Disk, dir: &Path, node: u64) -> Result<IdentityFile, OpenError> {
     let failed = |what| move |error| OpenError::Io { what, path: dir.join(IDENTITY_FILE), error };
     let files = disk.list().map_err(failed("look for"))?;
     let file = dir.join(IDENTITY_FILE);
+    if files.iter().any(|(name, _)| name == UNFINISHED_RESTORE) {
+        return Err(OpenError::UnfinishedRestore { dir: dir.into() });
+    }
     if files.iter().any(|(name, _)| name == IDENTITY_FILE) {
         return IdentityFile::open(disk, dir);
     }
@@ -350,6 +325,7 @@ async fn run_single_node(
     stopping: Arc<AtomicBool>,
     started: oneshot::Sender<Result<(), OpenError>>,
 ) {
+    let format = parts.versions.allowed();
     let NodeParts { store, state_machine, stamp, snapshot_log_bytes, identity, dir, .. } = parts;
     let starting = async {
         let raft = start_raft(
@@ -369,7 +345,9 @@ async fn run_single_node(
         Err(error) => return drop(started.send(Err(error))),
     };
     drop(started.send(Ok(())));
-    Proposer::new(raft.clone(), state_machine, stopping, snapshot_log_bytes, stamp).run().await;
+    Proposer::new(raft.clone(), state_machine, stopping, snapshot_log_bytes, stamp)
+        .run(format)
+        .await;
     close(&raft).await;
 }
 

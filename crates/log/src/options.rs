@@ -4,9 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::Change;
+use tenure_core::{Change, FormatVersion};
 
 use crate::cluster::config::Cluster;
+use crate::versions::Program;
 
 /// Called with the changes of each batch, in commit order, right after it was applied, but not for changes that are
 /// replayed at the start. Runs on the log's thread and must not block.
@@ -28,6 +29,10 @@ pub struct Options {
     pub observer: Option<Observer>,
     /// The cluster that the node belongs to. Needs a log on disk.
     pub cluster: Option<Cluster>,
+    /// What the node reports of its program.
+    pub program: Program,
+    /// The highest format version to which the log rises. The default is the highest that all nodes know.
+    pub format_version: Option<FormatVersion>,
 }
 
 /// Where the log is stored.
@@ -58,6 +63,8 @@ impl Options {
             changes_max: 1_000_000,
             observer: None,
             cluster: None,
+            program: Program::default(),
+            format_version: None,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! A batch on its way through the log: the commands for the state machine, and their encoding for the disk.
 
-use tenure_core::{Batch, Command, Time, WallTime};
+use tenure_core::{Batch, Command, FormatVersion, Time, WallTime};
 
 use crate::wal::record::Origin;
 
@@ -32,6 +32,11 @@ impl Proposal {
         self.origin.as_ref().is_some_and(|origin| origin.term != term)
     }
 
+    /// The format version that a program must know to decode it.
+    pub(crate) fn format(&self) -> FormatVersion {
+        self.batch.commands.iter().map(Command::version).max().unwrap_or_default()
+    }
+
     /// Decodes a batch. An error describes what is invalid.
     pub(crate) fn decode(body: &[u8]) -> Result<Self, String> {
         let wrong = |error| format!("not a batch of this version: {error}");
@@ -44,6 +49,14 @@ impl Proposal {
         let batch = Batch { now, wall, commands };
         Ok(Proposal { batch, body: body.to_vec(), is_local: false, origin: None })
     }
+}
+
+/// Replaces each command by the nearest one of a format version.
+pub(crate) fn for_format(commands: Vec<Command>, format: FormatVersion) -> Vec<Command> {
+    if format >= FormatVersion::LATEST {
+        return commands;
+    }
+    commands.into_iter().map(|command| command.for_version(format)).collect()
 }
 
 /// The timestamp of an encoded batch.

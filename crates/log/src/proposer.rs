@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use openraft::LogId;
 use openraft::error::{ClientWriteError, RaftError};
-use tenure_core::{Batch, Command, Time};
+use tenure_core::{Batch, Command, FormatVersion, Time};
 
 use crate::clock::{FIRST_TICK_DELAY, LogClock, next_tick_at};
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::monitor::Monitor;
-use crate::proposal::Proposal;
+use crate::proposal::{Proposal, for_format};
 use crate::queue::{
     BATCH_COMMANDS_MAX, Disconnect, DrainedBatch, Responder, absent_commands, send_replies,
 };
@@ -86,9 +86,9 @@ impl Proposer {
         }
     }
 
-    /// Proposes entries until the node stops or openraft ends.
-    pub(crate) async fn run(mut self) {
-        if self.serve().await == Err(RaftStopped) {
+    /// Raises the log of a single node to this format version, and proposes entries until the node stops or openraft ends.
+    pub(crate) async fn run(mut self, format: FormatVersion) {
+        if self.serve(format).await == Err(RaftStopped) {
             self.report_stopped();
         }
     }
@@ -104,8 +104,8 @@ impl Proposer {
         self.monitor.queue.close();
     }
 
-    async fn serve(&mut self) -> Result<(), RaftStopped> {
-        self.begin_term().await?;
+    async fn serve(&mut self, format: FormatVersion) -> Result<(), RaftStopped> {
+        self.begin_term(format).await?;
         self.mark_waiters_absent().await?;
         if self.is_snapshot_due() {
             // A copy, or the next start, would replay the same log again. A process that crashes often might never
@@ -187,7 +187,8 @@ impl Proposer {
             return Ok(());
         }
         self.monitor.metrics.batch_written(commands.len());
-        let proposal = self.stamp(commands);
+        let format = self.state_machine.format();
+        let proposal = self.stamp(for_format(commands, format));
         self.monitor.queue.set_in_flight(responders, Instant::now());
         let written = self.raft.client_write(Arc::new(proposal)).await;
         let responders = self.monitor.queue.take_in_flight();
@@ -197,13 +198,13 @@ impl Proposer {
                 self.monitor.disk_succeeded();
                 send_replies(responders, response.data);
                 if self.term != Some(response.log_id.leader_id.term) {
-                    self.begin_term().await?;
+                    self.begin_term(format).await?;
                 }
                 Ok(())
             }
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
                 fail_all(responders, SubmitError::Unknown);
-                self.begin_term().await
+                self.begin_term(format).await
             }
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(_))) => {
                 fail_all(responders, SubmitError::Unknown);
@@ -232,11 +233,14 @@ impl Proposer {
     }
 
     // The clock continues from the last entry of the log. No client is connected for the requests of an earlier term.
-    async fn begin_term(&mut self) -> Result<(), RaftStopped> {
+    async fn begin_term(&mut self, format: FormatVersion) -> Result<(), RaftStopped> {
         loop {
             let last = self.stamped.0.max(self.state_machine.now());
             self.log_clock = LogClock::new(last, self.clock.elapsed());
-            let proposal = Arc::new(self.stamp(vec![Command::NewTerm]));
+            let raise =
+                (format > self.state_machine.format()).then(|| Command::raise_format(format));
+            let commands = raise.into_iter().chain([Command::NewTerm]).collect();
+            let proposal = Arc::new(self.stamp(commands));
             match self.raft.client_write(proposal).await {
                 Ok(response) => {
                     let term = response.log_id.leader_id.term;

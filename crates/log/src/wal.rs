@@ -1,12 +1,13 @@
 //! The write-ahead log: segments of zeros that are overwritten frame by frame. Each frame is synced before the next one
 //! is written. `docs/design/log.md` explains the reasons, and what a crash may leave.
 
+pub(crate) mod entry_reader;
 mod frame;
 pub(crate) mod identity;
 mod index;
 pub(crate) mod position;
 pub(crate) mod record;
-mod recover;
+pub(crate) mod recover;
 pub(crate) mod segment;
 mod segment_allocator;
 
@@ -19,7 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::Time;
+use tenure_core::{FormatVersion, Time};
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::OpenError;
@@ -27,7 +28,8 @@ use crate::injected_bug::{InjectedBug, has_bug};
 use crate::metrics::Operation;
 use crate::monitor::Monitor;
 use crate::runtime::Instant;
-use frame::{FRAME_HEADER_BYTES, frame_at, seal};
+use entry_reader::EntryReader;
+use frame::{FRAME_HEADER_BYTES, seal};
 use identity::IdentityFile;
 use index::{Index, Slot};
 use record::{EntryId, Record, Step};
@@ -172,33 +174,18 @@ impl Wal {
     pub(crate) fn read(
         &self,
         range: std::ops::Range<u64>,
-        mut each: impl FnMut(&record::Entry<'_>) -> Result<(), String>,
+        each: impl FnMut(&record::Entry<'_>) -> Result<(), String>,
     ) -> io::Result<()> {
-        let mut frame: Option<(Slot, Vec<u8>)> = None;
-        let mut file: Option<(u64, Box<dyn DiskFile>)> = None;
-        for index in range {
-            let Some(slot) = self.index.slot(index) else { break };
-            let known = frame
-                .take()
-                .filter(|(at, _)| (at.segment, at.offset) == (slot.segment, slot.offset));
-            let bytes = match known {
-                Some((_, bytes)) => bytes,
-                None => self.read_frame(slot, &mut file)?,
-            };
-            let found = frame_at(&bytes, 0, self.identity.salt(slot.segment))
-                .ok_or_else(|| unreadable("its checksum is wrong"))?;
-            let record = record::decode(found.payload).map_err(unreadable)?;
-            let Step::Append(entries) = &record.step else {
-                return Err(unreadable("it has no entries"));
-            };
-            let entry = entries
-                .get(slot.position as usize)
-                .filter(|entry| entry.id.index == index)
-                .ok_or_else(|| unreadable("it has different entries"))?;
-            each(entry).map_err(unreadable)?;
-            frame = Some((slot, bytes));
+        EntryReader { disk: &*self.disk, identity: self.identity, index: &self.index }
+            .read(range, each)
+    }
+
+    /// Makes older programs refuse the log, before it gets entries of this format version. A failure must not stop the
+    /// log, which may have to free a full disk: those programs then fail at the entries, with a less clear error.
+    pub(crate) fn require_format(&mut self, format: FormatVersion) {
+        if let Err(error) = self.identity_file.require_format(&*self.disk, format) {
+            tracing::warn!(event = "format_version_not_marked", %error);
         }
-        Ok(())
     }
 
     /// Frees the segments whose entries are all purged.
@@ -210,27 +197,6 @@ impl Wal {
             names.push(segment_name(oldest.number));
         }
         self.allocator.retire(names);
-    }
-
-    fn read_frame(
-        &self,
-        slot: Slot,
-        file: &mut Option<(u64, Box<dyn DiskFile>)>,
-    ) -> io::Result<Vec<u8>> {
-        if file.as_ref().is_none_or(|(number, _)| *number != slot.segment) {
-            *file = Some((slot.segment, self.disk.open(&segment_name(slot.segment))?));
-        }
-        let (_, file) = file.as_ref().expect("it was just opened");
-        let mut bytes = vec![0; FRAME_HEADER_BYTES];
-        file.read_at(&mut bytes, u64::from(slot.offset))?;
-        let payload = u32::from_le_bytes(bytes[4..8].try_into().expect("4 bytes")) as usize;
-        if payload as u64 > file.bytes()? {
-            return Err(unreadable("its length is wrong"));
-        }
-        bytes.resize(FRAME_HEADER_BYTES + payload, 0);
-        let rest = u64::from(slot.offset) + FRAME_HEADER_BYTES as u64;
-        file.read_at(&mut bytes[FRAME_HEADER_BYTES..], rest)?;
-        Ok(bytes)
     }
 
     // After a failed write or sync the frame may or may not be on disk, and no later sync shows it. So it is written
@@ -414,8 +380,4 @@ fn sync(monitor: &Monitor, file: &dyn DiskFile) -> Result<(), (Operation, io::Er
     file.sync().map_err(|error| (Operation::Sync, error))?;
     monitor.metrics.synced(begun.elapsed());
     Ok(())
-}
-
-fn unreadable(why: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("invalid frame in the log: {}", why.into()))
 }

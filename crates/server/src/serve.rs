@@ -108,7 +108,12 @@ impl StartError {
             StartError::Database(error) => database_exit(error),
             StartError::Listen { .. } => Exit::Port,
             StartError::Log(OpenError::InUse { .. }) => Exit::InUse,
-            StartError::Log(OpenError::Damaged { .. } | OpenError::Foreign { .. }) => Exit::Data,
+            StartError::Log(
+                OpenError::Damaged { .. }
+                | OpenError::Foreign { .. }
+                | OpenError::NewerFormat { .. }
+                | OpenError::UnfinishedRestore { .. },
+            ) => Exit::Data,
             StartError::Log(OpenError::Io { .. }) | StartError::Key(_) | StartError::Silent(_) => {
                 Exit::Unreachable
             }

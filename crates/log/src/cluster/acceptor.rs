@@ -144,7 +144,8 @@ async fn serve(
         loop {
             let read = timeout(SILENCE_TIMEOUT, read_frame(&mut reader)).await;
             let (call, request) = read.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
-            if call == PING && was_removed(context, &caller) {
+            let is_too_old = || context.dialer().check_version(caller.node).is_err();
+            if call == PING && (was_removed(context, &caller) || is_too_old()) {
                 // It connects again, and is told so.
                 return Ok(());
             }

@@ -7,8 +7,7 @@ use tenure_core::RULES;
 
 use super::context::ClusterContext;
 use super::handshake::{
-    Handshake, HandshakeReply, NodeInfo, lost_its_data, not_a_member, read_handshake, rejected,
-    send_reply,
+    Handshake, HandshakeReply, NodeInfo, Rejection, lost_its_data, read_handshake, send_response,
 };
 use super::transport::Stream;
 use crate::wal::record::Member;
@@ -21,15 +20,15 @@ pub(super) async fn accept_handshake(
     let caller = match read_handshake(stream).await? {
         Ok(handshake) => verify_caller(context, handshake).await,
         // The caller gets a reply, too: its call number is this node's protocol version.
-        Err(error) => Err(error),
+        Err(error) => Err(error.into()),
     };
     let reply = |caller: &Option<NodeInfo>| HandshakeReply {
         node: context.membership.own_info(),
         known_position: caller.and_then(|caller| context.known_position(caller.node)),
     };
-    let reply = caller.as_ref().map(reply).map_err(ToString::to_string);
-    send_reply(stream, reply).await?;
-    caller
+    let reply = caller.as_ref().map(reply).map_err(Rejection::clone);
+    send_response(stream, (reply, context.own_version())).await?;
+    Ok(caller?)
 }
 
 /// Whether a caller is missing in a list of members that is at least as new as its own.
@@ -44,11 +43,10 @@ pub(super) fn was_removed(context: &ClusterContext, caller: &NodeInfo) -> bool {
 async fn verify_caller(
     context: &ClusterContext,
     handshake: Handshake,
-) -> io::Result<Option<NodeInfo>> {
+) -> Result<Option<NodeInfo>, Rejection> {
     let (dialer, from) = (context.dialer(), handshake.from);
     let (members, is_removed) = (dialer.membership.members(), was_removed(context, &from));
-    check_handshake(dialer.membership.own_info(), &members, is_removed, &handshake)
-        .map_err(rejected)?;
+    check_handshake(dialer.membership.own_info(), &members, is_removed, &handshake)?;
     if handshake.is_probe {
         return Ok(None);
     }
@@ -59,17 +57,21 @@ async fn verify_caller(
     let known = known.or(handshake.caller_member.as_ref());
     let Some(known) = known else { return Ok(Some(from)) };
     let (node, address) = (from.node, &known.peer);
-    let answering = dialer.probe(node, known).await.map_err(|why| {
-        rejected(format!("node {node} connects, but cannot be reached at {address}: {why}"))
+    let (answering, version) = dialer.probe(node, known).await.map_err(|why| {
+        format!("node {node} connects, but cannot be reached at {address}: {why}")
     })?;
     if answering.incarnation == from.incarnation {
+        dialer.versions.record(node, version);
+        dialer.check_version(node)?;
         return Ok(Some(from));
     }
     if answering.node != node {
         let other = answering.node;
-        return Err(rejected(format!("node {node} connects, but node {other} is at {address}")));
+        return Err(Rejection::from(format!(
+            "node {node} connects, but node {other} is at {address}"
+        )));
     }
-    Err(rejected(format!(
+    Err(Rejection::from(format!(
         "another process with the data of node {node} runs at {address}: stop the one with the copy"
     )))
 }
@@ -79,23 +81,25 @@ fn check_handshake(
     members: &BTreeMap<u64, Member>,
     is_removed: bool,
     handshake: &Handshake,
-) -> Result<(), String> {
+) -> Result<(), Rejection> {
     let Handshake { from, to, is_probe, .. } = handshake;
     // Whatever id the caller expects: a restored node must find the old cluster, whose ids may be others.
     if *is_probe {
         return Ok(());
     }
     if *to != own.node {
-        return Err(format!("this is node {}, not {to}: check the addresses in `peers`", own.node));
+        return Err(
+            format!("this is node {}, not {to}: check the addresses in `peers`", own.node).into()
+        );
     }
     if from.node == own.node {
-        return Err(format!("there are two nodes {to}, or the node has connected to itself"));
+        return Err(format!("there are two nodes {to}, or the node has connected to itself").into());
     }
     if handshake.rules != RULES {
         return Err(format!(
             "node {} applies the log by version {} of the lock rules, this one by {RULES}: stop all nodes, and start them with one version",
             from.node, handshake.rules
-        ));
+        ).into());
     }
     // A single node gets a new cluster id when others join. A joining node may still have the old id; the node that admitted
     // it recognises it by its log id.
@@ -107,11 +111,14 @@ fn check_handshake(
     {
         return Err(format!(
             "node {to} belongs to cluster {own_cluster:016x}, not to {other_cluster:016x}"
-        ));
+        )
+        .into());
     }
     match members.get(&from.node) {
-        Some(known) if known.log != 0 && known.log != from.log => Err(lost_its_data(from.node)),
-        None if is_removed => Err(not_a_member(from.node)),
+        Some(known) if known.log != 0 && known.log != from.log => {
+            Err(lost_its_data(from.node).into())
+        }
+        None if is_removed => Err(Rejection::removed(from.node)),
         _ => Ok(()),
     }
 }
@@ -137,6 +144,7 @@ mod tests {
 
     fn check(from: NodeInfo, to: u64) -> Result<(), String> {
         check_handshake(OWN, &members(), false, &handshake(from, to))
+            .map_err(|rejection| rejection.why)
     }
 
     #[test]
@@ -179,14 +187,14 @@ mod tests {
             let handshake = Handshake { is_probe, ..handshake(removed, 1) };
             check_handshake(OWN, &members(), true, &handshake)
         };
-        assert!(check(false).unwrap_err().contains("not a member"));
+        assert_eq!(check(false), Err(Rejection::removed(4)));
         assert_eq!(check(true), Ok(()));
     }
 
     #[test]
     fn node_with_other_lock_rules_is_rejected() {
         let newer = Handshake { rules: RULES + 1, ..handshake(node_info(2, 22, Some(11)), 1) };
-        let refused = check_handshake(OWN, &members(), false, &newer).unwrap_err();
+        let refused = check_handshake(OWN, &members(), false, &newer).unwrap_err().why;
         assert!(refused.contains("one version"), "{refused}");
     }
 

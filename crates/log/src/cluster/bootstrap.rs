@@ -185,7 +185,8 @@ async fn query_peers(context: &ClusterContext, peers: &BTreeMap<u64, String>) ->
     let others = peers.iter().filter(|(node, _)| **node != context.membership.node);
     let probes = others.map(|(node, address)| async move {
         let known = Member { peer: address.clone(), ..Member::default() };
-        context.dialer().probe(*node, &known).await.map_or_else(|why| refusing(*node, &why), Some)
+        let probed = context.dialer().probe(*node, &known).await;
+        probed.map_or_else(|why| refusing(*node, &why), |(info, _)| Some(info))
     });
     futures::future::join_all(probes).await.into_iter().flatten().collect()
 }

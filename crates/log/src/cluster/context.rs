@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{Command, SubmitError, Unready};
+use tenure_core::{FormatVersion, SubmitError, Unready};
 
 use super::broadcast::Broadcaster;
 use super::dialer::Dialer;
@@ -20,6 +20,7 @@ use crate::queue::CommandQueue;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::types::{Raft, entry_id};
 use crate::runtime::{Instant, sleep, timeout};
+use crate::versions::{NodeVersion, Versions, agreed_format};
 use crate::wal::position::LogPosition;
 use crate::wal::record::EntryId;
 
@@ -111,17 +112,26 @@ impl ClusterContext {
         &self.connections.dialer.rollback_detector
     }
 
-    /// Converts commands to what every member can apply. Once the log has a command of a newer kind, all members must
-    /// know it.
-    pub(crate) fn compatible_with_all(&self, commands: Vec<Command>) -> Vec<Command> {
-        let in_log = self.state_machine.format();
-        if commands.iter().all(|command| command.version() <= in_log) {
-            return commands;
+    pub(super) fn versions(&self) -> &Versions {
+        &self.connections.dialer.versions
+    }
+
+    pub(super) fn own_version(&self) -> NodeVersion {
+        self.versions().own(self.state_machine.format())
+    }
+
+    /// The higher format version that the leader should write to the log now, if there is one.
+    pub(crate) fn next_format(&self) -> Option<FormatVersion> {
+        let (current, known) = (self.state_machine.format(), self.versions().format_max());
+        if current == known {
+            return None;
         }
-        let members = self.membership.members();
-        let oldest = members.keys().map(|node| self.dialer().commands_version(*node)).min();
-        let version = oldest.map_or(in_log, |oldest| oldest.max(in_log));
-        commands.into_iter().map(|command| command.for_version(version)).collect()
+        let version_of = |node| match node == self.membership.node {
+            true => Some(self.own_version()),
+            false => self.versions().of_peer(node).filter(|_| !self.is_down(node)),
+        };
+        let members: Vec<_> = self.membership.members().into_keys().map(version_of).collect();
+        Some(agreed_format(&members).min(known)).filter(|agreed| *agreed > current)
     }
 
     /// The connection to a member. `None` if the node is not one.

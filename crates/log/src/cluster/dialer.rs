@@ -1,19 +1,19 @@
 //! Connects to other nodes.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use tenure_core::{FormatVersion, RULES};
+use tenure_core::RULES;
 
-use super::handshake::{Handshake, NodeInfo, not_a_member, send_handshake};
+use super::handshake::{Handshake, NodeInfo, Rejection, RejectionKind, Response, send_handshake};
 use super::membership::MembershipView;
 use super::rollback_detector::RollbackDetector;
 use super::transport::{Stream, Transport};
+use crate::raft::state_machine::StateMachine;
 use crate::runtime::timeout;
+use crate::versions::{NodeVersion, Versions};
 use crate::wal::record::Member;
 
 /// How long connecting may take, with the handshake.
@@ -26,20 +26,27 @@ pub(crate) struct Dialer {
     pub(super) transport: Arc<dyn Transport>,
     pub(super) membership: Arc<MembershipView>,
     pub(super) rollback_detector: RollbackDetector,
-    /// The command version that each node had at the last handshake.
-    commands: Mutex<BTreeMap<u64, FormatVersion>>,
+    pub(super) versions: Arc<Versions>,
+    state_machine: Arc<StateMachine>,
     is_rejected_as_removed: AtomicBool,
 }
 
 impl Dialer {
     /// A dialer that has not met any node yet.
-    pub(super) fn new(
+    pub(crate) fn new(
         transport: Arc<dyn Transport>,
         membership: Arc<MembershipView>,
-        rollback_detector: RollbackDetector,
+        state_machine: Arc<StateMachine>,
+        versions: Arc<Versions>,
     ) -> Self {
-        let (commands, is_rejected_as_removed) = Default::default();
-        Dialer { transport, membership, rollback_detector, commands, is_rejected_as_removed }
+        Dialer {
+            transport,
+            membership,
+            rollback_detector: RollbackDetector::new(state_machine.clone()),
+            versions,
+            state_machine,
+            is_rejected_as_removed: AtomicBool::new(false),
+        }
     }
 
     /// Connects to a node. `known` is what is known of it.
@@ -48,12 +55,31 @@ impl Dialer {
         node: u64,
         known: &Member,
     ) -> io::Result<(Box<dyn Stream>, NodeInfo)> {
-        let opened = self.open(node, known, false, HANDSHAKE_TIMEOUT).await;
-        let is_removed = |why: &io::Error| why.to_string() == not_a_member(self.membership.node);
-        if opened.as_ref().err().is_none_or(is_removed) {
-            self.is_rejected_as_removed.store(opened.is_err(), Ordering::Relaxed);
+        let (stream, (reply, version)) = self.open(node, known, false, HANDSHAKE_TIMEOUT).await?;
+        match reply.as_ref().map_err(|rejection| rejection.kind) {
+            Ok(_) | Err(RejectionKind::TooOld) => self.versions.record(node, version),
+            Err(RejectionKind::Removed) => {
+                self.is_rejected_as_removed.store(true, Ordering::Relaxed)
+            }
+            Err(RejectionKind::Other) => {}
         }
-        opened
+        let reply = reply?;
+        self.check_version(node)?;
+        self.membership.check_not_stale_leader(&reply.node)?;
+        if let Some(known_position) = reply.known_position {
+            self.rollback_detector.report_known_position(known_position);
+        }
+        self.is_rejected_as_removed.store(false, Ordering::Relaxed);
+        Ok((stream, reply.node))
+    }
+
+    /// Rejects a node whose program was too old for this node's state at the last handshake.
+    pub(super) fn check_version(&self, node: u64) -> Result<(), Rejection> {
+        let needed = self.state_machine.format();
+        match self.versions.format_max_of(node) {
+            Some(known) if known < needed => Err(Rejection::too_old(node, known, needed)),
+            _ => Ok(()),
+        }
     }
 
     /// Whether a node has rejected this one as removed, and none has accepted it since.
@@ -62,8 +88,13 @@ impl Dialer {
     }
 
     /// Returns which node answers at an address.
-    pub(super) async fn probe(&self, node: u64, known: &Member) -> io::Result<NodeInfo> {
-        Ok(self.open(node, known, true, PROBE_TIMEOUT).await?.1)
+    pub(super) async fn probe(
+        &self,
+        node: u64,
+        known: &Member,
+    ) -> io::Result<(NodeInfo, NodeVersion)> {
+        let (_, (reply, version)) = self.open(node, known, true, PROBE_TIMEOUT).await?;
+        Ok((reply?.node, version))
     }
 
     async fn open(
@@ -72,30 +103,15 @@ impl Dialer {
         known: &Member,
         is_probe: bool,
         longest: Duration,
-    ) -> io::Result<(Box<dyn Stream>, NodeInfo)> {
+    ) -> io::Result<(Box<dyn Stream>, Response)> {
         let opening = async {
             let mut stream = self.transport.open(&known.peer).await?;
             let caller_member = self.membership.member(self.membership.node);
             let (from, log) = (self.membership.own_info(), known.log);
             let handshake = Handshake { from, caller_member, to, log, is_probe, rules: RULES };
-            let (reply, commands) = send_handshake(&mut stream, handshake, known).await?;
-            if !is_probe {
-                self.commands.lock().insert(to, commands);
-                self.membership.check_not_stale_leader(&reply.node)?;
-            }
-            if let Some(known_position) = reply.known_position {
-                self.rollback_detector.report_known_position(known_position);
-            }
-            Ok((stream, reply.node))
+            let response = send_handshake(&mut stream, handshake).await?;
+            Ok((stream, response))
         };
         timeout(longest, opening).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-    }
-
-    /// The version of the commands that a node knows. One that has not been reached yet may have the first.
-    pub(super) fn commands_version(&self, node: u64) -> FormatVersion {
-        match node == self.membership.node {
-            true => FormatVersion::LATEST,
-            false => self.commands.lock().get(&node).copied().unwrap_or_default(),
-        }
     }
 }

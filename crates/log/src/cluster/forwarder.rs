@@ -8,11 +8,12 @@ use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tenure_core::{Command, FormatVersion, Unready};
+use tenure_core::{Command, Unready};
 
 use super::context::{ClusterContext, LEADER_RETRY_DELAY, NO_QUORUM_AFTER};
 use super::membership::Leadership;
 use super::message::{ForwardedBatch, Request};
+use crate::proposal::for_format;
 use crate::proposer::drain_queue;
 use crate::queue::Disconnect;
 use crate::runtime::{Instant, sleep, timeout};
@@ -72,12 +73,11 @@ async fn forward_next(context: &ClusterContext, leadership: Leadership) {
     if drained.commands.is_empty() {
         return;
     }
-    let version = leadership
-        .leader
-        .map_or(FormatVersion::FIRST, |leader| context.dialer().commands_version(leader));
-    let version = version.max(context.state_machine.format());
-    if version < FormatVersion::LATEST {
-        drained.commands = drained.commands.into_iter().map(|it| it.for_version(version)).collect();
+    // An older leader must be able to decode the batch. Each leader converts it to the format of the log.
+    if let Some(known) =
+        leadership.leader.and_then(|leader| context.versions().format_max_of(leader))
+    {
+        drained.commands = for_format(drained.commands, known);
     }
     let (id, commands) = context.queue().forward(leadership.term, drained);
     forward(context, ForwardedBatch { term: leadership.term, id, commands }).await;

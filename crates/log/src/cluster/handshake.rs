@@ -8,6 +8,7 @@ use tokio::io::AsyncWriteExt;
 
 use super::frame::{frame, read_frame};
 use super::transport::Stream;
+use crate::versions::NodeVersion;
 use crate::wal::position::LogPosition;
 use crate::wal::record::{EntryId, Member};
 
@@ -56,24 +57,73 @@ pub(super) struct HandshakeReply {
     pub(super) known_position: Option<LogPosition>,
 }
 
-/// Introduces this node to the one that it called. `expected` is what is known of that node. Returns the reply, and the
-/// version of the commands that the other node knows.
+/// Why a caller is rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{why}")]
+pub(super) struct Rejection {
+    pub(super) kind: RejectionKind,
+    pub(super) why: String,
+}
+
+/// The rejections on which a caller acts. Encoded by position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum RejectionKind {
+    Other,
+    Removed,
+    TooOld,
+}
+
+impl Rejection {
+    /// Programs before format version 5 send and recognise only this text.
+    pub(super) fn removed(node: u64) -> Self {
+        let why = format!("node {node} was removed: it is not a member of this cluster");
+        Rejection { kind: RejectionKind::Removed, why }
+    }
+
+    pub(super) fn too_old(node: u64, known: FormatVersion, needed: FormatVersion) -> Self {
+        let why = format!(
+            "the cluster has format version {needed}, and node {node} knows only up to {known}: install a newer version of \
+             Tenure on node {node}"
+        );
+        Rejection { kind: RejectionKind::TooOld, why }
+    }
+}
+
+impl From<String> for Rejection {
+    fn from(why: String) -> Self {
+        Rejection { kind: RejectionKind::Other, why }
+    }
+}
+
+impl From<io::Error> for Rejection {
+    fn from(error: io::Error) -> Self {
+        error.to_string().into()
+    }
+}
+
+impl From<Rejection> for io::Error {
+    fn from(rejection: Rejection) -> Self {
+        rejected(rejection.why)
+    }
+}
+
+/// The decision of the called node, and its version.
+pub(super) type Response = (Result<HandshakeReply, Rejection>, NodeVersion);
+
+/// Introduces this node to the one that it called.
 pub(super) async fn send_handshake(
     stream: &mut Box<dyn Stream>,
     handshake: Handshake,
-    expected: &Member,
-) -> io::Result<(HandshakeReply, FormatVersion)> {
-    let to = handshake.to;
+) -> io::Result<Response> {
     stream.write_all(&frame(PROTOCOL, &handshake)).await?;
     stream.flush().await?;
     let (protocol, body) = read_frame(stream).await?;
     check_protocol(protocol)?;
-    let (reply, commands) = decode_reply(&body)?;
-    let reply = reply.map_err(rejected)?;
-    if expected.log != 0 && expected.log != reply.node.log {
-        return Err(rejected(lost_its_data(to)));
+    let (reply, version) = decode_response(&body, handshake.from.node)?;
+    if reply.as_ref().is_ok_and(|reply| handshake.log != 0 && handshake.log != reply.node.log) {
+        return Err(rejected(lost_its_data(handshake.to)));
     }
-    Ok((reply, commands))
+    Ok((reply, version))
 }
 
 /// Reads the caller's handshake. The inner error is for the caller: it speaks another version of the protocol.
@@ -84,19 +134,37 @@ pub(super) async fn read_handshake(
     Ok(check_protocol(protocol).and_then(|()| decode(&body)))
 }
 
-/// Answers a handshake: with this node's data, or with the reason for the rejection.
-pub(super) async fn send_reply(
+/// Answers a handshake.
+pub(super) async fn send_response(
     stream: &mut Box<dyn Stream>,
-    reply: Result<HandshakeReply, String>,
+    response: Response,
 ) -> io::Result<()> {
-    stream.write_all(&frame(PROTOCOL, &(reply, FormatVersion::LATEST))).await?;
+    stream.write_all(&frame(PROTOCOL, &encodable(response))).await?;
     stream.flush().await
 }
 
-/// Nodes of the first version send no command version after their reply, and ignore the one that they get.
-fn decode_reply(body: &[u8]) -> io::Result<(Result<HandshakeReply, String>, FormatVersion)> {
-    let (reply, rest) = postcard::take_from_bytes(body).map_err(invalid)?;
-    Ok((reply, if rest.is_empty() { FormatVersion::FIRST } else { decode(rest)? }))
+/// Each program reads the parts that it knows: the first since format version 1, the second since 2, the others since 5.
+fn encodable((reply, version): Response) -> impl Serialize {
+    let kind = reply.as_ref().err().map_or(RejectionKind::Other, |rejection| rejection.kind);
+    (reply.map_err(|rejection| rejection.why), version.format_allowed, version, kind)
+}
+
+fn decode_response(body: &[u8], caller: u64) -> io::Result<Response> {
+    let (reply, rest): (Result<HandshakeReply, String>, _) =
+        postcard::take_from_bytes(body).map_err(invalid)?;
+    let (format_max, rest) = match rest.is_empty() {
+        true => (FormatVersion::FIRST, rest),
+        false => postcard::take_from_bytes(rest).map_err(invalid)?,
+    };
+    if rest.is_empty() {
+        let removed = Rejection::removed(caller);
+        let reply = reply.map_err(|why| if why == removed.why { removed } else { why.into() });
+        return Ok((reply, NodeVersion::of_old_program(format_max)));
+    }
+    let (version, rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
+    // A later program may have more kinds.
+    let kind = decode(rest).unwrap_or(RejectionKind::Other);
+    Ok((reply.map_err(|why| Rejection { kind, why }), version))
 }
 
 /// Why a node is rejected that has another log than the one it joined with.
@@ -105,11 +173,6 @@ pub(super) fn lost_its_data(node: u64) -> String {
         "node {node} does not have the data that it joined with, and may have lost votes or committed entries: remove node \
          {node} from the cluster and add it under a new id"
     )
-}
-
-/// Why a removed node is rejected. The caller recognises this text, so it is part of the protocol.
-pub(super) fn not_a_member(node: u64) -> String {
-    format!("node {node} was removed: it is not a member of this cluster")
 }
 
 /// The error for a rejected connection.
@@ -139,6 +202,7 @@ mod tests {
     use tenure_core::RULES;
 
     use super::*;
+    use crate::versions::{Program, Versions};
 
     const OWN: NodeInfo = NodeInfo {
         node: 1,
@@ -157,7 +221,6 @@ mod tests {
             theirs.write_all(&frame(PROTOCOL + 1, &"a message of a later version")).await.unwrap();
         };
         let mut ours: Box<dyn Stream> = Box::new(ours);
-        let other = Member { peer: String::new(), log: 22, cluster: 11 };
         let handshake = Handshake {
             from: OWN,
             caller_member: None,
@@ -166,19 +229,41 @@ mod tests {
             is_probe: false,
             rules: RULES,
         };
-        let greeting = send_handshake(&mut ours, handshake, &other);
+        let greeting = send_handshake(&mut ours, handshake);
         let refused = tokio::join!(greeting, newer).0.unwrap_err().to_string();
         assert!(refused.contains("version 2") && refused.contains("this one 1"), "{refused}");
     }
 
+    fn decoded(sent: &impl Serialize) -> Response {
+        decode_response(&postcard::to_stdvec(sent).unwrap(), 2).unwrap()
+    }
+
+    fn version() -> NodeVersion {
+        Versions::new(Program::default(), Some(FormatVersion::END_DELAY))
+            .own(FormatVersion::SHORTEN)
+    }
+
     #[test]
-    fn first_version_and_newer_nodes_can_connect() {
-        let reply = Ok::<_, String>(HandshakeReply { node: OWN, known_position: None });
-        let first = postcard::to_stdvec(&reply).unwrap();
-        let newer = postcard::to_stdvec(&(&reply, FormatVersion::LATEST)).unwrap();
-        assert_eq!(decode_reply(&first).unwrap().1, FormatVersion::FIRST);
-        assert_eq!(decode_reply(&newer).unwrap().1, FormatVersion::LATEST);
-        let read: Result<HandshakeReply, String> = decode(&newer).unwrap();
-        assert_eq!(read.unwrap().node, OWN, "as a node of the first version reads it");
+    fn old_and_new_programs_read_each_other() {
+        let reply = || HandshakeReply { node: OWN, known_position: None };
+        let old = Ok::<_, String>(reply());
+        assert_eq!(decoded(&old).1.program.format_max.get(), 1);
+        assert_eq!(decoded(&(&old, 4_u64)).1.program.format_max.get(), 4);
+        let new = encodable((Ok(reply()), version()));
+        assert_eq!(decoded(&new).1, version());
+        let read_by_old: (Result<HandshakeReply, String>, u64) =
+            decode(&postcard::to_stdvec(&new).unwrap()).unwrap();
+        assert_eq!((read_by_old.0.unwrap().node, read_by_old.1), (OWN, 4));
+    }
+
+    #[test]
+    fn removal_is_recognised_by_its_kind_or_by_the_text_of_an_old_program() {
+        let reworded = Rejection { kind: RejectionKind::Removed, why: "other words".into() };
+        assert_eq!(
+            decoded(&encodable((Err(reworded.clone()), version()))).0.unwrap_err(),
+            reworded
+        );
+        let old = Err::<(), _>("node 2 was removed: it is not a member of this cluster");
+        assert_eq!(decoded(&(old, 4_u64)).0.unwrap_err().kind, RejectionKind::Removed);
     }
 }

@@ -12,10 +12,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::dialer::Dialer;
 use super::frame::{frame, read_frame};
-use super::membership::MembershipView;
 use super::message::{PingReply, Request};
-use super::rollback_detector::RollbackDetector;
-use super::transport::{Stream, Transport};
+use super::transport::Stream;
 use crate::runtime::{Instant, Tasks, sleep, timeout};
 use crate::wal::position::LogPosition;
 use crate::wal::record::Member;
@@ -141,12 +139,7 @@ pub(crate) struct PeerConnections {
 
 impl PeerConnections {
     /// No connections yet.
-    pub(crate) fn new(
-        transport: Arc<dyn Transport>,
-        membership: Arc<MembershipView>,
-        rollback_detector: RollbackDetector,
-    ) -> Self {
-        let dialer = Dialer::new(transport, membership, rollback_detector);
+    pub(crate) fn new(dialer: Dialer) -> Self {
         PeerConnections { dialer: Arc::new(dialer), connections: Mutex::default() }
     }
 

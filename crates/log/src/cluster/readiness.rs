@@ -41,6 +41,8 @@ impl ClusterContext {
         let delay = delay.measure(committed, applied, now);
         if self.rollback_detector().has_diverged() {
             Some(Fault::Diverged)
+        } else if self.versions().unknown_format().is_some() {
+            Some(Fault::TooOld)
         } else if self.has_no_quorum() {
             Some(self.why_no_quorum())
         } else if let Some(leader) = self.unreachable_leader() {

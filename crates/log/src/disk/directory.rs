@@ -25,8 +25,9 @@ const LOCK_RETRY: Duration = Duration::from_millis(10);
 pub(crate) struct Directory {
     path: PathBuf,
     // Closing the file releases the lock.
-    _lock: File,
+    _lock: Option<File>,
     names: File,
+    is_writable: bool,
 }
 
 impl Directory {
@@ -39,21 +40,39 @@ impl Directory {
             .truncate(false)
             .open(path.join(LOCK_FILE))
             .map_err(|error| failed("open the lock file in", error))?;
-        let begun = Instant::now();
-        loop {
-            match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
-                Ok(()) => break,
-                Err(rustix::io::Errno::WOULDBLOCK) if begun.elapsed() < LOCK_WAIT_MAX => {
-                    std::thread::sleep(LOCK_RETRY);
-                }
-                Err(rustix::io::Errno::WOULDBLOCK) => {
-                    return Err(OpenError::InUse { dir: path.into() });
-                }
-                Err(error) => return Err(failed("lock", error.into())),
-            }
+        take_lock(&lock, FlockOperation::NonBlockingLockExclusive, path)?;
+        let names = File::open(path).map_err(|error| failed("open", error))?;
+        Ok(Directory { path: path.into(), _lock: Some(lock), names, is_writable: true })
+    }
+
+    /// Opens a directory that no node uses, also on a read-only mount. Its files are opened for reading only.
+    pub(crate) fn open_read_only(path: &Path) -> Result<Self, OpenError> {
+        let failed = |what, error: io::Error| OpenError::Io { what, path: path.into(), error };
+        let lock = match File::open(path.join(LOCK_FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            lock => Some(lock.map_err(|error| failed("open the lock file in", error))?),
+        };
+        if let Some(lock) = &lock {
+            take_lock(lock, FlockOperation::NonBlockingLockShared, path)?;
         }
         let names = File::open(path).map_err(|error| failed("open", error))?;
-        Ok(Directory { path: path.into(), _lock: lock, names })
+        Ok(Directory { path: path.into(), _lock: lock, names, is_writable: false })
+    }
+}
+
+fn take_lock(lock: &File, operation: FlockOperation, dir: &Path) -> Result<(), OpenError> {
+    let begun = Instant::now();
+    loop {
+        match flock(lock, operation) {
+            Ok(()) => return Ok(()),
+            Err(rustix::io::Errno::WOULDBLOCK) if begun.elapsed() < LOCK_WAIT_MAX => {
+                std::thread::sleep(LOCK_RETRY);
+            }
+            Err(rustix::io::Errno::WOULDBLOCK) => return Err(OpenError::InUse { dir: dir.into() }),
+            Err(error) => {
+                return Err(OpenError::Io { what: "lock", path: dir.into(), error: error.into() });
+            }
+        }
     }
 }
 
@@ -84,7 +103,7 @@ impl Disk for Directory {
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        Ok(Box::new(private_file().open(self.path.join(name))?))
+        Ok(Box::new(private_file().write(self.is_writable).open(self.path.join(name))?))
     }
 
     fn create(&self, name: &str, bytes: u64) -> io::Result<Box<dyn DiskFile>> {

@@ -17,6 +17,11 @@ impl NoDirectory {
         let error = io::Error::new(io::ErrorKind::Unsupported, why);
         Err(OpenError::Io { what: "store locks in", path: path.into(), error })
     }
+
+    /// Fails as [`Self::open`] does.
+    pub(crate) fn open_read_only(path: &Path) -> Result<Self, OpenError> {
+        Self::open(path)
+    }
 }
 
 impl Disk for NoDirectory {
@@ -56,7 +61,7 @@ mod tests {
     #[test]
     fn error_names_the_directory_and_the_alternatives() {
         assert_eq!(
-            NoDirectory::open(Path::new("locks")).unwrap_err().to_string(),
+            NoDirectory::open_read_only(Path::new("locks")).unwrap_err().to_string(),
             "cannot store locks in locks: a log on disk needs Unix; connect to a server, or use memory:"
         );
     }

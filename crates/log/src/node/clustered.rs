@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
-use super::{ElectionTiming, NodeParts, close, start_raft};
+use super::{ElectionTiming, Node, NodeParts, close, start_raft};
 use crate::cluster::context::{ClusterContext, LEADER_TIMEOUT};
+use crate::cluster::dialer::Dialer;
 use crate::cluster::handle::ClusterRequests;
 use crate::cluster::membership::MembershipView;
 use crate::cluster::peer_connection::PeerConnections;
-use crate::cluster::rollback_detector::RollbackDetector;
 use crate::cluster::tasks;
 use crate::error::OpenError;
 use crate::injected_bug::{InjectedBug, has_bug};
@@ -33,17 +33,25 @@ const LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// Waits for a majority, for any time: until then the node can answer nothing, not even whether a client is authorized.
 pub(super) async fn until_ready<T>(
     ready: impl Future<Output = T>,
-    mut ended: watch::Receiver<bool>,
-) {
+    node: &Node,
+) -> Result<(), OpenError> {
     let mut ready = pin!(ready);
     loop {
         tokio::select! {
             biased;
-            _ = &mut ready => return,
-            _ = ended.wait_for(|ended| *ended) => return,
+            _ = &mut ready => break,
+            () = node.ended() => break,
+            () = node.versions.found_too_old() => break,
             () = sleep(LOG_INTERVAL) => tracing::info!(event = "majority_awaited"),
         }
     }
+    let Some(found) = node.versions.unknown_format() else { return Ok(()) };
+    node.stop().await;
+    Err(OpenError::NewerFormat {
+        what: "the cluster".into(),
+        found,
+        known: node.versions.format_max(),
+    })
 }
 
 /// Runs the node on the log's thread.
@@ -53,8 +61,16 @@ pub(super) async fn run(
     stopping: Arc<AtomicBool>,
     started: oneshot::Sender<Result<(), OpenError>>,
 ) {
-    let NodeParts { store, state_machine, stamp, snapshot_log_bytes, identity, cluster, dir } =
-        parts;
+    let NodeParts {
+        store,
+        state_machine,
+        stamp,
+        snapshot_log_bytes,
+        identity,
+        cluster,
+        versions,
+        dir,
+    } = parts;
     let cluster = cluster.expect("only a cluster node has cluster requests");
     store.join_cluster(identity.node);
     let incarnation = if has_bug(InjectedBug::ReusesIncarnations) { 0 } else { random() };
@@ -64,11 +80,9 @@ pub(super) async fn run(
         identity.log,
         state_machine.monitor.health.clone(),
     ));
-    let connections = Arc::new(PeerConnections::new(
-        cluster.transport.clone(),
-        membership.clone(),
-        RollbackDetector::new(state_machine.clone()),
-    ));
+    let dialer =
+        Dialer::new(cluster.transport.clone(), membership.clone(), state_machine.clone(), versions);
+    let connections = Arc::new(PeerConnections::new(dialer));
     let network = Network(Some((connections.clone(), store.clone())));
     let starting =
         start_raft(identity.node, CLUSTERED, network, store, state_machine.clone(), &dir);

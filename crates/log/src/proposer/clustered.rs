@@ -10,7 +10,7 @@ use super::{Proposer, RaftStopped};
 use crate::clock::LogClock;
 use crate::cluster::context::ClusterContext;
 use crate::injected_bug::{InjectedBug, has_bug};
-use crate::proposal::Proposal;
+use crate::proposal::{Proposal, for_format};
 use crate::runtime::{Instant, after_ready_tasks, sleep, sleep_until};
 use crate::wal::record::Origin;
 
@@ -58,9 +58,9 @@ impl Proposer {
         self.monitor.metrics.elected();
         context.inbox.open(term);
         // Clients of the former leader may be disconnected. The nodes announce the listeners that they have.
-        let resume =
-            self.forwarded_proposal(vec![Command::NewTerm], Origin { term, batches: Vec::new() });
-        self.write(context, resume, term).await?;
+        let raise = context.next_format().map(Command::raise_format);
+        self.write_own(context, raise.into_iter().chain([Command::NewTerm]).collect(), term)
+            .await?;
         // Waiting clients in sessions count as connected: most are connected to another node, and a lock that is
         // released now is granted to the next of them at once.
         while context.proposing_term() == Some(term) {
@@ -71,6 +71,9 @@ impl Proposer {
             wait_for_batches(context, due).await;
             // Batches that have arrived during the last sync are read first, and share this entry.
             after_ready_tasks(SIMULATED_READ_DELAY_MAX).await;
+            if let Some(format) = context.next_format().filter(|_| context.inbox.is_open()) {
+                self.write_own(context, vec![Command::raise_format(format)], term).await?;
+            }
             let batches = context.inbox.take();
             let ids = batches.iter().map(|batch| batch.id).collect();
             let mut commands: Vec<_> =
@@ -79,13 +82,24 @@ impl Proposer {
                 commands.push(Command::Tick);
             }
             if !commands.is_empty() {
-                let commands = context.compatible_with_all(commands);
+                let commands = for_format(commands, self.state_machine.format());
                 let proposal = self.forwarded_proposal(commands, Origin { term, batches: ids });
                 self.write(context, proposal, term).await?;
             }
             self.compact_log().await?;
         }
         Ok(())
+    }
+
+    /// Writes commands for which no client waits.
+    async fn write_own(
+        &mut self,
+        context: &ClusterContext,
+        commands: Vec<Command>,
+        term: u64,
+    ) -> Result<(), RaftStopped> {
+        let proposal = self.forwarded_proposal(commands, Origin { term, batches: Vec::new() });
+        self.write(context, proposal, term).await
     }
 
     fn forwarded_proposal(&mut self, commands: Vec<Command>, origin: Origin) -> Proposal {

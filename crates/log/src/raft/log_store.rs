@@ -12,7 +12,7 @@ use openraft::{
     AnyError, EntryPayload, LogId, OptionalSend, RaftLogReader, StorageError, StorageIOError, Vote,
 };
 use parking_lot::Mutex;
-use tenure_core::Time;
+use tenure_core::{FormatVersion, Time};
 use tokio::sync::watch;
 
 use super::types::{
@@ -195,6 +195,7 @@ impl StoreState {
             let frame = pending.take(count);
             let last = frame.clone().next_back().map(|entry| entry_id(entry.log_id));
             if let Some(wal) = &mut self.wal {
+                wal.require_format(frame.clone().map(format_of).max().unwrap_or_default());
                 let bytes = wal.write(Step::Append(frame.map(to_stored_entry).collect()))?;
                 self.durable = wal.durable().clone();
                 self.metrics.logged(bytes);
@@ -255,6 +256,13 @@ fn entries_within<'a>(entries: impl IntoIterator<Item = &'a RaftEntry>, bytes_ma
         bytes <= bytes_max
     });
     fit.count().max(1)
+}
+
+fn format_of(entry: &RaftEntry) -> FormatVersion {
+    match &entry.payload {
+        EntryPayload::Normal(proposal) => proposal.format(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => FormatVersion::FIRST,
+    }
 }
 
 fn written_bytes(entry: &RaftEntry) -> usize {

@@ -1,7 +1,7 @@
 //! The state machine's data as of one log entry, and its conversion to and from snapshots.
 
 use openraft::{LogId, SnapshotMeta, StoredMembership};
-use tenure_core::Machine;
+use tenure_core::{BadSnapshot, Machine};
 
 use super::types::{entry_id, log_id, members, membership};
 use crate::injected_bug::{InjectedBug, has_bug};
@@ -19,9 +19,9 @@ pub(crate) struct AppliedState {
 }
 
 impl AppliedState {
-    /// Restores a snapshot. An error describes what is invalid.
-    pub(crate) fn restore(snapshot: &Snapshot) -> Result<Self, String> {
-        let machine = Machine::restore(&snapshot.state).map_err(|error| error.to_string())?;
+    /// Restores a snapshot.
+    pub(crate) fn restore(snapshot: &Snapshot) -> Result<Self, BadSnapshot> {
+        let machine = Machine::restore(&snapshot.state)?;
         let (from, members) = &snapshot.meta.members;
         Ok(AppliedState {
             machine,

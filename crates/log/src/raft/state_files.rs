@@ -8,6 +8,7 @@ use tenure_core::{Machine, Revision, Time};
 
 use super::log_store::LogStore;
 use super::state::AppliedState;
+use super::types::RaftEntry;
 use crate::snapshot::{Snapshot, Snapshots};
 use crate::wal::record::EntryId;
 
@@ -57,15 +58,11 @@ impl StateFiles {
         Ok(machine)
     }
 
-    /// The state after all entries before index `end`, committed or not.
-    pub(crate) fn replay(&self, end: u64, stop: impl Fn() -> bool) -> io::Result<Machine> {
+    /// The state after all entries before index `end`.
+    fn replay(&self, end: u64, stop: impl Fn() -> bool) -> io::Result<Machine> {
         let (mut machine, next) = self.base()?;
         self.log.for_each_entry(next..end, |entry| {
-            if let EntryPayload::Normal(proposal) = entry.payload
-                && !proposal.is_void(entry.log_id.leader_id.term)
-            {
-                machine.apply(&proposal.batch);
-            }
+            apply_entry(&mut machine, &entry);
             if stop() { Err(io::Error::other("the node is stopping")) } else { Ok(()) }
         })?;
         Ok(machine)
@@ -75,6 +72,15 @@ impl StateFiles {
         let Some(newest) = self.snapshots.newest()? else { return Ok((Machine::new(), 0)) };
         let state = AppliedState::restore(&newest).map_err(io::Error::other)?;
         Ok((state.machine, after(newest.meta.last)))
+    }
+}
+
+/// Applies an entry to a copy of the state.
+pub(crate) fn apply_entry(machine: &mut Machine, entry: &RaftEntry) {
+    if let EntryPayload::Normal(proposal) = &entry.payload
+        && !proposal.is_void(entry.log_id.leader_id.term)
+    {
+        machine.apply(&proposal.batch);
     }
 }
 

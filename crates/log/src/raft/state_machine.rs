@@ -189,7 +189,11 @@ impl StateMachine {
             EntryPayload::Normal(proposal) if proposal.is_void(term) => return Vec::new(),
             EntryPayload::Normal(proposal) => proposal,
         };
+        let format = state.machine.format();
         let mut applied = state.machine.apply(&proposal.batch);
+        if state.machine.format() > format && self.is_live() {
+            tracing::info!(event = "format_version_raised", version = state.machine.format().get());
+        }
         on_apply(&state.machine, &applied.changes);
         if proposal.origin.is_some() {
             withhold_unconfirmed(&state.machine, &proposal.batch.commands, &mut applied.settled);

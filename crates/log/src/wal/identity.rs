@@ -1,7 +1,7 @@
 //! The identity file: the identity of the log, and the number of its newest segment.
 //!
 //! ```text
-//! page 0: the identity · pages 1 and 2: the number of the newest segment, written alternately
+//! page 0: the identity and the format version · pages 1 and 2: the number of the newest segment, written alternately
 //! ```
 //! The number is synced after the header of its segment and before the first frame in it. So a segment with this or a higher
 //! number must exist: without the number, a log that lost its newest segment would look like a shorter one, and a log that
@@ -10,6 +10,8 @@
 
 use std::io;
 use std::path::Path;
+
+use tenure_core::FormatVersion;
 
 use super::segment::{FirstPage, Identity, encode_identity, opened, read_identity, sealed};
 use crate::disk::{Disk, DiskFile};
@@ -32,6 +34,7 @@ pub fn has_log(dir: &Path) -> bool {
 /// The open identity file.
 pub(crate) struct IdentityFile {
     identity: Identity,
+    format: FormatVersion,
     begun: Option<u64>,
     file: Box<dyn DiskFile>,
     // The page for the next segment number: not the one with the newest.
@@ -39,16 +42,42 @@ pub(crate) struct IdentityFile {
 }
 
 impl IdentityFile {
-    /// Creates the identity of a new log. Written to a temporary file and renamed, so that it is never incomplete.
+    /// Creates the identity of a new log.
     pub(crate) fn create(disk: &dyn Disk, identity: Identity) -> io::Result<Self> {
+        let created = Self::write(disk, identity, FormatVersion::FIRST, None)?;
+        disk.sync_names()?;
+        Ok(created)
+    }
+
+    /// Raises the format version. Those before 5 are not recorded, because their programs accept only the first here.
+    pub(crate) fn require_format(
+        &mut self,
+        disk: &dyn Disk,
+        format: FormatVersion,
+    ) -> io::Result<()> {
+        if format <= self.format || format < FormatVersion::SECTIONS {
+            return Ok(());
+        }
+        *self = Self::write(disk, self.identity, format, self.begun)?;
+        disk.sync_names()
+    }
+
+    /// Writes a temporary file and renames it, so that the file is never incomplete.
+    fn write(
+        disk: &dyn Disk,
+        identity: Identity,
+        format: FormatVersion,
+        begun: Option<u64>,
+    ) -> io::Result<Self> {
         let file = disk.create(TEMPORARY, 0)?;
-        let mut bytes = encode_identity(identity);
+        let mut bytes = encode_identity(identity, format);
+        bytes.resize(NUMBER_PAGES[1], 0);
+        bytes.extend(begun.map(number_page).unwrap_or_default());
         bytes.resize(FILE_BYTES, 0);
         file.write_at(&bytes, 0)?;
         file.sync()?;
         disk.rename(TEMPORARY, IDENTITY_FILE)?;
-        disk.sync_names()?;
-        Ok(IdentityFile { identity, begun: None, file, next_page: 0 })
+        Ok(IdentityFile { identity, format, begun, file, next_page: 0 })
     }
 
     /// Reads the identity of an existing log.
@@ -66,7 +95,7 @@ impl IdentityFile {
         bytes.truncate(usize::try_from(size).expect("at most three pages"));
         file.read_at(&mut bytes, 0).map_err(failed)?;
         let page = &bytes[..bytes.len().min(PAGE_BYTES)];
-        let identity = read_identity(page).map_err(|page| match page {
+        let (identity, format) = read_identity(page).map_err(|page| match page {
             FirstPage::Foreign(why) => OpenError::Foreign { file: path(), why },
             FirstPage::Broken(why) => damaged(0, why),
             FirstPage::Header(_) | FirstPage::Prepared => damaged(0, "it is empty".into()),
@@ -75,12 +104,17 @@ impl IdentityFile {
             return Err(damaged(bytes.len(), "it is incomplete".into()));
         }
         let (begun, next_page) = newest(&bytes).map_err(|why| damaged(NUMBER_PAGES[0], why))?;
-        Ok(IdentityFile { identity, begun, file, next_page })
+        Ok(IdentityFile { identity, format, begun, file, next_page })
     }
 
     /// The identity of the log.
     pub(crate) fn identity(&self) -> Identity {
         self.identity
+    }
+
+    /// The format version that a program must know to read the entries.
+    pub(crate) fn format(&self) -> FormatVersion {
+        self.format
     }
 
     /// The newest segment that is known to have been begun.
@@ -90,13 +124,16 @@ impl IdentityFile {
 
     /// Records that a segment was begun, and syncs it. After an error the number may or may not be stored.
     pub(crate) fn set_begun(&mut self, number: u64) -> io::Result<()> {
-        let page = sealed(BEGUN_MAGIC, &number.to_le_bytes());
-        self.file.write_at(&page, NUMBER_PAGES[self.next_page] as u64)?;
+        self.file.write_at(&number_page(number), NUMBER_PAGES[self.next_page] as u64)?;
         self.file.sync()?;
         self.begun = Some(number);
         self.next_page = 1 - self.next_page;
         Ok(())
     }
+}
+
+fn number_page(number: u64) -> Vec<u8> {
+    sealed(BEGUN_MAGIC, &number.to_le_bytes())
 }
 
 // The newest segment number, and the page for the next one. An interrupted write corrupts one page only.
@@ -123,6 +160,18 @@ mod tests {
 
     fn open(disk: &FaultDisk) -> Result<IdentityFile, OpenError> {
         IdentityFile::open(disk, Path::new("log"))
+    }
+
+    #[test]
+    fn format_is_recorded_from_version_5_on_and_keeps_the_segment_number() {
+        let disk = FaultDisk::default();
+        let mut file = IdentityFile::create(&disk, IDENTITY).unwrap();
+        for (number, required, recorded) in [(1, 4, 1), (2, 6, 6), (3, 5, 6)] {
+            file.set_begun(number).unwrap();
+            file.require_format(&disk, FormatVersion::new(required)).unwrap();
+            let read = open(&disk).unwrap();
+            assert_eq!((read.format().get(), read.begun()), (recorded, Some(number)));
+        }
     }
 
     #[test]

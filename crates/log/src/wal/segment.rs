@@ -1,6 +1,7 @@
 //! The names and headers of the log's segments.
 
 use serde::{Deserialize, Serialize};
+use tenure_core::FormatVersion;
 
 use super::frame::Salt;
 use super::record::{Ballot, EntryId};
@@ -10,7 +11,7 @@ pub(crate) const HEADER_BYTES: usize = 4096;
 
 const MAGIC: &[u8; 8] = b"TENURSEG";
 const IDENTITY_MAGIC: &[u8; 8] = b"TENURLOG";
-// To be increased when an older program could misread a newer log.
+/// The format of pages. The first page of the identity file has the format version of the log in its place.
 const FORMAT: u32 = 1;
 const PREFIX_BYTES: usize = 20;
 
@@ -117,20 +118,26 @@ pub(crate) fn read_header(file: &[u8], identity: Identity, number: u64) -> First
 }
 
 /// Encodes the first page of the identity file.
-pub(crate) fn encode_identity(identity: Identity) -> Vec<u8> {
-    sealed(IDENTITY_MAGIC, &postcard::to_stdvec(&identity).expect("plain data can be encoded"))
+pub(crate) fn encode_identity(identity: Identity, format: FormatVersion) -> Vec<u8> {
+    let body = postcard::to_stdvec(&identity).expect("plain data can be encoded");
+    sealed_as(IDENTITY_MAGIC, u32::try_from(format.get()).unwrap_or(u32::MAX), &body)
 }
 
 /// Decodes the first page of the identity file.
-pub(crate) fn read_identity(file: &[u8]) -> Result<Identity, FirstPage> {
-    opened(IDENTITY_MAGIC, file)
+pub(crate) fn read_identity(file: &[u8]) -> Result<(Identity, FormatVersion), FirstPage> {
+    let (format, body) = checked(IDENTITY_MAGIC, file)?;
+    Ok((decode(body)?, FormatVersion::new(format.into())))
 }
 
 /// Encodes a page: magic, format, length, checksum, body.
 pub(super) fn sealed(magic: &[u8; 8], body: &[u8]) -> Vec<u8> {
+    sealed_as(magic, FORMAT, body)
+}
+
+fn sealed_as(magic: &[u8; 8], format: u32, body: &[u8]) -> Vec<u8> {
     let mut page = Vec::with_capacity(HEADER_BYTES);
     page.extend_from_slice(magic);
-    page.extend_from_slice(&FORMAT.to_le_bytes());
+    page.extend_from_slice(&format.to_le_bytes());
     page.extend_from_slice(&u32::try_from(body.len()).expect("a small body").to_le_bytes());
     let crc = checksum(&page, body);
     page.extend_from_slice(&crc.to_le_bytes());
@@ -143,6 +150,21 @@ pub(super) fn opened<T: serde::de::DeserializeOwned>(
     magic: &[u8; 8],
     page: &[u8],
 ) -> Result<T, FirstPage> {
+    match checked(magic, page)? {
+        (FORMAT, body) => decode(body),
+        (format, _) => Err(FirstPage::Foreign(format!(
+            "it has format {format}, this version reads format {FORMAT}"
+        ))),
+    }
+}
+
+fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, FirstPage> {
+    postcard::from_bytes(body)
+        .map_err(|error| FirstPage::Broken(format!("its header cannot be decoded: {error}")))
+}
+
+/// The format and the body of an intact page.
+fn checked<'a>(magic: &[u8; 8], page: &'a [u8]) -> Result<(u32, &'a [u8]), FirstPage> {
     let Some((known, prefix)) = page.split_at_checked(magic.len()) else {
         return Err(FirstPage::Broken("it is incomplete".into()));
     };
@@ -157,13 +179,9 @@ pub(super) fn opened<T: serde::de::DeserializeOwned>(
     let body = usize::try_from(number(4)).ok().and_then(|bytes| rest.get(..bytes));
     let sound = body.filter(|body| checksum(&page[..16], body) == number(8));
     let sound = sound.filter(|_| known == magic);
-    match (sound, number(0)) {
-        (Some(body), FORMAT) => postcard::from_bytes(body)
-            .map_err(|error| FirstPage::Broken(format!("its header cannot be decoded: {error}"))),
-        (Some(_), format) => Err(FirstPage::Foreign(format!(
-            "it has format {format}, this version reads format {FORMAT}"
-        ))),
-        (None, _) => Err(FirstPage::Broken("the checksum of its header is wrong".into())),
+    match sound {
+        Some(body) => Ok((number(0), body)),
+        None => Err(FirstPage::Broken("the checksum of its header is wrong".into())),
     }
 }
 

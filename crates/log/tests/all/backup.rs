@@ -1,10 +1,11 @@
 //! Backups, and logs that are restored from them.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use tenure_core::{Command, Settled, limits};
-use tenure_log::{Backup, Cursor, Event, Log, OpenError, RestoreError, restore};
+use tenure_log::{Backup, Cursor, Event, Log, OpenError, Options, RestoreError, restore};
 
 use crate::commands::{acquire, granted, name, open, queued, release, submit, waiting};
 
@@ -130,4 +131,50 @@ async fn restore_never_overwrites_a_log_or_lowers_the_epoch() {
     let file = back_up(&log, dir.path()).await;
     log.stop().await;
     assert_eq!(restore(&file, &dir.path().join("newer"), None).unwrap().epoch, 8);
+}
+
+#[tokio::test]
+async fn interrupted_restore_is_not_served_and_can_be_repeated() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = open(&dir.path().join("old")).await;
+    granted(submit(&log, acquire("deploy", 1)).await);
+    let file = back_up(&log, dir.path()).await;
+    log.stop().await;
+    // A directory in the place of a file ends the restore at that step.
+    for step in ["snapshot.tmp", "log.id.tmp"] {
+        let new = tempfile::tempdir().unwrap();
+        fs::create_dir(new.path().join(step)).unwrap();
+        restore(&file, new.path(), None).unwrap_err();
+        fs::remove_dir(new.path().join(step)).unwrap();
+        let refused = Log::open(Options::disk(new.path())).await.unwrap_err();
+        assert!(matches!(refused, OpenError::UnfinishedRestore { .. }), "{step}: {refused}");
+        restore(&file, new.path(), None).unwrap();
+        let log = open(new.path()).await;
+        assert_eq!(log.read(|machine| machine.grants().len()).await, Ok(1));
+        log.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn restore_changes_nothing_in_its_source_directory() {
+    let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let log = open(old.path()).await;
+    granted(submit(&log, acquire("deploy", 1)).await);
+    log.stop().await;
+    drop(log);
+    // Waits until the node has released its directory.
+    File::open(old.path().join("log.lock")).unwrap().lock().unwrap();
+    fs::remove_file(old.path().join("log.lock")).unwrap();
+    let files = || {
+        fs::read_dir(old.path())
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+            .chain([old.path().to_owned()])
+    };
+    files().for_each(|path| File::open(path).unwrap().set_modified(UNIX_EPOCH).unwrap());
+    assert_eq!(restore(old.path(), new.path(), None).unwrap().stats.grants, 1);
+    assert_eq!(
+        files().find(|path| path.metadata().unwrap().modified().unwrap() != UNIX_EPOCH),
+        None
+    );
 }

@@ -9,6 +9,7 @@ mod members;
 mod messages;
 mod nodes;
 mod readiness;
+mod versions;
 
 use tenure_core::{Answer, Command, Settled};
 use tenure_log::{Cursor, Event, Role};

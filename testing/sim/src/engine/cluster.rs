@@ -8,8 +8,10 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tenure_core::{Change, Machine, WallTime};
-use tenure_log::{Cluster, FaultDisk, InjectedBug, Log, OpenError, Options, Simulation, Sleep};
+use tenure_core::{Change, FormatVersion, Machine, WallTime};
+use tenure_log::{
+    Cluster, FaultDisk, InjectedBug, Log, OpenError, Options, Program, Simulation, Sleep,
+};
 use tenure_service::Backend;
 
 use super::entry_history::EntryHistory;
@@ -50,6 +52,10 @@ const CHANGES_KEPT: usize = 12;
 const REPLACEMENT_ID_OFFSET: u64 = 10;
 /// The longest normal delay of a message between nodes.
 const MESSAGE_DELAY_MAX: Duration = Duration::from_millis(12);
+/// The oldest program that a node may run. The checks of waiting clients need its commands.
+const OLDEST_FORMAT: FormatVersion = FormatVersion::NESTING;
+/// How often a node starts without an upgrade to the latest program.
+const OLDER_PROGRAMS_PER_MILLE: u64 = 300;
 
 /// The nodes of one run.
 pub struct Clusters {
@@ -64,14 +70,18 @@ struct ClusterState {
     world: World,
     checker: Checker,
     network: Network,
-    members: Arc<Mutex<BTreeMap<NodeId, Member>>>,
+    members: Members,
 }
 
-/// The id and the disk of a node.
+type Members = Arc<Mutex<BTreeMap<NodeId, Member>>>;
+
+/// The id, the disk and the program of a node.
 #[derive(Clone)]
 struct Member {
     number: u64,
     disk: FaultDisk,
+    /// The highest format version that its program knows.
+    format_max: FormatVersion,
 }
 
 impl Clusters {
@@ -96,13 +106,20 @@ impl RecordDecoder for Clusters {}
 impl EngineFactory for Clusters {
     fn enter(&self, world: &World, checker: &Checker) {
         let history = EntryHistory::new(checker.clone());
-        let runtime = ClusterRuntime { world: world.clone(), history, has_bug: self.has_bug };
+        let members = Members::default();
+        let runtime = ClusterRuntime {
+            world: world.clone(),
+            checker: checker.clone(),
+            members: members.clone(),
+            history,
+            has_bug: self.has_bug,
+        };
         tenure_log::simulate(Some(Rc::new(runtime)));
         *self.state.lock() = Some(ClusterState {
             world: world.clone(),
             checker: checker.clone(),
             network: Network::new(world.clone(), MESSAGE_DELAY_MAX),
-            members: Arc::default(),
+            members,
         });
     }
 
@@ -123,7 +140,7 @@ impl EngineFactory for Clusters {
 
 impl ClusterState {
     async fn open(&self, node: &Node, size: u64) -> Option<Backend> {
-        let Member { number, disk } = self.after_crash(node.id());
+        let Member { number, disk, format_max } = self.after_crash(node.id());
         let cluster = Cluster {
             node: number,
             peers: (1..=size).chain([number]).map(|node| (node, node.to_string())).collect(),
@@ -133,11 +150,16 @@ impl ClusterState {
             snapshot_log_bytes: SNAPSHOT_LOG_BYTES,
             changes_max: CHANGES_KEPT,
             cluster: Some(cluster),
+            program: Program { version: None, format_max },
             ..Options::disk("simulated")
         };
         match Log::open_simulated(disk, SEGMENT_BYTES, options).await {
             Ok(log) => Some(Backend::Log(log)),
-            Err(error @ (OpenError::Damaged { .. } | OpenError::Foreign { .. })) => {
+            Err(
+                error @ (OpenError::Damaged { .. }
+                | OpenError::Foreign { .. }
+                | OpenError::NewerFormat { .. }),
+            ) => {
                 self.checker.report("G4", format!("node {number} rejects its own data: {error}"));
                 None
             }
@@ -145,16 +167,26 @@ impl ClusterState {
         }
     }
 
-    /// Returns a node after a crash: any part of its unsynced data may be lost.
+    /// Returns a node after a crash: any part of its unsynced data may be lost, and its program may be a later one.
     fn after_crash(&self, id: NodeId) -> Member {
         let mut members = self.members.lock();
         let member = members.entry(id).or_insert_with(|| Member {
             // The nodes of the cluster are the first that a run adds.
             number: id.0 as u64 + 1,
             disk: FaultDisk::default(),
+            format_max: OLDEST_FORMAT,
         });
+        member.format_max = member.format_max.max(self.random_format());
         member.disk = member.disk.after_crash(|| self.world.with_rng(|rng| rng.chance(500)));
         member.clone()
+    }
+
+    fn random_format(&self) -> FormatVersion {
+        let older_count = FormatVersion::LATEST.get() - OLDEST_FORMAT.get();
+        self.world.with_rng(|rng| match rng.chance(OLDER_PROGRAMS_PER_MILLE) {
+            true => FormatVersion::new(OLDEST_FORMAT.get() + rng.below(older_count)),
+            false => FormatVersion::LATEST,
+        })
     }
 }
 
@@ -167,7 +199,8 @@ impl Clusters {
     /// Replaces a node that is down by an empty one. Returns its new id.
     pub fn replace(&self, id: NodeId) -> u64 {
         let number = self.number(id) + REPLACEMENT_ID_OFFSET;
-        let member = Member { number, disk: FaultDisk::default() };
+        let member =
+            Member { number, disk: FaultDisk::default(), format_max: FormatVersion::LATEST };
         self.state().members.lock().insert(id, member);
         number
     }
@@ -175,6 +208,8 @@ impl Clusters {
 
 struct ClusterRuntime {
     world: World,
+    checker: Checker,
+    members: Members,
     history: EntryHistory,
     has_bug: Option<InjectedBug>,
 }
@@ -215,6 +250,14 @@ impl Simulation for ClusterRuntime {
         let Some(node) = self.world.current_node() else { return };
         let (id, now) = (node.id(), machine.now());
         self.world.log(|| format!("node {} is at {now:?} and made {changes:?}", id.0 + 1));
+        let (format, known) = (machine.format(), self.members.lock()[&id].format_max);
+        if format > known {
+            let what = format!("node {} knows format version {known}, and got {format}", id.0 + 1);
+            self.checker.report("G4", what);
+        }
+        if self.history.has_raised(format) {
+            self.world.count("format versions raised");
+        }
         if self.history.applied(id, machine, changes) {
             self.world.count("entries skipped by a snapshot");
         }

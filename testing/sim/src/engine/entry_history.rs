@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use tenure_core::{Change, LockName, Machine, Revision, RowChange};
+use tenure_core::{Change, FormatVersion, LockName, Machine, Revision, RowChange};
 
 use super::record::{LockRecord, RowContent, RowRecord};
 use crate::check::Checker;
@@ -15,12 +15,19 @@ pub(super) struct EntryHistory {
     changes: Mutex<BTreeMap<Revision, Change>>,
     /// The last revision that each node applied.
     places: Mutex<BTreeMap<NodeId, Revision>>,
+    /// The highest format version of any node.
+    format: Mutex<FormatVersion>,
 }
 
 impl EntryHistory {
     pub(super) fn new(checker: Checker) -> Self {
         checker.expect_all_at_once();
-        EntryHistory { checker, changes: Mutex::default(), places: Mutex::default() }
+        EntryHistory {
+            checker,
+            changes: Mutex::default(),
+            places: Mutex::default(),
+            format: Mutex::default(),
+        }
     }
 
     /// A node applied an entry. Returns whether it skipped others since the last one, because it got a snapshot or was
@@ -30,6 +37,14 @@ impl EntryHistory {
         let skipped = machine.revision().0 - before.0.min(machine.revision().0);
         self.report_changes(machine, changes);
         skipped > changes.len() as u64
+    }
+
+    /// A node has this format version. Returns whether it is the first with it, after an upgrade.
+    pub(super) fn has_raised(&self, format: FormatVersion) -> bool {
+        let mut highest = self.format.lock();
+        let before = *highest;
+        *highest = before.max(format);
+        FormatVersion::FIRST < before && before < format
     }
 
     fn report_changes(&self, machine: &Machine, changes: &[Change]) {

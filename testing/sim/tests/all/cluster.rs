@@ -40,6 +40,7 @@ fn locks_in_a_cluster_survive_faults() {
             "client crashes",
             "entries skipped by a snapshot",
             "connections through the load balancer",
+            "format versions raised",
             "grants",
             "grants lost",
             "grants broken",

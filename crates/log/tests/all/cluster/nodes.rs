@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tempfile::TempDir;
-use tenure_core::{Acquire, Command};
-use tenure_log::{Cluster, Log, OpenError, Options, Reply};
+use tenure_core::{Acquire, Command, FormatVersion};
+use tenure_log::{Cluster, Log, OpenError, Options, Program, Reply};
 use tokio::time::{sleep, timeout};
 
 use super::loopback::Loopback;
@@ -22,6 +22,8 @@ pub(super) struct Nodes {
 pub(super) struct Node {
     pub(super) dir: TempDir,
     pub(super) transport: Arc<Loopback>,
+    pub(super) program: Program,
+    pub(super) format_version: Option<FormatVersion>,
     log: Option<Log>,
 }
 
@@ -31,6 +33,8 @@ impl Nodes {
         let node = |_| Node {
             dir: tempfile::tempdir().unwrap(),
             transport: Arc::new(Loopback::new()),
+            program: Program::default(),
+            format_version: None,
             log: None,
         };
         let nodes = (1..=count).map(|id| (id, node(id))).collect();
@@ -68,6 +72,8 @@ impl Nodes {
         Options {
             snapshot_log_bytes: self.snapshot_log_bytes,
             cluster: Some(cluster),
+            program: node.program.clone(),
+            format_version: node.format_version,
             ..Options::disk(node.dir.path())
         }
     }

@@ -37,9 +37,11 @@ fn not_opened(error: OpenError) -> ConnectError {
     let said = error.to_string();
     match error {
         OpenError::InUse { .. } => ConnectError::InUse(said),
-        OpenError::Damaged { .. } | OpenError::Foreign { .. } | OpenError::Cluster { .. } => {
-            ConnectError::Damaged(said)
-        }
+        OpenError::Damaged { .. }
+        | OpenError::Foreign { .. }
+        | OpenError::Cluster { .. }
+        | OpenError::NewerFormat { .. }
+        | OpenError::UnfinishedRestore { .. } => ConnectError::Damaged(said),
         OpenError::Io { .. } => ConnectError::System(said),
     }
 }
