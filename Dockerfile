@@ -3,6 +3,7 @@ FROM rust:1.95-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates musl-tools python3
 WORKDIR /tenure
 COPY . .
+ARG TENURE_COMMIT
 RUN OUT=/out packaging/image-tree.sh
 
 FROM scratch AS tree

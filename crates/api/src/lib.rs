@@ -42,6 +42,7 @@ mod seconds;
 mod service;
 mod session;
 mod timeline;
+mod versions;
 mod view;
 mod wait_chain;
 mod wall;
@@ -87,5 +88,6 @@ pub use session::{
     SessionEnded, SessionOpened, SessionView, Sessions, SessionsQuery,
 };
 pub use timeline::{Activity, Lane, LaneAction, Span, SpanKind, Timeline, TimelineQuery};
+pub use versions::{ClusterStatus, MemberVersion};
 pub use wait_chain::{ChainStep, ChainWaiter, LinkName, StepState, WaitChain};
 pub use wall::{NotTimestamp, Timestamp, today};

@@ -274,7 +274,7 @@ pub struct DrainAnswer {
     pub holders_left: Option<usize>,
 }
 
-/// `GET /v1/cluster`.
+/// The members and the leader of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Cluster {
     /// The cluster's id; null for a single node.

@@ -10,6 +10,9 @@ pub(crate) const VERSION: &str = if HAS_ALL_DATABASES {
     concat!(env!("CARGO_PKG_VERSION"), " (built without some databases)")
 };
 
+/// The commit that the program was built from, or `unknown`.
+pub(crate) const COMMIT: &str = env!("TENURE_BUILT_COMMIT");
+
 /// Hint for an unknown command, which a build without some databases may lack.
 pub(crate) const MISSING_COMMANDS_HINT: &str = "this program was built without some databases and their commands \
                                                 (all of them: cargo install --locked --path crates/cli)";

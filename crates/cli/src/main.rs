@@ -39,5 +39,6 @@ mod supervised_command;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
+    tenure_server::set_commit(build_info::COMMIT);
     multicall::run().unwrap_or_else(commands::run)
 }

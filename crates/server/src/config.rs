@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tenure_core::{KeyName, Prefix, Quota, Role};
+use tenure_core::{FormatVersion, KeyName, Prefix, Quota, Role};
 use tenure_log::Durability;
 use tenure_store::StoreUrl;
 
@@ -44,6 +44,8 @@ pub struct Config {
     /// The lowest epoch of new tokens, which makes them higher than those of earlier epochs. Set after a migration or
     /// a restored backup.
     pub epoch: Option<u64>,
+    /// The highest format version to which a log rises, or the one to which a database is raised.
+    pub format_version: Option<FormatVersion>,
     /// The cluster to which this server belongs.
     pub cluster: Option<ClusterConfig>,
     /// The keys of the configuration file.

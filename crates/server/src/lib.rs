@@ -30,6 +30,7 @@
 
 mod app;
 mod body;
+mod build_info;
 mod config;
 pub mod doubledutch;
 mod drain;
@@ -55,6 +56,7 @@ mod tls;
 mod zmq;
 
 pub use app::{App, Shared};
+pub use build_info::set_commit;
 pub use config::{
     ApiKey, ClusterConfig, Config, ConfigError, ConnectionLimits, DoubleDutch, KeyConfig, Listen,
     LogConfig, LogFormat, Overrides, PeerSecret, RedisConfig, Settings, StoreText, TlsFiles,

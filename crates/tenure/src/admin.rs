@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::{
-    AddMemberRequest, BreakAnswer, BreakRequest, Cluster, DrainAnswer, DrainRequest,
+    AddMemberRequest, BreakAnswer, BreakRequest, Cluster, ClusterStatus, DrainAnswer, DrainRequest,
     EndSessionRequest, Info, KeyList, KeyRequest, KeySecret, RecallRequest, ResizeRequest,
     RotateRequest, Seconds, SessionEnded, SessionView, Sessions, SessionsQuery, Stats,
     TransferRequest,
@@ -139,6 +139,11 @@ impl<'a> Admin<'a> {
 
     /// The nodes of the cluster.
     pub async fn cluster(&self) -> Result<Cluster, Error> {
+        Ok(self.cluster_status().await?.cluster)
+    }
+
+    /// The nodes of the cluster, and their versions.
+    pub async fn cluster_status(&self) -> Result<ClusterStatus, Error> {
         self.client.call(GetCluster()).await
     }
 

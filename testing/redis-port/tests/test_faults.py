@@ -96,3 +96,17 @@ async def test_check_finds_each_violation_on_nodes_that_share_nothing(
 
     async with contend(servers, [await servers.tenure(), await servers.tenure()], generator) as contention:
         await wait_until("the check finds each kind of violation", has_found_all)
+
+
+async def test_lock_gets_a_ttl_after_a_restart_with_one_node_down(servers: Servers) -> None:
+    tenure = await servers.three_nodes()
+    cluster = tenure.cluster
+    for node in cluster.nodes:
+        node.kill()
+    for node in cluster.nodes[:2]:
+        cluster.start_again(node)
+    await wait_until("two nodes serve", cluster.nodes[0].is_ready)
+    port = tenure.ports[cluster.nodes[0]]
+    await repeat_until_answered(servers, port, "SETNX job me")
+    assert await repeat_until_answered(servers, port, "EXPIRE job 30") == 1
+    assert (await cluster.view("job"))["holders"][0]["expires_in"] <= 30

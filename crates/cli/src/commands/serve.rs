@@ -69,6 +69,9 @@ pub(crate) struct ServeArgs {
     /// another database or a restored backup
     #[arg(long, value_name = "N", env = "TENURE_EPOCH", hide_env = true)]
     epoch: Option<u64>,
+    /// The format version to write: holds a log back during an upgrade, and raises a database after one
+    #[arg(long, value_name = "N", env = "TENURE_FORMAT_VERSION", hide_env = true)]
+    format_version: Option<u64>,
     /// When writes are acknowledged, after a sync to disk or in memory: disk or memory [default: disk]
     #[arg(long, value_name = "KIND", env = "TENURE_DURABILITY", hide_env = true)]
     durability: Option<String>,
@@ -228,6 +231,7 @@ fn overrides(arguments: ServeArgs, global: &Global) -> Overrides {
             .filter(|value| !value.is_empty())
             .map(PathBuf::from),
         epoch: arguments.epoch,
+        format_version: arguments.format_version,
         durability: arguments.durability,
         api_key: given.map(ApiKey::Given).or(file.map(ApiKey::File)),
         tls_cert: arguments.tls_cert,
@@ -323,6 +327,7 @@ fn used(config: &Config, span: fn(Duration) -> String) -> Vec<(&'static str, Val
         ("tls.client_ca", tls(|files| files.client_ca.as_ref())),
         ("backend.store", json!(config.store.as_ref().map(without_secrets))),
         ("backend.epoch", json!(config.epoch)),
+        ("backend.format_version", json!(config.format_version)),
         ("backend.data", unless_database(config, json!(config.data))),
         ("backend.durability", unless_database(config, json!(settings.durability.as_str()))),
         ("cluster.node_id", json!(cluster.map(|cluster| cluster.node))),

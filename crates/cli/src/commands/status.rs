@@ -6,10 +6,10 @@ use clap::Args;
 use serde::Serialize;
 use tenure::config::{DEFAULT_URL, shown};
 use tenure::{Error, Tenure};
-use tenure_api::{Cluster, Info, Stats};
+use tenure_api::{ClusterStatus, Info, Stats};
 use tokio::time::timeout;
 
-use super::cluster::is_down;
+use super::cluster::members;
 use super::health::{self, NotReady};
 use crate::arguments::Global;
 use crate::connection::Connection;
@@ -17,6 +17,8 @@ use crate::failure::{Exit, Failure};
 use crate::output::{Cell, Output, Style, count, format_duration};
 
 /// Show the state of a server: node, durability, readiness, counts, longest queues
+///
+/// Exit status: 1 the program of a node is too old for the cluster; 69 the server does not respond.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  tenure --json status")]
 pub(crate) struct StatusArgs {}
@@ -28,12 +30,14 @@ const NOT_READY_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Serialize)]
 struct StatusOutput<'a> {
     ready: bool,
+    /// Ready, and each node follows the leader.
+    healthy: bool,
     reason: Option<String>,
     server: &'a Info,
     /// `None` for a key with prefixes, which may not see the counts of all locks.
     stats: Option<&'a Stats>,
     /// Only for a ready node of a cluster.
-    cluster: Option<&'a Cluster>,
+    cluster: Option<&'a ClusterStatus>,
 }
 
 /// Shows it.
@@ -59,22 +63,38 @@ pub(crate) fn run(_: StatusArgs, global: &Global) -> Result<(), Failure> {
         let reason = ready.as_ref().err().map(|no| no.why().to_owned());
         let is_member = info.capabilities.get("cluster") == Some(&true) && stats.is_some();
         let cluster = match ready {
-            Ok(_) if is_member => Some(tenure.admin().cluster().await?),
+            Ok(_) if is_member => Some(tenure.admin().cluster_status().await?),
             _ => None,
         };
         let out = connection.out();
         if out.json {
-            return out.json(&StatusOutput {
+            out.json(&StatusOutput {
                 ready: reason.is_none(),
+                healthy: reason.is_none() && !is_degraded(cluster.as_ref()),
                 reason,
                 server: &info,
                 stats: stats.as_ref(),
                 cluster: cluster.as_ref(),
-            });
+            })?;
+        } else {
+            let url = shown(ready.as_deref().unwrap_or(url));
+            show(&url, &info, stats.as_ref(), cluster.as_ref(), reason.as_deref(), out)?;
         }
-        let url = shown(ready.as_deref().unwrap_or(url));
-        show(&url, &info, stats.as_ref(), cluster.as_ref(), reason.as_deref(), out)
+        cluster.as_ref().map_or(Ok(()), check_versions)
     })
+}
+
+fn is_degraded(cluster: Option<&ClusterStatus>) -> bool {
+    cluster.is_some_and(|cluster| !members::problems(cluster).is_empty())
+}
+
+/// Unlike a node that is down or behind, one that is too old does not recover by itself.
+fn check_versions(status: &ClusterStatus) -> Result<(), Failure> {
+    let too_old = status.versions.iter().map(|node| node.id).find(|id| status.is_too_old(*id));
+    let Some(id) = too_old else { return Ok(()) };
+    let why =
+        format!("node {id} is too old for the cluster (install a newer version of Tenure there)");
+    Err(Failure::new(Exit::No, why))
 }
 
 /// A node needs seconds to notice that it has no majority. After a failed request it knows more.
@@ -118,11 +138,12 @@ fn show(
     url: &str,
     info: &Info,
     stats: Option<&Stats>,
-    cluster: Option<&Cluster>,
+    cluster: Option<&ClusterStatus>,
     not_ready: Option<&str>,
     out: &Output,
 ) -> Result<(), Failure> {
     let ready = match not_ready {
+        None if is_degraded(cluster) => Cell::new("ready (cluster degraded)", Style::Alert),
         None => Cell::new("ready", Style::Good),
         Some(why) => Cell::new(format!("not ready: {why}"), Style::Alert),
     };
@@ -139,7 +160,7 @@ fn show(
         you += &format!(", for names that begin with {}", prefixes.join(" or "));
     }
     let mut rows = vec![("node", kept(info)), ("you are", you)];
-    rows.extend(cluster.map(|cluster| ("cluster", members(cluster))));
+    rows.extend(cluster.map(|cluster| ("cluster", members::summary(cluster))));
     match stats {
         Some(stats) => rows.extend(counts(stats)),
         None => rows.push((
@@ -152,14 +173,6 @@ fn show(
         out.cells(&[Cell::new(format!("{what:<12}"), Style::Faint), value.into()])?;
     }
     Ok(())
-}
-
-fn members(cluster: &Cluster) -> String {
-    let leader = cluster.leader.map_or("no leader".to_owned(), |id| format!("leader {id}"));
-    let down = cluster.members.iter().filter(|member| is_down(member));
-    let down = down.map(|member| member.id.to_string()).collect::<Vec<_>>().join(", ");
-    let all = format!("{}, {leader}", count(cluster.members.len(), "node"));
-    if down.is_empty() { all } else { format!("{all}; down: {down}") }
 }
 
 fn counts(stats: &Stats) -> Vec<(&'static str, String)> {

@@ -2,13 +2,14 @@
 
 use clap::Args;
 use serde::Serialize;
+use tenure_core::FormatVersion;
 
 use crate::arguments::Global;
-use crate::build_info;
+use crate::build_info::{COMMIT, VERSION};
 use crate::failure::Failure;
 use crate::output::Output;
 
-/// Print the version
+/// Print the version, the commit and the highest format version
 #[derive(Args, Debug)]
 pub(crate) struct VersionArgs {}
 
@@ -16,13 +17,22 @@ pub(crate) struct VersionArgs {}
 #[derive(Serialize)]
 struct Version {
     version: &'static str,
+    commit: &'static str,
+    format_version_max: FormatVersion,
 }
 
 /// Prints it.
 pub(crate) fn run(global: &Global) -> Result<(), Failure> {
     let out = Output::new(global.json, global.quiet, global.verbose);
     if out.json {
-        return out.json(&Version { version: build_info::VERSION });
+        return out.json(&Version {
+            version: VERSION,
+            commit: COMMIT,
+            format_version_max: FormatVersion::LATEST,
+        });
     }
-    out.line(&format!("tenure {}", build_info::VERSION))
+    out.line(&format!(
+        "tenure {VERSION} (commit {COMMIT}, format version {})",
+        FormatVersion::LATEST
+    ))
 }

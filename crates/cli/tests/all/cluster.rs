@@ -46,6 +46,20 @@ fn locks_and_queue_survive_the_loss_of_the_leader() {
 }
 
 #[test]
+fn status_shows_each_version_and_is_not_healthy_without_a_node() {
+    let mut nodes = Server::start_cluster(3);
+    let version = concat!(env!("CARGO_PKG_VERSION"), "+", env!("TENURE_BUILT_COMMIT"));
+    eventually("all nodes have met", || {
+        nodes[1].stdout_of(&["cluster", "status"]).matches(version).count() == 3
+    });
+    let leader = leader(&nodes[0]);
+    eventually("it is healthy", || nodes[leader - 1].json(&["status"])["healthy"] == true);
+    nodes[leader % 3].kill();
+    eventually("it is degraded", || nodes[leader - 1].json(&["status"])["healthy"] == false);
+    assert!(nodes[leader - 1].stdout_of(&["status"]).contains("cluster degraded"));
+}
+
+#[test]
 fn frozen_first_server_delays_commands_only_briefly() {
     let nodes = Server::start_cluster(3);
     let leader = leader(&nodes[0]);

@@ -406,6 +406,9 @@ fn script_with_windows_line_ends_is_explained() {
 #[test]
 fn version_command_prints_the_version() {
     let server = Server::start();
-    assert_eq!(server.stdout_of(&["version"]), server.stdout_of(&["--version"]));
+    let (short, commit) = (server.stdout_of(&["--version"]), env!("TENURE_BUILT_COMMIT"));
+    assert!(
+        server.stdout_of(&["version"]).starts_with(&format!("{} (commit {commit}, ", short.trim()))
+    );
     assert!(server.json(&["version"])["version"].is_string());
 }

@@ -681,7 +681,7 @@ fn a_cluster_is_operated_as_printed() {
     page.fail("10.0.0.8");
     page.follow_all(&examples[recovered..=recovered], &[]);
     start_all(&mut page);
-    page.follow_all(&examples[recovered + 1..], &[]);
+    page.follow_all(&examples::of_page("upgrading.md")[..2], &[]);
     page.follow_all(&examples[restarted..=restarted], &[]);
     page.command("tenure table get ports p1", "");
     page.command("tenure lock new -- printenv TENURE_TOKEN", "");

@@ -22,6 +22,17 @@ export function isUp({ last_seen }) {
   return last_seen !== null && last_seen < SILENCE_SECONDS_MAX;
 }
 
+/** @param {Cluster} cluster @param {Member} member */
+export function versionOf({ versions }, { id }) {
+  return versions?.find((version) => version.id === id);
+}
+
+/** @param {Cluster} cluster @param {Member} member */
+export function isTooOld(cluster, member) {
+  const version = versionOf(cluster, member);
+  return version !== undefined && version.format_version_max < (cluster.format_version ?? 0);
+}
+
 /** @param {ServerStatus} status */
 export function healthBadge({ info, cluster, unready }) {
   if (unready) return badge("bad", "Not ready");
@@ -30,7 +41,7 @@ export function healthBadge({ info, cluster, unready }) {
   const { members } = cluster;
   // Only the leader knows when it last heard from each node.
   if (cluster.leader === null || members.every((member) => member.last_seen === null)) return badge("bad", "No leader");
-  const up = members.filter(isUp).length;
+  const up = members.filter((member) => isUp(member) && !isTooOld(cluster, member)).length;
   return badge(up === members.length ? "good" : "warning", `${up} of ${members.length} nodes`);
 }
 

@@ -3,7 +3,7 @@
 import { ignore, readStats } from "./api.js";
 import { badge, definitions, details, notice, section, table } from "./components.js";
 import { formatDuration, formatNumber } from "./format.js";
-import { isUp } from "./server-status.js";
+import { isTooOld, isUp, versionOf } from "./server-status.js";
 
 /** @import { Cluster, Info, Member, Stats, View } from "./types.js" */
 
@@ -57,8 +57,9 @@ function nodeTable(cluster, info) {
   const rows = table("Nodes", cluster.members, (member) => member.id, [
     ["Node", ({ id }) => [`Node ${id} `, id === info.node && badge("plain", "this server")]],
     ["Address", (member) => member.peer],
-    ["State", stateBadge, "narrow"],
+    ["State", (member) => stateBadge(cluster, member), "narrow"],
     ["Role", (member) => member.role, "narrow"],
+    ["Version", (member) => version(cluster, member)],
     ["Lag (entries)", ({ lag }) => (lag === null ? "unknown" : formatNumber(lag)), "number"],
     ["Last seen", ({ last_seen }) => (last_seen === null ? "unknown" : `${formatDuration(last_seen)} ago`), "number"],
   ]);
@@ -67,13 +68,24 @@ function nodeTable(cluster, info) {
     details(
       cluster.cluster && `ID ${cluster.cluster}`,
       `term ${cluster.term}`,
+      cluster.format_version !== undefined && `format version ${cluster.format_version}`,
       cluster.changing && "the members are changing",
     ),
   ];
 }
 
-/** @param {Member} member */
-function stateBadge(member) {
+/** @param {Cluster} cluster @param {Member} member */
+function version(cluster, member) {
+  const node = versionOf(cluster, member);
+  if (!node) return "unknown";
+  const { format_version_max: known, format_version_allowed: allowed } = node;
+  const isHeld = allowed < known && allowed >= (cluster.format_version ?? 0);
+  return [node.version ?? `older, format ${known}`, isHeld && [" ", badge("plain", `held at format ${allowed}`)]];
+}
+
+/** @param {Cluster} cluster @param {Member} member */
+function stateBadge(cluster, member) {
+  if (isTooOld(cluster, member)) return badge("bad", "too old");
   if (member.last_seen === null) return badge("plain", "unknown");
   return isUp(member) ? badge("good", "up") : badge("bad", "down");
 }

@@ -180,12 +180,22 @@ export interface Member {
   last_seen: number | null;
 }
 
+export interface MemberVersion {
+  id: number;
+  version: string | null;
+  format_version_max: number;
+  format_version_allowed: number;
+}
+
 export interface Cluster {
   cluster: string | null;
   leader: number | null;
   term: number;
   changing?: boolean;
   members: Member[];
+  /** Absent if a load balancer has chosen an older node. */
+  format_version?: number;
+  versions?: MemberVersion[];
 }
 
 export interface ServerStatus {

@@ -69,6 +69,9 @@ test("nodes that are down are shown, also without a majority", async (t) => {
   const nodes = await startCluster(t);
   const page = await openDashboard(t, `${nodes[0].url}/#server`);
   await expectText(page, "3 of 3 nodes");
+  const version = / \d+\.\d+\.\d+\+\w+ /;
+  await expectAll(rows(page, "Nodes"), version, version, version);
+  await expectText(page, "format version");
   await nodes[2].kill();
   await expectText(page, "2 of 3 nodes");
   await expectAll(rows(page, "Nodes"), /this server.* up /, / up /, / down /);

@@ -70,6 +70,7 @@ pub(super) struct BackendSection {
     pub(super) durability: Option<String>,
     pub(super) store: Option<String>,
     pub(super) epoch: Option<u64>,
+    pub(super) format_version: Option<u64>,
     #[serde(rename = "node_ttl")]
     _node_ttl: Option<String>,
     #[serde(rename = "advertise")]

@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tenure_core::{KeyName, Prefix, Quota, limits};
+use tenure_core::{FormatVersion, KeyName, Prefix, Quota, limits};
 use tenure_log::Durability;
 use tenure_service::role_named;
 use tenure_store::{PathResolver, StoreUrl};
@@ -57,6 +57,8 @@ pub struct Overrides {
     pub store: Option<StoreText>,
     /// `--epoch`.
     pub epoch: Option<u64>,
+    /// `--format-version`.
+    pub format_version: Option<u64>,
     /// `--durability`.
     pub durability: Option<String>,
     /// `--api-key` or `--api-key-file`.
@@ -245,6 +247,7 @@ fn resolve(
         is_data_relative: false,
         store,
         epoch: epoch(flags, &file.backend)?,
+        format_version: format_version(flags, &file.backend)?,
         cluster,
         keys: keys(&file.keys)?,
         api_key: api_key(flags),
@@ -373,6 +376,19 @@ fn store(flags: &Overrides, file: &file::BackendSection) -> Result<Option<StoreU
         return Err(value("store", "a prefix belongs into the URL of clients, not of servers"));
     }
     Ok(Some(url))
+}
+
+fn format_version(
+    flags: &Overrides,
+    file: &file::BackendSection,
+) -> Result<Option<FormatVersion>, ConfigError> {
+    let (first, latest) = (FormatVersion::FIRST, FormatVersion::LATEST);
+    match flags.format_version.or(file.format_version).map(FormatVersion::new) {
+        Some(version) if !(first..=latest).contains(&version) => {
+            Err(value("format_version", format!("is {first} to {latest} in this program")))
+        }
+        version => Ok(version),
+    }
 }
 
 fn epoch(flags: &Overrides, file: &file::BackendSection) -> Result<Option<u64>, ConfigError> {

@@ -104,7 +104,7 @@ fn registered(r: &mut Registry, name: &str, help: &str, metric: impl Metric) {
 
 fn service(r: &mut Registry, now: &ScrapedState) {
     let version = env!("CARGO_PKG_VERSION");
-    let commit = option_env!("TENURE_COMMIT").unwrap_or("unknown");
+    let commit = crate::build_info::commit();
     let build = Info::new(vec![
         ("version", version),
         ("commit", commit),

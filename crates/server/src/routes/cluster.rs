@@ -3,33 +3,48 @@
 use std::time::Duration;
 
 use axum::response::Response;
-use tenure_api::{AddMemberRequest, BadReason, Cluster, Member, Problem, Seconds, TransferRequest};
+use tenure_api::{
+    AddMemberRequest, BadReason, Cluster, ClusterStatus, Member, MemberVersion, Problem, Seconds,
+    TransferRequest,
+};
 use tenure_core::{Role, SubmitError, Unready};
 use tenure_log::{ChangeError, ClusterChange, Report};
 use tenure_service::Backend;
 use tokio::time::timeout;
 
 use super::call::Call;
+use crate::build_info;
 use crate::error::Error;
 
 /// Time limit for the state of the cluster. A disk that does not respond blocks the thread that knows it.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The nodes; a single node leads itself.
-#[utoipa::path(get, path = "/v1/cluster", tag = "cluster", responses((status = 200, body = Cluster), (status = "default", body = Problem)))]
+/// The nodes and their versions; a single node leads itself.
+#[utoipa::path(get, path = "/v1/cluster", tag = "cluster", responses((status = 200, body = ClusterStatus), (status = "default", body = Problem)))]
 pub(super) async fn show(call: Call) -> Result<Response, Error> {
     call.caller(Role::Read)?.must_cover_all()?;
     call.no_query()?;
-    answer(&call).await
+    let cluster = members(&call).await?;
+    let versions =
+        cluster.members.iter().filter_map(|member| version_of(&call, member.id)).collect();
+    call.ok(&ClusterStatus::new(cluster, call.app.service.format_version().get(), versions))
 }
 
-async fn answer(call: &Call) -> Result<Response, Error> {
+fn version_of(call: &Call, id: u64) -> Option<MemberVersion> {
+    let (program, allowed) = match call.app.backend.log() {
+        Some(log) => log.version_of(id).map(|node| (node.program, node.format_allowed))?,
+        // A database does not rise by itself.
+        None => (build_info::program(), call.app.service.format_version()),
+    };
+    Some(MemberVersion::new(id, program.version, program.format_max.get(), allowed.get()))
+}
+
+async fn members(call: &Call) -> Result<Cluster, Error> {
     let report = timeout(REPORT_TIMEOUT, call.app.backend.cluster()).await;
-    let cluster = match report.map_err(|_| Error::unavailable(Unready::NoQuorum))? {
+    Ok(match report.map_err(|_| Error::unavailable(Unready::NoQuorum))? {
         Some(report) => of_report(report),
         None => of_one(call),
-    };
-    call.ok(&cluster)
+    })
 }
 
 fn of_report(report: Report) -> Cluster {
@@ -131,5 +146,5 @@ async fn change(
         ChangeError::NoLeader => Error::unavailable(Unready::NoQuorum),
         ChangeError::Unknown => SubmitError::Unknown.into(),
     })?;
-    answer(call).await
+    call.ok(&members(call).await?)
 }

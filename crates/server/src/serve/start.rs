@@ -21,6 +21,7 @@ use super::audit_log::{self, QUEUE_MAX};
 use super::secret::{self, Secret};
 use super::{StartError, tasks};
 use crate::app::App;
+use crate::build_info;
 use crate::config::{ClusterConfig, Config, Listen, ZmqConfig};
 use crate::doubledutch::routes as doubledutch_routes;
 use crate::drain::Drain;
@@ -401,8 +402,14 @@ async fn open_log(
         transport,
     });
     options.changes_kept = config.changes_kept;
+    options.program = build_info::program();
+    options.format_version = config.format_version;
     options.observer = Some(observer);
-    Ok(Log::open(options).await?)
+    let log = Log::open(options).await?;
+    if config.format_version.is_some_and(|limit| limit < log.format_version()) {
+        tracing::warn!(event = "format_version_ignored", version = log.format_version().get());
+    }
+    Ok(log)
 }
 
 fn bind_peers(config: &ClusterConfig) -> Result<Arc<PeerTransport>, StartError> {

@@ -195,7 +195,7 @@ impl Service {
                 // The cluster has written an older command in its place.
                 Answer::Done => {
                     let detail =
-                        "a lock can be shortened once all nodes are upgraded and have been reached";
+                        "shortening a lock needs format version 3 (see: tenure cluster status)";
                     Err(Error::with_detail(Code::NotSupported, detail))
                 }
                 answer => self.has_new_ttl(identity, answer),

@@ -11,7 +11,7 @@ use super::fields::{at_most, permits};
 use crate::service::unexpected;
 use crate::{Error, Identity, Service};
 
-const DELAY_NOT_SUPPORTED: &str = "`delay` works once all nodes are upgraded and have been reached; \
+const DELAY_NOT_SUPPORTED: &str = "`delay` needs format version 4 (see: tenure cluster status); \
     `tenure break NAME --any` also ends a delay, and any grant";
 
 impl Service {

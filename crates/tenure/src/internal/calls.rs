@@ -319,7 +319,7 @@ calls! {
 
     RemoveKey(KeyName) -> Done, |c, b| AtMostOnce, HttpCall::delete(paths::key(&c.0, "")), needs_server("keys");
 
-    GetCluster() -> Cluster, |c, b| Read, HttpCall::get("/v1/cluster"), needs_server("cluster");
+    GetCluster() -> ClusterStatus, |c, b| Read, HttpCall::get("/v1/cluster"), needs_server("cluster");
 
     AddMember(AddMemberRequest) -> Cluster, |c, b| AtMostOnce,
     HttpCall::post("/v1/cluster/members", &c.0), needs_server("cluster"), {
