@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::Outcome;
-use crate::step::program_path;
+use crate::step::{cargo, command_line, program_path};
 
 /// Tells a command of this program that its caller has built everything. Cargo would wait for the job that runs rustdoc.
 pub(crate) const IS_BUILT: &str = "XTASK_IS_BUILT";
@@ -50,6 +50,12 @@ impl Job {
         command.args(arguments).env(IS_BUILT, "1");
         let name = arguments.join(" ");
         Job { retry: format!("cargo xtask {name}"), name, command }
+    }
+
+    /// A command of cargo, whose arguments are separated by spaces.
+    pub(crate) fn cargo(root: &Path, name: &str, arguments: &str) -> Self {
+        let command = cargo(root, &arguments.split(' ').collect::<Vec<_>>());
+        Job { name: name.to_owned(), retry: command_line(&command), command }
     }
 
     /// The same job with a variable that decides its result.

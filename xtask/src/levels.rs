@@ -16,6 +16,8 @@ use crate::{
     redis_port, scratch,
 };
 
+const ALL_SEEDS: &str = "test --locked --profile simulation --package tenure-sim --tests";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Level {
     /// Needs only Rust and a C compiler.
@@ -74,12 +76,13 @@ impl Level {
         }
     }
 
-    /// The share of its seeds that each test of the simulation runs.
-    fn seeds_percent(self) -> u32 {
+    /// The share of its seeds that each test of the simulation runs in the shared build. All seeds are worth a build of
+    /// their own.
+    fn seeds_percent(self) -> Option<u32> {
         match self {
-            Level::Test => 2,
-            Level::Ci => 10,
-            Level::All => 100,
+            Level::Test => Some(2),
+            Level::Ci => Some(10),
+            Level::All => None,
         }
     }
 
@@ -100,7 +103,7 @@ impl Level {
 
 impl Plan {
     fn new(root: &Path, level: Level, rust: RustJobs) -> Self {
-        let RustJobs { simulation, others, .. } = rust;
+        let RustJobs { mut simulation, others, .. } = rust;
         if level == Level::Test {
             let queue = Queue { jobs: others, at_once: processors() };
             return Plan { queues: vec![queue], background: simulation };
@@ -117,6 +120,7 @@ impl Plan {
         let mut alone =
             vec![Job::xtask(&["clients"]), with_all("conformance"), with_all("redis-port")];
         if level == Level::All {
+            simulation.push(Job::cargo(root, "simulation", ALL_SEEDS));
             in_pairs.extend([Job::xtask(&["openstack"]), Job::xtask(&["newest"])]);
             alone.push(Job::xtask(&["packages"]));
         }
@@ -169,11 +173,10 @@ impl RustJobs {
             job.name += &format!(" ({})", tests.len());
             job.command.arg("--exact").args(tests);
             job.command.envs((level == Level::Test).then_some((NO_DATABASES, "1")));
-            if program.is_simulation() {
-                let percent = level.seeds_percent().to_string();
-                jobs.simulation.push(job.with_variable("TENURE_SIM_PERCENT", &percent));
-            } else {
+            if !program.is_simulation() {
                 jobs.others.push(job);
+            } else if let Some(percent) = level.seeds_percent() {
+                jobs.simulation.push(job.with_variable("TENURE_SIM_PERCENT", &percent.to_string()));
             }
         }
         Ok(jobs)

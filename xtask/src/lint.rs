@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use tenure_test_databases::DATABASES;
 
 use crate::jobs::Job;
-use crate::step::{cargo, command_line, run_command};
+use crate::step::{cargo, run_command};
 use crate::{Outcome, tidy};
 
 /// Features with which the library and the guards must build alone. Each build has one feature of either, because they share
@@ -32,10 +32,7 @@ pub(crate) fn check(root: &Path) -> Outcome {
 
 /// Further checks that compile. They must run one after the other, because cargo builds one thing at a time.
 pub(crate) fn compiling_jobs(root: &Path) -> Vec<Job> {
-    let job = |name: &str, arguments: &str| {
-        let command = cargo(root, &arguments.split(' ').collect::<Vec<_>>());
-        Job { name: name.to_owned(), retry: command_line(&command), command }
-    };
+    let job = |name, arguments| Job::cargo(root, name, arguments);
     // With the same features as clippy, whose metadata of the dependencies is reused.
     let documentation = job("rustdoc", "doc --locked --workspace --no-deps --all-features");
     vec![
