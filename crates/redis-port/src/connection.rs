@@ -51,6 +51,8 @@ struct Connection<'a> {
     is_accepting: bool,
     /// False: the client gets no further reply. Commands in progress still end, as they would in Redis.
     is_replying: bool,
+    /// The client has closed its side during a stall of the server.
+    is_abandoned: bool,
 }
 
 impl Port {
@@ -76,6 +78,7 @@ impl Port {
                 key_order: KeyOrder::default(),
                 is_accepting: true,
                 is_replying: true,
+                is_abandoned: false,
             };
             connection.run(closing).await;
         })
@@ -95,12 +98,22 @@ impl Connection<'_> {
                 () = &mut closing, if self.is_accepting => self.is_accepting = false,
                 read = self.stream.read_buf(&mut self.input), if is_reading => {
                     self.is_accepting = read.is_ok_and(|bytes| bytes > 0);
+                    self.check_presence().await;
                 }
             }
             self.start_commands();
         }
         // The connection ends in any case.
         let _ = self.stream.shutdown().await;
+    }
+
+    async fn check_presence(&mut self) {
+        if self.is_accepting
+            && !self.is_abandoned
+            && let Some(check) = self.client.check_presence()
+        {
+            self.is_abandoned = check.await.is_err();
+        }
     }
 
     fn has_room(&self) -> bool {
@@ -134,7 +147,8 @@ impl Connection<'_> {
         let protocol = self.session.protocol();
         let response = move |result| Response { result, name, protocol, reserved_bytes };
         let result = match step {
-            Ok(Step::Job(job)) => {
+            Ok(Step::Job(mut job)) => {
+                job.is_abandoned = self.is_abandoned;
                 let (mut turn, service) = (self.key_order.enter(job.names()), &self.port.service);
                 let pacing = self.pacing;
                 return self.in_progress.push_back(Either::Right(Box::pin(async move {

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::keys::Database;
 use crate::reply::Reply;
 use crate::script::{RESULT_BYTES_MAX, Script};
-use crate::transaction::Transaction;
+use crate::transaction::{Change, Transaction};
 use crate::verb::Verb;
 use attempts::Attempts;
 pub(crate) use pacing::Pacing;
@@ -31,6 +31,8 @@ pub(crate) struct Job {
     /// The whole command.
     words: Vec<Bytes>,
     received_at: Instant,
+    /// Its client has left during a stall of the server.
+    pub(crate) is_abandoned: bool,
 }
 
 pub(crate) enum Program {
@@ -59,7 +61,15 @@ impl Job {
         names.iter().try_for_each(|name| identity.must_cover(name))?;
         names.sort();
         names.dedup();
-        Ok(Job { identity, database, names, program, words, received_at: Instant::now() })
+        Ok(Job {
+            identity,
+            database,
+            names,
+            program,
+            words,
+            received_at: Instant::now(),
+            is_abandoned: false,
+        })
     }
 
     pub(crate) fn names(&self) -> &[LockName] {
@@ -90,6 +100,7 @@ impl Job {
             let (program, words) =
                 (Program::Command(Verb::Del), vec![self.words[0].clone(), key.clone()]);
             let job = Job::new(self.identity.clone(), self.database, program, words)?;
+            let job = Job { is_abandoned: self.is_abandoned, ..job };
             match Attempts::new(&job, service, pacing).run().await {
                 Ok(reply) => deleted += usize::from(reply == Reply::Integer(1)),
                 Err(Error::Unavailable(_)) if deleted > 0 => return Err(Error::Unknown),
@@ -97,6 +108,20 @@ impl Job {
             }
         }
         Ok(Reply::count(deleted))
+    }
+
+    /// An abandoned job may only release the grant of its client. A plain `DEL` could release that of a later holder.
+    fn check_change(&self, change: &Change) -> Result<(), Error> {
+        let names_a_value = match self.program {
+            Program::Command(verb) => {
+                matches!(verb, Verb::DelEx | Verb::DelIfEq) && self.words.len() > 2
+            }
+            Program::Script(_, keys) => self.words.len() > SCRIPT_WORDS + keys,
+        };
+        if !self.is_abandoned || names_a_value && matches!(change, Change::Release(_)) {
+            return Ok(());
+        }
+        Err(Error::unavailable("the connection was closed while the server was stalled"))
     }
 
     fn execute(&self, transaction: &mut Transaction) -> Result<Reply, Error> {

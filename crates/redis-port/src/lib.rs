@@ -27,10 +27,12 @@ mod transaction;
 mod verb;
 
 use std::collections::HashSet;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tenure_service::{Identity, NotIdentified, Service};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -66,6 +68,9 @@ pub trait Client: Send {
 
     /// The address that the client has connected to; `None` on a Unix socket.
     fn local_address(&self) -> Option<SocketAddr>;
+
+    /// Called after each read. `None` unless the server has stalled; then the future fails if the client has left.
+    fn check_presence(&self) -> Option<BoxFuture<'static, io::Result<()>>>;
 
     /// Called when the first command in progress begins, and when the last one has been answered.
     fn set_busy(&mut self, is_busy: bool);

@@ -9,6 +9,8 @@ mod monitored_stream;
 mod redis;
 mod responder;
 mod response_body;
+mod shared_socket;
+mod stall;
 mod startup_responder;
 mod unread_body;
 mod unread_stream;
@@ -23,11 +25,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustix::io::Errno;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
-use tokio::time::timeout;
+use tokio::task::unconstrained;
+use tokio::time::{Instant, timeout};
 
 use crate::app::App;
 use crate::config::{ConnectionLimits, Listen};
@@ -39,6 +43,9 @@ pub(crate) use connection_tracker::{ConnectionTracker, descriptors_for_connectio
 use monitored_stream::{ByteStream, MonitoredStream};
 pub(crate) use redis::RedisPort;
 use responder::Responder;
+use shared_socket::SharedSocket;
+pub(crate) use stall::StallDetector;
+use stall::{Presence, STALL_MIN};
 pub(crate) use startup_responder::respond_while_starting;
 use unread_stream::UnreadStream;
 
@@ -70,6 +77,7 @@ pub(crate) struct Listener {
     socket: BoundSocket,
     purpose: Purpose,
     name: String,
+    bound_at: Instant,
 }
 
 /// The clients of a listener.
@@ -106,6 +114,7 @@ pub(crate) struct ServerContext {
     pub(crate) router: axum::Router,
     pub(crate) redis: Arc<RedisPort>,
     pub(crate) connections: Arc<ConnectionTracker>,
+    pub(crate) stalls: Arc<StallDetector>,
     pub(crate) tls: Option<Arc<Tls>>,
     /// Whether operators have a separate listener.
     pub(crate) has_admin_listener: bool,
@@ -113,11 +122,12 @@ pub(crate) struct ServerContext {
 
 impl Listener {
     pub(crate) async fn bind(at: &Listen, purpose: Purpose) -> io::Result<Self> {
+        let bound_at = Instant::now();
         match at {
             Listen::Tcp(address) => {
                 let listener = listen(*address)?;
                 let name = listener.local_addr()?.to_string();
-                Ok(Listener { socket: BoundSocket::Tcp(listener), purpose, name })
+                Ok(Listener { socket: BoundSocket::Tcp(listener), purpose, name, bound_at })
             }
             Listen::Unix(path) => {
                 remove_stale_socket(path).await?;
@@ -126,7 +136,12 @@ impl Listener {
                 let file = SocketFile(path.clone());
                 // As with TCP on loopback, all users can connect, and need a key. The directory can restrict them.
                 std::fs::set_permissions(path, Permissions::from_mode(0o666))?;
-                Ok(Listener { socket: BoundSocket::Unix { _file: file, listener }, purpose, name })
+                Ok(Listener {
+                    socket: BoundSocket::Unix { _file: file, listener },
+                    purpose,
+                    name,
+                    bound_at,
+                })
             }
         }
     }
@@ -151,10 +166,13 @@ impl Listener {
     /// Accepts connections until the server stops.
     pub(crate) async fn serve(self, context: ServerContext) {
         let stopped = context.app.drain.clone();
+        if self.bound_at.elapsed() >= STALL_MIN {
+            self.admit_backlog(&context);
+        }
         let accepting = async {
             loop {
                 match self.accept().await {
-                    Ok(incoming) => self.admit(&context, incoming),
+                    Ok(incoming) => self.admit(&context, incoming, None),
                     Err(error) => {
                         handle_accept_error(&error, &context.connections, &self.name).await
                     }
@@ -179,7 +197,20 @@ impl Listener {
         }
     }
 
-    fn admit(&self, context: &ServerContext, incoming: IncomingStream) {
+    /// Admits the connections that have waited for a slow start.
+    fn admit_backlog(&self, context: &ServerContext) {
+        for _ in 0..BACKLOG_MAX {
+            let Some(Ok(incoming)) = unconstrained(self.accept()).now_or_never() else { return };
+            self.admit(context, incoming, Some(Instant::now()));
+        }
+    }
+
+    fn admit(
+        &self,
+        context: &ServerContext,
+        incoming: IncomingStream,
+        accepted_late_at: Option<Instant>,
+    ) {
         let address = match &incoming {
             IncomingStream::Tcp(_, address) => Some(address.ip().to_canonical()),
             IncomingStream::Unix(_) => None,
@@ -196,7 +227,14 @@ impl Listener {
             allows_operators: admin || !context.has_admin_listener,
             tls: false,
         };
-        tokio::spawn(serve_incoming(context.clone(), incoming, self.purpose, permit, peer));
+        tokio::spawn(serve_incoming(
+            context.clone(),
+            incoming,
+            self.purpose,
+            permit,
+            peer,
+            accepted_late_at,
+        ));
     }
 }
 
@@ -288,24 +326,30 @@ async fn serve_incoming(
     purpose: Purpose,
     permit: ConnectionPermit,
     mut peer: Peer,
+    accepted_late_at: Option<Instant>,
 ) {
-    let (stream, local): (ByteStream, _) = match incoming {
-        IncomingStream::Unix(stream) => (Box::new(stream), None),
+    let (tls, local) = match &incoming {
+        IncomingStream::Unix(_) => (None, None),
         IncomingStream::Tcp(stream, _) => {
-            set_socket_options(&stream);
-            let local = stream.local_addr().ok();
-            match &context.tls {
-                None => (Box::new(stream), local),
-                Some(tls) => match accept_tls(tls, stream, &permit, &mut peer).await {
-                    Some(stream) => (stream, local),
-                    None => return,
-                },
-            }
+            set_socket_options(stream);
+            (context.tls.as_ref(), stream.local_addr().ok())
         }
     };
+    let socket = SharedSocket::new(incoming);
+    let presence =
+        Presence { stalls: context.stalls.clone(), socket: socket.observer(), accepted_late_at };
+    let stream: ByteStream = match tls {
+        None => Box::new(socket),
+        Some(tls) => match accept_tls(tls, socket, &permit, &mut peer).await {
+            Some(stream) => stream,
+            None => return,
+        },
+    };
     match purpose {
-        Purpose::Redis => redis::serve(&context, stream, permit, peer, local).await,
-        Purpose::Public | Purpose::Admin => serve_http(&context, stream, permit, peer).await,
+        Purpose::Redis => redis::serve(&context, stream, permit, peer, presence, local).await,
+        Purpose::Public | Purpose::Admin => {
+            serve_http(&context, stream, permit, peer, presence).await
+        }
     }
 }
 
@@ -323,7 +367,7 @@ pub(crate) fn set_socket_options(stream: &TcpStream) {
 /// `None` if the handshake fails.
 async fn accept_tls(
     tls: &Tls,
-    stream: TcpStream,
+    stream: SharedSocket,
     permit: &ConnectionPermit,
     peer: &mut Peer,
 ) -> Option<ByteStream> {
@@ -348,9 +392,10 @@ async fn serve_http(
     stream: ByteStream,
     permit: ConnectionPermit,
     peer: Peer,
+    presence: Presence,
 ) {
     let state = permit.state();
-    let responder = Responder::new(context, peer, state.clone());
+    let responder = Responder::new(context, peer, presence, state.clone());
     let unread = {
         let mut serving = pin!(http1::serve(stream, &responder));
         tokio::select! {

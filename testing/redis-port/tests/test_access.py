@@ -1,13 +1,13 @@
 """API keys and TLS."""
 
 import hashlib
-import ssl
 import subprocess
 from pathlib import Path
 
 import pytest
 
 import lua
+from certificates import start_with_tls, tls_context
 from cluster import PROGRAM, environment
 from resp import (
     CLOSED,
@@ -21,9 +21,8 @@ from resp import (
     connect_anonymously,
     encode,
     evaluation,
-    repeat_until_answered,
 )
-from servers import HOST, PASSWORD, Servers, Tenure
+from servers import PASSWORD, Servers, Tenure
 
 READS: list[Command] = ["GET k", "MGET k", "GETRANGE k 0 1", "EXISTS k", "TTL k", "PTTL k", "TENURE.TOKEN k ann"]
 WRITES: list[Command] = [
@@ -132,38 +131,12 @@ async def test_holder_keeps_its_lock_when_its_key_is_rotated(servers: Servers, t
     assert await after.pipeline("EXPIRE k 600", "DEL k") == [1, 1]
 
 
-def make_certificate(directory: Path, name: str, *options: str) -> None:
-    request = f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN={name}"
-    command = ["openssl", *request.split(), "-keyout", f"{name}.key", "-out", f"{name}.crt", *options]
-    subprocess.run(command, cwd=directory, check=True, capture_output=True)
-
-
-async def start_with_tls(servers: Servers) -> int:
-    """Returns the Redis port. `worker` and `unknown` have certificates of its authority; only `worker` has a key."""
-    directory = servers.directory
-    make_certificate(directory, "ca", "-addext", "keyUsage=keyCertSign")
-    for name in ["server", "worker", "unknown"]:
-        extensions = f"-addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{HOST}"
-        make_certificate(directory, name, *f"-CA ca.crt -CAkey ca.key {extensions}".split())
-    arguments = ["--tls-cert=../server.crt", "--tls-key=../server.key", "--client-ca=../ca.crt"]
-    tenure = servers.prepare(1, arguments, '[[keys]]\nname = "worker"\nroles = ["lock"]\nprefixes = ["jobs/"]')
-    # The cluster would ask in plain HTTP whether the node is ready.
-    tenure.node.start({})
-    servers.cleanup.callback(tenure.node.close)
-    await tenure.wait_for_events("started", 1)
-    assert await repeat_until_answered(servers, tenure.port, "GET k", tls_context(directory)) is None
-    return tenure.port
-
-
-def tls_context(directory: Path, name: str | None = None) -> ssl.SSLContext:
-    context = ssl.create_default_context(cafile=directory / "ca.crt")
-    if name:
-        context.load_cert_chain(directory / f"{name}.crt", directory / f"{name}.key")
-    return context
+# The certificate `unknown` has no key.
+WORKER_KEY = '[[keys]]\nname = "worker"\nroles = ["lock"]\nprefixes = ["jobs/"]'
 
 
 async def test_port_with_tls_serves_no_plain_text(servers: Servers) -> None:
-    port = await start_with_tls(servers)
+    port = (await start_with_tls(servers, WORKER_KEY)).port
     client = await connect(servers, port, tls=tls_context(servers.directory))
     plain = await connect_anonymously(servers, port)
     plain.writer.write(encode(("AUTH", PASSWORD)) + encode("SETNX k bob"))
@@ -172,7 +145,7 @@ async def test_port_with_tls_serves_no_plain_text(servers: Servers) -> None:
 
 
 async def test_client_certificate_stands_for_its_key(servers: Servers) -> None:
-    port = await start_with_tls(servers)
+    port = (await start_with_tls(servers, WORKER_KEY)).port
     worker = await connect_anonymously(servers, port, tls_context(servers.directory, "worker"))
     assert await worker.pipeline("SETNX jobs/k ann", "SETNX k ann") == [1, AnyError("NOPERM")]
     assert await worker.pipeline(("AUTH", PASSWORD), "SETNX k ann") == [OK, 1]

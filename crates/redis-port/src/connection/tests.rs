@@ -29,6 +29,10 @@ impl Client for Anyone {
         None
     }
 
+    fn check_presence(&self) -> Option<BoxFuture<'static, std::io::Result<()>>> {
+        None
+    }
+
     fn set_busy(&mut self, _: bool) {}
 
     fn count_rejection(&self, _: Reason) {}

@@ -90,6 +90,9 @@ impl<'a> Attempts<'a> {
                 Ok((reply, Some(change))) => (reply, change),
                 without_change => return Ok(without_change.map(|(reply, _)| reply)),
             };
+            if let Err(error) = self.job.check_change(&change) {
+                return Ok(Err(error));
+            }
             let acquires_all =
                 matches!(&change, Change::Acquire { names: some, .. } if some == names);
             match self.commit(change).await? {

@@ -99,7 +99,7 @@ pub(crate) fn set_server_header(servername: &str, headers: &mut HeaderMap) {
 
 /// A route. `/status` has its errors in `status`, the others in `error`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Endpoint {
+pub(crate) enum Endpoint {
     GetLock,
     ReleaseLock,
     Status,
@@ -204,7 +204,7 @@ impl Endpoint {
     }
 
     /// Its path.
-    pub(super) const fn path(self) -> &'static str {
+    pub(crate) const fn path(self) -> &'static str {
         match self {
             Endpoint::GetLock => "/getlock",
             Endpoint::ReleaseLock => "/releaselock",

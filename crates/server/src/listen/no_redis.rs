@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use super::ServerContext;
 use super::connection_tracker::ConnectionPermit;
 use super::monitored_stream::ByteStream;
+use super::stall::Presence;
 use crate::app::App;
 use crate::config::RedisConfig;
 use crate::identity::Peer;
@@ -28,6 +29,7 @@ pub(super) async fn serve(
     _: ByteStream,
     _: ConnectionPermit,
     _: Peer,
+    _: Presence,
     _: Option<SocketAddr>,
 ) {
     let NoPort = *context.redis;

@@ -1,15 +1,18 @@
 //! Connects the Redis port with the server's keys, metrics and limits of connections.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use http::HeaderMap;
 pub(super) use tenure_redis_port::refusal_of_connection as refusal;
 use tenure_redis_port::{Client, Port, Reason, Sentinel};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::connection_tracker::{ConnectionPermit, ConnectionState, InProgress};
 use super::monitored_stream::{ByteStream, MonitoredStream};
+use super::stall::Presence;
 use super::{CLOSE_TIMEOUT, ServerContext};
 use crate::app::App;
 use crate::config::RedisConfig;
@@ -31,6 +34,7 @@ pub(super) async fn serve(
     stream: ByteStream,
     permit: ConnectionPermit,
     peer: Peer,
+    presence: Presence,
     local: Option<SocketAddr>,
 ) {
     let state = permit.state();
@@ -38,7 +42,8 @@ pub(super) async fn serve(
     // Further commands may be on their way, and must not reset the connection before the client has its last reply.
     state.mark_unread_body();
     let mut stream = MonitoredStream::new(stream, state.clone());
-    let mut client = RedisClient { app: &context.app, state, peer, local, in_progress: None };
+    let mut client =
+        RedisClient { app: &context.app, state, peer, presence, local, in_progress: None };
     let mut serving =
         context.redis.0.serve(&mut stream, &mut client, Box::pin(state.closing_begun()));
     tokio::select! {
@@ -56,6 +61,7 @@ struct RedisClient<'a> {
     app: &'a App,
     state: &'a Arc<ConnectionState>,
     peer: Peer,
+    presence: Presence,
     local: Option<SocketAddr>,
     in_progress: Option<InProgress>,
 }
@@ -70,6 +76,10 @@ impl Client for RedisClient<'_> {
 
     fn local_address(&self) -> Option<SocketAddr> {
         self.local
+    }
+
+    fn check_presence(&self) -> Option<BoxFuture<'static, io::Result<()>>> {
+        self.presence.check(Instant::now())
     }
 
     fn set_busy(&mut self, is_busy: bool) {

@@ -5,10 +5,10 @@ use std::io;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use futures::FutureExt;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
@@ -16,17 +16,18 @@ use hyper::service::Service;
 use parking_lot::Mutex;
 use tenure_api::{BadReason, Code};
 use tenure_core::Unready;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tower::Service as _;
 
 use super::ServerContext;
 use super::connection_tracker::{ConnectionState, ExceededLimit};
 use super::cors;
 use super::response_body::ResponseBody;
+use super::stall::Presence;
 use super::unread_body::UnreadBodySlot;
 use super::{HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::app::App;
-use crate::doubledutch::answer::set_server_header;
+use crate::doubledutch::answer::{Endpoint, set_server_header};
 use crate::doubledutch::query::redact;
 use crate::error::{self, Error};
 use crate::identity::Peer;
@@ -46,6 +47,7 @@ struct ConnectionContext {
     app: App,
     router: Router,
     peer: Peer,
+    presence: Presence,
     state: Arc<ConnectionState>,
     stats: ConnectionStats,
     unread_body: UnreadBodySlot,
@@ -72,7 +74,12 @@ impl Responder {
         self.0.upgrade.lock().take()
     }
 
-    pub(super) fn new(context: &ServerContext, peer: Peer, state: Arc<ConnectionState>) -> Self {
+    pub(super) fn new(
+        context: &ServerContext,
+        peer: Peer,
+        presence: Presence,
+        state: Arc<ConnectionState>,
+    ) -> Self {
         let (app, router) = (context.app.clone(), context.router.clone());
         let stats = ConnectionStats::new(app.metrics.clone());
         let unread_body = UnreadBodySlot::default();
@@ -81,6 +88,7 @@ impl Responder {
             app,
             router,
             peer,
+            presence,
             state,
             stats,
             unread_body,
@@ -98,7 +106,11 @@ impl Service<Request<Incoming>> for Responder {
         let in_progress = self.0.state.begin_request(request.version() == Version::HTTP_2);
         let this = self.0.clone();
         Box::pin(async move {
-            let mut response = this.respond(this.unread_body.track(request)).await?;
+            let mut request = this.unread_body.track(request);
+            if !request.body().is_end_stream() && needs_client(&request) {
+                request = request.map(|body| this.presence.check_after(body));
+            }
+            let mut response = this.respond(request).await?;
             let is_last = response.headers().contains_key(header::CONNECTION);
             // Boxed, so that requests whose body was read do not carry the memory of this future.
             if let Some(unread) = this.unread_body.take()
@@ -120,6 +132,11 @@ impl ConnectionContext {
         let began = Instant::now();
         if let Err(refused) = check_head(&request, &self.peer) {
             return Ok(closing_error(&refused));
+        }
+        if let Some(check) = self.presence.check(began)
+            && needs_client(&request)
+        {
+            check.await?;
         }
         let (method, version) = (request.method().clone(), request.version());
         let path = self.app.settings.access_log.then(|| redact(request.uri()).to_owned());
@@ -245,6 +262,15 @@ async fn caught(
 fn labelled(response: Response<Body>) -> (Response<Body>, ResponseLabels) {
     let labels = response.extensions().get().copied().unwrap_or(UNLABELLED);
     (response, labels)
+}
+
+/// Whether a request is dropped if its client has left during a stall. A late read or release does no harm, and a client
+/// may send a release and exit.
+fn needs_client(request: &Request<Body>) -> bool {
+    match routes::find(request.uri().path()) {
+        Some(found) => !request.method().is_safe() && !found.is_release(),
+        None => request.uri().path() == Endpoint::GetLock.path(),
+    }
 }
 
 /// Whether requests of this route may wait, and so take long.

@@ -233,7 +233,7 @@ async fn respond(responder: &Responder, id: u64, request: Request<Body>) -> Prog
             let (head, body) = response.into_parts();
             Part::Begin(Response::from_parts(head, ()), (body, in_progress))
         }
-        // Only connections of the reserve have a time limit, and none of them is a WebSocket.
+        // The client has left during a stall.
         Err(_) => Part::End,
     };
     Progress { id, part }

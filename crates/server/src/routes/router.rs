@@ -57,6 +57,13 @@ pub(crate) struct Found {
     names: Names,
 }
 
+impl Found {
+    /// Whether the route releases locks, cancels a request or ends a session.
+    pub(crate) fn is_release(&self) -> bool {
+        ["/release", "/end"].iter().any(|verb| self.route.template.ends_with(verb))
+    }
+}
+
 impl Route {
     pub(super) fn new(template: &'static str, handlers: &[(Method, Handler)]) -> Self {
         let after_name = |part: &'static str| part.split_once('}').map_or(part, |(_, rest)| rest);

@@ -27,8 +27,8 @@ use crate::doubledutch::routes as doubledutch_routes;
 use crate::drain::Drain;
 use crate::keys::Keys;
 use crate::listen::{
-    ConnectionTracker, Listener, Purpose, RedisPort, ServerContext, descriptors_for_connections,
-    fit_limits, listen, respond_while_starting,
+    ConnectionTracker, Listener, Purpose, RedisPort, ServerContext, StallDetector,
+    descriptors_for_connections, fit_limits, listen, respond_while_starting,
 };
 use crate::logging::LogHandle;
 use crate::metrics::Metrics;
@@ -96,10 +96,12 @@ impl Service {
                 router: router(&app),
                 redis: Arc::new(RedisPort::new(&app, &config.redis)),
                 connections: connections.clone(),
+                stalls: Arc::new(StallDetector::new(tokio::time::Instant::now())),
                 tls: tls.clone(),
                 has_admin_listener: config.admin_listen.is_some(),
             };
             let mut running = tasks::spawn(&app, &connections, tls.clone(), audit_events);
+            running.spawn(context.stalls.clone().run());
             if config.exit_with_stdin {
                 tasks::track_sessions(&app, &mut running);
             }

@@ -134,8 +134,11 @@ pub(crate) struct StoppedClock {
 }
 
 impl StoppedClock {
-    pub(crate) fn new() -> Self {
+    pub(crate) async fn new() -> Self {
         tokio::time::pause();
+        // On a busy machine a server may just have stalled. It delays requests by a timer until it has recovered.
+        // Paused clock.
+        tokio::time::sleep(Duration::from_millis(1_200)).await;
         let (sender, dropped) = mpsc::channel();
         // While such a task runs, tokio does not skip to the next timer when all tasks wait for sockets.
         tokio::task::spawn_blocking(move || dropped.recv_timeout(STEP_TIMEOUT));

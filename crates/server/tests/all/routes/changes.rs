@@ -154,11 +154,14 @@ async fn a_stream_without_changes_sends_comments() {
     let response = api.call(request).await;
     let mut chunks = response.into_body().into_data_stream();
     chunks.next().await.unwrap().unwrap();
-    let _clock = StoppedClock::new();
+    let _clock = StoppedClock::new().await;
     let comment = tokio::spawn(async move { chunks.next().await.unwrap().unwrap() });
     for second in 0..20 {
         api.take(&format!("busy/{second}")).await;
-        tokio::time::advance(Duration::from_secs(1)).await;
+        // The server would take one large step for a stall.
+        for _ in 0..50 {
+            tokio::time::advance(Duration::from_millis(20)).await;
+        }
     }
     assert!(comment.is_finished(), "no comment for 20 s");
     assert!(comment.await.unwrap().starts_with(b": keep-alive\nid: "));

@@ -120,7 +120,7 @@ async fn quota_and_longest_ttl_of_a_key_are_enforced() {
 #[tokio::test]
 async fn a_key_above_its_rate_gets_a_retry_time() {
     let server = server().await;
-    let _clock = StoppedClock::new();
+    let _clock = StoppedClock::new().await;
     let mut statuses = Vec::new();
     for _ in 0..4 {
         let answer = get_as(&server, SLOW, "/v1").await;
@@ -137,7 +137,7 @@ async fn a_key_above_its_rate_gets_a_retry_time() {
 #[tokio::test]
 async fn wrong_keys_of_an_address_do_not_limit_valid_ones() {
     let server = Server::memory().await;
-    let _clock = StoppedClock::new();
+    let _clock = StoppedClock::new().await;
     let mut slowed = false;
     for n in 0..30 {
         let tried = get_as(&server, &format!("a-wrong-key-{n:06}"), "/v1").await;

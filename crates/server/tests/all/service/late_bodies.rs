@@ -39,7 +39,7 @@ fn head(path: &str, key: &str, fields: &str) -> String {
 #[tokio::test]
 async fn a_body_after_its_error_response_keeps_the_connection_open() {
     let server = server().await;
-    let _clock = StoppedClock::new();
+    let _clock = StoppedClock::new().await;
     let acquire = "/v1/locks/a/acquire";
     for (path, key, status) in [
         (acquire, "not-the-right-key", "401"),
@@ -84,7 +84,7 @@ async fn a_discarded_body_closes_the_connection_with_notice() {
         began.elapsed()
     };
     assert!(time_until_response("content-length: 2").await >= Duration::from_secs(1));
-    let _clock = StoppedClock::new();
+    let _clock = StoppedClock::new().await;
     for fields in ["content-length: 1000000", "expect: 100-continue\r\ncontent-length: 2"] {
         assert_eq!(time_until_response(fields).await, Duration::ZERO, "{fields}");
     }
@@ -93,7 +93,7 @@ async fn a_discarded_body_closes_the_connection_with_notice() {
 #[tokio::test]
 async fn a_client_that_sends_a_long_body_to_its_end_gets_the_response() {
     let server = Server::memory().await;
-    let _clock = StoppedClock::new();
+    let _clock = StoppedClock::new().await;
     // More than the buffers of both sockets hold.
     let body = vec![b' '; 24 * 1024 * 1024];
     let length = format!("content-length: {}", body.len());

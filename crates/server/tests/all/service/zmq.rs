@@ -151,7 +151,7 @@ async fn subscriber_that_stops_reading_does_not_delay_others() {
 async fn other_clients_are_disconnected() {
     let server = publishing().await;
     let address = server.service.zmq_address().unwrap();
-    let (_clock, began) = (StoppedClock::new(), Instant::now());
+    let (_clock, began) = (StoppedClock::new().await, Instant::now());
     let mut browser = TcpStream::connect(address).await.unwrap();
     browser
         .write_all(format!("GET / HTTP/1.1\r\nx: {}\r\n", "x".repeat(64)).as_bytes())
