@@ -92,7 +92,7 @@ export class Acquire extends Task {
     session.acquires.add(this);
     try {
       const reply = await this.#poll(body);
-      const { status, code = "", lease, locks: [granted] = [] } = reply;
+      const { code = "", lease, locks: [granted] = [] } = reply;
       if (lease && granted) {
         // A grant that is over when it arrives is not returned.
         if (!session.check()) await this.until(() => session.check() || session.ending !== undefined);
@@ -100,7 +100,8 @@ export class Acquire extends Task {
         this.effects = 0;
         return new Grant(name, granted.token, lease, session);
       }
-      if (status === 409 && code !== "waiting") this.effects = 0;
+      // After any other refusal, an earlier attempt can still be executed.
+      if (code === "timed_out" || code === "request_finished") this.effects = 0;
       if (code === "session_ended") session.end({ ...reply, reason: code });
       const hasWaitLeft = code === "timed_out" && now() < this.#waitUntil - WAIT_TOLERANCE_MS;
       if (hasWaitLeft || ["waiting", "request_finished", "session_ended", "lost"].includes(code)) return undefined;

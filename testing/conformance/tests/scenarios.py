@@ -242,6 +242,19 @@ async def request_that_arrives_after_its_cancellation_has_no_effect(fixture: Fix
     assert not await fixture.cluster.tokens("a"), "the lock is held"
 
 
+@rule(13, nodes=1)
+async def request_that_arrives_after_its_refused_repetition_has_no_effect(fixture: Fixture) -> None:
+    cluster, driver = fixture.cluster, await fixture.start_driver(LONG_TTL)
+    grant = await cluster.acquire("a")
+    fixture.proxy.request_faults["acquire"] = once(disconnect)
+    driver.send("acquire a a 0")
+    await driver.expect("a", "held")
+    await wait_until("the client cancels the request", lambda: fixture.proxy.answered("release"))
+    await cluster.release(grant)
+    await next(exchange for exchange in fixture.proxy.exchanges if exchange.verb == "acquire").replay()
+    assert not await cluster.tokens("a"), "the lock is held"
+
+
 @rule(14)
 async def thousand_waiters_do_not_delay_keep_alives(fixture: Fixture) -> None:
     cluster, driver = fixture.cluster, await fixture.start_driver(TTL, fixture.addresses_without_proxy())

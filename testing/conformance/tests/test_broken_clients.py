@@ -37,6 +37,7 @@ BUGS = [
     ("no_cancellation", s.cancelled_waiter_leaves_the_queue, "the queue has 0 waiters"),
     ("no_cancellation", s.grant_that_crosses_its_cancellation_is_released, NOT_FREE),
     ("cancels_without_session", s.request_that_arrives_after_its_cancellation_has_no_effect, "the lock is held"),
+    ("cancels_without_session", s.request_that_arrives_after_its_refused_repetition_has_no_effect, "the lock is held"),
     ("one_limited_pool", s.thousand_waiters_do_not_delay_keep_alives, LOST),
     ("repeats_401", s.wrong_key_is_an_error_without_retries, "repeated a rejected request"),
     ("stays_at_first_address", s.holder_and_queue_stay_when_the_leader_is_killed, LOST),
