@@ -119,6 +119,7 @@ impl Plan {
         // Each of these needs all processors to keep its time limits. `clients` builds the drivers for `conformance`.
         let mut alone =
             vec![Job::xtask(&["clients"]), with_all("conformance"), with_all("redis-port")];
+        alone.push(with_all("linearizability"));
         if level == Level::All {
             simulation.push(Job::cargo(root, "simulation", ALL_SEEDS));
             in_pairs.extend([Job::xtask(&["openstack"]), Job::xtask(&["newest"])]);

@@ -50,6 +50,7 @@ usage: cargo xtask COMMAND
   redis-port [--all]        test the Redis port: commands, faults, and three lock libraries, or all that the manual lists
   conformance [--all]       test the clients and the command line under faults; --all also tests the suite itself
   conformance DRIVER...     test another client, by the command of its driver
+  linearizability [--all]   test the checker of histories; --all also runs it on paused nodes, and on nodes with injected bugs
   openstack                 run the recipes for OpenStack in its own programs
   dashboard [--screenshots] check the dashboard: format, linter, types, and tests in Chromium; or take screenshots of it
   packages [PROGRAM]        make all packages from this program or the debug one, try them, and print their sizes
@@ -109,6 +110,7 @@ fn main() -> ExitCode {
         ["clusters", rest @ ..] => clusters::run(&root(), rest),
         ["demo", rest @ ..] => demo::run(&root(), rest),
         ["bench", rest @ ..] => bench::run(&root(), rest),
+        ["linearizability", rest @ ..] => torture::check_linearizability(&root(), rest),
         ["torture", rest @ ..] => torture::run(&root(), rest),
         _ => Err(USAGE.to_owned()),
     };

@@ -5,8 +5,9 @@ use std::process::Command;
 
 use tenure_test_databases::needed;
 
-use crate::Outcome;
 use crate::step::{cargo, program_path, run_command};
+use crate::tools::{self, GO, MICROMAMBA, SHELLCHECK};
+use crate::{Outcome, rust_tests};
 
 /// Programs that inject faults, and their Debian packages.
 const TOOLS: [(&str, &str); 6] = [
@@ -18,8 +19,17 @@ const TOOLS: [(&str, &str); 6] = [
     ("strace", "strace"),
 ];
 
+/// Bugs of `crates/log/src/injected_bug.rs` that Porcupine must find in real nodes, and the fault that shows each.
+const INJECTED_BUGS: [(&str, &str); 4] = [
+    ("RunsClockFast", "kill-one"),
+    ("ReadsStaleState", "pause"),
+    ("ReadsWithoutMajority", "pause"),
+    ("ReportsUnknownAsFailed", "pause-others"),
+];
+
 /// Passes all arguments to `tenure-torture`, also `--help`.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
+    tools::provide(&[GO])?;
     let build = ["build", "--locked", "--release", "--package", "tenure-torture"];
     let with_server = ["--package", "tenure-cli", "--bin", "tenure", "--bin", "tenure-torture"];
     let has_option = |option: &str| arguments.iter().any(|argument| argument.starts_with(option));
@@ -34,4 +44,45 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let mut torture = Command::new(program_path("release", "tenure-torture"));
     torture.args(arguments).current_dir(root);
     run_command(torture)
+}
+
+/// Checks the Go program that checks histories. With `--all`, also runs it on real nodes with and without bugs.
+pub(crate) fn check_linearizability(root: &Path, arguments: &[&str]) -> Outcome {
+    if !matches!(arguments, [] | ["--all"]) {
+        return Err("usage: cargo xtask linearizability [--all]".to_owned());
+    }
+    tools::provide(&[GO, MICROMAMBA, SHELLCHECK])?;
+    let check = root.join("testing/linearizability/check");
+    let mut shellcheck = Command::new("shellcheck");
+    shellcheck.arg(&check).arg(root.join("clients/go/staticcheck"));
+    run_command(shellcheck)?;
+    run_command(Command::new(check))?;
+    if arguments.is_empty() {
+        return Ok(());
+    }
+    rust_tests::build_program(root)?;
+    run_command(short_run(root, "--fault=pause --seconds=20"))?;
+    INJECTED_BUGS.iter().try_for_each(|(bug, fault)| {
+        let options = format!("--injected-bug={bug} --fault={fault} --seconds=15 --histories=20");
+        let mut torture = short_run(root, &options);
+        torture.arg("--keep").arg(program_path("torture", bug));
+        run_command(torture)
+    })
+}
+
+/// Kills nodes that change between the debug program and `old` at each restart, and then upgrades them under load.
+pub(crate) fn with_old_program(root: &Path, old: &Path) -> Outcome {
+    tools::provide(&[GO])?;
+    rust_tests::build_program(root)?;
+    let mut torture =
+        short_run(root, "--fault=kill-leader --fault=kill-all --histories=2 --seconds=20");
+    torture.arg("--old-program").arg(old);
+    run_command(torture)
+}
+
+/// Three nodes of the debug build, without root.
+fn short_run(root: &Path, options: &str) -> Command {
+    let mut torture = Command::new(program_path("debug", "tenure-torture"));
+    torture.args(["--loopback", "--nodes=3"]).args(options.split(' ')).current_dir(root);
+    torture
 }

@@ -1,4 +1,4 @@
-//! Bugs that a simulation can inject, to prove that its checks find them. They exist only with the feature `simulated`,
+//! Bugs that tests can inject, to prove that their checks find them. They exist only with the feature `simulated`,
 //! which no shipped program enables.
 
 #[cfg(feature = "simulated")]
@@ -45,10 +45,15 @@ pub enum InjectedBug {
     HidesGaps,
 }
 
-/// Whether the bug is injected.
+/// Whether the bug is injected: by the simulation, or into a real node by `testing/torture`.
 #[cfg(feature = "simulated")]
 pub(crate) fn has_bug(bug: InjectedBug) -> bool {
-    simulation().is_some_and(|simulation| simulation.has_bug() == Some(bug))
+    static NAME: std::sync::LazyLock<Option<String>> =
+        std::sync::LazyLock::new(|| std::env::var("TENURE_INJECTED_BUG").ok());
+    match simulation() {
+        Some(simulation) => simulation.has_bug() == Some(bug),
+        None => NAME.as_ref().is_some_and(|name| *name == format!("{bug:?}")),
+    }
 }
 
 /// Whether the bug is injected.

@@ -1,11 +1,10 @@
-//! Checks which guarantees of `docs/guarantees.md` a history breaks.
+//! Checks the guarantees of `docs/guarantees.md` that are not about linearizability: queues, the feed and time limits.
 //!
 //! Pure functions of what the clients observed. They know the guarantees, but nothing about the implementation of the
 //! server.
 
 mod feed;
 mod grants;
-mod locks;
 mod minority;
 mod queue;
 mod rows;
@@ -18,7 +17,7 @@ use grants::Grants;
 /// A broken guarantee, and the calls that prove it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The number of the guarantee, such as `G1`.
+    /// The number of the guarantee, such as `G5`.
     pub promise: String,
     /// What happened instead.
     pub what: String,
@@ -43,15 +42,8 @@ impl fmt::Display for Violation {
 /// Returns all violations in a history.
 pub fn find_violations(history: &History) -> Vec<Violation> {
     let grants = Grants::of(history);
-    let rules = [
-        locks::exclusion,
-        locks::rising_tokens,
-        locks::early_ends,
-        locks::repeated_requests,
-        queue::places,
-        queue::served_in_the_end,
-    ];
-    let mut violations: Vec<Violation> = rules.iter().flat_map(|rule| rule(&grants)).collect();
+    let mut violations = queue::places(&grants);
+    violations.extend(queue::served_in_the_end(&grants));
     violations.extend(feed::violations(history, &grants));
     violations.extend(queue::wake_ups(history));
     violations.extend(rows::updates(history));

@@ -1,9 +1,10 @@
-//! The clients: lock holders, sessions, writers of rows and readers of the feed.
+//! The clients: lock holders, sessions, writers of rows, an observer and readers of the feed.
 //!
 //! Each call goes to a random node. Clients repeat calls without a response under the same request id, and cancel
 //! requests that they no longer need.
 
 mod locks;
+mod observer;
 mod reader;
 mod rows;
 mod sessions;
@@ -17,14 +18,19 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::history::{Answer, Operation, Span};
-use crate::http_client::HttpClient;
+use crate::http_client::{HttpClient, RESPONSE_TIME_MAX};
 
 /// Locks that all clients compete for.
 const LOCKS: u64 = 8;
+/// So many of them are semaphores, with so many permits.
+const SEMAPHORES: u64 = 2;
+const PERMITS: u32 = 3;
 const LOCK_CLIENTS: u32 = 10;
 const SESSION_CLIENTS: u32 = 3;
 const ROW_CLIENTS: u32 = 2;
 const FEED_CLIENTS: u32 = 2;
+/// After this time, every second client abandons a call. Otherwise all would soon wait for a paused node.
+const SHORT_PATIENCE: Duration = Duration::from_millis(400);
 /// How long a client repeats a call before this counts as a failure of the cluster.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(60);
 /// The longest delay between two attempts, in milliseconds.
@@ -71,6 +77,8 @@ impl Clients {
             (0..LOCK_CLIENTS).map(|_| runtime.spawn(next().take_locks())).collect();
         writing.extend((0..SESSION_CLIENTS).map(|_| runtime.spawn(next().live_in_sessions())));
         writing.extend((0..ROW_CLIENTS).map(|_| runtime.spawn(next().write_rows())));
+        writing.push(runtime.spawn(next().observe()));
+        writing.push(runtime.spawn(next().create_rows()));
         let reading = (0..FEED_CLIENTS).map(|_| runtime.spawn(next().read_changes())).collect();
         Clients { shared, http: http.clone(), writing, reading }
     }
@@ -120,7 +128,9 @@ impl Client {
 
     async fn call_any_node(&mut self, operation: Operation) -> Answer {
         let node = self.any_node();
-        self.http.call(self.number, node, operation).await
+        let is_patient = self.number.is_multiple_of(2) || self.is_over();
+        let patience = if is_patient { RESPONSE_TIME_MAX } else { SHORT_PATIENCE };
+        self.http.call_within(patience, self.number, node, operation).await
     }
 
     /// Repeats a call at random nodes until its outcome is known. The call must be safe to repeat.
@@ -151,8 +161,22 @@ impl Client {
         sleep(Duration::from_millis(self.rng.u64(least..=most))).await;
     }
 
-    fn any_lock(&mut self) -> String {
-        lock(self.rng.u64(..LOCKS))
+    fn any_lock(&mut self) -> u64 {
+        self.rng.u64(..LOCKS)
+    }
+
+    /// A new request for the lock with this number.
+    fn new_acquire(
+        &mut self,
+        number: u64,
+        session: Option<String>,
+        wait: Span,
+        ttl: Span,
+    ) -> Operation {
+        let (permits, weight) =
+            if number < SEMAPHORES { (PERMITS, self.rng.u32(1..PERMITS)) } else { (1, 1) };
+        let (lock, request) = (lock(number), self.new_request());
+        Operation::Acquire { lock, request, session, wait, ttl, permits, weight }
     }
 
     fn any_span(&mut self, least: u64, most: u64) -> Span {
@@ -161,5 +185,5 @@ impl Client {
 }
 
 fn lock(number: u64) -> String {
-    format!("lock-{number}")
+    format!("{}-{number}", if number < SEMAPHORES { "semaphore" } else { "lock" })
 }

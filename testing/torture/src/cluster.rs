@@ -31,12 +31,17 @@ const CHANGE_MAX: Duration = Duration::from_secs(30);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the nodes are asked for the leader.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The format version of the old program. The new one keeps to it while both are in use.
+const OLD_FORMAT_VERSION: u64 = 4;
 
 /// How the nodes are set up.
 #[derive(Clone, Debug)]
 pub(crate) struct Site {
     /// The program `tenure`.
     pub(crate) program: PathBuf,
+    /// The program of every second start of a node.
+    pub(crate) old_program: Option<PathBuf>,
+    pub(crate) injected_bug: Option<String>,
     /// The directory for all files.
     pub(crate) work: PathBuf,
     /// Whether each node has its own network namespace. Otherwise all use the loopback interface.
@@ -102,16 +107,47 @@ impl Cluster {
 
     /// Starts the process of a node, and does not wait for it.
     pub(crate) fn launch(&mut self, number: u64) -> Result<(), Error> {
-        let program = &self.site.program;
-        let command = match &self.network {
+        let is_turn_of_old = !(number + self.nodes[&number].starts).is_multiple_of(2);
+        let (program, format_version) = match &self.site.old_program {
+            Some(old) if is_turn_of_old => (old, None),
+            Some(_) => (&self.site.program, Some(OLD_FORMAT_VERSION)),
+            None => (&self.site.program, None),
+        };
+        let mut command = match &self.network {
             Some(network) => network.within(number, &program.to_string_lossy()),
             None => killed_with_us(program),
         };
+        command
+            .arg("serve")
+            .args(format_version.map(|version| format!("--format-version={version}")));
+        command.envs(self.site.injected_bug.iter().map(|bug| ("TENURE_INJECTED_BUG", bug)));
         let peers =
             self.nodes.values().map(|node| format!("{}={}", node.number, node.addresses.peers));
         let peers = peers.collect::<Vec<_>>().join(",");
         let node = self.nodes.get_mut(&number).expect("it was prepared");
         node.start(command, Some(&peers), self.site.other_clocks)
+    }
+
+    /// From now on, nodes start as the new program with its own format version.
+    pub(crate) fn stop_using_old_program(&mut self) {
+        self.site.old_program = None;
+    }
+
+    /// Waits until each node reports a format version that the old program does not have.
+    pub(crate) fn await_new_format(&self) -> Result<(), Error> {
+        let is_raised = |node: &u64| {
+            let status =
+                self.block_on(self.http.look(*node, Method::GET, "/v1/cluster", Value::Null));
+            status.and_then(|status| status["format_version"].as_u64()) > Some(OLD_FORMAT_VERSION)
+        };
+        let begun = Instant::now();
+        while !self.nodes.keys().all(is_raised) {
+            if begun.elapsed() > CHANGE_MAX {
+                return Err(Error::new("the upgrade", "the format version did not rise in time"));
+            }
+            std::thread::sleep(LEADER_POLL_INTERVAL);
+        }
+        Ok(())
     }
 
     /// Updates the addresses that clients use.

@@ -144,7 +144,9 @@ fn start(
     runtime: &Runtime,
 ) -> Result<Result<Duration, Broken>, Error> {
     let begun = Instant::now();
-    node.start(killed_with_us(program), None, false)?;
+    let mut command = killed_with_us(program);
+    command.arg("serve");
+    node.start(command, None, false)?;
     while !runtime.block_on(http.is_ready(1)) {
         if begun.elapsed() > START_MAX || node.ended().is_some() {
             let said = std::fs::read_to_string(node.log()).unwrap_or_default();
@@ -203,6 +205,8 @@ impl CheckingClient {
                 request,
                 session: None,
                 wait: Span(0),
+                permits: 1,
+                weight: 1,
                 ttl: LONG_TTL,
             };
             let Answer::Granted { token, .. } = self.call(&http, acquire).await else {
@@ -256,7 +260,8 @@ impl CheckingClient {
                 self.call(http, release(token)).await;
             }
             LockState::Asked(request) => {
-                self.call(http, Operation::Cancel { lock: lock.clone(), request }).await;
+                self.call(http, Operation::Cancel { lock: lock.clone(), request, session: None })
+                    .await;
             }
             // Whatever the response is, the lock is free afterwards.
             LockState::Returned(token) => drop(self.call(http, release(token)).await),
@@ -268,6 +273,8 @@ impl CheckingClient {
             request,
             session: None,
             wait: Span(0),
+            permits: 1,
+            weight: 1,
             ttl: LONG_TTL,
         };
         match self.call(http, acquire).await {

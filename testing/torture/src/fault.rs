@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::disk::Kind;
-pub(crate) use inject::inject;
+pub(crate) use inject::{finish_upgrade, inject};
 
 /// A kind of fault. Each history has one kind, several times.
 #[derive(
@@ -20,8 +20,10 @@ pub enum Fault {
     KillLeader,
     /// Kill all nodes at once and restart them
     KillAll,
-    /// Pause a node, usually the leader, for 0.5 to 10 s
+    /// Pause each node in turn, the leader first, for 0.5 to 10 s
     Pause,
+    /// Pause all nodes but the leader at once
+    PauseOthers,
     /// Disconnect a minority from the other nodes, but not from the clients
     CutMinority,
     /// Disconnect the leader from the other nodes, but not from the clients
@@ -65,7 +67,12 @@ impl Fault {
     pub fn works_on_loopback(self) -> bool {
         matches!(
             self,
-            Fault::KillOne | Fault::KillLeader | Fault::KillAll | Fault::Pause | Fault::Proxy
+            Fault::KillOne
+                | Fault::KillLeader
+                | Fault::KillAll
+                | Fault::Pause
+                | Fault::PauseOthers
+                | Fault::Proxy
         )
     }
 

@@ -1,6 +1,7 @@
 //! The history: all calls of all clients, and the injected faults.
 //!
 //! It uses only the terms of the HTTP API, because the checker must not repeat the server's mistakes.
+//! `testing/linearizability/history.go` reads these types as JSON.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -41,14 +42,24 @@ pub struct Call {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the text of a variant tells of its fields")]
 pub enum Operation {
-    /// Acquire a lock. The note is the request id, so that the feed shows which request was granted.
-    Acquire { lock: String, request: String, session: Option<String>, wait: Span, ttl: Span },
+    /// Acquire `weight` of the `permits` of a lock. The note is the request id, so that others see which request was granted.
+    Acquire {
+        lock: String,
+        request: String,
+        session: Option<String>,
+        wait: Span,
+        ttl: Span,
+        permits: u32,
+        weight: u32,
+    },
     /// Renew a grant.
     Renew { lock: String, token: u64 },
     /// Release a grant.
     Release { lock: String, token: u64 },
     /// Cancel a request, whatever its outcome was.
-    Cancel { lock: String, request: String },
+    Cancel { lock: String, request: String, session: Option<String> },
+    /// Read the holders of a lock.
+    Inspect { lock: String },
     /// Open a session.
     OpenSession { ttl: Span },
     /// Keep a session alive.
@@ -74,6 +85,15 @@ pub struct Row {
     pub by: String,
 }
 
+/// A grant, as other clients see it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holder {
+    /// The request that was granted.
+    pub request: String,
+    /// Its token.
+    pub token: u64,
+}
+
 /// The outcome of a call.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the text of a variant tells of its fields")]
@@ -88,6 +108,8 @@ pub enum Answer {
     Opened { session: String, promised: Span },
     /// A grant was released, a request cancelled or a session ended. `released`: a lock was held until then.
     Done { released: bool },
+    /// The holders of the lock.
+    Holders { holders: Vec<Holder> },
     /// The row was written.
     Written { revision: u64 },
     /// The content of the row.
@@ -147,6 +169,8 @@ pub enum Event {
     Reconnected { node: u64 },
     /// The node was killed.
     Killed { node: u64 },
+    /// The node was paused.
+    Paused { node: u64 },
     /// There is another leader or term.
     Leader { node: u64, term: u64 },
     /// Proof that a fault took effect, for faults that clients do not notice.

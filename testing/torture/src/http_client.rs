@@ -58,13 +58,27 @@ impl HttpClient {
 
     /// Calls a node and records the outcome.
     pub(crate) async fn call(&self, client: u32, node: u64, operation: Operation) -> Answer {
+        self.call_within(RESPONSE_TIME_MAX, client, node, operation).await
+    }
+
+    /// Like [`HttpClient::call`], but closes the connection if the response is late by `patience`.
+    pub(crate) async fn call_within(
+        &self,
+        patience: Duration,
+        client: u32,
+        node: u64,
+        operation: Operation,
+    ) -> Answer {
         let Request { method, path, headers, body } = self.secrets.request(&operation);
         let sent = self.recorder.now();
-        let sending = self.send(node, method, &path, &headers, body).await;
-        let answer = match sending {
-            Ok(response) => self.secrets.understand(&operation, response).await,
-            Err(answer) => answer,
+        let exchange = async {
+            match self.send(node, method, &path, &headers, body).await {
+                Ok(response) => self.secrets.understand(&operation, response).await,
+                Err(answer) => answer,
+            }
         };
+        let answer = tokio::time::timeout(hold(&operation) + patience, exchange).await;
+        let answer = answer.unwrap_or_else(|_| Answer::Unknown { why: "abandoned".to_owned() });
         let ended = self.recorder.now();
         self.recorder.call(Call { client, node, sent, ended, operation, answer: answer.clone() });
         answer
@@ -135,6 +149,16 @@ impl HttpClient {
             request = request.json(&body);
         }
         request.send().await.map_err(|error| failure(&error))
+    }
+}
+
+/// How long a node may hold back the response.
+fn hold(operation: &Operation) -> Duration {
+    let hold = Duration::from_secs_f64(HOLD_SECONDS);
+    match operation {
+        Operation::Acquire { wait, .. } => hold.min((*wait).into()),
+        Operation::ReadChanges { .. } => hold,
+        _ => Duration::ZERO,
     }
 }
 

@@ -4,9 +4,9 @@
 //! and uses its HTTP API.
 //!
 //! A [`trial`] starts a `cluster` and runs `clients` through a `proxy`, while it injects one [`fault`] after the other.
-//! The clients record each call and its response in a [`history`]. When all have ended, [`check`] reads only that history
-//! and lists the guarantees that it breaks. A [`series`] runs many trials. [`cycles`] is a separate test: it kills and
-//! restarts a single node under load.
+//! The clients record each call and its response in a [`history`]. When all have ended, [`linearizability`] and [`check`]
+//! read only that history and list the guarantees that it breaks. A [`series`] runs many trials. [`cycles`] is a separate
+//! test: it kills and restarts a single node under load.
 
 pub mod check;
 mod clients;
@@ -16,6 +16,7 @@ mod error;
 pub mod fault;
 pub mod history;
 mod http_client;
+pub mod linearizability;
 pub mod options;
 mod proxy;
 mod report;

@@ -63,12 +63,16 @@ fn one(options: &Options, program: PathBuf, work: &Path) -> Result<bool, Error> 
     if let Some((crash, count)) = crashes(options) {
         return cycles::run(crash, count, options.seed, &program, work);
     }
+    let old_program = options.old_program.as_deref().map(Path::canonicalize).transpose();
     let plan = Plan {
         seed: options.seed,
         fault: *options.fault.first().ok_or(Error::new("--within", "no --fault"))?,
         nodes: options.nodes.unwrap_or(3),
         seconds: options.seconds,
         program,
+        old_program: old_program.map_err(|error| Error::new("--old-program", error))?,
+        injected_bug: options.injected_bug.clone(),
+        checker: options.checker.clone().ok_or(Error::new("--within", "no --checker"))?,
         work: work.to_owned(),
         apart: !options.loopback,
     };

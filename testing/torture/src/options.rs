@@ -8,12 +8,12 @@ use crate::fault::Fault;
 
 /// Injects faults into clusters of real nodes, and checks the guarantees
 ///
-/// Each history has its own cluster in its own network namespaces, with seventeen clients and one kind of fault,
-/// several times. The checker knows the guarantees of docs/guarantees.md and shares no code with the server. A history
+/// Each history has its own cluster in its own network namespaces, with nineteen clients and one kind of fault,
+/// several times. Porcupine checks that it is linearizable, and further checks cover queues and the feed. A history
 /// in which too little happened is void: it does not count, and is repeated with another seed.
 ///
-/// Requires root and Debian's packages iproute2, nftables, faketime, xfsprogs and strace. With --loopback it requires
-/// neither, and has fewer faults.
+/// Requires Go, root and Debian's packages iproute2, nftables, faketime, xfsprogs and strace. With --loopback it requires
+/// only Go, and has fewer faults.
 ///
 /// Exit status: 0 all guarantees held; 1 a guarantee was broken, and the history was saved; 2 the test itself failed.
 #[derive(Parser, Clone, Debug)]
@@ -22,6 +22,12 @@ pub struct Options {
     /// Path of the program `tenure` [default: the one next to this program]
     #[arg(long, value_name = "PATH")]
     pub program: Option<PathBuf>,
+    /// A program with format version 4: nodes change between the two at each restart, and end with an upgrade
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["kills", "power_cuts"])]
+    pub old_program: Option<PathBuf>,
+    /// Give all nodes this bug of crates/log/src/injected_bug.rs, and succeed as soon as Porcupine rejects a history
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["kills", "power_cuts"])]
+    pub injected_bug: Option<String>,
     /// Number of histories
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub histories: u64,
@@ -58,4 +64,7 @@ pub struct Options {
     /// Run one history in this process, with its files in DIR, and print the outcome as JSON. For internal use
     #[arg(long, value_name = "DIR", hide = true)]
     pub within: Option<PathBuf>,
+    /// The checker for that history. For internal use
+    #[arg(long, value_name = "PATH", hide = true)]
+    pub checker: Option<PathBuf>,
 }

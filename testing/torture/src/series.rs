@@ -12,6 +12,7 @@ use tenure_test_databases::scratch;
 
 use crate::error::Error;
 use crate::fault::Fault;
+use crate::linearizability::build_checker;
 use crate::options::Options;
 use crate::report;
 use crate::trial::Outcome;
@@ -37,6 +38,7 @@ struct Job {
 struct Series<'o> {
     options: &'o Options,
     program: PathBuf,
+    checker: PathBuf,
     work: PathBuf,
     jobs: Mutex<VecDeque<Job>>,
     next_seed: Mutex<u64>,
@@ -89,7 +91,7 @@ fn apart(options: &Options) -> Result<Command, Error> {
     Ok(command)
 }
 
-/// Runs all requested histories. Returns whether all guarantees held.
+/// Runs all requested histories. Returns whether all guarantees held, or with an injected bug, whether it was found.
 ///
 /// # Errors
 /// If the test itself fails.
@@ -100,6 +102,7 @@ pub fn run(options: &Options, program: PathBuf) -> Result<bool, Error> {
     let series = Series {
         options,
         program,
+        checker: build_checker(directory.path())?,
         work: directory.path().to_owned(),
         jobs: Mutex::new(jobs),
         next_seed,
@@ -125,6 +128,11 @@ pub fn run(options: &Options, program: PathBuf) -> Result<bool, Error> {
     let (outcomes, failed) = (series.outcomes.into_inner(), series.failed.into_inner());
     println!("\n{}", report::summary(&outcomes));
     done?;
+    if let Some(bug) = &options.injected_bug {
+        let is_found = outcomes.iter().any(|outcome| !outcome.is_linearizable);
+        println!("Porcupine has {} {bug}.", if is_found { "found" } else { "NOT found" });
+        return Ok(is_found);
+    }
     if failed > 0 {
         let why = format!("{failed} histories could not run");
         return Err(Error::new("the series", why));
@@ -192,6 +200,11 @@ impl Series<'_> {
         command.args(["--fault", &job.fault.name(), "--seed", &job.seed.to_string()]);
         command.args(["--nodes", &nodes.max(job.fault.nodes_min()).to_string()]);
         command.args(["--seconds", &self.options.seconds.to_string()]);
+        command.arg("--checker").arg(&self.checker);
+        command.args(self.options.injected_bug.iter().map(|bug| format!("--injected-bug={bug}")));
+        if let Some(old) = &self.options.old_program {
+            command.arg("--old-program").arg(old);
+        }
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         Ok(command)
     }
@@ -213,6 +226,9 @@ impl Series<'_> {
         }
         println!("{line}");
         self.outcomes.lock().push(outcome.clone());
+        if self.options.injected_bug.is_some() && !outcome.is_linearizable {
+            self.jobs.lock().clear();
+        }
         if outcome.void.is_none() || is_wrong {
             return Ok(());
         }
@@ -228,15 +244,20 @@ impl Series<'_> {
         Ok(())
     }
 
-    /// Copies the history and the output of the nodes to the directory of saved histories.
+    /// Copies the history, its pictures and the output of the nodes to the directory of saved histories.
     fn keep(&self, job: Job, work: &Path) -> Result<PathBuf, Error> {
         let kept = self.options.keep.join(format!("{}-{}", job.seed, job.fault.name()));
         let failed = |error: std::io::Error| Error::new(kept.display().to_string(), error);
+        if kept.exists() {
+            // Pictures of an earlier history would remain.
+            std::fs::remove_dir_all(&kept).map_err(failed)?;
+        }
         std::fs::create_dir_all(&kept).map_err(failed)?;
         for entry in std::fs::read_dir(work).map_err(failed)? {
             let path = entry.map_err(failed)?.path();
-            let is_text =
-                path.extension().is_some_and(|extension| extension == "log" || extension == "json");
+            let is_text = path
+                .extension()
+                .is_some_and(|extension| ["log", "json", "html"].iter().any(|it| extension == *it));
             if let Some(name) = path.file_name().filter(|_| is_text) {
                 std::fs::copy(&path, kept.join(name)).map_err(failed)?;
             }

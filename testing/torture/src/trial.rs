@@ -11,8 +11,9 @@ use crate::check::{Counts, Violation, find_violations};
 use crate::clients::Clients;
 use crate::cluster::{Cluster, Site};
 use crate::error::Error;
-use crate::fault::{Fault, inject};
+use crate::fault::{Fault, finish_upgrade, inject};
 use crate::history::{Event, History};
+use crate::linearizability;
 
 /// How long the clients work before the first fault.
 const WARM_UP: Duration = Duration::from_secs(3);
@@ -34,6 +35,12 @@ pub struct Plan {
     pub seconds: u64,
     /// The program `tenure`.
     pub program: PathBuf,
+    /// An earlier version of it. Nodes change between the two at each restart, and end with an upgrade.
+    pub old_program: Option<PathBuf>,
+    /// A bug that all nodes have.
+    pub injected_bug: Option<String>,
+    /// The result of [`linearizability::build_checker`].
+    pub checker: PathBuf,
     /// An empty directory for all files.
     pub work: PathBuf,
     /// Whether each node has its own network namespace. This requires root in a separate namespace.
@@ -53,22 +60,27 @@ pub struct Outcome {
     pub counts: Counts,
     /// Why the history is void, if it is.
     pub void: Option<String>,
+    /// Whether Porcupine has accepted the history.
+    pub is_linearizable: bool,
     /// The broken guarantees, as text.
     pub violations: Vec<String>,
 }
 
-/// Runs a history. Its calls and the output of the nodes stay in the work directory.
+/// Runs a history. Its calls, the output of the nodes and the pictures of violations stay in the work directory.
 ///
 /// # Errors
 /// If the test itself fails.
 pub fn run(plan: &Plan) -> Result<Outcome, Error> {
     let history = record(plan)?;
-    write_down(&history, &plan.work.join("history.json"))?;
+    let path = plan.work.join("history.json");
+    write_down(&history, &path)?;
     let counts = Counts::of(&history);
     let void = counts.void(plan.seconds, plan.fault.is_silent());
-    let violations = find_violations(&history).iter().map(Violation::to_string).collect();
+    let mut violations = linearizability::check(&plan.checker, &path)?;
+    let is_linearizable = violations.is_empty();
+    violations.extend(find_violations(&history).iter().map(Violation::to_string));
     let Plan { seed, fault, nodes, .. } = *plan;
-    Ok(Outcome { seed, fault, nodes, counts, void, violations })
+    Ok(Outcome { seed, fault, nodes, counts, void, is_linearizable, violations })
 }
 
 fn record(plan: &Plan) -> Result<History, Error> {
@@ -77,6 +89,8 @@ fn record(plan: &Plan) -> Result<History, Error> {
     let runtime = runtime.map_err(|error| Error::new("a runtime", error))?;
     let site = Site {
         program: plan.program.clone(),
+        old_program: plan.old_program.clone(),
+        injected_bug: plan.injected_bug.clone(),
         work: plan.work.clone(),
         apart: plan.apart,
         disks: plan.fault.disks(),
@@ -88,6 +102,12 @@ fn record(plan: &Plan) -> Result<History, Error> {
     let clients = Clients::start(runtime.handle(), &cluster.http, plan.seed);
     let until = Instant::now() + Duration::from_secs(plan.seconds);
     inject_faults(plan, &mut cluster, until)?;
+    if plan.old_program.is_some() {
+        cluster.http.recorder.event(Event::Fault { what: "upgrade".to_owned() });
+        finish_upgrade(&mut cluster)?;
+        cluster.http.recorder.event(Event::Healed);
+        std::thread::sleep(LAST_CALM);
+    }
     cluster.http.recorder.event(Event::FaultsEnded);
     cluster.block_on(clients.finish());
     Ok(cluster.http.recorder.take())

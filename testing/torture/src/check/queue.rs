@@ -42,9 +42,9 @@ pub(super) fn places(grants: &Grants) -> Vec<Violation> {
 
 /// G5: when a grant ends, the first waiter gets the lock at once. Except that a waiter in a session keeps its position for
 /// two seconds while its client is disconnected, and the lock stays free. The feed does not show that, so queues with
-/// such waiters are not checked.
+/// such waiters are not checked. Nor are those with a waiter that needs several permits.
 pub(super) fn wake_ups(history: &History) -> Vec<Violation> {
-    let in_sessions = requests_in_sessions(history);
+    let unchecked = unchecked_waiters(history);
     let mut queues: HashMap<&str, Vec<&str>> = HashMap::new();
     let mut ended: HashMap<&str, &Change> = HashMap::new();
     let mut violations = Vec::new();
@@ -60,8 +60,7 @@ pub(super) fn wake_ups(history: &History) -> Vec<Violation> {
             "queued" => queue.push(note),
             "granted" | "left" => queue.retain(|waiter| *waiter != note),
             "released" | "expired" | "session_ended"
-                if !queue.is_empty()
-                    && !queue.iter().any(|waiter| in_sessions.contains(waiter)) =>
+                if !queue.is_empty() && !queue.iter().any(|waiter| unchecked.contains(waiter)) =>
             {
                 ended.insert(name, change);
             }
@@ -71,10 +70,12 @@ pub(super) fn wake_ups(history: &History) -> Vec<Violation> {
     violations
 }
 
-fn requests_in_sessions(history: &History) -> HashSet<&str> {
+fn unchecked_waiters(history: &History) -> HashSet<&str> {
     let mut requests = HashSet::new();
     for call in &history.calls {
-        if let Operation::Acquire { request, session: Some(_), .. } = &call.operation {
+        if let Operation::Acquire { request, session, weight, .. } = &call.operation
+            && (session.is_some() || *weight > 1)
+        {
             requests.insert(request.as_str());
         }
     }

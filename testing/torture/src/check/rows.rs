@@ -6,20 +6,13 @@ use super::Violation;
 use super::feed::changes;
 use crate::history::{Answer, Call, History, Operation, Subject};
 
-/// Each write replaced the revision that its writer had read.
+/// Each write in the feed replaced the revision that its writer had read.
 pub(super) fn updates(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
-    let mut winners: BTreeMap<(&str, Option<u64>), &Call> = BTreeMap::new();
     let mut writes: HashMap<&str, (&Call, Option<u64>)> = HashMap::new();
     for call in &history.calls {
-        let Operation::Write { key, request, expects, .. } = &call.operation else { continue };
+        let Operation::Write { request, expects, .. } = &call.operation else { continue };
         writes.insert(request, (call, *expects));
-        let Answer::Written { .. } = call.answer else { continue };
-        let winner = *winners.entry((key, *expects)).or_insert(call);
-        if winner.operation != call.operation {
-            let what = format!("two writes of {key} replaced revision {expects:?}");
-            violations.push(Violation::new("G8", what, &[winner, call]));
-        }
     }
     let mut latest: HashMap<&str, u64> = HashMap::new();
     for change in changes(history) {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
-use super::{Client, lock};
+use super::Client;
 use crate::history::{Answer, Operation, Span};
 
 /// How long the last request for each lock may wait. All requests before it must be served in that time.
@@ -25,10 +25,10 @@ impl Client {
     /// forgets them.
     pub(super) async fn take_locks(mut self) {
         while !self.is_over() {
-            let (lock, request) = (self.any_lock(), self.new_request());
+            let lock = self.any_lock();
             let wait = [Span(0), Span::seconds(2), Span::seconds(8)][self.rng.usize(..3)];
             let ttl = self.any_span(500, 2_000);
-            let operation = Operation::Acquire { lock, request, session: None, wait, ttl };
+            let operation = self.new_acquire(lock, None, wait, ttl);
             match self.acquire(operation).await {
                 Some(held) => self.use_up(held).await,
                 None => self.pause().await,
@@ -38,15 +38,16 @@ impl Client {
 
     /// Requests a lock until the outcome is known, and cancels the request if that takes too long.
     pub(super) async fn acquire(&mut self, operation: Operation) -> Option<Held> {
-        let Operation::Acquire { lock, request, wait, ttl, .. } = operation.clone() else {
+        let Operation::Acquire { lock, request, session, wait, ttl, .. } = operation.clone() else {
             return None;
         };
         let retry_limit = Duration::from(wait) + Duration::from_secs(10);
-        let (begun, mut is_first) = (Instant::now(), true);
+        let (begun, mut is_first, mut has_open_attempt) = (Instant::now(), true, false);
         loop {
             let answer = self.call_any_node(operation.clone()).await;
             // A request that was not executed needs no cancellation, and must never appear in the feed.
             let is_nothing = std::mem::take(&mut is_first) && self.rng.u8(..100) < 30;
+            has_open_attempt |= matches!(answer, Answer::Unknown { .. });
             match answer {
                 Answer::Granted { token, .. } => return Some(Held { lock, token, ttl, operation }),
                 Answer::Unavailable { .. } if is_nothing => return None,
@@ -56,11 +57,14 @@ impl Client {
                 }
                 Answer::Unknown { .. }
                     if begun.elapsed() < retry_limit && self.rng.u8(..100) > 30 => {}
-                Answer::Refused { .. } | Answer::Lost { .. } | Answer::Invalid { .. } => {
+                // An earlier attempt can still be executed after a refusal (G10).
+                Answer::Refused { .. } | Answer::Lost { .. } | Answer::Invalid { .. }
+                    if !has_open_attempt =>
+                {
                     return None;
                 }
                 _ => {
-                    self.retry(Operation::Cancel { lock, request }).await;
+                    self.retry(Operation::Cancel { lock, request, session }).await;
                     return None;
                 }
             }
@@ -112,9 +116,7 @@ impl Client {
 
     /// Takes the lock once more after all other clients have stopped: it must be granted soon.
     pub(super) async fn take_once_more(mut self, number: u64) {
-        let (lock, request) = (lock(number), self.new_request());
-        let ttl = Span::seconds(5);
-        let operation = Operation::Acquire { lock, request, session: None, wait: LAST_WAIT, ttl };
+        let operation = self.new_acquire(number, None, LAST_WAIT, Span::seconds(5));
         if let Some(held) = self.acquire(operation).await {
             self.release(&held).await;
         }

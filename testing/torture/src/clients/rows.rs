@@ -1,5 +1,7 @@
 //! Writers of rows: shared counters, rows of their own, and allocated ids.
 
+use tokio::task::JoinSet;
+
 use super::Client;
 use crate::history::{Answer, Operation, Row};
 
@@ -12,8 +14,7 @@ impl Client {
     pub(super) async fn write_rows(mut self) {
         while !self.is_over() {
             match self.rng.u8(..10) {
-                0..6 => self.count().await,
-                6..9 => self.create().await,
+                0..9 => self.count().await,
                 _ => {
                     let (request, count) = (self.new_request(), self.rng.u64(1..4));
                     self.retry(Operation::AllocateIds { request, count }).await;
@@ -23,9 +24,13 @@ impl Client {
         }
     }
 
+    pub(super) fn any_counter(&mut self) -> String {
+        format!("counter-{}", self.rng.u64(..COUNTERS))
+    }
+
     /// Increments a counter, based on the value that was read.
     async fn count(&mut self) {
-        let key = format!("counter-{}", self.rng.u64(..COUNTERS));
+        let key = self.any_counter();
         let (expects, count) = match self.call_any_node(Operation::Read { key: key.clone() }).await
         {
             Answer::Found { revision, value } => (Some(revision), value.count + 1),
@@ -34,20 +39,28 @@ impl Client {
         };
         let request = self.new_request();
         let value = Row { count, by: request.clone() };
-        self.write(Operation::Write { key, request, expects, value }).await;
+        self.write(Operation::Write { key: key.clone(), request, expects, value }).await;
+        self.call_any_node(Operation::Read { key }).await;
     }
 
-    /// Creates a row that no other client knows: it must exist for ever, or never.
-    async fn create(&mut self) {
-        let request = self.new_request();
-        let value = Row { count: 0, by: request.clone() };
-        self.write(Operation::Write {
-            key: format!("own-{request}"),
-            request,
-            expects: None,
-            value,
-        })
-        .await;
+    /// Creates rows that no other client knows, and reads them at the end: each must exist for ever, or never. Does not
+    /// wait for responses, so that each fault meets writes in progress.
+    pub(super) async fn create_rows(mut self) {
+        let mut writes = JoinSet::new();
+        while !self.is_over() {
+            let request = self.new_request();
+            let (key, value) = (format!("own-{request}"), Row { count: 0, by: request.clone() });
+            let write = Operation::Write { key: key.clone(), request, expects: None, value };
+            let (node, number, http) = (self.any_node(), self.number, self.http.clone());
+            writes.spawn(async move {
+                http.call(number, node, write).await;
+                key
+            });
+            self.rest(50, 200).await;
+        }
+        for key in writes.join_all().await {
+            self.call_any_node(Operation::Read { key }).await;
+        }
     }
 
     /// Repeats a write without a response in half of the cases.

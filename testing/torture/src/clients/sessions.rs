@@ -30,9 +30,10 @@ impl Client {
                     return;
                 }
             }
-            let (lock, request) = (self.any_lock(), self.new_request());
+            let lock = self.any_lock();
             let (session, wait) = (Some(session.clone()), Span::millis(self.rng.u64(..900)));
-            let held = self.acquire(Operation::Acquire { lock, request, session, wait, ttl }).await;
+            let operation = self.new_acquire(lock, session, wait, ttl);
+            let held = self.acquire(operation).await;
             self.rest(5, 100).await;
             match held {
                 Some(held) if self.rng.u8(..100) < 95 => self.release(&held).await,

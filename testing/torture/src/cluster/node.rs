@@ -30,6 +30,8 @@ pub(crate) struct Node {
     pub(crate) number: u64,
     pub(crate) addresses: Addresses,
     pub(crate) disk: Disk,
+    /// How often it was started.
+    pub(crate) starts: u64,
     process: Option<Child>,
     /// Its settings, which survive a power failure.
     settings: PathBuf,
@@ -41,7 +43,7 @@ impl Node {
         let (log, settings) = (disk.home.with_extension("log"), disk.home.with_extension("etc"));
         let made = std::fs::create_dir(&settings);
         made.map_err(|error| Error::new(settings.display().to_string(), error))?;
-        let node = Node { number, addresses, disk, process: None, settings, log };
+        let node = Node { number, addresses, disk, starts: 0, process: None, settings, log };
         let files =
             [("key", API_KEY), ("secret", PEER_SECRET), ("tenure.toml", ""), ("clock", "+0")];
         for (name, text) in files {
@@ -51,7 +53,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Starts the node. `command` contains the program. `peers` lists all nodes with their addresses, and is `None` for
+    /// Starts the node. `command` is `tenure serve`. `peers` lists all nodes with their addresses, and is `None` for
     /// a single node.
     pub(crate) fn start(
         &mut self,
@@ -60,7 +62,7 @@ impl Node {
         other_clock: bool,
     ) -> Result<(), Error> {
         let Addresses { clients, peers: peer_listen } = &self.addresses;
-        command.args(["serve", "--insecure", "--api-key-file", "key", "--listen", clients]);
+        command.args(["--insecure", "--api-key-file", "key", "--listen", clients]);
         command.arg("--data").arg(self.disk.home.join("data"));
         if let Some(peers) = peers {
             command.args(["--node-id", &self.number.to_string(), "--peer-listen", peer_listen]);
@@ -76,6 +78,7 @@ impl Node {
         let failed = |error| Error::new(format!("node {}", self.number), error);
         let log = self.open_log().map_err(failed)?;
         command.stdout(log.try_clone().map_err(failed)?).stderr(log);
+        self.starts += 1;
         self.process = Some(command.spawn().map_err(failed)?);
         Ok(())
     }

@@ -22,11 +22,15 @@ pub(crate) fn inject(
     let nodes: Vec<u64> = cluster.nodes.keys().copied().collect();
     let any = nodes[rng.usize(..nodes.len())];
     let leader = cluster.leader().unwrap_or(any);
+    let followers: Vec<u64> = nodes.iter().copied().filter(|node| *node != leader).collect();
     match fault {
         Fault::KillOne => kill(cluster, &[any], rng),
         Fault::KillLeader => kill(cluster, &[leader], rng),
         Fault::KillAll => kill(cluster, &nodes, rng),
-        Fault::Pause => pause(cluster, if rng.u8(..3) > 0 { leader } else { any }, rng),
+        Fault::Pause => {
+            [leader].into_iter().chain(followers).try_for_each(|node| pause(cluster, &[node], rng))
+        }
+        Fault::PauseOthers => pause(cluster, &followers, rng),
         Fault::CutMinority => {
             let count = rng.usize(1..=(nodes.len() - 1) / 2);
             let mut minority = nodes;
@@ -62,6 +66,16 @@ pub(crate) fn inject(
     }
 }
 
+/// Restarts one node after the other as the new program, which is then free to raise the format version.
+pub(crate) fn finish_upgrade(cluster: &mut Cluster) -> Result<(), Error> {
+    cluster.stop_using_old_program();
+    for number in cluster.http.nodes() {
+        cluster.nodes.get_mut(&number).expect("it is a node").kill();
+        start_again(cluster, &[number])?;
+    }
+    cluster.await_new_format()
+}
+
 fn rest(rng: &mut fastrand::Rng, least: u64, most: u64) {
     std::thread::sleep(Duration::from_millis(rng.u64(least..=most)));
 }
@@ -82,10 +96,15 @@ fn start_again(cluster: &mut Cluster, victims: &[u64]) -> Result<(), Error> {
     victims.iter().try_for_each(|victim| cluster.await_ready(*victim))
 }
 
-fn pause(cluster: &mut Cluster, victim: u64, rng: &mut fastrand::Rng) -> Result<(), Error> {
-    cluster.nodes[&victim].signal(Signal::STOP)?;
+fn pause(cluster: &mut Cluster, victims: &[u64], rng: &mut fastrand::Rng) -> Result<(), Error> {
+    for victim in victims {
+        cluster.nodes[victim].signal(Signal::STOP)?;
+        cluster.http.recorder.event(Event::Paused { node: *victim });
+    }
     rest(rng, 500, 10_000);
-    cluster.nodes[&victim].signal(Signal::CONT)
+    victims.iter().try_for_each(|victim| cluster.nodes[victim].signal(Signal::CONT))?;
+    rest(rng, 500, 1_500);
+    cluster.await_all_ready()
 }
 
 /// Which packets between a node and the other nodes are dropped.

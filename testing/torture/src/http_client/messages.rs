@@ -8,7 +8,7 @@ use reqwest::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 
 use super::{HOLD_SECONDS, TABLE, failure};
-use crate::history::{Answer, Change, Operation, Span, Subject};
+use crate::history::{Answer, Change, Holder, Operation, Span, Subject};
 
 /// Leases and session handles from responses, by what they belong to. They never appear in the history.
 #[derive(Debug, Default)]
@@ -29,6 +29,10 @@ impl Secrets {
         self.0.lock().get(of).cloned().unwrap_or_default()
     }
 
+    fn session(&self, session: &Option<String>) -> Option<String> {
+        session.as_ref().map(|session| self.secret(session))
+    }
+
     fn keep(&self, of: String, secret: &Value) {
         self.0.lock().insert(of, text(secret));
     }
@@ -38,14 +42,12 @@ impl Secrets {
         let post = |path, body| Request { method: Method::POST, path, headers: Vec::new(), body };
         let get = |path, headers| Request { method: Method::GET, path, headers, body: Value::Null };
         match operation {
-            Operation::Acquire { lock, request, session, wait, ttl } => {
+            Operation::Acquire { lock, request, session, wait, ttl, permits, weight } => {
                 let mut body = json!({
                     "wait": seconds(*wait), "hold": HOLD_SECONDS, "note": request, "request_id": id(request),
+                    "permits": permits, "weight": weight, "session": self.session(session),
                 });
-                match session {
-                    Some(session) => body["session"] = json!(self.secret(session)),
-                    None => body["ttl"] = json!(seconds(*ttl)),
-                }
+                body["ttl"] = json!(session.is_none().then(|| seconds(*ttl)));
                 post(format!("/v1/locks/{lock}/acquire"), body)
             }
             Operation::Renew { lock, token } => post(
@@ -56,9 +58,11 @@ impl Secrets {
                 format!("/v1/locks/{lock}/release"),
                 json!({"lease": self.secret(&lease(lock, *token))}),
             ),
-            Operation::Cancel { lock, request } => {
-                post(format!("/v1/locks/{lock}/release"), json!({"request_id": id(request)}))
-            }
+            Operation::Cancel { lock, request, session } => post(
+                format!("/v1/locks/{lock}/release"),
+                json!({"request_id": id(request), "session": self.session(session)}),
+            ),
+            Operation::Inspect { lock } => get(format!("/v1/locks/{lock}"), Vec::new()),
             Operation::OpenSession { ttl } => {
                 post("/v1/sessions".to_owned(), json!({"ttl": seconds(*ttl)}))
             }
@@ -141,6 +145,9 @@ impl Secrets {
             Operation::Release { .. } | Operation::Cancel { .. } => {
                 Answer::Done { released: body["released"].as_bool()? }
             }
+            Operation::Inspect { .. } => Answer::Holders {
+                holders: body["holders"].as_array()?.iter().map(holder).collect::<Option<_>>()?,
+            },
             Operation::EndSession { .. } => {
                 Answer::Done { released: body["released"].as_u64()? > 0 }
             }
@@ -164,6 +171,10 @@ impl Secrets {
             },
         })
     }
+}
+
+fn holder(body: &Value) -> Option<Holder> {
+    Some(Holder { request: body["note"].as_str()?.to_owned(), token: body["token"].as_u64()? })
 }
 
 fn change(body: &Value) -> Option<Change> {

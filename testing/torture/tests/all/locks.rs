@@ -1,87 +1,8 @@
-//! G1 to G6, and isolated nodes.
+//! G5, and isolated nodes.
 
-use tenure_torture::history::{Answer, Event, Operation, Span};
+use tenure_torture::history::{Answer, Event, Operation};
 
-use crate::written::{
-    acquire, done, granted, lock_change, lost, release, renew, unavailable, waiting_for, written,
-};
-
-#[test]
-fn consecutive_grants_pass() {
-    let history = written()
-        .call(1, 0, 10, acquire("a-1"), granted(1, 900))
-        .call(1, 20, 30, release(1), done())
-        .call(2, 15, 28, acquire("b-1"), granted(2, 900))
-        // The second grant expires at 915.
-        .call(3, 1_000, 1_041, acquire("c-1"), granted(3, 900));
-    history.passes();
-}
-
-#[test]
-fn overlapping_grants_are_found() {
-    let history = written().call(1, 0, 10, acquire("a-1"), granted(1, 900)).call(
-        2,
-        20,
-        30,
-        acquire("b-1"),
-        granted(2, 900),
-    );
-    assert_eq!(history.breaks(), ["G1"]);
-}
-
-#[test]
-fn only_acknowledged_renewals_count() {
-    let prolonged = Answer::Prolonged { promised: Span::millis(900) };
-    let renewed = |answer| {
-        written()
-            .call(1, 0, 10, acquire("a-1"), granted(1, 900))
-            .call(1, 500, 510, renew(1), answer)
-            .call(2, 800, 950, acquire("b-1"), granted(2, 900))
-    };
-    assert_eq!(renewed(prolonged).breaks(), ["G1"]);
-    renewed(Answer::Unknown { why: "no answer in time".into() }).passes();
-}
-
-#[test]
-fn falling_and_repeated_tokens_are_found() {
-    let falls = written()
-        .call(1, 0, 10, acquire("a-1"), granted(7, 900))
-        .call(1, 20, 30, release(7), done())
-        .call(2, 40, 50, acquire("b-1"), granted(6, 900));
-    assert!(falls.breaks().contains(&"G2".to_owned()));
-    let twice = written()
-        .call(1, 0, 10, acquire("a-1"), granted(7, 900))
-        .call(1, 20, 30, release(7), done())
-        .call(2, 40, 50, acquire("b-1"), granted(7, 900));
-    assert!(twice.breaks().contains(&"G2".to_owned()));
-}
-
-#[test]
-fn early_expiry_is_found() {
-    let ends = |millis, reason| {
-        written()
-            .call(1, 0, 10, acquire("a-1"), granted(1, 900))
-            .call(1, millis, millis + 1, renew(1), lost(reason))
-            .breaks()
-    };
-    assert_eq!(ends(500, "expired"), ["G3"]);
-    assert_eq!(ends(500, "unknown"), ["G4"]);
-    assert!(ends(900, "expired").is_empty());
-}
-
-#[test]
-fn keep_alive_extends_the_grants_of_its_session() {
-    let (lock, request, session) = ("a".into(), "a-1".into(), "s-1".to_owned());
-    let (wait, ttl) = (Span(0), Span::seconds(1));
-    let acquire_in =
-        Operation::Acquire { lock, request, session: Some(session.clone()), wait, ttl };
-    let prolonged = Answer::Prolonged { promised: Span::millis(900) };
-    let history = written()
-        .call(1, 0, 10, acquire_in, granted(1, 900))
-        .call(1, 500, 510, Operation::KeepAlive { session: session.clone() }, prolonged)
-        .call(2, 800, 950, acquire("b-1"), granted(2, 900));
-    assert_eq!(history.breaks(), ["G1"]);
-}
+use crate::written::{acquire, granted, lock_change, unavailable, waiting_for, written};
 
 #[test]
 fn overtaken_waiter_is_found() {
@@ -109,8 +30,9 @@ fn free_lock_with_a_waiter_is_found() {
 
 #[test]
 fn lock_may_stay_free_for_a_waiter_in_a_session() {
-    let Operation::Acquire { lock, request, wait, ttl, .. } = acquire("a-1") else { panic!() };
-    let acquire_in = Operation::Acquire { lock, request, session: Some("s-1".into()), wait, ttl };
+    let mut acquire_in = acquire("a-1");
+    let Operation::Acquire { session, .. } = &mut acquire_in else { panic!() };
+    *session = Some("s-1".into());
     let changes = vec![
         lock_change(1, "queued", 0, "a-1"),
         lock_change(2, "released", 7, "b-1"),
@@ -129,23 +51,6 @@ fn unserved_request_after_the_last_fault_is_found() {
     };
     assert_eq!(ends(Answer::Refused { code: "timed_out".into() }), ["G5"]);
     assert!(ends(granted(1, 900)).is_empty());
-}
-
-#[test]
-fn second_token_and_grant_after_release_are_found() {
-    let two = written().call(1, 0, 10, acquire("a-1"), granted(1, 100)).call(
-        1,
-        200,
-        210,
-        acquire("a-1"),
-        granted(2, 100),
-    );
-    assert_eq!(two.breaks(), ["G6"]);
-    let again = written()
-        .call(1, 0, 10, acquire("a-1"), granted(1, 900))
-        .call(1, 20, 30, release(1), done())
-        .call(1, 40, 50, acquire("a-1"), granted(1, 900));
-    assert!(again.breaks().contains(&"G6".to_owned()));
 }
 
 #[test]

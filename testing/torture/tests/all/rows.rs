@@ -18,18 +18,6 @@ fn writes_of_the_current_revision_pass() {
 }
 
 #[test]
-fn two_writes_of_one_revision_are_found() {
-    let history = written().call(1, 0, 10, write("a-1", Some(1), 2), acknowledged(2)).call(
-        2,
-        0,
-        10,
-        write("b-1", Some(1), 2),
-        acknowledged(3),
-    );
-    assert_eq!(history.breaks(), ["G8"]);
-}
-
-#[test]
 fn lost_update_by_an_unacknowledged_write_is_found() {
     let unknown = Answer::Unknown { why: "no answer in time".into() };
     let history = written()

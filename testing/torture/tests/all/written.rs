@@ -82,6 +82,8 @@ pub(crate) fn waiting_for(request: &str, wait: u64) -> Operation {
         session: None,
         wait: Span::millis(wait),
         ttl: Span::seconds(1),
+        permits: 1,
+        weight: 1,
     }
 }
 
@@ -93,16 +95,8 @@ pub(crate) fn release(token: u64) -> Operation {
     Operation::Release { lock: "a".into(), token }
 }
 
-pub(crate) fn renew(token: u64) -> Operation {
-    Operation::Renew { lock: "a".into(), token }
-}
-
 pub(crate) fn done() -> Answer {
     Answer::Done { released: true }
-}
-
-pub(crate) fn lost(reason: &str) -> Answer {
-    Answer::Lost { code: "lost".into(), reason: reason.into() }
 }
 
 pub(crate) fn unavailable() -> Answer {

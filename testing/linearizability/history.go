@@ -1,0 +1,130 @@
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+)
+
+// never is the time of something that has not happened. All times are microseconds on the clients' common clock.
+const never int64 = math.MaxInt64
+
+// A call is one attempt of a client, as testing/torture/src/history.rs defines it.
+type call struct {
+	Client, Node      int
+	Sent, Ended       int64
+	Operation, Answer variant
+}
+
+// An event is a fault or a change of the leader. Only pictures use it.
+type event struct {
+	At    int64
+	Event json.RawMessage
+}
+
+// A variant is an operation or an answer: "Kind", or {"Kind": {fields}}.
+type variant struct {
+	kind string
+	fields
+}
+
+type fields struct {
+	Lock, Key, Request, Session, Code string
+	Permits, Weight                   int
+	Wait, Promised                    int64
+	Token, Expects, Revision          int64
+	Value                             rowValue
+	Holders                           []holder
+}
+
+type holder struct {
+	Request string
+	Token   int64
+}
+
+type history struct {
+	// In the order in which they were sent.
+	calls  []call
+	events []event
+}
+
+// An unknown kind is an error, so that a renamed one does not go unchecked.
+var (
+	operationKinds = []string{
+		"Acquire", "Renew", "Release", "Cancel", "Inspect", "OpenSession", "KeepAlive", "EndSession",
+		"Write", "Read", "AllocateIds", "ReadChanges",
+	}
+	answerKinds = []string{
+		"Granted", "Waiting", "Prolonged", "Opened", "Done", "Holders", "Written", "Found", "Allocated", "Changes",
+		"Lost", "Refused", "Unavailable", "Unknown", "Unsent", "Invalid",
+	}
+)
+
+// readHistory reads a JSON object for each call and event.
+func readHistory(input io.Reader) (history, error) {
+	var h history
+	decoder := json.NewDecoder(input)
+	for number := 1; ; number++ {
+		var line struct {
+			call
+			event
+		}
+		switch err := decoder.Decode(&line); {
+		case err == io.EOF:
+			slices.SortStableFunc(h.calls, func(a, b call) int { return cmp.Compare(a.Sent, b.Sent) })
+			return h, nil
+		case err != nil:
+			return h, fmt.Errorf("line %d: %w", number, err)
+		case line.Event != nil:
+			h.events = append(h.events, line.event)
+		case line.isValid():
+			h.calls = append(h.calls, line.call)
+		default:
+			return h, fmt.Errorf("line %d is neither an event nor a known call", number)
+		}
+	}
+}
+
+func (v *variant) UnmarshalJSON(text []byte) error {
+	if text[0] == '"' {
+		return json.Unmarshal(text, &v.kind)
+	}
+	var tagged map[string]fields
+	if err := json.Unmarshal(text, &tagged); err != nil {
+		return err
+	}
+	if len(tagged) != 1 {
+		return errors.New("an operation or answer must have one kind")
+	}
+	for kind, fields := range tagged {
+		*v = variant{kind, fields}
+	}
+	return nil
+}
+
+func (c call) isValid() bool {
+	return slices.Contains(operationKinds, c.Operation.kind) && slices.Contains(answerKinds, c.Answer.kind) &&
+		c.Sent <= c.Ended && (c.Operation.kind != "Acquire" || c.Operation.Weight > 0)
+}
+
+// isUnknown reports whether the call may have been executed, or may be at any later time.
+func (c call) isUnknown() bool {
+	return c.Answer.kind == "Unknown" || c.Answer.kind == "Invalid"
+}
+
+// isRejected reports whether the server has said that the call has no effect.
+func (c call) isRejected() bool {
+	return c.Answer.kind == "Unavailable" || c.Answer.kind == "Unsent" || c.Answer.kind == "Refused"
+}
+
+func (c call) String() string {
+	return fmt.Sprintf("client %d at node %d, %.6f to %.6f s", c.Client, c.Node, seconds(c.Sent), seconds(c.Ended))
+}
+
+func seconds(microseconds int64) float64 {
+	return float64(microseconds) / 1e6
+}
