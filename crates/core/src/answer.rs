@@ -1,5 +1,6 @@
 //! The answers to commands. A refusal is an answer, too.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::command::Claim;
@@ -91,6 +92,8 @@ pub struct Granted {
     pub waited: Duration,
     /// How many times the owner has acquired the lock.
     pub depth: u32,
+    /// Whether the request was that of a [standby](crate::Attributes::is_standby).
+    pub was_standby: bool,
 }
 
 impl Granted {
@@ -343,6 +346,8 @@ pub struct Holder {
     pub held_for: Duration,
     /// The remaining time until the grant expires unless it is renewed.
     pub expires_in: Duration,
+    /// Its value, if the Redis port has made the grant.
+    pub redis_value: Option<Arc<[u8]>>,
 }
 
 /// A deadlock: a cycle of owners that wait for each other.

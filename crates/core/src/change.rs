@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::answer::{Answer, Granted, Refusal, SessionEnd};
+use crate::attributes::Attributes;
 use crate::command::Claim;
 use crate::id::{Revision, SessionId, TicketId, Token};
 use crate::limits;
@@ -193,6 +194,9 @@ pub struct LockChange {
     /// The lock under which the request was made.
     #[serde(skip)]
     pub under: Option<LockName>,
+    /// The attributes of the request or grant.
+    #[serde(skip)]
+    pub attributes: Option<Box<Attributes>>,
 }
 
 impl LockChange {
@@ -212,7 +216,13 @@ impl LockChange {
             micros: 0,
             at: None,
             under: None,
+            attributes: None,
         }
+    }
+
+    /// See [`Attributes::is_standby`].
+    pub fn is_standby(&self) -> bool {
+        self.attributes.as_deref().is_some_and(Attributes::is_standby)
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::attributes::{Attributes, inner_command};
 use crate::id::{
     Lease, LeaseRecord, Permits, SessionHandle, SessionId, SessionSecret, TicketId, Token, Weight,
 };
@@ -136,6 +137,15 @@ pub enum Command {
     RaiseFormat {
         /// The new version. A lower one than the current is ignored.
         to: FormatVersion,
+    },
+    /// A command with attributes, made by [`Command::with`].
+    With {
+        /// An acquire gives the attributes to a new ticket; a renewal or shortening adds them to its grant. Other
+        /// commands ignore them.
+        #[serde(with = "inner_command")]
+        command: Box<Command>,
+        /// The attributes.
+        attributes: Box<Attributes>,
     },
 }
 

@@ -40,12 +40,14 @@
 //!   ([`Machine::open`]), applies a batch, and writes the result of [`Machine::close`].
 //!
 //! The rules of rows and of [`resource`]s are pure functions of one stored row, and need no machine.
-//! Commands and state are stored, so their encoding must not change: `tests/written` has samples of it.
+//! Commands and state are stored, so their encoding must not change: `tests/written` has samples of it. New data goes
+//! into [`Sections`], such as the [`Attributes`] of a grant.
 
 pub mod limits;
 pub mod resource;
 
 mod answer;
+mod attributes;
 mod backend;
 mod change;
 mod command;
@@ -55,6 +57,7 @@ mod message;
 mod purpose;
 mod row;
 mod search;
+mod sections;
 mod text;
 mod time;
 mod unanswered;
@@ -70,6 +73,7 @@ pub use answer::{
     Lost, LostGrant, LostReason, OperatorAction, Queued, Recall, RecalledGrant, Refusal, Released,
     Renewed, SessionEnd, SessionEnded, SessionOpened,
 };
+pub use attributes::{Attributes, MarkReader, RedisKey};
 pub use backend::{Event, Reply};
 pub use change::{Action, Applied, Change, LockChange, PreviousRow, RowAction, RowChange, Settled};
 pub use command::{
@@ -92,6 +96,7 @@ pub use row::{
     WriteRow,
 };
 pub use search::Search;
+pub use sections::Sections;
 pub use text::{
     BadText, KeyName, LockName, Note, Owner, Prefix, Reason, RequestId, RowKey, TableName, Topic,
 };

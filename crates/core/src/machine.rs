@@ -6,6 +6,7 @@
 
 mod acquire;
 mod api_keys;
+mod attributes;
 mod checks;
 mod convert;
 mod deadlock;
@@ -29,6 +30,7 @@ mod tables;
 mod view;
 
 use crate::answer::{Answer, OperatorAction};
+use crate::attributes::{Attributes, MarkReader};
 use crate::change::{Action, Applied, Change, LockChange, Settled};
 use crate::command::{Batch, Command};
 use crate::id::{Revision, TicketId, Token, lease_key};
@@ -37,8 +39,8 @@ use crate::text::{KeyName, LockName, Reason};
 use crate::time::Time;
 use crate::version::FormatVersion;
 use checks::{RuleResult, invalid};
+use state::extensions::Extensions;
 use state::lock::Lock;
-use state::nested::Nested;
 use state::tables::Tables;
 use state::ticket::Ticket;
 use state::{Index, State};
@@ -51,11 +53,9 @@ pub struct Machine {
     state: State,
     /// Not part of `State`, because that is also the format of a single lock's record in a database.
     tables: Tables,
-    /// Not part of `State`, because the first version of the snapshot format does not contain it.
-    nested: Nested,
-    /// See [`Machine::shortenings`]. Not part of `State`, for the same reason.
-    shortenings: u64,
+    extensions: Extensions,
     format: FormatVersion,
+    marks: MarkReader,
     index: Index,
     /// The result of the current batch so far.
     applied: Applied,
@@ -89,19 +89,23 @@ impl Machine {
         let mut answers = Vec::with_capacity(batch.commands.len());
         for command in &batch.commands {
             self.raise_format(command.version());
-            answers.push(self.execute(command).unwrap_or_else(Answer::Refused));
+            answers.push(self.execute(command, None).unwrap_or_else(Answer::Refused));
         }
         let applied = std::mem::take(&mut self.applied);
         Applied { answers, ..applied }
     }
 
-    fn execute(&mut self, command: &Command) -> RuleResult<Answer> {
+    fn execute(
+        &mut self,
+        command: &Command,
+        attributes: Option<&Attributes>,
+    ) -> RuleResult<Answer> {
         match command {
             Command::Tick | Command::RaiseFormat { .. } => Ok(Answer::Done),
             Command::NewTerm => Ok(self.begin_term()),
             Command::RaiseEpoch { epoch } => self.raise_epoch(*epoch),
-            Command::Acquire(acquire) => self.acquire(acquire, None),
-            Command::Renew(renew) => self.renew(renew),
+            Command::Acquire(acquire) => self.acquire(acquire, None, attributes),
+            Command::Renew(renew) => self.renew(renew, attributes),
             Command::Release(release) => self.release(release),
             Command::Cancel(cancel) => self.cancel(cancel),
             Command::Detach(detach) => Ok(self.detach(*detach)),
@@ -125,9 +129,12 @@ impl Machine {
             Command::Absent { tickets, within, gives_back } => {
                 Ok(self.mark_absent(tickets, *within, *gives_back))
             }
-            Command::AcquireUnder { acquire, under } => self.acquire_under(acquire, under),
-            Command::Shorten(shorten) => self.shorten(shorten),
+            Command::AcquireUnder { acquire, under } => {
+                self.acquire_under(acquire, under, attributes)
+            }
+            Command::Shorten(shorten) => self.shorten(shorten, attributes),
             Command::EndDelay(end) => self.end_only_delay(end),
+            Command::With { command, attributes } => self.execute(command, Some(attributes)),
         }
     }
 
@@ -224,9 +231,11 @@ impl Machine {
             ticket.waited(self.state.now)
         };
         let under = self.outer_lock(id);
+        let attributes = self.shown_attributes(id, ticket).map(Box::new);
         self.applied.changes.push(Change::Lock(LockChange {
             at: Some(self.state.wall),
             under,
+            attributes,
             revision: Revision(self.state.revision),
             name: name.clone(),
             action,

@@ -23,7 +23,7 @@ impl FormatVersion {
     pub const SHORTEN: Self = FormatVersion(3);
     /// Adds [`Command::EndDelay`].
     pub const END_DELAY: Self = FormatVersion(4);
-    /// Adds [`Command::RaiseFormat`] and tagged sections.
+    /// Adds [`Command::RaiseFormat`], [`Command::With`] and tagged sections.
     pub const SECTIONS: Self = FormatVersion(5);
     /// The highest version that this program knows.
     pub const LATEST: Self = Self::SECTIONS;
@@ -82,6 +82,7 @@ impl Command {
             Command::Shorten(_) => FormatVersion::SHORTEN,
             Command::EndDelay(_) => FormatVersion::END_DELAY,
             Command::RaiseFormat { to } => FormatVersion::SECTIONS.max(*to),
+            Command::With { command, .. } => FormatVersion::SECTIONS.max(command.version()),
         }
     }
 
@@ -90,6 +91,10 @@ impl Command {
         match self {
             known if known.version() <= version => known,
             Command::AcquireUnder { acquire, .. } => Command::Acquire(acquire),
+            Command::With { command, attributes } if version >= FormatVersion::SECTIONS => {
+                command.for_version(version).with(*attributes)
+            }
+            Command::With { command, .. } => command.for_version(version),
             _ => Command::Tick,
         }
     }

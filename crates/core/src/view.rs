@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::answer::{Ended, Holder, Recall};
+use crate::attributes::{Attributes, RedisKey};
 use crate::command::Claim;
 use crate::id::{Lease, Permits, Revision, SessionId, Token};
 use crate::purpose::{Purpose, RunEnd};
@@ -116,12 +117,10 @@ pub struct FirstHolder {
     pub token: Token,
     /// Its API key.
     pub key: KeyName,
-    /// Its note.
-    pub note: Option<Note>,
+    /// Set if the Redis port has made the grant.
+    pub redis_key: Option<RedisKey>,
     /// The hash of its lease, if only that is stored.
     pub hashed_lease: Option<[u8; 32]>,
-    /// Its TTL; `None` for a grant in a session.
-    pub ttl: Option<Duration>,
     /// When it expires unless it is renewed.
     pub expires_at: Time,
     /// The remaining time until then.
@@ -179,12 +178,14 @@ pub struct HistoryEntry {
     pub by: Option<KeyName>,
     /// The reason that an operator gave.
     pub why: Option<Reason>,
+    /// Its attributes.
+    pub attributes: Attributes,
 }
 
 impl HistoryEntry {
     /// How it ended, if it was a run of a scheduled job.
     pub fn run(&self) -> Option<RunEnd> {
-        RunEnd::of(&self.owner, self.note.as_ref(), self.ended == Ended::Released)
+        self.attributes.run(self.ended == Ended::Released)
     }
 }
 
@@ -228,6 +229,8 @@ pub struct HolderWait {
     pub session: Option<SessionId>,
     /// Its note.
     pub note: Option<Note>,
+    /// Whether it waits as a [standby](crate::Attributes::is_standby).
+    pub is_standby: bool,
 }
 
 /// What a waiting request has to do with a holder.
@@ -278,7 +281,7 @@ pub struct Stats {
     pub grants: usize,
     /// Rows in tables.
     pub rows: usize,
-    /// Longest time that a current waiter has waited, unless it is a [`CANDIDATE`](crate::CANDIDATE).
+    /// Longest time that a current waiter has waited, unless it is a [standby](Attributes::is_standby).
     pub oldest_wait: Duration,
     /// Longest time that a current holder has held a lock.
     pub oldest_hold: Duration,

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tenure_core::{SubmitError, Unready, WallTime, limits};
+use tenure_core::{MarkReader, SubmitError, Unready, WallTime, limits};
 use tenure_runtime::{Moment, Runtime};
 use tenure_store::{Found, Key, Reads, Store, StoreError};
 
@@ -27,6 +27,7 @@ pub(crate) struct Context {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) scope: Scope,
+    pub(crate) marks: MarkReader,
     pub(crate) injected_bug: Option<InjectedBug>,
     /// Largest record that the database accepts.
     pub(crate) value_bytes_max: usize,
@@ -52,6 +53,7 @@ impl Context {
         store: Arc<dyn Store>,
         runtime: Arc<dyn Runtime>,
         scope: Scope,
+        marks: MarkReader,
         injected_bug: Option<InjectedBug>,
     ) -> Self {
         let capabilities = store.capabilities();
@@ -64,6 +66,7 @@ impl Context {
             store,
             runtime,
             scope,
+            marks,
             injected_bug,
             metrics: Metrics::default(),
             last_serial: AtomicU64::new(0),

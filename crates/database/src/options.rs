@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tenure_core::Change;
+use tenure_core::{Change, MarkReader};
 use tenure_runtime::Runtime;
 use tenure_store::Store;
 
@@ -18,6 +18,8 @@ pub type Observer = Arc<dyn Fn(&[Change]) + Send + Sync>;
 pub struct Options {
     /// The database.
     pub store: Arc<dyn Store>,
+    /// Shows the elections, jobs and Redis keys of formats without sections.
+    pub marks: MarkReader,
     /// Which records are observed.
     pub scope: Scope,
     /// Clock, random numbers and tasks.

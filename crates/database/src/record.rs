@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tenure_core::Sections;
 use tenure_store::Key;
 
 /// The first byte of every record. Raised when the format changes.
@@ -59,6 +60,15 @@ pub(crate) fn decode_beginning<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Resul
         Some((&found, _)) => Err(BadRecord::Format { found }),
         None => Err(postcard::Error::DeserializeUnexpectedEnd.into()),
     }
+}
+
+/// Decodes a record and the sections in which it may end. To add them, encode the pair.
+pub(crate) fn decode_with_sections<'a, T: Deserialize<'a>>(
+    bytes: &'a [u8],
+) -> Result<(T, Sections), BadRecord> {
+    decode::<()>(bytes)?;
+    let (record, rest) = postcard::take_from_bytes(&bytes[1..])?;
+    Ok((record, if rest.is_empty() { Sections::default() } else { postcard::from_bytes(rest)? }))
 }
 
 /// Identifies a write: a coordinator and the serial number of the write.

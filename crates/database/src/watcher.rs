@@ -174,7 +174,7 @@ impl Watcher {
     fn changes_of(&self, row: &Row) -> Vec<Change> {
         let Some(value) = &row.value else { return vec![] };
         if row.key.as_str().starts_with(LOCKS) {
-            let mut changes = lock_changes(value);
+            let mut changes = lock_changes(value, &self.context.marks);
             self.locks.add_outer_locks(&mut changes);
             return changes;
         }

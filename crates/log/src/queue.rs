@@ -485,6 +485,9 @@ pub(crate) fn approximate_bytes(command: &Command) -> usize {
         Command::Acquire(acquire) | Command::AcquireUnder { acquire, .. } => {
             BASE_BYTES + acquire_bytes(acquire)
         }
+        Command::With { command, attributes } => {
+            approximate_bytes(command) + attributes.redis_value.as_deref().map_or(0, <[u8]>::len)
+        }
         Command::PutKey(key) => {
             BASE_BYTES + key.prefixes.iter().map(|prefix| prefix.as_str().len() + 2).sum::<usize>()
         }

@@ -114,6 +114,7 @@ fn grows_state(command: &Command) -> bool {
         | Command::MakeTable { .. }
         | Command::TakeIds(_) => true,
         Command::WriteRow(write) => write.put != Put::Nothing,
+        Command::With { command, .. } => grows_state(command),
         Command::Tick
         | Command::NewTerm
         | Command::RaiseEpoch { .. }

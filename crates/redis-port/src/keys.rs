@@ -1,20 +1,13 @@
-//! Keys as the names of locks, values as their notes, and what a Redis client sees of a lock.
+//! Keys as the names of locks, their values, and what a Redis client sees of a lock.
 
-use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
-use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
-use tenure_core::{FirstHolder, Holder, KeyName, LockName, Note, Occupancy, Time, Token, limits};
-use tenure_service::NamedGrant;
+use tenure_core::{FirstHolder, Holder, KeyName, LockName, Occupancy, RedisKey, Time, Token};
+pub(crate) use tenure_service::marks::NO_TTL;
+use tenure_service::marks::{REDIS_VALUE_BYTES_MAX, is_redis_value};
 
 use crate::error::{Error, shown};
-
-/// The TTL that stands for "none". Clients can ask for a day less.
-pub(crate) const NO_TTL: Duration = limits::TTL_MAX;
-
-const NOTE_PREFIX: &str = "redis:";
-/// Besides all bytes that are not ASCII.
-const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// The number that `SELECT` has chosen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,31 +38,26 @@ impl Database {
     }
 }
 
-/// The value of a key, in the form in which it is stored.
+/// The value of a key, short enough to be stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Value(Note);
+pub(crate) struct Value(Arc<[u8]>);
 
 impl Value {
     pub(crate) fn new(bytes: &[u8]) -> Result<Self, Error> {
-        let encoded = Cow::from(percent_encode(bytes, ENCODED));
-        Note::new([NOTE_PREFIX, &encoded].concat()).map(Value).map_err(|_| {
-            let bytes_max = limits::NOTE_BYTES_MAX - NOTE_PREFIX.len();
-            Error::limit(format_args!(
-                "a value names a lock's holder, in at most {bytes_max} bytes"
-            ))
-        })
+        if !is_redis_value(bytes) {
+            return Err(Error::limit(format_args!(
+                "a value names a lock's holder, in at most {REDIS_VALUE_BYTES_MAX} bytes"
+            )));
+        }
+        Ok(Value(bytes.into()))
     }
 
-    pub(crate) fn bytes(&self) -> Cow<'_, [u8]> {
-        percent_decode_str(&self.0.as_str()[NOTE_PREFIX.len()..]).into()
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.0
     }
 
-    pub(crate) fn into_note(self) -> Note {
+    pub(crate) fn into_bytes(self) -> Arc<[u8]> {
         self.0
-    }
-
-    fn of_note(note: Option<Note>) -> Option<Self> {
-        note.filter(|note| note.as_str().starts_with(NOTE_PREFIX)).map(Value)
     }
 
     /// The value of a lock that no Redis client holds.
@@ -111,18 +99,18 @@ impl Entry {
     /// What the refusal of an acquire shows of a lock. It does not say who may change the key.
     pub(crate) fn of_refusal(holder: Option<&Holder>) -> Self {
         let mut entry = Entry::of_native(holder.map(|it| it.token).unwrap_or_default(), NO_TTL);
-        if let Some(value) = holder.and_then(|holder| Value::of_note(holder.note.clone())) {
+        if let Some(value) = holder.and_then(|holder| holder.redis_value.clone().map(Value)) {
             (entry.value, entry.token) = (value, holder.map(|holder| holder.token));
         }
         entry
     }
 
     fn of_holder(holder: FirstHolder, caller: &KeyName) -> Self {
-        let FirstHolder { token, key, note, hashed_lease, ttl, expires_at, expires_in } = holder;
-        match hashed_lease.filter(NamedGrant::is_lease).zip(Value::of_note(note)) {
-            Some((lease, value)) => Entry {
-                value,
-                expires_in: (ttl != Some(NO_TTL)).then_some(expires_in),
+        let FirstHolder { token, key, redis_key, hashed_lease, expires_at, expires_in } = holder;
+        match hashed_lease.zip(redis_key) {
+            Some((lease, RedisKey { value, has_no_ttl })) => Entry {
+                value: Value(value),
+                expires_in: (!has_no_ttl).then_some(expires_in),
                 token: Some(token),
                 own: (key == *caller).then_some(OwnGrant { lease, expires_at, expires_in }),
             },

@@ -14,7 +14,7 @@ mod store_timer;
 use std::sync::Arc;
 use std::time::Instant;
 
-use tenure_core::{Change, Claim, Granted, Purpose, Refusal, Revision};
+use tenure_core::{Change, Claim, Granted, Refusal, Revision};
 use tenure_store::Store;
 
 use change_stats::HandOvers;
@@ -67,7 +67,7 @@ impl Metrics {
         let Some(first) = granted.locks.first() else { return };
         let mode = Mode::of(&first.claim);
         self.0.meters.acquires[mode as usize][Outcome::Granted as usize].inc();
-        if Purpose::of(&granted.owner) != Some(Purpose::Election) {
+        if !granted.was_standby {
             self.0.meters.wait[mode as usize].observe(granted.waited.as_secs_f64());
         }
         if !granted.waited.is_zero()

@@ -11,6 +11,7 @@ use super::state::ticket::{
 use super::state::ticket_set::TicketSet;
 use super::{Attribution, Machine, Mode};
 use crate::answer::{Answer, Refusal};
+use crate::attributes::Attributes;
 use crate::change::Action;
 use crate::command::{Acquire, Caller, Claim, Life, RequestName, Want};
 use crate::id::{Permits, SessionHandle, TicketId, Weight, lease_key};
@@ -27,6 +28,7 @@ impl Machine {
         &mut self,
         request: &Acquire,
         parent: Option<TicketId>,
+        attributes: Option<&Attributes>,
     ) -> RuleResult<Answer> {
         check_shape(request)?;
         if let Life::Session(handle) = &request.life {
@@ -48,7 +50,7 @@ impl Machine {
         let free = wants.iter().all(|(name, claim)| self.is_available(name, *claim, None));
         self.check_bounds(request, free)?;
         if free {
-            return Ok(self.grant_new(request, owner, identity));
+            return Ok(self.grant_new(request, owner, identity, attributes));
         }
         if request.wait.is_zero() {
             return refuse(Refusal::Held(self.blocked_by(&wants, None)));
@@ -56,7 +58,7 @@ impl Machine {
         if let Some(cycle) = self.cycle_of(request, &owner, parent) {
             return refuse(Refusal::Deadlock(cycle));
         }
-        Ok(self.enqueue_new(request, owner, identity))
+        Ok(self.enqueue_new(request, owner, identity, attributes))
     }
 
     /// A semaphore that was resized to one permit takes an exclusive claim as one permit, because clients
@@ -81,8 +83,10 @@ impl Machine {
         request: &Acquire,
         owner: OwnerName,
         identity: RequestIdentity,
+        attributes: Option<&Attributes>,
     ) -> Answer {
         let id = self.create_ticket(request, owner, identity, None);
+        self.store_attributes(id, attributes);
         self.grant(id);
         Answer::Granted(Box::new(self.granted(id)))
     }
@@ -92,9 +96,11 @@ impl Machine {
         request: &Acquire,
         owner: OwnerName,
         identity: RequestIdentity,
+        attributes: Option<&Attributes>,
     ) -> Answer {
         let until = self.state.now + request.wait;
         let id = self.create_ticket(request, owner, identity, Some(until));
+        self.store_attributes(id, attributes);
         for want in &request.wants {
             let lock = self.lock_mut(&want.name);
             let first = lock.queue_length() == 0;

@@ -112,9 +112,8 @@ impl Machine {
         let ticket = self.ticket(id);
         let part = ticket.part(name).expect("the ticket holds it").clone();
         let opens_at = opens_at(ticket, ended, now);
-        let lock = self.lock_mut(name);
+        let lock = self.add_to_history(id, name, past);
         lock.remove_holder(part.token, part.claim);
-        lock.remember(past);
         let unheld = !lock.is_held();
         if unheld {
             self.index.held_locks -= 1;
@@ -194,7 +193,8 @@ impl Machine {
         attribution: Attribution<'_>,
     ) {
         self.unindex_ticket(id);
-        self.nested.remove(id);
+        self.extensions.nested.remove(id);
+        self.extensions.ticket_attributes.remove(&id);
         let ticket = self.state.tickets.remove(&id).expect("an indexed ticket exists");
         let token =
             ticket.parts.as_slice().first().map(|part| part.token).filter(|_| ticket.is_granted());
@@ -268,12 +268,14 @@ impl Machine {
             now: self.state.now,
             waited: ticket.waited(self.state.now),
             depth: ticket.depth,
+            was_standby: self.shown_attributes(id, ticket).is_some_and(|it| it.is_standby()),
         }
     }
 
     /// Adds a ticket to every index. [`Self::unindex_ticket`] reverses it.
     pub(super) fn index_ticket(&mut self, id: TicketId) {
         let ticket = self.state.tickets.get(&id).expect("the ticket was stored");
+        let purpose = self.purpose(id, ticket);
         if let Some(owner) = ticket.persistent_owner() {
             let owned = self.index.owners.entry(owner).or_default();
             let tickets = if ticket.is_granted() { &mut owned.held } else { &mut owned.waiting };
@@ -285,7 +287,7 @@ impl Machine {
         if let Some(at) = ticket.granted_at.get() {
             self.index.granted.insert((at, id), ());
             usage.held += ticket.parts.as_slice().len() as u32;
-            if ticket.purpose() == Some(Purpose::Job) {
+            if purpose == Some(Purpose::Job) {
                 let names = ticket.parts.as_slice().iter().map(|part| part.name.clone());
                 self.index.job_locks.extend(names);
             }

@@ -81,7 +81,10 @@ impl Machine {
         match lock.idle_since() {
             // The lock has been idle since it was listed. It is kept while a delay is running.
             Some(idle_since) if idle_since == since && lock.opens_at() <= now => {
-                self.state.locks.remove(&name);
+                let removed = self.state.locks.remove(&name);
+                for past in removed.iter().flat_map(|lock| lock.history()) {
+                    self.extensions.history_attributes.remove(&past.token);
+                }
                 self.index.job_locks.remove(&name);
                 self.index.idle_locks -= 1;
             }

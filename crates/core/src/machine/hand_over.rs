@@ -50,7 +50,7 @@ impl Machine {
         for name in &names {
             self.end_upgrade(old, name, Ended::HandedOver, attribution);
             let past = self.past_grant(old, name, Ended::HandedOver, attribution);
-            self.lock_mut(name).remember(past);
+            self.add_to_history(old, name, past);
         }
         self.state.tickets.insert(new, successor);
         for name in &names {

@@ -42,6 +42,7 @@ impl Machine {
             owner: ticket.display_owner(id),
             session: ticket.session(),
             note: ticket.note.clone(),
+            is_standby: self.is_standby(id),
         };
         self.wants_of(waiting).into_iter().map(wait).collect()
     }

@@ -4,6 +4,7 @@ use super::Machine;
 use super::checks::RuleResult;
 use super::state::ticket::OwnerKey;
 use crate::answer::Answer;
+use crate::attributes::Attributes;
 use crate::change::Change;
 use crate::command::Acquire;
 use crate::id::TicketId;
@@ -14,17 +15,18 @@ impl Machine {
         &mut self,
         request: &Acquire,
         under: &[u8; 32],
+        attributes: Option<&Attributes>,
     ) -> RuleResult<Answer> {
         let parent = self.ticket_of_lease(under).filter(|id| self.ticket(*id).is_granted());
         let earlier_changes = self.applied.changes.len();
-        let answer = self.acquire(request, parent)?;
+        let answer = self.acquire(request, parent, attributes)?;
         let id = match &answer {
             Answer::Granted(granted) => Some(granted.ticket),
             Answer::Queued(queued) => Some(queued.ticket),
             _ => None,
         };
         if let Some((id, parent)) = id.zip(parent) {
-            self.nested.insert(id, parent);
+            self.extensions.nested.insert(id, parent);
             let outer = self.outer_lock(id);
             for change in &mut self.applied.changes[earlier_changes..] {
                 if let Change::Lock(change) = change {
@@ -37,15 +39,16 @@ impl Machine {
 
     /// The first lock of the grant under which a ticket was requested, while that is held.
     pub(super) fn outer_lock(&self, id: TicketId) -> Option<LockName> {
-        let parent = self.state.tickets.get(&self.nested.parent(id)?)?;
+        let parent = self.state.tickets.get(&self.extensions.nested.parent(id)?)?;
         parent.parts.as_slice().first().map(|part| part.name.clone())
     }
 
     /// The owners of a ticket and of its ancestors. All of them wait for what the ticket's session waits for.
     pub(super) fn owners_of_ancestors(&self, id: Option<TicketId>) -> Vec<OwnerKey> {
         let exists = |id: &TicketId| self.state.tickets.contains_key(id);
-        let ancestors =
-            std::iter::successors(id.filter(exists), |id| self.nested.parent(*id).filter(exists));
+        let ancestors = std::iter::successors(id.filter(exists), |id| {
+            self.extensions.nested.parent(*id).filter(exists)
+        });
         ancestors.map(|id| self.ticket(id).owner_key(id)).collect()
     }
 
@@ -53,7 +56,7 @@ impl Machine {
     pub(super) fn waits_of_descendants(&self, id: TicketId) -> Vec<TicketId> {
         let (mut waiting, mut next) = (Vec::new(), vec![id]);
         while let Some(id) = next.pop() {
-            for child in self.nested.children(id) {
+            for child in self.extensions.nested.children(id) {
                 match self.ticket(child).is_granted() {
                     true => next.push(child),
                     false => waiting.push(child),

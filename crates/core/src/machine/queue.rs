@@ -260,6 +260,7 @@ impl Machine {
             TicketLife::Session(session) => self.state.sessions.get(&session)?.expires_at,
         };
         Some(Holder {
+            redis_value: self.redis_key(id, ticket).map(|key| key.value),
             token: part.token,
             claim: part.claim,
             owner: ticket.display_owner(id),

@@ -8,13 +8,18 @@ use super::state::deadlines::Due;
 use super::state::ticket::{RecallRecord, Ticket, TicketLife, Ttl};
 use super::{Machine, Mode};
 use crate::answer::{Answer, OperatorAction, Recall, Refusal, Renewed};
+use crate::attributes::Attributes;
 use crate::command::{Renew, Shorten, Target};
 use crate::id::{SessionId, TicketId};
 use crate::text::LockName;
 use crate::time::Time;
 
 impl Machine {
-    pub(super) fn renew(&mut self, renew: &Renew) -> RuleResult<Answer> {
+    pub(super) fn renew(
+        &mut self,
+        renew: &Renew,
+        attributes: Option<&Attributes>,
+    ) -> RuleResult<Answer> {
         if let Some(ttl) = renew.ttl {
             check_ttl(ttl)?;
         }
@@ -27,12 +32,16 @@ impl Machine {
             }
             Target::Lease(hash) => {
                 let id = self.held_by_lease(hash, renew.name.as_ref())?;
-                self.renew_ticket(id, renew)
+                self.renew_ticket(id, renew, attributes)
             }
         }
     }
 
-    pub(super) fn shorten(&mut self, shorten: &Shorten) -> RuleResult<Answer> {
+    pub(super) fn shorten(
+        &mut self,
+        shorten: &Shorten,
+        attributes: Option<&Attributes>,
+    ) -> RuleResult<Answer> {
         let Shorten { ref name, ref lease, ttl, if_expires_at } = *shorten;
         check_ttl(ttl)?;
         let id = self.held_by_lease(lease, Some(name))?;
@@ -42,7 +51,8 @@ impl Machine {
         if expires_at != if_expires_at {
             return refuse(Refusal::DeadlineChanged);
         }
-        self.shortenings += u64::from(self.mode == Mode::SingleRecord);
+        self.update_attributes(id, attributes, |stored| stored.has_no_ttl = false);
+        self.extensions.shortenings += u64::from(self.mode == Mode::SingleRecord);
         let expires_in = self.move_deadline(id, ttl, |_, after_ttl| after_ttl);
         Ok(self.confirm_renewal(id, ttl, expires_in))
     }
@@ -61,7 +71,12 @@ impl Machine {
         held.ok_or_else(|| Box::new(Refusal::Lost(self.lost_for_lock(hash, name))))
     }
 
-    fn renew_ticket(&mut self, id: TicketId, renew: &Renew) -> RuleResult<Answer> {
+    fn renew_ticket(
+        &mut self,
+        id: TicketId,
+        renew: &Renew,
+        attributes: Option<&Attributes>,
+    ) -> RuleResult<Answer> {
         let (ttl, expires_in) = match self.ticket(id).life {
             TicketLife::Session(session) => {
                 reject_ttl(renew)?;
@@ -72,6 +87,10 @@ impl Machine {
         if let Some(note) = &renew.note {
             self.ticket_mut(id).note = Some(note.clone());
         }
+        self.update_attributes(id, attributes, |stored| {
+            stored.outcome = stored.outcome.filter(|_| renew.note.is_none());
+            stored.has_no_ttl &= renew.ttl.is_none();
+        });
         Ok(self.confirm_renewal(id, ttl, expires_in))
     }
 

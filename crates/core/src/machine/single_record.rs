@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::acquire::{owner_key_of, owner_name};
-use super::snapshot::BadSnapshot;
+use super::snapshot::{BadSnapshot, decode_with_sections, encode, take_or_default};
 use super::state::State;
 use super::state::deadlines::{Due, NamedDeadline};
 use super::state::lock::Lock;
@@ -28,6 +28,7 @@ use crate::id::{LeaseKey, RequestKey, SessionId, SessionSecret, TicketId, Token,
 use crate::limits;
 use crate::text::{KeyName, LockName, Note, Owner, RequestId};
 use crate::time::{Time, WallTime};
+use crate::version::FormatVersion;
 use crate::view::Usage;
 
 /// Most ended requests and most ended leases that a record remembers.
@@ -75,6 +76,8 @@ pub struct Participant {
     pub session: Option<SessionId>,
     /// Its note.
     pub note: Option<Note>,
+    /// Whether it waits as a [standby](crate::Attributes::is_standby).
+    pub is_standby: bool,
 }
 
 impl Acquire {
@@ -115,40 +118,48 @@ impl Machine {
     pub fn new_single_record(floor: u64, tickets_from: u32) -> Self {
         let tickets_made = u64::from(tickets_from);
         let state = State { tickets_made, grants: floor, revision: floor, ..State::default() };
-        Machine { mode: Mode::SingleRecord, state, ..Machine::default() }
+        // A record stores no commands, so all versions without sections are the same for it.
+        let format = FormatVersion::END_DELAY;
+        Machine { mode: Mode::SingleRecord, state, format, ..Machine::default() }
     }
 
     /// Reads a record. `now` is the machine time at which it was written.
     pub fn open(now: Time, body: &[u8]) -> Result<Self, BadSnapshot> {
-        let (state, rest): (State, _) = postcard::take_from_bytes(body)?;
-        let shortenings = if rest.is_empty() { 0 } else { postcard::from_bytes(rest)? };
-        let machine = Machine::indexed(State { now, ..state });
-        Ok(Machine { mode: Mode::SingleRecord, shortenings, ..machine })
+        let mut machine = Machine::new_single_record(0, 0);
+        // Without sections, a record begins with the time zero; with them, with its format version.
+        if body.first() == Some(&0) {
+            let (state, rest) = postcard::take_from_bytes(body)?;
+            (machine.state, machine.extensions.shortenings) = (state, take_or_default(rest)?.0);
+        } else {
+            (machine.format, machine.state, machine.extensions) = decode_with_sections(body)?;
+        }
+        machine.state.now = now;
+        machine.build_indexes();
+        Ok(machine)
     }
 
     /// The record as bytes, without the time. Equal states give equal bytes.
     pub fn close(&mut self) -> Vec<u8> {
         self.detach_sessions();
-        let state = &mut self.state;
-        let names: Vec<LockName> = state.locks.keys().cloned().collect();
+        let names: Vec<LockName> = self.state.locks.keys().cloned().collect();
         for name in names {
-            if let Some(lock) = state.locks.get_mut(&name) {
-                lock.trim_history(limits::RECORD_HISTORY_MAX);
-            }
+            self.trim_history(&name, limits::RECORD_HISTORY_MAX);
         }
+        let Machine { state, extensions, format, .. } = self;
         state.requests.keep_last(ENDED_IDS_KEPT_MAX);
         state.ended_leases.keep_last(ENDED_IDS_KEPT_MAX);
         state.ended_sessions = Default::default();
         state.idle.clear();
         let (now, wall) = (state.now, state.wall);
         (state.now, state.wall) = (Time::ZERO, WallTime::default());
-        let body = postcard::to_stdvec(&*state).expect("plain data can be written to memory");
-        (state.now, state.wall) = (now, wall);
-        match self.shortenings {
-            0 => body,
+        let body = match extensions.shortenings {
+            _ if *format >= FormatVersion::SECTIONS => encode(&(format, &state, extensions)),
+            0 => encode(state),
             // At the end, where programs that do not know the number ignore it.
-            count => postcard::to_extend(&count, body).expect("a number can be written to memory"),
-        }
+            count => encode(&(&state, count)),
+        };
+        (state.now, state.wall) = (now, wall);
+        body
     }
 
     /// All tickets, granted and waiting, and all upgrades.
@@ -272,7 +283,7 @@ impl Machine {
     /// How often a grant of the record was shortened. After that, a renewal can give a deadline a time that it had
     /// before, so equal times mean the same deadline only while this number is the same.
     pub fn shortenings(&self) -> u64 {
-        self.shortenings
+        self.extensions.shortenings
     }
 
     /// Advances the machine time for a reader, without ending what is due. Do not write the record afterwards.
@@ -465,6 +476,7 @@ impl Machine {
                 owner: ticket.display_owner(id),
                 session: ticket.session(),
                 note: ticket.note.clone(),
+                is_standby: self.is_standby(id),
             })
         };
         tickets.chain(upgrades).filter_map(party).collect()

@@ -1,16 +1,17 @@
 //! Snapshots: the whole state as bytes, without the indexes.
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
 use super::Machine;
 use super::state::State;
 use super::state::deadlines::NamedDeadline;
-use super::state::nested::Nested;
-use super::state::tables::Tables;
 use crate::id::{SessionId, TicketId};
 use crate::text::KeyName;
 use crate::version::FormatVersion;
 
-/// First byte of a snapshot, raised with each change of the format.
-const VERSION: u8 = 4;
+/// A snapshot begins with its format version. All versions without sections share this byte.
+const VERSION_WITHOUT_SECTIONS: u8 = 4;
 
 /// The format before there were tables. It is read as a state without tables.
 const VERSION_WITHOUT_TABLES: u8 = 3;
@@ -19,7 +20,10 @@ const VERSION_WITHOUT_TABLES: u8 = 3;
 #[derive(Debug, thiserror::Error)]
 pub enum BadSnapshot {
     /// The snapshot was written by an incompatible version of the program.
-    #[error("the snapshot has format {found}, this program reads format {VERSION}")]
+    #[error(
+        "the snapshot has format {found}, this program reads formats up to {}",
+        FormatVersion::LATEST
+    )]
     Version {
         /// The format of the snapshot.
         found: u8,
@@ -32,64 +36,66 @@ pub enum BadSnapshot {
 impl Machine {
     /// The whole state as bytes: equal states give equal bytes.
     pub fn snapshot(&self) -> Vec<u8> {
-        let bytes = vec![VERSION];
-        let whole = (&self.state, &self.tables, &self.nested, self.format);
-        postcard::to_extend(&whole, bytes).expect("plain data can be written to memory")
+        let Machine { state, tables, extensions, format, .. } = self;
+        if *format >= FormatVersion::SECTIONS {
+            return encode(&(format, state, tables, extensions));
+        }
+        let content = (VERSION_WITHOUT_SECTIONS, state, tables, &extensions.nested);
+        // At the end, where programs that do not know the number ignore it.
+        if *format == FormatVersion::FIRST { encode(&content) } else { encode(&(content, format)) }
     }
 
-    /// Number of records in a snapshot that have no low limit: locks, tickets, sessions, request ids and rows.
+    /// Number of records in a snapshot that have no low limit: locks, tickets, sessions, request ids, attributes and rows.
     /// The time to make a snapshot is proportional to it.
     pub fn records(&self) -> usize {
         let State { locks, tickets, sessions, requests, .. } = &self.state;
-        locks.len() + tickets.len() + sessions.len() + requests.len() + self.row_count()
+        let attributes = self.extensions.ticket_attributes.len();
+        attributes
+            + locks.len()
+            + tickets.len()
+            + sessions.len()
+            + requests.len()
+            + self.row_count()
     }
 
     /// The machine as it was when the snapshot was made.
     pub fn restore(bytes: &[u8]) -> Result<Self, BadSnapshot> {
+        let mut machine = Machine::default();
         match bytes.split_first() {
-            Some((&VERSION, rest)) => {
-                let ((state, tables), rest) = postcard::take_from_bytes::<(State, Tables)>(rest)?;
-                // Snapshots of the first programs with this format end here.
-                let (nested, rest) = match rest.is_empty() {
-                    true => (Nested::default(), rest),
-                    false => postcard::take_from_bytes(rest)?,
-                };
-                let format = match rest.is_empty() {
-                    true => FormatVersion::FIRST,
-                    false => postcard::from_bytes(rest)?,
-                };
-                let mut machine = Machine { tables, nested, format, ..Machine::indexed(state) };
-                machine.index_rows();
-                Ok(machine)
+            Some((&VERSION_WITHOUT_TABLES, rest)) => machine.state = postcard::from_bytes(rest)?,
+            Some((&VERSION_WITHOUT_SECTIONS, mut rest)) => {
+                ((machine.state, machine.tables), rest) = postcard::take_from_bytes(rest)?;
+                (machine.extensions.nested, rest) = take_or_default(rest)?;
+                (machine.format, _) = take_or_default(rest)?;
             }
-            Some((&VERSION_WITHOUT_TABLES, rest)) => {
-                Ok(Machine::indexed(postcard::from_bytes(rest)?))
+            _ => {
+                (machine.format, machine.state, machine.tables, machine.extensions) =
+                    decode_with_sections(bytes)?;
             }
-            Some((&found, _)) => Err(BadSnapshot::Version { found }),
-            None => Err(postcard::Error::DeserializeUnexpectedEnd.into()),
         }
+        machine.build_indexes();
+        machine.index_rows();
+        Ok(machine)
     }
 
-    pub(super) fn indexed(state: State) -> Self {
-        let mut machine = Machine { state, ..Machine::default() };
-        let tickets: Vec<TicketId> = machine.state.tickets.keys().copied().collect();
+    pub(super) fn build_indexes(&mut self) {
+        let tickets: Vec<TicketId> = self.state.tickets.keys().copied().collect();
         for id in tickets {
-            machine.index_ticket(id);
+            self.index_ticket(id);
         }
-        let upgrades: Vec<TicketId> = machine.state.upgrades.keys().copied().collect();
+        let upgrades: Vec<TicketId> = self.state.upgrades.keys().copied().collect();
         for id in upgrades {
-            machine.index_upgrade(id);
+            self.index_upgrade(id);
         }
-        let sessions: Vec<SessionId> = machine.state.sessions.keys().copied().collect();
+        let sessions: Vec<SessionId> = self.state.sessions.keys().copied().collect();
         for id in sessions {
-            machine.index_session(id);
+            self.index_session(id);
         }
-        let keys: Vec<KeyName> = machine.state.keys.keys().cloned().collect();
+        let keys: Vec<KeyName> = self.state.keys.keys().cloned().collect();
         for name in keys {
-            machine.index_key(&name);
+            self.index_key(&name);
         }
-        machine.index_locks();
-        machine
+        self.index_locks();
     }
 
     fn index_locks(&mut self) {
@@ -99,7 +105,7 @@ impl Machine {
             if lock.queue_length() > 0 {
                 self.index.waited_locks.insert(name.clone());
             }
-            if lock.last_run().is_some() {
+            if self.last_run(lock).is_some() {
                 self.index.job_locks.insert(name.clone());
             }
             self.index.idle_locks += usize::from(lock.idle_since().is_some());
@@ -110,6 +116,26 @@ impl Machine {
             }
         }
     }
+}
+
+pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_stdvec(value).expect("plain data can be written to memory")
+}
+
+/// Decodes data that begins with its format version, if that has sections and is known.
+pub(super) fn decode_with_sections<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BadSnapshot> {
+    let format: FormatVersion = postcard::from_bytes(bytes)?;
+    if !(FormatVersion::SECTIONS..=FormatVersion::LATEST).contains(&format) {
+        return Err(BadSnapshot::Version { found: u8::try_from(format.get()).unwrap_or(u8::MAX) });
+    }
+    Ok(postcard::from_bytes(bytes)?)
+}
+
+/// Decodes a value that earlier programs did not append. Returns the bytes after it, too.
+pub(super) fn take_or_default<T: DeserializeOwned + Default>(
+    bytes: &[u8],
+) -> postcard::Result<(T, &[u8])> {
+    if bytes.is_empty() { Ok((T::default(), bytes)) } else { postcard::take_from_bytes(bytes) }
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 pub(crate) mod api_key;
 pub(crate) mod deadlines;
 pub(crate) mod ended_leases;
+pub(crate) mod extensions;
 pub(crate) mod lock;
 pub(crate) mod nested;
 pub(crate) mod packed_map;
@@ -33,7 +34,8 @@ use tables::RowIndex;
 use ticket::{OwnerKey, Ticket, Upgrade};
 use ticket_set::TicketSet;
 
-/// The content of a snapshot, together with tables and nested requests.
+/// The content of a snapshot, together with tables and extensions. It is encoded by position, so neither it nor a type
+/// in it can gain a field.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct State {
     pub(super) now: Time,

@@ -41,6 +41,7 @@ impl Machine {
             at: past.wall,
             by: past.by.clone(),
             why: past.reason.clone(),
+            attributes: self.past_attributes(past).unwrap_or_default(),
         }
     }
 
@@ -58,14 +59,10 @@ impl Machine {
         Occupancy::Held(FirstHolder {
             token,
             key: ticket.key.clone(),
-            note: ticket.note.clone(),
+            redis_key: self.redis_key(id, ticket),
             hashed_lease: match ticket.lease {
                 LeaseRecord::Hashed(hash) => Some(hash),
                 LeaseRecord::Plain(_) => None,
-            },
-            ttl: match ticket.life {
-                TicketLife::Own { ttl, .. } => Some(ttl.get()),
-                TicketLife::Session(_) => None,
             },
             expires_at,
             expires_in: expires_at.since(self.state.now),
@@ -98,7 +95,7 @@ impl Machine {
             standby,
             longest_wait,
             longest_hold: lock.history().map(|past| past.held).max(),
-            last_run: lock.last_run().map(|past| self.history_entry(past)),
+            last_run: self.last_run(lock).map(|past| self.history_entry(past)),
         }
     }
 
@@ -138,7 +135,7 @@ impl Machine {
                 wait_left: until.map_or(Duration::ZERO, |until| until.since(now)),
                 absent: self.ticket(id).is_absent(),
                 expected_in: usual.map(|hold| hold * u32::try_from(ahead + 1).unwrap_or(u32::MAX)),
-                is_standby: self.is_standby(self.ticket(id)),
+                is_standby: self.is_standby(id),
                 under: self.outer_lock(id),
             })
             .collect()
@@ -259,13 +256,8 @@ impl Machine {
 
     /// See [`Stats::oldest_wait`]. `None` if there is no such waiter.
     pub fn oldest_wait(&self) -> Option<Duration> {
-        let mut waiting = self.index.waiting.iter().map(|id| self.ticket(*id));
-        waiting.find(|ticket| !self.is_standby(ticket)).map(|first| first.waited(self.state.now))
-    }
-
-    /// Whether a waiter is a candidate of an election. A leader may request further locks as the same owner.
-    fn is_standby(&self, ticket: &Ticket) -> bool {
-        ticket.purpose() == Some(Purpose::Election) && self.first_grant_of_owner(ticket).is_none()
+        let first = self.index.waiting.iter().find(|id| !self.is_standby(**id))?;
+        Some(self.ticket(*first).waited(self.state.now))
     }
 
     fn first_grant_of_owner(&self, ticket: &Ticket) -> Option<TicketId> {
@@ -274,14 +266,14 @@ impl Machine {
 
     /// What a lock is used for, by its next waiter, its first holder or its last grant.
     pub(super) fn purpose_of(&self, lock: &Lock) -> Option<Purpose> {
-        if lock.head().is_some_and(|id| self.is_standby(self.ticket(id))) {
+        if lock.head().is_some_and(|id| self.is_standby(id)) {
             return Some(Purpose::Election);
         }
         let Some((_, id)) = lock.holders().next() else {
-            return lock.last_run().map(|_| Purpose::Job);
+            return self.last_run(lock).map(|_| Purpose::Job);
         };
         let holder = self.ticket(id);
-        holder.purpose().filter(|_| self.first_grant_of_owner(holder) == Some(id))
+        self.purpose(id, holder).filter(|_| self.first_grant_of_owner(holder) == Some(id))
     }
 
     /// The number of standbys, and the longest wait of the other waiters.
@@ -290,12 +282,12 @@ impl Machine {
         lock: &Lock,
         purpose: Option<Purpose>,
     ) -> (usize, Option<Duration>) {
-        let waiters = || lock.queue().take(limits::PAGE_MAX).map(|id| self.ticket(id));
+        let waiters = || lock.queue().take(limits::PAGE_MAX);
         let standby = match purpose {
-            Some(Purpose::Election) => waiters().filter(|ticket| self.is_standby(ticket)).count(),
+            Some(Purpose::Election) => waiters().filter(|id| self.is_standby(*id)).count(),
             _ => 0,
         };
-        let first = waiters().find(|ticket| !self.is_standby(ticket)).map(|first| first.arrived_at);
+        let first = waiters().find(|id| !self.is_standby(*id)).map(|id| self.ticket(id).arrived_at);
         let upgrade = lock.upgrade().map(|id| self.state.upgrades[&id].arrived_at);
         (standby, first.into_iter().chain(upgrade).min().map(|since| self.state.now.since(since)))
     }

@@ -200,6 +200,7 @@ impl Naive {
             | Command::DropTable { .. }
             | Command::AcquireUnder { .. }
             | Command::EndDelay(_)
+            | Command::With { .. }
             | Command::RaiseFormat { .. }
             | Command::TakeIds(_) => Err("is not in the model".into()),
         }

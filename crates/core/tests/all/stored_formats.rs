@@ -1,41 +1,105 @@
-//! Data that was written by programs of commit 4413e90, and with version 2 of the commands, is still readable, and
-//! an old log still has the outcome that clients received.
+//! Data of earlier programs is still readable, and an old log still has the outcome that clients received.
 //!
-//! The data consists of 400 random batches of `commands.rs`, a snapshot of the machine after them, and the
-//! record of one lock with a holder and a waiter in a session.
+//! A sample in `tests/written` has batches, the snapshot after them, and the record of one lock. It is never rewritten.
+//!
+//! - The files at the top are of commit 4413e90 and of format version 2: 400 random batches of `commands.rs`, and a
+//!   record with a holder and a waiter in a session.
+//! - Each folder is named by the commit or format that wrote it, and has these locks:
+//!
+//! | lock | state |
+//! | --- | --- |
+//! | `job` | a finished run, then one with exit status 3 |
+//! | `running` | held by a run |
+//! | `election` | a leader and a standby |
+//! | `outer`, `inner` | held, one under the other; the leader waits for `outer` |
+//! | `key`, `shortened` | Redis keys without and with a TTL; not of 2237261f, which has no Redis port |
+//! | `job` as a record | the two runs, a shortened Redis key (of 2237261f: a leader), and a standby |
 
-use tenure_core::{Batch, Machine, Time};
+use tenure_core::{BadSnapshot, Batch, FormatVersion, LockName, Machine, Sections, Time};
 
-const BATCHES: &[u8] = include_bytes!("../written/batches");
-const SNAPSHOT: &[u8] = include_bytes!("../written/snapshot");
-const RECORD: &[u8] = include_bytes!("../written/record");
-const BATCHES_OF_VERSION_2: &[u8] = include_bytes!("../written/batches-version-2");
-const SNAPSHOT_OF_VERSION_2: &[u8] = include_bytes!("../written/snapshot-version-2");
+const WRITERS: [&str; 4] = [".", "2237261f", "fff79699", "format-5"];
+
+fn sample(writer: &str, file: &str) -> Vec<u8> {
+    let path = format!("{}/tests/written/{writer}/{file}", env!("CARGO_MANIFEST_DIR"));
+    std::fs::read(path).expect("the sample exists")
+}
+
+fn restore(snapshot: &[u8]) -> Machine {
+    Machine::restore(snapshot).expect("the snapshot is read")
+}
+
+fn open(record: &[u8]) -> Machine {
+    Machine::open(Time::ZERO, record).expect("the record is read")
+}
+
+fn raised(mut machine: Machine, to: FormatVersion) -> Machine {
+    machine.raise_format(to);
+    machine
+}
 
 #[test]
 fn old_log_has_the_same_outcome() {
-    assert_outcome(BATCHES, SNAPSHOT);
+    for writer in WRITERS {
+        assert_outcome(&sample(writer, "batches"), &sample(writer, "snapshot"));
+    }
+    assert_outcome(&sample(".", "batches-version-2"), &sample(".", "snapshot-version-2"));
 }
 
-#[test]
-fn log_of_version_2_has_the_same_outcome() {
-    assert_outcome(BATCHES_OF_VERSION_2, SNAPSHOT_OF_VERSION_2);
-}
-
-fn assert_outcome(batches: &[u8], snapshot: &[u8]) {
-    let batches: Vec<Batch> = postcard::from_bytes(batches).expect("old commands are readable");
+fn assert_outcome(bytes: &[u8], snapshot: &[u8]) {
+    let batches: Vec<Batch> = postcard::from_bytes(bytes).expect("old commands are readable");
+    assert_eq!(postcard::to_stdvec(&batches).as_deref(), Ok(bytes));
     let mut machine = Machine::new();
     for batch in &batches {
         machine.apply(batch);
     }
-    let mut restored = Machine::restore(snapshot).expect("an old snapshot is read");
-    restored.raise_format(machine.format());
-    assert_eq!(machine.snapshot(), restored.snapshot());
-    assert!(restored.snapshot().starts_with(snapshot), "older programs can read it");
+    assert_eq!(machine.snapshot(), raised(restore(snapshot), machine.format()).snapshot());
+    assert!(machine.snapshot().starts_with(snapshot), "older programs can read it");
 }
 
 #[test]
 fn old_record_is_unchanged_when_rewritten() {
-    let mut machine = Machine::open(Time::ZERO, RECORD).expect("an old record is read");
-    assert_eq!(machine.close(), RECORD);
+    for writer in WRITERS {
+        let record = sample(writer, "record");
+        assert_eq!(open(&record).close(), record, "{writer}");
+    }
+}
+
+#[test]
+fn nesting_and_shortenings_move_to_sections() {
+    let format = FormatVersion::SECTIONS;
+    let snapshot = raised(restore(&sample("fff79699", "snapshot")), format).snapshot();
+    assert_eq!(snapshot[0], 5, "programs without sections accept only 3 and 4");
+    let inner = restore(&snapshot).lock(&LockName::new("inner").expect("valid lock name"));
+    assert_eq!(inner.holders[0].under, LockName::new("outer").ok());
+    let record = open(&raised(open(&sample("fff79699", "record")), format).close());
+    assert_eq!((record.format(), record.shortenings()), (format, 1));
+}
+
+#[test]
+fn unknown_section_is_kept() {
+    let with_unknown = |mut bytes: Vec<u8>| {
+        assert_eq!(bytes.pop(), Some(0), "it ends with the number of sections");
+        let mut sections = Sections::default();
+        sections.put(900, &7_u64);
+        postcard::to_extend(&sections, bytes).expect("it is plain data")
+    };
+    let mut machine = raised(open(&sample(".", "record")), FormatVersion::SECTIONS);
+    let (snapshot, record) = (with_unknown(machine.snapshot()), with_unknown(machine.close()));
+    assert_eq!(restore(&snapshot).snapshot(), snapshot);
+    assert_eq!(open(&record).close(), record);
+}
+
+#[test]
+fn later_format_is_refused() {
+    let later = [FormatVersion::LATEST.get() as u8 + 1, 0xff];
+    for read in [Machine::restore(&later), Machine::open(Time::ZERO, &later)] {
+        assert!(matches!(read, Err(BadSnapshot::Version { found }) if found == later[0]));
+    }
+}
+
+#[test]
+fn data_that_ends_early_is_refused() {
+    let (snapshot, record) = (sample("format-5", "snapshot"), sample("format-5", "record"));
+    assert!((0..snapshot.len()).all(|end| Machine::restore(&snapshot[..end]).is_err()));
+    assert!((0..record.len()).all(|end| Machine::open(Time::ZERO, &record[..end]).is_err()));
 }

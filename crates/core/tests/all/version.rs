@@ -1,5 +1,7 @@
 //! Checks that the rules still give the answers of their version.
 
+mod encoding;
+
 use std::time::Duration;
 
 use tenure_core::{
@@ -8,8 +10,8 @@ use tenure_core::{
 
 use crate::commands::{Known, Seed};
 
-/// The version of the rules, and a hash of all their answers to the commands below.
-const EXPECTED: (u64, u64) = (1, 8_397_701_317_297_094_127);
+/// The version of the rules, and a hash of their answers to the commands below and of the state after them.
+const EXPECTED: (u64, u64) = (1, 11_302_761_852_238_883_412);
 
 #[test]
 fn rules_give_the_answers_of_their_version() {
@@ -25,13 +27,17 @@ fn rules_give_the_answers_of_their_version() {
         now = now + Duration::from_millis(u64::from(next_byte()) * 4);
         let applied = machine.apply(&Batch::at(now, vec![known.command(&seed)]));
         applied.answers.iter().for_each(|answer| known.record(answer));
-        for byte in format!("{applied:?}").bytes() {
-            hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        }
+        hash = extend_hash(hash, &encoding::applied(&applied));
     }
+    hash = extend_hash(hash, &machine.snapshot());
     let hint =
         "the answers have changed: raise RULES if its version was released, and update EXPECTED";
     assert_eq!((RULES, hash), EXPECTED, "{hint}");
+}
+
+/// FNV-1a.
+fn extend_hash(hash: u64, bytes: &[u8]) -> u64 {
+    bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 #[test]

@@ -12,16 +12,25 @@ impl Coordinator {
         if self.context.health.is_stopping() {
             return Err(SubmitError::Unavailable(Unready::Stopping));
         }
+        // The format of the record decides about the attributes: it can be higher than this coordinator knows yet.
+        let (command, attributes) = command.into_parts();
         let answer = match command {
+            Command::With { .. } => unreachable!("a command has attributes only once"),
             Command::AcquireUnder { acquire, under } => {
                 self.locks.note_nesting(&acquire, &under).await?;
-                return Box::pin(self.submit(Command::Acquire(acquire))).await;
+                return Box::pin(self.submit(Command::Acquire(acquire).with(attributes))).await;
             }
             Command::Acquire(acquire) if acquire.wants.len() == 1 => {
                 let name = acquire.wants[0].name.clone();
-                return self.locks.submit_to_lock(&name, Command::Acquire(acquire)).await;
+                let attributes = self.locks.with_other_locks(&acquire, attributes);
+                return self
+                    .locks
+                    .submit_to_lock(&name, Command::Acquire(acquire).with(attributes))
+                    .await;
             }
-            Command::Acquire(acquire) => return self.locks.acquire_several(*acquire).await,
+            Command::Acquire(acquire) => {
+                return self.locks.acquire_several(*acquire, attributes).await;
+            }
             Command::Convert(_)
             | Command::Recall(_)
             | Command::Break(_)
@@ -31,8 +40,8 @@ impl Coordinator {
                 return self.locks.submit_to_lock(&name, command).await;
             }
             Command::HandOver(hand_over) => return self.hand_over(*hand_over).await,
-            Command::Renew(renew) => self.renew(*renew).await?,
-            Command::Shorten(shorten) => self.shorten(*shorten).await?,
+            Command::Renew(renew) => self.renew(*renew, attributes).await?,
+            Command::Shorten(shorten) => self.shorten(*shorten, attributes).await?,
             Command::Release(release) => self.release(*release).await?,
             Command::Cancel(cancel) => self.cancel(*cancel).await?,
             Command::OpenSession(open) => self.sessions.open(&open).await?,

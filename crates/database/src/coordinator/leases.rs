@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{
-    Answer, Cancel, Command, Granted, HandOver, LeaseRecord, LockName, LostReason, Occupancy,
-    Refusal, Release, Released, Renew, Renewed, SessionHandle, Shorten, SubmitError, Target,
-    lease_key,
+    Answer, Attributes, Cancel, Command, Granted, HandOver, LeaseRecord, LockName, LostReason,
+    Occupancy, Refusal, Release, Released, Renew, Renewed, SessionHandle, Shorten, SubmitError,
+    Target, lease_key,
 };
 
 use crate::answers::{partial_error, refused, unknown_lease};
@@ -47,7 +47,11 @@ impl Coordinator {
         Ok(lease_locks.min_by_key(Vec::len).unwrap_or(known))
     }
 
-    pub(crate) async fn renew(self: &Arc<Self>, renew: Renew) -> Result<Answer, SubmitError> {
+    pub(crate) async fn renew(
+        self: &Arc<Self>,
+        renew: Renew,
+        attributes: Attributes,
+    ) -> Result<Answer, SubmitError> {
         let hash = match renew.target {
             Target::Session(handle) => return self.renew_session(&renew, &handle).await,
             Target::Lease(hash) => hash,
@@ -57,7 +61,7 @@ impl Coordinator {
         for name in with_named_first(names, renew.name.as_ref()) {
             let part = Renew { name: Some(name.clone()), ..renew.clone() };
             let sent_at = self.context.now();
-            match self.locks.renew_one(part, None).await? {
+            match self.locks.renew_one(part, attributes.clone(), None).await? {
                 Answer::Renewed(renewed) => {
                     remaining.add(sent_at, renewed.expires_in);
                     whole = Some(merge_renewals(whole, renewed));
@@ -77,7 +81,11 @@ impl Coordinator {
     }
 
     /// Shortens one lock after the other. Each record has its own deadline, so those of the other locks are read first.
-    pub(crate) async fn shorten(self: &Arc<Self>, shorten: Shorten) -> Result<Answer, SubmitError> {
+    pub(crate) async fn shorten(
+        self: &Arc<Self>,
+        shorten: Shorten,
+        attributes: Attributes,
+    ) -> Result<Answer, SubmitError> {
         let mut parts = vec![shorten.clone()];
         let names = self.names_of_lease(Some(&shorten.name), &shorten.lease).await?;
         for name in names.into_iter().filter(|name| *name != shorten.name) {
@@ -88,7 +96,8 @@ impl Coordinator {
         let (mut whole, mut remaining) = (None, RemainingTtl::default());
         for part in parts {
             let (name, sent_at) = (part.name.clone(), self.context.now());
-            let reply = self.locks.submit_to_lock(&name, Command::Shorten(Box::new(part))).await;
+            let command = Command::Shorten(Box::new(part)).with(attributes.clone());
+            let reply = self.locks.submit_to_lock(&name, command).await;
             match reply.map_err(|error| partial_error(error, whole.is_some()))?.answer {
                 Answer::Renewed(renewed) => {
                     remaining.add(sent_at, renewed.expires_in);

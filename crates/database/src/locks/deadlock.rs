@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use tenure_core::{
-    Answer, Claim, Command, Cycle, CycleMember, LockName, Participant, Refusal, RequestKey,
-    SubmitError,
+    Acquire, Answer, Attributes, Claim, Command, Cycle, CycleMember, LockName, Participant,
+    Refusal, RequestKey, SubmitError,
 };
 use tenure_runtime::Moment;
 
@@ -42,7 +42,8 @@ impl Locks {
     ) -> BTreeMap<usize, Cycle> {
         let mut cycles = BTreeMap::new();
         for (index, (pending, answer)) in pending.iter().zip(&decision.answers).enumerate() {
-            let (Command::Acquire(acquire), Answer::Queued(queued)) = (&pending.command, answer)
+            let (Command::Acquire(acquire), Answer::Queued(queued)) =
+                (pending.command.plain(), answer)
             else {
                 continue;
             };
@@ -126,6 +127,22 @@ impl Locks {
         }
         let entry = self.known_entry(name);
         entry.map(|entry| entry.state.lock().summary.parties.clone()).unwrap_or_default()
+    }
+
+    /// Adds whether a candidate holds another lock. The rules cannot know that, because they see one record.
+    pub(crate) fn with_other_locks(
+        &self,
+        acquire: &Acquire,
+        mut attributes: Attributes,
+    ) -> Attributes {
+        if attributes.is_standby()
+            && let Some(owner) = acquire.owner_hash()
+        {
+            let is_other = |name: &LockName| acquire.wants.iter().all(|want| want.name != *name);
+            attributes.has_other_lock =
+                self.held_by(&owner, &Default::default()).iter().any(is_other);
+        }
+        attributes
     }
 
     fn held_by(&self, owner_hash: &RequestKey, planned: &PlannedParticipants) -> Vec<LockName> {

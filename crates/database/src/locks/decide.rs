@@ -51,7 +51,7 @@ pub(crate) struct BatchInput {
 impl BatchInput {
     /// Whether the owner of a request acquires several locks in this batch.
     fn acquires_several_for(&self, asked: &Acquire) -> bool {
-        self.steps.iter().any(|(index, step)| match (step, &self.commands[*index]) {
+        self.steps.iter().any(|(index, step)| match (step, self.commands[*index].plain()) {
             (MultiLockStep::Acquire(_, names), Command::Acquire(part)) => {
                 names.len() > 1 && part.owner_hash() == asked.owner_hash()
             }
@@ -136,7 +136,7 @@ pub(crate) fn decide(
     BatchResult { now, body, changed, answers, settled, changes, metadata, summary }
 }
 
-/// Adapts a command to several coordinators:
+/// Adapts a command to the format of the record, and to several coordinators:
 ///
 /// - After a disconnect, a client that may return keeps a lock that was granted meanwhile, for the lock's TTL. It may
 ///   have reconnected to another coordinator and received the grant there.
@@ -151,17 +151,17 @@ fn adapt_command(
         let has = |lease| metadata.lease_locks().get(&lease).is_some_and(|whole| whole.len() > 1);
         machine.leases_of_owner(asked).any(has) || input.acquires_several_for(asked)
     };
-    match command {
-        Command::Acquire(asked) if asked.reentrant && has_several(asked) => {
-            Command::Acquire(Box::new(Acquire { reentrant: false, ..(**asked).clone() }))
-        }
+    let mut command = command.clone();
+    match command.plain_mut() {
+        Command::Acquire(asked) if asked.reentrant && has_several(asked) => asked.reentrant = false,
         Command::Detach(detach)
             if detach.returning && machine.is_granted(detach.ticket) == Some(true) =>
         {
-            Command::Tick
+            return Command::Tick;
         }
-        command => command.clone(),
+        _ => {}
     }
+    command.for_version(machine.format())
 }
 
 /// Extends the queue positions of connected clients, however long this process was suspended.
@@ -183,7 +183,7 @@ fn start_grace_periods(machine: &mut Machine, commands: &[Command], answers: &[A
 
 /// The request of a command that may be queued.
 pub(crate) fn acquire_of(command: &Command) -> Option<&Acquire> {
-    match command {
+    match command.plain() {
         Command::Acquire(acquire) => Some(acquire),
         _ => None,
     }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::{
-    Acquire, Answer, Command, Granted, Life, LockName, Queued, Refusal, Renew, RequestId,
-    RequestName, SessionHandle, Settled, SubmitError, Superseded, Target, limits,
+    Acquire, Answer, Attributes, Command, Granted, Life, LockName, Queued, Refusal, Renew,
+    RequestId, RequestName, SessionHandle, Settled, SubmitError, Superseded, Target, limits,
 };
 use tenure_runtime::Moment;
 use tokio::sync::oneshot;
@@ -27,6 +27,7 @@ const UNDO_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 struct MultiLockAcquire {
     request: Acquire,
+    attributes: Attributes,
     /// Whether the client chose the request id. Then it can repeat the request, also at another coordinator.
     is_named: bool,
     /// The number of this attempt.
@@ -48,6 +49,7 @@ impl Locks {
     pub(crate) async fn acquire_several(
         self: &Arc<Self>,
         acquire: Acquire,
+        attributes: Attributes,
     ) -> Result<Reply, SubmitError> {
         let mut names: Vec<LockName> = acquire.wants.iter().map(|want| want.name.clone()).collect();
         names.sort();
@@ -62,6 +64,7 @@ impl Locks {
         let request = self.with_request_id(acquire);
         let until = self.context.now() + request.wait;
         let acquire = MultiLockAcquire {
+            attributes: self.with_other_locks(&request, attributes),
             request,
             is_named,
             attempt: self.context.runtime.random() >> 1,
@@ -124,7 +127,8 @@ impl Locks {
     ) -> Result<Result<Answer, (usize, Reply)>, SubmitError> {
         for index in from..acquire.names.len() {
             let part = acquire.part(index, self.context.now());
-            let (name, command) = (&acquire.names[index], Command::Acquire(Box::new(part)));
+            let name = &acquire.names[index];
+            let command = Command::Acquire(Box::new(part)).with(acquire.attributes.clone());
             match self.submit_step(name, command, Some(acquire.acquire_step())).await {
                 Ok(Reply { answer: Answer::Granted(granted), .. }) => acquire.add_grant(*granted),
                 Ok(reply @ Reply { answer: Answer::Queued(_), .. }) => {
@@ -180,7 +184,7 @@ impl Locks {
             };
             let step = delivers.then_some(MultiLockStep::Deliver(acquire.attempt, lease));
             let sent_at = self.context.now();
-            match self.renew_one(renew, step).await? {
+            match self.renew_one(renew, Attributes::default(), step).await? {
                 Answer::Renewed(renewed) => remaining.add(sent_at, renewed.expires_in),
                 Answer::Refused(refusal) => return Ok(Err(refusal)),
                 _ => {}

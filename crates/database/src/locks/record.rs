@@ -1,15 +1,20 @@
 //! The record of a lock as it is stored.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tenure_core::{Change, LockName, Time, WallTime};
+use tenure_core::{Attributes, Change, LockName, MarkReader, Sections, Time, WallTime};
 use tenure_store::Key;
 
 use crate::locks::metadata::RecordMetadata;
-use crate::record::{Authors, BadRecord, decode, decode_beginning, encode};
+use crate::record::{Authors, BadRecord, decode_with_sections, encode};
 
 /// Prefix of the keys of locks.
 pub(crate) const LOCKS: &str = "locks/";
+/// The tag of the section with the attributes of the changes, by their index. Programs without sections ignore it, and drop
+/// it together with those changes.
+const CHANGE_ATTRIBUTES: u32 = 1;
 
 pub(crate) fn lock_key(name: &LockName) -> Key {
     Key::new(&format!("{LOCKS}{name}")).expect("a lock's name with 6 bytes before it is a key")
@@ -33,6 +38,9 @@ pub(crate) struct LockRecord {
     /// The encoded state machine.
     #[serde(with = "whole_bytes")]
     pub(crate) body: Vec<u8>,
+    /// Stored at the end, if there are any.
+    #[serde(skip)]
+    pub(crate) sections: Sections,
 }
 
 /// Copies bytes as a whole. Their format is that of a list of numbers, which serde would copy one by one.
@@ -50,25 +58,44 @@ mod whole_bytes {
 
 impl LockRecord {
     pub(crate) fn encode(&self) -> Bytes {
-        encode(self)
+        let mut sections = self.sections.clone();
+        sections.put(CHANGE_ATTRIBUTES, &attributes_of(&self.changes));
+        if sections.is_empty() { encode(self) } else { encode(&(self, sections)) }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, BadRecord> {
-        decode(bytes)
+        let (record, sections) = decode_with_sections(bytes)?;
+        Ok(LockRecord { sections, ..record })
     }
 }
 
 /// What the write of a lock's record changed. Nothing if the record cannot be read.
-pub(crate) fn lock_changes(value: &[u8]) -> Vec<Change> {
-    // The first fields of a record.
-    let decoded = decode_beginning::<(Authors, Time, WallTime, Vec<Change>)>(value);
-    let Ok((_, _, wall, mut changes)) = decoded else { return Vec::new() };
-    changes.iter_mut().for_each(|change| change.set_time(Some(wall)));
-    changes
+pub(crate) fn lock_changes(value: &[u8], marks: &MarkReader) -> Vec<Change> {
+    let Ok(mut record) = LockRecord::decode(value) else { return Vec::new() };
+    let mut stored: BTreeMap<usize, Attributes> =
+        record.sections.take(CHANGE_ATTRIBUTES).unwrap_or_default();
+    for (index, change) in record.changes.iter_mut().enumerate() {
+        change.set_time(Some(record.wall));
+        if let Change::Lock(change) = change {
+            let marked = || marks.attributes(change.owner.as_ref()?, change.note.as_ref());
+            change.attributes = stored.remove(&index).or_else(marked).map(Box::new);
+        }
+    }
+    record.changes
+}
+
+fn attributes_of(changes: &[Change]) -> BTreeMap<usize, &Attributes> {
+    let found = changes.iter().enumerate().filter_map(|(index, change)| match change {
+        Change::Lock(change) => Some((index, change.attributes.as_deref()?)),
+        Change::Row(_) | Change::SessionEnded { .. } => None,
+    });
+    found.collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use tenure_core::{Action, LockChange, Owner, Purpose, Revision};
+
     use super::*;
 
     #[test]
@@ -77,8 +104,34 @@ mod tests {
         let (authors, now, wall) = (Authors::default(), Time::from_micros(7), WallTime(8));
         let (changes, metadata) = (vec![], RecordMetadata::default());
         let listed = encode(&(&authors, now, wall, &changes, &metadata, &body));
-        let record = LockRecord { authors, now, wall, changes, metadata, body };
+        let sections = Sections::default();
+        let record = LockRecord { authors, now, wall, changes, metadata, body, sections };
         assert_eq!(record.encode(), listed);
         assert_eq!(LockRecord::decode(&listed).unwrap().body, record.body);
+    }
+
+    #[test]
+    fn change_has_its_stored_attributes_or_else_those_of_its_marks() {
+        let change = |purpose: Option<Purpose>| {
+            Change::Lock(LockChange {
+                owner: Owner::new("a").ok(),
+                at: Some(WallTime(8)),
+                attributes: purpose.map(|_| Box::new(Attributes { purpose, ..Default::default() })),
+                ..LockChange::new(Revision(1), LockName::new("a").unwrap(), Action::Granted)
+            })
+        };
+        let (job, election) = (Some(Purpose::Job), Some(Purpose::Election));
+        let marks = MarkReader { purpose: |_| Some(Purpose::Job), ..MarkReader::default() };
+        let beginning = (Authors::default(), Time::ZERO, WallTime(8), vec![change(None)]);
+        let old = encode(&(beginning, RecordMetadata::default(), "body"));
+        assert_eq!(lock_changes(&old, &marks), [change(job)]);
+        let mut record = LockRecord::decode(&old).unwrap();
+        record.changes.push(change(election));
+        record.sections.put(900, &7);
+        assert_eq!(lock_changes(&record.encode(), &marks), [change(job), change(election)]);
+        let mut next = LockRecord::decode(&record.encode()).unwrap();
+        next.changes = vec![change(None), change(None)];
+        assert_eq!(lock_changes(&next.encode(), &marks), [change(job), change(job)]);
+        assert_eq!(LockRecord::decode(&next.encode()).unwrap().sections.take(900), Ok(7));
     }
 }

@@ -99,8 +99,15 @@ impl Locks {
         for lock in waited {
             for party in self.parties_at(&lock, &Default::default()) {
                 let Some(link) = link_of(&party).filter(|_| !party.holds) else { continue };
-                let Participant { owner, session, note, .. } = party;
-                waits.push(HolderWait { lock: lock.clone(), link, owner, session, note });
+                let Participant { owner, session, note, is_standby, .. } = party;
+                waits.push(HolderWait {
+                    lock: lock.clone(),
+                    link,
+                    owner,
+                    session,
+                    note,
+                    is_standby,
+                });
             }
         }
         waits.sort_by_key(|wait| wait.link);

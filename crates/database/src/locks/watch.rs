@@ -84,7 +84,8 @@ impl Locks {
             };
             match row {
                 Some(Ok(row)) if lock_of(&row.key).as_ref() == Some(&entry.name) => {
-                    for change in row.value.as_deref().map(lock_changes).unwrap_or_default() {
+                    let value = row.value.as_deref().unwrap_or_default();
+                    for change in lock_changes(value, &self.context.marks) {
                         self.sessions.note_lost_grant(&change);
                     }
                     self.observe_record(entry, row.value, row.revision);

@@ -47,7 +47,8 @@ struct CommandBatch {
 impl CommandBatch {
     /// Rejects new acquires because the record is full. Returns whether there were any.
     fn reject_acquires(&mut self) -> bool {
-        let is_new = |pending: &mut PendingCommand| matches!(pending.command, Command::Acquire(_));
+        let is_new =
+            |pending: &mut PendingCommand| matches!(pending.command.plain(), Command::Acquire(_));
         let newcomers: Vec<PendingCommand> = self.pending.extract_if(.., is_new).collect();
         let any = !newcomers.is_empty();
         for reply in newcomers.into_iter().filter_map(|pending| pending.reply) {
@@ -68,7 +69,7 @@ impl CommandBatch {
 
     /// Whether a command may wait whose owner may hold other locks.
     fn may_deadlock(&self) -> bool {
-        self.pending.iter().any(|pending| match &pending.command {
+        self.pending.iter().any(|pending| match pending.command.plain() {
             Command::Acquire(acquire) => !acquire.wait.is_zero() && acquire.owner_hash().is_some(),
             _ => false,
         })
@@ -270,7 +271,7 @@ impl Locks {
         }
         let mut input = input.clone();
         for index in cycles.keys() {
-            if let Command::Acquire(acquire) = &mut input.commands[*index] {
+            if let Command::Acquire(acquire) = input.commands[*index].plain_mut() {
                 acquire.wait = Duration::ZERO;
             }
         }
@@ -284,7 +285,7 @@ impl Locks {
 
 /// For each command the session whose grant it renews by a lease.
 fn renewed_sessions(machine: &Machine, input: &BatchInput) -> Vec<Option<SessionId>> {
-    let session = |command: &Command| match command {
+    let session = |command: &Command| match command.plain() {
         Command::Renew(renew) => match &renew.target {
             Target::Lease(hash) => machine.session_of_lease(hash),
             Target::Session(_) => None,
@@ -311,7 +312,7 @@ fn granted_sessions(decision: &BatchResult, renewed: &[Option<SessionId>]) -> BT
 
 /// The session that a command belongs to.
 pub(crate) fn session_of_command(command: &Command) -> Option<SessionHandle> {
-    let life = match command {
+    let life = match command.plain() {
         Command::Acquire(acquire) => Some(acquire.life),
         Command::HandOver(hand_over) => hand_over.life,
         Command::Cancel(cancel) => return cancel.session,

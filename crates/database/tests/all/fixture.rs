@@ -54,7 +54,14 @@ pub(crate) async fn try_coordinator(
     scope: Scope,
     runtime: Arc<dyn Runtime>,
 ) -> Result<Database, OpenError> {
-    Database::open(Options { store: store.clone(), scope, runtime, observer: None }).await
+    Database::open(Options {
+        store: store.clone(),
+        scope,
+        runtime,
+        marks: Default::default(),
+        observer: None,
+    })
+    .await
 }
 
 /// Waits for an event that must happen.

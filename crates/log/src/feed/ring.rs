@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use tenure_core::{Change, LockName, SessionId, WallTime};
+use tenure_core::{Change, SessionId, WallTime};
 use tokio::sync::mpsc;
 
 use super::cursor::Cursor;
@@ -200,20 +200,23 @@ impl Ring {
 
 /// Appends a change, with the fields that its own encoding lacks.
 fn encode(change: &Change, bytes: Vec<u8>) -> Vec<u8> {
-    let under = match change {
-        Change::Lock(change) => change.under.as_ref(),
-        Change::Row(_) | Change::SessionEnded { .. } => None,
+    // One option for both, so that the change of a plain lock needs one byte for them.
+    let rare = match change {
+        Change::Lock(lock) if lock.under.is_some() || lock.attributes.is_some() => {
+            Some((&lock.under, &lock.attributes))
+        }
+        _ => None,
     };
-    postcard::to_extend(&(change, change.at(), under), bytes).expect("plain data can be encoded")
+    postcard::to_extend(&(change, change.at(), rare), bytes).expect("plain data can be encoded")
 }
 
 /// The first change, and the bytes after it.
 fn decode(bytes: &[u8]) -> (Change, &[u8]) {
-    let decoded = postcard::take_from_bytes::<(Change, Option<WallTime>, Option<LockName>)>(bytes);
-    let ((mut change, at, under), rest) = decoded.expect("it was encoded by the feed");
+    let decoded = postcard::take_from_bytes::<(Change, Option<WallTime>, Option<_>)>(bytes);
+    let ((mut change, at, rare), rest) = decoded.expect("it was encoded by the feed");
     change.set_time(at);
-    if let Change::Lock(change) = &mut change {
-        change.under = under;
+    if let (Change::Lock(change), Some(rare)) = (&mut change, rare) {
+        (change.under, change.attributes) = rare;
     }
     (change, rest)
 }

@@ -135,7 +135,7 @@ impl<'a> Attempts<'a> {
         let (service, identity) = (self.service, &*self.job.identity);
         let is_done = match change {
             Change::Acquire { names, value, ttl } => {
-                let acquired = service.acquire_by_name(identity, names, value.into_note(), ttl);
+                let acquired = service.acquire_by_name(identity, names, value.into_bytes(), ttl);
                 return Ok(acquired.await?.err().map(Conflict::Refused));
             }
             Change::Release(grant) => service.release_by_name(identity, grant).await?,

@@ -135,7 +135,7 @@ impl Transaction {
 
     fn get(&mut self, key: &[u8]) -> Result<Reply, Error> {
         let value = self.read(key)?.value();
-        Ok(value.map_or(Reply::Nil, |value| Reply::Bulk(Bytes::copy_from_slice(&value.bytes()))))
+        Ok(value.map_or(Reply::Nil, |value| Reply::Bulk(Bytes::copy_from_slice(value.bytes()))))
     }
 
     /// Both ends are included, and negative ones count from the end of the value.

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use tenure_api::SessionEndName;
-use tenure_core::{Action, Change, LockChange, LockName, Purpose, SessionEnd, SessionId};
+use tenure_core::{Action, Change, LockChange, LockName, SessionEnd, SessionId};
 use tokio::sync::mpsc;
 
 /// Events that wait to be logged; further ones are dropped.
@@ -46,7 +46,7 @@ pub(super) fn events_of(changes: &[Change], slow: Duration) -> Vec<AuditEvent> {
                 freed.insert(&change.name, change);
             }
             Action::Granted
-                if u128::from(change.micros) > slow.as_micros() && !is_of_candidate(change) =>
+                if u128::from(change.micros) > slow.as_micros() && !change.is_standby() =>
             {
                 let before = freed.get(&change.name).map(|before| Box::new((*before).clone()));
                 events.push(AuditEvent::SlowWait(Box::new(change.clone()), before));
@@ -55,11 +55,6 @@ pub(super) fn events_of(changes: &[Change], slow: Duration) -> Vec<AuditEvent> {
         }
     }
     events
-}
-
-/// A standby waits for as long as the leader is healthy.
-fn is_of_candidate(change: &LockChange) -> bool {
-    change.owner.as_ref().and_then(Purpose::of) == Some(Purpose::Election)
 }
 
 fn event(action: Action) -> Option<&'static str> {
@@ -127,7 +122,7 @@ fn seconds(change: &LockChange) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use tenure_core::Revision;
+    use tenure_core::{Attributes, Purpose, Revision};
 
     use super::*;
 
@@ -150,10 +145,16 @@ mod tests {
     }
 
     #[test]
-    fn the_wait_of_a_standby_is_not_slow() {
+    fn the_wait_of_a_standby_is_not_slow_but_that_of_a_leader_is() {
         let Change::Lock(granted) = change(Action::Granted, "a", 4_000_000) else { unreachable!() };
-        let owner = tenure_core::Owner::new("candidate-1").ok();
-        assert_eq!(events_of(&[Change::Lock(LockChange { owner, ..granted })], Duration::ZERO), []);
+        let logged = |has_other_lock| {
+            let purpose = Some(Purpose::Election);
+            let attributes =
+                Some(Box::new(Attributes { purpose, has_other_lock, ..Attributes::default() }));
+            let change = Change::Lock(LockChange { attributes, ..granted.clone() });
+            events_of(&[change], Duration::ZERO).len()
+        };
+        assert_eq!((logged(false), logged(true)), (0, 1));
     }
 
     #[test]

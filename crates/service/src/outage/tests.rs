@@ -61,6 +61,7 @@ impl Server {
             store: intercept(store, link.clone()),
             scope: Scope::All,
             runtime: Arc::new(TokioRuntime::current()),
+            marks: Default::default(),
             observer: None,
         };
         let backend = Backend::Database(Database::open(options).await.unwrap());

@@ -1,23 +1,21 @@
 //! Grants whose clients have no lease, as on the Redis port. The server reads a lock, finds the hash of the lease there,
 //! and sends a command that fails if that grant has ended.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_api::{Code, Seconds};
 use tenure_core::{
-    Acquire, Answer, Claim, Command, LeaseRecord, Life, LockName, Note, Occupancy, Refusal,
+    Acquire, Answer, Attributes, Claim, Command, LeaseRecord, Life, LockName, Occupancy, Refusal,
     Release, Renew, RequestName, Shorten, SubmitError, Target, Time, Unready, Want,
 };
 
 use super::fields::ttl;
 use crate::host::CountedEvent;
+use crate::marks;
 use crate::service::unexpected;
 use crate::{Backend, Error, Identity, Service};
-
-/// The second half of the lease hashes of these grants; the first half is random. No client can find a lease with such a
-/// hash, so none can make or use such a grant over HTTP.
-const LEASE_MARK: &[u8; 16] = b"no lease: named.";
 
 /// How recent a read is. Each level includes those before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,13 +36,6 @@ pub struct NamedGrant {
     pub names: Vec<LockName>,
     /// The hash of the grant's lease.
     pub lease: [u8; 32],
-}
-
-impl NamedGrant {
-    /// Whether a hash belongs to such a grant.
-    pub fn is_lease(hash: &[u8; 32]) -> bool {
-        hash.ends_with(LEASE_MARK)
-    }
 }
 
 impl Service {
@@ -104,15 +95,16 @@ impl Service {
         &'a self,
         identity: &'a Identity,
         names: Vec<LockName>,
-        note: Note,
+        value: Arc<[u8]>,
         own_ttl: Duration,
     ) -> BoxFuture<'a, Result<Result<(), Box<Refusal>>, Error>> {
         Box::pin(async move {
             self.refuse_while_draining()?;
             ttl(Some(Seconds(own_ttl)), identity)?;
-            let mut lease = [0; 32];
-            lease[..16].copy_from_slice(&self.random_bytes::<16>());
-            lease[16..].copy_from_slice(LEASE_MARK);
+            let note = marks::redis_note(&value)
+                .ok_or_else(|| Error::with_detail(Code::BadRequest, "the value is too long"))?;
+            let attributes =
+                Attributes { redis_value: Some(value), ..marks::of_redis_ttl(own_ttl) };
             let wants = names.into_iter().map(|name| Want { name, claim: Claim::Exclusive });
             let acquire = Acquire {
                 caller: identity.caller(),
@@ -125,9 +117,9 @@ impl Service {
                 at_least: Duration::ZERO,
                 note: Some(note),
                 request: self.request_that_is_not_released(),
-                lease: LeaseRecord::Hashed(lease),
+                lease: LeaseRecord::Hashed(marks::redis_lease(self.random_bytes())),
             };
-            match self.execute(Command::Acquire(Box::new(acquire))).await?.answer {
+            match self.execute(Command::Acquire(Box::new(acquire)).with(attributes)).await?.answer {
                 Answer::Granted(granted) => {
                     self.host.count(CountedEvent::Granted(&granted));
                     Ok(Ok(()))
@@ -169,7 +161,8 @@ impl Service {
             let ttl = ttl(Some(Seconds(new_ttl)), identity)?;
             let (name, target) = (names.pop(), Target::Lease(lease));
             let renew = Renew { caller: identity.caller(), name, target, ttl, note: None };
-            let answer = self.execute(Command::Renew(Box::new(renew))).await?.answer;
+            let renew = Command::Renew(Box::new(renew)).with(marks::of_redis_ttl(new_ttl));
+            let answer = self.execute(renew).await?.answer;
             self.has_new_ttl(identity, answer)
         })
     }
@@ -191,7 +184,8 @@ impl Service {
                 return Err(Error::with_detail(Code::BadRequest, detail));
             }
             let shorten = Shorten { name: names[0].clone(), lease, ttl: new_ttl, if_expires_at };
-            match self.execute(Command::Shorten(Box::new(shorten))).await?.answer {
+            let shorten = Command::Shorten(Box::new(shorten)).with(marks::of_redis_ttl(new_ttl));
+            match self.execute(shorten).await?.answer {
                 // The cluster has written an older command in its place.
                 Answer::Done => {
                     let detail =

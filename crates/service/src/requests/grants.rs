@@ -17,6 +17,7 @@ use super::fields::{HOLD_MAX, at_most, life, request_name, ttl};
 use super::queue::{AcquireOutcome, Hold};
 use crate::error::code_of;
 use crate::host::CountedEvent;
+use crate::marks;
 use crate::service::unexpected;
 use crate::{Error, Identity, Reply, Service};
 
@@ -57,7 +58,7 @@ impl Service {
         target: Target,
     ) -> Result<Renewed, Error> {
         let renew = renewal(identity, request, lock, target)?;
-        match self.execute(Command::Renew(Box::new(renew))).await?.answer {
+        match self.execute(renew).await?.answer {
             Answer::Renewed(renewed) => {
                 self.host.count(CountedEvent::Renewed { is_lost: false });
                 Ok(renewed.into())
@@ -82,8 +83,7 @@ impl Service {
             self.must_cover_leases(identity, &request.leases).await?;
             let command = |lease: &Lease| {
                 let target = Target::Lease(lease.hash());
-                let renew = renewal(identity, &request, request.name.clone(), target)?;
-                Ok(Command::Renew(Box::new(renew)))
+                renewal(identity, &request, request.name.clone(), target)
             };
             self.submit_for_each(&request.leases, command).await
         })
@@ -375,9 +375,10 @@ fn renewal(
     request: &RenewRequest,
     name: Option<LockName>,
     target: Target,
-) -> Result<Renew, Error> {
+) -> Result<Command, Error> {
     let ttl = ttl(request.ttl, identity)?;
-    Ok(Renew { caller: identity.caller(), name, target, ttl, note: request.note.clone() })
+    let renew = Renew { caller: identity.caller(), name, target, ttl, note: request.note.clone() };
+    Ok(Command::Renew(Box::new(renew)).with(marks::of_renewal(request.note.as_ref())))
 }
 
 fn release(

@@ -11,6 +11,7 @@ use crate::backend::Backend;
 use crate::error::Error;
 use crate::host::{CountedEvent, Host};
 use crate::identity::{Identity, NotIdentified, Unauthenticated};
+use crate::marks;
 use crate::reply::{Outcome, Reply};
 use crate::service::{Service, unexpected};
 
@@ -72,7 +73,8 @@ impl Service {
         // The client of a named request can cancel it, or get the same grant again.
         let mut release = (!is_named)
             .then(|| ReleaseOnDrop::new(&self.backend, acquire.caller.clone(), acquire.lease));
-        let submitted = self.execute(Command::acquire(acquire, under)).await;
+        let attributes = marks::of_acquire(acquire.owner.as_ref());
+        let submitted = self.execute(Command::acquire(acquire, under).with(attributes)).await;
         if !matches!(submitted, Err(SubmitError::Unknown)) {
             release.iter_mut().for_each(ReleaseOnDrop::disarm);
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
 use tenure_api::{ChainStep, ChainWaiter, StepState, WaitChain};
-use tenure_core::{Claim, HolderView, HolderWait, LockName, LockView, Purpose, WaitLink};
+use tenure_core::{Claim, HolderView, HolderWait, LockName, LockView, WaitLink};
 
 use crate::{Error, Identity, Service};
 
@@ -89,7 +89,7 @@ impl ChainSearch<'_> {
 
 /// A program can stand by in an election while it works under other locks.
 fn is_standby_of_session(wait: &HolderWait) -> bool {
-    wait.link == WaitLink::Session && Purpose::of(&wait.owner) == Some(Purpose::Election)
+    wait.link == WaitLink::Session && wait.is_standby
 }
 
 /// A request for several locks is in the queue of each, also of one whose holders it could join.

@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use tenure_api::{ActionName, RunOutcome, Span, SpanKind};
-use tenure_core::{
-    Action, HistoryEntry, HolderView, LockChange, LockView, Owner, Purpose, RunEnd, WaiterView,
-    WallTime,
-};
+use tenure_core::{Action, HistoryEntry, HolderView, LockChange, LockView, WaiterView, WallTime};
 
 /// The requested range of time.
 #[derive(Clone, Copy, Debug)]
@@ -68,17 +65,17 @@ pub(super) fn ended_by(change: LockChange) -> Option<Span> {
         _ => return None,
     };
     let is_wait = kind == SpanKind::Wait;
-    let run = owner.as_ref().filter(|_| !is_wait);
-    let run = run.and_then(|owner| RunEnd::of(owner, note.as_ref(), action == Action::Released));
+    let attributes = change.attributes.map(|boxed| *boxed).unwrap_or_default();
+    let run = attributes.run(action == Action::Released).filter(|_| !is_wait);
     let (run, ended) = (run.map(Into::into), Some(action.into()));
-    let standby = is_wait && owner.as_ref().is_some_and(is_candidate);
+    let standby = is_wait && attributes.is_standby();
     let span = bare(kind, at?.before(Duration::from_micros(micros)), at);
     Some(Span { token, owner, session, note, under, ended, by, reason, standby, run, ..span })
 }
 
 /// The grant of a history entry, and the wait before it.
 pub(super) fn of_history(past: HistoryEntry) -> impl Iterator<Item = Span> {
-    let (run, standby) = (past.run().map(Into::into), is_candidate(&past.owner));
+    let (run, standby) = (past.run().map(Into::into), past.attributes.is_standby());
     let HistoryEntry { token, owner, note, waited, held, ended, at, by, why: reason, .. } = past;
     let (owner, granted_at) = (Some(owner), at.before(held));
     let client = Span { token, owner, note, ..bare(SpanKind::Grant, granted_at, Some(at)) };
@@ -127,8 +124,4 @@ pub(super) fn is_incident(span: &Span) -> bool {
     use ActionName::{Broken, Expired, SessionEnded};
     matches!(span.ended, Some(Broken | Expired | SessionEnded))
         || span.run.is_some_and(|run| run.outcome != RunOutcome::Finished)
-}
-
-fn is_candidate(owner: &Owner) -> bool {
-    Purpose::of(owner) == Some(Purpose::Election)
 }

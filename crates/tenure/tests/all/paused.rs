@@ -31,7 +31,13 @@ pub(crate) fn runtime() -> Arc<dyn Runtime> {
 
 pub(crate) async fn service() -> Service {
     let store = intercept(Arc::new(Memory::new()), Arc::new(Latency));
-    let options = Options { store, scope: Scope::All, runtime: runtime(), observer: None };
+    let options = Options {
+        store,
+        scope: Scope::All,
+        runtime: runtime(),
+        marks: Default::default(),
+        observer: None,
+    };
     Service::in_process(Backend::Database(Database::open(options).await.unwrap()))
 }
 

@@ -82,6 +82,7 @@ impl EngineFactory for Databases {
                 Scope::Own => tenure_database::Scope::Own,
             },
             runtime: Arc::new(node),
+            marks: Default::default(),
             observer: None,
         };
         let settings = Settings { changes_kept: CHANGES_KEPT, injected_bug: self.injected_bug };

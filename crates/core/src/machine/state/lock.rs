@@ -9,7 +9,6 @@ use crate::answer::Ended;
 use crate::command::Claim;
 use crate::id::{Permits, TicketId, Token};
 use crate::limits;
-use crate::purpose::Purpose;
 use crate::text::{KeyName, Note, Owner, Reason};
 use crate::time::{Time, WallTime};
 
@@ -249,17 +248,12 @@ impl Lock {
         self.cold.iter().flat_map(|cold| cold.history.iter())
     }
 
-    /// The last grant, if it was a run of a scheduled job.
-    pub(crate) fn last_run(&self) -> Option<&PastGrant> {
-        self.history().next_back().filter(|past| Purpose::of(&past.owner) == Some(Purpose::Job))
-    }
-
-    pub(crate) fn remember(&mut self, past: PastGrant) {
+    /// Adds a history entry. Returns the token of the oldest one, if that was removed to make room.
+    pub(crate) fn remember(&mut self, past: PastGrant) -> Option<Token> {
         let history = &mut self.cold_mut().history;
-        if history.len() == limits::HISTORY_MAX {
-            history.pop_front();
-        }
+        let oldest = if history.len() == limits::HISTORY_MAX { history.pop_front() } else { None };
         history.push_back(past);
+        oldest.map(|oldest| oldest.token)
     }
 
     /// Removes all but the latest `max` history entries.

@@ -10,7 +10,6 @@ use super::requests::RequestIdentity;
 use crate::answer::OperatorAction;
 use crate::command::Claim;
 use crate::id::{LeaseRecord, RequestKey, SessionId, TicketId, Token};
-use crate::purpose::Purpose;
 use crate::text::{KeyName, LockName, Note, Owner, RequestId};
 use crate::time::Time;
 
@@ -211,10 +210,6 @@ impl Ticket {
             OwnerName::Named(owner) => Some(owner),
             OwnerName::Session | OwnerName::Fresh => None,
         }
-    }
-
-    pub(crate) fn purpose(&self) -> Option<Purpose> {
-        Purpose::of(self.named_owner()?)
     }
 
     /// The owner in its scope.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{Action, Answer, Change, SubmitError, Unready};
+use tenure_core::{Action, Answer, Change, MarkReader, SubmitError, Unready};
 use tenure_runtime::Moment;
 use tenure_store::{Expected, Revision};
 
@@ -64,7 +64,11 @@ impl Locks {
                 } else {
                     at
                 };
-                self.observe(entry, own_snapshot(record, revision, at), decision.summary.clone());
+                self.observe(
+                    entry,
+                    own_snapshot(record, revision, at, self.context.marks),
+                    decision.summary.clone(),
+                );
                 self.report_write(&decision);
                 self.sessions.record_lost_grants(&decision.changes).await;
                 BatchOutcome::Decided { decision: Box::new(decision), at }
@@ -112,6 +116,7 @@ impl Locks {
             changes: decision.changes.clone(),
             metadata: decision.metadata.clone(),
             body: decision.body.clone(),
+            sections: snapshot.record.as_ref().map(|it| it.sections.clone()).unwrap_or_default(),
         }
     }
 
@@ -141,6 +146,7 @@ impl Locks {
             wall: self.context.wall(),
             changes: vec![],
             metadata: Default::default(),
+            sections: Default::default(),
             body: tenure_core::Machine::new_single_record(0, self.context.first_ticket()).close(),
         };
         let key = lock_key(&entry.name);
@@ -207,7 +213,12 @@ impl Locks {
 }
 
 /// The snapshot of a record that was written here. Its times count from `at`, like the validity of its grants.
-fn own_snapshot(record: Arc<LockRecord>, revision: Revision, at: Moment) -> RecordSnapshot {
+fn own_snapshot(
+    record: Arc<LockRecord>,
+    revision: Revision,
+    at: Moment,
+    marks: MarkReader,
+) -> RecordSnapshot {
     RecordSnapshot {
         expected: Expected::Revision(revision),
         record: Some(record),
@@ -215,6 +226,7 @@ fn own_snapshot(record: Arc<LockRecord>, revision: Revision, at: Moment) -> Reco
         token_floor: 0,
         initial_time: tenure_core::Time::ZERO,
         first_ticket: 0,
+        marks,
         seen_at: at,
         age: Duration::ZERO,
         read_at: at,

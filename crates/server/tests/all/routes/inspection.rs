@@ -2,6 +2,7 @@
 
 use http::Method;
 use serde_json::{Value, json};
+use tenure_core::FormatVersion;
 
 use super::tables::{over_a_database, send};
 use super::{Api, Reply};
@@ -11,6 +12,8 @@ everywhere! {
     chain_and_timeline_follow_nested_requests
     key_sees_no_name_outside_its_prefixes
     standby_is_no_waiter
+    leader_that_waits_for_another_lock_is_no_standby
+    own_note_of_a_job_is_no_outcome
     elections_do_not_hide_a_waiter
     failed_job_is_listed_and_allowed_again
     names_are_folded_and_searched
@@ -201,6 +204,49 @@ async fn standby_is_no_waiter(api: Api) {
     assert_eq!(*waiters, json!(vec![0.0; 60]));
     acquire(&api, "scheduler", json!({"session": api.session().await.1})).await;
     assert!(api.get("/v1/locks").await.json["locks"][0]["longest_wait"].is_number());
+}
+
+async fn leader_that_waits_for_another_lock_is_no_standby(api: Api) {
+    let leader = json!({"session": api.session().await.1, "owner": "candidate-a"});
+    acquire(&api, "scheduler", leader.clone()).await;
+    let lease = api.take("report").await;
+    acquire(&api, "report", leader).await;
+    assert!(api.get("/v1/locks/report").await.json["longest_wait"].is_number());
+    api.post("/v1/locks/report/release", json!({"lease": lease})).await;
+    let ended_wait = |timeline: &Value| {
+        let lanes = timeline["lanes"].as_array()?.iter();
+        let mut spans = lanes.filter_map(|lane| lane["spans"].as_array()).flatten();
+        spans.find(|span| span["ended"] == "granted").cloned()
+    };
+    let timeline = read(&api, "/v1/timeline?name=report", |it| ended_wait(it).is_some()).await;
+    assert_eq!(ended_wait(&timeline).expect("it was found")["standby"], Value::Null);
+}
+
+#[tokio::test]
+async fn format_without_sections_shows_jobs_and_elections() {
+    for store in [None, Some("memory:")] {
+        let start = || {
+            Api::start_with("", move |config| {
+                config.store = store.map(|url| url.parse().unwrap());
+                config.format_version = Some(FormatVersion::END_DELAY);
+            })
+        };
+        standby_is_no_waiter(start().await).await;
+        failed_job_is_listed_and_allowed_again(start().await).await;
+        if store.is_none() {
+            leader_that_waits_for_another_lock_is_no_standby(start().await).await;
+        }
+    }
+}
+
+async fn own_note_of_a_job_is_no_outcome(api: Api) {
+    let run = json!({"owner": "once-1", "note": "failed: retry payments"});
+    let lease = &acquire(&api, "nightly", run).await["lease"];
+    api.post("/v1/locks/nightly/release", json!({"lease": lease})).await;
+    let finished = json!({"outcome": "finished"});
+    assert_eq!(api.get("/v1/locks/nightly").await.json["last_run"]["run"], finished);
+    let run = |timeline: &Value| timeline["lanes"][0]["spans"][0]["run"].clone();
+    assert_eq!(run(&read(&api, "/v1/timeline", |it| run(it).is_object()).await), finished);
 }
 
 async fn failed_job_is_listed_and_allowed_again(api: Api) {

@@ -48,6 +48,7 @@ impl Embedded {
 async fn open(url: &StoreUrl, runtime: Arc<dyn Runtime>) -> Result<Database, ConnectError> {
     let options = Options {
         store: tenure_store::open(url).await?,
+        marks: tenure_service::marks::READER,
         scope: Scope::Own,
         runtime,
         observer: None,

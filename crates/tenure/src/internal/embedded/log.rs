@@ -16,10 +16,11 @@ impl Embedded {
         directory: Option<PathBuf>,
     ) -> BoxFuture<'static, Result<Self, ConnectError>> {
         Box::pin(async move {
-            let options = match directory {
+            let mut options = match directory {
                 Some(path) => Options::disk(full_path(&path)?),
                 None => Options::memory(),
             };
+            options.marks = tenure_service::marks::READER;
             let log = Log::open(options).await.map_err(not_opened)?;
             Ok(Embedded::over(Service::in_process(Backend::Log(log))))
         })
