@@ -85,7 +85,7 @@ def test_name_stands_for_its_string(locks: tenure.Tenure, name: Any, text: str) 
         (lambda c: c().lock("a", note=42), TypeError, "note"),
         (lambda c: c().lock("a", note="1\n2"), ValueError, "note must be one line"),
         (lambda c: c().once("a", every=None), TypeError, "every"),
-        (lambda c: c().once("a", every=0), ValueError, "every"),
+        (lambda c: c().once("a", every=-1), ValueError, "every"),
         (lambda c: c().changes(since="yesterday"), TypeError, "since"),
         (lambda c: c().changes(since=timedelta(hours=-1)), ValueError, "since"),
         (lambda c: c().changes(since=timedelta(hours=1), after="0"), ValueError, "since"),

@@ -38,6 +38,14 @@ def test_job_runs_once_per_interval(locks: tenure.Tenure, caplog: pytest.LogCapt
     assert report() == "done"
 
 
+def test_job_without_an_interval_is_skipped_only_while_it_runs(locks: tenure.Tenure) -> None:
+    @locks.once("report", every=0)
+    def report() -> list[object]:
+        return [report()]
+
+    assert [report(), report()] == [[None], [None]]
+
+
 def test_call_is_skipped_while_the_lock_is_held(locks: tenure.Tenure, caplog: pytest.LogCaptureFixture) -> None:
     @locks.lock("sync/{account}").skip_if_held
     def sync(account: int, then: Callable[[], object] = lambda: "done") -> object:  # noqa: ARG001
@@ -71,6 +79,22 @@ def test_names_come_from_the_arguments(locks: tenure.Tenure) -> None:
 def test_braces_without_a_parameter_stay(locks: tenure.Tenure, caplog: pytest.LogCaptureFixture) -> None:
     assert locks.lock("{user}:a", "{")(lambda: holders(locks, "{user}:a"))()
     assert "has no parameter {user}" in caplog.text
+
+
+def test_braces_can_be_literal(work: Callable[[AsyncTest], None], locks: tenure.Tenure) -> None:
+    def is_held(user: str) -> bool:
+        return bool(holders(locks, "{user}:a")) and not holders(locks, f"{user}:a")
+
+    async def is_held_async(user: str) -> bool:
+        return is_held(user)
+
+    async def test(client: aio.Tenure) -> None:
+        assert await client.lock("{user}:a", template=False)(is_held_async)("ann")
+        assert await client.once("{user}:a", every=0, template=False)(is_held_async)("ann")
+
+    assert locks.lock("{user}:a", template=False)(is_held)("ann")
+    assert locks.once("{user}:a", every=0, template=False)(is_held)("ann")
+    work(test)
 
 
 def test_generator_runs_under_the_lock(locks: tenure.Tenure) -> None:
@@ -133,6 +157,41 @@ def test_async_function_needs_the_client_for_asyncio(locks: tenure.Tenure, funct
 def test_body_behind_another_decorator_is_refused(locks: tenure.Tenure, function: Callable[[], object]) -> None:
     with pytest.raises(TypeError, match="would run without the lock"):
         locks.lock("a")(lambda: function())()  # noqa: PLW0108
+
+
+@pytest.mark.parametrize("function", [coroutine, async_generator, contextlib.contextmanager(generator)])
+def test_wrapper_is_recognized_with_and_without_wraps(locks: tenure.Tenure, function: Callable[..., object]) -> None:
+    def forward(*arguments: object) -> object:
+        return function(*arguments)
+
+    @functools.wraps(function)
+    def wrap() -> object:
+        return function()
+
+    with pytest.raises(TypeError, match="would run without the lock"):
+        locks.lock("a")(forward)()
+    with pytest.raises(TypeError, match="would run without the lock"):
+        locks.lock("a")(functools.partial(wrap))()
+
+
+def test_function_can_return_work_for_later(locks: tenure.Tenure, caplog: pytest.LogCaptureFixture) -> None:
+    async def count() -> int:
+        return len(holders(locks, "a"))
+
+    @locks.lock("a")
+    def prepare(make: Callable[[], Any]) -> Any:
+        assert holders(locks, "a")
+        return make()
+
+    async def test() -> None:
+        assert await locks.lock("a")(lambda: asyncio.create_task(count()))() == 0
+        assert await prepare(lambda: asyncio.create_task(count())) == 0
+        assert [await prepare(count), await prepare(count)] == [0, 0]
+
+    asyncio.run(test())
+    assert prepare(async_generator)
+    assert prepare(contextlib.contextmanager(generator))
+    assert caplog.text.count("prepare returns a coroutine, which runs without the lock") == 1
 
 
 def test_returned_generator_runs_under_the_lock(locks: tenure.Tenure) -> None:

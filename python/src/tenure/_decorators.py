@@ -22,6 +22,8 @@ Function: TypeAlias = Callable[..., Any]
 
 # As in the default string of an object.
 _ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+>")
+# The flags of functions whose body runs after their call has returned.
+_DEFERRED = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 
 
 class Checked(Protocol):
@@ -56,6 +58,9 @@ def for_threads(
             if _is_generator(result) and not skips:
                 # As behind another decorator. Its body takes the lock again.
                 return iterate(filled, result)
+            if _is_deferred(result) and not _is_own_body(function, result):
+                _warn_once(_name_of(function), type(result).__name__)
+                return result
             return complete(function, result)
 
     def generate(*arguments: Any, **named: Any) -> Generator[Any, Any, Any]:
@@ -130,16 +135,12 @@ def _while_held(generator: Generator[Any, Any, Any], grant: Checked) -> Generato
 
 def complete(function: Function, result: Any) -> Any:
     """The result of a call. Raises `TypeError` if it is a body that has not run, as behind another decorator."""
+    if not _is_deferred(result):
+        return result
     if _is_generator(result) or inspect.iscoroutine(result):
         result.close()
     elif asyncio.isfuture(result):
         result.cancel()
-    elif not (
-        inspect.isawaitable(result)
-        or inspect.isasyncgen(result)
-        or isinstance(result, contextlib._GeneratorContextManagerBase)
-    ):
-        return result
     raise TypeError(
         f"{_name_of(function)} returns a {type(result).__name__}, whose body would run without the lock: "
         "put the decorator of the lock directly above the `def` of that body, or use `with` inside it"
@@ -149,6 +150,34 @@ def complete(function: Function, result: Any) -> Any:
 async def complete_async(function: Function, result: Any) -> Any:
     """The result of a call, which is awaited if it can be."""
     return await result if inspect.isawaitable(result) else complete(function, result)
+
+
+def _is_deferred(result: object) -> bool:
+    """Whether it has code that runs later."""
+    return (
+        _is_generator(result)
+        or inspect.isawaitable(result)
+        or inspect.isasyncgen(result)
+        or isinstance(result, contextlib._GeneratorContextManagerBase)
+    )
+
+
+def _is_own_body(function: Function, result: object) -> bool:
+    """Whether a deferred result is the work that needs the lock, because the function only wraps another one."""
+    inner = inspect.unwrap(function)
+    while isinstance(inner, functools.partial):
+        inner = inspect.unwrap(inner.func)
+    code = getattr(inner, "__code__", None)
+    if code and code.co_flags & _DEFERRED:
+        return True
+    # A wrapper without `functools.wraps`. A task, however, is started in order to outlast the call.
+    is_wrapper = not code or code.co_name == "<lambda>" or bool(code.co_flags & inspect.CO_VARARGS)
+    return is_wrapper and not asyncio.isfuture(result)
+
+
+@functools.lru_cache
+def _warn_once(function: str, kind: str) -> None:
+    log.warning("%s returns a %s, which runs without the lock", function, kind)
 
 
 def _is_generator(result: object) -> bool:
@@ -173,7 +202,7 @@ class _Template:
         self._wanted, self._signature = wanted, inspect.Signature()
         self._templates: set[str] = set()
         for name in wanted.names:
-            if not (fields := _fields(name)):
+            if not wanted.is_template or not (fields := _fields(name)):
                 continue
             # Functions in C have no signature.
             with contextlib.suppress(ValueError):

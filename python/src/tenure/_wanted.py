@@ -28,6 +28,8 @@ class Wanted:
     note: str | None = None
     owner_prefix: Literal["", "candidate-", "once-"] = ""
     """Tells the server that it stands in an election, so that a long wait is normal, or is a run of a job."""
+    is_template: bool = True
+    """Whether a decorator replaces fields in the names by arguments."""
 
     def label(self) -> str:
         """The locks, for messages."""
@@ -66,6 +68,7 @@ def checked(
     at_most: object = None,
     reentrant: object = False,
     note: object = None,
+    template: object = True,
 ) -> Wanted:
     """A request from the arguments of a public call. Mistakes are reported here, where the caller made them."""
     wanted = Wanted(
@@ -78,6 +81,7 @@ def checked(
         None if at_most is None else _arguments.seconds(at_most, "at_most", _arguments.TTL_MIN, math.inf),
         bool(reentrant),
         None if note is None else _arguments.line(note, "note"),
+        is_template=bool(template),
     )
     if wanted.shared and wanted.permits is not None:
         raise _arguments.invalid("a semaphore (permits) cannot be shared")
@@ -98,8 +102,8 @@ def checked_names(names: tuple[object, ...]) -> tuple[str, ...]:
     return converted
 
 
-def once(name: object, every: object) -> Wanted:
+def once(name: object, every: object, template: object) -> Wanted:
     """The lock of a job that runs once per interval. The next run is possible after nine tenths of it, so that the
     jitter of a timer does not skip one."""
-    wanted = checked((name,), wait=0.0, at_least=0.9 * _arguments.seconds(every, "every", least=0.001))
+    wanted = checked((name,), wait=0.0, at_least=0.9 * _arguments.seconds(every, "every"), template=template)
     return replace(wanted, owner_prefix="once-")

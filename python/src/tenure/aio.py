@@ -411,6 +411,7 @@ class Tenure:
         at_most: Duration | None = None,
         reentrant: bool = False,
         note: str | None = None,
+        template: bool = True,
     ) -> Lock:
         """A lock, or several of which all are acquired or none. `async with` acquires and releases it.
 
@@ -418,9 +419,9 @@ class Tenure:
         `shared`: together with other shared holders. `permits`: the size of a semaphore, of which `weight` are taken.
         `at_least`: no other client gets it for so long, even if it is released earlier. `at_most`: it is lost after so
         long, even if the work goes on. `reentrant`: inside a block that holds it, it shares that grant. `note`: what
-        others see.
+        others see. `template=False`: a decorator takes braces in the names literally.
         """
-        kind = {"shared": shared, "permits": permits, "weight": weight, "reentrant": reentrant}
+        kind = {"shared": shared, "permits": permits, "weight": weight, "reentrant": reentrant, "template": template}
         return Lock(
             self._client, _wanted.checked(names, wait=wait, at_least=at_least, at_most=at_most, note=note, **kind)
         )
@@ -437,13 +438,13 @@ class Tenure:
         """The same lock for code that calls `acquire` and `release` on one object. The arguments are as for `lock`."""
         return Mutex(self._client, _wanted.checked((name,), wait=wait, at_most=at_most, reentrant=reentrant, note=note))
 
-    def once(self, name: Name, *, every: Duration) -> _Skipping:
+    def once(self, name: Name, *, every: Duration, template: bool = True) -> _Skipping:
         """A decorator: of all programs, one runs the function once per `every`. The others get `None`.
 
         The next run can begin after 90 % of `every`, because cron may start early. A run that fails or dies counts:
-        `tenure break NAME --any --reason TEXT` permits another one.
+        `tenure break NAME --any --reason TEXT` permits another one. `template` is as for `lock`.
         """
-        return Lock(self._client, _wanted.once(name, every)).skip_if_held
+        return Lock(self._client, _wanted.once(name, every, template)).skip_if_held
 
     def election(self, name: Name) -> Election:
         """An election: one program at a time is the leader."""
