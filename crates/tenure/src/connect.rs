@@ -11,7 +11,7 @@ use tenure_runtime::Runtime;
 
 use crate::config::{self, ApiKey, Settings, Way};
 use crate::error::{ConnectError, Error, Refusal};
-use crate::internal::call::CallKind;
+use crate::internal::call_kind::CallKind;
 use crate::internal::calls::GetInfo;
 use crate::internal::client::ClientOptions;
 #[cfg(any(feature = "log", feature = "database", feature = "remote"))]
@@ -53,7 +53,7 @@ pub struct Connect {
     way: Way,
     reachability: Option<Reachability>,
     #[cfg(feature = "simulation")]
-    pub(crate) injected_bug: Option<crate::simulation::InjectedBug>,
+    pub(crate) injected_bug: Option<crate::internal::injected_bug::InjectedBug>,
 }
 
 impl Connect {

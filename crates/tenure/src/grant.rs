@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::{Mode, ReleaseRequest, RenewRequest, Seconds};
-use tenure_core::{
-    KeyName, Lease, LockName, Note, Owner as OwnerText, Reason, RequestId, SessionHandle, Token,
-};
+use tenure_core::{Lease, LockName, Note, Owner as OwnerText, RequestId, SessionHandle, Token};
 
 use crate::error::{Error, GrantError, Loss, LossReason, Refusal, ReleaseError};
 use crate::internal::acquire::Granted;
@@ -18,6 +16,7 @@ use crate::internal::lease::{
     GrantId, HeldGrant, LeaseKind, LeaseMachine, Phase, SharedLease, Validity, keeper,
 };
 use crate::internal::{ClientHandle, Denied, Failure, random};
+use crate::recall::Recall;
 use crate::text::IntoText;
 
 mod calls;
@@ -43,23 +42,6 @@ pub enum State {
     },
     /// It is lost and stays lost.
     Lost(Loss),
-}
-
-/// An operator's request to release a grant soon. The grant stays valid.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Recall {
-    /// How soon to release it, counted from when this program received the request.
-    pub within: Duration,
-    /// The operator's reason.
-    pub reason: String,
-    /// The name of the operator's key, if the server sent it.
-    pub by: Option<String>,
-}
-
-impl Recall {
-    pub(crate) fn new(within: Seconds, reason: &Reason, by: Option<&KeyName>) -> Self {
-        Recall { within: within.get(), reason: reason.to_string(), by: by.map(KeyName::to_string) }
-    }
 }
 
 /// One lock that this program holds, or several that were acquired together. The library keeps it valid. It may move
@@ -255,7 +237,7 @@ impl Grant {
     /// the queue. Dropping the future releases the grant.
     pub async fn upgrade(mut self, wait: Duration) -> Result<Grant, UpgradeError> {
         #[cfg(feature = "simulation")]
-        crate::simulation::before_upgrade(&self.client, &self.held);
+        calls::inject_old_validity(&self.client, &self.held);
         let failure =
             match self.convert(Mode::Exclusive, wait).await.map_err(UpgradeError::Other)? {
                 Ok((answer, validity)) => {

@@ -1,4 +1,5 @@
 //! How the library works. The modules beside this one are its public subjects; they build calls and read the answers.
+//! Of those, the modules in here import only errors, settings and plain values.
 //!
 //! A call goes down through four types:
 //!
@@ -23,7 +24,9 @@
 //! [`cleanup`], which releases it in the background. `docs/design/clients.md` has the rules that all this follows.
 
 pub(crate) mod acquire;
+mod answer;
 pub(crate) mod call;
+pub(crate) mod call_kind;
 #[cfg_attr(not(feature = "remote"), allow(dead_code, reason = "some calls are a server's alone"))]
 pub(crate) mod calls;
 pub(crate) mod cleanup;
@@ -39,6 +42,8 @@ mod failure;
 pub(crate) mod faults;
 #[cfg(feature = "remote")]
 pub(crate) mod http;
+#[cfg(feature = "simulation")]
+pub(crate) mod injected_bug;
 pub(crate) mod inline;
 pub(crate) mod lease;
 mod namespace;
@@ -46,7 +51,10 @@ mod problem;
 pub(crate) mod random;
 pub(crate) mod retry;
 pub(crate) mod router;
+#[cfg(feature = "simulation")]
+pub(crate) mod simulated;
 pub(crate) mod thread;
+pub(crate) mod timeouts;
 pub(crate) mod url;
 mod weak_list;
 

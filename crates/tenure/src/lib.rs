@@ -64,6 +64,7 @@ mod internal;
 mod once;
 mod owner;
 mod reachability;
+mod recall;
 mod request;
 mod resources;
 mod session;
@@ -85,11 +86,12 @@ pub use error::{
 };
 pub use grant::handle::GrantHandle;
 pub use grant::upgrade::UpgradeError;
-pub use grant::{Grant, Recall, State};
+pub use grant::{Grant, State};
 pub use internal::url::BadUrl;
 pub use once::{Once, Turn};
 pub use owner::Owner;
 pub use reachability::{Outage, Reachability};
+pub use recall::Recall;
 pub use request::{Attempt, Request, Wanted};
 pub use resources::{
     Backend, BackendError, BeginError, Busy, ControlError, Controller, Found, Op, Orphans, Policy,

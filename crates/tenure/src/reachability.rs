@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tenure_runtime::{Moment, Runtime};
 
 use crate::internal::Failure;
-use crate::internal::call::CallKind;
+use crate::internal::call_kind::CallKind;
 
 /// A call that the server may hold, and that is open for this long, shows that the server is there.
 const HELD_BACK: Duration = Duration::from_millis(300);

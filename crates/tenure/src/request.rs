@@ -250,11 +250,11 @@ impl<'a> Request<'a> {
     fn start(self) -> Result<InlineCall<Result<Grant, Failure>>, Error> {
         let (RequestParams { mut body, session, wait }, client) =
             (self.params?, self.client.clone());
-        let lifetime = match (session, body.ttl) {
+        let lifetime = match (&session, body.ttl) {
             (Some(_), Some(_)) => {
                 return Err(Refusal::field("ttl", "cannot be combined with a session").into());
             }
-            (Some(session), None) => Lifetime::Session(session),
+            (Some(session), None) => Lifetime::Session(session.state()),
             (None, Some(ttl)) => Lifetime::Ttl(ttl.get()),
             (None, None) => Lifetime::DefaultSession,
         };
@@ -270,7 +270,12 @@ impl<'a> Request<'a> {
         }
         Ok(self.client.start_inline(|inner| {
             let granted = acquire(inner, body, lifetime, wait);
-            async move { Grant::keep(client, granted.await?, first.name, is_reentrant) }
+            async move {
+                let granted = granted.await?;
+                // Not sooner: a session ends with its last handle.
+                drop(session);
+                Grant::keep(client, granted, first.name, is_reentrant)
+            }
         }))
     }
 }

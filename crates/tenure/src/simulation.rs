@@ -2,22 +2,18 @@
 //! use this.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, stream};
-use tenure_core::SessionId;
 use tenure_runtime::Runtime;
 use tenure_service::Service;
-use tokio::sync::oneshot;
 
-use crate::internal::call::Call;
-use crate::internal::connection::{ANSWER_MAX, Connection};
+use crate::internal::connection::Connection;
 use crate::internal::embedded::Embedded;
-use crate::internal::lease::HeldGrant;
+pub use crate::internal::injected_bug::InjectedBug;
 use crate::internal::router::Router;
-use crate::internal::{Client, Events, Failure, Namespace, SessionEvent, url};
-use crate::{Connect, ConnectError, LossReason, RETRY_DEFAULT, Tenure};
+use crate::internal::simulated::SimulatedConnection;
+pub use crate::internal::simulated::{Link, LinkError, ServerTask};
+use crate::internal::{Namespace, url};
+use crate::{Connect, ConnectError, RETRY_DEFAULT, Tenure};
 
 /// The servers of a URL.
 pub trait Network: Send + Sync + 'static {
@@ -27,36 +23,6 @@ pub trait Network: Send + Sync + 'static {
     /// A new connection, which many calls share. It connects with its first exchange, and again after it broke. It is
     /// dropped when the client leaves it.
     fn connect(&self, server: usize) -> Box<dyn Link>;
-}
-
-/// One connection.
-pub trait Link: Send + Sync {
-    /// Carries a request to the server, runs `work` there, and carries the response back. It may never resolve.
-    /// Dropping the future cancels the request, which may arrive nevertheless.
-    fn exchange(&self, work: ServerTask) -> BoxFuture<'static, Result<(), LinkError>>;
-}
-
-/// What a request does at its server.
-pub type ServerTask = Box<dyn FnOnce(Service) -> BoxFuture<'static, ()> + Send>;
-
-/// Why an exchange has failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LinkError {
-    /// The request did not reach the server.
-    Refused,
-    /// The request may have been executed.
-    Broken,
-}
-
-/// Bugs that the simulation has to find.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InjectedBug {
-    /// The client never makes a second connection to one address.
-    KeepsItsConnection,
-    /// A renewal goes to the next server only when its call to the one before has timed out.
-    WaitsForEachServer,
-    /// An upgraded grant with its own TTL is reported lost when its validity from before the upgrade ends.
-    KeepsOldValidityAfterUpgrade,
 }
 
 /// Connects over a simulated network. The URL of `settings` is ignored.
@@ -90,56 +56,4 @@ pub async fn embed(
     let router =
         Router::new(runtime.clone(), Connection::Embedded(Embedded::over(service)), 1, None);
     settings.start(runtime, None, router, Namespace::new(url::no_prefix()), RETRY_DEFAULT).await
-}
-
-/// Injects [`InjectedBug::KeepsOldValidityAfterUpgrade`].
-pub(crate) fn before_upgrade(client: &Client, grant: &Arc<HeldGrant>) {
-    if client.options.injected_bug == Some(InjectedBug::KeepsOldValidityAfterUpgrade)
-        && grant.session.is_none()
-    {
-        let (old_end, grant) =
-            (client.runtime.sleep_until(grant.entry.lease.validity().until), grant.clone());
-        client
-            .runtime
-            .spawn(Box::pin(old_end.map(move |()| drop(grant.lose(LossReason::Unreachable)))));
-    }
-}
-
-/// A connection over a [`Link`].
-#[derive(Clone)]
-pub(crate) struct SimulatedConnection {
-    link: Arc<dyn Link>,
-    runtime: Arc<dyn Runtime>,
-}
-
-impl SimulatedConnection {
-    pub(crate) async fn call<C: Call>(&self, call: C) -> Result<C::Answer, Failure> {
-        let within = call.hold() + ANSWER_MAX;
-        self.exchange(within, async move |server| call.execute(&server).await).await
-    }
-
-    /// A stream that ends after its first event.
-    pub(crate) fn session_events(&self, id: SessionId) -> Events<SessionEvent> {
-        let connection = self.clone();
-        let next = async move |server: Embedded| server.session_events(id).next().await.transpose();
-        let first = async move { connection.exchange(Duration::MAX, next).await };
-        stream::once(first).filter_map(async |event| event.transpose()).boxed()
-    }
-
-    async fn exchange<T: Send + 'static, F: Future<Output = Result<T, Failure>> + Send>(
-        &self,
-        within: Duration,
-        work: impl FnOnce(Embedded) -> F + Send + 'static,
-    ) -> Result<T, Failure> {
-        let (sender, mut result) = oneshot::channel();
-        let exchange = self.link.exchange(Box::new(move |service| {
-            Box::pin(async move { drop(sender.send(work(Embedded::over(service)).await)) })
-        }));
-        let broken = || Failure::Unknown("no response".into());
-        match self.runtime.until(self.runtime.now() + within, exchange).await {
-            Some(Ok(())) => result.try_recv().unwrap_or_else(|_| Err(broken())),
-            Some(Err(LinkError::Refused)) => Err(Failure::unavailable("connection refused")),
-            Some(Err(LinkError::Broken)) | None => Err(broken()),
-        }
-    }
 }

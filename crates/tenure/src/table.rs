@@ -25,8 +25,9 @@ use crate::changes::Changes;
 use crate::error::{Error, Refusal};
 use crate::internal::ClientHandle;
 use crate::internal::Failure;
+use crate::internal::answer::RowFound;
 use crate::internal::calls::{
-    DeleteRow, DropTable, GetRow, ListTables, MakeTable, PutRow, RowFound, TakeIds,
+    DeleteRow, DropTable, GetRow, ListTables, MakeTable, PutRow, TakeIds,
 };
 use crate::internal::cleanup::CleanupTask;
 use crate::internal::cleanup::row::UncertainRow;

@@ -10,9 +10,9 @@ use tenure_core::{LockName, Token, limits};
 use crate::internal::call::Call;
 use crate::internal::calls::{Convert, HandOver};
 use crate::internal::cleanup::{AbandonedRequest, GiveUpAt, PendingRequests};
-use crate::internal::connection::HOLD_MAX;
 use crate::internal::lease::{HeldGrant, Validity};
 use crate::internal::retry::waiting::{NextStep, next_poll};
+use crate::internal::timeouts::HOLD_MAX;
 use crate::internal::{Client, Denied, Failure, random};
 
 /// Sends a call about a grant until it is answered or the grant is lost.
@@ -77,4 +77,23 @@ pub(super) fn convert(
             }
         }
     })
+}
+
+/// Injects the bug `KeepsOldValidityAfterUpgrade`.
+#[cfg(feature = "simulation")]
+pub(super) fn inject_old_validity(client: &Client, grant: &Arc<HeldGrant>) {
+    use futures::FutureExt;
+
+    use crate::error::LossReason;
+    use crate::internal::injected_bug::InjectedBug;
+
+    if client.options.injected_bug == Some(InjectedBug::KeepsOldValidityAfterUpgrade)
+        && grant.session.is_none()
+    {
+        let (old_end, grant) =
+            (client.runtime.sleep_until(grant.entry.lease.validity().until), grant.clone());
+        client
+            .runtime
+            .spawn(Box::pin(old_end.map(move |()| drop(grant.lose(LossReason::Unreachable)))));
+    }
 }

@@ -11,22 +11,20 @@ use tenure_core::{Lease, LockName, RequestId, limits};
 use super::call::Call;
 use super::calls::{Acquire, HandOver};
 use super::cleanup::{AbandonedRequest, GiveUpAt, PendingRequests};
-use super::connection::HOLD_MAX;
 use super::lease::{SessionState, Validity};
 use super::retry::waiting::RetryState;
+use super::timeouts::HOLD_MAX;
 use super::{Client, Denied, Failure, random};
 use crate::error::LossReason;
-use crate::session::Session;
 
 /// How often a request is repeated under a new ID because the old one, or its session, has ended.
 const NEW_IDS_MAX: u32 = 3;
 
 /// What a grant lasts as long as.
-#[derive(Clone, Debug)]
 pub(crate) enum Lifetime {
     /// The client's own session.
     DefaultSession,
-    Session(Session),
+    Session(Arc<SessionState>),
     /// Its own TTL, which the library renews.
     Ttl(Duration),
     /// The caller keeps the lease itself, for this TTL or the server's default.
@@ -60,9 +58,9 @@ impl Lifetime {
             |ttl| Ok((random::request_id(&*client.runtime), GiveUpAt::after(client.now(), ttl)));
         let session = match self {
             Lifetime::DefaultSession => client.session(wait).await?,
-            Lifetime::Session(session) => match session.state().ended() {
+            Lifetime::Session(session) => match session.ended() {
                 Some(end) => return Err(Denied::SessionEnded(end).into()),
-                None => session.state(),
+                None => session.clone(),
             },
             Lifetime::Ttl(ttl) => return without_session(*ttl),
             Lifetime::Raw(ttl) => return without_session(ttl.unwrap_or_default()),

@@ -8,50 +8,17 @@ use tenure_api::Seconds;
 use tenure_core::LockName;
 
 use super::Failure;
+use super::call_kind::CallKind;
 #[cfg(feature = "embedded")]
 use super::embedded::Embedded;
 #[cfg(feature = "remote")]
 use super::http::{HttpAnswer, HttpCall};
 use crate::error::Refusal;
 
-/// A value of this size fits into the first packets of a TCP connection.
-const SMALL_BYTES_MAX: usize = 8 * 1024;
-
 /// Changes a name in place, or returns why that is not possible.
 pub(crate) type Rename<'a> = &'a dyn Fn(&mut LockName) -> Result<(), Refusal>;
 /// Changes a name in place.
 pub(crate) type Shorten<'a> = &'a dyn Fn(&mut LockName);
-
-/// How freely a call may be sent again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CallKind {
-    /// It changes nothing, so it may go to several servers at once.
-    Read,
-    /// A renewal or keep-alive. It may go to several servers at once, and no other call may delay it.
-    Renewal,
-    /// A second execution does no harm, or a request ID prevents it.
-    Repeatable,
-    /// Like `Repeatable`, but sending it can take so long that its connection seems silent.
-    Upload,
-    /// It is sent again only if it was certainly not executed.
-    AtMostOnce,
-}
-
-impl CallKind {
-    /// The kind of a repeatable call that carries a value.
-    pub(crate) fn of_write(json: Option<&str>) -> Self {
-        if json.is_some_and(|json| json.len() > SMALL_BYTES_MAX) {
-            CallKind::Upload
-        } else {
-            CallKind::Repeatable
-        }
-    }
-
-    /// Whether an open call is given up when the client moves, so that it is sent again on the new route.
-    pub(crate) fn moves_with_client(self) -> bool {
-        !matches!(self, CallKind::Upload | CallKind::AtMostOnce)
-    }
-}
 
 /// A request with the type of its response, and how each kind of connection carries it out.
 pub(crate) trait Call: Clone + Send + Sync + 'static {

@@ -7,13 +7,15 @@ use futures::{FutureExt, TryFutureExt, future::BoxFuture};
 use tenure_api::*;
 use tenure_core::resource::Name;
 use tenure_core::{
-    Condition, KeyName, LockName, Message, RequestId, Revision, RowKey, RowName, RowValue,
-    SessionHandle, SessionId, TableName, Topic,
+    Condition, KeyName, LockName, Message, RequestId, RowKey, RowName, RowValue, SessionHandle,
+    SessionId, TableName, Topic,
 };
 
 use super::Failure;
-use super::call::CallKind::{AtMostOnce, Read, Renewal, Repeatable};
-use super::call::{Call, CallKind, Rename, Shorten, calls};
+use super::answer::{Done, RowFound};
+use super::call::{Call, Rename, Shorten, calls};
+use super::call_kind::CallKind;
+use super::call_kind::CallKind::{AtMostOnce, Read, Renewal, Repeatable};
 #[cfg(feature = "embedded")]
 use super::embedded::{Embedded, needs_server};
 #[cfg(feature = "remote")]
@@ -22,18 +24,6 @@ use crate::error::Refusal;
 
 /// Longest time of a membership change: a new node must catch up meanwhile.
 const MEMBERSHIP_CHANGE_MAX: Duration = Duration::from_secs(60);
-
-/// A row without its key.
-#[derive(Clone, Debug)]
-pub(crate) struct RowFound {
-    pub(crate) value: RowValue,
-    pub(crate) revision: Revision,
-    pub(crate) topic: Option<Topic>,
-}
-
-/// An answer whose body does not matter.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Done;
 
 /// The methods of a call that can wait; its request is this field.
 macro_rules! waits {
@@ -198,7 +188,10 @@ calls! {
         let put = HttpCall::put(paths::query(&paths::row(&c.name), &query)).json_text(c.value.as_str());
         put.on_condition(c.condition).header("Idempotency-Key", c.request.as_str()).in_session(c.session)
     },
-    b.put_row(c);
+    {
+        let put = tenure_core::Put::Value { value: c.value, topic: c.topic, session: c.session };
+        b.put_row(c.name, c.condition, put, c.request)
+    };
 
     DeleteRow { name: RowName, condition: Condition } -> RowWritten, |c, b| AtMostOnce,
     HttpCall::delete(paths::row(&c.name)).on_condition(c.condition),

@@ -40,7 +40,7 @@ pub(crate) struct ClientOptions {
     /// Where outages are recorded, if the user watches them.
     pub(crate) reachability: Option<Reachability>,
     #[cfg(feature = "simulation")]
-    pub(crate) injected_bug: Option<crate::simulation::InjectedBug>,
+    pub(crate) injected_bug: Option<crate::internal::injected_bug::InjectedBug>,
 }
 
 /// A client of one backend. Its futures run on its runtime, unless [`Client::is_remote`].

@@ -1,5 +1,6 @@
 //! The kinds of connections. Each carries out calls once and opens streams; the layers above decide about repeating them.
 
+#[cfg(feature = "remote")]
 use std::time::Duration;
 
 use tenure_api::ChangeFilter;
@@ -7,12 +8,6 @@ use tenure_core::{ListenerEvent, SessionHandle, Topic};
 
 use super::call::Call;
 use super::{Events, Failure, FeedEvent, SessionEvent};
-
-/// How long a response may take, beyond its requested delay. A live server on a log responds within five seconds.
-#[cfg(any(feature = "remote", feature = "simulation"))]
-pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(6);
-/// Longest time that a server holds one request: below the timeouts of common load balancers.
-pub(crate) const HOLD_MAX: Duration = Duration::from_secs(25);
 
 /// The way to one backend.
 pub(crate) enum Connection {
@@ -24,7 +19,7 @@ pub(crate) enum Connection {
     Http(super::http::HttpConnection),
     /// A server in the simulation.
     #[cfg(feature = "simulation")]
-    Simulated(crate::simulation::SimulatedConnection),
+    Simulated(super::simulated::SimulatedConnection),
 }
 
 impl Connection {
@@ -38,7 +33,10 @@ impl Connection {
                 call.execute(embedded).await
             }
             #[cfg(feature = "remote")]
-            Connection::Http(http) => http.call(call).await,
+            Connection::Http(http) => {
+                let request = |hold| with_hold(call, hold);
+                C::from_http(&http.send(call.kind(), call.hold(), &request).await?)
+            }
             #[cfg(feature = "simulation")]
             Connection::Simulated(simulated) => Box::pin(simulated.call(call.clone())).await,
         }
@@ -109,4 +107,15 @@ impl Connection {
             embedded.stop().await;
         }
     }
+}
+
+/// The request of a call with another hold, if the call allows that, and the hold that it has.
+#[cfg(feature = "remote")]
+fn with_hold<C: Call>(call: &C, hold: Duration) -> (super::http::HttpCall, Duration) {
+    if hold == call.hold() {
+        return (call.to_http(), hold);
+    }
+    let mut call = call.clone();
+    call.set_hold(Some(tenure_api::Seconds(hold)));
+    (call.to_http(), call.hold())
 }

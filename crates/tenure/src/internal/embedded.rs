@@ -4,10 +4,10 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use tenure_api::{Info, InfoKey, Published, RoleName, RowWritten};
-use tenure_core::{KeyName, Message, Put, Role, Unready};
+use tenure_core::{Condition, KeyName, Message, Put, RequestId, Role, RowName, Unready};
 use tenure_service::{Error, Identity, Messages, Service};
 
-use super::calls::{Done, PutRow};
+use super::answer::Done;
 use super::{Failure, Obstacle};
 use crate::error::Refusal;
 
@@ -43,12 +43,18 @@ impl Embedded {
         Embedded { service, identity, messages: OnceLock::new() }
     }
 
-    pub(crate) async fn put_row(&self, call: PutRow) -> Result<RowWritten, Failure> {
-        let PutRow { name, condition, value, topic, session, request } = call;
-        // A server reads the value as well. One that is no JSON would make lists of rows unreadable.
-        serde_json::from_str::<serde_json::Value>(value.as_str())
-            .map_err(|why| Failure::Refused(Refusal::field("value", why.to_string())))?;
-        let put = Put::Value { value, topic, session };
+    pub(crate) async fn put_row(
+        &self,
+        name: RowName,
+        condition: Condition,
+        put: Put,
+        request: RequestId,
+    ) -> Result<RowWritten, Failure> {
+        if let Put::Value { value, .. } = &put {
+            // A server reads the value as well. One that is no JSON would make lists of rows unreadable.
+            serde_json::from_str::<serde_json::Value>(value.as_str())
+                .map_err(|why| Failure::Refused(Refusal::field("value", why.to_string())))?;
+        }
         let row =
             self.service.write_row(&self.identity, name, condition, put, Some(request)).await?;
         Ok(RowWritten { revision: row.revision.0 })

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tenure_runtime::Runtime;
 
 use super::Failure;
-use super::call::CallKind;
+use super::call_kind::CallKind;
 
 #[derive(Debug, Default)]
 pub(crate) struct Faults {

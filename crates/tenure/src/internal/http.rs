@@ -19,16 +19,15 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use reqwest::Response;
-use tenure_api::Seconds;
 
 pub(crate) use message::{FromHttp, HttpAnswer, HttpCall};
 pub(crate) use pools::HttpSettings;
 pub(crate) use tls::{Credentials, route};
 
 use super::Failure;
-use super::call::{Call, CallKind};
-use super::connection::ANSWER_MAX;
+use super::call_kind::CallKind;
 use super::thread::Running;
+use super::timeouts::ANSWER_MAX;
 use crate::error::Refusal;
 use plain_request::with_sources;
 use pools::{Pool, Pools};
@@ -78,21 +77,9 @@ impl HttpConnection {
         self.pools().client(Pool::Calls).map(drop)
     }
 
-    pub(crate) async fn call<C: Call>(&self, call: &C) -> Result<C::Answer, Failure> {
-        let with_hold = |hold: Duration| {
-            if hold == call.hold() {
-                return (call.to_http(), hold);
-            }
-            let mut call = call.clone();
-            call.set_hold(Some(Seconds(hold)));
-            (call.to_http(), call.hold())
-        };
-        C::from_http(&self.send(call.kind(), call.hold(), &with_hold).await?)
-    }
-
     /// Sends a call, and once more if the rejected credentials have been replaced since. Boxed, so that it is compiled
     /// once and not for each call.
-    fn send<'a>(
+    pub(crate) fn send<'a>(
         &'a self,
         kind: CallKind,
         hold: Duration,

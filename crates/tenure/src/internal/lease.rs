@@ -29,8 +29,8 @@ pub(crate) use shared::{HeldGrant, SessionState, SharedLease};
 pub(crate) use validity::Validity;
 
 use crate::error::{LossReason, SessionEnd};
-use crate::grant::Recall;
 use crate::internal::retry::Backoff;
+use crate::recall::Recall;
 
 /// Losses that are remembered for grants whose answers are still on their way.
 const RECENT_LOSSES_MAX: usize = 256;

@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use tenure_runtime::Runtime;
 use tokio::sync::Notify;
 
-use super::call::{Call, CallKind};
+use super::call::Call;
+use super::call_kind::CallKind;
 use super::calls::GetReady;
 use super::connection::Connection;
 use super::failover::{Failover, LATE, PROBE_INTERVAL, Route};

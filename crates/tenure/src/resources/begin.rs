@@ -15,8 +15,8 @@ use crate::error::{Error, Refusal};
 use crate::internal::calls::BeginWork;
 use crate::internal::cleanup::CleanupTask;
 use crate::internal::cleanup::work::{AbandonedWork, UncertainBegin};
-use crate::internal::connection::HOLD_MAX;
 use crate::internal::retry::waiting::RetryState;
+use crate::internal::timeouts::HOLD_MAX;
 use crate::internal::{Client, Failure, random};
 use crate::table::Row;
 

@@ -5,7 +5,7 @@ use tenure_api::{ChangeEvent, ChangeFilter};
 use tenure_core::{ListenerEvent, Message, SessionHandle, Topic};
 
 use super::Client;
-use crate::internal::call::CallKind;
+use crate::internal::call_kind::CallKind;
 use crate::internal::{Events, FeedEvent, SessionEvent};
 
 impl Client {

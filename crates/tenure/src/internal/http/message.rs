@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use tenure_core::{Condition, Message, Revision, RowValue, SessionHandle, Topic};
 
 use crate::internal::Failure;
-use crate::internal::calls::{Done, RowFound};
+use crate::internal::answer::{Done, RowFound};
 use crate::internal::url::encode;
 
 /// Room for the body of a usual request.

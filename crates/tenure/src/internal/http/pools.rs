@@ -14,7 +14,7 @@ use super::dns::Resolver;
 use super::websocket::{WebSocket, WebSocketSlot};
 use super::{Credentials, HttpCall, PING_INTERVAL, unsent};
 use crate::internal::Failure;
-use crate::internal::call::CallKind;
+use crate::internal::call_kind::CallKind;
 use crate::internal::thread::Running;
 
 /// Plain requests at once, for [`Pool::Calls`], [`Pool::Holds`] and [`Pool::Renewals`]. The sum is less than a server

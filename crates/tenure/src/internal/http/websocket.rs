@@ -29,7 +29,7 @@ pub(super) use slot::WebSocketSlot;
 use super::pools::{Pool, Pools};
 use super::{ANSWER_BYTES_MAX, HttpAnswer, HttpCall, PING_INTERVAL};
 use crate::internal::Failure;
-use crate::internal::connection::ANSWER_MAX;
+use crate::internal::timeouts::ANSWER_MAX;
 use pending::{Pending, Received};
 use unread_parts::PartReceiver;
 

@@ -8,12 +8,12 @@ use futures::future::BoxFuture;
 use tenure_api::{RenewRequest, Seconds};
 
 use super::{HeldGrant, SessionState, SharedLease};
-use crate::grant::Recall;
 use crate::internal::call::Call;
 use crate::internal::calls::{KeepAlive, Renew};
 use crate::internal::failover::LATE;
 use crate::internal::retry::Backoff;
 use crate::internal::{Client, Denied, Failure, Obstacle, SessionEvent};
+use crate::recall::Recall;
 
 /// Longest wait for the answer to one renewal.
 const RENEWAL_MAX: Duration = Duration::from_secs(10);
@@ -122,7 +122,7 @@ async fn send<C: Call>(client: &Client, call: &C, ttl: Duration) -> Result<C::An
     let (late, at_most) = ((ttl / 9).clamp(LATE_MIN, LATE), (ttl / 3).min(RENEWAL_MAX));
     #[cfg(feature = "simulation")]
     let (late, at_most) = match client.options.injected_bug {
-        Some(crate::simulation::InjectedBug::WaitsForEachServer) => (ttl, ttl),
+        Some(crate::internal::injected_bug::InjectedBug::WaitsForEachServer) => (ttl, ttl),
         _ => (late, at_most),
     };
     let answer = client.runtime.until(client.now() + at_most, client.send_hedged(call, late)).await;

@@ -1,6 +1,6 @@
 //! Which failures a call is repeated after.
 
-use crate::internal::call::CallKind;
+use crate::internal::call_kind::CallKind;
 use crate::internal::{Failure, Obstacle};
 
 /// Which failures a call is repeated after, and for how long. No rule repeats a call that must not be executed twice

@@ -8,7 +8,7 @@ use tenure_runtime::Moment;
 use tokio::sync::Notify;
 
 use super::{NotOpened, WebSocket};
-use crate::internal::call::CallKind;
+use crate::internal::call_kind::CallKind;
 use crate::internal::http::pools::Pools;
 
 /// How long calls are plain requests after a WebSocket was refused or did not work.
