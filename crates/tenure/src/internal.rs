@@ -24,7 +24,8 @@
 //! [`cleanup`], which releases it in the background. `docs/design/clients.md` has the rules that all this follows.
 
 pub(crate) mod acquire;
-mod answer;
+pub(crate) mod answer;
+mod arrival;
 pub(crate) mod call;
 pub(crate) mod call_kind;
 #[cfg_attr(not(feature = "remote"), allow(dead_code, reason = "some calls are a server's alone"))]

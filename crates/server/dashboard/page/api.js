@@ -61,7 +61,28 @@ export async function readStats(info) {
 
 /** @template T @param {string} path @returns {Promise<T>} */
 export async function get(path) {
-  return JSON.parse(await (await open(path, "application/json")).text(), keepLongNumber);
+  return JSON.parse((await download(path)).text, keepLongNumber);
+}
+
+/** The time limit is for each part, because a large response can be slow. @param {string} path */
+export async function download(path) {
+  const controller = new AbortController();
+  const startTimer = () => setTimeout(() => controller.abort(noResponse()), RESPONSE_MS_MAX);
+  let timer = startTimer();
+  try {
+    const { headers, body } = await open(path, "application/json", controller.signal);
+    const reader = body?.getReader();
+    const decoder = new TextDecoder();
+    let text = "";
+    for (let part = await reader?.read(); part?.value; part = await reader?.read()) {
+      text += decoder.decode(part.value, { stream: true });
+      clearTimeout(timer);
+      timer = startTimer();
+    }
+    return { headers, text };
+  } finally {
+    clearTimeout(timer);
+  }
 }
 
 /** Never repeated. @template T @param {string} path @param {object} body @returns {Promise<T>} */
@@ -117,8 +138,12 @@ async function send(path, request) {
   if (key) headers.set("Authorization", `Bearer ${String.fromCharCode(...new TextEncoder().encode(key))}`);
   const signal = request.signal ?? AbortSignal.timeout(RESPONSE_MS_MAX);
   const response = await fetch(path, { ...request, headers, signal, cache: "no-store" }).catch(() => {
-    throw new RequestError(0, { detail: "The server does not respond" });
+    throw noResponse();
   });
   if (!response.ok) throw new RequestError(response.status, await response.json().catch(() => ({})));
   return response;
+}
+
+function noResponse() {
+  return new RequestError(0, { detail: "The server does not respond" });
 }

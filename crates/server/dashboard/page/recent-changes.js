@@ -1,7 +1,7 @@
 // Reads the last changes. The server reads only forward from a time, so this searches for a time with enough changes
 // after it, and not too many.
 
-import { open, withQuery } from "./api.js";
+import { download, withQuery } from "./api.js";
 
 /** @import { Change } from "./types.js" */
 /** @typedef {{ kind: string, prefix: string | null }} ChangeFilter */
@@ -52,9 +52,8 @@ async function readFrom(filter, time) {
   const changes = [];
   let [cursor, bytes] = [time, 0];
   for (;;) {
-    const response = await open(withQuery("v1/changes", { ...filter, after: cursor, hold: "0" }), "application/json");
-    const now = Date.parse(response.headers.get("Date") ?? "") || Date.now();
-    const text = await response.text();
+    const { headers, text } = await download(withQuery("v1/changes", { ...filter, after: cursor, hold: "0" }));
+    const now = Date.parse(headers.get("Date") ?? "") || Date.now();
     /** @type {{ changes: Change[], cursor: string }} */
     const page = JSON.parse(text);
     changes.push(...page.changes);

@@ -36,6 +36,12 @@ pub(crate) trait Call: Clone + Send + Sync + 'static {
     #[cfg(feature = "embedded")]
     fn execute(self, backend: &Embedded) -> BoxFuture<'_, Result<Self::Answer, Failure>>;
 
+    /// Whether the response can have stored values or long lists, which take seconds on a slow network.
+    #[cfg_attr(not(feature = "remote"), allow(dead_code, reason = "only HTTP has a network"))]
+    fn is_download(&self) -> bool {
+        self.kind() == CallKind::Read
+    }
+
     /// How long the response may be delayed.
     fn hold(&self) -> Duration {
         Duration::ZERO

@@ -1,7 +1,7 @@
 //! How freely each call may be sent again.
 
 /// A value of this size fits into the first packets of a TCP connection.
-const SMALL_BYTES_MAX: usize = 8 * 1024;
+pub(crate) const SMALL_BYTES_MAX: usize = 8 * 1024;
 
 /// How freely a call may be sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -246,6 +246,7 @@ calls! {
     |c, b| CallKind::of_write(c.body.value.as_ref().map(Json::as_str)),
     HttpCall::post(paths::resource(&c.name, "/begin"), &c.body), b.service.begin_work(&b.identity, &c.name, c.body), {
         waits!(body);
+        fn is_download(&self) -> bool { true }
     };
 
     CommitWork { name: Name, body: CommitRequest } -> WorkSettled,
@@ -263,7 +264,9 @@ calls! {
     /// Takes over the operations of dead owners.
     ClaimWorks { kind: TableName, body: ClaimRequest } -> Claimed, |c, b| Repeatable,
     HttpCall::post(format!("/v1/resources/{}/claim", c.kind), &c.body),
-    b.service.claim_works(&b.identity, &c.kind, c.body);
+    b.service.claim_works(&b.identity, &c.kind, c.body), {
+        fn is_download(&self) -> bool { true }
+    };
 
     GetResource(Name) -> ResourceView, |c, b| Read,
     HttpCall::get(paths::resource(&c.0, "")), b.service.resource(&c.0);
@@ -297,9 +300,14 @@ calls! {
         }
     };
 
-    GetInfo() -> Info, |c, b| Read, HttpCall::get("/v1"), async { b.info() }.map(Ok::<_, Failure>);
+    GetInfo() -> Info, |c, b| Read, HttpCall::get("/v1"), async { b.info() }.map(Ok::<_, Failure>), {
+        fn is_download(&self) -> bool { false }
+    };
 
-    GetReady() -> Done, |c, b| Read, HttpCall::get("/readyz"), async { b.check_ready() };
+    /// The probe, which must use the same TCP connection as the calls that wait.
+    GetReady() -> Done, |c, b| Read, HttpCall::get("/readyz"), async { b.check_ready() }, {
+        fn is_download(&self) -> bool { false }
+    };
 
     Drain(DrainRequest) -> DrainAnswer, |c, b| AtMostOnce, HttpCall::post("/v1/drain", &c.0), needs_server("drain");
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tenure_api::ChangeFilter;
 use tenure_core::{ListenerEvent, SessionHandle, Topic};
 
+use super::arrival::Arrival;
 use super::call::Call;
 use super::{Events, Failure, FeedEvent, SessionEvent};
 
@@ -23,22 +24,29 @@ pub(crate) enum Connection {
 }
 
 impl Connection {
-    pub(crate) async fn call<C: Call>(&self, call: &C) -> Result<C::Answer, Failure> {
+    pub(crate) async fn call<C: Call>(&self, call: &C) -> Result<Arrival<C::Answer>, Failure> {
         match self {
             #[cfg(feature = "embedded")]
             Connection::Embedded(embedded) => {
                 let mut call = call.clone();
                 // No connection can break during a wait, so the response comes at its end.
                 call.set_hold(None);
-                call.execute(embedded).await
+                call.execute(embedded).await.map(Arrival::Complete)
             }
             #[cfg(feature = "remote")]
             Connection::Http(http) => {
-                let request = |hold| with_hold(call, hold);
-                C::from_http(&http.send(call.kind(), call.hold(), &request).await?)
+                let sending = super::http::Sending {
+                    kind: call.kind(),
+                    hold: call.hold(),
+                    is_download: call.is_download(),
+                    request: &|hold| with_hold(call, hold),
+                };
+                http.send(sending).await?.and_then(C::from_http)
             }
             #[cfg(feature = "simulation")]
-            Connection::Simulated(simulated) => Box::pin(simulated.call(call.clone())).await,
+            Connection::Simulated(simulated) => {
+                Box::pin(simulated.call(call.clone())).await.map(Arrival::Complete)
+            }
         }
     }
 

@@ -19,12 +19,14 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use reqwest::Response;
+use tenure_runtime::Moment;
 
 pub(crate) use message::{FromHttp, HttpAnswer, HttpCall};
 pub(crate) use pools::HttpSettings;
 pub(crate) use tls::{Credentials, route};
 
 use super::Failure;
+use super::arrival::Arrival;
 use super::call_kind::CallKind;
 use super::thread::Running;
 use super::timeouts::ANSWER_MAX;
@@ -39,11 +41,26 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// Longest delay of a response to a plain request. It has a TCP connection of its own, which a load balancer may have
 /// led to a silent node while probes reach another one.
 const PLAIN_HOLD_MAX: Duration = Duration::from_secs(5);
+/// How long downloads avoid the WebSocket of a connection that follows another one. That one may have seemed silent
+/// because of a download: a large message delays all others, and is noticed only at its end.
+const PLAIN_DOWNLOADS_PERIOD: Duration = Duration::from_secs(60);
 
 /// The TCP connections to one server. They are made when they are needed, and shared with no other `HttpConnection`.
 pub(crate) struct HttpConnection {
     /// Replaced with the credentials.
     pools: Mutex<Arc<Pools>>,
+    /// The end of [`PLAIN_DOWNLOADS_PERIOD`]. `None`: this is the client's first connection.
+    plain_downloads_until: Option<Moment>,
+}
+
+/// A call of any type.
+#[derive(Clone, Copy)]
+pub(crate) struct Sending<'a> {
+    pub(crate) kind: CallKind,
+    pub(crate) hold: Duration,
+    pub(crate) is_download: bool,
+    /// Makes the request with another hold, if the call allows that. Returns it with the hold that it has.
+    pub(crate) request: &'a (dyn Fn(Duration) -> (HttpCall, Duration) + Sync),
 }
 
 /// A response whose body is a stream.
@@ -69,7 +86,11 @@ impl OpenStream {
 impl HttpConnection {
     /// `server`: its position in the URL. `number` chooses among the addresses of its name.
     pub(crate) fn new(settings: &Arc<HttpSettings>, server: usize, number: u64) -> Self {
-        HttpConnection { pools: Mutex::new(Pools::new(settings, server, number)) }
+        HttpConnection {
+            pools: Mutex::new(Pools::new(settings, server, number)),
+            plain_downloads_until: (number > 0)
+                .then(|| settings.runtime.now() + PLAIN_DOWNLOADS_PERIOD),
+        }
     }
 
     /// An error if no connection can be made with the credentials.
@@ -81,24 +102,49 @@ impl HttpConnection {
     /// once and not for each call.
     pub(crate) fn send<'a>(
         &'a self,
-        kind: CallKind,
-        hold: Duration,
-        request: &'a WithHold<'a>,
-    ) -> BoxFuture<'a, Result<HttpAnswer, Failure>> {
+        sending: Sending<'a>,
+    ) -> BoxFuture<'a, Result<Arrival<HttpAnswer>, Failure>> {
         Box::pin(async move {
             let mut pools = self.pools();
-            let mut answer = send_once(&pools, kind, hold, request).await;
+            let mut answer = self.send_once(&pools, sending).await;
             if let Some(renewed) = self.renewed_after(answer.as_ref().err(), &pools).await {
                 pools = renewed;
-                answer = send_once(&pools, kind, hold, request).await;
+                answer = self.send_once(&pools, sending).await;
             }
             answer.map_err(|failure| pools.naming_the_key(failure))
         })
     }
 
+    async fn send_once(
+        &self,
+        pools: &Arc<Pools>,
+        sending: Sending<'_>,
+    ) -> Result<Arrival<HttpAnswer>, Failure> {
+        let Sending { kind, hold, is_download, request } = sending;
+        if self.is_for_websocket(is_download)
+            && let Some(socket) = pools.websocket(kind).await
+        {
+            return socket
+                .call(&checked(request(hold).0)?, hold + ANSWER_MAX)
+                .await
+                .map(Arrival::Complete);
+        }
+        // Boxed, so that calls on the WebSocket do not carry the memory of this future.
+        Box::pin(send_plain(pools, sending)).await
+    }
+
+    fn is_for_websocket(&self, is_download: bool) -> bool {
+        !is_download
+            || self
+                .plain_downloads_until
+                .is_none_or(|until| until <= self.pools().settings.runtime.now())
+    }
+
     /// Opens a stream, on the WebSocket if there is one.
-    async fn open_stream(&self, call: &HttpCall) -> Result<OpenStream, Failure> {
-        if let Some(socket) = self.pools().websocket(CallKind::Read).await {
+    async fn open_stream(&self, call: &HttpCall, is_download: bool) -> Result<OpenStream, Failure> {
+        if self.is_for_websocket(is_download)
+            && let Some(socket) = self.pools().websocket(CallKind::Read).await
+        {
             match socket.open_stream(call).await {
                 // The plain request reads a replaced key.
                 Err(failure) if failure.is_of_key() => {}
@@ -139,32 +185,26 @@ impl HttpConnection {
     }
 }
 
-/// Makes the request of a call with another hold, if the call allows that. Returns it with the hold that it has.
-type WithHold<'a> = dyn Fn(Duration) -> (HttpCall, Duration) + Sync + 'a;
-
-async fn send_once(
+async fn send_plain(
     pools: &Arc<Pools>,
-    kind: CallKind,
-    hold: Duration,
-    request: &WithHold<'_>,
-) -> Result<HttpAnswer, Failure> {
-    if let Some(socket) = pools.websocket(kind).await {
-        return socket.call(&checked(request(hold).0)?, hold + ANSWER_MAX).await;
-    }
-    // Boxed, so that calls on the WebSocket do not carry the memory of this future.
-    Box::pin(async move {
-        let (pool, _permit) = pools.permit(kind, hold).await;
-        // Without a permit for a delayed response, the response comes at once. The request keeps its position.
-        let (call, hold) =
-            request(if pool == Pool::Holds { hold.min(PLAIN_HOLD_MAX) } else { Duration::ZERO });
-        let (own, call) = (pools.clone(), checked(call)?);
-        let sending =
-            async move { plain_request::call(&own, pool, &call, hold + ANSWER_MAX).await };
-        // Its sockets belong to the runtime, whichever executor polls this.
-        let sent = Running::start(&*pools.settings.runtime, sending).await;
-        sent.unwrap_or_else(|_| Err(Failure::closed()))
-    })
-    .await
+    sending: Sending<'_>,
+) -> Result<Arrival<HttpAnswer>, Failure> {
+    let Sending { kind, hold, is_download, request } = sending;
+    let (pool, permit) = pools.permit(kind, hold).await;
+    // Without a permit for a delayed response, the response comes at once. The request keeps its position.
+    let (call, hold) =
+        request(if pool == Pool::Holds { hold.min(PLAIN_HOLD_MAX) } else { Duration::ZERO });
+    let (own, call, within) = (pools.clone(), checked(call)?, hold + ANSWER_MAX);
+    let exchange = async move {
+        if is_download {
+            plain_request::download(&own, pool, &call, within, permit).await
+        } else {
+            plain_request::call(&own, pool, &call, within).await.map(Arrival::Complete)
+        }
+    };
+    // Its sockets belong to the runtime, whichever executor polls this.
+    let sent = Running::start(&*pools.settings.runtime, exchange).await;
+    sent.unwrap_or_else(|_| Err(Failure::closed()))
 }
 
 /// HTTP clients remove `.` and `..` from a path, however they are encoded.

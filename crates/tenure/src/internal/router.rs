@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tenure_runtime::Runtime;
 use tokio::sync::Notify;
 
+use super::arrival::Arrival;
 use super::call::Call;
 use super::call_kind::CallKind;
 use super::calls::GetReady;
@@ -74,7 +75,7 @@ impl Router {
         &self,
         call: &C,
         late: Duration,
-    ) -> Result<C::Answer, Failure> {
+    ) -> Result<Arrival<C::Answer>, Failure> {
         let answer = Mutex::new(None);
         let attempt = |connection: Arc<Connection>| -> BoxFuture<'_, _> {
             let answer = &answer;
@@ -203,7 +204,7 @@ impl Router {
     }
 
     /// Sends a call on the next route whenever one fails or those before are late, without giving them up.
-    /// The first answer counts.
+    /// The first [`Arrival`] counts.
     async fn hedge(
         &self,
         routes_max: usize,

@@ -4,6 +4,7 @@
 #![cfg(test)]
 
 mod behavior;
+mod downloads;
 mod drain;
 mod encrypted;
 mod failover;

@@ -9,6 +9,7 @@ use tenure_runtime::Moment;
 use super::Client;
 use crate::error::Error;
 use crate::internal::Failure;
+use crate::internal::arrival::Arrival;
 use crate::internal::call::Call;
 use crate::internal::call_kind::CallKind;
 use crate::internal::failover::LATE;
@@ -120,10 +121,15 @@ impl Client {
         let reachability = self.options.reachability.as_ref();
         let tracked =
             reachability.map(|watched| watched.begin(call.kind(), !call.hold().is_zero()));
-        let mut answer = self.route(&*call, late).await;
+        let arrival = self.route(&*call, late).await;
         if let Some(tracked) = tracked {
-            tracked.end(answer.as_ref().err());
+            tracked.end(arrival.as_ref().err());
         }
+        let mut answer = match arrival {
+            Ok(Arrival::Complete(answer)) => Ok(answer),
+            Ok(Arrival::Begun(rest)) => rest.await,
+            Err(failure) => Err(failure),
+        };
         match &mut answer {
             _ if self.namespace.is_empty() => {}
             Ok(answer) => C::shorten(answer, &|name| *name = self.namespace.short(name.clone())),
@@ -137,12 +143,16 @@ impl Client {
         &self,
         call: &C,
         late: Duration,
-    ) -> impl Future<Output = Result<C::Answer, Failure>> {
+    ) -> impl Future<Output = Result<Arrival<C::Answer>, Failure>> {
         self.router.send(call, late)
     }
 
     #[cfg(feature = "testing")]
-    async fn route<C: Call>(&self, call: &C, late: Duration) -> Result<C::Answer, Failure> {
+    async fn route<C: Call>(
+        &self,
+        call: &C,
+        late: Duration,
+    ) -> Result<Arrival<C::Answer>, Failure> {
         self.faults.before(call.kind(), &*self.runtime).await?;
         let answer = self.router.send(call, late).await;
         self.faults.after(call.kind())?;

@@ -110,7 +110,7 @@ impl HttpConnection {
         session: SessionHandle,
     ) -> Result<Events<SessionEvent>, Failure> {
         let call = HttpCall::get(format!("/v1/sessions/{}/events", session.id));
-        self.events(call.in_session(Some(session)), session_event).await
+        self.events(call.in_session(Some(session)), false, session_event).await
     }
 
     pub(crate) async fn changes(
@@ -119,13 +119,14 @@ impl HttpConnection {
         after: String,
     ) -> Result<Events<FeedEvent>, Failure> {
         let call = HttpCall::get(paths::query("/v1/changes", &query_for(&wanted, Some(after))));
+        let has_values = wanted.rows.is_some() || wanted.resources.is_some();
         let filter = move |event| match event {
             FeedEvent::Change(cursor, change) if !wanted.has(&change) => {
                 FeedEvent::Position(cursor)
             }
             event => event,
         };
-        Ok(self.events(call, feed_event).await?.map_ok(filter).boxed())
+        Ok(self.events(call, has_values, feed_event).await?.map_ok(filter).boxed())
     }
 
     pub(crate) async fn messages(
@@ -134,16 +135,18 @@ impl HttpConnection {
     ) -> Result<Events<ListenerEvent>, Failure> {
         let topics = topics.iter().map(|topic| format!("topic={}", encode(topic.as_str())));
         let call = HttpCall::get(format!("/v1/messages?{}", topics.collect::<Vec<_>>().join("&")));
-        self.events(call, listener_event).await
+        self.events(call, false, listener_event).await
     }
 
     /// The events of a stream as `read` returns them, until it ends. Those that it does not know are ignored.
     async fn events<T: Send + 'static>(
         &self,
         call: HttpCall,
+        is_download: bool,
         read: fn(ServerSentEvent) -> Option<T>,
     ) -> Result<Events<T>, Failure> {
-        let stream = self.open_stream(&call.header("accept", "text/event-stream")).await?;
+        let stream =
+            self.open_stream(&call.header("accept", "text/event-stream"), is_download).await?;
         let runtime = self.pools().settings.runtime.clone();
         let reading = Reading { stream, parser: Parser::default(), runtime };
         let events = stream::try_unfold(reading, move |mut reading| async move {

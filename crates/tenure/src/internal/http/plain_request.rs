@@ -4,10 +4,16 @@ use std::time::Duration;
 
 use reqwest::Response;
 use reqwest::header::{CONTENT_TYPE, LOCATION};
+use tenure_runtime::Runtime;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::pools::{Pool, Pools};
 use super::{ANSWER_BYTES_MAX, HttpAnswer, HttpCall, failure, unsent};
 use crate::internal::Failure;
+use crate::internal::arrival::Arrival;
+use crate::internal::call_kind::SMALL_BYTES_MAX;
+use crate::internal::thread::Running;
+use crate::internal::timeouts::ANSWER_MAX;
 
 /// Sends a call and reads its response.
 pub(super) async fn call(
@@ -18,6 +24,37 @@ pub(super) async fn call(
 ) -> Result<HttpAnswer, Failure> {
     let sent = pools.request(pool, call)?.timeout(within).send().await;
     read(from_server(sent, pools.server())?).await
+}
+
+/// Like [`call`], but `within` is only for the beginning of a large response. The permit is held until its end.
+pub(super) async fn download(
+    pools: &Pools,
+    pool: Pool,
+    call: &HttpCall,
+    within: Duration,
+    permit: OwnedSemaphorePermit,
+) -> Result<Arrival<HttpAnswer>, Failure> {
+    let runtime = &pools.settings.runtime;
+    let begun = async {
+        let mut response = from_server(pools.request(pool, call)?.send().await, pools.server())?;
+        if !response.status().is_success() {
+            return read(response).await.map(Arrival::Complete);
+        }
+        let mut body = Vec::new();
+        while body.len() <= SMALL_BYTES_MAX {
+            if !read_part(&mut response, &mut body).await? {
+                return answer_of(&response, body).map(Arrival::Complete);
+            }
+        }
+        let clock = runtime.clone();
+        let rest = Running::start(&**runtime, async move {
+            let _permit = permit;
+            read_rest(&*clock, response, body).await
+        });
+        Ok(Arrival::Begun(Box::pin(async { rest.await.map_err(|_| Failure::closed())? })))
+    };
+    let late = || Err(Failure::Unknown(format!("no response within {} s", within.as_secs())));
+    runtime.until(runtime.now() + within, begun).await.unwrap_or_else(late)
 }
 
 /// Sends a request and returns a successful response, whose body is still to be read.
@@ -38,18 +75,54 @@ pub(super) async fn open(
     runtime.until(runtime.now() + within, opened).await.unwrap_or_else(late)
 }
 
-async fn read(response: Response) -> Result<HttpAnswer, Failure> {
-    let status = response.status();
+async fn read(mut response: Response) -> Result<HttpAnswer, Failure> {
+    let mut body = Vec::new();
+    loop {
+        match read_part(&mut response, &mut body).await {
+            Ok(true) => {}
+            Ok(false) => return answer_of(&response, body),
+            Err(failure) if response.status().is_success() => return Err(failure),
+            // The status is enough to know whether the call may have been executed.
+            Err(_) => return answer_of(&response, Vec::new()),
+        }
+    }
+}
+
+/// Reads a successful response for as long as its parts keep coming.
+async fn read_rest(
+    runtime: &dyn Runtime,
+    mut response: Response,
+    mut body: Vec<u8>,
+) -> Result<HttpAnswer, Failure> {
+    let stopped =
+        || Failure::Unknown(format!("the response stopped for {} s", ANSWER_MAX.as_secs()));
+    loop {
+        let part = read_part(&mut response, &mut body);
+        if !runtime.until(runtime.now() + ANSWER_MAX, part).await.ok_or_else(stopped)?? {
+            return answer_of(&response, body);
+        }
+    }
+}
+
+/// Appends the next part to `body`. Returns whether there was one.
+async fn read_part(response: &mut Response, body: &mut Vec<u8>) -> Result<bool, Failure> {
+    let part = response.chunk().await.map_err(|error| Failure::Unknown(with_sources(&error)))?;
+    let Some(part) = part else { return Ok(false) };
+    if body.len() + part.len() > ANSWER_BYTES_MAX {
+        return Err(Failure::Unknown(format!(
+            "the response has more than {ANSWER_BYTES_MAX} bytes"
+        )));
+    }
+    body.extend_from_slice(&part);
+    Ok(true)
+}
+
+fn answer_of(response: &Response, body: Vec<u8>) -> Result<HttpAnswer, Failure> {
     let headers = response.headers().iter().filter_map(|(name, value)| {
         Some((name.as_str().to_owned(), std::str::from_utf8(value.as_bytes()).ok()?.to_owned()))
     });
-    let headers = headers.collect();
-    let body = match read_bounded(response).await {
-        Err(why) if status.is_success() => return Err(Failure::Unknown(why)),
-        // The status is enough to know whether the call may have been executed.
-        body => body.unwrap_or_default().into(),
-    };
-    failure::of_status(status.as_u16(), HttpAnswer { headers, body })
+    let answer = HttpAnswer { headers: headers.collect(), body: body.into() };
+    failure::of_status(response.status().as_u16(), answer)
 }
 
 /// The response, unless its head shows that it is not from a Tenure server: a redirect or a web page.
@@ -81,18 +154,4 @@ pub(super) fn with_sources(error: &reqwest::Error) -> String {
         cause = error.source();
     }
     text
-}
-
-async fn read_bounded(mut response: Response) -> Result<Vec<u8>, String> {
-    let mut body = Vec::new();
-    loop {
-        match response.chunk().await {
-            Ok(Some(chunk)) if body.len() + chunk.len() > ANSWER_BYTES_MAX => {
-                return Err(format!("the response has more than {ANSWER_BYTES_MAX} bytes"));
-            }
-            Ok(Some(chunk)) => body.extend_from_slice(&chunk),
-            Ok(None) => return Ok(body),
-            Err(error) => return Err(with_sources(&error)),
-        }
-    }
 }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, RequestBuilder};
 use tenure_runtime::Runtime;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::dns::Resolver;
 use super::websocket::{WebSocket, WebSocketSlot};
@@ -57,7 +57,7 @@ pub(super) struct Pools {
     number: u64,
     credentials: Arc<Credentials>,
     clients: [OnceLock<Result<Client, String>>; 4],
-    permits: [Semaphore; 3],
+    permits: [Arc<Semaphore>; 3],
     websocket: WebSocketSlot,
 }
 
@@ -121,7 +121,7 @@ impl Pools {
             number,
             credentials: settings.credentials.lock().clone(),
             clients: Default::default(),
-            permits: REQUESTS_MAX.map(Semaphore::new),
+            permits: REQUESTS_MAX.map(Semaphore::new).map(Arc::new),
             websocket: WebSocketSlot::default(),
         })
     }
@@ -156,14 +156,15 @@ impl Pools {
         &self,
         kind: CallKind,
         hold: Duration,
-    ) -> (Pool, SemaphorePermit<'_>) {
+    ) -> (Pool, OwnedSemaphorePermit) {
         if !hold.is_zero()
-            && let Ok(permit) = self.permits[Pool::Holds as usize].try_acquire()
+            && let Ok(permit) = self.permits[Pool::Holds as usize].clone().try_acquire_owned()
         {
             return (Pool::Holds, permit);
         }
         let pool = if kind == CallKind::Renewal { Pool::Renewals } else { Pool::Calls };
-        (pool, self.permits[pool as usize].acquire().await.expect("the semaphore is never closed"))
+        let permit = self.permits[pool as usize].clone().acquire_owned().await;
+        (pool, permit.expect("the semaphore is never closed"))
     }
 
     pub(super) fn client(&self, pool: Pool) -> Result<&Client, String> {
