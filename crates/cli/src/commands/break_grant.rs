@@ -63,8 +63,24 @@ pub(crate) fn run(arguments: BreakArgs, global: &Global) -> Result<(), Failure> 
         if out.json {
             return out.json(&answer);
         }
-        if out.quiet { Ok(()) } else { out.line(&broken(&name, whose, &answer)) }
+        if out.quiet {
+            return Ok(());
+        }
+        let seems_unchanged = matches!(
+            (whose, &answer),
+            (Whose::Anyone, BreakAnswer { broken: 0, next_granted: false, opened: false })
+        );
+        if seems_unchanged && !is_opening_reported(&tenure).await {
+            let name = clean(name.as_str());
+            return out.line(&format!("{name}: it was not held; any delay has ended"));
+        }
+        out.line(&broken(&name, whose, &answer))
     })
+}
+
+/// Whether the server is known to send `opened`. The versions without that field also lack `changes_since`.
+async fn is_opening_reported(tenure: &Tenure) -> bool {
+    tenure.admin().info().await.is_ok_and(|info| info.changes_since.is_some())
 }
 
 fn not_broken(name: &LockName, whose: Whose, error: Error) -> Failure {

@@ -1,5 +1,8 @@
 //! What an operator learns during and after trouble.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+
 use crate::server::{Process, Server, run};
 use crate::terminal::on_terminal;
 
@@ -74,6 +77,31 @@ fn jobs_are_listed_with_the_end_of_their_last_run() {
     let again = || server.stdout_of(&["break", "b", "--any", "--reason", "again"]);
     assert!(again().contains("its delay has ended"));
     assert!(again().contains("nothing changed"));
+}
+
+#[test]
+fn break_does_not_say_that_nothing_changed_at_a_server_that_cannot_report_it() {
+    let server = Server::start();
+    // One body for both routes, as a server of 2237261f has them.
+    let mut body = server.json(&["status"])["server"].take();
+    body.as_object_mut().unwrap().remove("changes_since").unwrap();
+    (body["broken"], body["next_granted"]) = (0.into(), false.into());
+    let (body, listener) = (body.to_string(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let response = format!(
+        "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let mut lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            lines.next();
+            let _ = (&stream).write_all(response.as_bytes());
+            lines.for_each(drop);
+        }
+    });
+    let printed = server.stdout_of(&["break", "a", "--any", "--reason", "again", "--url", &url]);
+    assert_eq!(printed.trim(), "a: it was not held; any delay has ended");
 }
 
 #[test]
