@@ -12,8 +12,8 @@ use crate::jobs::{Job, Queue, Runner, minutes};
 use crate::rust_tests::{self, TestProgram, processors};
 use crate::tools::{self, Tool};
 use crate::{
-    Outcome, clients, conformance, dashboard, lint, newest, openstack, packages, python,
-    redis_port, scratch,
+    Outcome, clients, compatibility, conformance, dashboard, lint, newest, openstack, packages,
+    python, redis_port, scratch,
 };
 
 const ALL_SEEDS: &str = "test --locked --profile simulation --package tenure-sim --tests";
@@ -67,8 +67,13 @@ impl Level {
             redis_port::TOOLS,
             dashboard::TOOLS,
         ];
-        let more =
-            [redis_port::ALL_LIBRARIES_TOOLS, openstack::TOOLS, newest::TOOLS, packages::TOOLS];
+        let more = [
+            redis_port::ALL_LIBRARIES_TOOLS,
+            openstack::TOOLS,
+            newest::TOOLS,
+            packages::TOOLS,
+            compatibility::TOOLS,
+        ];
         match self {
             Level::Test => Vec::new(),
             Level::Ci => ci.concat(),
@@ -91,7 +96,7 @@ impl Level {
         let ci = "  cargo xtask ci         linters, real databases, the other commands of `tenure`, five clients,\n\
                   \x20                        Redis port, dashboard";
         let all = "  cargo xtask ci --all   packages, newest databases, OpenStack, all seeds, Python 3.10,\n\
-                   \x20                        all Redis lock libraries, tests of the test suites";
+                   \x20                        all Redis lock libraries, compatibility, tests of the test suites";
         let others = "  cargo xtask alone, bench, clusters, cross, flakes, fuzz and torture: see CONTRIBUTING.md";
         match self {
             Level::Test => [ci, all].join("\n"),
@@ -123,7 +128,7 @@ impl Plan {
         if level == Level::All {
             simulation.push(Job::cargo(root, "simulation", ALL_SEEDS));
             in_pairs.extend([Job::xtask(&["openstack"]), Job::xtask(&["newest"])]);
-            alone.push(Job::xtask(&["packages"]));
+            alone.extend([Job::xtask(&["compatibility"]), Job::xtask(&["packages"])]);
         }
         Plan {
             queues: vec![Queue { jobs: in_pairs, at_once: 2 }, Queue { jobs: alone, at_once: 1 }],

@@ -7,6 +7,7 @@
 mod bench;
 mod clients;
 mod clusters;
+mod compatibility;
 mod conformance;
 mod cross;
 mod dashboard;
@@ -41,7 +42,7 @@ usage: cargo xtask COMMAND
   demo [--listen ADDRESS]   build a small program, start a server and take a lock; the server runs until Ctrl-C
   test                      test rules, log, routes, library and `tenure lock`; needs only Rust and a C compiler
   ci                        run linters, and test real databases, five clients, Redis port and dashboard; installs what it needs
-  ci --all                  both, and packages, newest databases, OpenStack, all seeds, and each `--all` below
+  ci --all                  both, and packages, newest databases, OpenStack, compatibility, all seeds, and each `--all` below
   tools                     install what `ci` needs, or name all that is missing
   flakes [RUNS] [NAME...]   run the Rust tests ten times, or this often, on busy processors; or only these, or `--skip NAME`
   fuzz [INPUTS]             give each parser of the server 100,000 changed inputs, or this many
@@ -51,6 +52,7 @@ usage: cargo xtask COMMAND
   conformance [--all]       test the clients and the command line under faults; --all also tests the suite itself
   conformance DRIVER...     test another client, by the command of its driver
   linearizability [--all]   test the checker of histories; --all also runs it on paused nodes, and on nodes with injected bugs
+  compatibility [PART...]   check against an earlier version from the git history: rust, programs, python, faults
   openstack                 run the recipes for OpenStack in its own programs
   dashboard [--screenshots] check the dashboard: format, linter, types, and tests in Chromium; or take screenshots of it
   packages [PROGRAM]        make all packages from this program or the debug one, try them, and print their sizes
@@ -97,6 +99,7 @@ fn main() -> ExitCode {
         ["newest", rest @ ..] => newest::run(&root(), rest),
         [newest::INSTALLED, name] => newest::check_installed(name),
         ["python", rest @ ..] => python::run(&root(), rest),
+        ["compatibility", parts @ ..] => compatibility::run(&root(), parts),
         ["openstack"] => openstack::run(&root()),
         ["clients", languages @ ..] => clients::run(&root(), languages),
         ["redis-port", rest @ ..] => redis_port::run(&root(), rest),

@@ -58,6 +58,17 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     run_concurrently(&environments, Environment::test)
 }
 
+/// Installs the package for the newest Python, and returns the command that runs pytest with it.
+pub(crate) fn prepare_pytest(root: &Path) -> Result<Command, String> {
+    let environment = Environment::create(root, VERSIONS[1])?;
+    tools::provide(TOOLS)?;
+    rust_tests::build_program(root)?;
+    environment.install()?;
+    let mut pytest = environment.module(&["pytest"]);
+    pytest.env("TENURE_BIN", program_path("debug", "tenure"));
+    Ok(pytest)
+}
+
 /// Creates a virtual environment of the system's Python, which needs [`Tool::PythonVenv`].
 pub(crate) fn create_environment(environment: &Path) -> Outcome {
     create_environment_of(Path::new("python3"), environment)

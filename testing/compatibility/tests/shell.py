@@ -1,0 +1,90 @@
+"""Runs command lines and servers of one version."""
+
+import contextlib
+import os
+import re
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+# Longer than any step takes, also on a busy machine.
+SOON = 60.0
+SERVE = "exec tenure serve --config /dev/null --listen 127.0.0.1:0 --exit-with-stdin"
+
+
+def eventually(is_true: Callable[[], object]) -> None:
+    give_up = time.monotonic() + SOON
+    while not is_true():
+        assert time.monotonic() < give_up, "it does not happen"
+        time.sleep(0.02)
+
+
+@dataclass(frozen=True)
+class Shell:
+    """A shell in which `tenure` is this program."""
+
+    program: Path
+    directory: Path
+    url: str = "memory:"
+
+    def run(self, line: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            ["sh", "-c", line],
+            cwd=self.directory,
+            env=self._variables(),
+            input="",
+            capture_output=True,
+            text=True,
+            timeout=SOON,
+            check=False,
+        )
+
+    def output(self, line: str) -> str:
+        """The output of a line that must succeed."""
+        done = self.run(line)
+        assert done.returncode == 0, f"{line}: {done.stderr}"
+        return done.stdout.strip()
+
+    @contextlib.contextmanager
+    def start(self, line: str, log: Path) -> Iterator[subprocess.Popen[bytes]]:
+        """Runs a line with an open standard input, and kills it at the end of the block."""
+        with (
+            log.open("w") as file,
+            subprocess.Popen(
+                ["sh", "-c", line],
+                cwd=self.directory,
+                env=self._variables(),
+                stdin=subprocess.PIPE,
+                stdout=file,
+                stderr=file,
+            ) as process,
+        ):
+            try:
+                yield process
+            finally:
+                process.kill()
+
+    @contextlib.contextmanager
+    def serve(self, flags: str) -> Iterator["Shell"]:
+        """Gives a shell for the clients of a new server, which is killed at the end of the block."""
+        log = self.directory / "server.log"
+        with self.start(f"{SERVE} {flags}", log) as server:
+            eventually(lambda: re.search(r"serving at \S+\s", log.read_text()) or server.poll() is not None)
+            found = re.search(r"serving at (\S+)", log.read_text())
+            assert found, log.read_text()
+            yield replace(self, url=found[1])
+
+    def status_of_server(self, flags: str) -> int:
+        """The exit status of a server that must not start."""
+        with self.start(f"{SERVE} {flags}", self.directory / "server.log") as server:
+            return server.wait(SOON)
+
+    def _variables(self) -> dict[str, str]:
+        return {
+            "PATH": f"{self.program.parent}:{os.environ['PATH']}",
+            "HOME": str(self.directory),
+            "TENURE_URL": self.url,
+            "TENURE_API_KEY": "a-key-for-tests-only",
+        }
