@@ -28,7 +28,7 @@ pub struct App(Arc<Shared>);
 /// The parts of a server.
 pub struct Shared {
     /// The log or the database.
-    pub backend: Backend,
+    pub backend: Arc<dyn Backend>,
     /// Carries out requests on the backend.
     pub service: Service,
     /// Passes messages on.
@@ -54,7 +54,7 @@ pub struct Shared {
 impl App {
     /// Puts the parts together.
     pub fn new(
-        backend: Backend,
+        backend: Arc<dyn Backend>,
         keys: Keys,
         drain: Drain,
         metrics: Metrics,
@@ -65,7 +65,7 @@ impl App {
 
     /// Puts the parts of an encrypted server together.
     pub(crate) fn with_tls(
-        backend: Backend,
+        backend: Arc<dyn Backend>,
         keys: Keys,
         drain: Drain,
         metrics: Metrics,
@@ -73,7 +73,7 @@ impl App {
         tls: Option<Arc<Tls>>,
     ) -> Self {
         let started = Instant::now();
-        let (messages, texts) = (Messages::over(&backend), Texts::default());
+        let (messages, texts) = (backend.open_messages(), Texts::default());
         let host = Arc::new(ServerHost::new(&keys, &drain, &metrics, &settings));
         let service = Service::new(backend.clone(), host);
         let backups = Arc::new(Semaphore::new(BACKUPS_MAX));

@@ -60,7 +60,7 @@ impl Drain {
     }
 
     /// The grants that the server stays for. The first call reads them, after the drain has begun.
-    pub(crate) async fn first_grants(&self, backend: &Backend) -> &Option<Grants> {
+    pub(crate) async fn first_grants(&self, backend: &dyn Backend) -> &Option<Grants> {
         self.0.first_grants.get_or_init(|| read_grants(backend)).await
     }
 
@@ -77,7 +77,7 @@ impl Drain {
 }
 
 /// All grants; `None` if they cannot be read.
-pub(crate) async fn read_grants(backend: &Backend) -> Option<Grants> {
+pub(crate) async fn read_grants(backend: &dyn Backend) -> Option<Grants> {
     let grants = timeout(READ_TIMEOUT, backend.grants()).await.ok()?.ok()?;
     Some(grants.into_iter().map(|grant| (grant.name, grant.token)).collect())
 }

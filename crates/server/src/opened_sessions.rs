@@ -37,7 +37,7 @@ impl OpenedSessions {
     }
 
     /// Removes sessions as they end, so that only open ones are kept. Returns when the backend stops.
-    pub(crate) async fn remove_ended(&self, backend: &Backend) {
+    pub(crate) async fn remove_ended(&self, backend: &dyn Backend) {
         let mut changes = backend.changes(None);
         loop {
             match changes.next().await {
@@ -59,7 +59,7 @@ impl OpenedSessions {
     }
 
     /// Removes the sessions whose end was missed.
-    async fn remove_absent(&self, backend: &Backend) {
+    async fn remove_absent(&self, backend: &dyn Backend) {
         let ids: Vec<SessionId> = self.ends().iter().map(|end| end.id).collect();
         for id in ids {
             if backend.is_over(id).await.unwrap_or(false) {
@@ -69,7 +69,7 @@ impl OpenedSessions {
     }
 
     /// Ends all sessions: their locks are free at once, and their requests leave the queues.
-    pub(crate) async fn end_all(&self, backend: &Backend) {
+    pub(crate) async fn end_all(&self, backend: &dyn Backend) {
         let ending = async {
             loop {
                 let ends = self.ends();

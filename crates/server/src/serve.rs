@@ -331,7 +331,7 @@ impl Service {
     /// Ends the sessions that clients opened here, and then the server. Its clients are gone.
     async fn stop_with_sessions(&self) {
         tracing::info!(event = "input_ended");
-        self.app().opened_sessions.end_all(&self.app().backend).await;
+        self.app().opened_sessions.end_all(&*self.app().backend).await;
         self.app().drain.stop();
     }
 
@@ -341,7 +341,7 @@ impl Service {
             let drain = &self.app().drain;
             drain.begun().await;
             notify::report(notify::ServiceState::Stopping);
-            let held = drain.first_grants(&self.app().backend).await.clone();
+            let held = drain.first_grants(&*self.app().backend).await.clone();
             self.report_drain(held.as_ref().map(Grants::len));
             tokio::select! {
                 () = self.drained(held) => {}
@@ -389,7 +389,7 @@ impl Service {
                 .await;
             let now = Instant::now();
             let is_over = self.app().drain.until().is_some_and(|end| end <= now);
-            let current = read_grants(&self.app().backend).await;
+            let current = read_grants(&*self.app().backend).await;
             reading_took = now.elapsed();
             let is_released = current.is_some_and(|current| {
                 held.get_or_insert_with(|| current.clone()).is_disjoint(&current)

@@ -1,462 +1,261 @@
-//! The two backends behind one interface.
+//! What the service needs of a log or a database.
 
 #[cfg(feature = "database")]
-use futures::future::join_all;
+mod database;
+#[cfg(feature = "log")]
+mod log;
+
+use std::any::Any;
+use std::fmt::Debug;
+use std::ops::Range;
+
+use futures::future::BoxFuture;
 use tenure_api::Timestamp;
 use tenure_core::{
-    Command, GrantView, KeyName, KeyRecord, LockName, LockView, Page, SessionEnd, SessionHandle,
-    SessionId, SessionView, Stats, SubmitError, Token, Unready, Usage,
+    Command, FoundLock, GrantView, HistoryEntry, HolderWait, KeyName, KeyRecord, LockName,
+    LockView, Occupancy, Page, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd,
+    SessionHandle, SessionId, SessionView, Stats, SubmitError, TableName, TableView, TablesView,
+    Token, Unready, Usage, WallTime,
 };
-#[cfg(feature = "database")]
-use tenure_database::Database;
-#[cfg(feature = "log")]
-use tenure_log::Log;
 
-#[cfg(feature = "database")]
-use crate::feed::DatabaseSubscription;
-use crate::feed::{Cursor, InvalidCursor, OLDEST, Subscription};
-use crate::page;
-use crate::reply::{self, Reply};
-use crate::status::{BackendStatus, Durability};
+use crate::feed::{Cursor, InvalidCursor, Subscription};
+use crate::messages::Messages;
+use crate::reply::Reply;
+use crate::status::BackendStatus;
 
-/// A log or a database; a cheap handle. Reads return everything that was acknowledged before them.
-#[derive(Clone, Debug)]
-pub enum Backend {
-    /// A log.
-    #[cfg(feature = "log")]
-    Log(Log),
-    /// Records in a database.
-    #[cfg(feature = "database")]
-    Database(Database),
+/// The result of a call that may have to ask another node or the database.
+pub type BackendFuture<'a, T> = BoxFuture<'a, Result<T, SubmitError>>;
+
+/// How recent a read is. Each level includes those before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Freshness {
+    /// What this server knows without asking. It may be old.
+    #[default]
+    Local,
+    /// It includes everything that was acknowledged before the read.
+    Current,
+    /// On a log, remaining times are not too high either. That costs a write.
+    CurrentTimes,
 }
 
-impl Backend {
+/// A log or a database. Reads return everything that was acknowledged before them, unless they say otherwise.
+pub trait Backend: Any + Debug + Send + Sync {
     /// Carries out a command, and returns when it is durable and applied. Dropping the future does not undo it.
-    pub async fn submit(&self, command: Command) -> Result<Reply, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => Ok(reply::of_log(log, log.submit(command).await?)),
-            #[cfg(feature = "database")]
-            Backend::Database(database) => {
-                // Boxed, so that a request to a log does not carry the memory of one to a database.
-                Ok(reply::of_database(database.submit(command).await?))
-            }
-        }
-    }
+    fn submit(&self, command: Command) -> BackendFuture<'_, Reply>;
 
     /// Carries out commands that do not depend on each other: a log all in one batch, a database at the same time.
-    pub async fn submit_all(&self, commands: Vec<Command>) -> Result<Vec<Reply>, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => {
-                let replies = log.submit_all(commands).await?.into_iter();
-                Ok(replies.map(|reply| reply::of_log(log, reply)).collect())
-            }
-            #[cfg(feature = "database")]
-            Backend::Database(database) => {
-                let submitted = commands.into_iter().map(|command| database.submit(command));
-                // All of them end, also if one fails: a command that has begun takes effect.
-                let replies = join_all(submitted).await.into_iter();
-                replies.map(|reply| Ok(reply::of_database(reply?))).collect()
-            }
-        }
-    }
+    fn submit_all(&self, commands: Vec<Command>) -> BackendFuture<'_, Vec<Reply>>;
 
     /// Carries out a command in the background, without a reply. Never blocks. The command is lost if the backend stops
     /// first.
-    pub fn submit_later(&self, command: Command) {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.submit_later(command),
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.submit_later(command),
-        }
-    }
+    fn submit_later(&self, command: Command);
+
+    /// Whether the grant of a request without an id is released if its caller is gone.
+    fn releases_undelivered_grants(&self) -> bool;
 
     /// One lock; an unused one is free.
-    pub async fn lock(&self, name: &LockName) -> Result<LockView, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read(|machine| machine.lock(name)).await,
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.lock(name).await,
-        }
-    }
+    fn lock<'a>(&'a self, name: &'a LockName) -> BackendFuture<'a, LockView>;
 
     /// A page of the locks whose names begin with one of `prefixes`, in the page's order; the page's own prefix is
     /// ignored. The prefixes are sorted, and none begins with another.
-    pub async fn locks(
-        &self,
-        page: &Page<'_>,
-        prefixes: &[String],
-    ) -> Result<Vec<LockView>, SubmitError> {
-        let of = |prefix| Page { prefix, ..page.clone() };
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => {
-                let read = log.read(|machine| {
-                    prefixes.iter().map(|prefix| machine.locks(&of(prefix))).collect()
-                });
-                Ok(page::merged(page, read.await?))
-            }
-            #[cfg(feature = "database")]
-            Backend::Database(database) => {
-                let mut pages = Vec::new();
-                for prefix in prefixes {
-                    pages.push(database.locks(&of(prefix)).await?);
-                }
-                Ok(page::merged(page, pages))
-            }
-        }
-    }
+    fn locks<'a>(
+        &'a self,
+        page: &'a Page<'a>,
+        prefixes: &'a [String],
+    ) -> BackendFuture<'a, Vec<LockView>>;
+
+    /// A page of locks, without asking another node.
+    fn local_locks<'a>(&'a self, page: &'a Page<'a>) -> BackendFuture<'a, Vec<LockView>>;
 
     /// The locks with the longest queues, longest first, at most `max`.
-    pub async fn longest_queues(&self, max: usize) -> Result<Vec<LockView>, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read(|machine| machine.longest_queues(max)).await,
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.longest_queues(max).await,
-        }
-    }
+    fn longest_queues(&self, max: usize) -> BackendFuture<'_, Vec<LockView>>;
 
     /// Whether a token belongs to a live grant, and the lock's latest token.
-    pub async fn check(
-        &self,
-        name: &LockName,
+    fn check<'a>(
+        &'a self,
+        name: &'a LockName,
         token: Token,
-    ) -> Result<(bool, Option<Token>), SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read(|machine| machine.check(name, token)).await,
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.check(name, token).await,
-        }
-    }
+    ) -> BackendFuture<'a, (bool, Option<Token>)>;
+
+    /// What this process knows of these locks, and how recent that is.
+    fn local_occupancies(
+        &self,
+        names: &[LockName],
+    ) -> Result<(Vec<Occupancy>, Freshness), SubmitError>;
+
+    /// Like [`Self::local_occupancies`], but current, and at least as recent as `wanted`.
+    fn occupancies<'a>(
+        &'a self,
+        names: &'a [LockName],
+        wanted: Freshness,
+    ) -> BackendFuture<'a, (Vec<Occupancy>, Freshness)>;
 
     /// The locks that the lease with this hash holds or waits for.
-    pub async fn names_of_lease(&self, hash: &[u8; 32]) -> Result<Vec<LockName>, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read(|machine| machine.names_of_lease(hash)).await,
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.names_of_lease(hash).await,
-        }
-    }
+    fn names_of_lease<'a>(&'a self, hash: &'a [u8; 32]) -> BackendFuture<'a, Vec<LockName>>;
 
     /// All grants in order of their tokens.
-    pub async fn grants(&self) -> Result<Vec<GrantView>, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read(|machine| machine.grants()).await,
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.grants().await,
-        }
-    }
+    fn grants(&self) -> BackendFuture<'_, Vec<GrantView>>;
+
+    /// What the holder with this token waits for.
+    fn waits_of_holder<'a>(
+        &'a self,
+        name: &'a LockName,
+        token: Token,
+    ) -> BackendFuture<'a, Vec<HolderWait>>;
+
+    /// The next part of a search of the locks that this process knows.
+    fn scan_part(
+        &self,
+        prefix: &str,
+        after: &str,
+        search: Option<&Search>,
+    ) -> Result<ScanPart<FoundLock>, SubmitError>;
+
+    /// The next part of the past grants that ended in a range of time, and were lost or followed a long wait.
+    fn scan_troubled_grants(
+        &self,
+        prefix: &str,
+        after: &str,
+        ends: &Range<WallTime>,
+    ) -> Result<ScanPart<(LockName, HistoryEntry)>, SubmitError>;
 
     /// A session; `None`: there is none, or it has ended.
-    pub async fn session(&self, id: SessionId) -> Result<Option<SessionView>, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read(|machine| machine.session(id)).await,
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.session(id).await,
-        }
-    }
+    fn session(&self, id: SessionId) -> BackendFuture<'_, Option<SessionView>>;
 
     /// Whether a session has ended. That is final: no id is used twice.
-    pub async fn is_over(&self, id: SessionId) -> Result<bool, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read(|machine| machine.session(id).is_none()).await,
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.is_over(id).await,
-        }
-    }
+    fn is_over(&self, id: SessionId) -> BackendFuture<'_, bool>;
 
     /// Sessions after one, by id, at most `limit`.
-    pub async fn sessions(
+    fn sessions(
         &self,
         after: Option<SessionId>,
         limit: usize,
-    ) -> Result<Vec<SessionView>, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read(|machine| machine.sessions(after, limit)).await,
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.sessions(after, limit).await,
-        }
-    }
+    ) -> BackendFuture<'_, Vec<SessionView>>;
 
     /// How many sessions are open.
-    pub async fn session_count(&self) -> Result<usize, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read(|machine| machine.session_count()).await,
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.session_count().await,
-        }
-    }
+    fn session_count(&self) -> BackendFuture<'_, usize>;
 
     /// Whether a handle belongs to an open session, and if not, why.
-    pub async fn verify_session(
-        &self,
-        handle: &SessionHandle,
-    ) -> Result<Result<(), SessionEnd>, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read(|machine| machine.verify_session(handle)).await,
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.verify_session(handle).await,
-        }
-    }
+    fn verify_session<'a>(
+        &'a self,
+        handle: &'a SessionHandle,
+    ) -> BackendFuture<'a, Result<(), SessionEnd>>;
 
     /// The API keys made at run time.
-    pub async fn keys(&self) -> Result<Vec<KeyRecord>, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read(|machine| machine.keys()).await,
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.keys().await,
-        }
-    }
+    fn keys(&self) -> BackendFuture<'_, Vec<KeyRecord>>;
+
+    /// One row; `None`: there is none.
+    fn row<'a>(&'a self, name: &'a RowName) -> BackendFuture<'a, Option<RowView>>;
+
+    /// A page of the rows with one prefix.
+    fn rows_under<'a>(&'a self, page: &'a RowsPage<'a>) -> BackendFuture<'a, RowsView>;
+
+    /// One table; `None`: there is none.
+    fn table<'a>(&'a self, name: &'a TableName) -> BackendFuture<'a, Option<TableView>>;
+
+    /// Tables after one, at most `limit`.
+    fn tables<'a>(
+        &'a self,
+        after: Option<&'a TableName>,
+        limit: usize,
+    ) -> BackendFuture<'a, TablesView>;
+
+    /// The tables that clients cannot reach directly, in no order.
+    fn internal_tables(&self) -> BackendFuture<'_, Vec<TableView>>;
 
     /// Counts over everything, and what each of these keys has, from memory: no other node and no database is asked.
-    /// They may be some seconds old. `None` if they may be older.
-    pub async fn local_counts(&self, keys: &[KeyName]) -> Option<(Stats, Vec<Usage>)> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => {
-                let counts = log.read_local(|machine| {
-                    (machine.stats(), keys.iter().map(|key| machine.usage(key)).collect())
-                });
-                counts.ok()
-            }
-            #[cfg(feature = "database")]
-            Backend::Database(database) if database.status().reason == Some(Unready::StoreDown) => {
-                None
-            }
-            #[cfg(feature = "database")]
-            Backend::Database(database) => {
-                let mut usages = Vec::new();
-                for key in keys {
-                    usages.push(database.usage(key).await.ok()?);
-                }
-                Some((database.stats().await.ok()?, usages))
-            }
-        }
-    }
+    /// They may be some seconds old. An error if they may be older.
+    fn local_counts<'a>(&'a self, keys: &'a [KeyName]) -> BackendFuture<'a, (Stats, Vec<Usage>)>;
 
     /// Counts over everything.
-    pub async fn stats(&self) -> Result<Stats, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read(|machine| machine.stats()).await,
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.stats().await,
-        }
-    }
+    fn stats(&self) -> BackendFuture<'_, Stats>;
 
     /// The changes after a cursor of this backend; `None`: from now on. A cursor that is no longer known begins with a
     /// resync.
-    pub fn changes(&self, after: Option<Cursor>) -> Subscription {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => Subscription::Log(log.changes(after.map(in_log))),
-            #[cfg(feature = "database")]
-            Backend::Database(database) => {
-                let after = after.map_or_else(|| database.cursor(), in_database);
-                Subscription::Database(DatabaseSubscription::new(
-                    database.changes(Some(after.clone())),
-                    after,
-                ))
-            }
-        }
-    }
-
-    /// Waits until this node knows a cursor of another node of the cluster.
-    pub async fn catch_up_to(&self, cursor: &Cursor) -> Result<(), SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.catch_up_to(in_log(cursor.clone())).await,
-            #[cfg(feature = "database")]
-            Backend::Database(_) => Ok(()),
-        }
-    }
+    fn changes(&self, after: Option<Cursor>) -> Subscription;
 
     /// The changes of one session after a cursor: lost grants, recalls, its end.
-    pub fn session_changes(&self, id: SessionId, after: Cursor) -> Subscription {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => Subscription::Log(log.session_changes(id, in_log(after))),
-            #[cfg(feature = "database")]
-            Backend::Database(database) => {
-                let after = in_database(after);
-                let changes = database.session_changes(id, Some(after.clone()));
-                Subscription::Database(DatabaseSubscription::new(changes, after))
-            }
-        }
-    }
+    fn session_changes(&self, id: SessionId, after: Cursor) -> Subscription;
+
+    /// Waits until this node knows a cursor of another node of the cluster.
+    fn catch_up_to<'a>(&'a self, cursor: &'a Cursor) -> BackendFuture<'a, ()>;
 
     /// The cursor after the last change that this process knows.
-    pub fn cursor(&self) -> Cursor {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => Cursor::Log(log.cursor()),
-            #[cfg(feature = "database")]
-            Backend::Database(database) => Cursor::Database(database.cursor()),
-        }
-    }
+    fn cursor(&self) -> Cursor;
 
     /// The cursor after the last change. A process that does not observe the whole database asks the database for it.
-    pub async fn latest_cursor(&self) -> Result<Cursor, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => Ok(Cursor::Log(log.cursor())),
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.latest_cursor().await.map(Cursor::Database),
-        }
+    fn latest_cursor(&self) -> BackendFuture<'_, Cursor>;
+
+    /// The cursor before the first kept change at or after a time.
+    fn cursor_before(&self, time: WallTime) -> Cursor;
+
+    /// Reads the text of a cursor. `0` is the oldest change that is kept now.
+    fn parse_cursor(&self, text: &str) -> Result<Cursor, InvalidCursor>;
+
+    /// The time from which this process keeps all changes.
+    fn changes_since(&self) -> WallTime;
+
+    /// Messages between all programs that share this backend. A process calls this once.
+    fn open_messages(&self) -> Messages;
+
+    /// The status of the backend.
+    fn status(&self) -> BackendStatus;
+
+    /// Resolves as soon as the backend is not ready, for a reason that `counts`.
+    fn unready(&self, counts: fn(Unready) -> bool) -> BoxFuture<'_, ()>;
+
+    /// Tells the other nodes of a cluster that this one is about to stop. Resolves once all of them stop, too. Never
+    /// resolves without a cluster.
+    fn announce_stop(&self) -> BoxFuture<'_, ()>;
+
+    /// Resolves when the backend has ended, whether it was stopped or failed. A database never ends.
+    fn ended(&self) -> BoxFuture<'_, ()>;
+
+    /// Rejects new commands, replies to those that were submitted, and closes everything. A second call does nothing.
+    fn stop(&self) -> BoxFuture<'_, ()>;
+}
+
+impl dyn Backend {
+    /// The log or the database itself, for what only one of them has.
+    pub fn downcast_ref<B: Backend>(&self) -> Option<&B> {
+        (self as &dyn Any).downcast_ref()
     }
 
     /// Reads a cursor. `0` is the oldest change, and a time the first change from then on. Which one that is can change,
     /// so it becomes a fixed cursor here.
     pub fn read_cursor(&self, text: &str) -> Result<Cursor, InvalidCursor> {
-        if let Ok(Timestamp(time)) = text.parse() {
-            return Ok(self.cursor_before(time));
-        }
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) if text == OLDEST => Ok(Cursor::Log(log.oldest())),
-            #[cfg(feature = "database")]
-            Backend::Database(database) if text == OLDEST => {
-                Ok(Cursor::Database(database.oldest()))
-            }
-            #[cfg(feature = "log")]
-            Backend::Log(_) => text.parse().map(Cursor::Log).map_err(|_| InvalidCursor),
-            #[cfg(feature = "database")]
-            Backend::Database(_) => Cursor::of_database(text),
+        match text.parse() {
+            Ok(Timestamp(time)) => Ok(self.cursor_before(time)),
+            Err(_) => self.parse_cursor(text),
         }
     }
 
-    /// The status of the backend.
-    pub fn status(&self) -> BackendStatus {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => status_of_log(log),
-            #[cfg(feature = "database")]
-            Backend::Database(database) => status_of_database(database),
-        }
-    }
-
-    /// Resolves as soon as the backend is not ready, for a reason that `counts`.
-    pub async fn unready(&self, counts: fn(Unready) -> bool) {
-        // The wait cannot fail: the sender of the status lives as long as this handle.
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => {
-                let _ = log.watch_status().wait_for(|now| now.reason.is_some_and(counts)).await;
-            }
-            #[cfg(feature = "database")]
-            Backend::Database(database) => {
-                let mut status = database.watch_status();
-                let _ = status.wait_for(|now| now.reason.is_some_and(counts)).await;
+    /// A page of the rows whose keys begin with one of `prefixes`; the page's own prefix is ignored. The prefixes are
+    /// sorted, and none begins with another.
+    pub async fn rows(
+        &self,
+        page: &RowsPage<'_>,
+        prefixes: &[String],
+    ) -> Result<RowsView, SubmitError> {
+        let mut whole = RowsView::default();
+        for prefix in prefixes {
+            let limit = page.limit - whole.rows.len();
+            let more = self.rows_under(&RowsPage { prefix, limit, ..page.clone() }).await?;
+            whole.rows.extend(more.rows);
+            whole.next = more.next;
+            if whole.next.is_some() {
+                break;
             }
         }
+        Ok(whole)
     }
 
-    /// The state of the cluster that shares the log; `None`: the log is of one node.
-    #[cfg(feature = "log")]
-    pub async fn cluster(&self) -> Option<tenure_log::Report> {
-        match self {
-            Backend::Log(log) => log.cluster().await,
-            #[cfg(feature = "database")]
-            Backend::Database(_) => None,
-        }
-    }
-
-    /// Tells the other nodes of a cluster that this one is about to stop. Resolves once all of them stop, too. Never
-    /// resolves without a cluster.
-    pub async fn announce_stop(&self) {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.announce_stop().await,
-            #[cfg(feature = "database")]
-            Backend::Database(_) => std::future::pending().await,
-        }
-    }
-
-    /// Resolves when the backend has ended, whether it was stopped or failed. A database never ends.
-    pub async fn ended(&self) {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.ended().await,
-            #[cfg(feature = "database")]
-            Backend::Database(_) => std::future::pending().await,
-        }
-    }
-
-    /// Rejects new commands, replies to those that were submitted, and closes everything. A second call does nothing.
-    pub async fn stop(&self) {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.stop().await,
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.stop().await,
-        }
-    }
-}
-
-#[cfg(feature = "log")]
-fn in_log(cursor: Cursor) -> tenure_log::Cursor {
-    match cursor {
-        Cursor::Log(cursor) => cursor,
-        #[cfg(feature = "database")]
-        Cursor::Database(_) => unreachable!("a backend gets only cursors that it has read itself"),
-    }
-}
-
-#[cfg(feature = "database")]
-fn in_database(cursor: Cursor) -> tenure_store::Cursor {
-    match cursor {
+    /// Like [`Backend::submit`], but allocates no future on a log. Nearly every request passes here.
+    pub(crate) async fn submit_unboxed(&self, command: Command) -> Result<Reply, SubmitError> {
         #[cfg(feature = "log")]
-        Cursor::Log(_) => unreachable!("a backend gets only cursors that it has read itself"),
-        Cursor::Database(cursor) => cursor,
-    }
-}
-
-#[cfg(feature = "log")]
-fn status_of_log(log: &Log) -> BackendStatus {
-    let status = log.status();
-    BackendStatus {
-        ready: status.ready,
-        reason: status.reason,
-        cause: status.fault.map(|fault| fault.to_string()),
-        durability: match status.durability {
-            tenure_log::Durability::Disk => Durability::Disk,
-            tenure_log::Durability::Memory => Durability::Memory,
-        },
-        node: status.node,
-        term: status.term,
-        cluster: log.is_in_cluster(),
-        store: None,
-        warnings: Vec::new(),
-        efficiency_only: false,
-    }
-}
-
-#[cfg(feature = "database")]
-fn status_of_database(database: &Database) -> BackendStatus {
-    let status = database.status();
-    BackendStatus {
-        ready: status.ready,
-        reason: status.reason,
-        cause: None,
-        durability: Durability::Database,
-        node: 0,
-        term: 0,
-        cluster: false,
-        store: Some(status.driver),
-        warnings: status.warnings,
-        efficiency_only: status.efficiency_only,
+        if let Some(log) = self.downcast_ref() {
+            return log::submit(log, command).await;
+        }
+        self.submit(command).await
     }
 }

@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 
 use tenure_core::resource::Begin;
-use tenure_database::InjectedBug;
+use tenure_database::{Database, InjectedBug};
 
 use crate::Backend;
 
-impl Backend {
+impl dyn Backend {
     /// A begin, without its request id if the backend has that bug.
     pub(crate) fn with_bug<'a>(&self, begin: &'a Begin) -> Cow<'a, Begin> {
         match self.has_bug(InjectedBug::BeginsAgain) {
@@ -17,10 +17,6 @@ impl Backend {
     }
 
     pub(crate) fn has_bug(&self, bug: InjectedBug) -> bool {
-        match self {
-            Backend::Database(database) => database.injected_bug() == Some(bug),
-            #[cfg(feature = "log")]
-            Backend::Log(_) => false,
-        }
+        self.downcast_ref().and_then(Database::injected_bug) == Some(bug)
     }
 }

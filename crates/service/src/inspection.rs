@@ -5,30 +5,16 @@ use std::ops::Range;
 
 use futures::FutureExt;
 use tenure_core::{
-    Change, FoundLock, HistoryEntry, HolderWait, LockChange, LockName, LockView, Page, ScanPart,
-    Search, SubmitError, TableView, Token, WallTime,
+    Change, FoundLock, HistoryEntry, LockChange, LockName, LockView, Page, ScanPart, Search,
+    SubmitError, WallTime,
 };
 
-use crate::{Backend, Cursor, Event};
+use crate::{Backend, Event};
 
 /// Changes that one reader visits at most, in case they arrive as fast as it reads.
 const VISITED_CHANGES_MAX: usize = 2_000_000;
 
-impl Backend {
-    /// What the holder with this token waits for.
-    pub async fn waits_of_holder(
-        &self,
-        name: &LockName,
-        token: Token,
-    ) -> Result<Vec<HolderWait>, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read_local(|machine| machine.waits_of_holder(name, token)),
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.waits_of_holder(name, token).await,
-        }
-    }
-
+impl dyn Backend {
     /// Visits the locks that a search finds, in order of name, until `visit` returns false. The prefixes are sorted, and
     /// none begins with another.
     pub(crate) async fn scan(
@@ -52,34 +38,12 @@ impl Backend {
         ends: Range<WallTime>,
         mut visit: impl FnMut(LockName, HistoryEntry),
     ) -> Result<(), SubmitError> {
-        let part = |prefix: &str, after: &str| match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read_local(|it| it.scan_troubled_grants(prefix, after, &ends)),
-            #[cfg(feature = "database")]
-            Backend::Database(_) => {
-                let _unused = (prefix, after, &ends);
-                Ok(ScanPart { found: Vec::new(), next: None })
-            }
-        };
+        let part = |prefix: &str, after: &str| self.scan_troubled_grants(prefix, after, &ends);
         let visit = |(name, past)| {
             visit(name, past);
             true
         };
         visit_parts(prefixes, "", part, visit).await
-    }
-
-    fn scan_part(
-        &self,
-        prefix: &str,
-        after: &str,
-        search: Option<&Search>,
-    ) -> Result<ScanPart<FoundLock>, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read_local(|machine| machine.scan(prefix, after, search)),
-            #[cfg(feature = "database")]
-            Backend::Database(database) => Ok(database.scan(prefix, after, search)),
-        }
     }
 
     /// A lock that a scan has found, as lists show it.
@@ -88,43 +52,8 @@ impl Backend {
         name: &LockName,
     ) -> Result<Option<LockView>, SubmitError> {
         let page = Page::by_name(name.as_str(), "", 1);
-        let mut locks = match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read_local(|machine| machine.locks(&page))?,
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.locks(&page).await?,
-        };
+        let mut locks = self.local_locks(&page).await?;
         Ok(locks.pop().filter(|lock| lock.name == *name))
-    }
-
-    /// The tables that clients cannot reach directly, in no order.
-    pub(crate) async fn internal_tables(&self) -> Result<Vec<TableView>, SubmitError> {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.read(|machine| machine.internal_tables()).await,
-            #[cfg(feature = "database")]
-            Backend::Database(database) => Ok(database.internal_tables()),
-        }
-    }
-
-    /// The cursor before the first kept change at or after a time.
-    pub(crate) fn cursor_before(&self, time: WallTime) -> Cursor {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => Cursor::Log(log.cursor_before(time)),
-            #[cfg(feature = "database")]
-            Backend::Database(database) => Cursor::Database(database.cursor_before(time)),
-        }
-    }
-
-    /// The time from which this process keeps all changes.
-    pub fn changes_since(&self) -> WallTime {
-        match self {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => log.changes_since(),
-            #[cfg(feature = "database")]
-            Backend::Database(database) => database.changes_since(),
-        }
     }
 
     /// Visits the kept changes of locks from a time on.

@@ -6,8 +6,8 @@
 //! 2. A method of [`Service`] (in `requests/`, a file for each subject) checks the fields against their bounds and the
 //!    key's prefixes, adds defaults and secrets, and makes a command of `tenure-core`. It does not check whether a lock
 //!    is free: only the rules decide that.
-//! 3. [`Backend`] passes the command to a log or to a database. Which of them is chosen once, at the start; what only one
-//!    of them has is in [`BackendStatus`].
+//! 3. A [`Backend`] executes the command: a log or a database, each with a file in `backend/`. Which of them is chosen
+//!    once, at the start; [`BackendStatus`] says how they differ.
 //! 4. The answer of the rules becomes a response of `tenure-api`, or an [`Error`]. `error.rs` has all status codes.
 //!
 //! # Waiting
@@ -49,13 +49,10 @@ mod resources;
 mod runtime;
 mod service;
 mod status;
-mod tables;
 mod timeline;
 
-pub use backend::Backend;
+pub use backend::{Backend, BackendFuture, Freshness};
 pub use error::Error;
-#[cfg(feature = "database")]
-pub use feed::DatabaseSubscription;
 pub use feed::{Cursor, Event, InvalidCursor, Subscription};
 pub use host::{CountedEvent, Host};
 pub use identity::{
@@ -64,7 +61,7 @@ pub use identity::{
 pub use messages::{Listener, Messages};
 pub use reply::{Outcome, Reply};
 pub use requests::{
-    AcquireOutcome, Freshness, HOLD_MAX, NamedGrant, ReleaseOnDrop, SessionEvent, duration_within,
+    AcquireOutcome, HOLD_MAX, NamedGrant, ReleaseOnDrop, SessionEvent, duration_within,
     visible_prefixes,
 };
 pub use resources::{Actor, ResourceView, ResourcesPage, ResourcesView, resource_changed};

@@ -19,7 +19,7 @@ mod tables;
 mod tests;
 mod wait_chain;
 
-pub use by_name::{Freshness, NamedGrant};
+pub use by_name::NamedGrant;
 pub use fields::{HOLD_MAX, duration_within, visible_prefixes};
 pub(crate) use folders::folder_of;
 pub use queue::{AcquireOutcome, ReleaseOnDrop};

@@ -33,7 +33,7 @@ pub struct Actor {
     pub session: SessionHandle,
 }
 
-impl Backend {
+impl dyn Backend {
     /// Begins to work on a resource. Returns the resource with its operation.
     pub async fn begin_work(&self, actor: &Actor, name: &Name, begin: &Begin) -> Ruling<Resource> {
         #[cfg(feature = "injected-bugs")]

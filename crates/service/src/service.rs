@@ -17,7 +17,7 @@ use crate::runtime::ServiceRuntime;
 /// identity. Whether the key has the role for the request is checked by the caller, before it reads the request.
 #[derive(Clone)]
 pub struct Service {
-    pub(crate) backend: Backend,
+    pub(crate) backend: Arc<dyn Backend>,
     pub(crate) host: Arc<dyn Host>,
     pub(crate) runtime: Arc<dyn Runtime>,
 }
@@ -30,29 +30,33 @@ impl fmt::Debug for Service {
 
 impl Service {
     /// The service of a server. Must be called within a tokio runtime.
-    pub fn new(backend: Backend, host: Arc<dyn Host>) -> Self {
+    pub fn new(backend: Arc<dyn Backend>, host: Arc<dyn Host>) -> Self {
         Service::with_runtime(backend, host, Arc::new(ServiceRuntime::current()))
     }
 
     /// The service of a server whose timers and secrets come from `runtime`, as in the simulation.
-    pub fn with_runtime(backend: Backend, host: Arc<dyn Host>, runtime: Arc<dyn Runtime>) -> Self {
+    pub fn with_runtime(
+        backend: Arc<dyn Backend>,
+        host: Arc<dyn Host>,
+        runtime: Arc<dyn Runtime>,
+    ) -> Self {
         Service { backend, host, runtime }
     }
 
     /// The service of a program that serves only itself. Must be called within a tokio runtime.
-    pub fn in_process(backend: Backend) -> Self {
+    pub fn in_process(backend: Arc<dyn Backend>) -> Self {
         Service::new(backend, Arc::new(InProcess))
     }
 
     /// The backend.
-    pub fn backend(&self) -> &Backend {
+    pub fn backend(&self) -> &Arc<dyn Backend> {
         &self.backend
     }
 
     /// Submits a command to the backend, and shows it and its answer to the host.
     pub(crate) async fn execute(&self, command: Command) -> Result<Reply, SubmitError> {
         self.host.submitting(&command);
-        let reply = self.backend.submit(command).await;
+        let reply = self.backend.submit_unboxed(command).await;
         self.host.answered(reply.as_ref().map(|reply| &reply.answer));
         reply
     }

@@ -57,7 +57,7 @@ pub struct Server {
     /// The node that it runs on.
     pub node: Node,
     /// Its engine; `None` while it is down or starting.
-    pub engine: Option<Backend>,
+    pub engine: Option<Arc<dyn Backend>>,
     /// Whether a task is restarting it, so that no other one may.
     pub is_restarting: bool,
 }
@@ -167,7 +167,7 @@ impl Deployment {
     }
 
     /// The engine of a server; `None` while it is down or starting.
-    pub fn backend(&self, server: usize) -> Option<Backend> {
+    pub fn backend(&self, server: usize) -> Option<Arc<dyn Backend>> {
         self.server(server).lock().engine.clone()
     }
 
@@ -196,7 +196,7 @@ impl Deployment {
         command: Command,
     ) -> Result<Answer, SubmitError> {
         let deployment = self.clone();
-        let answering = move |node: Node, backend: Backend| async move {
+        let answering = move |node: Node, backend: Arc<dyn Backend>| async move {
             let host = RequestHost::new(deployment, node);
             host.submitting(&command);
             let answer = backend.submit(command).await.map(|reply| reply.answer);
@@ -212,7 +212,7 @@ impl Deployment {
         from: &Node,
         to: usize,
         patience: Duration,
-        work: impl FnOnce(Node, Backend) -> F + Send + 'static,
+        work: impl FnOnce(Node, Arc<dyn Backend>) -> F + Send + 'static,
     ) -> Result<T, NoResponse>
     where
         T: Send + 'static,
@@ -230,7 +230,7 @@ impl Deployment {
         &self,
         from: &Node,
         to: usize,
-        work: impl FnOnce(Node, Backend) -> F + Send + 'static,
+        work: impl FnOnce(Node, Arc<dyn Backend>) -> F + Send + 'static,
     ) -> Result<T, NoResponse>
     where
         T: Send + 'static,
@@ -285,7 +285,7 @@ impl Deployment {
     fn arrive<T, F>(
         &self,
         to: usize,
-        work: impl FnOnce(Node, Backend) -> F + Send + 'static,
+        work: impl FnOnce(Node, Arc<dyn Backend>) -> F + Send + 'static,
         sender: oneshot::Sender<Result<T, NoResponse>>,
         far: bool,
     ) where

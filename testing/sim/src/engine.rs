@@ -5,6 +5,8 @@ mod database;
 mod entry_history;
 pub(crate) mod record;
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
 use tenure_service::Backend;
 
@@ -29,7 +31,7 @@ pub trait EngineFactory: RecordDecoder {
         node: Node,
         store: SimStore,
         scope: Scope,
-    ) -> BoxFuture<'static, Option<Backend>>;
+    ) -> BoxFuture<'static, Option<Arc<dyn Backend>>>;
 
     /// A run begins on this thread.
     fn enter(&self, _world: &World, _checker: &Checker) {}

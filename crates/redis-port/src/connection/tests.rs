@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use tenure_core::{KeyName, Role};
 use tenure_log::{Log, Options};
-use tenure_service::{Backend, Identity, NotIdentified, Service};
+use tenure_service::{Identity, NotIdentified, Service};
 
 use super::*;
 use crate::Reason;
@@ -41,7 +41,7 @@ impl Client for Anyone {
 /// The replies to a client that sends all its commands and then closes its side.
 async fn replies(commands: &str) -> String {
     let log = Log::open(Options::memory()).await.unwrap();
-    let port = Port::new(Service::in_process(Backend::Log(log)), None);
+    let port = Port::new(Service::in_process(Arc::new(log)), None);
     let (mut near, mut far) = tokio::io::duplex(1 << 20);
     near.write_all(commands.as_bytes()).await.unwrap();
     near.shutdown().await.unwrap();
@@ -64,7 +64,7 @@ async fn commands_on_one_key_keep_their_order_in_a_long_pipeline() {
 #[tokio::test]
 async fn late_shortening_does_not_undo_a_later_extension() {
     let log = Log::open(Options::memory()).await.unwrap();
-    let (service, pacing) = (Service::in_process(Backend::Log(log)), Pacing::default());
+    let (service, pacing) = (Service::in_process(Arc::new(log)), Pacing::default());
     let job = |command: &'static str| {
         let words: Vec<Bytes> = command.split(' ').map(Bytes::from).collect();
         let program = Program::Command(Verb::parse(&words[0], words.len() - 1).unwrap());

@@ -77,7 +77,7 @@ async fn is_renewed(
     token: &Lease,
     record: LeaseRecord,
 ) -> bool {
-    let mut release = ReleaseOnDrop::new(&app.backend, caller.caller(), record);
+    let mut release = ReleaseOnDrop::new(&*app.backend, caller.caller(), record);
     let request = RenewRequest { lease: Some(*token), ..RenewRequest::default() };
     let renewed = app.service.renew_lock(caller, wanted.name.clone(), request).await;
     if renewed.is_ok() {

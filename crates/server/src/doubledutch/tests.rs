@@ -1,5 +1,6 @@
 //! The routes over a log in memory or on disk, without a socket. Tests with sockets are in `tests/all/doubledutch`.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
@@ -11,7 +12,7 @@ use tenure_core::{
     Permits, Prefix, Role, Weight,
 };
 use tenure_log::{Log, Options};
-use tenure_service::{Backend, Event, Subscription};
+use tenure_service::{Event, Subscription};
 use tokio::task::JoinHandle;
 use tower::ServiceExt;
 
@@ -53,7 +54,7 @@ impl Server {
         let mut keys = vec![key("doubledutch", KEY, &[Role::Lock], &[])];
         keys.extend(more_keys);
         Server(App::new(
-            Backend::Log(log),
+            Arc::new(log),
             Keys::new(keys, metrics.clone()),
             Drain::new(),
             metrics,

@@ -12,7 +12,7 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Metric, Registry};
 use tenure_core::{KeyName, KeyRecord, Stats, Usage};
-use tenure_service::{Backend, BackendStatus};
+use tenure_service::BackendStatus;
 
 use super::Metrics;
 use crate::app::App;
@@ -51,7 +51,7 @@ async fn now(app: &App) -> ScrapedState {
     let made: Vec<KeyRecord> = app.keys.run_time().into_iter().take(KEY_SERIES_MAX).collect();
     let fixed = app.keys.fixed().into_iter().map(|key| key.name);
     let names: Vec<KeyName> = fixed.chain(made.iter().map(|key| key.name.clone())).collect();
-    let (stats, usages) = app.backend.local_counts(&names).await.unzip();
+    let (stats, usages) = app.backend.local_counts(&names).await.ok().unzip();
     ScrapedState {
         stats,
         usages: names.into_iter().zip(usages.unwrap_or_default()).collect(),
@@ -72,9 +72,11 @@ fn registry(now: &ScrapedState, app: &App, feed_lag: Duration) -> Registry {
         machine(&mut r, stats);
     }
     keys(&mut r, now);
-    match &app.backend {
-        Backend::Log(backend) => log::register(&mut r, backend),
-        Backend::Database(backend) => database::register(&mut r, backend),
+    if let Some(backend) = app.backend.downcast_ref() {
+        log::register(&mut r, backend);
+    }
+    if let Some(backend) = app.backend.downcast_ref() {
+        database::register(&mut r, backend);
     }
     r
 }

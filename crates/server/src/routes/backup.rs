@@ -11,7 +11,6 @@ use http::{HeaderValue, header};
 use tenure_api::Problem;
 use tenure_core::Role;
 use tenure_log::Backup;
-use tenure_service::Backend;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::call::Call;
@@ -37,7 +36,7 @@ pub(super) async fn get(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Operator)?;
     caller.must_cover_all()?;
     call.no_query()?;
-    let Backend::Log(log) = &call.app.backend else {
+    let Some(log) = call.app.backend.downcast_ref::<tenure_log::Log>() else {
         let mut error = Error::not_supported("backup");
         error.backend = Some("database".to_owned());
         error.detail =

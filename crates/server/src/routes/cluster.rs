@@ -8,8 +8,7 @@ use tenure_api::{
     TransferRequest,
 };
 use tenure_core::{Role, SubmitError, Unready};
-use tenure_log::{ChangeError, ClusterChange, Report};
-use tenure_service::Backend;
+use tenure_log::{ChangeError, ClusterChange, Log, Report};
 use tokio::time::timeout;
 
 use super::call::Call;
@@ -31,7 +30,7 @@ pub(super) async fn show(call: Call) -> Result<Response, Error> {
 }
 
 fn version_of(call: &Call, id: u64) -> Option<MemberVersion> {
-    let (program, allowed) = match call.app.backend.log() {
+    let (program, allowed) = match call.app.backend.downcast_ref::<Log>() {
         Some(log) => log.version_of(id).map(|node| (node.program, node.format_allowed))?,
         // A database does not rise by itself.
         None => (build_info::program(), call.app.service.format_version()),
@@ -40,7 +39,8 @@ fn version_of(call: &Call, id: u64) -> Option<MemberVersion> {
 }
 
 async fn members(call: &Call) -> Result<Cluster, Error> {
-    let report = timeout(REPORT_TIMEOUT, call.app.backend.cluster()).await;
+    let log = call.app.backend.downcast_ref::<Log>();
+    let report = timeout(REPORT_TIMEOUT, async { log?.cluster().await }).await;
     Ok(match report.map_err(|_| Error::unavailable(Unready::NoQuorum))? {
         Some(report) => of_report(report),
         None => of_one(call),
@@ -136,7 +136,7 @@ async fn change(
     field: &str,
     by: &str,
 ) -> Result<Response, Error> {
-    let Backend::Log(log) = &call.app.backend else {
+    let Some(log) = call.app.backend.downcast_ref::<Log>() else {
         return Err(Error::not_supported("cluster"));
     };
     tracing::warn!(event = "cluster_change_asked", ?change, by);

@@ -129,7 +129,7 @@ pub(super) async fn drain(mut call: Call) -> Result<Response, Error> {
     call.app.drain.begin(within);
     tracing::warn!(event = "drain_begun", within = within.as_secs_f64(), by = %caller.name);
     // Before the response: a lock that is released after it must not keep the server for its next holder.
-    call.app.drain.first_grants(&call.app.backend).await;
+    call.app.drain.first_grants(&*call.app.backend).await;
     call.ok(&DrainAnswer { waiters_moved, holders_left })
 }
 

@@ -1,5 +1,7 @@
 //! Sessions: the liveness of clients, and the stream that notifies them of losses.
 
+use std::sync::Arc;
+
 use axum::response::Response;
 use http::{HeaderValue, header};
 use tenure_api::{
@@ -111,7 +113,7 @@ pub(super) async fn events(call: Call) -> Result<Response, Error> {
 
 /// The events of one session.
 struct SessionEvents {
-    backend: Backend,
+    backend: Arc<dyn Backend>,
     id: SessionId,
 }
 

@@ -76,7 +76,7 @@ impl Service {
             let metrics = Metrics::new();
             let opening = async {
                 let (backend, audit_events) = open(&config, peers.clone(), &metrics).await?;
-                let run_time_keys = prepare(&backend, &config).await?;
+                let run_time_keys = prepare(&*backend, &config).await?;
                 Ok::<_, StartError>((backend, audit_events, run_time_keys))
             };
             let (backend, audit_events, run_time_keys) =
@@ -326,7 +326,7 @@ async fn open(
     config: &Config,
     peers: Option<Arc<PeerTransport>>,
     metrics: &Metrics,
-) -> Result<(Backend, mpsc::Receiver<audit_log::AuditEvent>), StartError> {
+) -> Result<(Arc<dyn Backend>, mpsc::Receiver<audit_log::AuditEvent>), StartError> {
     let (audit_queue, audit_events) = mpsc::channel(QUEUE_MAX);
     let (counters, slow) = (metrics.clone(), config.settings.slow);
     let observer: Observer = Arc::new(move |changes| {
@@ -336,17 +336,15 @@ async fn open(
             let _ = audit_queue.try_send(event);
         }
     });
-    let backend = match &config.store {
-        Some(url) => {
-            Backend::Database(open_database(url, config.changes_kept, metrics, observer).await?)
-        }
-        None => Backend::Log(open_log(config, peers, observer).await?),
+    let backend: Arc<dyn Backend> = match &config.store {
+        Some(url) => Arc::new(open_database(url, config.changes_kept, metrics, observer).await?),
+        None => Arc::new(open_log(config, peers, observer).await?),
     };
     Ok((backend, audit_events))
 }
 
 /// Begins the configured epoch, and returns the stored keys.
-async fn prepare(backend: &Backend, config: &Config) -> Result<Vec<KeyRecord>, SubmitError> {
+async fn prepare(backend: &dyn Backend, config: &Config) -> Result<Vec<KeyRecord>, SubmitError> {
     let attempt = || async {
         if let Some(epoch) = config.epoch {
             begin_epoch(backend, epoch).await?;
@@ -381,7 +379,7 @@ async fn with_majority<T, F: Future<Output = Result<T, SubmitError>>>(
 
 /// Begins an epoch, whose tokens are higher than those of all earlier ones. The current epoch continues if it is not
 /// lower.
-async fn begin_epoch(backend: &Backend, epoch: u64) -> Result<(), SubmitError> {
+async fn begin_epoch(backend: &dyn Backend, epoch: u64) -> Result<(), SubmitError> {
     let answer = backend.submit(Command::RaiseEpoch { epoch }).await?.answer;
     if !matches!(answer, Answer::Refused(_)) {
         tracing::info!(event = "epoch_begun", epoch);

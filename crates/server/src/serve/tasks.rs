@@ -38,7 +38,7 @@ pub(super) fn spawn(
 pub(super) fn track_sessions(app: &App, tasks: &mut JoinSet<()>) {
     app.opened_sessions.track();
     let app = app.clone();
-    tasks.spawn(async move { app.opened_sessions.remove_ended(&app.backend).await });
+    tasks.spawn(async move { app.opened_sessions.remove_ended(&*app.backend).await });
 }
 
 async fn sweep(app: App, connections: Arc<ConnectionTracker>) {

@@ -13,7 +13,7 @@ use tenure_store::{Interceptor, Memory, Request, Store, StoreError, intercept};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
-use crate::{Backend, Host, Identity};
+use crate::{Host, Identity};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -64,7 +64,7 @@ impl Server {
             marks: Default::default(),
             observer: None,
         };
-        let backend = Backend::Database(Database::open(options).await.unwrap());
+        let backend = Arc::new(Database::open(options).await.unwrap());
         Server { service: Service::new(backend, Arc::new(Reconnecting)), link }
     }
 

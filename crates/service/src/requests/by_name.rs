@@ -15,19 +15,7 @@ use super::fields::ttl;
 use crate::host::CountedEvent;
 use crate::marks;
 use crate::service::unexpected;
-use crate::{Backend, Error, Identity, Service};
-
-/// How recent a read is. Each level includes those before it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Freshness {
-    /// What this server knows without asking. It may be old.
-    #[default]
-    Local,
-    /// It includes everything that was acknowledged before the read.
-    Current,
-    /// On a log, remaining times are not too high either. That costs a write.
-    CurrentTimes,
-}
+use crate::{Error, Freshness, Identity, Service};
 
 /// Some or all locks of a grant that [`Service::acquire_by_name`] has made.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,18 +32,7 @@ impl Service {
         &self,
         names: &[LockName],
     ) -> Result<(Vec<Occupancy>, Freshness), Error> {
-        match &self.backend {
-            #[cfg(feature = "log")]
-            Backend::Log(log) => {
-                let read = log.read_local(|machine| occupancies_in(machine, names))?;
-                Ok((read, if log.is_in_cluster() { Freshness::Local } else { Freshness::Current }))
-            }
-            #[cfg(feature = "database")]
-            Backend::Database(database) => {
-                let read = names.iter().map(|name| database.observed_occupancy(name));
-                Ok((read.collect(), Freshness::Local))
-            }
-        }
+        Ok(self.backend.local_occupancies(names)?)
     }
 
     /// Like [`Self::local_occupancies`], but at least as recent as `wanted`.
@@ -65,24 +42,9 @@ impl Service {
         wanted: Freshness,
     ) -> BoxFuture<'a, Result<(Vec<Occupancy>, Freshness), Error>> {
         Box::pin(async move {
-            match (&self.backend, wanted) {
-                (_, Freshness::Local) => self.local_occupancies(names),
-                #[cfg(feature = "log")]
-                (Backend::Log(log), Freshness::Current) => {
-                    Ok((log.read(|machine| occupancies_in(machine, names)).await?, wanted))
-                }
-                // The clock of a log advances only with its entries.
-                #[cfg(feature = "log")]
-                (Backend::Log(log), Freshness::CurrentTimes) => {
-                    log.submit(Command::Tick).await.map_err(not_executed)?;
-                    Ok((self.local_occupancies(names)?.0, wanted))
-                }
-                #[cfg(feature = "database")]
-                (Backend::Database(database), _) => {
-                    let reads = names.iter().map(|name| database.occupancy(name));
-                    let read = futures::future::try_join_all(reads).await.map_err(not_executed)?;
-                    Ok((read, Freshness::CurrentTimes))
-                }
+            match wanted {
+                Freshness::Local => self.local_occupancies(names),
+                _ => self.backend.occupancies(names, wanted).await.map_err(not_executed),
             }
         })
     }
@@ -139,15 +101,11 @@ impl Service {
     /// A database releases the undelivered grant of a request without an id. A log does not, and would store each id for an
     /// hour.
     fn request_that_is_not_released(&self) -> RequestName {
-        match self.backend {
-            #[cfg(feature = "log")]
-            Backend::Log(_) => RequestName::Unnamed,
-            #[cfg(feature = "database")]
-            Backend::Database(_) => {
-                let id = tenure_core::RequestId::new(self.new_lease().as_str());
-                RequestName::Client(id.expect("a lease has the length of a request id"))
-            }
+        if !self.backend.releases_undelivered_grants() {
+            return RequestName::Unnamed;
         }
+        let id = tenure_core::RequestId::new(self.new_lease().as_str());
+        RequestName::Client(id.expect("a lease has the length of a request id"))
     }
 
     /// Extends the whole grant to at least `new_ttl` from now. False: the grant has ended.
@@ -223,11 +181,6 @@ impl Service {
             }
         })
     }
-}
-
-#[cfg(feature = "log")]
-fn occupancies_in(machine: &tenure_core::Machine, names: &[LockName]) -> Vec<Occupancy> {
-    names.iter().map(|name| machine.occupancy(name)).collect()
 }
 
 /// An error, unless the answer says that the grant is not as it was read.

@@ -72,7 +72,7 @@ impl Service {
         let _delayed = self.delay_response(acquire.wait)?;
         // The client of a named request can cancel it, or get the same grant again.
         let mut release = (!is_named)
-            .then(|| ReleaseOnDrop::new(&self.backend, acquire.caller.clone(), acquire.lease));
+            .then(|| ReleaseOnDrop::new(&*self.backend, acquire.caller.clone(), acquire.lease));
         let attributes = marks::of_acquire(acquire.owner.as_ref());
         let submitted = self.execute(Command::acquire(acquire, under).with(attributes)).await;
         if !matches!(submitted, Err(SubmitError::Unknown)) {
@@ -203,13 +203,13 @@ fn updated(then: &Queued, now: &Queued, since: Duration) -> Queued {
 /// outcome is unknown. No client knows the lease.
 #[derive(Debug)]
 pub struct ReleaseOnDrop<'a> {
-    backend: &'a Backend,
+    backend: &'a dyn Backend,
     unknown_grant: Option<(Caller, LeaseRecord)>,
 }
 
 impl<'a> ReleaseOnDrop<'a> {
     /// Releases the grant of this lease when it is dropped.
-    pub fn new(backend: &'a Backend, caller: Caller, lease: LeaseRecord) -> Self {
+    pub fn new(backend: &'a dyn Backend, caller: Caller, lease: LeaseRecord) -> Self {
         ReleaseOnDrop { backend, unknown_grant: Some((caller, lease)) }
     }
 

@@ -171,7 +171,7 @@ pub enum SessionEvent {
     Ended(EndedEvent),
 }
 
-impl Backend {
+impl dyn Backend {
     /// What a change means for a session; `None`: nothing.
     pub fn session_event<'a>(
         &'a self,

@@ -1,5 +1,7 @@
 //! Defaults and checks of requests, which are the same with and without a server.
 
+use std::sync::Arc;
+
 use tenure_api::{
     AcquireRequest, BreakRequest, Code, EndSessionRequest, LocksQuery, Mode, OpenSessionRequest,
     ReleaseRequest, ResourcesQuery, Seconds, StatusName, Wanted,
@@ -7,11 +9,11 @@ use tenure_api::{
 use tenure_core::{KeyName, LockName, Reason, Role, TableName};
 use tenure_log::{Log, Options};
 
-use crate::{Backend, Error, Identity, Service};
+use crate::{Error, Identity, Service};
 
 async fn service() -> Service {
     let log = Log::open(Options::memory()).await.expect("memory needs no disk");
-    Service::in_process(Backend::Log(log))
+    Service::in_process(Arc::new(log))
 }
 
 fn operator() -> Identity {

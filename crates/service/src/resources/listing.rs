@@ -52,7 +52,7 @@ pub struct ResourcesView {
     pub next: Option<RowKey>,
 }
 
-impl Backend {
+impl dyn Backend {
     /// A page of resources. It may be shorter than its limit although more follow.
     pub async fn resources(&self, page: &ResourcesPage<'_>) -> Result<ResourcesView, SubmitError> {
         let mut view = ResourcesView::default();
@@ -116,7 +116,10 @@ impl<'a> Scan<'a> {
         self.page.kind
     }
 
-    pub(super) async fn next(&mut self, backend: &Backend) -> Result<Option<RowView>, SubmitError> {
+    pub(super) async fn next(
+        &mut self,
+        backend: &dyn Backend,
+    ) -> Result<Option<RowView>, SubmitError> {
         while self.rows.as_slice().is_empty() {
             let (Some(table), Some(after)) = (&self.table, &self.behind) else {
                 self.place = None;
@@ -140,7 +143,7 @@ impl<'a> Scan<'a> {
 
     pub(super) async fn is_orphaned(
         &mut self,
-        backend: &Backend,
+        backend: &dyn Backend,
         resource: &Resource,
     ) -> Result<bool, SubmitError> {
         let Some(work) = &resource.work else { return Ok(false) };

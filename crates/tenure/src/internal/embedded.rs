@@ -100,7 +100,7 @@ impl Embedded {
     }
 
     fn topics(&self) -> &Messages {
-        self.messages.get_or_init(|| Messages::over(self.service.backend()))
+        self.messages.get_or_init(|| self.service.backend().open_messages())
     }
 }
 
@@ -129,7 +129,6 @@ mod tests {
     use tenure_api::{BeginRequest, OpenSessionRequest, OperationName, ResourceView, Seconds};
     use tenure_core::resource::Name;
     use tenure_core::{RowKey, TableName};
-    use tenure_service::Backend;
 
     use super::*;
     use crate::internal::call::Call;
@@ -159,9 +158,8 @@ mod tests {
         begin(&owner, OperationName::Create, Duration::ZERO).await.expect("there is none yet");
         let busy = begin(&waiter, OperationName::Update, Duration::from_millis(900)).await;
         assert!(matches!(busy, Err(Failure::Denied(_))), "{busy:?}");
-        let Backend::Database(database) = waiter.service.backend() else {
-            panic!("it is a database")
-        };
+        let database: &tenure_database::Database =
+            waiter.service.backend().downcast_ref().expect("it is a database");
         // It tries at the beginning and at the end.
         let reads = database.metrics().reads();
         assert!(reads < 30, "{reads} reads");

@@ -7,7 +7,7 @@ use tenure::testing::Script;
 use tenure::{Connect, Tenure, simulation};
 use tenure_database::{Database, Options, Scope};
 use tenure_runtime::{Runtime, TokioRuntime};
-use tenure_service::{Backend, Service};
+use tenure_service::Service;
 use tenure_store::{Interceptor, Memory, Request, StoreError, intercept};
 
 /// The database backend needs time to pass between two requests to its store.
@@ -38,7 +38,7 @@ pub(crate) async fn service() -> Service {
         marks: Default::default(),
         observer: None,
     };
-    Service::in_process(Backend::Database(Database::open(options).await.unwrap()))
+    Service::in_process(Arc::new(Database::open(options).await.unwrap()))
 }
 
 /// A client of a new backend, with the script for its failures.

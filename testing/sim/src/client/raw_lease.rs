@@ -58,7 +58,7 @@ impl Client {
         self.deployment.checker.shortened(tokens, self.deployment.world.now() + sure(ttl));
         // It may be shorter than a request takes, so that the renewal overtakes the shortening.
         let (patience, names) = (task.holds_for / 8, [name.clone()]);
-        let read = move |node: Node, backend: Backend| async move {
+        let read = move |node: Node, backend: Arc<dyn Backend>| async move {
             let service = Service::with_runtime(backend, Arc::new(NoHost), Arc::new(node));
             service.occupancies(&names, Freshness::Current).await.ok()?.0.pop()
         };

@@ -68,7 +68,7 @@ impl Deployment {
     /// Whether a client has learned that its connection to this life of a server is closed. A server closes its
     /// connections when it is not ready.
     fn has_closed(&self, server: usize, life: &Node) -> bool {
-        let is_unready = |backend: Backend| !backend.status().ready;
+        let is_unready = |backend: Arc<dyn Backend>| !backend.status().ready;
         !self.is_silent(server) && (life.is_dead() || self.backend(server).is_none_or(is_unready))
     }
 }
@@ -93,7 +93,7 @@ impl Link for Connection {
             let to = connection.server().ok_or(LinkError::Refused)?;
             let Addresses { deployment, client, .. } = connection.addresses;
             let at_server = deployment.clone();
-            let serve = move |node: Node, backend: Backend| {
+            let serve = move |node: Node, backend: Arc<dyn Backend>| {
                 let host = Arc::new(RequestHost::new(at_server, node.clone()));
                 work(Service::with_runtime(backend, host, Arc::new(node)))
             };

@@ -1,5 +1,6 @@
 //! Requests about resources, sent through the interface that the server uses, too.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::resource::Name;
@@ -21,9 +22,9 @@ impl Deployment {
         operation: &ResourceOperation,
     ) -> ResourceResult {
         let (deployment, operation) = (self.clone(), operation.clone());
-        let acting = move |_: Node, backend: Backend| async move {
+        let acting = move |_: Node, backend: Arc<dyn Backend>| async move {
             let id = deployment.checker.operation_submitted(&operation);
-            let result = carry_out(&backend, &operation).await;
+            let result = carry_out(&*backend, &operation).await;
             deployment.checker.operation_answered(id, &result);
             result
         };
@@ -31,7 +32,7 @@ impl Deployment {
     }
 }
 
-async fn carry_out(backend: &Backend, operation: &ResourceOperation) -> ResourceResult {
+async fn carry_out(backend: &dyn Backend, operation: &ResourceOperation) -> ResourceResult {
     let actor = Actor { caller: caller(), session: operation.session };
     let response = match &operation.action {
         ResourceAction::Begin(name, begin) => {

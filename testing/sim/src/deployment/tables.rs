@@ -1,5 +1,6 @@
 //! What clients of tables request besides commands: a row, a whole table, and the feed of changes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{RowName, RowView, RowsPage, TableName};
@@ -24,7 +25,7 @@ impl Deployment {
         name: &RowName,
     ) -> Option<Option<RowView>> {
         let (deployment, name) = (self.clone(), name.clone());
-        let reading = move |_: Node, backend: Backend| async move {
+        let reading = move |_: Node, backend: Arc<dyn Backend>| async move {
             let began = deployment.world.now();
             let row = backend.row(&name).await.ok()?;
             deployment.checker.row_read(&name, row.as_ref(), began);
@@ -42,9 +43,9 @@ impl Deployment {
         limit: usize,
     ) -> Option<TableState> {
         let (deployment, table) = (self.clone(), table.clone());
-        let reading = move |_: Node, backend: Backend| async move {
+        let reading = move |_: Node, backend: Arc<dyn Backend>| async move {
             let began = deployment.world.now();
-            let rows = all_rows(&backend, &table, limit).await?;
+            let rows = all_rows(&*backend, &table, limit).await?;
             let state = TableState { table, span: began..=deployment.world.now(), rows };
             deployment.checker.table_read(&state);
             Some(state)
@@ -61,7 +62,7 @@ impl Deployment {
         after: Option<Cursor>,
     ) -> Option<(Cursor, mpsc::Receiver<Event>)> {
         let (deployment, far) = (self.clone(), !self.is_at(from, to));
-        let opening = move |node: Node, backend: Backend| async move {
+        let opening = move |node: Node, backend: Arc<dyn Backend>| async move {
             let after = after.unwrap_or_else(|| backend.cursor());
             let (sender, receiver) = mpsc::channel(ON_THE_WAY_MAX);
             let telling = deployment.send_changes(to, backend, after.clone(), sender, far);
@@ -74,7 +75,7 @@ impl Deployment {
     async fn send_changes(
         self,
         server: usize,
-        backend: Backend,
+        backend: Arc<dyn Backend>,
         after: Cursor,
         sender: mpsc::Sender<Event>,
         far: bool,
@@ -96,7 +97,7 @@ impl Deployment {
     }
 }
 
-async fn all_rows(backend: &Backend, table: &TableName, limit: usize) -> Option<Vec<RowView>> {
+async fn all_rows(backend: &dyn Backend, table: &TableName, limit: usize) -> Option<Vec<RowView>> {
     let (mut rows, mut after) = (Vec::new(), String::new());
     loop {
         let page = RowsPage { table, prefix: "", topic: None, after: &after, limit };

@@ -132,14 +132,19 @@ impl EngineFactory for Clusters {
         *self.state.lock() = None;
     }
 
-    fn open(&self, node: Node, _: SimStore, _: Scope) -> BoxFuture<'static, Option<Backend>> {
+    fn open(
+        &self,
+        node: Node,
+        _: SimStore,
+        _: Scope,
+    ) -> BoxFuture<'static, Option<Arc<dyn Backend>>> {
         let (state, size) = (self.state(), self.size);
         async move { state.open(&node, size).await }.boxed()
     }
 }
 
 impl ClusterState {
-    async fn open(&self, node: &Node, size: u64) -> Option<Backend> {
+    async fn open(&self, node: &Node, size: u64) -> Option<Arc<dyn Backend>> {
         let Member { number, disk, format_max } = self.after_crash(node.id());
         let cluster = Cluster {
             node: number,
@@ -154,7 +159,7 @@ impl ClusterState {
             ..Options::disk("simulated")
         };
         match Log::open_simulated(disk, SEGMENT_BYTES, options).await {
-            Ok(log) => Some(Backend::Log(log)),
+            Ok(log) => Some(Arc::new(log)),
             Err(
                 error @ (OpenError::Damaged { .. }
                 | OpenError::Foreign { .. }

@@ -74,7 +74,7 @@ impl EngineFactory for Databases {
         node: Node,
         store: SimStore,
         scope: Scope,
-    ) -> BoxFuture<'static, Option<Backend>> {
+    ) -> BoxFuture<'static, Option<Arc<dyn Backend>>> {
         let options = Options {
             store: Arc::new(store),
             scope: match scope {
@@ -88,7 +88,7 @@ impl EngineFactory for Databases {
         let settings = Settings { changes_kept: CHANGES_KEPT, injected_bug: self.injected_bug };
         async move {
             let database = Database::open_with(options, settings).await.ok()?;
-            Some(Backend::Database(database))
+            Some(Arc::new(database) as Arc<dyn Backend>)
         }
         .boxed()
     }

@@ -7,7 +7,7 @@ use futures::FutureExt;
 use http::{Method, header};
 use serde_json::{Value, json};
 use tenure_core::{Action, Change};
-use tenure_service::{Backend, Event};
+use tenure_service::Event;
 use tower::Service as _;
 
 use super::{Api, KEY, Reply, posting, request};
@@ -253,7 +253,7 @@ async fn ask_and_leave(api: &Api, name: &str, body: &Value) {
     let path = format!("/v1/locks/{name}/acquire");
     let mut asked = Box::pin(router.call(posting(KEY, &path, body)));
     let mut context = Context::from_waker(Waker::noop());
-    let Backend::Log(log) = &api.service.app().backend else { panic!("it is in memory") };
+    let log: &tenure_log::Log = api.service.app().backend.downcast_ref().unwrap();
     let asked_once = log.read(|_| asked.as_mut().poll(&mut context).is_pending());
     assert_eq!(asked_once.await, Ok(true));
 }

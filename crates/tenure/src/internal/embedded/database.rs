@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_database::{Database, Options, Scope};
 use tenure_runtime::Runtime;
-use tenure_service::{Backend, Service};
+use tenure_service::Service;
 use tenure_store::StoreUrl;
 
 use super::Embedded;
@@ -37,7 +37,7 @@ impl Embedded {
                         runtime.sleep_until(next).await;
                     }
                     opened => {
-                        return Ok(Embedded::over(Service::in_process(Backend::Database(opened?))));
+                        return Ok(Embedded::over(Service::in_process(Arc::new(opened?))));
                     }
                 }
             }

@@ -1,10 +1,11 @@
 //! Opening a log in this process.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tenure_log::{Log, OpenError, Options};
-use tenure_service::{Backend, Service};
+use tenure_service::Service;
 use tenure_store::PathResolver;
 
 use super::Embedded;
@@ -22,7 +23,7 @@ impl Embedded {
             };
             options.marks = tenure_service::marks::READER;
             let log = Log::open(options).await.map_err(not_opened)?;
-            Ok(Embedded::over(Service::in_process(Backend::Log(log))))
+            Ok(Embedded::over(Service::in_process(Arc::new(log))))
         })
     }
 }

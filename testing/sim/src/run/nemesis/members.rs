@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use tenure_log::{ClusterChange, Log};
-use tenure_service::Backend;
 
 use super::{Drawn, RunState, rest, start_server};
 use crate::deployment::Deployment;
@@ -69,7 +68,7 @@ async fn ask(deployment: &Deployment, change: ClusterChange) -> bool {
         let server = deployment.server(place).lock();
         (server.node.clone(), server.engine.clone())
     };
-    let Some(Backend::Log(log)) = engine else { return false };
+    let Some(log) = engine.and_then(|it| it.downcast_ref::<Log>().cloned()) else { return false };
     let (sender, receiver) = tokio::sync::oneshot::channel();
     node.spawn(Box::pin(async move {
         // The caller may have stopped waiting.

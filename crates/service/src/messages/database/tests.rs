@@ -7,9 +7,10 @@ use tenure_store::Memory;
 use tokio::time::timeout;
 
 use super::*;
+use crate::Listener;
 
 fn over(store: &Arc<dyn Store>) -> Messages {
-    Messages::by(store.clone())
+    Messages::over_store(store.clone())
 }
 
 fn store() -> Arc<dyn Store> {

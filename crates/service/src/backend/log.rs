@@ -1,0 +1,319 @@
+//! The log as a backend.
+
+use std::ops::Range;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tenure_core::{
+    Command, FoundLock, GrantView, HistoryEntry, HolderWait, KeyName, KeyRecord, LockName,
+    LockView, Machine, Occupancy, Page, RowName, RowView, RowsPage, RowsView, ScanPart, Search,
+    SessionEnd, SessionHandle, SessionId, SessionView, Stats, SubmitError, TableName, TableView,
+    TablesView, Token, Unready, Usage, WallTime,
+};
+use tenure_log::Log;
+
+use super::{Backend, BackendFuture, Freshness};
+use crate::feed::{ChangeSource, Cursor, Event, InvalidCursor, OLDEST, Subscription};
+use crate::messages::Messages;
+use crate::page;
+use crate::reply::{self, Reply};
+use crate::status::{BackendStatus, Durability};
+
+// Where both have a method of one name, `self.method()` calls that of the type, not that of the trait.
+impl Backend for Log {
+    fn submit(&self, command: Command) -> BackendFuture<'_, Reply> {
+        Box::pin(submit(self, command))
+    }
+
+    fn submit_all(&self, commands: Vec<Command>) -> BackendFuture<'_, Vec<Reply>> {
+        Box::pin(async move {
+            let replies = self.submit_all(commands).await?.into_iter();
+            Ok(replies.map(|reply| reply::of_log(self, reply)).collect())
+        })
+    }
+
+    fn submit_later(&self, command: Command) {
+        self.submit_later(command);
+    }
+
+    fn releases_undelivered_grants(&self) -> bool {
+        false
+    }
+
+    fn lock<'a>(&'a self, name: &'a LockName) -> BackendFuture<'a, LockView> {
+        Box::pin(self.read(|machine| machine.lock(name)))
+    }
+
+    fn locks<'a>(
+        &'a self,
+        page: &'a Page<'a>,
+        prefixes: &'a [String],
+    ) -> BackendFuture<'a, Vec<LockView>> {
+        Box::pin(async move {
+            let pages = self.read(|machine| {
+                prefixes
+                    .iter()
+                    .map(|prefix| machine.locks(&Page { prefix, ..page.clone() }))
+                    .collect()
+            });
+            Ok(page::merged(page, pages.await?))
+        })
+    }
+
+    fn local_locks<'a>(&'a self, page: &'a Page<'a>) -> BackendFuture<'a, Vec<LockView>> {
+        Box::pin(async move { self.read_local(|machine| machine.locks(page)) })
+    }
+
+    fn longest_queues(&self, max: usize) -> BackendFuture<'_, Vec<LockView>> {
+        Box::pin(self.read(move |machine| machine.longest_queues(max)))
+    }
+
+    fn check<'a>(
+        &'a self,
+        name: &'a LockName,
+        token: Token,
+    ) -> BackendFuture<'a, (bool, Option<Token>)> {
+        Box::pin(self.read(move |machine| machine.check(name, token)))
+    }
+
+    fn local_occupancies(
+        &self,
+        names: &[LockName],
+    ) -> Result<(Vec<Occupancy>, Freshness), SubmitError> {
+        let read = self.read_local(|machine| occupancies_in(machine, names))?;
+        Ok((read, if self.is_in_cluster() { Freshness::Local } else { Freshness::Current }))
+    }
+
+    fn occupancies<'a>(
+        &'a self,
+        names: &'a [LockName],
+        wanted: Freshness,
+    ) -> BackendFuture<'a, (Vec<Occupancy>, Freshness)> {
+        Box::pin(async move {
+            if wanted < Freshness::CurrentTimes {
+                let read = self.read(|machine| occupancies_in(machine, names)).await?;
+                return Ok((read, Freshness::Current));
+            }
+            // The clock of a log advances only with its entries.
+            self.submit(Command::Tick).await?;
+            Ok((self.local_occupancies(names)?.0, wanted))
+        })
+    }
+
+    fn names_of_lease<'a>(&'a self, hash: &'a [u8; 32]) -> BackendFuture<'a, Vec<LockName>> {
+        Box::pin(self.read(|machine| machine.names_of_lease(hash)))
+    }
+
+    fn grants(&self) -> BackendFuture<'_, Vec<GrantView>> {
+        Box::pin(self.read(|machine| machine.grants()))
+    }
+
+    fn waits_of_holder<'a>(
+        &'a self,
+        name: &'a LockName,
+        token: Token,
+    ) -> BackendFuture<'a, Vec<HolderWait>> {
+        Box::pin(async move { self.read_local(|machine| machine.waits_of_holder(name, token)) })
+    }
+
+    fn scan_part(
+        &self,
+        prefix: &str,
+        after: &str,
+        search: Option<&Search>,
+    ) -> Result<ScanPart<FoundLock>, SubmitError> {
+        self.read_local(|machine| machine.scan(prefix, after, search))
+    }
+
+    fn scan_troubled_grants(
+        &self,
+        prefix: &str,
+        after: &str,
+        ends: &Range<WallTime>,
+    ) -> Result<ScanPart<(LockName, HistoryEntry)>, SubmitError> {
+        self.read_local(|machine| machine.scan_troubled_grants(prefix, after, ends))
+    }
+
+    fn session(&self, id: SessionId) -> BackendFuture<'_, Option<SessionView>> {
+        Box::pin(self.read(move |machine| machine.session(id)))
+    }
+
+    fn is_over(&self, id: SessionId) -> BackendFuture<'_, bool> {
+        Box::pin(self.read(move |machine| machine.session(id).is_none()))
+    }
+
+    fn sessions(
+        &self,
+        after: Option<SessionId>,
+        limit: usize,
+    ) -> BackendFuture<'_, Vec<SessionView>> {
+        Box::pin(self.read(move |machine| machine.sessions(after, limit)))
+    }
+
+    fn session_count(&self) -> BackendFuture<'_, usize> {
+        Box::pin(self.read(|machine| machine.session_count()))
+    }
+
+    fn verify_session<'a>(
+        &'a self,
+        handle: &'a SessionHandle,
+    ) -> BackendFuture<'a, Result<(), SessionEnd>> {
+        Box::pin(self.read(|machine| machine.verify_session(handle)))
+    }
+
+    fn keys(&self) -> BackendFuture<'_, Vec<KeyRecord>> {
+        Box::pin(self.read(|machine| machine.keys()))
+    }
+
+    fn row<'a>(&'a self, name: &'a RowName) -> BackendFuture<'a, Option<RowView>> {
+        Box::pin(self.read(|machine| machine.row(name)))
+    }
+
+    fn rows_under<'a>(&'a self, page: &'a RowsPage<'a>) -> BackendFuture<'a, RowsView> {
+        Box::pin(self.read(|machine| machine.rows(page)))
+    }
+
+    fn table<'a>(&'a self, name: &'a TableName) -> BackendFuture<'a, Option<TableView>> {
+        Box::pin(self.read(|machine| machine.table(name)))
+    }
+
+    fn tables<'a>(
+        &'a self,
+        after: Option<&'a TableName>,
+        limit: usize,
+    ) -> BackendFuture<'a, TablesView> {
+        Box::pin(self.read(move |machine| machine.tables(after, limit)))
+    }
+
+    fn internal_tables(&self) -> BackendFuture<'_, Vec<TableView>> {
+        Box::pin(self.read(|machine| machine.internal_tables()))
+    }
+
+    fn local_counts<'a>(&'a self, keys: &'a [KeyName]) -> BackendFuture<'a, (Stats, Vec<Usage>)> {
+        Box::pin(async move {
+            self.read_local(|machine| {
+                (machine.stats(), keys.iter().map(|key| machine.usage(key)).collect())
+            })
+        })
+    }
+
+    fn stats(&self) -> BackendFuture<'_, Stats> {
+        Box::pin(self.read(|machine| machine.stats()))
+    }
+
+    fn changes(&self, after: Option<Cursor>) -> Subscription {
+        Subscription::new(self.changes(after.map(in_log)))
+    }
+
+    fn session_changes(&self, id: SessionId, after: Cursor) -> Subscription {
+        Subscription::new(self.session_changes(id, in_log(after)))
+    }
+
+    fn catch_up_to<'a>(&'a self, cursor: &'a Cursor) -> BackendFuture<'a, ()> {
+        Box::pin(self.catch_up_to(in_log(cursor.clone())))
+    }
+
+    fn cursor(&self) -> Cursor {
+        Cursor::Log(self.cursor())
+    }
+
+    fn latest_cursor(&self) -> BackendFuture<'_, Cursor> {
+        Box::pin(async move { Ok(Cursor::Log(self.cursor())) })
+    }
+
+    fn cursor_before(&self, time: WallTime) -> Cursor {
+        Cursor::Log(self.cursor_before(time))
+    }
+
+    fn parse_cursor(&self, text: &str) -> Result<Cursor, InvalidCursor> {
+        match text {
+            OLDEST => Ok(Cursor::Log(self.oldest())),
+            _ => text.parse().map(Cursor::Log).map_err(|_| InvalidCursor),
+        }
+    }
+
+    fn changes_since(&self) -> WallTime {
+        self.changes_since()
+    }
+
+    fn open_messages(&self) -> Messages {
+        Messages::over_log(self)
+    }
+
+    fn status(&self) -> BackendStatus {
+        let status = self.status();
+        BackendStatus {
+            ready: status.ready,
+            reason: status.reason,
+            cause: status.fault.map(|fault| fault.to_string()),
+            durability: match status.durability {
+                tenure_log::Durability::Disk => Durability::Disk,
+                tenure_log::Durability::Memory => Durability::Memory,
+            },
+            node: status.node,
+            term: status.term,
+            cluster: self.is_in_cluster(),
+            store: None,
+            warnings: Vec::new(),
+            efficiency_only: false,
+        }
+    }
+
+    fn unready(&self, counts: fn(Unready) -> bool) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            // The wait cannot fail: the sender of the status lives as long as this handle.
+            let _ = self.watch_status().wait_for(|now| now.reason.is_some_and(counts)).await;
+        })
+    }
+
+    fn announce_stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.announce_stop())
+    }
+
+    fn ended(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.ended())
+    }
+
+    fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.stop())
+    }
+}
+
+impl ChangeSource for tenure_log::Subscription {
+    fn is_reading(&self) -> bool {
+        false
+    }
+
+    fn next(&mut self) -> BoxFuture<'_, Event> {
+        Box::pin(self.next().map(of_log))
+    }
+}
+
+pub(super) async fn submit(log: &Log, command: Command) -> Result<Reply, SubmitError> {
+    Ok(reply::of_log(log, log.submit(command).await?))
+}
+
+fn occupancies_in(machine: &Machine, names: &[LockName]) -> Vec<Occupancy> {
+    names.iter().map(|name| machine.occupancy(name)).collect()
+}
+
+/// An event of a log.
+fn of_log(event: tenure_log::Event) -> Event {
+    match event {
+        tenure_log::Event::Changes(changes) => {
+            let of_log = |(cursor, change)| (Cursor::Log(cursor), change);
+            Event::Changes(changes.into_iter().map(of_log).collect())
+        }
+        tenure_log::Event::Resync(cursor) => Event::Resync(Cursor::Log(cursor)),
+        tenure_log::Event::Slow => Event::Slow,
+        tenure_log::Event::Stopping => Event::Stopping,
+    }
+}
+
+fn in_log(cursor: Cursor) -> tenure_log::Cursor {
+    match cursor {
+        Cursor::Log(cursor) => cursor,
+        #[cfg(feature = "database")]
+        Cursor::Database(_) => unreachable!("a backend gets only cursors that it has read itself"),
+    }
+}

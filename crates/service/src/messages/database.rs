@@ -1,0 +1,88 @@
+//! Messages that a database delivers.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use tenure_core::{Message, MessageData, SubmitError, Topic, Unready};
+use tenure_store::{Event, Store, StoreError};
+
+use super::topic_shard::TopicShard;
+use super::{MessageTransport, Messages, SHARDS_MAX, Shared};
+
+struct StoreTransport(Arc<dyn Store>);
+
+impl Messages {
+    pub(crate) fn over_store(store: Arc<dyn Store>) -> Self {
+        let shards = if store.capabilities().native_publish { SHARDS_MAX } else { 1 };
+        Messages::new(Box::new(StoreTransport(store)), shards, false)
+    }
+}
+
+impl MessageTransport for StoreTransport {
+    fn publish<'a>(
+        &'a self,
+        shared: &'a Shared,
+        message: Message,
+    ) -> BoxFuture<'a, Result<Option<usize>, SubmitError>> {
+        Box::pin(async move {
+            let name = name_of(shared.index_of(&message.topic));
+            self.0.publish(&name, encode(&message)).await.map(|()| None).map_err(publish_error)
+        })
+    }
+
+    fn subscribe(&self, shared: &Arc<Shared>, index: usize, shard: &mut TopicShard) {
+        shard.read_by(|run| tokio::spawn(read(shared.clone(), self.0.clone(), index, run)));
+    }
+}
+
+/// The name of a shard in the database.
+fn name_of(shard: usize) -> tenure_store::Topic {
+    tenure_store::Topic::new(&format!("messages-{shard}")).expect("it is short and plain")
+}
+
+/// Reads the messages of a shard from the database until its last listener has left.
+async fn read(shared: Arc<Shared>, store: Arc<dyn Store>, shard: usize, run: u64) {
+    let mut events = store.subscribe(vec![name_of(shard)]);
+    while let Some(event) = events.next().await {
+        let mut shard = shared.shards[shard].lock();
+        // Another reader may have begun before this one has ended: no message is delivered twice.
+        if !shard.is_read_by(run) {
+            return;
+        }
+        match event {
+            Event::Listening => shard.resume(),
+            // Other programs may write to the same channels.
+            Event::Message { message, .. } => {
+                if let Some(message) = decode(&message) {
+                    shard.deliver(&message);
+                }
+            }
+        }
+    }
+}
+
+/// The topic, a line end, which no topic contains, and the data.
+fn encode(message: &Message) -> Bytes {
+    format!("{}\n{}", message.topic, message.data.as_str()).into()
+}
+
+fn decode(bytes: &[u8]) -> Option<Message> {
+    let (topic, data) = std::str::from_utf8(bytes).ok()?.split_once('\n')?;
+    Some(Message { topic: Topic::new(topic).ok()?, data: MessageData::new(data).ok()? })
+}
+
+fn publish_error(error: StoreError) -> SubmitError {
+    match error {
+        StoreError::Unknown(_) => SubmitError::Unknown,
+        StoreError::Unavailable(_) => SubmitError::Unavailable(Unready::StoreDown),
+        StoreError::Refused(why) => {
+            tracing::error!(event = "message_refused", why);
+            SubmitError::Unavailable(Unready::StoreRefused)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
