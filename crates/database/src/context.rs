@@ -5,14 +5,14 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tenure_core::{MarkReader, SubmitError, Unready, WallTime, limits};
+use tenure_core::{FormatVersion, MarkReader, SubmitError, Unready, WallTime, limits};
 use tenure_runtime::{Moment, Runtime};
 use tenure_store::{Found, Key, Reads, Store, StoreError};
 
 use crate::injected_bug::InjectedBug;
 use crate::metrics::Metrics;
 use crate::options::Scope;
-use crate::record::{Author, BadRecord};
+use crate::record::{Author, BASE_FORMAT, BadRecord};
 use crate::status::Health;
 
 /// How long a request is tried before its caller gets an error.
@@ -46,6 +46,8 @@ pub(crate) struct Context {
     reachable_again_at: AtomicU64,
     /// Tokens and row revisions of this epoch are above this.
     epoch_floor: AtomicU64,
+    /// The highest format version that was seen in the database.
+    format: AtomicU64,
 }
 
 impl Context {
@@ -73,6 +75,7 @@ impl Context {
             unreachable_since: AtomicU64::new(0),
             reachable_again_at: AtomicU64::new(0),
             epoch_floor: AtomicU64::new(0),
+            format: AtomicU64::new(BASE_FORMAT.get()),
         }
     }
 
@@ -173,6 +176,15 @@ impl Context {
     pub(crate) fn begin_epoch(&self, epoch: u64) -> bool {
         let floor = epoch << limits::TOKEN_BITS;
         self.epoch_floor.fetch_max(floor, Relaxed) < floor
+    }
+
+    pub(crate) fn format(&self) -> FormatVersion {
+        FormatVersion::new(self.format.load(Relaxed))
+    }
+
+    /// The database has at least this version. Returns whether that is new.
+    pub(crate) fn raise_format(&self, to: FormatVersion) -> bool {
+        self.format.fetch_max(to.get(), Relaxed) < to.get()
     }
 
     /// Whether this bug is injected. Without the feature, the compiler removes the code of all bugs.

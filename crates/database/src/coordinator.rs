@@ -8,14 +8,10 @@ mod views;
 
 use std::sync::Arc;
 
-use tenure_store::{Expected, Found, Written};
-
 use crate::context::Context;
-use crate::error::OpenError;
 use crate::feed::Feed;
 use crate::locks::Locks;
 use crate::options::{Options, Settings};
-use crate::record::{Meta, meta_key};
 use crate::rows::Rows;
 use crate::sessions::Sessions;
 use crate::timers::{TimerSubject, Timers};
@@ -48,7 +44,7 @@ pub(crate) struct Coordinator {
 
 impl Coordinator {
     pub(crate) fn new(options: Options, settings: Settings) -> Self {
-        let Options { store, marks, scope, runtime, observer } = options;
+        let Options { store, marks, scope, runtime, observer, .. } = options;
         let context = Arc::new(Context::new(store, runtime, scope, marks, settings.injected_bug));
         let timers = Arc::new(Timers::default());
         let feed = Arc::new(Feed::new(settings.changes_kept));
@@ -65,24 +61,6 @@ impl Coordinator {
             observer,
         ));
         Coordinator { context, timers, feed, sessions, rows, locks, watcher }
-    }
-
-    /// Reads the format and the epoch. The first coordinator of a database writes them.
-    pub(crate) async fn read_or_create_meta(&self) -> Result<Meta, OpenError> {
-        let foreign =
-            |error: crate::record::BadRecord| OpenError::Foreign { why: error.to_string() };
-        loop {
-            if let Found::Row(row) = self.context.get(&meta_key()).await? {
-                return Meta::decode(&row.value).map_err(foreign);
-            }
-            let meta = Meta::default();
-            let value = Some(meta.encode());
-            if let Written::At(_) =
-                self.context.store.write_if(&meta_key(), value, Expected::Absent).await?
-            {
-                return Ok(meta);
-            }
-        }
     }
 
     /// Rejects new commands and ends the background tasks. The queue positions of waiters stay in their records.

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_core::{
-    Command, FoundLock, GrantView, HolderWait, KeyName, KeyRecord, LockName, LockView, Occupancy,
-    Page, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionHandle,
-    SessionId, SessionView, Sort, Stats, SubmitError, TableName, TableView, TablesView, Token,
-    Usage, WallTime,
+    Command, FormatVersion, FoundLock, GrantView, HolderWait, KeyName, KeyRecord, LockName,
+    LockView, Occupancy, Page, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd,
+    SessionHandle, SessionId, SessionView, Sort, Stats, SubmitError, TableName, TableView,
+    TablesView, Token, Usage, WallTime,
 };
 use tenure_store::{Cursor, Page as StorePage, Prefix, Store};
 use tokio::sync::watch;
@@ -60,9 +60,9 @@ impl Database {
         settings: Settings,
     ) -> BoxFuture<'static, Result<Database, OpenError>> {
         Box::pin(async move {
+            let format_version = options.format_version;
             let coordinator = Arc::new(Coordinator::new(options, settings));
-            let meta = coordinator.read_or_create_meta().await?;
-            coordinator.context.begin_epoch(meta.epoch);
+            coordinator.context.open_meta(format_version).await?;
             match coordinator.context.scope {
                 Scope::All => {
                     let from = coordinator.watcher.read_everything().await?;
@@ -328,6 +328,11 @@ impl Database {
     /// The database itself. Messages do not pass through the coordinator.
     pub fn store(&self) -> Arc<dyn Store> {
         self.coordinator.context.store.clone()
+    }
+
+    /// The format version of the database, as far as it was observed. It only rises.
+    pub fn format_version(&self) -> FormatVersion {
+        self.coordinator.context.format()
     }
 
     /// Whether commands are accepted, and if not, why.

@@ -1,5 +1,6 @@
 //! Why a database could not be opened.
 
+use tenure_core::FormatVersion;
 use tenure_store::StoreError;
 
 /// Why a database could not be opened.
@@ -8,7 +9,16 @@ pub enum OpenError {
     /// The database does not respond, or rejects a request.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The records in the database have another format or were not written by Tenure. Nothing was changed.
+    /// A later program has raised the format version. Nothing was changed.
+    #[error(
+        "the database has format version {found}, and this program reads up to {}: upgrade Tenure on this machine",
+        FormatVersion::LATEST
+    )]
+    NewerFormat {
+        /// The version of the database.
+        found: FormatVersion,
+    },
+    /// The records in the database were not written by Tenure. Nothing was changed.
     #[error("the database contains records that this version of Tenure cannot read: {why}")]
     Foreign {
         /// What is wrong.

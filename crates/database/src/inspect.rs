@@ -52,6 +52,7 @@ pub fn inspect(key: &str, value: &[u8]) -> Option<Inspected> {
     let changes = record.changes.clone();
     let snapshot = RecordSnapshot {
         expected: tenure_store::Expected::Absent,
+        format: record.format,
         record: Some(record.into()),
         floor: 0,
         token_floor: 0,

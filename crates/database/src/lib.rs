@@ -50,6 +50,7 @@ mod injected_bug;
 #[cfg(feature = "injected-bugs")]
 mod inspect;
 mod locks;
+mod meta;
 mod metrics;
 mod options;
 mod record;

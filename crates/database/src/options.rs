@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tenure_core::{Change, MarkReader};
+use tenure_core::{Change, FormatVersion, MarkReader};
 use tenure_runtime::Runtime;
 use tenure_store::Store;
 
@@ -26,6 +26,9 @@ pub struct Options {
     pub runtime: Arc<dyn Runtime>,
     /// Receives changes; used only with [`Scope::All`].
     pub observer: Option<Observer>,
+    /// Raises the database to this format version. `None`: an existing database keeps its version, and a new one gets the
+    /// latest.
+    pub format_version: Option<FormatVersion>,
 }
 
 /// Which records are observed.

@@ -2,27 +2,29 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tenure_core::Sections;
+use tenure_core::{FormatVersion, Sections};
 use tenure_store::Key;
 
-/// The first byte of every record. Raised when the format changes.
-const FORMAT: u8 = 1;
+/// The version of a database that was never raised.
+pub(crate) const BASE_FORMAT: FormatVersion = FormatVersion::END_DELAY;
+/// The first byte of a record of [`BASE_FORMAT`]. Later versions have their number there.
+const BASE_FORMAT_BYTE: u8 = 1;
+/// Bytes above this are not taken for a version: they begin the text of another program.
+const FORMAT_BYTE_MAX: u8 = 31;
 /// Room for the record of a lock without waiters, so that its buffer does not grow step by step.
 const BUFFER_BYTES: usize = 2_048;
 /// Coordinators whose latest write a record lists.
 const WRITERS_MAX: usize = 16;
 
-const META: &str = "meta";
-
-/// The key of the format and the epoch.
-pub(crate) fn meta_key() -> Key {
-    Key::new(META).expect("a word is a key")
-}
-
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BadRecord {
-    #[error("the record has format {found}, this program reads format {FORMAT}")]
-    Format { found: u8 },
+    #[error(
+        "the record has format version {found}, this program reads up to {}",
+        FormatVersion::LATEST
+    )]
+    Newer { found: FormatVersion },
+    #[error("the record does not begin with a format version")]
+    Foreign,
     #[error("the record cannot be read: {0}")]
     Unreadable(#[from] postcard::Error),
     #[error("the record cannot be read: {0}")]
@@ -38,27 +40,34 @@ impl BadRecord {
     }
 }
 
+/// Encodes a record whose layout no version has changed.
 pub(crate) fn encode<T: Serialize>(record: &T) -> Bytes {
+    encode_in(BASE_FORMAT, record)
+}
+
+/// Encodes a record that programs before `format` refuse.
+pub(crate) fn encode_in<T: Serialize>(format: FormatVersion, record: &T) -> Bytes {
+    const { assert!(FormatVersion::LATEST.get() <= FORMAT_BYTE_MAX as u64) };
     let mut buffer = Vec::with_capacity(BUFFER_BYTES);
-    buffer.push(FORMAT);
+    buffer.push(if format <= BASE_FORMAT { BASE_FORMAT_BYTE } else { format.get() as u8 });
     let bytes = postcard::to_extend(record, buffer);
     bytes.expect("plain data can be written to memory").into()
 }
 
+/// Decodes a record, or its first fields.
 pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, BadRecord> {
-    match bytes.split_first() {
-        Some((&FORMAT, rest)) => Ok(postcard::from_bytes(rest)?),
-        Some((&found, _)) => Err(BadRecord::Format { found }),
-        None => Err(postcard::Error::DeserializeUnexpectedEnd.into()),
-    }
+    format_of(bytes)?;
+    Ok(postcard::from_bytes(&bytes[1..])?)
 }
 
-/// Decodes the first fields of a record.
-pub(crate) fn decode_beginning<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, BadRecord> {
-    match bytes.split_first() {
-        Some((&FORMAT, rest)) => Ok(postcard::take_from_bytes(rest)?.0),
-        Some((&found, _)) => Err(BadRecord::Format { found }),
-        None => Err(postcard::Error::DeserializeUnexpectedEnd.into()),
+/// The format version of a record, if this program knows it.
+pub(crate) fn format_of(bytes: &[u8]) -> Result<FormatVersion, BadRecord> {
+    let byte = *bytes.first().ok_or(BadRecord::Foreign)?;
+    match FormatVersion::new(byte.into()) {
+        _ if byte == BASE_FORMAT_BYTE => Ok(BASE_FORMAT),
+        found if found <= BASE_FORMAT || byte > FORMAT_BYTE_MAX => Err(BadRecord::Foreign),
+        found if found > FormatVersion::LATEST => Err(BadRecord::Newer { found }),
+        found => Ok(found),
     }
 }
 
@@ -66,7 +75,7 @@ pub(crate) fn decode_beginning<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Resul
 pub(crate) fn decode_with_sections<'a, T: Deserialize<'a>>(
     bytes: &'a [u8],
 ) -> Result<(T, Sections), BadRecord> {
-    decode::<()>(bytes)?;
+    format_of(bytes)?;
     let (record, rest) = postcard::take_from_bytes(&bytes[1..])?;
     Ok((record, if rest.is_empty() { Sections::default() } else { postcard::from_bytes(rest)? }))
 }
@@ -83,7 +92,7 @@ pub(crate) struct Author {
 impl Author {
     /// Whether this write was executed, by the bytes of a record that begins with its authors.
     pub(crate) fn authorship_in(self, bytes: &[u8]) -> Authorship {
-        match decode_beginning::<Authors>(bytes) {
+        match decode::<Authors>(bytes) {
             Ok(authors) => authors.authorship_of(self),
             Err(_) => Authorship::Forgotten,
         }
@@ -128,22 +137,6 @@ impl Authors {
     }
 }
 
-/// The epoch of tokens. The format of this record is the format of all records.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Meta {
-    pub(crate) epoch: u64,
-}
-
-impl Meta {
-    pub(crate) fn encode(&self) -> Bytes {
-        encode(self)
-    }
-
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, BadRecord> {
-        decode(bytes)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -168,13 +161,5 @@ mod tests {
         }
         assert_eq!(authors.authorship_of(author(0, 1)), Authorship::Forgotten);
         assert_eq!(authors.authorship_of(author(1, 1)), Authorship::Ours);
-    }
-
-    #[test]
-    fn record_of_another_format_is_rejected() {
-        let mut bytes = Meta { epoch: 3 }.encode().to_vec();
-        assert_eq!(Meta::decode(&bytes).unwrap().epoch, 3);
-        bytes[0] = 9;
-        assert!(matches!(Meta::decode(&bytes), Err(BadRecord::Format { found: 9 })));
     }
 }

@@ -30,6 +30,7 @@ pub(crate) struct Health {
     status: watch::Sender<DatabaseStatus>,
     failures: Mutex<Failures>,
     stopping: AtomicBool,
+    outdated: AtomicBool,
     stop_signal: Notify,
 }
 
@@ -70,6 +71,7 @@ impl Health {
             status: watch::Sender::new(status),
             failures: Mutex::default(),
             stopping: AtomicBool::new(false),
+            outdated: AtomicBool::new(false),
             stop_signal: Notify::new(),
         }
     }
@@ -119,6 +121,15 @@ impl Health {
         self.update(|failures| failures.requests = FAILURES_MAX);
     }
 
+    /// The database was raised to a format version that this program does not know. That is final.
+    pub(crate) fn report_outdated(&self) {
+        self.update(|_| self.outdated.store(true, Ordering::Relaxed));
+    }
+
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.outdated.load(Ordering::Relaxed)
+    }
+
     fn update(&self, change: impl FnOnce(&mut Failures)) {
         let mut failures = self.failures.lock();
         change(&mut failures);
@@ -145,6 +156,7 @@ impl Health {
     }
 
     fn set_reason(&self, reason: Option<Unready>) {
+        let reason = if self.is_outdated() { Some(Unready::StoreRefused) } else { reason };
         let reason = if self.is_stopping() { Some(Unready::Stopping) } else { reason };
         self.status.send_if_modified(|status| {
             let differs = status.reason != reason;

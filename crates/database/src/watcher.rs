@@ -19,6 +19,7 @@ use crate::feed::{DirectReader, Event, Feed, Subscription};
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::record::{LOCKS, lock_changes, lock_of};
+use crate::meta::{META, meta_key};
 use crate::options::{Observer, Scope};
 use crate::rows::Rows;
 use crate::rows::record::change_of;
@@ -204,7 +205,10 @@ impl Watcher {
                 None => self.sessions.observe_absent(id),
             }
         } else if let Some(value) = value {
-            self.rows.observe_row(key, &value, revision);
+            match key.as_str() {
+                META => self.context.observe_meta(&value),
+                _ => self.rows.observe_row(key, &value, revision),
+            }
         }
     }
 
@@ -253,7 +257,7 @@ impl Watcher {
         loop {
             self.context.sleep(self.context.jitter(PING_INTERVAL)).await;
             // The result is noted by `get`.
-            let key = crate::record::meta_key();
+            let key = meta_key();
             let mut response = std::pin::pin!(self.context.get(&key));
             let timed_out = tokio::select! {
                 biased;

@@ -216,6 +216,11 @@ impl Log {
         }
     }
 
+    /// The format version that this node has applied.
+    pub fn format_version(&self) -> tenure_core::FormatVersion {
+        self.node.state_machine.state.read().machine.format()
+    }
+
     /// The status of the node.
     pub fn status(&self) -> NodeStatus {
         self.node.monitor.health.status()

@@ -135,7 +135,7 @@ fn database_exit(error: &tenure_database::OpenError) -> Exit {
     use tenure_database::OpenError;
     match error {
         OpenError::Store(_) => Exit::Unreachable,
-        OpenError::Foreign { .. } => Exit::Data,
+        OpenError::Foreign { .. } | OpenError::NewerFormat { .. } => Exit::Data,
     }
 }
 

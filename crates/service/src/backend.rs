@@ -12,10 +12,10 @@ use std::ops::Range;
 use futures::future::BoxFuture;
 use tenure_api::Timestamp;
 use tenure_core::{
-    Command, FoundLock, GrantView, HistoryEntry, HolderWait, KeyName, KeyRecord, LockName,
-    LockView, Occupancy, Page, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd,
-    SessionHandle, SessionId, SessionView, Stats, SubmitError, TableName, TableView, TablesView,
-    Token, Unready, Usage, WallTime,
+    Command, FormatVersion, FoundLock, GrantView, HistoryEntry, HolderWait, KeyName, KeyRecord,
+    LockName, LockView, Occupancy, Page, RowName, RowView, RowsPage, RowsView, ScanPart, Search,
+    SessionEnd, SessionHandle, SessionId, SessionView, Stats, SubmitError, TableName, TableView,
+    TablesView, Token, Unready, Usage, WallTime,
 };
 
 use crate::feed::{Cursor, InvalidCursor, Subscription};
@@ -197,6 +197,9 @@ pub trait Backend: Any + Debug + Send + Sync {
 
     /// Messages between all programs that share this backend. A process calls this once.
     fn open_messages(&self) -> Messages;
+
+    /// The format version of the data, as far as this process knows it. It only rises.
+    fn format_version(&self) -> FormatVersion;
 
     /// The status of the backend.
     fn status(&self) -> BackendStatus;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tenure_core::{Answer, Command, Lease, Refusal, SubmitError, WallTime};
+use tenure_core::{Answer, Command, FormatVersion, Lease, Refusal, SubmitError, WallTime};
 use tenure_runtime::Runtime;
 
 use crate::backend::Backend;
@@ -51,6 +51,11 @@ impl Service {
     /// The backend.
     pub fn backend(&self) -> &Arc<dyn Backend> {
         &self.backend
+    }
+
+    /// The format version of the data, as far as this process knows it. It only rises.
+    pub fn format_version(&self) -> FormatVersion {
+        self.backend.format_version()
     }
 
     /// Submits a command to the backend, and shows it and its answer to the host.

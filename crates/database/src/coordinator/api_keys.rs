@@ -12,7 +12,8 @@ use crate::answers::refused;
 use crate::conditional_write::{ConditionalWrite, WriteOutcome};
 use crate::context::{read_error, unreadable_record};
 use crate::coordinator::Coordinator;
-use crate::record::{Authorship, BadRecord, Meta, decode, encode, meta_key};
+use crate::meta::{Meta, meta_key};
+use crate::record::{Authorship, BadRecord, decode, encode, format_of};
 
 /// Prefix of the records of API keys.
 const KEYS: &str = "keys/";
@@ -40,23 +41,40 @@ impl Coordinator {
         }
     }
 
-    /// Replaces or deletes a record, whatever it contains. Returns whether there was one.
+    /// Replaces or deletes a record, unless it has a later format version. Returns whether there was one.
     async fn replace(&self, key: &Key, value: Option<Bytes>) -> Result<bool, SubmitError> {
         for _ in 0..TRIES_MAX {
             let expected = match self.context.get(key).await.map_err(read_error)? {
-                Found::Row(row) => Expected::Revision(row.revision),
+                Found::Row(row) => match format_of(&row.value) {
+                    Err(newer @ BadRecord::Newer { .. }) => {
+                        return Err(read_error(unreadable_record(newer.at(key))));
+                    }
+                    _ => Expected::Revision(row.revision),
+                },
                 Found::Absent { .. } if value.is_none() => return Ok(false),
                 Found::Absent { .. } => Expected::Absent,
             };
-            let write = ConditionalWrite { key, value: value.clone(), expected, floor: None };
-            match self.context.write_with_timeout(write, |_| Authorship::Forgotten).await {
-                WriteOutcome::Written(_) | WriteOutcome::Overwritten => return Ok(true),
-                WriteOutcome::Conflict => {}
-                WriteOutcome::Failed(error) => return Err(error),
-                WriteOutcome::Unknown => return Err(SubmitError::Unknown),
+            if self.try_write(key, value.clone(), expected).await? {
+                return Ok(true);
             }
         }
         Err(SubmitError::Unavailable(Unready::Overloaded))
+    }
+
+    /// False: the record has changed.
+    async fn try_write(
+        &self,
+        key: &Key,
+        value: Option<Bytes>,
+        expected: Expected,
+    ) -> Result<bool, SubmitError> {
+        let write = ConditionalWrite { key, value, expected, floor: None };
+        match self.context.write_with_timeout(write, |_| Authorship::Forgotten).await {
+            WriteOutcome::Written(_) | WriteOutcome::Overwritten => Ok(true),
+            WriteOutcome::Conflict => Ok(false),
+            WriteOutcome::Failed(error) => Err(error),
+            WriteOutcome::Unknown => Err(SubmitError::Unknown),
+        }
     }
 
     /// The keys that have not expired, with their remaining lifetimes.
@@ -80,30 +98,30 @@ impl Coordinator {
     }
 
     pub(crate) async fn raise_epoch(&self, epoch: u64) -> Result<Answer, SubmitError> {
-        let known = self.read_meta().await?;
-        // Another server may have raised it since this one started.
-        self.continue_in_epoch(known.epoch);
-        if epoch <= known.epoch || epoch > limits::EPOCH_MAX {
-            let why = "must be higher than the last and at most 127";
-            return Ok(refused(Refusal::Invalid { field: "epoch", why }));
+        let key = &meta_key();
+        for _ in 0..TRIES_MAX {
+            let found = self.context.get(key).await.map_err(read_error)?;
+            let (stored, expected) =
+                Meta::of(found).map_err(|error| read_error(unreadable_record(error.at(key))))?;
+            let known = stored.unwrap_or(Meta { format: self.context.format(), epoch: 0 });
+            // Another server may have raised it since this one started.
+            self.continue_in_epoch(known.epoch);
+            if epoch <= known.epoch || epoch > limits::EPOCH_MAX {
+                let why = "must be higher than the last and at most 127";
+                return Ok(refused(Refusal::Invalid { field: "epoch", why }));
+            }
+            if self.try_write(key, Some(Meta { epoch, ..known }.encode()), expected).await? {
+                self.continue_in_epoch(epoch);
+                return Ok(Answer::Done);
+            }
         }
-        self.replace(&meta_key(), Some(Meta { epoch }.encode())).await?;
-        self.continue_in_epoch(epoch);
-        Ok(Answer::Done)
+        Err(SubmitError::Unavailable(Unready::Overloaded))
     }
 
     fn continue_in_epoch(&self, epoch: u64) {
         if self.context.begin_epoch(epoch) {
             // The cached records are of the previous epoch.
             self.locks.known_entries().iter().for_each(|entry| entry.state.lock().invalidate());
-        }
-    }
-
-    async fn read_meta(&self) -> Result<Meta, SubmitError> {
-        match self.context.get(&meta_key()).await.map_err(read_error)? {
-            Found::Row(row) => Meta::decode(&row.value)
-                .map_err(|error| read_error(unreadable_record(error.at(&meta_key())))),
-            Found::Absent { .. } => Ok(Meta::default()),
         }
     }
 }

@@ -12,6 +12,9 @@ impl Coordinator {
         if self.context.health.is_stopping() {
             return Err(SubmitError::Unavailable(Unready::Stopping));
         }
+        if self.context.health.is_outdated() {
+            return Err(SubmitError::Unavailable(Unready::StoreRefused));
+        }
         // The format of the record decides about the attributes: it can be higher than this coordinator knows yet.
         let (command, attributes) = command.into_parts();
         let answer = match command {

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tenure_core::{Attributes, Change, LockName, MarkReader, Sections, Time, WallTime};
+use tenure_core::{
+    Attributes, Change, FormatVersion, LockName, MarkReader, Sections, Time, WallTime,
+};
 use tenure_store::Key;
 
 use crate::locks::metadata::RecordMetadata;
-use crate::record::{Authors, BadRecord, decode_with_sections, encode};
+use crate::record::{Authors, BadRecord, decode_with_sections, encode_in, format_of};
 
 /// Prefix of the keys of locks.
 pub(crate) const LOCKS: &str = "locks/";
@@ -29,6 +31,9 @@ pub(crate) fn lock_of(key: &Key) -> Option<LockName> {
 /// completed. The order of the fields is part of the format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct LockRecord {
+    /// Stored as the first byte.
+    #[serde(skip)]
+    pub(crate) format: FormatVersion,
     pub(crate) authors: Authors,
     pub(crate) now: Time,
     pub(crate) wall: WallTime,
@@ -60,12 +65,16 @@ impl LockRecord {
     pub(crate) fn encode(&self) -> Bytes {
         let mut sections = self.sections.clone();
         sections.put(CHANGE_ATTRIBUTES, &attributes_of(&self.changes));
-        if sections.is_empty() { encode(self) } else { encode(&(self, sections)) }
+        if sections.is_empty() {
+            encode_in(self.format, self)
+        } else {
+            encode_in(self.format, &(self, sections))
+        }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, BadRecord> {
         let (record, sections) = decode_with_sections(bytes)?;
-        Ok(LockRecord { sections, ..record })
+        Ok(LockRecord { format: format_of(bytes)?, sections, ..record })
     }
 }
 
@@ -97,6 +106,7 @@ mod tests {
     use tenure_core::{Action, LockChange, Owner, Purpose, Revision};
 
     use super::*;
+    use crate::record::{BASE_FORMAT, encode};
 
     #[test]
     fn the_format_of_the_body_is_a_list_of_numbers() {
@@ -105,7 +115,16 @@ mod tests {
         let (changes, metadata) = (vec![], RecordMetadata::default());
         let listed = encode(&(&authors, now, wall, &changes, &metadata, &body));
         let sections = Sections::default();
-        let record = LockRecord { authors, now, wall, changes, metadata, body, sections };
+        let record = LockRecord {
+            format: BASE_FORMAT,
+            authors,
+            now,
+            wall,
+            changes,
+            metadata,
+            body,
+            sections,
+        };
         assert_eq!(record.encode(), listed);
         assert_eq!(LockRecord::decode(&listed).unwrap().body, record.body);
     }

@@ -51,6 +51,10 @@ impl Locks {
             (None, Ok(revision)) => (Expected::Absent, revision.order()),
             (_, Err(floor)) => (Expected::Absent, floor),
         };
+        if let Some(record) = &record {
+            // The record proves that the database was raised, also to a program that observes nothing else.
+            self.context.raise_format(record.format);
+        }
         let seen_at = self.context.now();
         let initial_time = tenure_core::Time::from_micros(self.context.runtime.random() >> 24);
         let first_ticket = self.context.first_ticket();
@@ -59,6 +63,7 @@ impl Locks {
         let mut snapshot = RecordSnapshot {
             expected,
             record,
+            format: self.context.format(),
             floor,
             token_floor: 0,
             initial_time,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{
-    Deadline, KeyName, LeaseKey, LockName, Machine, MarkReader, Participant, RequestKey, SessionId,
-    TicketId, Time, Usage,
+    Deadline, FormatVersion, KeyName, LeaseKey, LockName, Machine, MarkReader, Participant,
+    RequestKey, SessionId, TicketId, Time, Usage,
 };
 use tenure_runtime::Moment;
 use tenure_store::Expected;
@@ -24,6 +24,8 @@ pub(crate) struct RecordSnapshot {
     pub(crate) expected: Expected,
     /// `None`: there is no record.
     pub(crate) record: Option<Arc<LockRecord>>,
+    /// The format version of the next write. Not below that of the record.
+    pub(crate) format: FormatVersion,
     /// No earlier write of the key had a higher revision.
     pub(crate) floor: u64,
     /// New tokens and revisions of changes are above this.
@@ -47,6 +49,7 @@ impl RecordSnapshot {
         let Some(record) = &self.record else { return Ok(self.empty_machine()) };
         let mut machine = Machine::open(record.now, &record.body)?;
         machine.set_mark_reader(self.marks);
+        machine.raise_format(self.format);
         machine.raise_floor(self.token_floor);
         Ok(machine)
     }
@@ -55,6 +58,7 @@ impl RecordSnapshot {
     fn empty_machine(&self) -> Machine {
         let mut machine = Machine::new_single_record(self.token_floor, self.first_ticket);
         machine.set_mark_reader(self.marks);
+        machine.raise_format(self.format);
         machine
     }
 
@@ -63,9 +67,10 @@ impl RecordSnapshot {
         match &self.record {
             Some(record) if record.metadata != *metadata => true,
             Some(record) if record.body == body => false,
-            // A floor that a failover has raised is not worth a write.
-            Some(_) => {
-                self.floor <= self.order() || !self.open().is_ok_and(|mut it| it.close() == body)
+            // A raised format version, or a floor that a failover has raised, is not worth a write.
+            Some(record) => {
+                let is_raised = self.format > record.format || self.floor > self.order();
+                !is_raised || !self.open().is_ok_and(|mut it| it.close() == body)
             }
             None => self.empty_machine().close() != body || *metadata != RecordMetadata::default(),
         }

@@ -184,6 +184,7 @@ impl Locks {
             Ok(snapshot) => self.above_lost_writes(&entry.name, snapshot),
             Err(error) => return BatchOutcome::Failed(error),
         };
+        let snapshot = RecordSnapshot { format: self.context.format(), ..snapshot };
         let machine = match snapshot.open().map_err(unreadable_record) {
             Ok(machine) => machine,
             Err(error) => return BatchOutcome::Failed(read_error(error)),

@@ -8,7 +8,7 @@ use tenure_core::{
 };
 use tenure_store::{Key, Prefix};
 
-use crate::record::{Authors, BadRecord, decode, decode_beginning, encode};
+use crate::record::{Authors, BadRecord, decode, encode};
 
 /// Prefix of the keys of rows.
 const ROWS: &str = "rows/";
@@ -92,7 +92,7 @@ impl RowRecord {
 /// What the write of a record changed. `None`: nothing, or it is not the record of a row.
 pub(crate) fn change_of(key: &Key, value: &[u8]) -> Option<RowChange> {
     let name = row_of(key)?;
-    let (record, at) = match decode_beginning::<(RowRecord, WallTime)>(value) {
+    let (record, at) = match decode::<(RowRecord, WallTime)>(value) {
         Ok((record, at)) => (record, Some(at)),
         Err(_) => (RowRecord::decode(value).ok()?, None),
     };

@@ -60,6 +60,7 @@ pub(crate) async fn try_coordinator(
         runtime,
         marks: Default::default(),
         observer: None,
+        format_version: None,
     })
     .await
 }

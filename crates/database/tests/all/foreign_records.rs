@@ -14,7 +14,7 @@ use crate::fixture::*;
 
 const FOREIGN: [&[u8]; 3] = [b"", b"\x09of another version", b"\x01hello, this is somebody else's"];
 
-async fn put(store: &Arc<dyn Store>, key: &Key, value: &'static [u8]) -> Revision {
+pub(crate) async fn put(store: &Arc<dyn Store>, key: &Key, value: &'static [u8]) -> Revision {
     let expected = match store.get(key).await.unwrap() {
         Found::Row(row) => Expected::Revision(row.revision),
         Found::Absent { .. } => Expected::Absent,
@@ -25,14 +25,14 @@ async fn put(store: &Arc<dyn Store>, key: &Key, value: &'static [u8]) -> Revisio
     }
 }
 
-async fn is_untouched(store: &Arc<dyn Store>, key: &Key, revision: Revision) -> bool {
+pub(crate) async fn is_untouched(store: &Arc<dyn Store>, key: &Key, revision: Revision) -> bool {
     matches!(store.get(key).await.unwrap(), Found::Row(row) if row.revision == revision)
 }
 
 #[tokio::test(start_paused = true)]
 async fn foreign_meta_record_is_rejected_and_not_changed() {
     let (store, meta) = (store(), Key::new("meta").unwrap());
-    for value in [FOREIGN[0], FOREIGN[1]] {
+    for value in [FOREIGN[0], b"hello"] {
         let revision = put(&store, &meta, value).await;
         let runtime = Arc::new(TokioRuntime::current());
         let refused = try_coordinator(&store, Scope::All, runtime).await.unwrap_err();

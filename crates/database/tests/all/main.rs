@@ -8,6 +8,7 @@ mod faults;
 mod faulty_store;
 mod fixture;
 mod foreign_records;
+mod format_versions;
 mod locks;
 mod multi_lock;
 mod outages;

@@ -337,7 +337,7 @@ async fn open(
         }
     });
     let backend: Arc<dyn Backend> = match &config.store {
-        Some(url) => Arc::new(open_database(url, config.changes_kept, metrics, observer).await?),
+        Some(url) => Arc::new(open_database(url, config, metrics, observer).await?),
         None => Arc::new(open_log(config, peers, observer).await?),
     };
     Ok((backend, audit_events))
@@ -420,7 +420,7 @@ fn bind_peers(config: &ClusterConfig) -> Result<Arc<PeerTransport>, StartError> 
 
 async fn open_database(
     url: &StoreUrl,
-    changes_kept: Duration,
+    config: &Config,
     metrics: &Metrics,
     observer: Observer,
 ) -> Result<Database, StartError> {
@@ -428,12 +428,13 @@ async fn open_database(
     let options = tenure_database::Options {
         store,
         marks: tenure_service::marks::READER,
+        format_version: config.format_version,
         scope: Scope::All,
         runtime: Arc::new(SystemRuntime::current()),
         observer: Some(observer),
     };
     let database = Database::open(options).await?;
-    database.keep_changes_for(changes_kept);
+    database.keep_changes_for(config.changes_kept);
     for warning in &database.status().warnings {
         tracing::warn!(event = "store_warning", store = %url, warning);
     }

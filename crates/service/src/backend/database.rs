@@ -6,10 +6,10 @@ use std::ops::Range;
 use futures::TryFutureExt;
 use futures::future::{BoxFuture, join_all, try_join_all};
 use tenure_core::{
-    Change, Command, FoundLock, GrantView, HistoryEntry, HolderWait, KeyName, KeyRecord, LockName,
-    LockView, Occupancy, Page, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd,
-    SessionHandle, SessionId, SessionView, Stats, SubmitError, TableName, TableView, TablesView,
-    Token, Unready, Usage, WallTime,
+    Change, Command, FormatVersion, FoundLock, GrantView, HistoryEntry, HolderWait, KeyName,
+    KeyRecord, LockName, LockView, Occupancy, Page, RowName, RowView, RowsPage, RowsView, ScanPart,
+    Search, SessionEnd, SessionHandle, SessionId, SessionView, Stats, SubmitError, TableName,
+    TableView, TablesView, Token, Unready, Usage, WallTime,
 };
 use tenure_database::Database;
 
@@ -243,6 +243,10 @@ impl Backend for Database {
 
     fn open_messages(&self) -> Messages {
         Messages::over_store(self.store())
+    }
+
+    fn format_version(&self) -> FormatVersion {
+        self.format_version()
     }
 
     fn status(&self) -> BackendStatus {

@@ -5,10 +5,10 @@ use std::ops::Range;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tenure_core::{
-    Command, FoundLock, GrantView, HistoryEntry, HolderWait, KeyName, KeyRecord, LockName,
-    LockView, Machine, Occupancy, Page, RowName, RowView, RowsPage, RowsView, ScanPart, Search,
-    SessionEnd, SessionHandle, SessionId, SessionView, Stats, SubmitError, TableName, TableView,
-    TablesView, Token, Unready, Usage, WallTime,
+    Command, FormatVersion, FoundLock, GrantView, HistoryEntry, HolderWait, KeyName, KeyRecord,
+    LockName, LockView, Machine, Occupancy, Page, RowName, RowView, RowsPage, RowsView, ScanPart,
+    Search, SessionEnd, SessionHandle, SessionId, SessionView, Stats, SubmitError, TableName,
+    TableView, TablesView, Token, Unready, Usage, WallTime,
 };
 use tenure_log::Log;
 
@@ -238,6 +238,10 @@ impl Backend for Log {
 
     fn open_messages(&self) -> Messages {
         Messages::over_log(self)
+    }
+
+    fn format_version(&self) -> FormatVersion {
+        self.format_version()
     }
 
     fn status(&self) -> BackendStatus {

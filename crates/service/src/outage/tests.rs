@@ -59,6 +59,7 @@ impl Server {
         let link = Arc::new(Link::default());
         let options = Options {
             store: intercept(store, link.clone()),
+            format_version: None,
             scope: Scope::All,
             runtime: Arc::new(TokioRuntime::current()),
             marks: Default::default(),

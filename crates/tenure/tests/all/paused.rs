@@ -37,6 +37,7 @@ pub(crate) async fn service() -> Service {
         runtime: runtime(),
         marks: Default::default(),
         observer: None,
+        format_version: None,
     };
     Service::in_process(Arc::new(Database::open(options).await.unwrap()))
 }

@@ -77,6 +77,7 @@ impl EngineFactory for Databases {
     ) -> BoxFuture<'static, Option<Arc<dyn Backend>>> {
         let options = Options {
             store: Arc::new(store),
+            format_version: None,
             scope: match scope {
                 Scope::All => tenure_database::Scope::All,
                 Scope::Own => tenure_database::Scope::Own,

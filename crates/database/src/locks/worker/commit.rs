@@ -110,6 +110,7 @@ impl Locks {
         author: Author,
     ) -> LockRecord {
         LockRecord {
+            format: snapshot.format,
             authors: snapshot.authors().with(author),
             now: decision.now,
             wall: self.context.wall(),
@@ -140,14 +141,17 @@ impl Locks {
         snapshot: &RecordSnapshot,
     ) -> BatchOutcome {
         let author = self.context.author();
+        let mut machine = tenure_core::Machine::new_single_record(0, self.context.first_ticket());
+        machine.raise_format(snapshot.format);
         let record = LockRecord {
+            format: snapshot.format,
             authors: snapshot.authors().with(author),
             now: tenure_core::Time::ZERO,
             wall: self.context.wall(),
             changes: vec![],
             metadata: Default::default(),
             sections: Default::default(),
-            body: tenure_core::Machine::new_single_record(0, self.context.first_ticket()).close(),
+            body: machine.close(),
         };
         let key = lock_key(&entry.name);
         let (expected, value) = (snapshot.expected, Some(record.encode()));
@@ -221,6 +225,7 @@ fn own_snapshot(
 ) -> RecordSnapshot {
     RecordSnapshot {
         expected: Expected::Revision(revision),
+        format: record.format,
         record: Some(record),
         floor: revision.order(),
         token_floor: 0,

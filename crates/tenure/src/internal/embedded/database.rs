@@ -49,6 +49,7 @@ async fn open(url: &StoreUrl, runtime: Arc<dyn Runtime>) -> Result<Database, Con
     let options = Options {
         store: tenure_store::open(url).await?,
         marks: tenure_service::marks::READER,
+        format_version: None,
         scope: Scope::Own,
         runtime,
         observer: None,
@@ -81,7 +82,9 @@ impl From<tenure_database::OpenError> for ConnectError {
         let said = error.to_string();
         match error {
             OpenError::Store(_) => ConnectError::Unreachable(said),
-            OpenError::Foreign { .. } => ConnectError::Damaged(said),
+            OpenError::Foreign { .. } | OpenError::NewerFormat { .. } => {
+                ConnectError::Damaged(said)
+            }
         }
     }
 }

@@ -1,0 +1,99 @@
+//! The record with the format version and the epoch of a database. Both only rise.
+
+use bytes::Bytes;
+use tenure_core::FormatVersion;
+use tenure_store::{Expected, Found, Key, StoreError, Written};
+
+use crate::context::{Context, REQUEST_TIMEOUT, unreadable_record};
+use crate::error::OpenError;
+use crate::record::{BASE_FORMAT, BadRecord, decode, encode_in, format_of};
+
+pub(crate) const META: &str = "meta";
+
+pub(crate) fn meta_key() -> Key {
+    Key::new(META).expect("a word is a key")
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Meta {
+    pub(crate) format: FormatVersion,
+    pub(crate) epoch: u64,
+}
+
+impl Meta {
+    pub(crate) fn encode(&self) -> Bytes {
+        encode_in(self.format, &self.epoch)
+    }
+
+    /// The record that a read has found, and the condition for replacing it.
+    pub(crate) fn of(found: Found) -> Result<(Option<Self>, Expected), BadRecord> {
+        let Found::Row(row) = found else { return Ok((None, Expected::Absent)) };
+        let meta = Meta { format: format_of(&row.value)?, epoch: decode(&row.value)? };
+        Ok((Some(meta), Expected::Revision(row.revision)))
+    }
+
+    /// The record after the start of a coordinator with this setting.
+    fn after_start(stored: Option<Self>, setting: Option<FormatVersion>) -> Self {
+        let setting = setting.map(|format| format.clamp(BASE_FORMAT, FormatVersion::LATEST));
+        match stored {
+            Some(meta) => Meta { format: meta.format.max(setting.unwrap_or(BASE_FORMAT)), ..meta },
+            None => Meta { format: setting.unwrap_or(FormatVersion::LATEST), epoch: 0 },
+        }
+    }
+}
+
+impl Context {
+    /// Reads the format version and the epoch. Creates the record, or raises its version to the setting.
+    pub(crate) async fn open_meta(&self, setting: Option<FormatVersion>) -> Result<(), OpenError> {
+        let (key, started_at) = (meta_key(), self.now());
+        loop {
+            let is_last_attempt = self.now().since(started_at) >= REQUEST_TIMEOUT;
+            let (stored, expected) = Meta::of(self.get(&key).await?).map_err(open_error)?;
+            let meta = Meta::after_start(stored, setting);
+            if stored == Some(meta)
+                || self.store.write_if(&key, Some(meta.encode()), expected).await?
+                    != Written::Conflict
+            {
+                log_start(stored, meta, setting);
+                self.raise_format(meta.format);
+                self.begin_epoch(meta.epoch);
+                return Ok(());
+            }
+            if is_last_attempt {
+                let why = format!("each write of the record `{META}` conflicts");
+                return Err(StoreError::Unavailable(why).into());
+            }
+        }
+    }
+
+    /// Follows a version that another coordinator has raised.
+    pub(crate) fn observe_meta(&self, value: &[u8]) {
+        match format_of(value) {
+            Ok(format) if self.raise_format(format) => log_raise(format),
+            Err(error @ BadRecord::Newer { .. }) if !self.health.is_outdated() => {
+                self.health.report_outdated();
+                drop(unreadable_record(error.at(&meta_key())));
+            }
+            _ => {}
+        }
+    }
+}
+
+fn log_start(stored: Option<Meta>, meta: Meta, setting: Option<FormatVersion>) {
+    if stored.is_some_and(|stored| stored.format < meta.format) {
+        log_raise(meta.format);
+    } else if setting.is_some_and(|setting| setting < meta.format) {
+        tracing::warn!(event = "format_version_ignored", version = meta.format.get());
+    }
+}
+
+fn log_raise(format: FormatVersion) {
+    tracing::info!(event = "format_version_raised", version = format.get());
+}
+
+fn open_error(error: BadRecord) -> OpenError {
+    match error {
+        BadRecord::Newer { found } => OpenError::NewerFormat { found },
+        other => OpenError::Foreign { why: other.to_string() },
+    }
+}
