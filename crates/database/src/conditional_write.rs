@@ -84,9 +84,7 @@ impl Context {
                 }
                 // An earlier attempt may have been executed.
                 Err(StoreError::Refused(_)) if unsettled => return WriteOutcome::Unknown,
-                Err(error @ (StoreError::Refused(_) | StoreError::Unavailable(_)))
-                    if error.is_full() && !unsettled =>
-                {
+                Err(StoreError::Full { is_unknown: false, .. }) if !unsettled => {
                     return WriteOutcome::Failed(SubmitError::Unavailable(Unready::StorageFull));
                 }
                 Err(StoreError::Refused(why)) => {
@@ -96,8 +94,10 @@ impl Context {
                 Err(StoreError::Unknown(_)) if self.has(InjectedBug::TakesUnknownForFailure) => {
                     return WriteOutcome::Failed(SubmitError::Unavailable(Unready::StoreDown));
                 }
-                Err(StoreError::Unknown(_)) => unsettled = true,
-                Err(StoreError::Unavailable(_)) => {}
+                Err(StoreError::Unknown(_) | StoreError::Full { is_unknown: true, .. }) => {
+                    unsettled = true
+                }
+                Err(StoreError::Unavailable(_) | StoreError::Full { .. }) => {}
             }
             if self.now().since(started_at) >= REQUEST_TIMEOUT {
                 let error = match unsettled {

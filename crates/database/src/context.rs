@@ -139,7 +139,7 @@ impl Context {
 
     /// Records whether the database answered a request.
     pub(crate) fn note_response<T>(&self, result: &Result<T, StoreError>) {
-        let answered = !matches!(result, Err(StoreError::Unavailable(_) | StoreError::Unknown(_)));
+        let answered = matches!(result, Ok(_) | Err(StoreError::Refused(_)));
         let now = self.now();
         if !answered {
             // The outage began with its first failure, which may be recorded already.
@@ -201,6 +201,7 @@ pub(crate) fn read_error(error: StoreError) -> SubmitError {
             Unready::StoreRefused
         }
         StoreError::Unavailable(_) | StoreError::Unknown(_) => Unready::StoreDown,
+        StoreError::Full { .. } => Unready::StorageFull,
     })
 }
 

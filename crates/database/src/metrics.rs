@@ -87,7 +87,7 @@ impl Metrics {
         let count = match written {
             Ok(Written::At(_)) => &self.writes,
             Ok(Written::Conflict) => &self.conflicts,
-            Err(StoreError::Unknown(_)) => &self.unknown,
+            Err(error) if error.is_unknown() => &self.unknown,
             Err(_) => &self.writes_failed,
         };
         count.fetch_add(1, Ordering::Relaxed);

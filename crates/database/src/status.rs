@@ -79,9 +79,7 @@ impl Health {
     /// Records whether the database answered a request.
     pub(crate) fn note_response<T>(&self, result: &Result<T, StoreError>) {
         self.update(|failures| match result {
-            Err(error @ (StoreError::Unavailable(_) | StoreError::Unknown(_)))
-                if !error.is_full() =>
-            {
+            Err(StoreError::Unavailable(_) | StoreError::Unknown(_)) => {
                 failures.requests = failures.requests.saturating_add(1);
             }
             _ => failures.requests = 0,
@@ -113,7 +111,7 @@ impl Health {
 
     /// Whether the database is full, and would not even tell whether it has executed a write.
     pub(crate) fn is_certainly_full(&self) -> bool {
-        matches!(self.failures.lock().full, Some(StoreError::Unknown(_)))
+        self.failures.lock().full.as_ref().is_some_and(StoreError::is_unknown)
     }
 
     /// The database has not responded for longer than any request waits.

@@ -269,8 +269,7 @@ impl Watcher {
                 drop(response.await);
             }
             if self.context.health.needs_test_write()
-                && let Err(error @ StoreError::Refused(_)) = self.write_test_record().await
-                && !error.is_full()
+                && let Err(StoreError::Refused(_)) = self.write_test_record().await
             {
                 self.context.health.report_refusing();
             }

@@ -210,7 +210,7 @@ impl Changes {
                 let _ = self.prune(newest - CHANGES_KEPT_MAX).await;
             }
             // Another reader may have made the round; if the outcome is unknown, the next read shows it.
-            Ok(_) | Err(StoreError::Unknown(_)) => {}
+            Ok(_) | Err(StoreError::Unknown(_) | StoreError::Full { is_unknown: true, .. }) => {}
             Err(error) => return Err(error.into()),
         }
         Ok(())

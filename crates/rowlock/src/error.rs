@@ -43,8 +43,12 @@ pub enum Error {
 impl From<StoreError> for Error {
     fn from(error: StoreError) -> Self {
         match error {
-            StoreError::Unavailable(why) => Error::Unavailable(why),
-            StoreError::Unknown(why) => Error::Unknown(why),
+            StoreError::Unavailable(why) | StoreError::Full { why, is_unknown: false } => {
+                Error::Unavailable(why)
+            }
+            StoreError::Unknown(why) | StoreError::Full { why, is_unknown: true } => {
+                Error::Unknown(why)
+            }
             StoreError::Refused(why) => Error::Refused(why),
         }
     }

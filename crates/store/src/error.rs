@@ -16,32 +16,25 @@ pub enum StoreError {
     /// It was not executed, and repeating it does not help: the value is too large, or a permission is missing.
     #[error("the database refused the request: {0}")]
     Refused(String),
+    /// The database has no space left. Repeating helps once an operator has made some.
+    #[error("the database is full: {why}")]
+    Full {
+        /// The message of the database.
+        why: String,
+        /// Whether the write may have been executed anyway, as with [`StoreError::Unknown`].
+        is_unknown: bool,
+    },
 }
 
 impl StoreError {
-    /// Whether the database says that it has no space left.
+    /// Whether the database has no space left.
     pub fn is_full(&self) -> bool {
-        const MESSAGES: [&str; 9] = [
-            // etcd
-            "database space exceeded",
-            // Redis
-            "used memory > 'maxmemory'",
-            // PostgreSQL
-            "SQLSTATE 53100",
-            // MySQL
-            "' is full",
-            "Disk full",
-            // SQLite
-            "database or disk is full",
-            // NATS
-            "maximum bytes exceeded",
-            "insufficient resources",
-            // Any that passes on the error of the system.
-            "No space left on device",
-        ];
-        let (StoreError::Unavailable(why) | StoreError::Unknown(why) | StoreError::Refused(why)) =
-            self;
-        MESSAGES.iter().any(|message| why.contains(message))
+        matches!(self, StoreError::Full { .. })
+    }
+
+    /// Whether the request may have been executed.
+    pub fn is_unknown(&self) -> bool {
+        matches!(self, StoreError::Unknown(_) | StoreError::Full { is_unknown: true, .. })
     }
 }
 

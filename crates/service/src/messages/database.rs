@@ -75,7 +75,8 @@ fn decode(bytes: &[u8]) -> Option<Message> {
 
 fn publish_error(error: StoreError) -> SubmitError {
     match error {
-        StoreError::Unknown(_) => SubmitError::Unknown,
+        StoreError::Unknown(_) | StoreError::Full { is_unknown: true, .. } => SubmitError::Unknown,
+        StoreError::Full { .. } => SubmitError::Unavailable(Unready::StorageFull),
         StoreError::Unavailable(_) => SubmitError::Unavailable(Unready::StoreDown),
         StoreError::Refused(why) => {
             tracing::error!(event = "message_refused", why);

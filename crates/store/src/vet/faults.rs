@@ -182,7 +182,7 @@ async fn check_outcome(
         Ok(Written::Conflict) => {
             return Err(Violation("a write conflicted with itself: it was sent twice".into()));
         }
-        Err(StoreError::Unknown(_)) => {}
+        Err(error) if error.is_unknown() => {}
         Err(error) => {
             let is_free = is_still_absent(fixture, key).await?;
             ensure!(is_free, "`{error}` means that nothing happened, but the row exists");

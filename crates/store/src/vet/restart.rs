@@ -105,8 +105,10 @@ async fn increment(
         Ok(Written::At(_)) => log.acknowledged.push(next),
         // The previous write succeeded, but its response was lost.
         Ok(Written::Conflict) => {}
-        Err(StoreError::Unavailable(_)) => return Ok(Availability::No),
-        Err(StoreError::Unknown(_)) => {
+        Err(StoreError::Unavailable(_) | StoreError::Full { is_unknown: false, .. }) => {
+            return Ok(Availability::No);
+        }
+        Err(StoreError::Unknown(_) | StoreError::Full { is_unknown: true, .. }) => {
             log.unknown += 1;
             return Ok(Availability::No);
         }

@@ -338,7 +338,10 @@ async fn a_full_database_is_logged_with_a_remedy() {
             Err(error) => break error,
         }
     };
-    assert!(matches!(&full, StoreError::Unknown(why) if why.contains("disarm")), "{full}");
+    assert!(
+        matches!(&full, StoreError::Full { why, is_unknown: true } if why.contains("disarm")),
+        "{full}"
+    );
     for _ in 0..3 {
         store.write_if(&key("k"), big.clone(), expected).await.unwrap_err();
         read(&*store, "k").await;

@@ -275,3 +275,14 @@ async fn an_unsupported_login_plugin_is_reported() {
 async fn a_floor_read_before_a_failover_conflicts() {
     sql::check_outdated_floor(&*SERVER, "server").await;
 }
+
+#[tokio::test]
+async fn full_table_is_recognised_in_any_language() {
+    let database = SERVER.new_database();
+    let store = open(&*SERVER, SERVER.port, &database, "").await;
+    let trigger = "CREATE TRIGGER no_space BEFORE INSERT ON tenure_kv FOR EACH ROW \
+        SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1114, MESSAGE_TEXT = 'Tabelle ist voll'";
+    SERVER.run(&database, trigger);
+    let error = store.write_if(&key("k"), value("v"), Expected::Absent).await.unwrap_err();
+    assert!(error.is_full() && !error.is_unknown(), "{error}");
+}

@@ -299,7 +299,7 @@ async fn a_full_server_accepts_updates_and_deletions_only() {
     let first = create(&*store, "k").await;
     redis.ask(&["CONFIG", "SET", "maxmemory", "1"]).unwrap();
     let new = store.write_if(&key("new"), value("first"), Expected::Absent).await;
-    assert!(matches!(new, Err(StoreError::Unavailable(_))), "{new:?}");
+    assert!(matches!(new, Err(StoreError::Full { is_unknown: false, .. })), "{new:?}");
     let renewed =
         revision_of(store.write_if(&key("k"), value("second"), Expected::Revision(first)).await);
     // Meanwhile another process connects, and the server is restarted.

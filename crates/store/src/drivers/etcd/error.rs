@@ -17,6 +17,8 @@ pub(super) enum EtcdError {
     NotExecuted(String),
     /// Sent, and possibly executed.
     OutcomeUnknown(String),
+    /// Possibly executed, and the quota is exceeded.
+    Full(String),
     /// Not executed, and not allowed.
     Refused(String),
     /// The login was refused.
@@ -28,7 +30,7 @@ const TRY_NEXT_MEMBER: [&str; 4] =
     ["etcdserver: no leader", "too many requests", "not capable", "learner"];
 /// Errors for a token that is unknown, expired, or older than the last change of users.
 const INVALID_TOKEN: [&str; 2] = ["invalid auth token", "revision of auth store is old"];
-/// The error of a member whose file has reached the quota.
+/// The error of a member whose file has reached the quota. Its gRPC code also stands for other limits.
 const NO_SPACE: &str = "database space exceeded";
 /// How to fix that.
 const MAKE_SPACE: &str = "compact its history, defragment its members and disarm its alarm";
@@ -55,9 +57,7 @@ impl EtcdError {
             | Code::Unimplemented
             | Code::OutOfRange => EtcdError::Refused(why),
             // etcd returns this error after it has applied the write that exceeded the quota.
-            _ if why.contains(NO_SPACE) => {
-                EtcdError::OutcomeUnknown(format!("{why}: {MAKE_SPACE}"))
-            }
+            _ if why.contains(NO_SPACE) => EtcdError::Full(format!("{why}: {MAKE_SPACE}")),
             // `leader changed`, `request timed out`, or a broken connection: a member may have received the request.
             _ => EtcdError::OutcomeUnknown(if why.is_empty() { status.to_string() } else { why }),
         }
@@ -70,6 +70,7 @@ impl EtcdError {
             | EtcdError::InvalidToken(why)
             | EtcdError::NotExecuted(why) => StoreError::Unavailable(why),
             EtcdError::OutcomeUnknown(why) => StoreError::Unknown(why),
+            EtcdError::Full(why) => StoreError::Full { why, is_unknown: true },
             EtcdError::Refused(why) | EtcdError::Credentials(why) => StoreError::Refused(why),
         }
     }
@@ -77,7 +78,7 @@ impl EtcdError {
     /// The error of a read, which has no effect.
     pub(super) fn into_read_error(self) -> StoreError {
         match self.into_write_error() {
-            StoreError::Unknown(why) => StoreError::Unavailable(why),
+            StoreError::Unknown(why) | StoreError::Full { why, .. } => StoreError::Unavailable(why),
             other => other,
         }
     }
@@ -114,7 +115,7 @@ mod tests {
         ] {
             let error = EtcdError::of(&status).into_write_error();
             assert_eq!(matches!(error, StoreError::Unavailable(_)), is_unavailable, "{error}");
-            assert_eq!(matches!(error, StoreError::Unknown(_)), !is_unavailable, "{error}");
+            assert_eq!(error.is_unknown(), !is_unavailable, "{error}");
         }
     }
 

@@ -364,7 +364,9 @@ async fn log_in_at(channel: &Channel, user: &User) -> Result<Token, EtcdError> {
         // A login has no other effect than a new token.
         Err(status) => {
             return Err(match EtcdError::of(&status) {
-                EtcdError::OutcomeUnknown(why) => EtcdError::TryNextMember(why),
+                EtcdError::OutcomeUnknown(why) | EtcdError::Full(why) => {
+                    EtcdError::TryNextMember(why)
+                }
                 EtcdError::Refused(why) => EtcdError::Credentials(why),
                 other => other,
             });

@@ -380,10 +380,14 @@ fn classify_error(failed: QueryError) -> Option<StoreError> {
     match error_number(&*error) {
         // Lock wait timeout, deadlock (Galera reports it at commit), record changed since the last read.
         1205 | 1213 | 1020 => None,
-        // Full disk or table, out of memory, read-only, node not ready (Galera), locked tables.
-        1021 | 1037 | 1041 | 1047 | 1099 | 1100 | 1114 | 1290 | 1792 | 1836 => {
-            Some(StoreError::Unavailable(why))
+        // Full disk or table.
+        1021 | 1114 => Some(StoreError::Full { why, is_unknown: false }),
+        // A write of a file, the storage engine or the commit has failed. The message has the system's number: 28 is ENOSPC.
+        3 | 1026 | 1030 | 1180 if error.message().split([' ', ')']).any(|word| word == "28") => {
+            Some(StoreError::Full { why, is_unknown: true })
         }
+        // Out of memory, read-only, node not ready (Galera), locked tables.
+        1037 | 1041 | 1047 | 1099 | 1100 | 1290 | 1792 | 1836 => Some(StoreError::Unavailable(why)),
         // Missing permission, table, column or procedure; too much data; no triggers or functions with a binary log;
         // no more instant changes of a table. Repeating does not help.
         1044 | 1054 | 1142 | 1143 | 1146 | 1153 | 1227 | 1305 | 1318 | 1370 | 1406 | 1418

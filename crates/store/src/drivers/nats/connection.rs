@@ -300,8 +300,17 @@ fn classify_response(status: usize, code: ErrorCode, why: String) -> Option<PutE
         ErrorCode::STREAM_TOO_MANY_REQUESTS => StoreError::Unavailable(why),
         // No specific error code: the leader could not propose the message.
         ErrorCode(0) if status == 503 => StoreError::Unavailable(why),
-        ErrorCode::ACCOUNT_RESOURCES_EXCEEDED
-        | ErrorCode::NO_LIMITS
+        ErrorCode::ACCOUNT_RESOURCES_EXCEEDED => StoreError::Full { why, is_unknown: false },
+        ErrorCode::INSUFFICIENT_RESOURCES | ErrorCode::STORAGE_RESOURCES_EXCEEDED => {
+            StoreError::Full { why, is_unknown: true }
+        }
+        // The code stands for any failure of the stream's storage.
+        ErrorCode::STREAM_STORE_FAILED
+            if why.contains("maximum bytes exceeded") || why.contains("no space left") =>
+        {
+            StoreError::Full { why, is_unknown: true }
+        }
+        ErrorCode::NO_LIMITS
         | ErrorCode::STREAM_HEADER_EXCEEDS_MAXIMUM
         | ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM
         | ErrorCode::STREAM_NOT_MATCH
@@ -421,8 +430,10 @@ mod tests {
                 "{code}: {told:?}"
             );
         }
-        // An unexpected position in the log; a failed store; a full disk; a code of a later version.
-        for (status, code) in [(503, 10_063), (503, 10_077), (503, 10_023), (400, 10_999)] {
+        let full = classify_response(503, 10_023);
+        assert!(matches!(full, Some(PutError::Error(StoreError::Full { is_unknown: true, .. }))));
+        // An unexpected position in the log; a failed store; a code of a later version.
+        for (status, code) in [(503, 10_063), (503, 10_077), (400, 10_999)] {
             let told = classify_response(status, code);
             assert!(
                 matches!(told, Some(PutError::Error(StoreError::Unknown(_)))),

@@ -287,6 +287,8 @@ fn classify_error(failed: QueryError) -> Option<StoreError> {
         code if code.starts_with("08") || code.starts_with("58") || code.starts_with("XX") => {
             Some(StoreError::Unknown(why))
         }
+        // Disk full.
+        "53100" => Some(StoreError::Full { why, is_unknown: false }),
         // Missing permission, table or function. Repeating does not help.
         code if code.starts_with("42") => Some(StoreError::Refused(why)),
         // Any other error rolls the transaction back.

@@ -13,6 +13,8 @@ pub(super) enum CommandError {
     ScriptMissing,
     /// Not executed.
     NotExecuted(String),
+    /// Not executed: the memory or the disk is full.
+    Full(String),
     /// Sent, and possibly executed.
     OutcomeUnknown(String),
     /// Not executed, and not allowed.
@@ -26,8 +28,8 @@ pub(super) enum CommandError {
 /// Errors of servers during a failover, a resharding or a start.
 const WRONG_NODE: [&str; 5] = ["MOVED", "ASK", "READONLY", "CLUSTERDOWN", "MASTERDOWN"];
 /// Errors that occur before a script writes anything.
-const NOT_EXECUTED: [&str; 7] =
-    ["TRYAGAIN", "LOADING", "NOREPLICAS", "OOM", "BUSY", "MISCONF", "NOTREADY"];
+const NOT_EXECUTED: [&str; 6] =
+    ["TRYAGAIN", "LOADING", "NOREPLICAS", "BUSY", "MISCONF", "NOTREADY"];
 /// Errors of the login.
 const NOT_LET_IN: [&str; 3] = ["NOAUTH", "WRONGPASS", "NOPERM"];
 
@@ -37,6 +39,9 @@ impl CommandError {
         let (why, code) = (error.to_string(), error.code().unwrap_or_default());
         match code {
             "NOSCRIPT" => CommandError::ScriptMissing,
+            "OOM" => CommandError::Full(why),
+            // The code stands for any failed write to the disk.
+            "MISCONF" if why.contains("No space left on device") => CommandError::Full(why),
             code if WRONG_NODE.contains(&code) => CommandError::WrongNode(why),
             code if NOT_EXECUTED.contains(&code) => CommandError::NotExecuted(why),
             code if NOT_LET_IN.contains(&code) => CommandError::Refused(why),
@@ -67,6 +72,7 @@ impl CommandError {
             CommandError::ScriptMissing => {
                 StoreError::Unavailable("it keeps losing its scripts".into())
             }
+            CommandError::Full(why) => StoreError::Full { why, is_unknown: false },
             CommandError::OutcomeUnknown(why) => StoreError::Unknown(why),
             CommandError::Refused(why)
             | CommandError::Credentials(why)
@@ -94,7 +100,7 @@ mod tests {
 
     #[test]
     fn only_writes_that_were_not_executed_are_unavailable() {
-        for code in ["MOVED", "READONLY", "TRYAGAIN", "LOADING", "OOM", "NOREPLICAS", "BUSY"] {
+        for code in ["MOVED", "READONLY", "TRYAGAIN", "LOADING", "NOREPLICAS", "BUSY"] {
             let error = server_says(code).into_write_error();
             assert!(matches!(error, StoreError::Unavailable(_)), "{code}: {error}");
         }

@@ -153,9 +153,10 @@ fn classify<C: SqlDialect, T>(result: Result<T, QueryError>) -> Option<Result<T,
 
 fn why(error: &StoreError) -> String {
     match error {
-        StoreError::Unavailable(why) | StoreError::Unknown(why) | StoreError::Refused(why) => {
-            why.clone()
-        }
+        StoreError::Unavailable(why)
+        | StoreError::Unknown(why)
+        | StoreError::Refused(why)
+        | StoreError::Full { why, .. } => why.clone(),
     }
 }
 

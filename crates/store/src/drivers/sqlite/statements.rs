@@ -283,6 +283,9 @@ async fn before_commit<T>(
 ) -> Result<T, StoreError> {
     match timeout_at(deadline, work).await {
         Ok(Ok(done)) => Ok(done),
+        Ok(Err(error)) if is_full(&error) => {
+            Err(StoreError::Full { why: error.to_string(), is_unknown: false })
+        }
         Ok(Err(error)) => Err(StoreError::Unavailable(error.to_string())),
         Err(_) => {
             Err(StoreError::Unavailable("another program has locked the file for too long".into()))
@@ -295,7 +298,34 @@ async fn before_commit<T>(
 async fn commit(connection: &mut SqliteConnection, deadline: Instant) -> Result<(), StoreError> {
     match timeout_at(deadline, connection.execute("COMMIT")).await {
         Ok(Ok(_)) => Ok(()),
+        Ok(Err(error)) if is_full(&error) => {
+            Err(StoreError::Full { why: error.to_string(), is_unknown: true })
+        }
         Ok(Err(error)) => Err(StoreError::Unknown(error.to_string())),
         Err(_) => Err(StoreError::Unknown("the commit took too long".into())),
+    }
+}
+
+fn is_full(error: &sqlx::Error) -> bool {
+    const SQLITE_FULL: i32 = 13;
+    let code = error.as_database_error().and_then(|error| error.code());
+    code.is_some_and(|code| super::setup::kind_of(&code) == SQLITE_FULL)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use sqlx::Connection;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn database_without_a_free_page_is_full() {
+        let mut connection = SqliteConnection::connect("sqlite::memory:").await.unwrap();
+        let write = connection.execute("PRAGMA max_page_count = 1; CREATE TABLE t (a)");
+        let deadline = Instant::now() + Duration::from_secs(120);
+        let error = before_commit(deadline, write).await.unwrap_err();
+        assert!(error.is_full() && !error.is_unknown(), "{error}");
     }
 }

@@ -37,7 +37,7 @@ pub(super) async fn a_disconnected_client_gets_errors_and_recovers(
     let over = Expected::Revision(first);
     let second = fixture.other.write_if(&key, Some(bytes("second")), over).await?;
     let is_free = matches!(second, Written::At(_));
-    let may_have_happened = matches!(written, Err(StoreError::Unknown(_)));
+    let may_have_happened = written.as_ref().is_err_and(StoreError::is_unknown);
     ensure!(is_free || may_have_happened, "a write returned {written:?}, but it happened");
     Ok(())
 }

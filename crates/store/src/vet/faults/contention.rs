@@ -172,8 +172,11 @@ async fn increment_until(
         let write = store.write_if(&key, Some(bytes(&next.to_string())), over);
         match within_limit(write).await? {
             Ok(Written::At(_)) => log.acknowledged.push(next),
-            Ok(Written::Conflict) | Err(StoreError::Unavailable(_)) => {}
-            Err(StoreError::Unknown(_)) => log.unknown += 1,
+            Ok(Written::Conflict)
+            | Err(StoreError::Unavailable(_) | StoreError::Full { is_unknown: false, .. }) => {}
+            Err(StoreError::Unknown(_) | StoreError::Full { is_unknown: true, .. }) => {
+                log.unknown += 1
+            }
             Err(StoreError::Refused(why)) => return Err(Violation(format!("refused: {why}"))),
         }
     }
