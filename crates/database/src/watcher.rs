@@ -10,6 +10,7 @@ use futures::stream;
 use tenure_core::{Change, Revision as ChangeRevision, SessionId, SubmitError};
 use tenure_store::{
     Change as Row, Cursor, Expected, Found, Key, Page, Prefix, Revision, StoreError, WatchError,
+    Written,
 };
 use tokio::sync::Mutex;
 
@@ -26,7 +27,7 @@ use crate::rows::record::change_of;
 use crate::sessions::Sessions;
 use crate::sessions::record::{SESSIONS, SessionRecord, session_of};
 
-/// The key of the record that shows whether the database accepts writes.
+/// The key of the record that shows whether the database accepts writes, and whether a list is current.
 const TEST_RECORD: &str = "health";
 
 /// Records read at once.
@@ -50,10 +51,35 @@ pub(crate) struct Watcher {
     locks: Arc<Locks>,
     feed: Arc<Feed>,
     observer: Option<Observer>,
-    /// How many scans [`Watcher::catch_up`] has begun.
-    scans_begun: AtomicU64,
+    scan: SharedScan,
+    confirmed_scan: SharedScan,
+}
+
+/// Lets calls at the same time share a scan: one request can have hundreds of unknown leases.
+struct SharedScan {
+    begun: AtomicU64,
     /// The number and the result of the last one that has ended. Locked during a scan.
-    last_scan: Mutex<(u64, Result<(), SubmitError>)>,
+    last: Mutex<(u64, Result<(), SubmitError>)>,
+}
+
+impl SharedScan {
+    fn new() -> Self {
+        SharedScan { begun: AtomicU64::new(0), last: Mutex::new((0, Ok(()))) }
+    }
+
+    /// Returns the result of a scan that began after this call.
+    async fn run<T>(
+        &self,
+        scan: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<(), SubmitError> {
+        let begun_before = self.begun.load(Ordering::SeqCst);
+        let mut last = self.last.lock().await;
+        if last.0 <= begun_before {
+            let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+            *last = (number, scan.await.map(drop).map_err(read_error));
+        }
+        last.1
+    }
 }
 
 fn everything() -> Prefix {
@@ -69,8 +95,8 @@ impl Watcher {
         feed: Arc<Feed>,
         observer: Option<Observer>,
     ) -> Self {
-        let (scans_begun, last_scan) = (AtomicU64::new(0), Mutex::new((0, Ok(()))));
-        Watcher { context, sessions, rows, locks, feed, observer, scans_begun, last_scan }
+        let (scan, confirmed_scan) = (SharedScan::new(), SharedScan::new());
+        Watcher { context, sessions, rows, locks, feed, observer, scan, confirmed_scan }
     }
 
     /// Subscribes to the changes after a cursor; `None`: from now on.
@@ -97,21 +123,54 @@ impl Watcher {
         feed.subscription(number.unwrap_or_default(), direct, observes, session)
     }
 
-    /// Observes all that was written before this call. Calls at the same time share a scan: one request can have
-    /// hundreds of unknown leases.
+    /// Observes all that was written before this call, unless the list is stale.
     pub(crate) async fn catch_up(self: &Arc<Self>) -> Result<(), SubmitError> {
-        let begun_before = self.scans_begun.load(Ordering::SeqCst);
-        let mut last = self.last_scan.lock().await;
-        if last.0 <= begun_before {
-            let number = self.scans_begun.fetch_add(1, Ordering::SeqCst) + 1;
-            *last = (number, self.read_everything().await.map(drop).map_err(read_error));
+        self.scan.run(self.read_everything()).await
+    }
+
+    /// Like [`Watcher::catch_up`], but accepts no stale list. That can cost a write.
+    pub(crate) async fn catch_up_confirmed(self: &Arc<Self>) -> Result<(), SubmitError> {
+        match self.context.reads_may_be_stale {
+            true => self.confirmed_scan.run(Box::pin(self.read_after_own_write())).await,
+            false => self.catch_up().await,
         }
-        last.1
+    }
+
+    /// Writes the test record, and reads all records until the list includes that write.
+    async fn read_after_own_write(self: &Arc<Self>) -> Result<(), StoreError> {
+        let (started_at, mut written) = (self.context.now(), Written::Conflict);
+        while self.context.now().since(started_at) < REQUEST_TIMEOUT {
+            if written == Written::Conflict {
+                written = self.replace_test_record().await?;
+            }
+            if let Written::At(own) = written
+                && self.read_records().await?.1 >= Some(own.order())
+            {
+                return Ok(());
+            }
+            self.context.sleep(self.context.jitter(RETRY_DELAY)).await;
+        }
+        Err(StoreError::Unavailable("its reads stay stale".into()))
+    }
+
+    async fn replace_test_record(&self) -> Result<Written, StoreError> {
+        let key = &Key::new(TEST_RECORD).expect("a word is a key");
+        let expected = match self.context.get(key).await? {
+            Found::Row(last) => Expected::Revision(last.revision),
+            Found::Absent { .. } => Expected::Absent,
+        };
+        let value = Some(Bytes::from_static(TEST_RECORD.as_bytes()));
+        self.context.send(&ConditionalWrite { key, value, expected, floor: None }).await
     }
 
     /// Reads all records. Returns the cursor from which to watch for changes.
     pub(crate) async fn read_everything(self: &Arc<Self>) -> Result<Cursor, StoreError> {
-        let (mut after, mut first) = (None, None);
+        Ok(self.read_records().await?.0)
+    }
+
+    /// Like [`Watcher::read_everything`]; also returns the revision of the test record.
+    async fn read_records(self: &Arc<Self>) -> Result<(Cursor, Option<u64>), StoreError> {
+        let (mut after, mut first, mut test_revision) = (None, None, None);
         loop {
             let page = Page { after: after.take(), limit: PAGE_RECORDS_MAX };
             let listed = self.context.store.list(&everything(), page).await;
@@ -120,10 +179,13 @@ impl Watcher {
             let cursor = first.get_or_insert(listed.cursor).clone();
             after = listed.rows.last().map(|(key, _)| key.clone());
             for (key, row) in listed.rows {
+                if key.as_str() == TEST_RECORD {
+                    test_revision = Some(row.revision.order());
+                }
                 self.observe_record(&key, Some(row.value), row.revision);
             }
             if !listed.more {
-                return Ok(cursor);
+                return Ok((cursor, test_revision));
             }
         }
     }

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tenure::{Loss, LossReason};
+use tenure::Loss;
 use tenure_core::{
     Action, Answer, Command, LockName, Owner, RowChange, RowName, RowView, SessionEnd, SessionId,
     SubmitError, Token,
@@ -70,7 +70,6 @@ struct CheckerState {
     original_owners: BTreeMap<(String, Token), Owner>,
     /// Whether a request for several locks gets all of them in one write.
     all_at_once: bool,
-    reads_may_be_stale: bool,
     loses_writes: bool,
     violation: Option<Violation>,
 }
@@ -209,12 +208,6 @@ impl Checker {
     /// The library told a client that its grant of these locks is lost.
     pub fn lost(&self, client: usize, tokens: &BTreeMap<LockName, Token>, loss: &Loss) {
         self.check(|state, now| {
-            // A server that does not find a lease in a stale read reports it as unknown; see docs/databases.md.
-            if state.reads_may_be_stale && loss.reason == LossReason::Unknown {
-                tokens
-                    .iter()
-                    .for_each(|(name, token)| state.beliefs.end(name.as_str(), token.get()));
-            }
             state.beliefs.lose(tokens, loss, now)?;
             state.liveness.not_served(client, loss)
         });
@@ -312,9 +305,7 @@ impl Checker {
 
     /// Reads may return data that is this many microseconds old.
     pub(crate) fn expect_reads_behind(&self, micros: u64) {
-        let mut state = self.state.lock();
-        state.reads_may_be_stale = micros > 0;
-        state.tables.expect_reads_behind(micros);
+        self.state.lock().tables.expect_reads_behind(micros);
     }
 
     /// A command reached an engine. Returns `None` if it is not about tables.

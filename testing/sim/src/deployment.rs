@@ -48,8 +48,6 @@ pub struct Deployment {
     client_network: Arc<Mutex<ClientNetwork>>,
     /// Whether the remaining time in an answer is still correct when the server gets it.
     exact: bool,
-    /// Whether reads are always fresh. Otherwise a lock may be refused that is free again.
-    fresh: bool,
 }
 
 /// A server, or a program with an engine of its own.
@@ -137,13 +135,12 @@ impl Deployment {
             silent: watch::Sender::default(),
             client_network: Arc::new(Mutex::new(client_network)),
             exact: false,
-            fresh: true,
         }
     }
 
     /// Tells it what the checks may assume in this run; see the fields.
-    pub fn with(self, has_pauses: bool, exact: bool, fresh: bool) -> Self {
-        Deployment { has_pauses, exact, fresh, ..self }
+    pub fn with(self, has_pauses: bool, exact: bool) -> Self {
+        Deployment { has_pauses, exact, ..self }
     }
 
     /// The number of servers.

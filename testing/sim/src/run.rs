@@ -115,7 +115,7 @@ impl RunState {
         let exact = !has_pauses && factory.cluster().is_none();
         let (shared, network) = (drawn.shared_servers(), drawn.client_network.clone());
         let deployment = Deployment::new(world.clone(), checker.clone(), nodes, shared, network);
-        let deployment = deployment.with(has_pauses, exact, faults.stale_by.is_zero());
+        let deployment = deployment.with(has_pauses, exact);
         if let Some(interval) = drawn.balancer {
             deployment.start_balancer(interval);
         }

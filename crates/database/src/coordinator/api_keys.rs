@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tenure_core::{Answer, KeyName, KeyRecord, Refusal, SubmitError, Unready, WallTime, limits};
-use tenure_store::{Expected, Found, Key, Page, Prefix};
+use tenure_store::{Expected, Found, Key, Page, Prefix, Written};
 
 use crate::answers::refused;
 use crate::conditional_write::{ConditionalWrite, WriteOutcome};
@@ -35,10 +35,28 @@ impl Coordinator {
     }
 
     pub(crate) async fn remove_key(&self, name: &KeyName) -> Result<Answer, SubmitError> {
-        match self.replace(&record_key(name), None).await? {
-            true => Ok(Answer::Done),
-            false => Ok(refused(Refusal::NotFound { what: "key" })),
+        let key = &record_key(name);
+        for _ in 0..TRIES_MAX {
+            if self.replace(key, None).await? {
+                return Ok(Answer::Done);
+            }
+            if !self.context.reads_may_be_stale || self.confirm_absent(name).await? {
+                return Ok(refused(Refusal::NotFound { what: "key" }));
+            }
         }
+        Err(SubmitError::Unavailable(Unready::Overloaded))
+    }
+
+    /// Creates an expired key in place of an absent one, and deletes it again. False: there is a key.
+    async fn confirm_absent(&self, name: &KeyName) -> Result<bool, SubmitError> {
+        let (key, value) = (&record_key(name), Some(StoredKey::expired(name).encode()));
+        let write = ConditionalWrite { key, value, expected: Expected::Absent, floor: None };
+        let Written::At(revision) = self.context.send(&write).await.map_err(read_error)? else {
+            return Ok(false);
+        };
+        // If it stays, no list shows it.
+        let _ = self.context.store.write_if(key, None, Expected::Revision(revision)).await;
+        Ok(true)
     }
 
     /// Replaces or deletes a record, unless it has a later format version. Returns whether there was one.
@@ -153,6 +171,22 @@ struct StoredKey {
 }
 
 impl StoredKey {
+    fn expired(name: &KeyName) -> Self {
+        let record = KeyRecord {
+            name: name.clone(),
+            sha256: [0; 32],
+            old: None,
+            roles: Vec::new(),
+            prefixes: Vec::new(),
+            ttl_max: None,
+            quota: Default::default(),
+            requests_per_second: None,
+            expires_in: Some(Duration::ZERO),
+            by: name.clone(),
+        };
+        StoredKey { record, put_at: WallTime(0) }
+    }
+
     fn encode(&self) -> Bytes {
         encode(self)
     }

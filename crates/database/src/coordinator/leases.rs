@@ -28,10 +28,13 @@ impl Coordinator {
         let mut known = self.locks.index.lock().locks_of_lease(hash);
         if known.is_empty() {
             match name {
+                Some(name) if self.context.reads_may_be_stale => {
+                    drop(self.locks.confirmed_snapshot(name).await?)
+                }
                 Some(name) => drop(
                     self.locks.snapshot(&self.locks.entry(name), Some(self.context.now())).await?,
                 ),
-                None => self.watcher.catch_up().await?,
+                None => self.watcher.catch_up_confirmed().await?,
             }
             known = self.locks.index.lock().locks_of_lease(hash);
         }
@@ -190,7 +193,7 @@ impl Coordinator {
             Target::Session(handle) => match self.sessions.check(&handle).await? {
                 Ok(()) => {
                     // Some locks of the session may not have been observed here yet.
-                    self.watcher.catch_up().await?;
+                    self.watcher.catch_up_confirmed().await?;
                     Ok(Ok(self.locks.index.lock().locks_of_session(handle.id)))
                 }
                 Err(end) => Ok(Err(refused(Refusal::SessionEnded(end)))),

@@ -88,6 +88,8 @@ pub(crate) struct EntryState {
     pub(crate) snapshot: Option<RecordSnapshot>,
     /// The snapshot before the record was invalidated, for readers.
     previous: Option<RecordSnapshot>,
+    /// Where reads may be stale: what the last write of this coordinator replaced. A later read can make `snapshot` older.
+    pub(super) confirmed: Option<RecordSnapshot>,
     pub(crate) summary: RecordSummary,
     pub(crate) deadlines: ObservedDeadlines,
     pub(crate) pending: Vec<PendingCommand>,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tenure_core::{LockName, SubmitError};
+use tenure_core::{Command, LockName, SubmitError, Unready};
 use tenure_runtime::Moment;
 use tenure_store::{Expected, Found, Revision, StoreError};
 
@@ -160,6 +160,28 @@ impl Locks {
                 Err(error) => return Err(read_error(error)),
             }
         }
+    }
+
+    /// Where reads may be stale: a state that the record had during this call. Costs a write.
+    pub(crate) async fn confirmed_snapshot(
+        self: &Arc<Self>,
+        name: &LockName,
+    ) -> Result<RecordSnapshot, SubmitError> {
+        self.submit_to_lock(name, Command::Tick).await.map_err(|error| match error {
+            // The write changes nothing for the caller.
+            SubmitError::Unknown => SubmitError::Unavailable(Unready::StoreDown),
+            other => other,
+        })?;
+        let confirmed = self.known_entry(name).and_then(|entry| {
+            let state = entry.state.lock();
+            let confirmed = state.confirmed.as_ref()?;
+            let later = state
+                .last_snapshot()
+                .filter(|last| last.record.is_some() && last.order() > confirmed.order());
+            Some(later.unwrap_or(confirmed).clone())
+        });
+        // A program without a server may have evicted the entry.
+        confirmed.ok_or(SubmitError::Unavailable(Unready::Overloaded))
     }
 
     /// The record must be read before the next decision.

@@ -12,12 +12,17 @@ use tenure_core::{
 use crate::context::{read_error, unreadable_record};
 use crate::locks::Locks;
 use crate::locks::entry::LockEntry;
+use crate::locks::snapshot::RecordSnapshot;
 use crate::sessions::SessionStatus;
 
 impl Locks {
     /// The state machine of a record as of now, with the known data of its sessions.
     fn machine_of(&self, entry: &LockEntry) -> Option<Machine> {
         let snapshot = entry.state.lock().last_snapshot().cloned()?;
+        self.machine_of_snapshot(&snapshot)
+    }
+
+    fn machine_of_snapshot(&self, snapshot: &RecordSnapshot) -> Option<Machine> {
         let mut machine = snapshot.open().map_err(unreadable_record).ok()?;
         let (at, now) = (self.context.now(), snapshot.time(self.context.now()));
         for id in machine.sessions_named() {
@@ -61,6 +66,17 @@ impl Locks {
         let machine = machine_of_entry(self, &entry);
         self.forget_if_deleted(name);
         Ok(machine)
+    }
+
+    /// Like [`Self::read_machine`], but never stale: for answers that clients act on.
+    async fn current_machine(
+        self: &Arc<Self>,
+        name: &LockName,
+    ) -> Result<Option<Machine>, SubmitError> {
+        match self.context.reads_may_be_stale {
+            true => Ok(self.machine_of_snapshot(&self.confirmed_snapshot(name).await?)),
+            false => self.read_machine(name, Self::machine_of).await,
+        }
     }
 
     pub(crate) async fn lock_view(
@@ -131,7 +147,7 @@ impl Locks {
         self: &Arc<Self>,
         name: &LockName,
     ) -> Result<Occupancy, SubmitError> {
-        let machine = self.read_machine(name, Self::machine_of).await?;
+        let machine = self.current_machine(name).await?;
         Ok(machine.map_or(Occupancy::Available, |machine| machine.occupancy(name)))
     }
 
@@ -154,7 +170,7 @@ impl Locks {
         name: &LockName,
         token: Token,
     ) -> Result<(bool, Option<Token>), SubmitError> {
-        let machine = self.read_machine(name, Self::machine_of).await?;
+        let machine = self.current_machine(name).await?;
         Ok(machine.unwrap_or_default().check(name, token))
     }
 

@@ -215,7 +215,9 @@ impl Locks {
         {
             return BatchOutcome::Decided { decision: Box::new(decision), at };
         }
-        if decision.changed {
+        // Only a write proves that a read was not stale.
+        let concerns_clients = !has_no_commands || !decision.settled.is_empty();
+        if decision.changed || (concerns_clients && self.context.reads_may_be_stale) {
             return self.commit(entry, batch, &snapshot, decision, at).await;
         }
         // A decision without a write is only as recent as the read that it is based on.

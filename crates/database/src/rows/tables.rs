@@ -84,7 +84,7 @@ impl Rows {
                 Ok(done) => done,
                 Err(refusal) => return Ok(Err(refusal)),
             };
-            if record == before {
+            if record == before && !self.context.reads_may_be_stale {
                 return Ok(Ok(done));
             }
             let author = self.context.author();

@@ -16,6 +16,7 @@ mod scans;
 mod sessions;
 mod several_coordinators;
 mod shortening;
+mod stale_reads;
 mod subscriptions;
 mod tables;
 mod write_counts;

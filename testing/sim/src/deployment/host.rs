@@ -107,7 +107,7 @@ impl RequestHost {
     }
 
     fn report(&self, subject: Subject, answer: &Answer) {
-        let Deployment { checker, world, fresh, .. } = &self.deployment;
+        let Deployment { checker, world, .. } = &self.deployment;
         match (subject, answer) {
             (Subject::Acquire { owner, .. }, Answer::Granted(granted)) => {
                 self.report_grant(&owner, granted, Duration::ZERO);
@@ -116,7 +116,7 @@ impl RequestHost {
                 *self.subject.lock() = Subject::Queued { owner, waited: place.waited };
             }
             (Subject::Acquire { owner, lock: Some(lock) }, Answer::Refused(refusal))
-                if *fresh && matches!(**refusal, Refusal::Held(_)) =>
+                if matches!(**refusal, Refusal::Held(_)) =>
             {
                 checker.refused(&owner, &lock, self.arrived);
             }

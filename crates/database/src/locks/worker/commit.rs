@@ -57,6 +57,7 @@ impl Locks {
             .context
             .write(write, |bytes| authorship_in_record(bytes, author), on_timeout)
             .await;
+        self.note_confirmed(entry, outcome, snapshot);
         match outcome {
             WriteOutcome::Written(revision) => {
                 let at = if self.context.has(InjectedBug::PromisesFromAnswer) {
@@ -64,11 +65,8 @@ impl Locks {
                 } else {
                     at
                 };
-                self.observe(
-                    entry,
-                    own_snapshot(record, revision, at, self.context.marks),
-                    decision.summary.clone(),
-                );
+                let written = own_snapshot(record, revision, at, self.context.marks);
+                self.observe(entry, written, decision.summary.clone());
                 self.report_write(&decision);
                 self.sessions.record_lost_grants(&decision.changes).await;
                 BatchOutcome::Decided { decision: Box::new(decision), at }
@@ -91,6 +89,14 @@ impl Locks {
                 self.invalidate(entry);
                 BatchOutcome::Failed(SubmitError::Unknown)
             }
+        }
+    }
+
+    /// A write that was executed proves that the record before it was current.
+    fn note_confirmed(&self, entry: &LockEntry, outcome: WriteOutcome, before: &RecordSnapshot) {
+        let is_executed = matches!(outcome, WriteOutcome::Written(_) | WriteOutcome::Overwritten);
+        if is_executed && self.context.reads_may_be_stale {
+            entry.state.lock().confirmed = Some(before.clone());
         }
     }
 
