@@ -283,6 +283,11 @@ impl IdCounter {
         self.last
     }
 
+    /// Leaves out the next `count` ids.
+    pub fn skip(&mut self, count: u64) {
+        self.last += count;
+    }
+
     /// Takes ids. A retry of the latest request gets the same ids; a retry of an earlier one gets new ids.
     pub fn take(&mut self, take: &TakeIds) -> Result<Ids, Refusal> {
         let text = take.request.as_ref().map(|request| request.as_str().as_bytes());

@@ -102,6 +102,10 @@ impl<I: Interceptor> Store for Intercepted<I> {
         self.store.failover_floor(key)
     }
 
+    fn has_failed_over_since(&self, key: &Key, revision: u64) -> bool {
+        self.store.has_failed_over_since(key, revision)
+    }
+
     async fn write_above(
         &self,
         key: &Key,

@@ -53,6 +53,12 @@ pub trait Store: Send + Sync + 'static {
         0
     }
 
+    /// Whether a failover may have lost writes of this key after `revision`. The
+    /// [`failover_floor`](Store::failover_floor) of some drivers also rises without one.
+    fn has_failed_over_since(&self, key: &Key, revision: u64) -> bool {
+        revision < self.failover_floor(key)
+    }
+
     /// Another client waits for the last write. A driver that collects notifications sends them now.
     fn announce_writes(&self) {}
 

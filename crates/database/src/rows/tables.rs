@@ -1,7 +1,7 @@
 //! Tables: creation, deletion and unique ids.
 
 use tenure_core::{Answer, Refusal, SubmitError, TableName, TakeIds, Unready};
-use tenure_store::{Expected, Found, Prefix};
+use tenure_store::{Expected, Found, Key, Prefix};
 
 use crate::answers::refused;
 use crate::conditional_write::{ConditionalWrite, WriteOutcome};
@@ -9,6 +9,10 @@ use crate::context::{REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::injected_bug::InjectedBug;
 use crate::rows::record::{TableRecord, row_of, table_key};
 use crate::rows::{CONFLICT_RETRY_DELAY, Rows};
+
+/// Ids that a table leaves out after a failover, because lost writes may have issued them. Ids do not follow the revisions as
+/// tokens do: users store them in 32 bits.
+const IDS_SKIPPED_AFTER_FAILOVER: u64 = 2_000_000;
 
 impl Rows {
     pub(crate) async fn make_table(&self, table: &TableName) -> Result<Answer, SubmitError> {
@@ -61,6 +65,24 @@ impl Rows {
         Ok(taken.await?.map_or_else(refused, Answer::Ids))
     }
 
+    /// A table's own record, with the condition and the floor of its next write.
+    async fn read_table(
+        &self,
+        key: &Key,
+    ) -> Result<(TableRecord, Expected, Option<u64>), SubmitError> {
+        let Found::Row(row) = self.context.get(key).await.map_err(read_error)? else {
+            return Ok((TableRecord::default(), Expected::Absent, None));
+        };
+        let record = TableRecord::decode(&row.value);
+        let mut record = record.map_err(|error| read_error(unreadable_record(error.at(key))))?;
+        // The floor first: if a failover is noticed after it, the write conflicts.
+        let floor = row.revision.order().max(self.context.store.failover_floor(key));
+        if self.context.store.has_failed_over_since(key, row.revision.order()) {
+            record.ids.skip(IDS_SKIPPED_AFTER_FAILOVER);
+        }
+        Ok((record, Expected::Revision(row.revision), Some(floor)))
+    }
+
     /// Changes a table's own record. Retries when others change it.
     async fn change_table<T>(
         &self,
@@ -70,15 +92,7 @@ impl Rows {
         let (started_at, key) = (self.context.now(), table_key(table));
         let _guard = self.lock_key(&key).await?;
         while self.context.now().since(started_at) < REQUEST_TIMEOUT {
-            let (expected, mut record) = match self.context.get(&key).await.map_err(read_error)? {
-                Found::Absent { .. } => (Expected::Absent, TableRecord::default()),
-                Found::Row(row) => {
-                    let record = TableRecord::decode(&row.value);
-                    let record =
-                        record.map_err(|error| read_error(unreadable_record(error.at(&key))))?;
-                    (Expected::Revision(row.revision), record)
-                }
-            };
+            let (mut record, expected, floor) = self.read_table(&key).await?;
             let before = record.clone();
             let done = match change(&mut record) {
                 Ok(done) => done,
@@ -90,7 +104,7 @@ impl Rows {
             let author = self.context.author();
             record.authors = record.authors.with(author);
             let write =
-                ConditionalWrite { key: &key, value: Some(record.encode()), expected, floor: None };
+                ConditionalWrite { key: &key, value: Some(record.encode()), expected, floor };
             if self.context.has(InjectedBug::GivesIdsUnwritten) {
                 drop(self.context.store.write_if(&key, write.value, expected).await);
                 return Ok(Ok(done));

@@ -43,3 +43,6 @@ pub(super) use store::SqlStore;
 pub(super) use tables::{
     CHANGES_AGE_MAX, CHANGES_READ_MAX, Changes, Range, Row, Shared, Tables, Write, number,
 };
+
+/// A failover raises the counters by this much at least.
+pub(super) const COUNTER_JUMP_MIN: i64 = 1 << 24;

@@ -1,8 +1,8 @@
-//! A replica takes over that lacks the last writes. Locks can be lost, but no token is given twice.
+//! A replica takes over that lacks the last writes. Locks can be lost, but no token or id is given twice.
 
 use std::time::Duration;
 
-use tenure_core::{Answer, Command, Token};
+use tenure_core::{Answer, Command, TableName, TakeIds, Token};
 use tenure_database::Database;
 use tenure_store::{Found, Key};
 use tenure_test_databases::mariadb::MariaDb;
@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use super::servers::{open_store, real_coordinator};
-use crate::fixture::{lasting, name, release, take, wait_until};
+use crate::fixture::{caller, lasting, name, release, take, wait_until};
 use crate::tables::create_row;
 
 /// A port that leads to the current primary. Its connections end when that changes.
@@ -43,6 +43,15 @@ async fn use_lock(coordinator: &Database) -> Token {
     granted.token()
 }
 
+async fn take_id(coordinator: &Database) -> u64 {
+    let table = TableName::new("t").unwrap();
+    let take = TakeIds { caller: caller(), table, count: 1, request: None };
+    match coordinator.submit(Command::TakeIds(take.into())).await.unwrap().answer {
+        Answer::Ids(ids) => ids.first,
+        other => panic!("{other:?}"),
+    }
+}
+
 /// Uses a lock before and after the replica is detached, and after the failover: with a coordinator that lives through it,
 /// and with one that is new. `url` has the port of the primary, and then that of the replica.
 async fn check_tokens_rise(
@@ -56,7 +65,9 @@ async fn check_tokens_rise(
     let kept = use_lock(&old).await;
     release(&old, &take(&old, lasting("idle", Duration::ZERO)).await).await;
     create_row(&old, "kept").await;
+    assert_eq!(take_id(&old).await, 1);
     detach_replica().await;
+    assert_eq!(take_id(&old).await, 2);
     create_row(&old, "lost").await;
     use_lock(&old).await;
     let lost = use_lock(&old).await;
@@ -83,6 +94,7 @@ async fn check_tokens_rise(
     release(&old, &granted).await;
     wait_until(async || old.tables(None, 1).await.is_ok_and(|it| it.tables[0].rows == 1)).await;
     assert!(use_lock(&new).await > granted.token());
+    assert_eq!([take_id(&new).await, take_id(&new).await], [2_000_002, 2_000_003]);
     assert_eq!(idle().await, idle_before, "a failover does not rewrite every record");
 }
 

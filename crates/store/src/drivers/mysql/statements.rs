@@ -15,7 +15,7 @@ use crate::key::{Key, Prefix, Topic};
 /// Rows that one step of a trim checks.
 const TRIM_ROWS: i64 = 1_000;
 /// More writes than a replica can lag behind in one partition. Galera clusters do not need this.
-const COUNTER_JUMP: i64 = 1 << 24;
+const COUNTER_JUMP: i64 = crate::drivers::sql::COUNTER_JUMP_MIN;
 /// Its hash identifies a server.
 const SERVER: &str = "SELECT CAST(CONCAT_WS(':', @@hostname, @@port, @@server_id) AS BINARY)";
 /// Most messages to keep, and for how many seconds.

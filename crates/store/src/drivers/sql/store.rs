@@ -91,6 +91,11 @@ impl<T: Tables> Store for SqlStore<T> {
         u64::try_from(self.0.tables.low_mark(partition(key, T::PARTITIONS))).unwrap_or(0)
     }
 
+    fn has_failed_over_since(&self, key: &Key, revision: u64) -> bool {
+        // Trimming raises the floor, too, but only by one for each write.
+        self.failover_floor(key).saturating_sub(revision) >= super::COUNTER_JUMP_MIN as u64
+    }
+
     async fn write_above(
         &self,
         key: &Key,
