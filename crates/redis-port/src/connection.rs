@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::error::Error;
 use crate::job::Pacing;
 use crate::reply::{Protocol, Reply};
-use crate::session::{Session, Step};
+use crate::session::{Session, Step, secret_of_login};
 use crate::{Client, Port, Stream, request};
 use key_order::KeyOrder;
 
@@ -101,7 +101,7 @@ impl Connection<'_> {
                     self.check_presence().await;
                 }
             }
-            self.start_commands();
+            self.start_commands().await;
         }
         // The connection ends in any case.
         let _ = self.stream.shutdown().await;
@@ -120,14 +120,19 @@ impl Connection<'_> {
         self.in_progress.len() < COMMANDS_MAX && self.reserved_bytes < RESERVED_BYTES_MAX
     }
 
-    fn start_commands(&mut self) {
+    async fn start_commands(&mut self) {
         while self.is_accepting && self.has_room() {
             let before = self.input.len();
             let (name, step) =
                 match request::take(&mut self.input, self.session.command_bytes_max()) {
                     Ok(None) => return,
                     Ok(Some(words)) if words.is_empty() => continue,
-                    Ok(Some(words)) => (words[0].clone(), self.session.begin(words, self.client)),
+                    Ok(Some(words)) => {
+                        if let Some(secret) = secret_of_login(&words) {
+                            self.client.load_key(secret).await;
+                        }
+                        (words[0].clone(), self.session.begin(words, self.client))
+                    }
                     Err(error) => {
                         self.is_accepting = false;
                         (Bytes::new(), Err(error))

@@ -66,6 +66,9 @@ pub trait Client: Send {
     /// The API key with this secret; without one, that of the connection's certificate. Called for each command.
     fn identify(&self, secret: Option<&[u8]>) -> Result<Arc<Identity>, NotIdentified>;
 
+    /// Looks for a key that another server has just created. Called before a login.
+    fn load_key<'a>(&'a self, secret: &'a [u8]) -> futures::future::BoxFuture<'a, ()>;
+
     /// The address that the client has connected to; `None` on a Unix socket.
     fn local_address(&self) -> Option<SocketAddr>;
 

@@ -40,6 +40,18 @@ pub(crate) enum Step {
     Quit,
 }
 
+/// The secret in `AUTH [USER] SECRET` or `HELLO … AUTH USER SECRET`.
+pub(crate) fn secret_of_login(words: &[Bytes]) -> Option<&Bytes> {
+    let is_auth = |word: &Bytes| word.eq_ignore_ascii_case(b"AUTH");
+    match words {
+        [name, .., secret] if is_auth(name) => Some(secret),
+        [name, options @ ..] if name.eq_ignore_ascii_case(b"HELLO") => {
+            options.iter().skip_while(|word| !is_auth(word)).nth(2)
+        }
+        _ => None,
+    }
+}
+
 impl<'a> Session<'a> {
     pub(crate) fn new(port: &'a Port) -> Self {
         Session {

@@ -2,17 +2,18 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use http::request::Parts;
 use tenure_service::{Backend, Messages, Service};
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use crate::config::Settings;
 use crate::drain::Drain;
 use crate::host::ServerHost;
 use crate::identity::{Identity, NotIdentified, Peer};
-use crate::keys::Keys;
+use crate::keys::{KeyRefresh, Keys};
 use crate::metrics::Metrics;
 use crate::opened_sessions::OpenedSessions;
 use crate::stream::texts::Texts;
@@ -20,6 +21,8 @@ use crate::tls::Tls;
 
 /// Backups in progress at once: each has the whole state in memory until its reader has received it.
 pub(crate) const BACKUPS_MAX: usize = 1;
+/// How long a request with an unknown key waits for a read of the keys.
+const KEY_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A cheap handle on the parts of a server.
 #[derive(Clone)]
@@ -44,6 +47,9 @@ pub struct Shared {
     /// When it was started.
     pub started: Instant,
     tls: Option<Arc<Tls>>,
+    key_refresh: KeyRefresh,
+    /// Whether other servers may use the same data.
+    is_shared: bool,
     pub(crate) texts: Texts,
     /// The sessions that end with this server.
     pub(crate) opened_sessions: OpenedSessions,
@@ -78,6 +84,8 @@ impl App {
         let service = Service::new(backend.clone(), host);
         let backups = Arc::new(Semaphore::new(BACKUPS_MAX));
         App(Arc::new(Shared {
+            key_refresh: KeyRefresh::default(),
+            is_shared: backend.status().is_shared(),
             backend,
             service,
             messages,
@@ -107,9 +115,20 @@ impl App {
     /// Reads the keys made at run time again. Called after each change of them by a route, and every second, since another
     /// node may have changed them.
     pub async fn refresh_keys(&self) {
-        // While the backend cannot be read, the keys stay as they were last read.
-        if let Ok(keys) = self.backend.keys().await {
-            self.keys.replace_run_time(keys);
+        let read = async {
+            // While the backend cannot be read, the keys stay as they were last read.
+            if let Ok(keys) = self.backend.keys().await {
+                self.keys.replace_run_time(keys);
+            }
+        };
+        self.key_refresh.run(read).await;
+    }
+
+    /// Reads the keys again if this secret is unknown, because another server may have just created its key.
+    pub(crate) async fn load_key(&self, secret: &[u8]) {
+        if self.is_shared && !self.keys.has_secret(secret) && self.backend.status().ready {
+            // Boxed, so that other requests do not carry its memory. After a timeout the key stays unknown.
+            let _ = Box::pin(timeout(KEY_READ_TIMEOUT, self.refresh_keys())).await;
         }
     }
 }

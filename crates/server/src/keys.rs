@@ -6,6 +6,7 @@
 
 mod failures;
 mod rate_limiter;
+mod refresh;
 mod secrets;
 
 use std::cell::RefCell;
@@ -28,6 +29,7 @@ use crate::metrics::Metrics;
 pub(crate) use failures::network;
 use failures::{FAILURES_PER_SECOND_MAX, Failures};
 use rate_limiter::RateLimiter;
+pub(crate) use refresh::KeyRefresh;
 pub(crate) use secrets::{first_line, is_quoted, read_first_line, read_or_create};
 pub use secrets::{new_secret, weakness};
 
@@ -170,18 +172,26 @@ impl Keys {
         secret: &[u8],
         peer: &Peer,
     ) -> Result<Arc<Identity>, NotIdentified> {
-        let table = self.0.table.load();
         let now = Instant::now();
-        let found = LastKey::find(secret, &table).or_else(|| {
-            let found = table.find(secret)?;
-            LastKey::remember(secret, &table, &found);
-            Some(found)
-        });
-        match found.filter(|entry| entry.valid_until.is_none_or(|end| now < end)) {
+        match self.find(secret).filter(|entry| entry.valid_until.is_none_or(|end| now < end)) {
             Some(entry) => self.admit(&entry, peer, now),
             None if is_quoted(secret) => Err(self.reject(Unauthenticated::Quoted, peer, now)),
             None => Err(self.reject(Unauthenticated::Wrong, peer, now)),
         }
+    }
+
+    /// Whether a key has this secret. Counts no request and no failure.
+    pub(crate) fn has_secret(&self, secret: &[u8]) -> bool {
+        self.find(secret).is_some()
+    }
+
+    fn find(&self, secret: &[u8]) -> Option<Arc<Entry>> {
+        let table = self.0.table.load();
+        LastKey::find(secret, &table).or_else(|| {
+            let found = table.find(secret)?;
+            LastKey::remember(secret, &table, &found);
+            Some(found)
+        })
     }
 
     fn identify_subject(&self, peer: &Peer) -> Result<Arc<Identity>, NotIdentified> {
@@ -420,7 +430,7 @@ pub(crate) fn full_key(name: &KeyName, secret: &str) -> KeyConfig {
 
 /// The secret of `Authorization: Bearer SECRET`; `None` without the header. Two headers are rejected: a proxy may
 /// have checked the other one.
-fn bearer(headers: &HeaderMap) -> Result<Option<&[u8]>, Unauthenticated> {
+pub(crate) fn bearer(headers: &HeaderMap) -> Result<Option<&[u8]>, Unauthenticated> {
     let mut values = headers.get_all(header::AUTHORIZATION).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {

@@ -25,6 +25,10 @@ impl Client for Anyone {
         }))
     }
 
+    fn load_key<'a>(&'a self, _: &'a [u8]) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
+
     fn local_address(&self) -> Option<SocketAddr> {
         None
     }
@@ -93,4 +97,15 @@ async fn reply_has_the_protocol_of_its_command() {
         replies.starts_with("+OK\r\n$-1\r\n%7") && replies.ends_with("_\r\n+OK\r\n"),
         "{replies}"
     );
+}
+
+#[test]
+fn secret_is_found_in_each_form_of_login() {
+    let secret = |command: &'static str| {
+        secret_of_login(&command.split(' ').map(Bytes::from).collect::<Vec<_>>()).cloned()
+    };
+    for login in ["AUTH s", "auth user s", "HELLO 3 SETNAME n auth user s"] {
+        assert_eq!(secret(login).unwrap(), "s", "{login}");
+    }
+    assert_eq!(["AUTH", "HELLO 3", "SET auth a b"].map(secret), [None, None, None]);
 }

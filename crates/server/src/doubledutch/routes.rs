@@ -68,7 +68,7 @@ async fn getlock(app: &App, parts: &Parts) -> Result<Answer, Answer> {
     let Some(name) = query.one("lockname").map_err(|e| route.bad(e))? else {
         return Err(route.incomplete());
     };
-    let caller = identify(app, route, parts)?;
+    let caller = identify(app, route, parts).await?;
     let wanted = GetLock::parse(&name, &query).map_err(|e| route.bad(e))?;
     may(route, &caller, Role::Lock, Some(&wanted.name))?;
     Ok(acquire(app, &caller, &wanted).await)
@@ -79,7 +79,7 @@ async fn releaselock(app: &App, parts: &Parts) -> Result<Answer, Answer> {
     let name = query.one("lockname").map_err(|e| route.bad(e))?;
     let token = query.one("token").map_err(|e| route.bad(e))?;
     let (Some(name), Some(token)) = (name, token) else { return Err(route.incomplete()) };
-    let caller = identify(app, route, parts)?;
+    let caller = identify(app, route, parts).await?;
     let name = lock_name(&name).map_err(|e| route.bad(e))?;
     may(route, &caller, Role::Lock, Some(&name))?;
     let released = match token.parse::<Lease>() {
@@ -107,7 +107,7 @@ async fn release(
 
 async fn status(app: &App, parts: &Parts) -> Result<Answer, Answer> {
     let route = Endpoint::Status;
-    let caller = identify(app, route, parts)?;
+    let caller = identify(app, route, parts).await?;
     may(route, &caller, Role::Read, None)?;
     let shows_tokens = app.settings.doubledutch.status_tokens;
     let grants = app.backend.grants().await.map_err(|error| route.failed(&Error::from(error)))?;
@@ -115,12 +115,13 @@ async fn status(app: &App, parts: &Parts) -> Result<Answer, Answer> {
 }
 
 /// The key of a request: its `auth`, else its `Authorization` header or client certificate.
-fn identify(app: &App, route: Endpoint, parts: &Parts) -> Result<Arc<Identity>, Answer> {
+async fn identify(app: &App, route: Endpoint, parts: &Parts) -> Result<Arc<Identity>, Answer> {
     let auth = Query::of(&parts.uri).one("auth").map_err(|e| route.bad(e))?;
     let found = match &auth {
         Some(key) => {
             let unknown = Peer::default();
             let peer = parts.extensions.get::<Peer>().unwrap_or(&unknown);
+            app.load_key(key.trim().as_bytes()).await;
             app.keys.identify_secret(key.trim().as_bytes(), peer)
         }
         None => app.identify(parts),

@@ -74,6 +74,10 @@ impl Client for RedisClient<'_> {
         }
     }
 
+    fn load_key<'a>(&'a self, secret: &'a [u8]) -> BoxFuture<'a, ()> {
+        Box::pin(self.app.load_key(secret))
+    }
+
     fn local_address(&self) -> Option<SocketAddr> {
         self.local
     }

@@ -31,6 +31,7 @@ use crate::doubledutch::answer::{Endpoint, set_server_header};
 use crate::doubledutch::query::redact;
 use crate::error::{self, Error};
 use crate::identity::Peer;
+use crate::keys::bearer;
 use crate::metrics::{ConnectionStats, ResponseLabels, scrape};
 use crate::routes::{self, Found, Upgrade};
 
@@ -145,6 +146,9 @@ impl ConnectionContext {
             && cors::is_preflight(&request)
         {
             return Ok(cors::preflight(origin));
+        }
+        if let Ok(Some(secret)) = bearer(request.headers()) {
+            self.app.load_key(secret).await;
         }
         let (mut response, labels) = match routes::find(request.uri().path()) {
             Some(found) if !self.state.reserve => {

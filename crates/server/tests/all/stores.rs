@@ -183,10 +183,6 @@ async fn a_key_created_at_one_server_is_valid_at_another() {
         let path = format!("{}{path}", other.url);
         other.client.post(path).bearer_auth(key["key"].as_str().unwrap()).json(&json!({"ttl": 30}))
     };
-    soon(async { while ok(other.get("/v1/keys").await)["keys"].as_array().unwrap().is_empty() {} })
-        .await;
-    // The server also does this by itself, every second.
-    other.service.app().refresh_keys().await;
     let lease = ok(answer(ask("/v1/locks/ci%2Fbuild/acquire")).await)["lease"].clone();
     refused(&answer(ask("/v1/locks/prod/acquire")).await, 403, "forbidden");
     // The request names no lock. The lease determines it, and the key must cover its name.
