@@ -4,11 +4,10 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use chrono::{DateTime, Datelike, Timelike, Utc};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tenure_core::WallTime;
 use utoipa::ToSchema;
-
-const DAY_MILLIS: u64 = 24 * 3600 * 1000;
 
 /// A date and time. It is written as RFC 3339 in UTC, to the millisecond, and read with any offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, ToSchema)]
@@ -26,7 +25,7 @@ impl FromStr for Timestamp {
     fn from_str(text: &str) -> Result<Self, NotTimestamp> {
         // A `+` in a query arrives as a space.
         let with_plus = text.rsplit_once(' ').map(|(time, offset)| format!("{time}+{offset}"));
-        let parse = |text| chrono::DateTime::parse_from_rfc3339(text).ok();
+        let parse = |text| DateTime::parse_from_rfc3339(text).ok();
         let time = parse(text).or_else(|| parse(with_plus.as_deref()?)).ok_or(NotTimestamp)?;
         Ok(Timestamp(WallTime(u64::try_from(time.timestamp_millis()).unwrap_or(0))))
     }
@@ -34,10 +33,11 @@ impl FromStr for Timestamp {
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (days, millis) = (self.0.0 / DAY_MILLIS, self.0.0 % DAY_MILLIS);
-        let (year, month, day) = date(days);
-        let (seconds, millis) = (millis / 1000, millis % 1000);
-        let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+        let time = i64::try_from(self.0.0).ok().and_then(DateTime::from_timestamp_millis);
+        let time = time.unwrap_or(DateTime::<Utc>::MAX_UTC).naive_utc();
+        let (year, month, day) = (time.year(), time.month(), time.day());
+        let (hour, minute, second) = (time.hour(), time.minute(), time.second());
+        let millis = self.0.0 % 1000;
         write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
     }
 }
@@ -75,20 +75,6 @@ impl From<Timestamp> for SystemTime {
 /// The current date and time of this machine.
 pub fn today() -> WallTime {
     WallTime::of(SystemTime::now())
-}
-
-/// The date of a day after 1970-01-01. Cycles of 400 years begin in March, so that leap days are last.
-fn date(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let leaps = day_of_era / 1460 + day_of_era / 146_096 - day_of_era / 36_524;
-    let year_of_era = (day_of_era - leaps) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    (year, month, day)
 }
 
 #[cfg(test)]
