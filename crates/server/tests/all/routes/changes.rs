@@ -224,7 +224,12 @@ async fn open(api: &Api, last: Option<&str>) -> BodyDataStream {
 
 /// The ids and revisions of the next events; an `end` has no revision.
 async fn read(chunks: &mut BodyDataStream) -> Vec<(String, Option<u64>)> {
-    let text = String::from_utf8(chunks.next().await.unwrap().unwrap().to_vec()).unwrap();
+    let text = loop {
+        let text = String::from_utf8(chunks.next().await.unwrap().unwrap().to_vec()).unwrap();
+        if !text.starts_with(": keep-alive") {
+            break text;
+        }
+    };
     let line = |event: &str, field: &str| {
         let value = event.lines().find_map(|line| line.strip_prefix(field));
         value.unwrap_or_else(|| panic!("{event}")).to_owned()
