@@ -27,24 +27,25 @@ fn run_all(seeds: u64, plan: &Plan) -> Vec<Report> {
 }
 
 #[track_caller]
-fn clients_are_served(seeds: u64, nodes: Option<usize>) -> Vec<Report> {
+fn clients_are_served(seeds: u64, nodes: Option<usize>) {
     let plan = plan(nodes);
     let reports = run_all(seeds, &plan);
     let cluster = nodes.map(|nodes| format!("--cluster {nodes} ")).unwrap_or_default();
     all_hold_by(&reports, &plan, &format!("--minority {cluster}"), || factory(&plan));
     let balanced = "connections through the load balancer";
-    all_happen(&reports, &[balanced, "server crashes", "silences", "upgrades", "waits"]);
-    reports
+    let mut events = vec![balanced, "server crashes", "silences", "upgrades", "waits"];
+    events.extend(nodes.map(|_| "nodes cut off"));
+    all_happen(&reports, &events);
 }
 
 #[test]
 fn clients_are_served_while_one_of_three_nodes_fails() {
-    all_happen(&clients_are_served(seeds(100), Some(3)), &["nodes cut off"]);
+    clients_are_served(seeds(100), Some(3));
 }
 
 #[test]
 fn clients_are_served_while_two_of_five_nodes_fail() {
-    all_happen(&clients_are_served(seeds(60), Some(5)), &["nodes cut off"]);
+    clients_are_served(seeds(60), Some(5));
 }
 
 #[test]
