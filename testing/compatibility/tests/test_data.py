@@ -90,6 +90,12 @@ def test_old_data_opens_without_a_setting(old: Path, new: Path, tmp_path: Path, 
         content.check(shell)
 
 
+@pytest.mark.parametrize("url", ["file:data", "sqlite:locks.db"])
+def test_client_without_a_server_raises_no_version(old: Path, new: Path, tmp_path: Path, url: str) -> None:
+    for program in (old, new, old):
+        assert Shell(program, tmp_path).output(f"tenure lock a --url {url} -- echo ran").strip() == "ran"
+
+
 @backends
 def test_old_program_refuses_new_data(old: Path, new: Path, tmp_path: Path, backend: str) -> None:
     with Shell(new, tmp_path).serve(backend) as shell:

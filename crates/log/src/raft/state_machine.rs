@@ -191,7 +191,8 @@ impl StateMachine {
         };
         let format = state.machine.format();
         let mut applied = state.machine.apply(&proposal.batch);
-        if state.machine.format() > format && self.is_live() {
+        // A single node raises the version while it starts.
+        if state.machine.format() > format && (self.is_live() || proposal.is_local) {
             tracing::info!(event = "format_version_raised", version = state.machine.format().get());
         }
         on_apply(&state.machine, &applied.changes);

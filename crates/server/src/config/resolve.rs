@@ -385,7 +385,7 @@ fn format_version(
     let (first, latest) = (FormatVersion::FIRST, FormatVersion::LATEST);
     match flags.format_version.or(file.format_version).map(FormatVersion::new) {
         Some(version) if !(first..=latest).contains(&version) => {
-            Err(value("format_version", format!("is {first} to {latest} in this program")))
+            Err(value("format_version", format!("this program knows only {first} to {latest}")))
         }
         version => Ok(version),
     }

@@ -135,7 +135,7 @@ fn a_log_and_a_database_exclude_each_other() {
 fn format_version_must_be_known() {
     assert_eq!(load("[backend]\nformat_version = 4").unwrap().format_version.unwrap().get(), 4);
     for unknown in [0, 1000] {
-        assert!(complaint(&format!("[backend]\nformat_version = {unknown}")).contains("is 1 to"));
+        assert!(complaint(&format!("[backend]\nformat_version = {unknown}")).contains("only 1 to"));
     }
 }
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use tenure_core::FormatVersion;
 use tenure_log::{Log, OpenError, Options};
 use tenure_service::Service;
 use tenure_store::PathResolver;
@@ -18,7 +19,7 @@ impl Embedded {
     ) -> BoxFuture<'static, Result<Self, ConnectError>> {
         Box::pin(async move {
             let mut options = match directory {
-                Some(path) => Options::disk(full_path(&path)?),
+                Some(path) => options_for(full_path(&path)?),
                 None => Options::memory(),
             };
             options.marks = tenure_service::marks::READER;
@@ -26,6 +27,12 @@ impl Embedded {
             Ok(Embedded::over(Service::in_process(Arc::new(log))))
         })
     }
+}
+
+/// Only a server raises existing data to a version that the programs before version 5 refuse.
+fn options_for(directory: PathBuf) -> Options {
+    let format_version = tenure_log::has_log(&directory).then_some(FormatVersion::END_DELAY);
+    Options { format_version, ..Options::disk(directory) }
 }
 
 fn full_path(written: &Path) -> Result<PathBuf, ConnectError> {
