@@ -138,18 +138,18 @@ async def test_lock_can_be_shortened_after_the_leader_was_killed(servers: Server
     assert time.monotonic() - sent_at >= 0.29
 
 
-async def test_lock_is_extended_but_not_shortened_until_each_node_was_reached(servers: Servers) -> None:
-    tenure = await servers.three_nodes()
-    *majority, absent = tenure.cluster.nodes
+async def test_lock_is_extended_but_not_shortened_while_a_node_holds_the_format_back(servers: Servers) -> None:
+    tenure = servers.prepare(3)
+    held = tenure.cluster.nodes[-1]
+    held.arguments.append("--format-version=2")
+    await tenure.cluster.start()
     await hold(servers, tenure.port, "k")
-    for node in tenure.cluster.nodes:
-        node.kill()
-    for node in majority:
-        tenure.cluster.start_again(node)
-    await wait_until("a majority is ready", tenure.node.is_ready)
     assert await repeat_until_answered(servers, tenure.port, "EXPIRE k 3600") == 1
     assert await repeat_until_answered(servers, tenure.port, "EXPIRE k 600") == REJECTED
-    tenure.cluster.start_again(absent)
+    held.kill()
+    held.arguments.remove("--format-version=2")
+    tenure.cluster.start_again(held)
+    await wait_until("the node is ready", held.is_ready)
     assert await wait_until_shortened(servers, tenure.port, "EXPIRE k 600") == 1
     assert (await tenure.cluster.view("k"))["holders"][0]["expires_in"] <= 600
 
