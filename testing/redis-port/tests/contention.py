@@ -18,7 +18,7 @@ from typing import Any
 import lua
 import wire
 from cluster import AUTHORIZATION
-from resp import CLOSED, OK, REJECTED, AnyError, Client, Command, evaluation
+from resp import CLOSED, OK, AnyError, Client, Command, evaluation
 from servers import PASSWORD
 from waiting import log
 
@@ -156,19 +156,17 @@ class Contention:
 
     async def _probe(self, connection: Connection, _: str, value: str) -> None:
         """Sends commands of which the result is certain."""
-        shortening = f"EXPIRE {ANCHOR} 3600"
         probes: list[tuple[Command, object]] = [
             (f"SET {value} {value} NX PX {TTL_MILLISECONDS}", OK),
             (evaluation(lua.ACQUIRE, value, value, TTL_MILLISECONDS), 1),
             (f"GET {ANCHOR}", ANCHOR),
             (f"EXISTS {ANCHOR}", 1),
             (evaluation(lua.EXTEND, ANCHOR, ANCHOR, 7_200_000), 1),
-            (shortening, 1),
+            (f"EXPIRE {ANCHOR} 3600", 1),
         ]
         command, expected = self._generator.choice(probes)
         reply = await connection.call(command)
-        # A leader that has just started may not have reached the node that is down.
-        if reply not in (expected, CLOSED) and (command, reply) != (shortening, REJECTED):
+        if reply not in (expected, CLOSED):
             self.false_replies.append(f"false reply: {reply} to {command}")
 
     def _begin(self, lock: str, client: str, sent_at: float) -> Hold:

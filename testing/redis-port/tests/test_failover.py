@@ -36,7 +36,7 @@ async def hold(servers: Servers, port: int, key: str) -> None:
 
 
 async def wait_until_shortened(servers: Servers, port: int, command: str) -> object:
-    """Right after an election, a node may not know yet that the new leader can shorten."""
+    """The format version rises only when the leader has met the restarted node."""
 
     async def attempt() -> list[object] | None:
         reply = await repeat_until_answered(servers, port, command)
@@ -127,11 +127,11 @@ async def test_lock_can_be_shortened_after_the_leader_was_killed(servers: Server
     leader = await tenure.cluster.leader()
     survivor = next(port for node, port in tenure.ports.items() if node is not leader)
     leader.kill()
-    assert await wait_until_shortened(servers, survivor, "SET k ann XX EX 600") == OK
+    assert await repeat_until_answered(servers, survivor, "SET k ann XX EX 600") == OK
     assert await repeat_until_answered(servers, survivor, "TENURE.TOKEN k ann") == token
     assert await repeat_until_answered(servers, survivor, "SETNX k bob") == 0
     sent_at = time.monotonic()
-    reply = await wait_until_shortened(servers, survivor, "PEXPIRE k 300")
+    reply = await repeat_until_answered(servers, survivor, "PEXPIRE k 300")
     # If the command had to be repeated, the lock can have expired meanwhile.
     assert reply == 1 or (reply == 0 and time.monotonic() - sent_at >= 0.29)
     assert (await tenure.cluster.acquire("k"))["token"] > token
