@@ -41,6 +41,7 @@ mod row;
 mod seconds;
 mod service;
 mod session;
+mod session_wait;
 mod timeline;
 mod versions;
 mod view;
@@ -86,6 +87,10 @@ pub use service::{
 pub use session::{
     EndSessionRequest, HeldGrant, KeepAliveRequest, KeptAlive, OpenSessionRequest, SessionEndName,
     SessionEnded, SessionOpened, SessionView, Sessions, SessionsQuery,
+};
+pub use session_wait::{
+    AcquireResult, AcquireResults, ChangedWait, RawSessionAcquireRequest, SessionAcquireRequest,
+    SessionStart, SessionUpdates, SessionWaitRequest,
 };
 pub use timeline::{Activity, Lane, LaneAction, Span, SpanKind, Timeline, TimelineQuery};
 pub use versions::{ClusterStatus, MemberVersion};

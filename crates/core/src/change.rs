@@ -77,6 +77,13 @@ impl Change {
         }
     }
 
+    /// The session of a request that has left a queue, with or without the lock.
+    pub fn session_of_ended_wait(&self) -> Option<SessionId> {
+        let Change::Lock(change) = self else { return None };
+        let has_waited = change.action == Action::Granted && change.micros > 0;
+        change.session.filter(|_| has_waited || change.action == Action::Left)
+    }
+
     /// The session that must be notified of this change: its end, or what happens to its grants without its
     /// own doing.
     pub fn affected_session(&self) -> Option<SessionId> {
@@ -92,6 +99,29 @@ impl Change {
             },
             Change::Row(_) => None,
         }
+    }
+}
+
+/// Selects the changes that the client of one session is notified of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SessionFilter {
+    /// The session; see [`Change::affected_session`].
+    pub id: SessionId,
+    /// Whether the ends of its waits are included.
+    pub with_waits: bool,
+}
+
+impl SessionFilter {
+    /// Whether the change is selected.
+    pub fn matches(self, change: &Change) -> bool {
+        change.affected_session() == Some(self.id)
+            || self.with_waits && change.session_of_ended_wait() == Some(self.id)
+    }
+}
+
+impl From<SessionId> for SessionFilter {
+    fn from(id: SessionId) -> Self {
+        SessionFilter { id, with_waits: false }
     }
 }
 
@@ -186,7 +216,7 @@ pub struct LockChange {
     /// The reason that an operator gave.
     pub reason: Option<Reason>,
     /// In microseconds: how long the request has waited (`queued`, `granted`, `left`) or the grant has been
-    /// held (all other actions).
+    /// held (all other actions). At least 1 for a grant to a waiter in a session.
     pub micros: u64,
     /// See [`Change::at`].
     #[serde(skip)]

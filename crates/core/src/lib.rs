@@ -75,7 +75,9 @@ pub use answer::{
 };
 pub use attributes::{Attributes, MarkReader, RedisKey};
 pub use backend::{Event, Reply};
-pub use change::{Action, Applied, Change, LockChange, PreviousRow, RowAction, RowChange, Settled};
+pub use change::{
+    Action, Applied, Change, LockChange, PreviousRow, RowAction, RowChange, SessionFilter, Settled,
+};
 pub use command::{
     Acquire, Batch, Break, Caller, Cancel, Claim, Command, Convert, Detach, EndDelay, EndSession,
     EndedBy, HandOver, KeyRecord, Life, NameScope, OldSecret, OpenSession, Quota, RecallHolders,

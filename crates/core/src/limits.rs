@@ -29,6 +29,8 @@ pub const AT_LEAST_MAX: Duration = TTL_MAX;
 pub const PERMITS_MAX: u32 = 1 << 31;
 /// Most locks in one request.
 pub const LOCKS_IN_REQUEST_MAX: usize = 256;
+/// Most acquires of a session in one request.
+pub const ACQUIRES_IN_REQUEST_MAX: usize = 256;
 /// Most waiters of one lock.
 pub const QUEUE_MAX: usize = 100_000;
 /// Most waiters of one lock that is stored in a database. Each change of the lock writes all of them.

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_core::{
-    Command, FormatVersion, FoundLock, GrantView, HolderWait, KeyName, KeyRecord, LockName,
+    Command, FormatVersion, FoundLock, GrantView, Holder, HolderWait, KeyName, KeyRecord, LockName,
     LockView, Occupancy, Page, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd,
-    SessionHandle, SessionId, SessionView, Sort, Stats, SubmitError, TableName, TableView,
-    TablesView, Token, Usage, WallTime,
+    SessionFilter, SessionHandle, SessionId, SessionView, Sort, Stats, SubmitError, TableName,
+    TableView, TablesView, Token, Usage, WallTime,
 };
 use tenure_store::{Cursor, Page as StorePage, Prefix, Store};
 use tokio::sync::watch;
@@ -286,8 +286,28 @@ impl Database {
     }
 
     /// The changes that took something from one session, after a cursor.
-    pub fn session_changes(&self, id: SessionId, after: Option<Cursor>) -> Subscription {
-        self.coordinator.watcher.subscribe(after, Some(id))
+    pub fn session_changes(&self, filter: SessionFilter, after: Option<Cursor>) -> Subscription {
+        self.coordinator.watcher.subscribe(after, Some(filter))
+    }
+
+    /// Reports that the client of a session is connected: its waiters are no longer absent.
+    pub fn mark_present(&self, session: SessionId) -> BoxFuture<'_, Result<(), SubmitError>> {
+        Box::pin(self.coordinator.locks.mark_present(session))
+    }
+
+    /// Reports that the connection of a session's client broke. Never blocks.
+    pub fn mark_absent(&self, session: SessionId) {
+        let locks = self.coordinator.locks.clone();
+        // After a failure, the waiters end with their session.
+        self.coordinator
+            .context
+            .spawn(async move { locks.mark_absent(session).await.unwrap_or_default() });
+    }
+
+    /// The holders of a lock, as far as it was observed. The database is not asked.
+    pub fn observed_holders(&self, name: &LockName) -> Vec<Holder> {
+        let machine = self.coordinator.locks.observed_machine(name);
+        machine.map(|machine| machine.held_by(name).holders).unwrap_or_default()
     }
 
     /// The cursor after the last observed change.

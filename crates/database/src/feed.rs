@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
-use tenure_core::{Change, SessionId, WallTime};
+use tenure_core::{Change, SessionFilter, WallTime};
 use tenure_store::Cursor;
 use tokio::sync::watch;
 
@@ -184,7 +184,7 @@ impl Feed {
         at: u64,
         direct: Option<DirectReader>,
         observes: bool,
-        session: Option<SessionId>,
+        session: Option<SessionFilter>,
     ) -> Subscription {
         let (buffer, signal) = (self.buffer.clone(), self.signal.subscribe());
         Subscription { buffer, signal, at, direct, observes, session }
@@ -236,14 +236,27 @@ pub struct Subscription {
     direct: Option<DirectReader>,
     /// Whether this coordinator adds all changes to the buffer.
     observes: bool,
-    /// Restricts the changes to those that took something from one session.
-    session: Option<SessionId>,
+    /// Restricts the changes to those of one session.
+    session: Option<SessionFilter>,
 }
 
 impl Subscription {
     /// Whether the next changes are read from the database, which may take a while even if there are none.
     pub fn is_reading(&self) -> bool {
         self.direct.is_some()
+    }
+
+    /// The cursor from which a new subscription continues this one; `None` if it is no longer known.
+    pub fn resume_cursor(&self) -> Option<Cursor> {
+        if let Some(direct) = &self.direct {
+            return Some(direct.at.clone());
+        }
+        let buffer = self.buffer.lock();
+        if self.at == buffer.next() {
+            return Some(buffer.end());
+        }
+        let last_read = usize::try_from(self.at.checked_sub(buffer.first + 1)?).ok()?;
+        buffer.entries.get(last_read).map(|entry| entry.cursor.clone())
     }
 
     /// Waits for the next event. Cancel-safe.
@@ -290,8 +303,8 @@ impl Subscription {
     }
 
     fn filter_session(&self, mut changes: Vec<(Cursor, Change)>) -> Option<Event> {
-        if let Some(id) = self.session {
-            changes.retain(|(_, change)| change.affected_session() == Some(id));
+        if let Some(filter) = self.session {
+            changes.retain(|(_, change)| filter.matches(change));
         }
         (!changes.is_empty()).then_some(Event::Changes(changes))
     }
@@ -342,7 +355,7 @@ impl fmt::Debug for Subscription {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
-    use tenure_core::Revision;
+    use tenure_core::{Revision, SessionId};
 
     use super::*;
 

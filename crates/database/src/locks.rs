@@ -14,6 +14,7 @@ pub(crate) mod multi_lock_step;
 mod nesting;
 mod observed_deadlines;
 pub(crate) mod outcome;
+mod presence;
 pub(crate) mod record;
 mod record_reader;
 pub(crate) mod renewal;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream;
-use tenure_core::{Change, Revision as ChangeRevision, SessionId, SubmitError};
+use tenure_core::{Change, Revision as ChangeRevision, SessionFilter, SubmitError};
 use tenure_store::{
     Change as Row, Cursor, Expected, Found, Key, Page, Prefix, Revision, StoreError, WatchError,
     Written,
@@ -103,7 +103,7 @@ impl Watcher {
     pub(crate) fn subscribe(
         self: &Arc<Self>,
         after: Option<Cursor>,
-        session: Option<SessionId>,
+        session: Option<SessionFilter>,
     ) -> Subscription {
         let feed = &self.feed;
         let now = feed.next_number();
@@ -116,7 +116,8 @@ impl Watcher {
         let direct = match (number, after) {
             (Some(_), _) if observes => None,
             (_, after) => {
-                let delay = session.map_or(Duration::ZERO, |_| SESSION_CHANGES_DELAY);
+                let can_wait = session.is_some_and(|filter| !filter.with_waits);
+                let delay = if can_wait { SESSION_CHANGES_DELAY } else { Duration::ZERO };
                 Some(self.direct(after.unwrap_or_else(|| feed.end()), delay))
             }
         };

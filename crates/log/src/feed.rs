@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{Change, Revision, SessionId, WallTime};
+use tenure_core::{Change, Revision, SessionFilter, WallTime};
 use tokio::sync::{mpsc, watch};
 
 use crate::runtime::Instant;
 
 pub use cursor::{Cursor, InvalidCursor};
-use ring::{BlockPosition, Ring};
+use ring::{BlockPosition, EVENT_CHANGES_MAX, Ring};
 
 /// A subscriber that had caught up is disconnected when it is this many changes behind.
 pub(crate) const LAG_CHANGES_MAX: u64 = 100_000;
@@ -41,7 +41,7 @@ pub struct Subscription {
 /// A reader of one session's changes. There are as many of these as clients, so none may be woken by other sessions'
 /// changes: once it has caught up, it leaves the ring and is notified individually.
 struct SessionReader {
-    id: SessionId,
+    filter: SessionFilter,
     updates: Option<mpsc::Receiver<(Cursor, Change)>>,
 }
 
@@ -52,8 +52,13 @@ impl Subscription {
             if let Some(updates) =
                 self.session.as_mut().and_then(|session| session.updates.as_mut())
             {
-                return match updates.recv().await {
-                    Some(change) => Event::Changes(vec![change]),
+                let mut changes = Vec::new();
+                updates.recv_many(&mut changes, EVENT_CHANGES_MAX).await;
+                return match changes.last() {
+                    Some((last, _)) => {
+                        self.at = *last;
+                        Event::Changes(changes)
+                    }
                     None if self.ring.lock().closed => Event::Stopping,
                     None => Event::Slow,
                 };
@@ -72,6 +77,17 @@ impl Subscription {
         }
     }
 
+    /// The cursor from which a new subscription continues this one.
+    pub fn resume_cursor(&self) -> Cursor {
+        // While the ring is locked, no change is sent.
+        let ring = self.ring.lock();
+        let updates = self.session.as_ref().and_then(|session| session.updates.as_ref());
+        match updates {
+            Some(updates) if updates.is_empty() && !updates.is_closed() => ring.end(),
+            _ => self.at,
+        }
+    }
+
     fn poll_ring(&mut self) -> Option<Event> {
         let mut ring = self.ring.lock();
         let end = ring.end();
@@ -86,7 +102,7 @@ impl Subscription {
                 return Some(Event::Stopping);
             }
             if let Some(session) = &mut self.session {
-                session.updates = Some(ring.listen(session.id));
+                session.updates = Some(ring.listen(session.filter));
             }
             return None;
         }
@@ -101,7 +117,7 @@ impl Subscription {
         let mut changes = ring.after(self.at.revision, &mut self.position);
         self.at = changes.last().map_or(end, |(cursor, _)| *cursor);
         if let Some(session) = &self.session {
-            changes.retain(|(_, change)| change.affected_session() == Some(session.id));
+            changes.retain(|(_, change)| session.filter.matches(change));
         }
         Some(Event::Changes(changes))
     }
@@ -188,8 +204,12 @@ impl Feed {
     }
 
     /// Subscribes to the changes that other clients, operators or timeouts make to one session.
-    pub(crate) fn subscribe_session(&self, id: SessionId, after: Cursor) -> Subscription {
-        let session = Some(SessionReader { id, updates: None });
+    pub(crate) fn subscribe_session(
+        &self,
+        filter: impl Into<SessionFilter>,
+        after: Cursor,
+    ) -> Subscription {
+        let session = Some(SessionReader { filter: filter.into(), updates: None });
         Subscription { session, ..self.subscribe(Some(after)) }
     }
 

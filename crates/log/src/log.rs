@@ -4,7 +4,10 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use futures::future::BoxFuture;
-use tenure_core::{Command, Machine, Message, Revision, SessionId, SubmitError, Unready, WallTime};
+use tenure_core::{
+    Command, Machine, Message, Revision, SessionFilter, SessionId, SubmitError, Unready, WallTime,
+    limits,
+};
 use tokio::sync::watch;
 
 use crate::backup::Backup;
@@ -17,6 +20,7 @@ use crate::metrics::Metrics;
 use crate::node::Node;
 use crate::options::Options;
 use crate::outcome::Reply;
+use crate::queue::{TICKETS_PER_COMMAND_MAX, absent_commands};
 use crate::runtime::blocking;
 use crate::status::NodeStatus;
 use crate::versions::NodeVersion;
@@ -129,8 +133,26 @@ impl Log {
 
     /// The changes that other clients, operators or timeouts make to one session, after a cursor: lost grants, recalls,
     /// its end. An idle subscription costs nothing, so there can be one for each session.
-    pub fn session_changes(&self, id: SessionId, after: Cursor) -> Subscription {
-        self.node.state_machine.feed.subscribe_session(id, after)
+    pub fn session_changes(&self, filter: SessionFilter, after: Cursor) -> Subscription {
+        self.node.state_machine.feed.subscribe_session(filter, after)
+    }
+
+    /// Reports that the client of a session is connected: its waiters are no longer absent.
+    pub async fn mark_present(&self, session: SessionId) -> Result<(), SubmitError> {
+        let absent = self.read_local(|machine| machine.absent_waiters_of(session))?;
+        for tickets in absent.chunks(TICKETS_PER_COMMAND_MAX) {
+            self.node.state_machine.waiters.lock().allow_announcement(tickets);
+            self.submit(Command::AnnounceListeners { tickets: tickets.to_vec(), open: true })
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Reports that the connection of a session's client broke. Never blocks.
+    pub fn mark_absent(&self, session: SessionId) {
+        let waiters = self.read_local(|machine| machine.waiters_of(session)).unwrap_or_default();
+        absent_commands(&waiters, limits::RETURN_GRACE)
+            .for_each(|absent| self.submit_later(absent));
     }
 
     /// The cursor after the last change.

@@ -1,6 +1,6 @@
 //! Replies to commands, and the later outcome of a queued request.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -96,6 +96,8 @@ pub(crate) struct Waiters {
     delivered: HashMap<TicketId, u64>,
     /// The number of these grants after the last search for ended ones.
     delivered_kept: usize,
+    /// Tickets whose next announcement is for the connection of their session.
+    announced_by_session: HashSet<TicketId>,
 }
 
 #[derive(Debug)]
@@ -184,11 +186,18 @@ impl Waiters {
         all
     }
 
+    /// Lets tickets be announced once without connections of their own.
+    pub(crate) fn allow_announcement(&mut self, tickets: &[TicketId]) {
+        self.announced_by_session.extend(tickets);
+    }
+
     /// Removes tickets from announcements whose connection has closed since.
-    pub(crate) fn retain_listeners(&self, commands: &mut [Command]) {
+    pub(crate) fn retain_listeners(&mut self, commands: &mut [Command]) {
         for command in commands {
             if let Command::AnnounceListeners { tickets, open: true } = command {
-                tickets.retain(|id| self.waiting.contains_key(id));
+                tickets.retain(|id| {
+                    self.announced_by_session.remove(id) || self.waiting.contains_key(id)
+                });
             }
         }
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use openraft::LogId;
 use openraft::error::{ClientWriteError, RaftError};
-use tenure_core::{Batch, Command, FormatVersion, Time};
+use tenure_core::{Batch, Command, FormatVersion, Time, limits};
 
 use crate::clock::{FIRST_TICK_DELAY, LogClock, next_tick_at};
 use crate::injected_bug::{InjectedBug, has_bug};
@@ -264,7 +264,7 @@ impl Proposer {
     // lock.
     async fn mark_waiters_absent(&mut self) -> Result<(), RaftStopped> {
         let waiters = self.state_machine.state.read().machine.returning_waiters();
-        for absent in absent_commands(&waiters) {
+        for absent in absent_commands(&waiters, limits::WAITER_GRACE) {
             self.propose(DrainedBatch {
                 commands: vec![absent],
                 responders: vec![Responder::Detached],
@@ -344,23 +344,26 @@ pub(crate) fn drain_queue(
     let disconnects = monitor.queue.take_disconnects(BATCH_COMMANDS_MAX);
     if !disconnects.is_empty() {
         // Before the waiters are locked: installing a snapshot takes the two locks in the other order.
-        let commands: Vec<Command> = {
+        let commands: Vec<Option<Command>> = {
             let state = state_machine.state.read();
             disconnects
                 .iter()
                 .map(|disconnect| {
-                    command_for(disconnect, state.machine.is_in_session(disconnect.ticket))
+                    let in_session = state.machine.is_in_session(disconnect.ticket);
+                    // In a session the position stays as it is, which needs no entry.
+                    let stays = in_session && disconnect.asked_to_retry;
+                    (!stays).then(|| command_for(disconnect, in_session))
                 })
                 .collect()
         };
         let mut waiters = state_machine.waiters.lock();
-        for (_, command) in disconnects
-            .iter()
-            .zip(commands)
-            .filter(|(disconnect, _)| waiters.disconnect(disconnect))
-        {
-            batch.commands.push(command);
-            batch.responders.push(Responder::Detached);
+        for (disconnect, command) in disconnects.iter().zip(commands) {
+            if waiters.disconnect(disconnect)
+                && let Some(command) = command
+            {
+                batch.commands.push(command);
+                batch.responders.push(Responder::Detached);
+            }
         }
     }
     let flags = monitor.health.flags();

@@ -28,7 +28,7 @@ pub(crate) const BATCH_COMMANDS_MAX: usize = 4_096;
 /// Approximate bytes of the commands in one log entry.
 pub(crate) const BATCH_BYTES_MAX: usize = 256 * 1024;
 /// Tickets in one command that announces listeners.
-const TICKETS_PER_COMMAND_MAX: usize = 4_096;
+pub(crate) const TICKETS_PER_COMMAND_MAX: usize = 4_096;
 /// Approximate bytes of one submission. It is never split, and its entry must fit into a segment even if each command
 /// is several times larger than estimated.
 pub(crate) const SUBMISSION_BYTES_MAX: usize = 2 << 20;
@@ -450,10 +450,13 @@ impl Submission {
 }
 
 /// The commands that mark queued requests in sessions as disconnected. Their clients may return.
-pub(crate) fn absent_commands(tickets: &[TicketId]) -> impl Iterator<Item = Command> + '_ {
-    tickets.chunks(TICKETS_PER_COMMAND_MAX).map(|tickets| Command::Absent {
+pub(crate) fn absent_commands(
+    tickets: &[TicketId],
+    within: Duration,
+) -> impl Iterator<Item = Command> + '_ {
+    tickets.chunks(TICKETS_PER_COMMAND_MAX).map(move |tickets| Command::Absent {
         tickets: tickets.to_vec(),
-        within: limits::WAITER_GRACE,
+        within,
         gives_back: false,
     })
 }

@@ -170,7 +170,7 @@ async fn frames(mut body: Body) -> Result<Bytes, Error> {
     Ok(if all.is_empty() { first } else { all.freeze() })
 }
 
-fn json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+pub(crate) fn json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     // Derived deserializers would also accept a list of values in the order of the fields.
     if bytes.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[') {
         return Err(Error::field(BODY, BadReason::Type, "the body is a list, not an object"));

@@ -84,6 +84,8 @@ routes! {
     "/v1/folders" { GET inspection::folders }
     "/v1/timeline" { GET inspection::timeline }
 
+    "/v1/sessions/{id}/acquire" { POST sessions::acquire_in_session }
+    "/v1/sessions/{id}/wait" { POST sessions::wait_in_session }
     "/v1/sessions/{id}/keepalive" { POST sessions::keep_alive }
     "/v1/sessions/{id}/events" { GET sessions::events }
     "/v1/sessions/{id}/end" { POST sessions::end }

@@ -12,10 +12,10 @@ use std::ops::Range;
 use futures::future::BoxFuture;
 use tenure_api::Timestamp;
 use tenure_core::{
-    Command, FormatVersion, FoundLock, GrantView, HistoryEntry, HolderWait, KeyName, KeyRecord,
-    LockName, LockView, Occupancy, Page, RowName, RowView, RowsPage, RowsView, ScanPart, Search,
-    SessionEnd, SessionHandle, SessionId, SessionView, Stats, SubmitError, TableName, TableView,
-    TablesView, Token, Unready, Usage, WallTime,
+    Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder, HolderWait,
+    KeyName, KeyRecord, LockName, LockView, Occupancy, Page, RowName, RowView, RowsPage, RowsView,
+    ScanPart, Search, SessionEnd, SessionFilter, SessionHandle, SessionId, SessionView, Stats,
+    SubmitError, TableName, TableView, TablesView, Token, Unready, Usage, WallTime,
 };
 
 use crate::feed::{Cursor, InvalidCursor, Subscription};
@@ -174,8 +174,20 @@ pub trait Backend: Any + Debug + Send + Sync {
     /// resync.
     fn changes(&self, after: Option<Cursor>) -> Subscription;
 
-    /// The changes of one session after a cursor: lost grants, recalls, its end.
-    fn session_changes(&self, id: SessionId, after: Cursor) -> Subscription;
+    /// The changes of one session after a cursor.
+    fn session_changes(&self, filter: SessionFilter, after: Cursor) -> Subscription;
+
+    /// Reports that the client of a session is connected. Costs nothing unless it has absent waiters.
+    fn mark_present(&self, id: SessionId) -> BackendFuture<'_, ()>;
+
+    /// Reports that the connection of a session's client broke, so that its waiters are absent. Never blocks.
+    fn mark_absent(&self, id: SessionId);
+
+    /// The grant of a change, if its client may get it without sending its request again.
+    fn deliverable_grant(&self, name: &LockName, token: Token) -> Option<Granted>;
+
+    /// The holders of a lock, as far as this process knows them.
+    fn local_holders(&self, name: &LockName) -> Vec<Holder>;
 
     /// Waits until this node knows a cursor of another node of the cluster.
     fn catch_up_to<'a>(&'a self, cursor: &'a Cursor) -> BackendFuture<'a, ()>;

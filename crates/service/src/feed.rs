@@ -67,6 +67,11 @@ impl Subscription {
         self.0.next().await
     }
 
+    /// The cursor from which a new subscription continues this one, if it is still known.
+    pub(crate) fn resume_cursor(&self) -> Option<Cursor> {
+        self.0.resume_cursor()
+    }
+
     pub(crate) fn new(source: impl ChangeSource + 'static) -> Self {
         Subscription(Box::new(source))
     }
@@ -74,6 +79,8 @@ impl Subscription {
 
 /// The [`Subscription`] of one backend.
 pub(crate) trait ChangeSource: fmt::Debug + Send {
+    fn resume_cursor(&self) -> Option<Cursor>;
+
     fn is_reading(&self) -> bool;
 
     fn next(&mut self) -> BoxFuture<'_, Event>;

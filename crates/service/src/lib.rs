@@ -24,6 +24,9 @@
 //! | the key is revoked | 401 | is given up |
 //! | the future is dropped | nothing | is kept for some seconds, if the client chose the id |
 //!
+//! In a session, waiters need no open request: they join their queues (`requests/session_acquire.rs`), and one long poll
+//! follows the changes of all of them (`requests/session_wait.rs`).
+//!
 //! # Around the service
 //!
 //! What only a server has (limits, counters, revocable keys, a shutdown) is its [`Host`]. Timers and secrets come from a

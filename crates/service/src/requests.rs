@@ -13,6 +13,8 @@ mod locks;
 mod operator;
 mod queue;
 mod resources;
+mod session_acquire;
+mod session_wait;
 mod sessions;
 mod tables;
 #[cfg(all(test, feature = "log"))]

@@ -301,6 +301,9 @@ impl Machine {
                 deadlines.add(until, Due::Wait(id));
             }
         }
+        if let Some((session, _)) = ticket.session().zip(ticket.grace_until()) {
+            self.index.disconnected.insert((session, id));
+        }
         match ticket.grace_until() {
             Some(PASSED_OVER) => {
                 self.index.passed_over.insert(id);
@@ -346,6 +349,9 @@ impl Machine {
         if let Some(at) = ticket.grace_until() {
             deadlines.remove(at, Due::Grace(id));
             self.index.passed_over.remove(&id);
+            if let Some(session) = ticket.session() {
+                self.index.disconnected.remove(&(session, id));
+            }
         }
         if *usage == crate::Usage::default() {
             self.index.usage.remove(&ticket.key);

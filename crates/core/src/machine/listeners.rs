@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use super::Machine;
 use super::state::ticket::{PASSED_OVER, Ticket};
+use super::{Machine, Mode};
 use crate::answer::{Answer, Granted};
-use crate::id::TicketId;
+use crate::id::{SessionId, TicketId, Token};
 use crate::limits;
 use crate::text::LockName;
 
@@ -95,6 +95,35 @@ impl Machine {
         self.grant_waiters(names);
     }
 
+    /// The grant with this token, unless it has ended or [must not be delivered](Self::has_no_listener).
+    pub fn deliverable_grant(&self, name: &LockName, token: Token) -> Option<Granted> {
+        let id = self.ticket_of_token(name, token).filter(|id| !self.has_no_listener(*id))?;
+        self.granted_to(id)
+    }
+
+    /// The waiters of a session.
+    pub fn waiters_of(&self, session: SessionId) -> Vec<TicketId> {
+        if self.mode == Mode::SingleRecord {
+            let waiting = self.index.waiting.iter().copied();
+            return waiting.filter(|id| self.ticket(*id).session() == Some(session)).collect();
+        }
+        let session = self.state.sessions.get(&session);
+        session.into_iter().flat_map(|session| session.waiting.iter()).collect()
+    }
+
+    /// Those of them that are absent.
+    pub fn absent_waiters_of(&self, session: SessionId) -> Vec<TicketId> {
+        let tickets =
+            self.index.disconnected.range((session, TicketId(0))..=(session, TicketId(u64::MAX)));
+        tickets.map(|(_, id)| *id).filter(|id| self.is_absent(*id)).collect()
+    }
+
+    /// The session of each absent waiter.
+    pub fn absent_sessions(&self) -> impl Iterator<Item = SessionId> + '_ {
+        let absent = self.index.disconnected.iter().filter(|(_, id)| self.is_absent(*id));
+        absent.map(|(session, _)| *session)
+    }
+
     /// Whether a ticket belongs to a session.
     pub fn is_in_session(&self, id: TicketId) -> bool {
         self.state.tickets.get(&id).is_some_and(|ticket| ticket.session().is_some())
@@ -119,5 +148,45 @@ impl Machine {
         if waits_alone {
             self.set_grace(id, Some(self.state.now + limits::WAITER_GRACE));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        Acquire, Batch, Change, Command, Lease, LeaseRecord, Life, OpenSession, Release,
+        RequestName, SessionSecret, Target, Time,
+    };
+
+    #[test]
+    fn a_wait_that_begins_and_ends_in_one_batch_is_reported_to_its_session() {
+        let ttl = Duration::from_secs(9);
+        let (mut machine, holder) = (Machine::new(), Acquire::exclusive("a", ttl));
+        let mut apply = |commands| machine.apply(&Batch::at(Time::ZERO, commands));
+        let (caller, secret) =
+            (holder.caller.clone(), SessionSecret::from_random(Default::default()));
+        let open = OpenSession {
+            caller: caller.clone(),
+            ttl,
+            note: None,
+            request: RequestName::Unnamed,
+            secret,
+        };
+        let answers = apply(vec![Command::OpenSession(Box::new(open))]).answers;
+        let Answer::Opened(opened) = &answers[0] else { panic!("{answers:?}") };
+        let lease = LeaseRecord::Plain(Lease::from_random([1; 32]));
+        let waiter =
+            Acquire { life: Life::Session(opened.session), wait: ttl, lease, ..holder.clone() };
+        let target = Target::Lease(holder.lease.hash());
+        let release = Release { caller, name: None, target, names: vec![], request: None };
+        let applied = apply(vec![
+            Command::Acquire(Box::new(holder)),
+            Command::Acquire(Box::new(waiter)),
+            Command::Release(Box::new(release)),
+        ]);
+        let notified: Vec<_> =
+            applied.changes.iter().filter_map(Change::session_of_ended_wait).collect();
+        assert_eq!(notified, [opened.session.id]);
     }
 }

@@ -9,7 +9,7 @@ use super::state::lock::Lock;
 use super::state::ticket::{MaybeTime, PASSED_OVER, TicketLife};
 use super::{Attribution, Machine};
 use crate::answer::{Ended, HeldBy, Holder, Queued};
-use crate::change::{Action, Settled};
+use crate::change::{Action, Change, Settled};
 use crate::command::Claim;
 use crate::id::TicketId;
 use crate::text::LockName;
@@ -115,13 +115,17 @@ impl Machine {
         if let TicketLife::Own { ttl, expires_at } = &mut ticket.life {
             *expires_at = now + ttl.get();
         }
-        if let Some(cold) = &mut ticket.cold {
-            cold.wait_until = None;
-        }
+        let was_queued = ticket.cold.as_mut().and_then(|cold| cold.wait_until.take()).is_some();
+        let notifies_session = was_queued && ticket.session().is_some();
         self.index_ticket(id);
         for index in 0..parts {
             let name = self.ticket(id).parts.as_slice()[index].name.clone();
             self.record_change(id, &name, Action::Granted, Attribution::default());
+            // A wait can begin and end in one batch. Its duration is all that tells it from a grant without a wait.
+            if notifies_session && let Some(Change::Lock(change)) = self.applied.changes.last_mut()
+            {
+                change.micros = change.micros.max(1);
+            }
         }
     }
 
@@ -164,7 +168,13 @@ impl Machine {
                 if at.is_none() && ticket.cold.is_none() {
                     return;
                 }
-                std::mem::replace(&mut ticket.cold_mut().grace_until, at)
+                let before = std::mem::replace(&mut ticket.cold_mut().grace_until, at);
+                match (ticket.session(), at) {
+                    (Some(session), Some(_)) => drop(self.index.disconnected.insert((session, id))),
+                    (Some(session), None) => drop(self.index.disconnected.remove(&(session, id))),
+                    (None, _) => {}
+                }
+                before
             }
         };
         if let Some(before) = before {
@@ -232,7 +242,7 @@ impl Machine {
     }
 
     /// The holders of a lock, as other clients may see them.
-    pub(super) fn held_by(&self, name: &LockName) -> HeldBy {
+    pub fn held_by(&self, name: &LockName) -> HeldBy {
         let Some(lock) = self.state.locks.get(name) else {
             return HeldBy { blocked_by: vec![name.clone()], ..HeldBy::default() };
         };

@@ -74,6 +74,8 @@ pub(super) struct Index {
     pub(super) waiting: BTreeSet<TicketId>,
     /// Waiting tickets whose clients have been disconnected for too long.
     pub(super) passed_over: BTreeSet<TicketId>,
+    /// Tickets in sessions that are in their grace period, or passed over.
+    pub(super) disconnected: BTreeSet<(SessionId, TicketId)>,
     pub(super) idle_locks: usize,
     pub(super) held_locks: usize,
     /// Locks with waiters.

@@ -11,6 +11,7 @@ use crate::locks::snapshot::RecordSummary;
 pub(crate) struct LockIndex {
     leases: HashMap<LeaseKey, BTreeSet<LockName>>,
     sessions: HashMap<SessionId, BTreeSet<LockName>>,
+    absent_sessions: HashMap<SessionId, BTreeSet<LockName>>,
     owners: HashMap<RequestKey, BTreeSet<LockName>>,
     usages: HashMap<KeyName, Usage>,
     pub(crate) counts: Counts,
@@ -25,6 +26,12 @@ impl LockIndex {
     ) {
         update_keys(&mut self.leases, name, &before.leases, &after.leases);
         update_keys(&mut self.sessions, name, &before.sessions, &after.sessions);
+        update_keys(
+            &mut self.absent_sessions,
+            name,
+            &before.absent_sessions,
+            &after.absent_sessions,
+        );
         update_keys(&mut self.owners, name, &before.owners, &after.owners);
         self.counts.update(name, &before.counts, &after.counts);
         self.counts.idle =
@@ -57,6 +64,11 @@ impl LockIndex {
     /// The known locks of a session.
     pub(crate) fn locks_of_session(&self, id: SessionId) -> Vec<LockName> {
         self.sessions.get(&id).into_iter().flatten().cloned().collect()
+    }
+
+    /// Those of them at which it has an absent waiter.
+    pub(crate) fn locks_with_absent_waiters(&self, id: SessionId) -> Vec<LockName> {
+        self.absent_sessions.get(&id).into_iter().flatten().cloned().collect()
     }
 
     /// The known locks of a lease.

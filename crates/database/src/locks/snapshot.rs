@@ -105,6 +105,8 @@ pub(crate) struct RecordSummary {
     pub(crate) deadlines: Vec<(Deadline, Time)>,
     pub(crate) shortenings: u64,
     pub(crate) sessions: BTreeSet<SessionId>,
+    /// Sessions with an absent waiter.
+    pub(crate) absent_sessions: BTreeSet<SessionId>,
     pub(crate) tickets: BTreeSet<TicketId>,
     /// Of live and ended grants.
     pub(crate) leases: BTreeSet<LeaseKey>,
@@ -129,6 +131,7 @@ impl RecordSummary {
             deadlines: machine.deadlines(),
             shortenings: machine.shortenings(),
             sessions: machine.sessions_named(),
+            absent_sessions: machine.absent_sessions().collect(),
             tickets: machine.tickets().collect(),
             leases: machine.leases().collect(),
             lease_locks: metadata.lease_locks().clone(),

@@ -152,8 +152,12 @@ impl Locks {
     }
 
     pub(crate) fn observed_occupancy(&self, name: &LockName) -> Occupancy {
-        let machine = self.known_entry(name).and_then(|entry| self.machine_of(&entry));
-        machine.map_or(Occupancy::Available, |machine| machine.occupancy(name))
+        self.observed_machine(name).map_or(Occupancy::Available, |machine| machine.occupancy(name))
+    }
+
+    /// The last known state of a lock, for reading.
+    pub(crate) fn observed_machine(&self, name: &LockName) -> Option<Machine> {
+        self.known_entry(name).and_then(|entry| self.machine_of(&entry))
     }
 
     pub(crate) async fn queue_position(

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use tenure_core::{Change, SessionId, WallTime};
+use tenure_core::{Change, SessionFilter, SessionId, WallTime};
 use tokio::sync::mpsc;
 
 use super::cursor::Cursor;
@@ -41,7 +41,12 @@ pub(super) struct Ring {
     // The time of the last change that has one.
     last_at: WallTime,
     // Readers of single sessions that have caught up.
-    pub(super) sessions: HashMap<SessionId, Vec<mpsc::Sender<(Cursor, Change)>>>,
+    pub(super) sessions: HashMap<SessionId, Vec<SessionSender>>,
+}
+
+pub(super) struct SessionSender {
+    filter: SessionFilter,
+    changes: mpsc::Sender<(Cursor, Change)>,
 }
 
 // Changes are kept encoded: in memory they would take several times the space.
@@ -109,21 +114,24 @@ impl Ring {
     }
 
     fn notify_session(&mut self, change: &Change) {
-        let Some(id) = change.affected_session() else { return };
+        let Some(id) = change.affected_session().or(change.session_of_ended_wait()) else { return };
         let cursor = self.end();
         let Some(readers) = self.sessions.get_mut(&id) else { return };
         // A reader that is too slow, or gone, is disconnected.
-        readers.retain(|reader| reader.try_send((cursor, change.clone())).is_ok());
+        readers.retain(|reader| {
+            !reader.filter.matches(change)
+                || reader.changes.try_send((cursor, change.clone())).is_ok()
+        });
         if readers.is_empty() || matches!(change, Change::SessionEnded { .. }) {
             self.sessions.remove(&id);
         }
     }
 
-    pub(super) fn listen(&mut self, id: SessionId) -> mpsc::Receiver<(Cursor, Change)> {
+    pub(super) fn listen(&mut self, filter: SessionFilter) -> mpsc::Receiver<(Cursor, Change)> {
         let (sender, receiver) = mpsc::channel(SESSION_CHANGES_MAX);
-        let readers = self.sessions.entry(id).or_default();
-        readers.retain(|reader| !reader.is_closed());
-        readers.push(sender);
+        let readers = self.sessions.entry(filter.id).or_default();
+        readers.retain(|reader| !reader.changes.is_closed());
+        readers.push(SessionSender { filter, changes: sender });
         receiver
     }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use openraft::{EntryPayload, StoredMembership};
 use parking_lot::{Mutex, RwLock};
-use tenure_core::{Answer, Applied, Command, FormatVersion, Machine, Time};
+use tenure_core::{Answer, Applied, Command, FormatVersion, Machine, Time, limits};
 
 use super::replies::{can_be_repeated, reply, withhold_unconfirmed};
 use super::state::AppliedState;
@@ -131,7 +131,7 @@ impl StateMachine {
     pub(crate) fn require_listener_announcements(&self) {
         self.monitor.queue.enqueue_detached(Command::NewTerm);
         let waiters = self.state.read().machine.returning_waiters();
-        queue::absent_commands(&waiters)
+        queue::absent_commands(&waiters, limits::WAITER_GRACE)
             .for_each(|absent| self.monitor.queue.enqueue_detached(absent));
     }
 

@@ -2,7 +2,7 @@
 
 use http::Method;
 use prometheus_client::encoding::EncodeLabelSet;
-use tenure_core::{Action, Claim, Refusal};
+use tenure_core::{Action, Claim, Ended, Refusal};
 
 /// The mode of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +76,12 @@ impl Outcome {
     pub(crate) fn of(refusal: &Refusal) -> Option<Self> {
         Some(match refusal {
             Refusal::Held(_) => Outcome::Held,
-            Refusal::TimedOut(_) => Outcome::TimedOut,
+            // A client that relies on its session's wait sends a request again after the end of its time. Of a numbered
+            // request, only the end is remembered.
+            Refusal::TimedOut(_)
+            | Refusal::RequestFinished { ended: Ended::TimedOut | Ended::Over, .. } => {
+                Outcome::TimedOut
+            }
             Refusal::Deadlock(_) => Outcome::Deadlock,
             Refusal::AlreadyHeld { .. } => Outcome::AlreadyHeld,
             Refusal::CapacityMismatch { .. } => Outcome::Mismatch,

@@ -1,34 +1,37 @@
-//! Sessions: the liveness of clients, and the stream that notifies them of losses.
+//! Sessions: the liveness of clients, their waiters, and the notices of losses.
 
 use std::sync::Arc;
 
 use axum::response::Response;
 use http::{HeaderValue, header};
 use tenure_api::{
-    BadReason, EndSessionRequest, KeepAliveRequest, KeptAlive, LostEvent, OpenSessionRequest,
-    Problem, SessionEnded, SessionEventsQuery, SessionOpened, SessionView, Sessions, SessionsQuery,
+    AcquireResults, BadReason, EndSessionRequest, KeepAliveRequest, KeptAlive, LostEvent,
+    OpenSessionRequest, Problem, RawSessionAcquireRequest, SessionAcquireRequest, SessionEnded,
+    SessionEventsQuery, SessionStart, SessionUpdates, SessionView, SessionWaitRequest, Sessions,
+    SessionsQuery,
 };
 use tenure_core::{Change, Refusal, Role, SessionHandle, SessionId};
 use tenure_service::{Backend, Cursor, SessionEvent};
 
 use super::call::Call;
 use super::changes::start_cursor;
+use crate::body;
 use crate::error::Error;
 use crate::stream::{self, EventSource, Events};
 
 /// Opens a session.
 #[utoipa::path(
     post, path = "/v1/sessions", tag = "sessions", request_body = OpenSessionRequest,
-    responses((status = 201, body = SessionOpened), (status = "default", body = Problem))
+    responses((status = 201, body = SessionStart), (status = "default", body = Problem))
 )]
 pub(super) async fn open(mut call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Lock)?;
     let mut request: OpenSessionRequest = call.read().await?;
     request.request_id = call.request_id(request.request_id)?;
-    let opened = call.app.service.open_session(&caller, request).await?;
-    call.app.opened_sessions.add(&caller, &opened);
-    let mut response = call.created(&opened);
-    if let Ok(location) = HeaderValue::from_str(&format!("/v1/sessions/{}", opened.id)) {
+    let start = call.app.service.start_session(&caller, request).await?;
+    call.app.opened_sessions.add(&caller, &start.opened);
+    let mut response = call.created(&start);
+    if let Ok(location) = HeaderValue::from_str(&format!("/v1/sessions/{}", start.opened.id)) {
         response.headers_mut().insert(header::LOCATION, location);
     }
     Ok(response)
@@ -46,6 +49,35 @@ pub(super) async fn keep_alive(mut call: Call) -> Result<Response, Error> {
     let request: KeepAliveRequest = call.read().await?;
     let session = own_session(&call, id, request.session)?;
     call.ok(&call.app.service.keep_alive(&caller, session).await?)
+}
+
+/// Acquires locks for several callers of a session. Requests that must wait join their queues, in order.
+#[utoipa::path(
+    post, path = "/v1/sessions/{id}/acquire", tag = "sessions",
+    params(("id" = String, Path, description = "The session")), request_body = SessionAcquireRequest,
+    responses((status = 200, body = AcquireResults), (status = "default", body = Problem))
+)]
+pub(super) async fn acquire_in_session(mut call: Call) -> Result<Response, Error> {
+    let caller = call.caller(Role::Lock)?;
+    let id = session_id(&call)?;
+    let request: RawSessionAcquireRequest = call.read().await?;
+    let session = own_session(&call, id, request.session)?;
+    let requests = request.requests.into_iter().map(|entry| body::json(entry.get().as_bytes()));
+    call.ok(&call.app.service.acquire_each(&caller, session, requests).await?)
+}
+
+/// Waits until requests of a session are granted or have ended, or its grants are lost or recalled.
+#[utoipa::path(
+    post, path = "/v1/sessions/{id}/wait", tag = "sessions",
+    params(("id" = String, Path, description = "The session")), request_body = SessionWaitRequest,
+    responses((status = 200, body = SessionUpdates), (status = "default", body = Problem))
+)]
+pub(super) async fn wait_in_session(mut call: Call) -> Result<Response, Error> {
+    let caller = call.caller(Role::Lock)?;
+    let id = session_id(&call)?;
+    let mut request: SessionWaitRequest = call.read().await?;
+    request.session = Some(own_session(&call, id, request.session)?);
+    call.ok(&call.app.service.wait_in_session(&caller, request).await?)
 }
 
 /// Ends a session: its own client, or an operator with a reason.
@@ -104,7 +136,7 @@ pub(super) async fn events(call: Call) -> Result<Response, Error> {
     let after = start_cursor(&call, query.after.as_deref()).await?;
     // The subscription begins before the session is read, so that its end cannot fall between the two.
     let from = after.unwrap_or_else(|| call.app.backend.cursor());
-    let changes = call.app.backend.session_changes(id, from.clone());
+    let changes = call.app.backend.session_changes(id.into(), from.clone());
     let known = call.app.backend.verify_session(&session).await?;
     known.map_err(|end| Error::refusal(Refusal::SessionEnded(end), &caller))?;
     let backend = call.app.backend.clone();

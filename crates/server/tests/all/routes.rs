@@ -34,6 +34,7 @@ mod many;
 mod messages;
 mod methods;
 mod resources;
+mod session_wait;
 mod sessions;
 mod tables;
 mod text;

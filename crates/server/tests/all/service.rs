@@ -55,7 +55,7 @@ async fn read_until(stream: &mut TcpStream, is_complete: impl Fn(&str) -> bool) 
 }
 
 /// Waits until the condition is true.
-async fn eventually<F: Future<Output = bool>>(what: &str, is_so: impl Fn() -> F) {
+pub(crate) async fn eventually<F: Future<Output = bool>>(what: &str, is_so: impl Fn() -> F) {
     let polling = async {
         while !is_so().await {
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -6,10 +6,11 @@ use std::ops::Range;
 use futures::TryFutureExt;
 use futures::future::{BoxFuture, join_all, try_join_all};
 use tenure_core::{
-    Change, Command, FormatVersion, FoundLock, GrantView, HistoryEntry, HolderWait, KeyName,
-    KeyRecord, LockName, LockView, Occupancy, Page, RowName, RowView, RowsPage, RowsView, ScanPart,
-    Search, SessionEnd, SessionHandle, SessionId, SessionView, Stats, SubmitError, TableName,
-    TableView, TablesView, Token, Unready, Usage, WallTime,
+    Change, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
+    HolderWait, KeyName, KeyRecord, LockName, LockView, Occupancy, Page, RowName, RowView,
+    RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter, SessionHandle, SessionId,
+    SessionView, Stats, SubmitError, TableName, TableView, TablesView, Token, Unready, Usage,
+    WallTime,
 };
 use tenure_database::Database;
 
@@ -208,10 +209,27 @@ impl Backend for Database {
         Subscription::new(DatabaseSubscription { subscription: self.changes(Some(at.clone())), at })
     }
 
-    fn session_changes(&self, id: SessionId, after: Cursor) -> Subscription {
+    fn session_changes(&self, filter: SessionFilter, after: Cursor) -> Subscription {
         let at = in_database(after);
-        let subscription = self.session_changes(id, Some(at.clone()));
+        let subscription = self.session_changes(filter, Some(at.clone()));
         Subscription::new(DatabaseSubscription { subscription, at })
+    }
+
+    fn mark_present(&self, id: SessionId) -> BackendFuture<'_, ()> {
+        self.mark_present(id)
+    }
+
+    fn mark_absent(&self, id: SessionId) {
+        self.mark_absent(id);
+    }
+
+    // What was observed may be stale, or only one lock of several.
+    fn deliverable_grant(&self, _: &LockName, _: Token) -> Option<Granted> {
+        None
+    }
+
+    fn local_holders(&self, name: &LockName) -> Vec<Holder> {
+        self.observed_holders(name)
     }
 
     fn catch_up_to<'a>(&'a self, _: &'a Cursor) -> BackendFuture<'a, ()> {
@@ -295,6 +313,10 @@ struct DatabaseSubscription {
 }
 
 impl ChangeSource for DatabaseSubscription {
+    fn resume_cursor(&self) -> Option<Cursor> {
+        self.subscription.resume_cursor().map(Cursor::Database)
+    }
+
     fn is_reading(&self) -> bool {
         self.subscription.is_reading()
     }

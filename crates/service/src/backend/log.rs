@@ -5,10 +5,10 @@ use std::ops::Range;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tenure_core::{
-    Command, FormatVersion, FoundLock, GrantView, HistoryEntry, HolderWait, KeyName, KeyRecord,
-    LockName, LockView, Machine, Occupancy, Page, RowName, RowView, RowsPage, RowsView, ScanPart,
-    Search, SessionEnd, SessionHandle, SessionId, SessionView, Stats, SubmitError, TableName,
-    TableView, TablesView, Token, Unready, Usage, WallTime,
+    Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder, HolderWait,
+    KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, RowName, RowView, RowsPage,
+    RowsView, ScanPart, Search, SessionEnd, SessionFilter, SessionHandle, SessionId, SessionView,
+    Stats, SubmitError, TableName, TableView, TablesView, Token, Unready, Usage, WallTime,
 };
 use tenure_log::Log;
 
@@ -205,8 +205,24 @@ impl Backend for Log {
         Subscription::new(self.changes(after.map(in_log)))
     }
 
-    fn session_changes(&self, id: SessionId, after: Cursor) -> Subscription {
-        Subscription::new(self.session_changes(id, in_log(after)))
+    fn session_changes(&self, filter: SessionFilter, after: Cursor) -> Subscription {
+        Subscription::new(self.session_changes(filter, in_log(after)))
+    }
+
+    fn mark_present(&self, id: SessionId) -> BackendFuture<'_, ()> {
+        Box::pin(self.mark_present(id))
+    }
+
+    fn mark_absent(&self, id: SessionId) {
+        self.mark_absent(id);
+    }
+
+    fn deliverable_grant(&self, name: &LockName, token: Token) -> Option<Granted> {
+        self.read_local(|machine| machine.deliverable_grant(name, token)).ok().flatten()
+    }
+
+    fn local_holders(&self, name: &LockName) -> Vec<Holder> {
+        self.read_local(|machine| machine.held_by(name).holders).unwrap_or_default()
     }
 
     fn catch_up_to<'a>(&'a self, cursor: &'a Cursor) -> BackendFuture<'a, ()> {
@@ -284,6 +300,10 @@ impl Backend for Log {
 }
 
 impl ChangeSource for tenure_log::Subscription {
+    fn resume_cursor(&self) -> Option<Cursor> {
+        Some(Cursor::Log(self.resume_cursor()))
+    }
+
     fn is_reading(&self) -> bool {
         false
     }

@@ -96,6 +96,10 @@ impl Service {
                 if !place.waited.is_zero() {
                     self.host.count(CountedEvent::Repeated);
                 }
+                if hold.at_most.is_zero() {
+                    outcome.leave(hold.client_returns);
+                    return Err(Error::waiting(&place));
+                }
                 outcome.returning(is_named && self.host.clients_reconnect());
                 let abandoned = AbandonedWait { host: &*self.host, claim };
                 // Boxed, so that a request that does not wait does not carry the memory of one that does.

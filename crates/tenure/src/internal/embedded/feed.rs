@@ -16,7 +16,7 @@ impl Embedded {
     /// The events of a session from now on.
     pub(crate) fn session_events(&self, id: SessionId) -> Events<SessionEvent> {
         let backend = self.service.backend().clone();
-        changes(backend.session_changes(id, backend.cursor()))
+        changes(backend.session_changes(id.into(), backend.cursor()))
             .filter_map(move |change| {
                 let backend = backend.clone();
                 async move {

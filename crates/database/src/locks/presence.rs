@@ -1,0 +1,45 @@
+//! Marks all waiters of a session as present or absent, in each record that this coordinator has observed.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use tenure_core::{Command, LockName, Machine, SessionId, SubmitError, TicketId, limits};
+
+use crate::locks::Locks;
+
+impl Locks {
+    pub(crate) async fn mark_present(
+        self: &Arc<Self>,
+        session: SessionId,
+    ) -> Result<(), SubmitError> {
+        let names = self.index.lock().locks_with_absent_waiters(session);
+        let present = |tickets| Command::AnnounceListeners { tickets, open: true };
+        self.mark(&names, |machine| machine.absent_waiters_of(session), present).await
+    }
+
+    pub(crate) async fn mark_absent(
+        self: &Arc<Self>,
+        session: SessionId,
+    ) -> Result<(), SubmitError> {
+        let names = self.index.lock().locks_of_session(session);
+        let absent =
+            |tickets| Command::Absent { tickets, within: limits::RETURN_GRACE, gives_back: false };
+        self.mark(&names, |machine| machine.waiters_of(session), absent).await
+    }
+
+    async fn mark(
+        self: &Arc<Self>,
+        names: &[LockName],
+        select: impl Fn(&Machine) -> Vec<TicketId>,
+        command: impl Fn(Vec<TicketId>) -> Command,
+    ) -> Result<(), SubmitError> {
+        let mut writes = Vec::new();
+        for name in names {
+            let tickets = self.observed_machine(name).as_ref().map(&select).unwrap_or_default();
+            if !tickets.is_empty() {
+                writes.push(self.submit_to_lock(name, command(tickets)));
+            }
+        }
+        join_all(writes).await.into_iter().try_for_each(|reply| reply.map(drop))
+    }
+}

@@ -1,0 +1,211 @@
+//! One long poll for all waiters and grants of a session.
+//!
+//! The server keeps nothing between two polls. The client's cursor is a position in the feed, so a poll can be repeated
+//! after a lost response, and at any server.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tenure_api::{
+    BadReason, ChangedWait, Grant, OpenSessionRequest, Seconds, SessionStart, SessionUpdates,
+    SessionWaitRequest,
+};
+use tenure_core::{Change, LockChange, Refusal, SessionFilter, SessionId, Unready};
+
+use super::fields::{HOLD_MAX, at_most};
+use super::queue::key_revoked;
+use super::sessions::SessionEvent;
+use crate::host::CountedEvent;
+use crate::{Backend, Error, Event, Identity, Service, Subscription};
+
+/// How often an open poll looks for waiters that have become absent: after an election, or because another server has
+/// noticed the end of an earlier connection.
+const PRESENCE_INTERVAL: Duration = Duration::from_millis(500);
+/// Delay of a response with `resync`. Over some databases no server knows the cursors of another, so a client behind a
+/// load balancer gets one each time.
+const RESYNC_DELAY: Duration = Duration::from_millis(200);
+
+impl Service {
+    /// Opens a session, and returns it with the cursor for its first wait.
+    pub fn start_session<'a>(
+        &'a self,
+        identity: &'a Identity,
+        request: OpenSessionRequest,
+    ) -> BoxFuture<'a, Result<SessionStart, Error>> {
+        Box::pin(async move {
+            let opened = self.open_session(identity, request).await?;
+            Ok(SessionStart::new(opened, self.backend.cursor().to_string()))
+        })
+    }
+
+    /// Waits for updates of a session, and keeps its waiters present. They become absent if the future is dropped.
+    pub fn wait_in_session<'a>(
+        &'a self,
+        identity: &'a Identity,
+        request: SessionWaitRequest,
+    ) -> BoxFuture<'a, Result<SessionUpdates, Error>> {
+        Box::pin(async move {
+            let hold = at_most("hold", request.hold, HOLD_MAX)?.unwrap_or_else(|| self.host.hold());
+            let (id, mut subscription) = self.subscribe(identity, &request).await?;
+            let disconnect = AbsentOnDrop { backend: &*self.backend, id };
+            let event = self.await_event(identity, id, &mut subscription, hold).await;
+            std::mem::forget(disconnect);
+            let mut updates = SessionUpdates::default();
+            match event? {
+                Event::Changes(changes) => {
+                    let changes: Vec<Change> =
+                        changes.into_iter().map(|(_, change)| change).collect();
+                    self.add_losses(&mut updates, identity, id, &changes).await?;
+                    let waits = changes.iter().filter_map(ended_wait);
+                    let waits = waits.filter(|wait| identity.covers(wait.name.as_str()));
+                    match request.grants {
+                        Some(false) => updates.changed.extend(waits.filter_map(changed_wait)),
+                        Some(true) | None => self.add_results(&mut updates, waits),
+                    }
+                }
+                Event::Resync(_) => {
+                    self.runtime.sleep(RESYNC_DELAY).await;
+                    updates.resync = true;
+                }
+                // The next poll reads the rest from the stored changes.
+                Event::Slow => {}
+                Event::Stopping => return Err(Error::unavailable(Unready::Stopping)),
+            }
+            updates.cursor =
+                subscription.resume_cursor().map_or(request.after, |at| at.to_string());
+            Ok(updates)
+        })
+    }
+
+    async fn subscribe(
+        &self,
+        identity: &Identity,
+        request: &SessionWaitRequest,
+    ) -> Result<(SessionId, Subscription), Error> {
+        let session = request.session.ok_or_else(|| Error::missing("session"))?;
+        self.refuse_stream()?;
+        // Before the cursor is read: a server with other data knows neither, and the client must open a new session.
+        let known = self.backend.verify_session(&session).await?;
+        known.map_err(|end| Error::refusal(Refusal::SessionEnded(end), identity))?;
+        let after = self.backend.parse_cursor(&request.after).map_err(|_| {
+            Error::field(
+                "after",
+                BadReason::Syntax,
+                "use the `cursor` of the session or of its last wait",
+            )
+        })?;
+        self.backend.catch_up_to(&after).await?;
+        let filter = SessionFilter { id: session.id, with_waits: true };
+        Ok((session.id, self.backend.session_changes(filter, after)))
+    }
+
+    /// The next event, or no changes after `hold`. An error if the client must turn to another server.
+    async fn await_event(
+        &self,
+        identity: &Identity,
+        id: SessionId,
+        subscription: &mut Subscription,
+        hold: Duration,
+    ) -> Result<Event, Error> {
+        tokio::select! {
+            biased;
+            () = self.host.key_revoked(identity) => Err(key_revoked()),
+            never = self.keep_present(id) => match never {},
+            event = next_event(subscription) => Ok(event),
+            () = self.host.drain_begun() => Err(Error::draining(None)),
+            () = self.waiter_must_move() => match self.outage() {
+                Some(reason) => Err(Error::unavailable(reason)),
+                None => Ok(Event::Changes(Vec::new())),
+            },
+            () = self.runtime.sleep(hold) => Ok(Event::Changes(Vec::new())),
+        }
+    }
+
+    async fn keep_present(&self, id: SessionId) -> Infallible {
+        loop {
+            // After a failure, the next round tries again.
+            self.backend.mark_present(id).await.unwrap_or_default();
+            self.runtime.sleep(PRESENCE_INTERVAL).await;
+        }
+    }
+
+    /// Adds lost and recalled grants. An error if the session has ended.
+    async fn add_losses(
+        &self,
+        updates: &mut SessionUpdates,
+        identity: &Identity,
+        id: SessionId,
+        changes: &[Change],
+    ) -> Result<(), Error> {
+        for change in changes {
+            if let Change::SessionEnded { reason, .. } = change {
+                return Err(Error::refusal(Refusal::SessionEnded(reason.clone()), identity));
+            }
+            match self.backend.session_event(id, change).await {
+                Some(SessionEvent::Lost(lost)) => updates.lost.push(lost),
+                Some(SessionEvent::Recalled(recalled)) => updates.recalled.push(recalled),
+                Some(SessionEvent::Ended(_)) | None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the grant of each wait if it can be delivered, and otherwise asks for the request again.
+    fn add_results<'a>(
+        &self,
+        updates: &mut SessionUpdates,
+        waits: impl Iterator<Item = &'a LockChange>,
+    ) {
+        // A grant has a change for each of its locks.
+        let mut delivered = BTreeSet::new();
+        for wait in waits {
+            match wait.token.and_then(|token| self.backend.deliverable_grant(&wait.name, token)) {
+                Some(granted) if delivered.insert(granted.ticket) => {
+                    self.host.count(CountedEvent::Granted(&granted));
+                    // The times were read without a write, so they may be too high to be a promise.
+                    let grant = Grant::of_one(granted, Duration::ZERO);
+                    updates.granted.push(Grant { valid_for: Seconds::ZERO, ..grant });
+                }
+                Some(_) => {}
+                None => updates.changed.extend(changed_wait(wait)),
+            }
+        }
+    }
+}
+
+/// Skips the pages of the feed that have only changes of other sessions.
+async fn next_event(subscription: &mut Subscription) -> Event {
+    loop {
+        match subscription.next().await {
+            Event::Changes(changes) if changes.is_empty() => {
+                tokio::task::coop::consume_budget().await
+            }
+            event => return event,
+        }
+    }
+}
+
+fn ended_wait(change: &Change) -> Option<&LockChange> {
+    match change {
+        Change::Lock(wait) if change.session_of_ended_wait().is_some() => Some(wait),
+        _ => None,
+    }
+}
+
+fn changed_wait(wait: &LockChange) -> Option<ChangedWait> {
+    wait.owner.as_ref().map(|owner| ChangedWait::new(wait.name.clone(), owner.to_string()))
+}
+
+/// Reports a broken connection; forgotten when there is a response.
+struct AbsentOnDrop<'a> {
+    backend: &'a dyn Backend,
+    id: SessionId,
+}
+
+impl Drop for AbsentOnDrop<'_> {
+    fn drop(&mut self) {
+        self.backend.mark_absent(self.id);
+    }
+}
