@@ -192,7 +192,7 @@ impl Metrics {
     }
 
     /// The number of open connections.
-    pub(crate) fn connections(&self) -> usize {
+    pub fn connections(&self) -> usize {
         usize::try_from(self.0.meters.connections.get()).unwrap_or(0)
     }
 

@@ -143,13 +143,10 @@ impl ConnectionTracker {
         let network = address.map(network);
         let mut open = self.open.lock();
         let is_counted = self.limits.loopback_too || !address.is_some_and(|at| at.is_loopback());
-        if let Some(of) = network
-            && is_counted
-            && open.per_network.get(&of).copied().unwrap_or(0) >= self.limits.per_address_max
-            && !open.evict(Some(of))
-        {
-            return Err(ExceededLimit::PerAddress(self.limits.per_address_max));
-        }
+        let is_above_share = match network.filter(|_| is_counted) {
+            Some(network) => open.make_room_in(network, self.limits.per_address_max)?,
+            None => false,
+        };
         let (total_max, reserved) = (self.limits.total_max, reserved(self.limits.total_max));
         if open.by_id.len() + reserved >= total_max {
             open.evict(None);
@@ -157,7 +154,7 @@ impl ConnectionTracker {
         if open.by_id.len() >= total_max {
             return Err(ExceededLimit::Total(total_max));
         }
-        let reserve = open.by_id.len() + reserved >= total_max;
+        let reserve = is_above_share || open.by_id.len() + reserved >= total_max;
         let state = Arc::new(ConnectionState::new(self.began, network, reserve));
         let number = open.add(state.clone());
         let counted = self.metrics.connection();
@@ -248,6 +245,18 @@ impl OpenConnections {
                 self.per_network.remove(&network);
             }
         }
+    }
+
+    /// Makes room for a connection of a network that may have `max`. Returns whether there is room only in its reserve.
+    fn make_room_in(&mut self, network: IpAddr, max: usize) -> Result<bool, ExceededLimit> {
+        let mut count = self.per_network.get(&network).copied().unwrap_or(0);
+        if count >= max && self.evict(Some(network)) {
+            count -= 1;
+        }
+        if count >= max.saturating_add(reserved(max)) {
+            return Err(ExceededLimit::PerAddress(max));
+        }
+        Ok(count >= max)
     }
 
     /// Closes the connection that has been idle longest, of one network or of all; false if all are busy.
@@ -514,12 +523,19 @@ mod tests {
         assert!(newcomer.state().reserve, "a connection of the reserve stays there");
     }
 
+    fn assert_only_the_reserve_is_left(tracker: &Arc<ConnectionTracker>) {
+        let last = tracker.admit(from(1)).unwrap();
+        assert!(last.state().reserve);
+        let _request = last.state().begin_request(false);
+        assert_eq!(tracker.admit(from(1)).err(), Some(ExceededLimit::PerAddress(2)));
+    }
+
     #[test]
     fn connections_per_address_are_limited() {
         let tracker = tracker(100, 2);
         let permits = [tracker.admit(from(1)).unwrap(), tracker.admit(from(1)).unwrap()];
         let requests = permits.each_ref().map(|permit| permit.state().begin_request(false));
-        assert_eq!(tracker.admit(from(1)).err(), Some(ExceededLimit::PerAddress(2)));
+        assert_only_the_reserve_is_left(&tracker);
         assert!(tracker.admit(from(2)).is_ok());
         drop(requests);
         assert!(tracker.admit(from(1)).is_ok());
@@ -537,7 +553,7 @@ mod tests {
         let neighbour = tracker.admit(from(9)).unwrap();
         let permits = [tracker.admit(from(1)).unwrap(), tracker.admit(from(1)).unwrap()];
         let requests = permits.each_ref().map(|permit| permit.state().begin_request(false));
-        assert_eq!(tracker.admit(from(1)).err(), Some(ExceededLimit::PerAddress(2)));
+        assert_only_the_reserve_is_left(&tracker);
         assert!(!is_closing(&neighbour), "another address makes no room");
         drop((requests, permits));
         let _again = [1, 1].map(|n| tracker.admit(from(n)).unwrap().state().begin_request(false));

@@ -195,6 +195,10 @@ impl ConnectionContext {
         if request.uri().path() == scrape::PATH {
             return Ok(labelled(self.scrape(request).await));
         }
+        // A session's wait would occupy the reserve without a pause.
+        if self.state.reserve && found.as_ref().is_some_and(Found::is_session_wait) {
+            return Ok(labelled(problem(&Error::unavailable(Unready::Overloaded))));
+        }
         let answering = caught(self.dispatch(request, found));
         match self.state.reserve {
             false => Ok(answering.await),
@@ -279,7 +283,7 @@ fn needs_client(request: &Request<Body>) -> bool {
 
 /// Whether requests of this route may wait, and so take long.
 fn may_wait(route: &str) -> bool {
-    ["acquire", "convert", "changes", "events", "getlock", "begin", "other"]
+    ["acquire", "convert", "changes", "events", "getlock", "begin", "wait", "other"]
         .iter()
         .any(|waits| route.ends_with(waits))
 }

@@ -58,6 +58,11 @@ pub(crate) struct Found {
 }
 
 impl Found {
+    /// Whether it is the long poll of a session.
+    pub(crate) fn is_session_wait(&self) -> bool {
+        self.route.template.ends_with("/wait")
+    }
+
     /// Whether the route releases locks, cancels a request or ends a session.
     pub(crate) fn is_release(&self) -> bool {
         ["/release", "/end"].iter().any(|verb| self.route.template.ends_with(verb))

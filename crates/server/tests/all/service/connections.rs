@@ -139,7 +139,7 @@ async fn waiters_on_all_connections_do_not_block_renewals() {
 }
 
 #[tokio::test]
-async fn the_limit_of_connections_per_address_is_enforced() {
+async fn an_address_at_its_limit_has_a_reserve_for_renewals() {
     let server = Server::start(|config| {
         config.connections.per_address_max = 2;
         config.connections.loopback_too = true;
@@ -155,8 +155,19 @@ async fn the_limit_of_connections_per_address_is_enforced() {
     for stream in &mut busy {
         stream.write_all(wait.as_bytes()).await.unwrap();
     }
-    let held = server.service.app().metrics.clone();
-    super::eventually("both wait", || async { held.delayed_responses() == 2 }).await;
+    let metrics = server.service.app().metrics.clone();
+    super::eventually("both wait", || async { metrics.delayed_responses() == 2 }).await;
+    let only_waiters =
+        || super::eventually("others are closed", || async { metrics.connections() == 2 });
+    only_waiters().await;
+    let renewed = server.post("/v1/locks/a/renew", json!({"lease": held.body["lease"]})).await;
+    assert_eq!(renewed.status, StatusCode::OK);
+    only_waiters().await;
+    assert_eq!(server.post("/v1/sessions/s-1/wait", json!({})).await.body["reason"], "overloaded");
+    only_waiters().await;
+    let mut reserve = server.connect().await;
+    reserve.write_all(wait.as_bytes()).await.unwrap();
+    super::eventually("the reserve is busy", || async { metrics.delayed_responses() == 3 }).await;
     let answer = exchange(&mut server.connect().await, b"").await;
     assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
     assert!(answer.contains("connections_per_address") && answer.contains("retry-after: 1"));
