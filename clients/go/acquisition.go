@@ -1,227 +1,314 @@
 package tenure
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"strings"
+	"slices"
 	"time"
-	"unicode"
-	"unicode/utf8"
+
+	"tenure.invalid/tenure/internal/wire"
 )
 
-// waitMax is the server's limit for one request.
-const waitMax = 24 * time.Hour
+const (
+	// inFlightAllowance is how long after the caller's wait a response still counts.
+	inFlightAllowance = time.Second
+	// timeoutNewsDelayMax is how long after the caller's wait the client asks for a result that was not reported.
+	timeoutNewsDelayMax = 300 * time.Millisecond
+	// keyRetriesMax gives the writer of a key file about a second to finish.
+	keyRetriesMax = 5
+)
 
-// waitTolerance is how long after the caller's wait the server has to end it, with an error that names the holders.
-const waitTolerance = 500 * time.Millisecond
-
-// holdMax is short, because behind a load balancer no other request shows that the node of a wait is silent.
-const holdMax = 5 * time.Second
-
-// pollInterval is that of waiters without a held request. The server may pass over one after 2 s of silence.
-const pollInterval = time.Second
-
-// candidatePrefix begins an owner whose long wait raises no alert.
-const candidatePrefix = "candidate-"
-
-// oncePrefix begins the owner of a run of a scheduled job.
-const oncePrefix = "once-"
-
-const noteBytesMax = 1024
-
-// A LockOption configures one request for a lock.
-type LockOption func(*acquisition)
-
-// WithWait limits the wait in the queue, after which the error is [ErrHeld] with the holders. The default is no
-// limit but that of the context.
-func WithWait(d time.Duration) LockOption { return func(a *acquisition) { a.wait = min(d, forever) } }
-
-// WithShared requests the lock together with other shared holders, such as readers.
-func WithShared() LockOption { return func(a *acquisition) { a.isShared = true } }
-
-// WithPermits makes the lock a semaphore of this size. All its holders must name the same size.
-func WithPermits(n int) LockOption {
-	return func(a *acquisition) { a.permits, a.isSemaphore = n, true }
-}
-
-// WithWeight sets how many of the permits of a semaphore to take. The default is 1.
-func WithWeight(n int) LockOption { return func(a *acquisition) { a.weight = n } }
-
-// WithAtLeast sets the minimum time from this grant to the next, even if the lock is released earlier.
-func WithAtLeast(d time.Duration) LockOption { return func(a *acquisition) { a.atLeast = d } }
-
-// WithNote sets the text that others see about the holder: one line of at most 1,024 bytes. The default is
-// "user@host:pid program".
-func WithNote(note string) LockOption { return func(a *acquisition) { a.note = note } }
-
-// acquisition is one call of [Client.Lock]. It can take several requests, and several sessions.
+// An acquisition is one call of [Client.Lock]. Its caller only waits: the sender of its name and the news of the
+// session pass results to settleLocked, which decides what follows.
 type acquisition struct {
-	client                  *Client
-	caller                  context.Context
-	name, note, ownerPrefix string
-	wait, atLeast           time.Duration
-	permits, weight         int
-	isShared, isSemaphore   bool
-	outer                   *Grant
-	under                   string        // the lease of the innermost outer grant that is still held, in JSON
-	deadline                time.Time     // of the wait
-	mayHold                 chan struct{} // closed when it has a slot for held requests
-	passTurn                func()        // lets the next caller for this name send its first request
+	terms
+	client         *Client
+	caller         context.Context
+	outers         []*holding
+	under          string // the lease of the innermost outer grant, for the detection of deadlocks
+	number         uint64 // in the order of the calls
+	start, waitEnd time.Time
+
+	request    *request // nil until it is sent, and after it has ended
+	isSending  bool     // it is in the outbox, or its sender has it
+	isOutdated bool     // there is news that the response in flight may not show
+	wasQueued  bool
+	holders    []Holder // of the last response that names them
+	failure    error    // of the last attempt
+	failures   int      // in a row
+
+	done    chan struct{}
+	holding *holding
+	err     error
 }
 
-func (a *acquisition) validate() error {
-	return cmp.Or(
-		require(isText(a.name, 512) && a.name != "",
-			"the name must be 1 to 512 bytes of UTF-8 without control characters"),
-		require(isText(a.note, noteBytesMax), "WithNote needs at most 1,024 bytes of UTF-8 without control characters"),
-		require(a.wait >= 0, "WithWait needs a duration that is not negative"),
-		require(a.atLeast >= 0, "WithAtLeast needs a duration that is not negative"),
-		require(a.permits > 0 && !(a.isSemaphore && a.isShared),
-			"WithPermits needs at least 1, and excludes WithShared"),
-		require(a.weight > 0 && a.weight <= a.permits, "WithWeight needs 1 to the number of WithPermits"))
+// A request is an acquisition under one ID, in one session. It can take several attempts.
+type request struct {
+	acquisition *acquisition
+	session     *session
+	id, owner   string
+	isInFlight  bool
+	isAccepted  bool               // the server has queued or granted it
+	isUncertain bool               // an attempt had an unknown outcome
+	stopHolding context.CancelFunc // not nil while it is held at an older server
 }
 
-// findOuter finds the grant whose holder waits for this lock, which the server needs to detect deadlocks.
-func (a *acquisition) findOuter() error {
-	a.outer, _ = a.caller.Value(a.client).(*Grant)
-	for g := a.outer; g != nil; g = g.outer {
-		if isHeld := g.Err() == nil; isHeld && g.id.Name == a.name {
-			return &Error{Code: "already_held", Detail: "the context is that of a grant of the same lock"}
-		} else if isHeld {
-			a.under = cmp.Or(a.under, *g.lease)
-		}
+// result is that of one attempt.
+type result struct {
+	grant *wire.Grant
+	err   error
+}
+
+func (c *Client) acquire(ctx context.Context, names []string, options []LockOption) (*holding, error) {
+	a := &acquisition{
+		terms:  newTerms(names, c.note, options),
+		client: c,
+		caller: ctx,
+		outers: holdingsOf(ctx),
+		start:  time.Now(),
+		done:   make(chan struct{}),
 	}
+	if err := a.validate(); err != nil {
+		return nil, err
+	}
+	if ctx.Err() != nil {
+		return nil, contextError(ctx)
+	}
+	a.waitEnd = deadlineWithin(ctx, a.wait)
+	if err := a.begin(); err != nil {
+		return nil, err
+	}
+	a.await()
+	if deadline, ok := ctx.Deadline(); ok && a.err != nil && !time.Now().Before(deadline) {
+		return nil, withCause(withCause(context.DeadlineExceeded, context.Cause(ctx)), a.err)
+	}
+	return a.holding, a.err
+}
+
+func (a *acquisition) begin() error {
+	c := a.client
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closing.Err() != nil {
+		return ErrClosed
+	}
+	for _, outer := range a.outers {
+		if outer.client != c || !outer.isValidLocked() {
+			continue
+		}
+		if slices.ContainsFunc(a.names, outer.has) {
+			return &Error{Code: "already_held", Detail: "the context is that of a grant of the same lock"}
+		}
+		a.under = outer.lease
+	}
+	c.callCount++
+	a.number = c.callCount
+	c.acquisitions[a] = struct{}{}
+	a.submitLocked()
 	return nil
 }
 
-func (a *acquisition) run() (*Grant, error) {
-	if err := cmp.Or(a.validate(), a.caller.Err(), a.findOuter()); err != nil {
-		return nil, err
+// await returns when the acquisition has finished, which it enforces at the caller's limits.
+func (a *acquisition) await() {
+	c := a.client
+	limit := c.connectTimeout
+	if a.wait > 0 {
+		limit = a.wait + inFlightAllowance
+		inquiry := time.AfterFunc(a.wait+timeoutNewsDelayMax, a.submit)
+		defer inquiry.Stop()
 	}
-	ctx, cancel := context.WithCancel(a.client.ctx)
-	defer cancel()
-	defer context.AfterFunc(a.caller, cancel)()
-	a.deadline, a.passTurn = time.Now().Add(a.wait), a.takeTurn(ctx)
-	defer a.passTurn()
-	grant, err := a.attempt(ctx)
-	if err != nil && a.client.ctx.Err() != nil {
-		return nil, ErrClosed
-	} else if err == ErrUnavailable || err == ErrUnknown {
-		return nil, a.client.transport.explain(cmp.Or(a.caller.Err(), err))
+	var isSilent bool
+	var err error
+	select {
+	case <-a.done:
+		return
+	case <-time.After(limit):
+		isSilent = !c.transport.hasRespondedSince(a.waitEnd)
+	case <-a.caller.Done():
+		if errors.Is(a.caller.Err(), context.Canceled) {
+			err = contextError(a.caller)
+		}
 	}
-	return grant, err
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err == nil {
+		err = a.diagnoseLocked(isSilent)
+	}
+	a.failLocked(err)
 }
 
-// takeTurn waits until the earlier callers for this name are in the server's queue, or the wait is over. The
-// function that it returns lets later callers follow, but not before those earlier ones.
-func (a *acquisition) takeTurn(ctx context.Context) func() {
-	own, finish := context.WithCancel(context.Background())
-	pass := func() {
-		finish()
-		a.client.turns.CompareAndDelete(a.name, own)
+// diagnoseLocked tells why there is no grant yet.
+func (a *acquisition) diagnoseLocked(isSilent bool) error {
+	t := a.client.transport
+	if a.wasQueued && !isSilent && !isFailure(a.failure) && t.outage.Load() == nil {
+		return newTimeout(a.holders)
 	}
-	previous, isBehind := a.client.turns.Swap(a.name, own)
-	if !isBehind {
-		return pass
+	if a.request != nil && a.request.mayHaveEffectLocked() {
+		return withCause(ErrUnknown, t.explain(a.failure))
 	}
-	pause(ctx, a.wait, previous.(context.Context).Done())
-	return func() { context.AfterFunc(previous.(context.Context), pass) }
+	return withCause(ErrUnavailable, t.explain(a.failure))
 }
 
-// attempt makes a request, and cancels it if it may have an effect but does not end in a grant. Another follows if
-// only the request or its session is over.
-func (a *acquisition) attempt(ctx context.Context) (*Grant, error) {
-	deadline := a.deadline.Add(a.client.transport.timeout)
-	s, err := a.client.openSession(ctx, deadline)
-	if err != nil {
-		return nil, err
+// settleLocked acts on the result of an attempt, unless the request is over.
+func (r *request) settleLocked(res result) {
+	a := r.acquisition
+	if a.request != r {
+		return
 	}
-	id := fmt.Sprintf("seq-%08d", a.client.requests.Add(1))
-	r := &request{path: "acquire", deadline: deadline}
-	grant, res := a.await(ctx, s, r, id)
-	if grant == nil && r.mayHaveEffect {
-		go s.release(fmt.Sprintf(`{%s,"request_id":"%s","names":[%s]}`, s.secret, id, quote(a.name)))
+	r.isUncertain = r.isUncertain || mayHaveEffect(res.err)
+	switch rejection := detailsOf(res.err); {
+	case res.err == nil:
+		r.admitLocked(res.grant)
+	case rejection.Code == "waiting":
+		r.isAccepted, a.wasQueued, a.holders = true, true, rejection.Holders
+		if r.session.hasOlderServer {
+			r.holdLocked()
+		}
+	case rejection.Code == "timed_out", rejection.Code == "request_finished":
+		r.continueAfterLocked(rejection)
+	case rejection.Code == "session_ended":
+		r.session.endLocked(rejection)
+	default:
+		a.retryOrFailLocked(res.err)
+		return
 	}
+	a.failure, a.failures = nil, 0
+}
+
+// admitLocked passes a grant to the caller, if the client can be sure of it.
+func (r *request) admitLocked(grant *wire.Grant) {
+	a, s := r.acquisition, r.session
+	r.isAccepted = true
+	isLost, recall := s.earlyNoticesLocked(grant)
 	switch {
-	case grant != nil:
-		return grant, nil
-	case res == nil && r.mayHaveEffect:
-		return nil, ErrUnknown
-	case res == nil:
-		return nil, ErrUnavailable
-	case res.Code == "waiting": // The request has arrived late, so the wait at the server lasts longer.
-		return nil, &Error{Code: "timed_out", Detail: "the lock is still held", Holders: res.Holders}
-	case res.Code == "timed_out" && a.wait > waitMax && time.Now().Before(a.deadline):
-	case res.Code != "request_finished" && !s.endAfter(res):
-		return nil, res.rejection
-	}
-	return a.attempt(ctx)
-}
-
-// await returns the grant, the rejection, or neither. The first response comes once the request is queued, so that
-// the next caller can follow it. After that, the oldest waiters have held requests and the others poll.
-func (a *acquisition) await(ctx context.Context, s *session, r *request, id string) (*Grant, *response) {
-	fields, slots, hold := a.formatFields(s, id), a.client.foreground, time.Duration(0)
-	end := a.deadline.Add(waitTolerance)
-	r.prepare = func() {
-		r.hold = min(hold, max(time.Until(end), 0))
-		r.body = fmt.Sprintf(`{%s,"hold":%.3f}`, fields, r.hold.Seconds())
-	}
-	for {
-		losses := s.losses.Load()
-		res := a.client.transport.call(ctx, r, slots)
-		if res == nil || res.rejection != nil && (res.Code != "waiting" || time.Now().After(end)) {
-			return nil, res
-		} else if grant := s.admit(a, res, losses); grant != nil {
-			return grant, nil
-		} else if a.mayHold == nil {
-			a.mayHold = make(chan struct{})
-			go a.occupyHeldSlot(ctx)
+	case isLost:
+		a.restartLocked()
+	case !s.checkValidityLocked():
+		a.wasQueued = false
+		s.unconfirmed[r] = struct{}{}
+	default:
+		r.forgetLocked()
+		a.holding = newHoldingLocked(a, s, grant)
+		if recall != nil {
+			a.holding.recallLocked(recall)
 		}
-		if res.Code != "waiting" {
-			backOff(ctx, 0) // The response to the same request shows whether the server still has the grant.
-		} else if pause(ctx, min(pollInterval, time.Until(end)), a.mayHold) {
-			slots, r.hasSlot = a.client.background, a.mayHold
-		} else {
-			slots, hold = make(chan struct{}, 1), holdMax // Its slot among the held requests is the only limit.
-		}
+		a.finishLocked()
 	}
 }
 
-// occupyHeldSlot waits for a slot while the caller polls, and keeps it until the call returns.
-func (a *acquisition) occupyHeldSlot(ctx context.Context) {
-	a.passTurn()
-	if take(ctx, a.client.held, nil) {
-		close(a.mayHold)
-		<-ctx.Done()
-		<-a.client.held
+// continueAfterLocked follows a request that the server has ended by another, if the caller has time left.
+func (r *request) continueAfterLocked(end *Error) {
+	a := r.acquisition
+	isTimeout := end.Code == "timed_out" || end.ended == "timed_out"
+	if isTimeout {
+		r.isAccepted = false
+	}
+	if len(end.Holders) > 0 {
+		a.holders = end.Holders
+	}
+	if time.Now().Before(a.waitEnd) || a.wait == 0 && !isTimeout {
+		a.restartLocked()
+		return
+	}
+	a.failLocked(newTimeout(a.holders))
+}
+
+func (a *acquisition) retryOrFailLocked(err error) {
+	t := a.client.transport
+	a.failure = err
+	a.failures++
+	switch {
+	case a.isMisconfiguredLocked():
+		a.failLocked(withCause(ErrUnavailable, err))
+	case isFailure(err),
+		isRateLimit(err) && (a.wasQueued || time.Now().Before(a.waitEnd)),
+		t.mayGetNewKey(err) && (a.wasQueued || a.failures <= keyRetriesMax):
+		a.submitLocked()
+	default:
+		a.failLocked(err)
 	}
 }
 
-// formatFields returns the fields of the request that stay the same.
-func (a *acquisition) formatFields(s *session, id string) string {
-	kind, under := "", ""
-	if a.isShared {
-		kind = `,"mode":"shared"`
-	} else if a.isSemaphore {
-		kind = fmt.Sprintf(`,"permits":%d,"weight":%d`, a.permits, a.weight)
+// isMisconfiguredLocked is true if the failures of a client that has never reached Tenure suggest a wrong setting.
+func (a *acquisition) isMisconfiguredLocked() bool {
+	t := a.client.transport
+	if t.hasSeenTenure() {
+		return false
 	}
-	if a.under != "" {
-		under = `,"under":` + a.under
+	if isUntrusted(a.failure) {
+		return int(t.untrustedMoves.Load()) >= len(t.addresses)
 	}
-	wait := min(max(time.Until(a.deadline), 0), waitMax)
-	return fmt.Sprintf(
-		`%s,"request_id":"%s","owner":"%s"%s,"locks":[{"name":%s%s}],"note":%s,"wait":"%dms","at_least":"%dms"`,
-		s.secret, id, a.ownerPrefix+id, under, quote(a.name), kind, quote(a.note),
-		wait.Milliseconds(), a.atLeast.Milliseconds())
+	return isOtherService(a.failure) && time.Since(a.start) > a.client.connectTimeout
 }
 
-func isText(text string, bytesMax int) bool {
-	return len(text) <= bytesMax && utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)
+// restartLocked continues with a new ID.
+func (a *acquisition) restartLocked() {
+	a.request.cancelLocked()
+	a.submitLocked()
 }
 
-var escaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
+func (a *acquisition) failLocked(err error) {
+	if a.isFinished() {
+		return
+	}
+	if a.request != nil {
+		a.request.cancelLocked()
+	}
+	a.err = err
+	a.finishLocked()
+}
 
-// quote returns a JSON string for text without control characters, at a fraction of the cost of encoding/json.
-func quote(text string) string { return `"` + escaper.Replace(text) + `"` }
+func (a *acquisition) finishLocked() {
+	delete(a.client.acquisitions, a)
+	close(a.done)
+}
+
+func (a *acquisition) isFinished() bool { return hasHappened(a.done) }
+
+// requestInLocked returns the current request, or makes the next.
+func (a *acquisition) requestInLocked(s *session) *request {
+	if a.request == nil {
+		a.client.requestCount++
+		id := fmt.Sprintf("seq-%08d", a.client.requestCount)
+		a.request = &request{acquisition: a, session: s, id: id, owner: a.ownerPrefix + id}
+		s.requests[a.request.owner] = a.request
+	}
+	return a.request
+}
+
+func (r *request) body() wire.Acquire {
+	a := r.acquisition
+	return wire.Acquire{
+		RequestID: r.id,
+		Owner:     r.owner,
+		Locks:     a.locks(),
+		Note:      a.note,
+		Wait:      wire.SecondsOf(min(max(time.Until(a.waitEnd), 0), waitMax)),
+		Under:     a.under,
+		AtLeast:   wire.SecondsOf(min(a.atLeast, forever)),
+		LockDelay: wire.SecondsOf(a.lockDelay),
+	}
+}
+
+func (r *request) mayHaveEffectLocked() bool { return r.isInFlight || r.isAccepted || r.isUncertain }
+
+// cancelLocked also ends the request at the server, in the background.
+func (r *request) cancelLocked() {
+	r.forgetLocked()
+	if a := r.acquisition; r.mayHaveEffectLocked() {
+		go r.session.cancelRequest(a.caller, r.id, a.names)
+	}
+}
+
+// forgetLocked makes the client ignore further results of the request.
+func (r *request) forgetLocked() {
+	r.acquisition.request = nil
+	delete(r.session.requests, r.owner)
+	delete(r.session.unconfirmed, r)
+	if r.stopHolding != nil {
+		r.stopHolding()
+	}
+}
+
+func contextError(ctx context.Context) error { return withCause(ctx.Err(), context.Cause(ctx)) }

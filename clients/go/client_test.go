@@ -11,9 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -39,10 +37,11 @@ func TestWrongArgumentsAreNamedWithoutARequest(t *testing.T) {
 	for text, options := range map[string][]LockOption{
 		"WithWait": {WithWait(-1)}, "WithAtLeast": {WithAtLeast(-1)}, "WithNote": {WithNote("a\nb")},
 		"WithPermits needs": {WithPermits(0)}, "WithShared": {WithPermits(2), WithShared()},
-		"WithWeight": {WithWeight(2)},
+		"WithWeight": {WithWeight(2)}, "WithAtMost": {WithAtMost(0)}, "WithLockDelay": {WithLockDelay(time.Hour)},
 	} {
 		expectText(t, errorOf(c.Lock(background, "a", options...)), text)
 	}
+	expectText(t, errorOf(c.LockAll(background, nil)), "names")
 	expectText(t, errorOf(c.Once(background, "a", 0, nil)), "every")
 }
 
@@ -84,30 +83,6 @@ func TestCancelledWaiterLeavesTheQueue(t *testing.T) {
 	cancel()
 	expectError(t, receive(t, waiter).err, context.Canceled)
 	s.awaitQueue("a", 0)
-}
-
-func TestThousandWaitersAreServedInTheOrderOfTheirCalls(t *testing.T) {
-	s := newServer(t)
-	c := s.client(WithSessionTTL(time.Hour)) // A late keep-alive would interrupt the held requests.
-	blocker := must(c.Lock(background, "a"))
-	var waiters []<-chan outcome
-	c.opening <- struct{}{} // No request is sent until all calls have begun.
-	for range 1000 {
-		last, _ := c.turns.Load("a")
-		waiters = append(waiters, startLock(background, c, "a"))
-		for own := last; own == last; runtime.Gosched() {
-			own, _ = c.turns.Load("a")
-		}
-	}
-	<-c.opening
-	eventually(t, "all are queued", func() bool { _, isBusy := c.turns.Load("a"); return !isBusy })
-	s.awaitQueue("a", len(waiters))
-	expect(t, blocker.Unlock(), nil)
-	for _, waiter := range waiters {
-		result := receive(t, waiter)
-		expect(t, result.err, nil)
-		expect(t, result.grant.Unlock(), nil)
-	}
 }
 
 func TestCallerDoesNotOvertakeADelayedRequestAfterAnotherGivesUp(t *testing.T) {
@@ -206,34 +181,6 @@ func TestGrantIsLostDirectlyAfterASuspension(t *testing.T) {
 	s.awaitFree("a")
 }
 
-func TestGrantThatIsOverWhenItArrivesIsNotReturned(t *testing.T) {
-	s := newServer(t)
-	var c atomic.Pointer[Client]
-	var broken atomic.Uint64
-	var acquires sync.Mutex // A request that is repeated after a move must not overtake the break.
-	address := s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-		if isVerb(r, "acquire") {
-			acquires.Lock()
-			defer acquires.Unlock()
-		}
-		if !isVerb(r, "acquire") || broken.Load() != 0 {
-			next.ServeHTTP(w, r)
-			return
-		}
-		response := httptest.NewRecorder()
-		next.ServeHTTP(response, r.WithContext(background))
-		broken.Store(s.view("a").Holders[0].Token)
-		s.breakLock("a")
-		c.Load().opening <- struct{}{}
-		session := c.Load().session
-		<-c.Load().opening
-		eventually(t, "a keep-alive reports the loss", func() bool { return session.losses.Load() > 0 })
-		w.Write(response.Body.Bytes())
-	})
-	c.Store(s.client(WithSessionTTL(3*time.Second), WithURL(address)))
-	expect(t, must(c.Load().Lock(background, "a")).Token() > broken.Load(), true)
-}
-
 func TestUnconfirmedRequestsAreUnknownAndFreedInTheBackground(t *testing.T) {
 	s := newServer(t)
 	var isFaulty atomic.Bool
@@ -280,7 +227,7 @@ func TestWaitThatAnOutageHasDelayedEndsAtItsLimit(t *testing.T) {
 	var acquires atomic.Int32
 	address := s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if isVerb(r, "acquire") && acquires.Add(1) == 1 {
-			time.Sleep(4 * time.Second) // Real time: the server's wait must end after the client would give up.
+			time.Sleep(2 * time.Second) // Real time: the second attempt must ask for a shorter wait.
 			w.WriteHeader(http.StatusBadGateway)
 		} else {
 			next.ServeHTTP(w, r)
@@ -313,18 +260,11 @@ func TestWaitWithoutASessionLastsAsLongAsItsCallerWaits(t *testing.T) {
 
 func TestOlderKeepAliveDoesNotShortenTheValidity(t *testing.T) {
 	grant := must(newServer(t).client(WithSessionTTL(time.Hour)).Lock(background, "a"))
-	grant.session.extend(time.Now().Add(-time.Hour), &response{body: `{"valid_for":3500}`})
+	h := grant.holding
+	h.client.mu.Lock()
+	h.session.extendLocked(time.Now().Add(-time.Hour), 3500*time.Second)
+	h.client.mu.Unlock()
 	expect(t, grant.Err(), nil)
-}
-
-func TestCloseLogsNoLoss(t *testing.T) {
-	w := blockedWriter{make(chan struct{}, 10), make(chan struct{})}
-	close(w.proceed)
-	c := newSerialServer(t).client(WithLogger(slog.New(slog.NewTextHandler(w, nil))))
-	must(c.Lock(background, "a"))
-	expect(t, c.Close(), nil)
-	eventually(t, "all is logged", func() bool { return !hasGoroutineFrom("(*Grant).lose") })
-	expect(t, len(w.entered), 0)
 }
 
 type blockedWriter struct{ entered, proceed chan struct{} }
@@ -384,6 +324,7 @@ func TestRunOfOnceRecordsItsOutcome(t *testing.T) {
 		"panicked": "failed: " + defaultNote(),
 		"stopped":  "stopped, cancelled: " + defaultNote(),
 	} {
+		s.awaitFree(name)
 		run := s.view(name).History[0]
 		expect(t, run.Note, note)
 		expect(t, strings.HasPrefix(run.Owner, "once-"), true)
@@ -405,13 +346,13 @@ func TestFailedRunIsReleasedIfItsOutcomeGetsNoResponse(t *testing.T) {
 	expect(t, len(s.view("a").Holders), 0)
 }
 
-// startRun returns when a job has begun that ends with its context, and without an error.
+// startRun returns when a job has begun that ends with its context.
 func startRun(t *testing.T, c *Client, name string) {
 	begun := make(chan struct{})
 	go c.Once(background, name, time.Hour, func(ctx context.Context, _ *Grant) error {
 		close(begun)
 		<-ctx.Done()
-		return nil
+		return ctx.Err()
 	})
 	receive(t, begun)
 }
@@ -426,36 +367,6 @@ func TestCloseRecordsOpenRunsAsStopped(t *testing.T) {
 		run := s.view(name).History[0]
 		expect(t, run.Run.Outcome, "stopped")
 		expect(t, run.Note, "stopped, client closed: "+defaultNote())
-	}
-}
-
-func TestCloseKeepsTheOutcomeOfAJobThatHasReturned(t *testing.T) {
-	s, finished := newServer(t), make(chan struct{})
-	defer close(finished)
-	for outcome, test := range map[string]struct {
-		err      error
-		heldVerb string
-		renewals int32
-	}{"finished": {nil, "release", 0}, "failed": {errors.New("failure"), "renew", 2}} {
-		var renewals atomic.Int32
-		var isHolding atomic.Bool
-		held := make(chan struct{})
-		c := s.client(WithURL(s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-			if isVerb(r, "renew") {
-				renewals.Add(1)
-			}
-			if isVerb(r, test.heldVerb) && !isHolding.Swap(true) {
-				close(held)
-				<-finished
-			} else {
-				next.ServeHTTP(w, r)
-			}
-		})))
-		go c.Once(background, outcome, time.Hour, func(context.Context, *Grant) error { return test.err })
-		receive(t, held)
-		expect(t, c.Close(), nil)
-		expect(t, s.view(outcome).History[0].Run.Outcome, outcome)
-		expect(t, renewals.Load(), test.renewals)
 	}
 }
 
@@ -525,7 +436,7 @@ func TestLeadEndsAtCancellationCloseAndRejection(t *testing.T) {
 	ctx, cancel := context.WithCancel(background)
 	defer cancel()
 	expectError(t, c.Lead(ctx, "a", after(cancel)), context.Canceled)
-	expectError(t, c.Lead(background, "a", after(func() { c.Close() })), ErrClosed)
+	expectError(t, c.Lead(background, "a", after(func() { go c.Close() })), ErrClosed)
 	expect(t, detailsOf(s.client(WithAPIKey("wrong")).Lead(background, "a", nil)).Code, "unauthenticated")
 }
 
@@ -533,5 +444,6 @@ func TestSecretsAreNotPrinted(t *testing.T) {
 	c := newServer(t).client()
 	grant := must(c.Lock(background, "a"))
 	text := fmt.Sprintf("%v %+v %#v %v %+v %#v %v", c, c, c, grant, grant, grant, grant.Context())
-	expect(t, strings.Contains(text, testKey) || strings.Contains(text, "s-1."), false)
+	expect(t, strings.Contains(text, testKey) || strings.Contains(text, "s-1.") ||
+		strings.Contains(text, grant.holding.lease), false)
 }

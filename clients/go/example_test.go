@@ -17,15 +17,32 @@ func Example() {
 	}
 	defer locks.Close()
 
+	err = locks.Do(context.Background(), "payments/42", func(ctx context.Context, grant *tenure.Grant) error {
+		fmt.Println("settling", grant.Name()) // Real work stops when ctx ends, and sends grant.Token() with each write.
+		return nil
+	})
+	if err != nil {
+		log.Print(err)
+	}
+	// Output: settling payments/42
+}
+
+func ExampleClient_Lock() {
+	locks, err := tenure.New()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer locks.Close()
+
 	grant, err := locks.Lock(context.Background(), "payments/42", tenure.WithNote("settlement"))
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer grant.Unlock()
 
-	var held *tenure.Error
+	var held *tenure.HeldError
 	_, err = locks.TryLock(context.Background(), "payments/42")
-	if errors.Is(err, tenure.ErrHeld) && errors.As(err, &held) {
+	if errors.As(err, &held) {
 		fmt.Println("held by", held.Holders[0].Note)
 	}
 	// Output: held by settlement

@@ -2,109 +2,88 @@ package tenure
 
 import (
 	"context"
-	"errors"
-	"strconv"
-	"strings"
-	"sync"
-	"time"
+	"fmt"
+	"maps"
+	"runtime"
+	"sync/atomic"
 )
 
-// outcomeDelayMax bounds the request that records the outcome of a run, which delays the release.
-const outcomeDelayMax = 2 * time.Second
-
-// closingOutcomesDelayMax bounds all those requests of [Client.Close], which delay the end of the session.
-const closingOutcomesDelayMax = time.Second
-
-// A Grant is a lock that a [Client] has acquired. Its methods are safe for concurrent use.
+// A Grant is a lock that a [Client] has acquired, or several. Its methods are safe for concurrent use.
+//
+// If the program drops a grant without [Grant.Unlock], the client logs a warning. It keeps the lock, because the work
+// may still run.
 type Grant struct {
-	id      Holder
-	note    string
-	lease   *string // in JSON; behind a pointer, so that printing a grant does not show this secret
-	outer   *Grant  // the grant inside which this one was requested
-	session *session
-	ctx     context.Context
-	cancel  context.CancelCauseFunc
-	unlock  func() error
+	// The client refers only to the holding, so that the garbage collector finds a dropped grant.
+	holding    *holding
+	isUnlocked atomic.Bool
 }
 
-// Token returns the fencing token, which is higher than that of each earlier grant of the lock.
-func (g *Grant) Token() uint64 { return g.id.Token }
-
-// Context returns a context that ends with the lock; [context.Cause] then returns the same as [Grant.Err]. It has
-// the values of the context that was passed to [Client.Lock], but neither its deadline nor its cancellation.
-//
-// A lock that is requested with a context derived from it is inside this one, for the detection of deadlocks.
-func (g *Grant) Context() context.Context { return g.ctx }
-
-// Err returns nil while the lock is held, [ErrLost] after a loss, and [context.Canceled] after [Grant.Unlock]. It
-// sends no request but reads the clock, so it is right directly after a pause of the process, before the context ends.
-func (g *Grant) Err() error {
-	g.session.watch()
-	return context.Cause(g.ctx)
-}
-
-// Unlock ends the context and releases the lock. Call it after a loss too, because the server may still have the
-// grant. Further calls return the result of the first.
-//
-// It returns [ErrLost] if the lock was lost before, and [ErrUnknown] if no server confirms the release within the
-// connect timeout. The release then continues in the background.
-func (g *Grant) Unlock() error { return g.unlock() }
-
-// admit returns the grant of a response. It returns nil if there is none, if the session is not valid, or if the
-// count of its losses has changed since the request was sent, because this grant can be among them.
-func (s *session) admit(a *acquisition, res *response, losses uint64) *Grant {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	token, err := strconv.ParseUint(res.field("token"), 10, 64)
-	if res.rejection != nil || err != nil || s.expire() == 0 || s.losses.Load() != losses {
-		return nil
-	}
-	lease := res.field("lease")
-	g := &Grant{id: Holder{Name: a.name, Token: token}, note: a.note, lease: &lease, outer: a.outer, session: s}
-	g.ctx, g.cancel = context.WithCancelCause(context.WithValue(context.WithoutCancel(a.caller), s.client, g))
-	g.unlock = sync.OnceValue(g.release)
-	s.grants[g.id] = g
-	if a.ownerPrefix == oncePrefix {
-		s.outcomes[g] = "stopped, client closed"
-	}
+func newGrant(h *holding) *Grant {
+	g := &Grant{holding: h}
+	runtime.SetFinalizer(g, (*Grant).warnIfLocked)
 	return g
 }
 
-func (g *Grant) release() error {
-	body := `{"lease":` + *g.lease + "}"
-	s, t, err := g.session, g.session.client.transport, g.Err()
-	g.cancel(nil)
-	s.mu.Lock()
-	delete(s.grants, g.id)
-	s.mu.Unlock()
-	if err == nil {
-		r := &request{path: "release", body: body, deadline: time.Now().Add(t.timeout)}
-		if res := t.call(s.ctx, r, s.client.foreground); res != nil {
-			return res.rejection
-		}
-		err = t.explain(ErrUnknown)
+// Name returns the name of the lock; of several, the first.
+func (g *Grant) Name() string { return g.holding.name }
+
+// Token returns the fencing token of [Grant.Name], which is higher than that of each earlier grant of the lock.
+func (g *Grant) Token() uint64 { return g.holding.tokens[g.holding.name] }
+
+// Tokens returns the fencing token of each lock, by name.
+func (g *Grant) Tokens() map[string]uint64 { return maps.Clone(g.holding.tokens) }
+
+// String returns the name and the token.
+func (g *Grant) String() string { return fmt.Sprintf("%s (token %d)", g.Name(), g.Token()) }
+
+// Context returns a context that ends when the work must stop, and at [Grant.Unlock]. [context.Cause] then returns
+// [ErrLost], [ErrRecalled] or [ErrClosed], of this lock or an outer one, or [context.Canceled]. It has the values of
+// the context that was passed to [Client.Lock], but neither its deadline nor its cancellation; that of a [Job] has all.
+//
+// A lock that is requested with a context derived from it is inside this one.
+func (g *Grant) Context() context.Context { return g.holding.ctx }
+
+// Err returns nil while the work may go on, and then the cause of [Grant.Context], or a loss that has followed it. It
+// sends no request but reads the clock, so it is right directly after a pause of the process, before the context ends.
+func (g *Grant) Err() error {
+	h := g.holding
+	h.checkOuters()
+	h.client.mu.Lock()
+	defer h.client.mu.Unlock()
+	if !h.isValidLocked() && h.loss != nil {
+		return h.loss
 	}
-	go s.release(body)
-	return err
+	return context.Cause(h.ctx)
 }
 
-// recordOutcome puts the outcome of a run before the note. It tries after a loss too, because the server may still
-// have the grant.
-func (g *Grant) recordOutcome(ctx context.Context, outcome string) {
-	note, c := outcome+": "+g.note, g.session.client
-	note = strings.ToValidUTF8(note[:min(len(note), noteBytesMax)], "")
-	r := &request{path: "renew", body: `{"lease":` + *g.lease + `,"note":` + quote(note) + "}"}
-	r.deadline = time.Now().Add(outcomeDelayMax)
-	ctx, cancel := context.WithDeadline(ctx, r.deadline)
-	defer cancel()
-	c.transport.call(ctx, r, c.foreground)
+// IsValid reports whether the lock is neither lost nor unlocked, by the clock. It stays true after a recall and during
+// [Client.Close], when the work can still finish safely.
+func (g *Grant) IsValid() bool { return g.holding.isValid() }
+
+// Recalled returns an operator's request to release the lock, or nil if there is none.
+func (g *Grant) Recalled() *RecallError {
+	g.holding.client.mu.Lock()
+	defer g.holding.client.mu.Unlock()
+	return g.holding.recall
 }
 
-// lose needs the mutex of the session, so it does not wait for the logger.
-func (g *Grant) lose(cause error) {
-	g.cancel(cause)
-	delete(g.session.grants, g.id)
-	if logger := g.session.client.logger; !errors.Is(cause, ErrClosed) {
-		go logger.WarnContext(g.ctx, "tenure: lock lost", "name", g.id.Name, "token", g.id.Token, "error", cause)
+// Unlock ends the context and releases the lock. Call it after a loss too, because the server may still have the
+// grant and [Client.Close] waits for it. Further calls return the result of the first.
+//
+// It returns [ErrLost] if the lock was lost before, and [ErrUnknown] if no server confirms the release within the
+// connect timeout. The release then continues in the background.
+func (g *Grant) Unlock() error { return g.UnlockContext(context.WithoutCancel(g.holding.ctx)) }
+
+// UnlockContext is like [Grant.Unlock], but waits for the server at most until ctx ends. It releases the lock even if
+// ctx has already ended. Of a context that derives from this grant, only the deadline counts.
+func (g *Grant) UnlockContext(ctx context.Context) error {
+	g.isUnlocked.Store(true)
+	return g.holding.unlock(ctx)
+}
+
+// warnIfLocked uses no channel of the client: that is fatal in a finalizer if a test has made it under synctest.
+func (g *Grant) warnIfLocked() {
+	if !g.isUnlocked.Load() && !g.holding.client.transport.isClosed.Load() {
+		g.holding.warn("tenure: grant dropped without Unlock")
 	}
 }

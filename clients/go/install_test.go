@@ -30,25 +30,51 @@ func runScript(t *testing.T, directory, script string, environment ...string) st
 	return string(output)
 }
 
-// installAndRun follows the page in an empty module: the commands, then the first example, then the commands after
-// that. It also compiles the other examples.
-func installAndRun(s *server, commands string, environment ...string) {
-	sources, examples := s.TempDir(), pageBlocks("go")
-	expect(s.T, os.WriteFile(filepath.Join(sources, "main.go"), []byte(examples[0]), 0o600), nil)
-	others := `package main
-		import ("context"; "errors"; "log"; "time"; "tenure.invalid/tenure")
-		var (ctx context.Context; locks *tenure.Client; grant *tenure.Grant; report, schedule tenure.Job)
+// pageTests makes a test of each example after the first. The module in recipes runs the recipes.
+func pageTests() string {
+	source := `package main
+		import ("context"; "errors"; "log"; "net/http"; "testing"; "time")
+		import ("tenure.invalid/tenure"; "tenure.invalid/tenure/tenuretest")
+		var report, schedule, transfer = settle, settle, settle
+		func settle(ctx context.Context, _ *tenure.Grant) error { return ctx.Err() }
 		func work(context.Context, uint64) error { return nil }
+		func trace(base http.RoundTripper) http.RoundTripper { return base }
+		func run(t *testing.T, example func(context.Context, *tenure.Client) error) {
+			ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second) // ends the example that follows leaders
+			defer cancel()
+			locks, _ := tenure.New()
+			defer locks.Close()
+			if err := example(ctx, locks); err != nil && !errors.Is(err, context.DeadlineExceeded) { t.Fatal(err) }
+		}
 	`
-	for i, example := range examples[1:] {
-		others += fmt.Sprintf("func example%d() error {\n%s\nreturn nil\n}\n", i, example)
+	const test = "func Test%d(t *testing.T) { run(t, func(ctx context.Context, locks *tenure.Client) error {{\n%s}; return nil }) }\n"
+	for i, example := range pageBlocks("go")[1:] {
+		if strings.HasPrefix(example, "func Test") {
+			source += example
+		} else if !strings.HasPrefix(example, "func ") {
+			source += fmt.Sprintf(test, i, example)
+		}
 	}
-	expect(s.T, os.WriteFile(filepath.Join(sources, "others.go"), []byte(others), 0o600), nil)
+	return source
+}
+
+// installAndRun follows the page in an empty module: the commands, then the first example, then the commands after
+// that. It also runs the other examples.
+func installAndRun(s *server, commands string, environment ...string) {
+	sources := s.TempDir()
+	expect(s.T, os.WriteFile(filepath.Join(sources, "main.go"), []byte(pageBlocks("go")[0]), 0o600), nil)
+	expect(s.T, os.WriteFile(filepath.Join(sources, "main_test.go"), []byte(pageTests()), 0o600), nil)
 	environment = append(environment, "TENURE_URL="+s.url, "SOURCES="+sources,
 		"GOPROXY=off", "GOFLAGS=-modcacherw -buildvcs=false", "GOMODCACHE="+s.TempDir())
 	script := "go mod init example\n" + commands + "cp \"$SOURCES\"/*.go .\n" + pageBlocks("sh")[2]
-	output := runScript(s.T, s.TempDir(), script+"go run .", environment...)
-	expect(s.T, strings.HasSuffix(output, "token 1\n"), true)
+	output := runScript(s.T, s.TempDir(), script+"go run . && go test -vet=off", environment...)
+	expect(s.T, strings.Contains(output, "token 1\n"), true)
+}
+
+func TestModuleHasTheLicencesOfTheRepository(t *testing.T) {
+	for _, name := range []string{"LICENSE-APACHE", "LICENSE-MIT"} {
+		expect(t, string(must(os.ReadFile(name))), string(must(os.ReadFile("../../"+name))))
+	}
 }
 
 func TestPageInstallsFromACheckout(t *testing.T) {
@@ -66,7 +92,7 @@ func TestPageInstallsFromAGitURL(t *testing.T) {
 		"REPOSITORY=git.invalid/tenure.git", "SOURCE=" + must(os.Getwd()),
 	}
 	runScript(t, repository, `git init -q -b main tenure && ln -s tenure tenure.git && cd tenure && mkdir -p clients/go
-		cp "$SOURCE"/*.go "$SOURCE"/go.mod clients/go && git add .
+		cp -r "$SOURCE"/{*.go,go.mod,internal,tenuretest} clients/go && git add .
 		git -c user.name=test -c user.email=test@git.invalid commit -qm test`, git...)
 	installAndRun(s, pageBlocks("sh")[1], git...)
 }

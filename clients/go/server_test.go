@@ -118,7 +118,7 @@ func (s *server) restart() { s.start(strings.TrimPrefix(s.url, "http://")) }
 
 func (s *server) client(options ...Option) *Client {
 	c := must(New(append([]Option{WithURL(s.url), WithAPIKey(testKey)}, options...)...))
-	s.Cleanup(func() { c.Close() })
+	s.Cleanup(func() { c.CloseContext(timeout(s.T, 0)) }) // Most tests do not unlock their grants.
 	return c
 }
 
@@ -247,15 +247,36 @@ func expectError(t *testing.T, err, kind error) *Error {
 	return detailsOf(err)
 }
 
-func detailsOf(err error) *Error {
-	details := &Error{}
-	errors.As(err, &details)
-	return details
-}
-
 func expectText(t *testing.T, err error, part string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), part) {
 		t.Fatalf("got %v, want an error with %q", err, part)
 	}
+}
+
+func timeout(t *testing.T, limit time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(background, limit)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// inspect reads the state of a client under its mutex.
+func inspect[T any](c *Client, read func() T) T {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return read()
+}
+
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// intercept calls a function before each request of a client.
+func intercept(before func(*http.Request)) Option {
+	return WithTransport(func(base *http.Transport) http.RoundTripper {
+		return roundTripper(func(r *http.Request) (*http.Response, error) {
+			before(r)
+			return base.RoundTrip(r)
+		})
+	})
 }

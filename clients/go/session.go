@@ -1,183 +1,148 @@
 package tenure
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"strings"
-	"sync"
-	"sync/atomic"
+	"net/url"
 	"time"
+
+	"tenure.invalid/tenure/internal/wire"
 )
 
-// keepAliveDelayMax is how long a keep-alive has until the client moves and sends another.
-const keepAliveDelayMax = time.Second
+// cancellationsMax leaves half of the connections to holders when many waiters give up together.
+const cancellationsMax = shortCallsMax / 2
 
-// stoppingTimeMax is how long before the end of its validity a grant is lost.
-const stoppingTimeMax = 100 * time.Millisecond
+// errAbandoned ends a session in the client that still exists at the server.
+var errAbandoned = errors.New("the session is left to its TTL")
 
-// clockInterval bounds sleeps, because timers stop while the machine is suspended.
-const clockInterval = time.Second
-
-// session keeps the grants of a client alive, and ends them when it can no longer be sure of them.
+// A session keeps the grants of a client alive, and ends them when it can no longer be sure of them.
 type session struct {
-	client       *Client
-	path, secret string          // the beginning of its routes, and the JSON field with its secret
-	ctx          context.Context // ends with the session, and has the loss as its cause
-	cancel       context.CancelCauseFunc
-	renewed      atomic.Pointer[time.Time] // when the last successful request was sent
-	losses       atomic.Uint64             // counts the entries of "lost" in all keep-alives
+	client        *Client
+	path, secret  string // the path is the beginning of its routes
+	ctx           context.Context
+	cancel        context.CancelCauseFunc
+	cancellations semaphore
 
-	mu         sync.Mutex
-	validUntil time.Time
-	timer      *time.Timer
-	grants     map[Holder]*Grant // by name and token
-	outcomes   map[*Grant]string // of the open runs, if the client is closed now
+	hasOlderServer bool
+	isEndRequested bool      // by Close
+	renewedAt      time.Time // when the last successful request was sent
+	validUntil     time.Time // without the grace
+	failure        error     // of the last keep-alive
+	timer          *time.Timer
+	holdings       map[wire.GrantedLock]*holding // neither lost nor unlocked
+	requests       map[string]*request           // by owner
+	unconfirmed    set[*request]                 // granted while the session was not valid
+	earlyNotices   map[wire.GrantedLock]earlyNotice
 }
 
-// lostGrant is an entry of "lost" in the response to a keep-alive.
-type lostGrant struct {
-	Holder // has the name and the token
-	Error  // has the reason
+// An opening is an attempt to open a session, whose result all senders share.
+type opening struct {
+	done    chan struct{}
+	session *session
+	err     error
 }
 
-func startSession(c *Client, sent time.Time, res *response) *session {
-	s := &session{client: c, grants: map[Holder]*Grant{}, outcomes: map[*Grant]string{}}
-	s.path, s.secret = "sessions/"+strings.Trim(res.field("id"), `"`), `"session":`+res.field("session")
-	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
-	s.timer = time.AfterFunc(forever, s.watch)
-	s.extend(sent, res)
+// openSession returns the session. If there is none, it makes one attempt to open it.
+func (c *Client) openSession(ctx context.Context) (*session, error) {
+	c.mu.Lock()
+	if c.session == nil && c.opening == nil {
+		c.opening = &opening{done: make(chan struct{})}
+		go c.open(ctx, c.opening)
+	}
+	s, o := c.session, c.opening
+	c.mu.Unlock()
+	if s != nil {
+		return s, nil
+	}
+	<-o.done
+	return o.session, o.err
+}
+
+func (c *Client) open(ctx context.Context, o *opening) {
+	defer close(o.done)
+	ctx, cancel := endingWith(ctx, c.closing)
+	defer cancel()
+	var opened wire.SessionOpened
+	body, sent := wire.OpenSession{TTL: wire.SecondsOf(c.ttl), Note: c.note}, c.now()
+	o.err = c.transport.send(ctx, call{path: "sessions", body: body}, &opened)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closing.Err() != nil {
+		o.err = ErrClosed // The session has no locks, and expires.
+	}
+	if o.err == nil {
+		o.session = c.startSessionLocked(sent, opened)
+	}
+	c.session, c.opening = o.session, nil
+}
+
+func (c *Client) startSessionLocked(sent time.Time, opened wire.SessionOpened) *session {
+	s := &session{
+		client:         c,
+		path:           "sessions/" + url.PathEscape(opened.ID),
+		secret:         opened.Session,
+		cancellations:  make(semaphore, cancellationsMax),
+		hasOlderServer: opened.Cursor == "",
+		holdings:       map[wire.GrantedLock]*holding{},
+		requests:       map[string]*request{},
+		unconfirmed:    set[*request]{},
+		earlyNotices:   map[wire.GrantedLock]earlyNotice{},
+	}
+	s.ctx, s.cancel = context.WithCancelCause(context.Background())
+	s.timer = time.AfterFunc(forever, s.watchValidity)
+	s.extendLocked(sent, opened.ValidFor.Duration())
 	go s.keepAlive()
+	if !s.hasOlderServer {
+		go s.followNews(opened.Cursor)
+	}
 	return s
 }
 
-// keepAlive renews the session a third of the TTL after the last successful request was sent.
-func (s *session) keepAlive() {
-	for s.ctx.Err() == nil {
-		left := timeLeft(s.client.now(), s.renewed.Load().Add(s.client.ttl/3))
-		if pause(s.ctx, min(left, clockInterval), nil) && left <= 0 {
-			s.renew()
-		}
-	}
-}
-
-// renew sends keep-alives until one succeeds or the session ends. A late one continues beside the next.
-// They take no slot, so no other request delays them.
-func (s *session) renew() {
-	ctx, finish := context.WithCancel(s.ctx)
-	defer finish()
-	for failures, t := 0, s.client.transport; ctx.Err() == nil; failures++ {
-		p, sent, done := t.current.Load(), s.client.now(), make(chan struct{})
-		go func() {
-			defer close(done)
-			r := &request{path: s.path + "/keepalive", body: "{" + s.secret + "}", isKeepAlive: true}
-			r.deadline = sent.Add(forever)
-			if res, _ := t.send(ctx, p, r); res != nil && !s.endAfter(res) && res.field("valid_for") != "" {
-				s.extend(sent, res)
-				finish()
-			}
-		}()
-		if pause(ctx, min(keepAliveDelayMax, s.client.ttl/6), done) {
-			t.move(p, errors.New("a keep-alive has no response"))
-		} else {
-			backOff(ctx, failures)
-		}
-	}
-}
-
-// extend applies the response to a request that has opened or renewed the session.
-func (s *session) extend(sent time.Time, res *response) {
-	var renewal struct{ Lost []lostGrant }
-	_ = json.Unmarshal([]byte(res.body), &renewal) // A foreign response has no validity either.
-	validFor, _ := time.ParseDuration(res.field("valid_for") + "s")
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.expire() // A late response does not undo a loss.
-	if end := sent.Add(validFor - min(stoppingTimeMax, s.client.ttl/10)); isLater(end, s.validUntil) {
-		s.validUntil = end
-	}
-	if last := s.renewed.Load(); last == nil || isLater(sent, *last) {
-		s.renewed.Store(&sent)
-	}
-	s.timer.Reset(0)
-	s.losses.Add(uint64(len(renewal.Lost)))
-	for _, lost := range renewal.Lost {
-		if grant := s.grants[Holder{Name: lost.Name, Token: lost.Token}]; grant != nil {
-			grant.lose(newLoss(lost.Reason, lost.By, lost.Why))
-		}
-	}
-}
-
-// watch ends the grants of a session that is not valid. Its timer does not wait for the network.
-func (s *session) watch() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if left := s.expire(); left > 0 {
-		s.timer.Reset(min(left, clockInterval))
-	}
-}
-
-// expire returns the time for which the session is valid, and ends all grants if there is none. It needs mu.
-func (s *session) expire() time.Duration {
-	if left := timeLeft(s.client.now(), s.validUntil); left > 0 && s.ctx.Err() == nil {
-		return left
-	}
-	for _, grant := range s.grants {
-		grant.lose(cmp.Or[error](context.Cause(s.ctx), newLoss("unreachable", "", "")))
-	}
-	return 0
-}
-
-// endAfter ends the session if the response says so, and reports whether it has ended.
-func (s *session) endAfter(res *response) bool {
-	if res.Code == "session_ended" {
-		s.cancel(res.rejection)
-		s.watch()
-	}
-	return s.ctx.Err() != nil
-}
-
-// release frees a grant or cancels a request, until the server responds or the session ends.
-func (s *session) release(body string) {
-	r := &request{path: "release", body: body, deadline: time.Now().Add(forever)}
-	s.client.transport.call(s.ctx, r, s.client.background)
-}
-
-// setOutcome changes what [Client.Close] records for a run: nothing if it is empty. A job that returns after Close
-// has ended its context changes nothing.
-func (s *session) setOutcome(run *Grant, outcome string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.client.ctx.Err() != nil {
+// endLocked ends all grants with the cause. The waiters continue in a new session.
+func (s *session) endLocked(cause error) {
+	if s.ctx.Err() != nil {
 		return
-	} else if outcome == "" {
-		delete(s.outcomes, run)
-	} else {
-		s.outcomes[run] = outcome
+	}
+	s.cancel(cause)
+	s.timer.Stop()
+	s.client.session = nil
+	for _, h := range s.holdings {
+		h.loseLocked(cause)
+	}
+	for _, r := range s.requests {
+		r.forgetLocked()
+		r.acquisition.submitLocked()
 	}
 }
 
-// recordOpenRuns precedes the end of the session, after which the server would show them as finished.
-func (s *session) recordOpenRuns(limit time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
+func (s *session) cancelRequest(caller context.Context, id string, names []string) {
+	ctx, cancel := s.releaseContext(caller)
 	defer cancel()
-	var requests sync.WaitGroup
-	s.mu.Lock()
-	for run, outcome := range s.outcomes {
-		requests.Add(1)
-		go func() {
-			defer requests.Done()
-			run.recordOutcome(ctx, outcome)
-		}()
+	if s.cancellations.take(ctx) {
+		defer s.cancellations.give()
+		_ = s.release(ctx, wire.Release{Session: s.secret, RequestID: id, Names: names}) // No caller waits for it.
 	}
-	s.mu.Unlock()
-	requests.Wait()
 }
 
-// timeLeft is the time until the end by the monotonic or the wall clock, whichever is less: the first stops while
-// the machine is suspended, and the second can be set back.
-func timeLeft(now, end time.Time) time.Duration { return min(end.Sub(now), end.Round(0).Sub(now)) }
+func (s *session) release(ctx context.Context, body wire.Release) error {
+	return s.client.transport.repeat(ctx, call{path: "release", body: body}, &wire.Released{}, isTemporaryForRelease)
+}
 
-// isLater is true if either clock says so: after a suspension, only the wall clock shows all the time in between.
-func isLater(t, other time.Time) bool { return timeLeft(t, other) < 0 }
+// releaseContext has the caller's values, and lasts as long as the session. After the limit of Close, a release still
+// has the connect timeout.
+func (s *session) releaseContext(caller context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(caller))
+	stop := context.AfterFunc(s.ctx, func() {
+		if s.isAbandoned() {
+			sleep(ctx, s.client.connectTimeout)
+		}
+		cancel()
+	})
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
+
+func (s *session) isAbandoned() bool { return errors.Is(context.Cause(s.ctx), errAbandoned) }

@@ -2,13 +2,13 @@ package tenure
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"net"
+	"net/http"
 	"net/url"
 	"os"
 	"os/user"
@@ -19,131 +19,151 @@ import (
 	"time"
 )
 
+const (
+	defaultURL      = "http://127.0.0.1:7420"
+	defaultTTL      = 15 * time.Second
+	defaultGraceMax = 5 * time.Second
+	ttlMin          = 100 * time.Millisecond
+)
+
 // An Option configures a [Client], and overrides the environment.
 type Option func(*settings)
 
-// WithURL sets the servers, separated by commas. The default is TENURE_URL, or http://127.0.0.1:7420.
+// WithURLs sets the servers. The default is TENURE_URL, or http://127.0.0.1:7420.
+func WithURLs(urls ...string) Option { return WithURL(strings.Join(urls, ",")) }
+
+// WithURL is like [WithURLs] for the form of TENURE_URL, with commas between the servers.
 func WithURL(urls string) Option { return func(s *settings) { s.urls = strings.TrimSpace(urls) } }
 
 // WithAPIKey sets the API key. The default is TENURE_API_KEY, or the file TENURE_API_KEY_FILE. For servers on this
 // machine, it is otherwise the file api-key in TENURE_DATA or ./tenure-data.
 func WithAPIKey(key string) Option { return func(s *settings) { s.key = strings.TrimSpace(key) } }
 
-// WithHeaders sets extra headers, one "Name: value" on each line. The default is TENURE_HEADERS.
-func WithHeaders(lines string) Option { return func(s *settings) { s.headers = lines } }
+// WithAPIKeyFile sets a file with the API key in its first line. It is read again when a server refuses the key.
+func WithAPIKeyFile(path string) Option { return func(s *settings) { s.key, s.keyFile = "", path } }
+
+// WithHeader sets extra headers. The default is TENURE_HEADERS.
+func WithHeader(header http.Header) Option {
+	return func(s *settings) { s.header, s.headerLines = header, "" }
+}
+
+// WithHeaders is like [WithHeader] for the form of TENURE_HEADERS, with one "Name: value" on each line.
+func WithHeaders(lines string) Option {
+	return func(s *settings) { s.header, s.headerLines = nil, lines }
+}
+
+// WithHeaderFunc adds headers that change, such as a token that expires; Authorization replaces the API key. The
+// function is called for each request, also concurrently. If it fails, panics or takes more than half a second, the
+// request has the headers of its last success.
+func WithHeaderFunc(header func(context.Context) (http.Header, error)) Option {
+	return func(s *settings) { s.headerFunc = header }
+}
 
 // WithTLS sets the configuration for https, instead of TENURE_CA, TENURE_CERT and TENURE_KEY.
 func WithTLS(config *tls.Config) Option { return func(s *settings) { s.tls = config.Clone() } }
 
-// WithConnectTimeout sets how long a call repeats requests that fail; less than a second counts as one. The default
-// is TENURE_CONNECT_TIMEOUT, or 10 s.
-func WithConnectTimeout(d time.Duration) Option { return func(s *settings) { s.timeout = d.String() } }
+// WithTransport sets a function that changes, wraps or replaces each transport of the client. Acquires and releases
+// have the context values of their caller, for tracing; acquires that share a request have those of the first.
+//
+// Keep-alives have a transport of their own, and each failure leads to new ones. So the function is called often, also
+// concurrently, and its results should not share connections.
+func WithTransport(wrap func(base *http.Transport) http.RoundTripper) Option {
+	return func(s *settings) { s.wrap = wrap }
+}
 
-// WithSessionTTL sets how long locks outlast a crash or an outage of the network: at least 100 ms, by default 15 s.
+// WithConnectTimeout sets how long a call without a wait repeats requests that fail; less than a second counts as
+// one. The default is TENURE_CONNECT_TIMEOUT, or 10 s.
+func WithConnectTimeout(d time.Duration) Option { return func(s *settings) { s.connectTimeout = &d } }
+
+// WithSessionTTL sets how long locks outlast a crash: at least 100 ms, by default 15 s.
 func WithSessionTTL(ttl time.Duration) Option { return func(s *settings) { s.ttl = ttl } }
+
+// WithGrace sets the time that work has to stop when no server can be reached: its context ends so long before others
+// can get the lock. It is at most half of the TTL. The default is a quarter, and at most 5 s.
+func WithGrace(d time.Duration) Option { return func(s *settings) { s.grace = &d } }
 
 // WithLogger sets the logger. The default is [slog.Default].
 func WithLogger(logger *slog.Logger) Option { return func(s *settings) { s.logger = logger } }
 
-// settings are not checked yet. Errors never quote them, because they can contain secrets.
+// settings can contain secrets, so errors never quote them.
 type settings struct {
-	urls, key, headers, timeout string
-	ttl                         time.Duration
-	tls                         *tls.Config
-	logger                      *slog.Logger
+	urls, key, keyFile    string
+	headerLines           string
+	header                http.Header
+	headerFunc            func(context.Context) (http.Header, error)
+	tls                   *tls.Config
+	wrap                  func(*http.Transport) http.RoundTripper
+	ttl                   time.Duration
+	grace, connectTimeout *time.Duration
+	logger                *slog.Logger
 }
-
-// filledLine matches a line that is not empty, without the space around it.
-var filledLine = regexp.MustCompile(`\S(.*\S)?`)
-
-// headerLines matches lines that are empty or have the form "Name: value".
-var headerLines = regexp.MustCompile(`^(\s*[\w.-]+:[\t\PC]*(\r?\n|$))*\s*$`)
-
-// ownHeader finds a header that would change the meaning of a request or the form of its response.
-var ownHeader = regexp.MustCompile(`(?im)^\s*(host|authorization|accept(-encoding)?|content-\w+|transfer-encoding):`)
 
 var number, control = regexp.MustCompile(`^[\d.]+$`), regexp.MustCompile(`\p{Cc}`)
 
-// newTransport checks the settings, and reads the files that they name.
-func (s *settings) newTransport() (*transport, error) {
-	addresses, urlErr := parseURLs(cmp.Or(s.urls, "http://127.0.0.1:7420"))
-	timeout, timeoutErr := time.ParseDuration(number.ReplaceAllString(cmp.Or(s.timeout, "10"), "${0}s"))
-	key, keyErr := s.readKey(addresses)
-	headers, headersErr := formatHeaders(key, s.headers)
-	config, tlsErr := s.readTLS()
-	t := &transport{addresses: addresses, headers: headers, tls: config}
-	t.timeout = min(max(timeout, time.Second), forever)
-	return t, errors.Join(urlErr, keyErr, headersErr, tlsErr,
-		require(timeoutErr == nil && timeout >= 0,
-			"the connect timeout (TENURE_CONNECT_TIMEOUT) must be like 10, 500ms or 1m"),
-		require(s.ttl >= 100*time.Millisecond, "WithSessionTTL needs at least 100 ms"),
-		require(variable("TENURE_PROXY") == "", "TENURE_PROXY is not supported"))
+// readSettings applies the options to the environment and the defaults, and checks the durations.
+func readSettings(options []Option) (*settings, error) {
+	s := &settings{
+		urls:        variable("TENURE_URL"),
+		key:         variable("TENURE_API_KEY"),
+		keyFile:     pathVariable("TENURE_API_KEY_FILE"),
+		headerLines: variable("TENURE_HEADERS"),
+		ttl:         defaultTTL,
+	}
+	for _, option := range options {
+		option(s)
+	}
+	if s.grace == nil {
+		grace := min(s.ttl/4, defaultGraceMax)
+		s.grace = &grace
+	}
+	if s.connectTimeout == nil {
+		text := cmp.Or(variable("TENURE_CONNECT_TIMEOUT"), "10")
+		timeout, err := time.ParseDuration(number.ReplaceAllString(text, "${0}s"))
+		if err != nil {
+			return nil, errors.New("TENURE_CONNECT_TIMEOUT must be like 10, 500ms or 1m")
+		}
+		s.connectTimeout = &timeout
+	}
+	switch {
+	case *s.connectTimeout < 0:
+		return nil, errors.New("the connect timeout (TENURE_CONNECT_TIMEOUT) must not be negative")
+	case s.ttl < ttlMin:
+		return nil, errors.New("WithSessionTTL needs at least 100 ms")
+	case *s.grace < 0 || *s.grace > s.ttl/2:
+		return nil, errors.New("WithGrace needs 0 to half of the TTL, which WithSessionTTL sets")
+	}
+	return s, nil
 }
 
-func parseURLs(urls string) (addresses []*url.URL, err error) {
-	for _, text := range strings.Split(urls, ",") {
+func parseURLs(urls string) ([]*url.URL, error) {
+	var addresses []*url.URL
+	for _, text := range strings.Split(cmp.Or(urls, defaultURL), ",") {
 		address, err := url.Parse(strings.TrimRight(strings.TrimSpace(text), "/"))
 		if err != nil || address.Scheme != "http" && address.Scheme != "https" || address.Hostname() == "" {
 			return nil, errors.New("a URL must be http://HOST or https://HOST; unix: and databases are not supported")
-		} else if address.User != nil || address.RawQuery != "" {
+		}
+		if address.User != nil || address.RawQuery != "" {
 			return nil, errors.New("a URL with a user, or with a query such as ?prefix=, is not supported")
 		}
+		address.Fragment, address.ForceQuery = "", false
 		addresses = append(addresses, address)
 	}
 	return addresses, nil
 }
 
-// formatHeaders returns the lines that are the same in all requests.
-func formatHeaders(key, extra string) (string, error) {
-	lines := append(filledLine.FindAllString(extra, -1), "Content-Type: application/json\r\n")
-	if key != "" {
-		lines = append([]string{"Authorization: Bearer " + key}, lines...)
+func parseProxy(text string) (func(*http.Request) (*url.URL, error), error) {
+	if text == "" {
+		return http.ProxyFromEnvironment, nil
 	}
-	return strings.Join(lines, "\r\n"), cmp.Or(
-		require(!control.MatchString(key), "the API key has a control character"),
-		require(headerLines.MatchString(extra) && !ownHeader.MatchString(extra),
-			"TENURE_HEADERS has a wrong or reserved header"))
-}
-
-// readKey sends the key of a server on this machine to no other. Without any key, the server reports the error.
-func (s *settings) readKey(addresses []*url.URL) (string, error) {
-	if path := pathVariable("TENURE_API_KEY_FILE"); s.key == "" && path != "" {
-		key, err := readFirstLine(path)
-		return key, errors.Join(require(key != "", "TENURE_API_KEY_FILE must be a file with a key"), withoutPath(err))
-	} else if s.key == "" && !slices.ContainsFunc(addresses, isRemote) {
-		s.key, _ = readFirstLine(filepath.Join(cmp.Or(pathVariable("TENURE_DATA"), "tenure-data"), "api-key"))
+	if !strings.Contains(text, "://") {
+		text = "http://" + text
 	}
-	return s.key, nil
-}
-
-func (s *settings) readTLS() (*tls.Config, error) {
-	if s.tls != nil {
-		s.tls.NextProtos = nil // A configuration for net/http offers HTTP/2.
-		return s.tls, nil
+	proxy, err := url.Parse(text)
+	schemes := []string{"http", "https", "socks5", "socks5h"}
+	if err != nil || !slices.Contains(schemes, proxy.Scheme) || proxy.Hostname() == "" {
+		return nil, errors.New("TENURE_PROXY must be a URL such as http://proxy:3128")
 	}
-	config := &tls.Config{}
-	if path := pathVariable("TENURE_CA"); path != "" {
-		config.RootCAs = x509.NewCertPool()
-		if content, err := os.ReadFile(path); !config.RootCAs.AppendCertsFromPEM(content) {
-			return nil, errors.Join(errors.New("TENURE_CA must be a file with certificates in PEM"), withoutPath(err))
-		}
-	}
-	if cert, key := pathVariable("TENURE_CERT"), pathVariable("TENURE_KEY"); cert != "" || key != "" {
-		pair, err := tls.LoadX509KeyPair(cert, key)
-		config.Certificates = []tls.Certificate{pair}
-		if err != nil {
-			return nil, fmt.Errorf("TENURE_CERT and TENURE_KEY must be a pair of PEM files: %w", withoutPath(err))
-		}
-	}
-	return config, nil
-}
-
-// withoutPath returns the cause of a file's error. The path can be a key in the wrong variable.
-func withoutPath(err error) error {
-	if pathErr := (*fs.PathError)(nil); errors.As(err, &pathErr) {
-		return pathErr.Err
-	}
-	return err
+	return http.ProxyURL(proxy), nil
 }
 
 // defaultNote is "user@host:pid program". It leaves out the arguments, which can be secret.
@@ -166,9 +186,4 @@ func pathVariable(name string) string {
 		return home + variable(name)[1:]
 	}
 	return variable(name)
-}
-
-func readFirstLine(path string) (string, error) {
-	content, err := os.ReadFile(path)
-	return filledLine.FindString(strings.TrimPrefix(string(content), "\uFEFF")), err
 }

@@ -15,9 +15,7 @@ func writeFile(t *testing.T, content string) string {
 }
 
 func keyOf(options ...Option) string {
-	_, rest, _ := strings.Cut(must(New(options...)).transport.headers, "Bearer ")
-	key, _, _ := strings.Cut(rest, "\r\n")
-	return key
+	return must(New(options...)).transport.credentials.current.Load().key
 }
 
 func TestKeyComesFromOptionThenVariableThenFileThenLocalData(t *testing.T) {
@@ -38,7 +36,7 @@ func TestEmptyVariablesMeanTheDefaults(t *testing.T) {
 	expect(t, must(New()).transport.addresses[0].String(), "http://127.0.0.1:7420")
 	for text, want := range map[string]time.Duration{"": 10000, "2.5": 2500, "1500ms": 1500, "1m": 60000, "0": 1000} {
 		t.Setenv("TENURE_CONNECT_TIMEOUT", text)
-		expect(t, must(New()).transport.timeout, want*time.Millisecond)
+		expect(t, must(New()).connectTimeout, want*time.Millisecond)
 	}
 }
 
@@ -49,7 +47,7 @@ func TestWrongSettingsAreNamedAndNotQuoted(t *testing.T) {
 		{"TENURE_URL", "http://user:secret@host", "a user"},
 		{"TENURE_URL", "http://host/?prefix=secret/", "?prefix="},
 		{"TENURE_URL", "http://user:secret%@host", "URL"},
-		{"TENURE_PROXY", "http://user:secret@host", "TENURE_PROXY"},
+		{"TENURE_PROXY", "ftp://user:secret@host", "TENURE_PROXY"},
 		{"TENURE_API_KEY", "secret\r\nX: y", "API key"},
 		{"TENURE_API_KEY_FILE", writeFile(t, "\n"), "TENURE_API_KEY_FILE"},
 		{"TENURE_HEADERS", "A: b\nsecret", "TENURE_HEADERS"},
@@ -71,4 +69,5 @@ func TestWrongSettingsAreNamedAndNotQuoted(t *testing.T) {
 		})
 	}
 	expectText(t, errorOf(New(WithSessionTTL(15))), "WithSessionTTL")
+	expectText(t, errorOf(New(WithGrace(8*time.Second))), "WithGrace")
 }

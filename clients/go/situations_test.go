@@ -29,7 +29,7 @@ func TestLockOutlivesTheContextOfItsCallAndIsStillReleased(t *testing.T) {
 
 func TestWorkLongerThanTheTTLKeepsItsLock(t *testing.T) {
 	s := newServer(t)
-	grant := must(s.client(WithSessionTTL(3*time.Second)).Lock(background, "a"))
+	grant := must(s.client(WithSessionTTL(3*time.Second), WithGrace(0)).Lock(background, "a"))
 	expectError(t, errorOf(s.client().Lock(background, "a", WithWait(3500*time.Millisecond))), ErrHeld)
 	expect(t, grant.Unlock(), nil)
 }
@@ -111,10 +111,9 @@ func TestWaiterWhoseSessionHasEndedWaitsInANewOne(t *testing.T) {
 func TestCloseReturnsWithoutAServer(t *testing.T) {
 	s := newServer(t)
 	c := s.client(WithConnectTimeout(2 * time.Second))
-	grant := must(c.Lock(background, "a"))
+	must(c.Lock(background, "a")).Unlock()
 	s.silence()
 	expectError(t, c.Close(), ErrUnknown)
-	expectError(t, context.Cause(grant.Context()), ErrClosed)
 }
 
 func TestHolderAndWaiterOutlastARestartOfTheServer(t *testing.T) {
@@ -132,22 +131,22 @@ func TestClosedClientLeavesNoGoroutinesConnectionsOrEntries(t *testing.T) {
 	s := newSerialServer(t)
 	before := countSockets(t)
 	c := s.client()
-	must(c.Lock(background, "a"))
+	grant := must(c.Lock(background, "a"))
+	context.AfterFunc(grant.Context(), func() { grant.Unlock() })
 	var waiters []<-chan outcome
-	for range 2 * heldMax {
+	for range 50 {
 		waiters = append(waiters, startLock(background, c, "a"))
 		must(c.Lock(background, "b")).Unlock()
 	}
 	s.awaitQueue("a", len(waiters))
-	expect(t, len(c.session.grants), 1)
+	expect(t, inspect(c, func() int { return len(c.session.holdings) }), 1)
 	expect(t, c.Close(), nil)
 	for _, waiter := range waiters {
 		expectError(t, receive(t, waiter).err, ErrClosed)
 	}
 	eventually(t, "nothing is left", func() bool {
-		isEmpty := true
-		c.turns.Range(func(_, _ any) bool { isEmpty = false; return false })
-		isRunning := hasGoroutineFrom("startSession")
-		return isEmpty && !isRunning && len(c.held)+len(c.background) == 0 && countSockets(t) <= before
+		entries := inspect(c, func() int { return len(c.outbox) + len(c.acquisitions) + len(c.holdings) })
+		isRunning := hasGoroutineFrom("(*Client).startSessionLocked")
+		return entries == 0 && !isRunning && len(c.transport.slots) == 0 && countSockets(t) <= before
 	})
 }

@@ -1,289 +1,281 @@
 package tenure
 
 import (
-	"bufio"
-	"cmp"
+	"bytes"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
-	"math/rand/v2"
-	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
-	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
+
+	"tenure.invalid/tenure/internal/wire"
 )
 
-// responseDelayMax is how long after its hold a request has failed.
-const responseDelayMax = 5 * time.Second
+const (
+	// responseDelayMax is how long after its hold a request has failed.
+	responseDelayMax = 5 * time.Second
+	// holdMax is short, because behind a load balancer no other request shows that the node of a wait is silent.
+	holdMax          = 5 * time.Second
+	responseBytesMax = 16 << 20
+	// shortCallsMax bounds the acquires and releases in flight, each of which needs a connection of HTTP/1.1.
+	shortCallsMax = 16
+)
 
-const responseBytesMax, idleConnectionsMax = 4 << 20, 48
+type callKind int
 
-const retryDelayMin, retryDelayMax = 50 * time.Millisecond, time.Second
+const (
+	shortCall     callKind = iota // the server responds at once
+	heldCall                      // the server holds the response back for holdMax
+	keepAliveCall                 // continues after a move, because the server may only be slow
+	callKinds
+)
 
-// forever stands for no limit. Unlike the largest duration, it can be added to another.
-const forever = 100 * 365 * 24 * time.Hour
-
-// request is the same in all its attempts, except for the hold.
-type request struct {
-	path, body    string // after "/v1/"; a JSON object
-	hold          time.Duration
-	deadline      time.Time     // of all attempts
-	prepare       func()        // if there is one, it sets the hold and the body before each attempt
-	hasSlot       chan struct{} // closed when a poll need not wait for a slot any longer
-	isKeepAlive   bool          // it continues after a move
-	mayHaveEffect bool          // an attempt may be queued or executed, now or later
+// A call is an HTTP request: a POST if it has a body, otherwise a GET.
+type call struct {
+	kind callKind
+	path string // after "/v1/"
+	body any
 }
 
-// response has the fields of an error, or the body of a success.
-type response struct {
-	Error
-	rejection  error // the Error, or nil after a success
-	status     int
-	body       string
-	isReusable bool // the connection can take another request
-}
-
-// transport sends requests to the current address, and moves to the next after a failure.
+// transport sends calls to the current address, and moves to the next after a failure.
 type transport struct {
-	addresses []*url.URL
-	headers   string
-	tls       *tls.Config
-	timeout   time.Duration // the connect timeout
-	logger    *slog.Logger
-	current   atomic.Pointer[pool]
-	failure   atomic.Pointer[error] // the cause of the last move, unless a request has succeeded since
+	addresses   []*url.URL
+	credentials *credentials
+	headers     *headers
+	proxy       func(*http.Request) (*url.URL, error)
+	wrap        func(*http.Transport) http.RoundTripper
+	log         *logger
+	slots       semaphore // for short calls
+
+	route          atomic.Pointer[route]
+	outage         atomic.Pointer[error]     // the last failure, unless Tenure has responded since
+	respondedAt    atomic.Pointer[time.Time] // when Tenure has last accepted the key; nil if never
+	untrustedMoves atomic.Int64              // in a row, after a certificate that is not trusted
+	isClosed       atomic.Bool
 }
 
-// call sends a request until it has a response. It returns nil at the deadline, when ctx ends, and if no address
-// has a trusted certificate. The capacity of slots bounds the attempts of all calls that share it.
-func (t *transport) call(ctx context.Context, r *request, slots chan struct{}) *response {
-	isRelease, untrusted := r.path == "release", 0
-	for failures := 0; ctx.Err() == nil && time.Now().Before(r.deadline); failures++ {
-		isTaken := take(ctx, slots, r.hasSlot)
-		if r.prepare != nil {
-			r.prepare()
-		}
-		res, err := t.send(ctx, t.current.Load(), r)
-		if isTaken {
-			<-slots
-		}
-		if res != nil && (!isRelease || res.isFinalForRelease()) {
-			return res
-		} else if !isUntrusted(err) {
-			untrusted = 0
-		} else if untrusted++; untrusted >= len(t.addresses) && !isRelease && !r.mayHaveEffect {
-			return nil
-		}
-		backOff(ctx, failures)
+func newTransport(s *settings, log *logger) (*transport, error) {
+	addresses, err := parseURLs(s.urls)
+	if err != nil {
+		return nil, err
 	}
-	return nil
+	t := &transport{addresses: addresses, wrap: s.wrap, log: log, slots: make(semaphore, shortCallsMax)}
+	if t.credentials, err = readCredentials(s, addresses); err != nil {
+		return nil, err
+	}
+	if t.headers, err = newHeaders(s, log); err != nil {
+		return nil, err
+	}
+	if t.proxy, err = parseProxy(variable("TENURE_PROXY")); err != nil {
+		return nil, err
+	}
+	t.route.Store(t.newRoute(0))
+	return t, nil
 }
 
-// send makes one attempt, and moves if it fails. Even the last attempt has a second, or its timeout would hide the
-// cause of the earlier failures.
-func (t *transport) send(ctx context.Context, p *pool, r *request) (*response, error) {
-	limit := min(r.hold+responseDelayMax, max(time.Until(r.deadline), time.Second))
-	res, err := p.exchange(ctx, r, time.Now().Add(limit))
-	if err == nil && (res.status < 502 || res.status > 504) {
-		t.failure.Store(nil)
-		return &res, nil
-	}
-	err = cmp.Or(err, res.rejection)
-	if ctx.Err() == nil {
-		t.move(p, err)
-	}
-	return nil, err
-}
-
-func isUntrusted(err error) bool { return errors.As(err, new(*tls.CertificateVerificationError)) }
-
-// move leaves a pool, unless another request has done so. It logs the first failure of an outage.
-func (t *transport) move(from *pool, cause error) {
-	if t.current.CompareAndSwap(from, t.newPool((from.index+1)%len(t.addresses))) {
-		cause = fmt.Errorf("%s: %w", t.addresses[from.index], cause)
-		if t.failure.Swap(&cause) == nil {
-			go t.logger.Warn("tenure: request failed", "error", cause)
+// repeat sends a call until it succeeds or has an error that is final. When ctx ends, it returns a failure.
+func (t *transport) repeat(ctx context.Context, c call, response wire.Response, isTemporary func(error) bool) error {
+	var last error
+	for failures := 0; ctx.Err() == nil; failures++ {
+		err := t.sendInTurn(ctx, c, response)
+		if err == nil || !isTemporary(err) {
+			return err
 		}
-		from.close()
+		if ctx.Err() == nil {
+			last = err
+		}
+		backOff(ctx, failures, err)
 	}
+	return &failure{cause: t.explain(last), mayHaveEffect: true}
 }
 
-func (t *transport) newPool(index int) *pool {
-	ctx, cancel := context.WithCancel(context.Background())
-	return &pool{t, index, make(chan *connection, idleConnectionsMax), ctx, cancel}
+func (t *transport) sendInTurn(ctx context.Context, c call, response wire.Response) error {
+	if c.kind == shortCall {
+		if !t.slots.take(ctx) {
+			return &failure{cause: errNoResponse}
+		}
+		defer t.slots.give()
+	}
+	return t.send(ctx, c, response)
 }
 
-// explain adds the last failure to the error of a call that has no response.
-func (t *transport) explain(err error) error {
-	if failure := t.failure.Load(); failure != nil {
-		return fmt.Errorf("%w: %w", err, *failure)
+// send makes one attempt, and moves if it fails. Its error is a rejection or a failure.
+func (t *transport) send(ctx context.Context, c call, response wire.Response) error {
+	r, used := t.route.Load(), t.credentials.current.Load()
+	raw, err := t.exchange(ctx, r, c, used.key)
+	if err == nil {
+		err = raw.decode(response)
+	}
+	if isKeyRefused(err) && t.replaceCredentials(r, used) {
+		return &failure{cause: err} // The next attempt has the new ones.
+	}
+	if isFailure(err) {
+		err = fmt.Errorf("%s: %w", r.address, err)
+		if ctx.Err() == nil {
+			t.move(r, err)
+		}
+	} else if codeOf(err) != "unauthenticated" {
+		now := time.Now()
+		t.respondedAt.Store(&now)
+		t.outage.Store(nil)
 	}
 	return err
 }
 
-// pool has the connections to one address, from one move to the next. It replaces [http.Transport], which passes
-// each request between three goroutines and so needs much more processor time.
-type pool struct {
-	transport *transport
-	index     int
-	idle      chan *connection
-	ctx       context.Context // its end closes the connections, also those of waiting requests
-	close     context.CancelFunc
-}
-
-type connection struct {
-	net.Conn
-	reader       *bufio.Reader
-	base, host   string      // of the URL
-	unregister   func() bool // from the context of the pool
-	hasKeepAlive atomic.Bool
-}
-
-// exchange sends a request on an idle connection. If there is none or the server has closed it, it opens another.
-func (p *pool) exchange(ctx context.Context, r *request, deadline time.Time) (response, error) {
-	select {
-	case c := <-p.idle:
-		if res, err := p.exchangeOn(ctx, c, r, deadline); err == nil || p.ctx.Err() != nil {
-			return res, err
-		}
-	default:
-	}
-	address, dialer := p.transport.addresses[p.index], &net.Dialer{Deadline: deadline}
-	dial, port := dialer.DialContext, "80"
-	if address.Scheme == "https" {
-		dial, port = (&tls.Dialer{NetDialer: dialer, Config: p.transport.tls}).DialContext, "443"
-	}
-	socket, err := dial(ctx, "tcp", net.JoinHostPort(address.Hostname(), cmp.Or(address.Port(), port)))
-	if err != nil {
-		return response{}, err
-	}
-	c := &connection{Conn: socket, reader: bufio.NewReader(nil), base: address.EscapedPath(), host: address.Host}
-	c.hasKeepAlive.Store(r.isKeepAlive)
-	c.unregister = context.AfterFunc(p.ctx, func() {
-		if !c.hasKeepAlive.Load() {
-			c.Close()
-		}
-	})
-	return p.exchangeOn(ctx, c, r, deadline)
-}
-
-func (p *pool) exchangeOn(ctx context.Context, c *connection, r *request, deadline time.Time) (response, error) {
-	stop := context.AfterFunc(ctx, func() { c.Close() })
-	c.hasKeepAlive.Store(r.isKeepAlive)
-	c.SetDeadline(deadline)
-	c.reader.Reset(io.LimitReader(c, responseBytesMax))
-	// After a failed write the read fails too, unless the server has sent an error first.
-	fmt.Fprintf(c, "POST %s/v1/%s HTTP/1.1\r\nHost: %s\r\n%sContent-Length: %d\r\n\r\n%s",
-		c.base, r.path, c.host, p.transport.headers, len(r.body), r.body)
-	res, err := readResponse(c.reader)
-	c.hasKeepAlive.Store(false)
-	// Only the server's own 503 is sure. A proxy can send that status after it has passed on the request.
-	r.mayHaveEffect = r.mayHaveEffect || err != nil ||
-		res.status/100 != 4 && res.Code != "unavailable" || res.Code == "waiting"
-	if stop() && err == nil && res.isReusable && p.ctx.Err() == nil {
-		select {
-		case p.idle <- c:
-			return res, nil
-		default:
-		}
-	}
-	c.unregister()
-	c.Close()
-	return res, err
-}
-
-func readResponse(reader *bufio.Reader) (response, error) {
-	// The server's usual response arrives in one piece, and needs no map of its headers.
-	reader.Peek(1) // An error occurs again below.
-	buffered, _ := reader.Peek(reader.Buffered())
-	if head, body, _ := strings.Cut(string(buffered), "\r\n\r\n"); isPlainSuccess(head, body) {
-		return response{status: 200, body: body, isReusable: true}, nil
-	}
-	head, err := http.ReadResponse(reader, nil)
-	for err == nil && head.StatusCode < 200 {
-		head, err = http.ReadResponse(reader, nil)
-	}
-	if err != nil {
-		return response{}, err
-	}
-	body, err := io.ReadAll(head.Body)
-	res := response{status: head.StatusCode, body: string(body), isReusable: !head.Close && reader.Buffered() == 0}
-	if res.status >= 300 {
-		res.Code, res.Detail, res.rejection = fmt.Sprint("http_", res.status), head.Status, &res.Error
-		_ = json.Unmarshal(body, &res.Error) // The error page of a proxy leaves it as it is.
-		if len(res.Cycle) > 0 {
-			res.Detail = describeDeadlock(body)
-		}
-	}
-	// Some proxies send 408 before they close an idle connection.
-	isValid := res.status != 408 && (res.status >= 300 || json.Valid(body))
-	return res, cmp.Or(err, require(isValid, "the response is not from Tenure"))
-}
-
-func isPlainSuccess(head, body string) bool {
-	return strings.HasPrefix(head, "HTTP/1.1 200 ") && strings.HasPrefix(body, "{") &&
-		!strings.Contains(head, "close") &&
-		strings.Contains(head, "\r\ncontent-length: "+strconv.Itoa(len(body))+"\r\n")
-}
-
-// isFinalForRelease is false after 401 and 429, and after the error page of a proxy.
-func (r *response) isFinalForRelease() bool {
-	return r.status != 401 && r.status != 429 && !strings.HasPrefix(r.Code, "http_")
-}
-
-// field returns a number or a quoted secret from the body, at a fraction of the cost of encoding/json. No text can
-// look like a key, because its quotation marks are escaped.
-func (r *response) field(key string) string {
-	_, rest, _ := strings.Cut(r.body, `"`+key+`":`)
-	return strings.TrimSpace(rest[:max(strings.IndexAny(rest, ",}"), 0)])
-}
-
-// retryDelay is the pause after a failure that follows so many others. The jitter is from 0 to 1.
-func retryDelay(failures int, jitter float64) time.Duration {
-	return time.Duration(float64(min(retryDelayMin<<min(failures, 10), retryDelayMax)) * (1 - jitter/2))
-}
-
-// backOff pauses after a failure that follows n others.
-func backOff(ctx context.Context, n int) { pause(ctx, retryDelay(n, rand.Float64()), nil) }
-
-// take waits for a slot of a semaphore, in the order of the calls. It fails when ctx ends or stop is closed.
-func take(ctx context.Context, slots chan<- struct{}, stop <-chan struct{}) bool {
-	select {
-	case slots <- struct{}{}:
+// replaceCredentials reads the files again, and reports whether they differ from what was refused.
+func (t *transport) replaceCredentials(r *route, refused *identity) bool {
+	current := t.credentials.reload()
+	if !current.hasCertificateOf(r.identity) {
+		t.replaceRoute(r, r.index)
 		return true
-	case <-stop:
-	case <-ctx.Done():
 	}
-	return false
+	return current.key != refused.key
 }
 
-// takeBefore is like take, but fails at the deadline. A free slot needs no timer.
-func takeBefore(ctx context.Context, slots chan<- struct{}, deadline time.Time) bool {
-	select {
-	case slots <- struct{}{}:
-		return true
-	default:
+// exchange bounds an attempt by its time limit, and by the move from its route.
+func (t *transport) exchange(ctx context.Context, r *route, c call, key string) (rawResponse, error) {
+	limit := responseDelayMax
+	if c.kind == heldCall {
+		limit += holdMax
 	}
-	ctx, cancel := context.WithDeadline(ctx, deadline)
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	return take(ctx, slots, nil)
+	if c.kind != keepAliveCall {
+		stop := context.AfterFunc(r.ctx, cancel)
+		defer stop()
+	}
+	// A caller's transport may report neither event. Then each request counts as sent.
+	var needsConnection, hasConnection atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn: func(string) { needsConnection.Store(true) },
+		GotConn: func(httptrace.GotConnInfo) { hasConnection.Store(true) },
+	})
+	raw, err := isolate(ctx, func() (rawResponse, error) { return t.roundTrip(ctx, r, c, key) })
+	if err == nil {
+		return raw, nil
+	}
+	isUnsent := ctx.Err() == nil && needsConnection.Load() && !hasConnection.Load()
+	if errors.Is(err, errNoResponse) && r.ctx.Err() != nil {
+		err = errMoved
+	}
+	return raw, &failure{cause: err, mayHaveEffect: !isUnsent}
 }
 
-// pause waits until the time has passed, wake is closed or ctx ends, and reports whether the time has passed.
-// It needs Go 1.23, which frees a timer that nothing waits for.
-func pause(ctx context.Context, limit time.Duration, wake <-chan struct{}) bool {
-	select {
-	case <-time.After(limit):
-		return true
-	case <-wake:
-	case <-ctx.Done():
+// roundTrip uses no [http.Client], which would follow redirects.
+func (t *transport) roundTrip(ctx context.Context, r *route, c call, key string) (rawResponse, error) {
+	defer func() {
+		if r.ctx.Err() != nil || t.isClosed.Load() {
+			r.closeIdleConnections()
+		}
+	}()
+	request, err := c.newRequest(ctx, r.address)
+	if err != nil {
+		return rawResponse{}, err
 	}
-	return false
+	if err := t.headers.addTo(request, key); err != nil {
+		return rawResponse{}, err
+	}
+	response, err := t.roundTripperOf(&r.pools[c.kind]).RoundTrip(request)
+	if err != nil {
+		return rawResponse{}, err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(response.Body, responseBytesMax+1))
+	if err != nil {
+		return rawResponse{}, fmt.Errorf("a response with status %d is cut: %w", response.StatusCode, err)
+	}
+	if len(body) > responseBytesMax {
+		return rawResponse{}, fmt.Errorf("a response has more than %d bytes", responseBytesMax)
+	}
+	return rawResponse{status: response.StatusCode, location: response.Header.Get("Location"), body: body}, nil
 }
+
+func (c call) newRequest(ctx context.Context, address *url.URL) (*http.Request, error) {
+	target := address.String() + "/v1/" + c.path
+	if c.body == nil {
+		return http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
+	}
+	body, err := json.Marshal(c.body)
+	if err != nil {
+		return nil, err
+	}
+	return http.NewRequestWithContext(ctx, http.MethodPost, target, bytes.NewReader(body))
+}
+
+// move leaves a route, unless another request has done so.
+func (t *transport) move(from *route, cause error) {
+	if !t.replaceRoute(from, (from.index+1)%len(t.addresses)) {
+		return
+	}
+	t.recordOutage(cause)
+	if isUntrusted(cause) {
+		t.untrustedMoves.Add(1)
+	} else {
+		t.untrustedMoves.Store(0)
+	}
+}
+
+func (t *transport) replaceRoute(from *route, index int) bool {
+	if !t.route.CompareAndSwap(from, t.newRoute(index)) {
+		return false
+	}
+	from.leave()
+	from.closeIdleConnections()
+	return true
+}
+
+// recordOutage logs only the first failure of an outage.
+func (t *transport) recordOutage(cause error) {
+	if t.outage.Swap(&cause) == nil {
+		t.log.warn(context.Background(), "tenure: request failed", "error", cause)
+	}
+}
+
+// explain returns the best cause for a call without a result, given its own last error if it has one.
+func (t *transport) explain(last error) error {
+	if last != nil && !errors.Is(last, errMoved) {
+		return last
+	}
+	if outage := t.outage.Load(); outage != nil {
+		return *outage
+	}
+	return fmt.Errorf("%s: %w", t.route.Load().address, errNoResponse)
+}
+
+func (t *transport) hasSeenTenure() bool { return t.respondedAt.Load() != nil }
+
+func (t *transport) hasRespondedSince(start time.Time) bool {
+	return t.hasSeenTenure() && t.respondedAt.Load().After(start)
+}
+
+func (t *transport) hasNeverTrusted(err error) bool { return isUntrusted(err) && !t.hasSeenTenure() }
+
+// mayGetNewKey is true if a key that has worked is refused, and its file may not have been replaced yet.
+func (t *transport) mayGetNewKey(err error) bool {
+	return codeOf(err) == "unauthenticated" && t.credentials.hasIdentityFiles() && t.hasSeenTenure()
+}
+
+// close leaves no connection open. A later call still works.
+func (t *transport) close() {
+	t.isClosed.Store(true)
+	t.route.Load().closeIdleConnections()
+}
+
+// A semaphore serves its callers in order.
+type semaphore chan struct{}
+
+func (s semaphore) take(ctx context.Context) bool {
+	select {
+	case s <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func (s semaphore) give() { <-s }

@@ -1,28 +1,28 @@
 package tenure
 
 import (
-	"bufio"
-	"bytes"
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
-	cryptorand "crypto/rand"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
 	"math/big"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/iotest"
 	"time"
+
+	"tenure.invalid/tenure/internal/wire"
 )
 
 // refusingURL reserves a port on which nothing listens.
@@ -41,72 +41,6 @@ func countSockets(t *testing.T) (count int) {
 		}
 	}
 	return count
-}
-
-var responses = map[string]string{
-	"HTTP/1.1 200 OK\r\ncontent-length: 11\r\n\r\n{\"token\":7}":                                    "200 7 true",
-	"HTTP/1.1 200 OK\r\nCONTENT-LENGTH: 13\r\n\r\n{\"token\": 7 }":                                  "200 7 true",
-	"HTTP/1.1 200 OK\r\ncontent-length: 11\r\nconnection: close\r\n\r\n{\"token\":7}":               "200 7 false",
-	"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\n{\"to\r\n7\r\nken\":7}\r\n0\r\n\r\n": "200 7 true",
-	"HTTP/1.0 200 OK\r\n\r\n{\"token\":7}":                                                          "200 7 false",
-	"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 11\r\n\r\n{\"token\":7}":    "200 7 true",
-
-	"HTTP/1.1 403 Forbidden\r\nContent-Length: 6\r\n\r\n<html>":              "403 http_403 true",
-	"HTTP/1.1 409 Conflict\r\nContent-Length: 15\r\n\r\n{\"code\":\"held\"}": "409 held true",
-	"HTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\n<html>":                     "failure",
-	"HTTP/1.1 200 OK\r\ncontent-length: 12\r\n\r\n{\"token\":7}":             "failure",
-	"HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\n\r\n":              "failure",
-	"SSH-2.0\r\n": "failure",
-}
-
-func describeResponse(reader io.Reader) string {
-	res, err := readResponse(bufio.NewReader(reader))
-	if err != nil {
-		return "failure"
-	}
-	return fmt.Sprintf("%d %s%s %t", res.status, res.field("token"), res.Code, res.isReusable)
-}
-
-func TestResponsesOfProxiesAreUnderstoodInAnyPieces(t *testing.T) {
-	for text, want := range responses {
-		expect(t, describeResponse(strings.NewReader(text)), want)
-		expect(t, describeResponse(iotest.OneByteReader(strings.NewReader(text))), want)
-	}
-}
-
-func TestDamagedResponsesCauseNoPanic(t *testing.T) {
-	seed := rand.Uint64()
-	t.Log("seed", seed)
-	for text := range responses {
-		random := rand.New(rand.NewPCG(seed, 0))
-		for range 500 {
-			damaged := []byte(text)
-			for range random.IntN(4) {
-				damaged[random.IntN(len(text))] = text[random.IntN(len(text))] ^ byte(random.IntN(2)<<random.IntN(8))
-			}
-			describeResponse(bytes.NewReader(damaged[:len(text)-random.IntN(2)*random.IntN(len(text))]))
-		}
-	}
-}
-
-func TestOversizedResponseIsAFailure(t *testing.T) {
-	s := newServer(t)
-	c := s.client(WithURL(s.proxy(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
-		w.Write(append([]byte("{}"), bytes.Repeat([]byte(" "), responseBytesMax)...))
-	})))
-	_, err := c.transport.current.Load().exchange(background, &request{path: "sessions"}, time.Now().Add(eventDelayMax))
-	expectError(t, err, io.ErrUnexpectedEOF)
-}
-
-func TestClosedIdleConnectionIsReplacedWithoutAMove(t *testing.T) {
-	s := newServer(t)
-	c := s.client(WithSessionTTL(time.Hour))
-	must(c.Lock(background, "a"))
-	p := c.transport.current.Load()
-	s.kill()
-	s.restart()
-	must(c.Lock(background, "b"))
-	expect(t, c.transport.current.Load(), p)
 }
 
 func TestSecondAddressIsUsedWithItsPathAndHeaders(t *testing.T) {
@@ -128,7 +62,7 @@ func TestRetryDelayDoublesUpToASecond(t *testing.T) {
 
 // writeCertificate returns the files of a self-signed certificate for 127.0.0.1, and of its key.
 func writeCertificate(t *testing.T) (cert, key string) {
-	private := must(ecdsa.GenerateKey(elliptic.P256(), cryptorand.Reader))
+	private := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), IPAddresses: []net.IP{{127, 0, 0, 1}},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
@@ -137,7 +71,7 @@ func writeCertificate(t *testing.T) (cert, key string) {
 	write := func(kind string, der []byte) string {
 		return writeFile(t, string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})))
 	}
-	der := must(x509.CreateCertificate(cryptorand.Reader, template, template, &private.PublicKey, private))
+	der := must(x509.CreateCertificate(rand.Reader, template, template, &private.PublicKey, private))
 	return write("CERTIFICATE", der), write("PRIVATE KEY", must(x509.MarshalPKCS8PrivateKey(private)))
 }
 
@@ -151,14 +85,112 @@ func TestTLSVerifiesTheCertificateAndTheHostName(t *testing.T) {
 	misnamed := s.client(WithConnectTimeout(0), WithURL(strings.Replace(s.url, "127.0.0.1", "localhost", 1)))
 	c := s.client()
 	expect(t, must(c.Lock(background, "a")).Unlock(), nil)
-	expect(t, len(c.transport.tls.Certificates), 1)
-	c = s.client(WithTLS(&tls.Config{RootCAs: c.transport.tls.RootCAs, NextProtos: []string{"h2"}}))
-	must(c.Lock(background, "b"))
-	expect(t, (<-c.transport.current.Load().idle).Conn.(*tls.Conn).ConnectionState().NegotiatedProtocol, "")
+	onlyHTTP2 := func(state tls.ConnectionState) error {
+		if state.NegotiatedProtocol != "h2" {
+			return errors.New("the protocol is not HTTP/2")
+		}
+		return nil
+	}
+	c = s.client(WithTLS(&tls.Config{RootCAs: c.transport.credentials.roots.Load(), VerifyConnection: onlyHTTP2}))
+	must(c.TryLock(background, "b"))
 	for c, cause := range map[*Client]any{untrusted: &x509.UnknownAuthorityError{}, misnamed: &x509.HostnameError{}} {
 		expect(t, errors.As(receive(t, startLock(background, c, "a")).err, cause), true)
 		result := make(chan error, 1)
 		go func() { result <- c.Lead(background, "a", nil) }()
 		expectError(t, receive(t, result), ErrUnavailable)
 	}
+}
+
+func TestOnlyResponsesOfTenureAreBelieved(t *testing.T) {
+	for _, status := range []int{200, 204, 308, 401, 404, 410, 429, 500} {
+		for _, body := range []string{"", "<html>", "{}", "null", `{"code":"session_ended"}`, `{"released":true`} {
+			for _, response := range []wire.Response{
+				&wire.SessionOpened{}, &wire.KeptAlive{}, &wire.SessionEnded{}, &wire.BatchResults{Expected: 1},
+				&wire.Grant{}, &wire.News{}, &wire.Released{}, &wire.LockView{}, &wire.Changes{},
+			} {
+				err := rawResponse{status: status, body: []byte(body)}.decode(response)
+				expect(t, mayHaveEffect(err) && codeOf(err) == fmt.Sprint("http_", status), true)
+			}
+		}
+	}
+}
+
+func TestEndlessResponseIsAFailure(t *testing.T) {
+	c := must(New(WithTransport(func(*http.Transport) http.RoundTripper {
+		return roundTripper(func(*http.Request) (*http.Response, error) {
+			return &http.Response{StatusCode: 200, Body: must(os.Open("/dev/zero"))}, nil
+		})
+	})))
+	expectText(t, errorOf(c.transport.roundTrip(background, c.transport.route.Load(), call{}, "")), "more than")
+}
+
+func TestForwardProxyIsUsedWithItsPassword(t *testing.T) {
+	s, target := newSerialServer(t), refusingURL(t)
+	proxy := s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if strings.HasPrefix(r.RequestURI, target) && r.Header.Get("Proxy-Authorization") == "Basic YTpi" {
+			next.ServeHTTP(w, r)
+		}
+	})
+	t.Setenv("TENURE_PROXY", strings.Replace(proxy, "//", "//a:b@", 1))
+	expect(t, must(s.client(WithURLs(target)).TryLock(background, "a")).Unlock(), nil)
+}
+
+func TestOwnTransportSeesTheValuesOfTheCaller(t *testing.T) {
+	type key struct{}
+	var traced sync.Map
+	c := newServer(t).client(WithHeader(http.Header{"x-team": {"a"}}), intercept(func(r *http.Request) {
+		if r.Context().Value(key{}) != nil && r.Header.Get("X-Team") == "a" {
+			traced.Store(filepath.Base(r.URL.Path), true)
+		}
+	}))
+	expect(t, must(c.Lock(context.WithValue(background, key{}, "span"), "a")).Unlock(), nil)
+	for verb, want := range map[string]bool{"acquire": true, "release": true, "wait": false} {
+		_, isTraced := traced.Load(verb)
+		expect(t, isTraced, want)
+	}
+}
+
+func TestRenewalOutlastsCallbacksThatFail(t *testing.T) {
+	s := newServer(t)
+	var calls, keepAlives atomic.Int32
+	header := WithHeaderFunc(func(ctx context.Context) (http.Header, error) {
+		switch count := calls.Add(1); {
+		case count == 1:
+			return http.Header{"Authorization": {"Bearer " + testKey}}, nil
+		case count%3 == 0:
+			panic("bug")
+		case count%3 == 1:
+			<-ctx.Done()
+		}
+		return nil, errors.New("no token")
+	})
+	c := s.client(WithAPIKey("replaced"), WithSessionTTL(6*time.Second), WithGrace(0), header, intercept(func(r *http.Request) {
+		if isVerb(r, "keepalive") && keepAlives.Add(1) == 1 {
+			panic("bug")
+		}
+	}))
+	grant := must(c.Lock(background, "a"))
+	expectError(t, errorOf(s.client().Lock(background, "a", WithWait(7*time.Second))), ErrHeld)
+	expect(t, grant.Unlock(), nil)
+}
+
+func TestCampaignWaitsForTheFileOfARotatedKey(t *testing.T) {
+	s, elected := newServer(t), make(chan error)
+	var created struct{ Key string }
+	s.call("POST", "keys", `{"name":"job","roles":["lock"]}`, &created)
+	file := writeFile(t, created.Key)
+	var acquires atomic.Int32
+	c := s.client(WithAPIKeyFile(file), intercept(func(r *http.Request) {
+		if isVerb(r, "acquire") {
+			acquires.Add(1)
+		}
+	}))
+	expect(t, must(c.Lock(background, "a")).Unlock(), nil)
+	s.call("POST", "keys/job/rotate", `{"overlap":0}`, &created)
+	eventually(t, "the key is refused", func() bool { return isKeyRefused(errorOf(c.TryLock(background, "b"))) })
+	acquires.Store(0)
+	go func() { elected <- c.Lead(background, "a", func(context.Context, *Grant) error { return nil }) }()
+	eventually(t, "a campaign has failed", func() bool { return acquires.Load() > keyRetriesMax+1 })
+	expect(t, os.WriteFile(file, []byte(created.Key), 0o600), nil)
+	expect(t, receive(t, elected), nil)
 }

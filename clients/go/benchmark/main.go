@@ -1,4 +1,5 @@
 // Benchmark compares the processor time of one acquire and release with that of redsync, and prints a table row.
+// On standard error it prints the speed of a busy lock.
 package main
 
 import (
@@ -34,7 +35,7 @@ func main() {
 	defer locks.Close()
 	options, err := redis.ParseURL(os.Getenv("REDIS_URL"))
 	check(err)
-	own, peer := tenureCycle(locks), redsyncCycle(redsync.New(goredis.NewPool(redis.NewClient(options))))
+	own, peer := tenureCycle(locks, lockName), redsyncCycle(redsync.New(goredis.NewPool(redis.NewClient(options))))
 
 	measure(own)
 	measure(peer)
@@ -44,11 +45,12 @@ func main() {
 	}
 	ownTime, peerTime := median(ownTimes), median(peerTimes)
 	fmt.Printf("| Go | redsync %s | %.0f µs | %.0f µs | %.2f |\n", peerVersion(), ownTime, peerTime, ownTime/peerTime)
+	reportBusyLock()
 }
 
-func tenureCycle(locks *tenure.Client) cycle {
+func tenureCycle(locks *tenure.Client, name string) cycle {
 	return func(ctx context.Context) error {
-		grant, err := locks.Lock(ctx, lockName)
+		grant, err := locks.Lock(ctx, name)
 		if err != nil {
 			return err
 		}

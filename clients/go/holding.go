@@ -1,0 +1,260 @@
+package tenure
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"tenure.invalid/tenure/internal/wire"
+)
+
+// A holding is the state of a [Grant].
+type holding struct {
+	client            *Client
+	session           *session
+	name, note, lease string
+	tokens            map[string]uint64
+	outers            []*holding // at any depth and of any client, the innermost last
+	ctx               context.Context
+	heldUntil         time.Time     // by WithAtMost
+	unlocked          chan struct{} // closed when the work has ended
+	released          chan struct{} // closed when the release has ended
+
+	cancels    []context.CancelCauseFunc // of ctx, and of the context of its job
+	watches    []func() bool             // stop the timers, and the watches of the outer grants
+	loss       error
+	recall     *RecallError
+	outcome    string // of a run of Once that has not finished
+	releaseErr error  // the result of the release, or the first timeout while it goes on
+}
+
+// holdingKey is the context key of the innermost holding.
+type holdingKey struct{}
+
+// holdingsOf returns the holdings whose work a context belongs to, the innermost last.
+func holdingsOf(ctx context.Context) []*holding {
+	h, ok := ctx.Value(holdingKey{}).(*holding)
+	if !ok {
+		return nil
+	}
+	return slices.DeleteFunc(append(slices.Clone(h.outers), h), (*holding).isUnlocked)
+}
+
+func newHoldingLocked(a *acquisition, s *session, grant *wire.Grant) *holding {
+	c := a.client
+	h := &holding{
+		client:    c,
+		session:   s,
+		name:      a.names[0],
+		note:      a.note,
+		lease:     grant.Lease,
+		tokens:    map[string]uint64{},
+		outers:    a.outers,
+		heldUntil: c.now().Add(a.atMost),
+		unlocked:  make(chan struct{}),
+		released:  make(chan struct{}),
+	}
+	h.ctx = h.deriveContextLocked(context.WithoutCancel(a.caller))
+	c.holdings[h] = struct{}{}
+	for _, lock := range grant.AllLocks() {
+		h.tokens[lock.Name] = lock.Token
+		s.holdings[lock] = h
+	}
+	for _, outer := range h.outers {
+		h.watches = append(h.watches, context.AfterFunc(outer.ctx, func() { h.inheritNotice(outer) }))
+	}
+	if a.atMost < forever {
+		loss := time.AfterFunc(a.atMost, h.expire)
+		release := time.AfterFunc(a.atMost+c.grace, func() {
+			h.expire()
+			h.beginRelease(h.ctx)
+		})
+		h.watches = append(h.watches, loss.Stop, release.Stop)
+	}
+	return h
+}
+
+// jobContext ends with the caller's context and with that of the grant.
+func (h *holding) jobContext(caller context.Context) context.Context {
+	h.client.mu.Lock()
+	defer h.client.mu.Unlock()
+	ctx := h.deriveContextLocked(caller)
+	if h.ctx.Err() != nil {
+		h.stopLocked(context.Cause(h.ctx))
+	}
+	return ctx
+}
+
+func (h *holding) deriveContextLocked(parent context.Context) context.Context {
+	ctx, cancel := context.WithCancelCause(context.WithValue(parent, holdingKey{}, h))
+	h.cancels = append(h.cancels, cancel)
+	return ctx
+}
+
+func (h *holding) has(name string) bool { return h.tokens[name] != 0 }
+
+func (h *holding) isUnlocked() bool { return hasHappened(h.unlocked) }
+
+func (h *holding) isValid() bool {
+	h.client.mu.Lock()
+	defer h.client.mu.Unlock()
+	return h.isValidLocked()
+}
+
+// isValidLocked also reports a loss whose timer has not run yet.
+func (h *holding) isValidLocked() bool {
+	h.session.checkValidityLocked()
+	if timeLeft(h.client.now(), h.heldUntil) <= 0 {
+		h.loseLocked(newLoss(LostError{Reason: "at_most"}))
+	}
+	return h.loss == nil && !h.isUnlocked()
+}
+
+func (h *holding) isLostOrRecalled() bool {
+	h.client.mu.Lock()
+	defer h.client.mu.Unlock()
+	return h.loss != nil || h.recall != nil || errors.Is(h.releaseErr, ErrLost)
+}
+
+// notice returns why the work was told to stop, or nil.
+func (h *holding) notice() error {
+	if cause := context.Cause(h.ctx); cause != context.Canceled {
+		return cause
+	}
+	return nil
+}
+
+// stopLocked tells the work to stop. The first cause counts.
+func (h *holding) stopLocked(cause error) {
+	for _, cancel := range h.cancels {
+		cancel(cause)
+	}
+}
+
+// checkOuters takes over a notice of an outer grant whose timer or watch has not run yet.
+func (h *holding) checkOuters() {
+	for _, outer := range h.outers {
+		if !outer.isValid() || outer.ctx.Err() != nil {
+			h.inheritNotice(outer)
+		}
+	}
+}
+
+func (h *holding) inheritNotice(outer *holding) {
+	if cause := outer.notice(); cause != nil {
+		h.client.mu.Lock()
+		defer h.client.mu.Unlock()
+		h.stopLocked(fmt.Errorf("outer lock %q: %w", outer.name, cause))
+	}
+}
+
+func (h *holding) expire() {
+	h.client.mu.Lock()
+	defer h.client.mu.Unlock()
+	h.loseLocked(newLoss(LostError{Reason: "at_most"}))
+}
+
+func (h *holding) loseLocked(cause error) {
+	if h.loss != nil || h.isUnlocked() {
+		return
+	}
+	h.loss = cause
+	h.stopLocked(cause)
+	h.leaveSessionLocked()
+	if !errors.Is(cause, ErrClosed) { // Close has one warning for all.
+		h.warn("tenure: lock lost", "error", cause)
+	}
+}
+
+func (h *holding) recallLocked(recall *RecallError) {
+	if h.recall == nil {
+		h.recall = recall
+		h.stopLocked(recall)
+		h.warn("tenure: lock recalled", "within", recall.Within, "by", recall.By, "why", recall.Why)
+	}
+}
+
+func (h *holding) leaveSessionLocked() {
+	for name, token := range h.tokens {
+		delete(h.session.holdings, wire.GrantedLock{Name: name, Token: token})
+	}
+}
+
+func (h *holding) unlock(ctx context.Context) error {
+	c := h.client
+	if slices.Contains(holdingsOf(ctx), h) { // The release itself cancels such a context.
+		var cancel context.CancelFunc
+		ctx, cancel = withDeadlineOnly(ctx, forever)
+		defer cancel()
+	}
+	if err := h.beginRelease(ctx); err != nil {
+		return err
+	}
+	limited, cancel := context.WithTimeout(ctx, c.connectTimeout)
+	defer cancel()
+	await(limited, h.released)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if h.releaseErr == nil && !hasHappened(h.released) {
+		h.releaseErr = withCause(ctx.Err(), withCause(ErrUnknown, c.transport.explain(nil)))
+	}
+	return h.releaseErr
+}
+
+// beginRelease has an effect only once. It returns the error of Unlock, if that is already known.
+func (h *holding) beginRelease(caller context.Context) error {
+	h.client.mu.Lock()
+	defer h.client.mu.Unlock()
+	if h.isUnlocked() {
+		return h.releaseErr
+	}
+	if !h.isValidLocked() {
+		h.releaseErr = h.loss
+	}
+	close(h.unlocked)
+	h.stopLocked(context.Canceled)
+	h.leaveSessionLocked()
+	for _, stop := range h.watches {
+		stop()
+	}
+	go h.release(caller, h.outcome)
+	return h.releaseErr
+}
+
+func (h *holding) release(caller context.Context, outcome string) {
+	ctx, cancel := h.session.releaseContext(caller)
+	defer cancel()
+	if outcome != "" {
+		h.recordOutcome(ctx, outcome)
+	}
+	err := h.session.release(ctx, wire.Release{Lease: h.lease})
+
+	h.client.mu.Lock()
+	defer h.client.mu.Unlock()
+	if h.releaseErr == nil && err != nil {
+		h.releaseErr = h.session.explainReleaseLocked(err)
+	}
+	delete(h.client.holdings, h)
+	close(h.released)
+}
+
+// explainReleaseLocked returns the error of Unlock for a release that was rejected or has ended with the session.
+func (s *session) explainReleaseLocked(err error) error {
+	switch {
+	case isFailure(err) && s.isAbandoned():
+		return withCause(ErrUnknown, err)
+	case s.isEndRequested && (isFailure(err) || detailsOf(err).Reason == "session_ended"):
+		return nil // Close has freed the lock, after its work.
+	case isFailure(err):
+		return context.Cause(s.ctx)
+	default:
+		return err
+	}
+}
+
+func (h *holding) warn(message string, attributes ...any) {
+	h.client.log.warn(h.ctx, message, append([]any{"name", h.name, "token", h.tokens[h.name]}, attributes...)...)
+}

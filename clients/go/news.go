@@ -1,0 +1,117 @@
+package tenure
+
+import (
+	"maps"
+	"time"
+
+	"tenure.invalid/tenure/internal/wire"
+)
+
+// earlyNoticeAgeMax is far more than the time limit of a response with a grant.
+const earlyNoticeAgeMax = time.Minute
+
+// An earlyNotice is about a grant that the client does not know, because it may still be on its way.
+type earlyNotice struct {
+	isLost bool
+	recall *RecallError
+	at     time.Time
+}
+
+// followNews runs the one long poll of the session. It reports grants, losses and recalls, and keeps the waiters
+// present.
+func (s *session) followNews(cursor string) {
+	failures := 0
+	for s.ctx.Err() == nil {
+		var news wire.News
+		body := wire.Wait{Session: s.secret, After: cursor, Hold: wire.SecondsOf(holdMax)}
+		err := s.client.transport.send(s.ctx, call{kind: heldCall, path: s.path + "/wait", body: body}, &news)
+		switch {
+		case err == nil:
+			s.applyNews(&news)
+			cursor, failures = news.Cursor, 0
+		case isRouteUnknown(err):
+			s.useOlderRoutes()
+			return
+		default:
+			s.handleWaitError(err)
+			backOff(s.ctx, failures, err)
+			failures++
+		}
+	}
+}
+
+func (s *session) handleWaitError(err error) {
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
+	switch {
+	case codeOf(err) == "session_ended":
+		s.endLocked(err)
+	case isTemporary(err):
+	case s.client.transport.mayGetNewKey(err):
+		s.client.transport.recordOutage(err)
+	default:
+		s.resendAllLocked() // Each waiter gets its own rejection, such as that of a revoked key.
+	}
+}
+
+func (s *session) applyNews(news *wire.News) {
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
+	s.applyNoticesLocked(news.Notices)
+	if s.hasOlderServer {
+		return // The waiters hold their own requests, whose leases can differ from those in the news.
+	}
+	for _, grant := range news.Granted {
+		if r := s.requests[grant.Owner]; r != nil {
+			r.settleLocked(result{grant: &grant})
+		}
+	}
+	for _, change := range news.Changed {
+		if r := s.requests[change.Owner]; r != nil {
+			r.acquisition.submitLocked()
+		}
+	}
+	if *news.Resync {
+		s.resendAllLocked()
+	}
+}
+
+func (s *session) resendAllLocked() {
+	for _, r := range s.requests {
+		r.acquisition.submitLocked()
+	}
+}
+
+func (s *session) applyNoticesLocked(notices wire.Notices) {
+	now := time.Now()
+	maps.DeleteFunc(s.earlyNotices, func(_ wire.GrantedLock, notice earlyNotice) bool {
+		return now.Sub(notice.at) > earlyNoticeAgeMax
+	})
+	for _, n := range notices.Lost {
+		loss := newLoss(LostError{Reason: n.Reason, By: n.By, Why: n.Why})
+		if h := s.holdings[n.GrantedLock]; h != nil {
+			h.loseLocked(loss)
+		} else {
+			s.earlyNotices[n.GrantedLock] = earlyNotice{isLost: true, at: now}
+		}
+	}
+	for _, n := range notices.Recalled {
+		recall := &RecallError{Within: n.Within.Duration(), By: n.By, Why: n.Reason}
+		if h := s.holdings[n.GrantedLock]; h != nil {
+			h.recallLocked(recall)
+		} else if !s.earlyNotices[n.GrantedLock].isLost {
+			s.earlyNotices[n.GrantedLock] = earlyNotice{recall: recall, at: now}
+		}
+	}
+}
+
+func (s *session) earlyNoticesLocked(grant *wire.Grant) (isLost bool, recall *RecallError) {
+	for _, lock := range grant.AllLocks() {
+		notice := s.earlyNotices[lock]
+		isLost = isLost || notice.isLost
+		if notice.recall != nil {
+			recall = notice.recall
+		}
+	}
+	return isLost, recall
+}

@@ -1,0 +1,102 @@
+package tenure
+
+import (
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"reflect"
+	"slices"
+	"strings"
+
+	"tenure.invalid/tenure/internal/wire"
+)
+
+// A failure is an attempt about which Tenure has not decided: it has no response, 503, 504, or the response of
+// another service. All other errors of an attempt are rejections, with an *Error.
+type failure struct {
+	cause         error
+	mayHaveEffect bool // the request may be executed, now or later
+}
+
+func (f *failure) Error() string { return f.cause.Error() }
+
+func (f *failure) Unwrap() error { return f.cause }
+
+var (
+	errNoResponse = errors.New("no response in time")
+	errMoved      = errors.New("another request has failed")
+)
+
+// rawResponse may or may not be from Tenure.
+type rawResponse struct {
+	status   int
+	location string
+	body     []byte
+}
+
+// decode fills in the response of a success, or returns a rejection or a failure.
+func (r rawResponse) decode(response wire.Response) error {
+	if r.status == http.StatusOK || r.status == http.StatusCreated {
+		if json.Unmarshal(r.body, response) == nil && response.IsComplete() {
+			return nil
+		}
+		reflect.ValueOf(response).Elem().SetZero() // The next attempt must not inherit its fields.
+	}
+	var problem wire.Problem
+	if json.Unmarshal(r.body, &problem) == nil && problem.Type == wire.ProblemTypePrefix+problem.Code {
+		return errorOfProblem(&problem)
+	}
+	detail := fmt.Sprintf("a response with status %d is not from Tenure", r.status)
+	if r.location != "" {
+		detail += ", Location: " + r.location
+	}
+	// A proxy can send any status after it has passed on the request.
+	return &failure{cause: &Error{Code: fmt.Sprint("http_", r.status), Detail: detail}, mayHaveEffect: true}
+}
+
+func errorOfProblem(problem *wire.Problem) error {
+	switch rejection := newRejection(problem); problem.Status {
+	case http.StatusServiceUnavailable:
+		return &failure{cause: rejection}
+	case http.StatusGatewayTimeout:
+		return &failure{cause: rejection, mayHaveEffect: true}
+	case http.StatusUnauthorized, http.StatusForbidden:
+		return fmt.Errorf("status %d: %w", problem.Status, rejection)
+	default:
+		return rejection
+	}
+}
+
+func isFailure(err error) bool { return errors.As(err, new(*failure)) }
+
+func mayHaveEffect(err error) bool {
+	var f *failure
+	return errors.As(err, &f) && f.mayHaveEffect || codeOf(err) == "bug"
+}
+
+func isRateLimit(err error) bool { return detailsOf(err).limit == "requests_per_second" }
+
+func isTemporary(err error) bool { return isFailure(err) || isRateLimit(err) }
+
+// isTemporaryForRelease is true more often, because the session would keep a lock whose release was given up.
+func isTemporaryForRelease(err error) bool {
+	return isFailure(err) || slices.Contains([]string{"unauthenticated", "limit", "bug"}, codeOf(err))
+}
+
+func isKeyRefused(err error) bool {
+	return codeOf(err) == "unauthenticated" || codeOf(err) == "forbidden"
+}
+
+func isRouteUnknown(err error) bool {
+	return codeOf(err) == "not_found" || codeOf(err) == "method_not_allowed"
+}
+
+func isUntrusted(err error) bool { return errors.As(err, new(*tls.CertificateVerificationError)) }
+
+// isOtherService is false for the statuses of a proxy whose server is down.
+func isOtherService(err error) bool {
+	status, isForeign := strings.CutPrefix(codeOf(err), "http_")
+	return isForeign && !slices.Contains([]string{"502", "503", "504"}, status)
+}

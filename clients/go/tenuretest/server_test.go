@@ -1,0 +1,78 @@
+package tenuretest_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"tenure.invalid/tenure"
+	"tenure.invalid/tenure/tenuretest"
+)
+
+var background = context.Background()
+
+func lock(t *testing.T, c *tenure.Client, name string, options ...tenure.LockOption) *tenure.Grant {
+	t.Helper()
+	grant, err := c.TryLock(background, name, options...)
+	expectError(t, err, nil)
+	return grant
+}
+
+func expectError(t *testing.T, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Fatalf("got %v, want %v", got, want)
+	}
+}
+
+func doNothing(context.Context, *tenure.Grant) error { return nil }
+
+func TestBreakEndsTheGrantAndServesTheWaiter(t *testing.T) {
+	server := tenuretest.NewServer(t)
+	grant, rival, served := lock(t, server.Client(), "a"), server.Client(), make(chan error)
+	go func() { served <- rival.DoAll(background, []string{"b", "a"}, doNothing) }()
+	server.AwaitWaiters("a", 1)
+	server.Break("a")
+	expectError(t, context.Cause(grant.Context()), tenure.ErrLost)
+	expectError(t, <-served, nil)
+	expectError(t, rival.Close(), nil)
+}
+
+func TestRecallLeavesTheLockToItsHolder(t *testing.T) {
+	server := tenuretest.NewServer(t)
+	grant := lock(t, server.Client(), "a")
+	server.Recall("a", time.Minute)
+	expectError(t, grant.Err(), tenure.ErrRecalled)
+	if !server.IsHeld("a") || grant.Unlock() != nil || server.IsHeld("a") {
+		t.Fatal("the lock was not held until its release")
+	}
+}
+
+func TestHoldersAreLimitedByTheKindOfLock(t *testing.T) {
+	c := tenuretest.NewServer(t).Client()
+	for range 2 {
+		lock(t, c, "shared", tenure.WithShared())
+		lock(t, c, "semaphore", tenure.WithPermits(2))
+	}
+	expectError(t, c.Do(background, "shared", doNothing, tenure.WithWait(time.Millisecond)), tenure.ErrHeld)
+	expectError(t, c.Do(background, "semaphore", doNothing, tenure.WithPermits(2), tenure.WithWait(0)), tenure.ErrHeld)
+	for _, want := range []bool{true, false} {
+		if hasRun, err := c.Once(background, "job", time.Hour, doNothing); hasRun != want || err != nil {
+			t.Fatal(hasRun, err)
+		}
+	}
+}
+
+func TestLeadersAreFollowed(t *testing.T) {
+	c := tenuretest.NewServer(t).Client()
+	grant := lock(t, c, "a/b")
+	for leader, err := range c.Leaders(background, "a/b") {
+		expectError(t, err, nil)
+		if leader == nil {
+			break
+		}
+		grant.Unlock()
+	}
+	expectError(t, grant.Err(), context.Canceled)
+}

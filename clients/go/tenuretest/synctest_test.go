@@ -1,0 +1,48 @@
+//go:build go1.25
+
+package tenuretest_test
+
+import (
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tenure.invalid/tenure"
+	"tenure.invalid/tenure/tenuretest"
+)
+
+func TestOutageEndsTheGrantAGraceBeforeItsTTL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := tenuretest.NewServer(t)
+		c, start := server.Client(tenure.WithGrace(6*time.Second)), time.Now()
+		grant := lock(t, c, "a")
+		server.SetDown(true)
+		<-grant.Context().Done()
+		if took := time.Since(start); took != 9*time.Second {
+			t.Errorf("the loss came after %v", took)
+		}
+		expectError(t, grant.Unlock(), tenure.ErrLost)
+		expectError(t, c.Do(background, "b", doNothing, tenure.WithWait(time.Minute)), tenure.ErrUnavailable)
+	})
+}
+
+func TestWaitLongerThanTheLimitOfARequestEndsOnTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, start := tenuretest.NewServer(t).Client(tenure.WithSessionTTL(time.Hour)), time.Now()
+		defer lock(t, c, "a").Unlock()
+		expectError(t, c.Do(background, "a", doNothing, tenure.WithWait(25*time.Hour)), tenure.ErrHeld)
+		if took := time.Since(start); took != 25*time.Hour {
+			t.Errorf("the wait took %v", took)
+		}
+	})
+}
+
+// A finalizer runs outside the bubble, where the use of a channel from inside is fatal.
+func TestDroppedGrantDoesNotCrashABubble(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		lock(t, tenuretest.NewServer(t).Client(), "a")
+		runtime.GC()
+		runtime.GC()
+	})
+}
