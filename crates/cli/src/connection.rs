@@ -188,6 +188,9 @@ impl Connection {
         let mut connect = Tenure::at(url)
             .settings(self.given.clone())
             .connect_timeout(connect_timeout)
+            .wait_allowance(connect_timeout)
+            // The supervisor applies `--grace` to the whole validity.
+            .grace(Duration::ZERO)
             .reachability(&self.reachability);
         if let Some(ttl) = self.session_ttl {
             connect = connect.session_ttl(ttl);

@@ -441,10 +441,9 @@ async fn release(
 /// Releases a grant that could not be renewed in time, and that the server may still have. The note is changed first,
 /// so that the history does not look as if the command had finished. Returns the loss if the server reports one.
 async fn give_up(tenure: &Tenure, grant: Grant, note: Option<Note>) -> Option<Loss> {
-    let (raw, lease) = (tenure.raw(), grant.lease());
     let limit = validity(&grant) + GIVE_UP_TIMEOUT;
     // A dropped grant is released in the background, which could overtake the note.
-    std::mem::forget(grant);
+    let (raw, lease) = (tenure.raw(), grant.into_lease());
     let calls = async {
         if let Some(note) = note {
             raw.renew(lease, None, Some(note)).await?;

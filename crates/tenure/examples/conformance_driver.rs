@@ -8,34 +8,47 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure::{AcquireError, ConnectError, Error, Grant, LossReason, ReleaseError, State, Tenure};
-use tokio::sync::{OnceCell, mpsc};
+use tenure::{
+    AcquireError, CLOSE_LIMIT_DEFAULT, ConnectError, Error, Grant, Lease, LossReason, ReleaseError,
+    SessionEnd, State, Stop, Tenure,
+};
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+
+type Fallible<T> = Result<T, Box<dyn StdError>>;
 
 struct Driver {
     url: String,
     ttl: Duration,
-    /// Connected by the first `acquire`, which reports a failure.
-    tenure: OnceCell<Tenure>,
+    /// Connected by the first `acquire`, which reports a failure. The mutex keeps the order of the callers.
+    tenure: tokio::sync::Mutex<Option<Tenure>>,
     grants: Mutex<HashMap<String, Grant>>,
 }
 
+/// The arguments of the command `acquire`.
+#[derive(Default)]
+struct Acquire {
+    name: String,
+    wait: Option<Duration>,
+    under: Option<Lease>,
+    at_most: Option<Duration>,
+}
+
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn StdError>> {
+async fn main() -> Fallible<()> {
     let driver = Arc::new(Driver {
         url: std::env::var("TENURE_URL")?,
-        ttl: Duration::from_secs_f64(std::env::var("TENURE_TTL")?.parse()?),
-        tenure: OnceCell::new(),
+        ttl: seconds(&std::env::var("TENURE_TTL")?)?,
+        tenure: Default::default(),
         grants: Mutex::default(),
     });
     let mut tasks: HashMap<String, JoinHandle<()>> = HashMap::new();
     let mut lines = read_lines();
     while let Some(line) = lines.recv().await {
         match *line.split_whitespace().collect::<Vec<_>>() {
-            ["acquire", id, name, wait] => {
-                let seconds = (wait != "forever").then(|| wait.parse()).transpose()?;
-                let wait = seconds.map(Duration::from_secs_f64);
-                let hold = driver.clone().hold(id.to_owned(), name.to_owned(), wait);
+            ["acquire", id, name, wait, ref options @ ..] => {
+                let hold =
+                    driver.clone().hold(id.to_owned(), driver.parse_acquire(name, wait, options)?);
                 tasks.insert(id.to_owned(), tokio::spawn(hold));
             }
             ["cancel", id] => {
@@ -54,9 +67,19 @@ async fn main() -> Result<(), Box<dyn StdError>> {
                     Err(_) => println!("error {id} unknown"),
                 }
             }
-            ["close", id] => {
-                driver.tenure.get().ok_or("not connected")?.clone().close().await?;
-                println!("closed {id}");
+            ["forget", id] => {
+                driver.grants.lock().remove(id);
+                println!("released {id}");
+            }
+            ["close", id, ref limit @ ..] => {
+                let limit =
+                    limit.first().map_or(Ok(CLOSE_LIMIT_DEFAULT), |limit| seconds(limit))?;
+                tokio::spawn(driver.clone().close(id.to_owned(), limit));
+            }
+            ["disturb", id, span] => {
+                // Real time: this blocks the program's only executor.
+                std::thread::sleep(seconds(span)?);
+                println!("disturbed {id}");
             }
             _ => return Err(format!("unknown command: {line}").into()),
         }
@@ -65,39 +88,107 @@ async fn main() -> Result<(), Box<dyn StdError>> {
 }
 
 impl Driver {
-    async fn hold(self: Arc<Self>, id: String, name: String, wait: Option<Duration>) {
-        let connect = || Tenure::at(&self.url).session_ttl(self.ttl).connect();
-        let mut request = match self.tenure.get_or_try_init(connect).await {
-            Ok(tenure) => tenure.lock(name.as_str()),
-            Err(ConnectError::Refused(error)) => return report(&id, &error),
-            Err(error) => return println!("error {id} {error}"),
-        };
-        if let Some(wait) = wait {
-            request = request.wait(wait);
+    fn parse_acquire(&self, name: &str, wait: &str, options: &[&str]) -> Fallible<Acquire> {
+        let wait = (wait != "forever").then(|| seconds(wait)).transpose()?;
+        let mut acquire = Acquire { name: name.to_owned(), wait, ..Acquire::default() };
+        for option in options {
+            match option.split_once('=') {
+                Some(("under", outer)) => acquire.under = Some(self.grants.lock()[outer].lease()),
+                Some(("at_most", span)) => acquire.at_most = Some(seconds(span)?),
+                _ if *option == "plain" => {}
+                _ => return Err(format!("unknown option: {option}").into()),
+            }
         }
-        match request.acquire().await {
+        Ok(acquire)
+    }
+
+    async fn hold(self: Arc<Self>, id: String, acquire: Acquire) {
+        // Connecting is a call of its own in this library, which a caller bounds by dropping it.
+        let limit = acquire.wait.filter(|wait| !wait.is_zero()).unwrap_or(Duration::MAX);
+        let tenure = match tokio::time::timeout(limit, self.connect()).await {
+            Ok(Ok(tenure)) => tenure,
+            Ok(Err(ConnectError::Refused(error))) => return report_error(&id, &error),
+            Ok(Err(error)) => return println!("error {id} {error}"),
+            Err(_) => return println!("error {id} unavailable"),
+        };
+        match acquire.send(&tenure).await {
             Ok(grant) => {
                 println!("granted {id} {}", grant.token());
-                let lost = grant.lost();
+                let stopped = grant.stopped();
                 self.grants.lock().insert(id.clone(), grant);
-                match lost.await.reason {
-                    LossReason::Broken(_) => println!("lost {id} broken"),
-                    LossReason::Unreachable => println!("lost {id} unreachable"),
-                    other => println!("lost {id} {other:?}"),
-                }
+                report_stop(&id, &stopped.await);
             }
             Err(AcquireError::TimedOut(_)) => println!("held {id}"),
-            Err(AcquireError::Other(error)) => report(&id, &error),
+            Err(AcquireError::Other(error)) => report_error(&id, &error),
             Err(error) => println!("error {id} {error}"),
         }
     }
+
+    async fn connect(&self) -> Result<Tenure, ConnectError> {
+        match &mut *self.tenure.lock().await {
+            Some(tenure) => Ok(tenure.clone()),
+            none => {
+                let tenure = Tenure::at(&self.url).session_ttl(self.ttl).connect().await?;
+                Ok(none.insert(tenure).clone())
+            }
+        }
+    }
+
+    async fn close(self: Arc<Self>, id: String, limit: Duration) {
+        if let Ok(tenure) = self.connect().await
+            && let Err(error) = tenure.close_within(limit).await
+        {
+            eprintln!("{error}");
+        }
+        println!("closed {id}");
+    }
 }
 
-fn report(id: &str, error: &Error) {
+impl Acquire {
+    async fn send(self, tenure: &Tenure) -> Result<Grant, AcquireError> {
+        let mut request = tenure.lock(self.name);
+        if let Some(wait) = self.wait {
+            request = request.wait(wait);
+        }
+        if let Some(outer) = self.under {
+            request = request.under(outer);
+        }
+        if let Some(span) = self.at_most {
+            request = request.at_most(span);
+        }
+        request.acquire().await
+    }
+}
+
+fn report_stop(id: &str, stop: &Stop) {
+    let reason = match stop {
+        Stop::Lost { loss, .. } => match loss.reason {
+            LossReason::Broken(_) => "broken",
+            LossReason::Unreachable => "unreachable",
+            LossReason::AtMost => "at_most",
+            _ => "ended",
+        },
+        Stop::Recalled(_) => "recalled",
+        Stop::Closed => "closed",
+        _ => "outer",
+    };
+    println!("stop {id} {reason}");
+    if matches!(stop, Stop::Lost { .. }) {
+        println!("lost {id} {reason} {stop}");
+    }
+}
+
+fn report_error(id: &str, error: &Error) {
     match error {
         Error::Refused(refusal) => println!("error {id} {}", refusal.code),
-        _ => println!("error {id} {error}"),
+        Error::SessionEnded(SessionEnd::Closed) => println!("error {id} closed"),
+        Error::SessionEnded(_) => println!("error {id} session_ended"),
+        _ => println!("error {id} unavailable"),
     }
+}
+
+fn seconds(text: &str) -> Fallible<Duration> {
+    Ok(Duration::from_secs_f64(text.parse()?))
 }
 
 fn read_lines() -> mpsc::UnboundedReceiver<String> {

@@ -1,7 +1,8 @@
 //! The same calls for programs without async. Keep-alives run on the library's own thread, so a thread that computes
 //! for an hour keeps its lock.
 //!
-//! A thread cannot be stopped from outside: in long work, call [`Grant::check`] now and then.
+//! A thread cannot be stopped from outside: in long work, call [`Grant::check`] or [`Grant::stop_notice`] now and
+//! then.
 //!
 //! ```
 //! use std::time::Duration;
@@ -37,7 +38,7 @@ use crate::error::{
 };
 use crate::{
     Changes, Connect, Cursor, Election as AsyncElection, Event, GrantHandle, IntoText, Leader,
-    Owner, State, Turn, UpgradeError, Wanted,
+    Owner, State, Stop, Turn, UpgradeError, Wanted, election,
 };
 
 pub use table::Table;
@@ -156,9 +157,14 @@ impl Tenure {
         wait_for(self.inner.forget(request))
     }
 
-    /// Releases everything and ends the session; see [`crate::Tenure::close`].
+    /// Waits up to 10 s until all grants are released, and ends the session; see [`crate::Tenure::close`].
     pub fn close(self) -> Result<(), Error> {
         wait_for(self.inner.close())
+    }
+
+    /// The same with another time limit; see [`crate::Tenure::close_within`].
+    pub fn close_within(self, limit: Duration) -> Result<(), Error> {
+        wait_for(self.inner.close_within(limit))
     }
 
     /// The same connection for async code, which has more functions.
@@ -230,6 +236,11 @@ impl Request<'_> {
         Request { inner: self.inner.at_least(span) }
     }
 
+    /// Ends the grant after this time; see [`crate::Request::at_most`].
+    pub fn at_most(self, span: Duration) -> Self {
+        Request { inner: self.inner.at_most(span) }
+    }
+
     /// A note for people who see or wait for the lock.
     pub fn note(self, text: impl IntoText<Note>) -> Self {
         Request { inner: self.inner.note(text) }
@@ -252,7 +263,7 @@ impl Request<'_> {
     /// [`Grant::check`]. If the grant was lost, this returns an error afterwards.
     pub fn run<T>(self, work: impl FnOnce(&Grant) -> T) -> Result<T, RunError> {
         let grant = self.acquire()?;
-        let done = work(&grant);
+        let done = grant.inner.held.enclose(|| work(&grant));
         match grant.release() {
             Ok(()) | Err(ReleaseError::Unknown(_)) => Ok(done),
             Err(ReleaseError::Lost(loss)) => Err(loss.into()),
@@ -288,12 +299,24 @@ impl Grant {
         self.inner.state()
     }
 
-    /// An error if it is lost. Call this between two steps of the work.
+    /// The secret that proves ownership, for [`Request::under`].
+    pub fn lease(&self) -> tenure_core::Lease {
+        self.inner.lease()
+    }
+
+    /// An error if it or an outer lock is lost. Call this between two steps of the work.
     pub fn check(&self) -> Result<(), Loss> {
-        match self.inner.state() {
-            State::Lost(loss) => Err(loss),
-            State::Held { .. } | State::Jeopardy { .. } => Ok(()),
-        }
+        self.inner.held.check()
+    }
+
+    /// Why the work has to stop, if it has to; see [`crate::Grant::stopped`].
+    pub fn stop_notice(&self) -> Option<Stop> {
+        self.inner.stop_notice()
+    }
+
+    /// Blocks until the work has to stop.
+    pub fn wait_until_stopped(&self) -> Stop {
+        wait_for(self.inner.stopped())
     }
 
     /// Blocks until it is lost.
@@ -343,6 +366,24 @@ impl Election {
     /// Blocks until this program is the leader, with this value. Dropping the grant ends the leadership.
     pub fn campaign(&self, value: impl IntoText<Note>) -> Result<Grant, AcquireError> {
         Ok(Grant { inner: wait_for(self.inner.campaign(value))?.into_grant() })
+    }
+
+    /// Runs `term` whenever this program is the leader; see [`crate::Election::lead`]. It has to return at its
+    /// [stop notice](Grant::stop_notice).
+    pub fn lead<T>(
+        &self,
+        value: impl IntoText<Note>,
+        mut term: impl FnMut(&Grant) -> T,
+    ) -> Result<T, RunError> {
+        let value = election::checked_value(value)?;
+        loop {
+            let grant = self.campaign(value.clone())?;
+            let done = grant.inner.held.enclose(|| term(&grant));
+            let checked = grant.check();
+            if !wait_for(election::end_term(grant.inner)) {
+                return Ok(checked.map(|()| done)?);
+            }
+        }
     }
 
     /// The leader now; `None`: there is none.

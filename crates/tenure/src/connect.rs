@@ -29,6 +29,10 @@ use crate::text::IntoText;
 pub const SESSION_TTL_DEFAULT: Duration = Duration::from_secs(15);
 /// How long calls are repeated if the backend cannot be reached, unless [`Connect::retry`] sets it.
 pub const RETRY_DEFAULT: Duration = Duration::from_secs(10);
+/// How long [`Tenure::close`] and [`Session::close`](crate::Session::close) take at most.
+pub const CLOSE_LIMIT_DEFAULT: Duration = Duration::from_secs(10);
+/// The default of [`Connect::wait_allowance`].
+const WAIT_ALLOWANCE_MIN: Duration = Duration::from_secs(1);
 #[doc(hidden)]
 #[deprecated(note = "use `RETRY_DEFAULT`")]
 pub const PATIENCE_DEFAULT: Duration = RETRY_DEFAULT;
@@ -43,6 +47,8 @@ pub struct Connect {
     url: String,
     given: Settings,
     session_ttl: Duration,
+    grace: Option<Duration>,
+    wait_allowance: Duration,
     note: Option<Result<Note, Refusal>>,
     retry: Option<Duration>,
     key_fault: Option<&'static str>,
@@ -62,6 +68,8 @@ impl Connect {
             url: url.to_owned(),
             given: Settings::default(),
             session_ttl: SESSION_TTL_DEFAULT,
+            grace: None,
+            wait_allowance: WAIT_ALLOWANCE_MIN,
             note: None,
             retry: None,
             key_fault: None,
@@ -128,6 +136,20 @@ impl Connect {
         self
     }
 
+    /// The time that work has to stop: a grant that cannot be renewed is lost this long before another client can get
+    /// the lock. The default is a quarter of the TTL, up to 5 s. At most half of the TTL is used.
+    pub fn grace(mut self, grace: Duration) -> Self {
+        self.grace = Some(grace);
+        self
+    }
+
+    /// How much longer than its [`wait`](crate::Request::wait) an acquire may take if the backend is slow or away. The
+    /// default and the minimum are 1 s.
+    pub fn wait_allowance(mut self, allowance: Duration) -> Self {
+        self.wait_allowance = allowance.max(WAIT_ALLOWANCE_MIN);
+        self
+    }
+
     /// The note that others see with this program's locks. The default is [`config::default_note`].
     pub fn note(mut self, note: impl IntoText<Note>) -> Self {
         self.note = Some(note.into_text().map_err(|why| Refusal::text("note", &why)));
@@ -175,10 +197,12 @@ impl Connect {
         let note = self.note.transpose().map_err(Error::Refused)?;
         let options = ClientOptions {
             session_ttl: self.session_ttl,
+            grace: self.grace,
             note: note.or_else(|| Note::new(config::default_note()).ok()),
             retry: RetryLimits {
                 outage: self.retry.unwrap_or(timeout),
                 restart: self.retry.unwrap_or(RESTART_RETRY_DEFAULT.max(timeout)),
+                allowance: self.wait_allowance,
             },
             reachability: self.reachability,
             #[cfg(feature = "simulation")]

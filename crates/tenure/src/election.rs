@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::Stream;
 use tenure_api::LockView;
@@ -11,17 +12,21 @@ use tenure_core::{BadText, LockName, Note, Token};
 use tokio::sync::mpsc;
 
 use crate::changes::{Changes, Cursor};
-use crate::error::{AcquireError, Error, GrantError, Refusal};
+use crate::error::{AcquireError, Error, GrantError, Refusal, RunError, SessionEnd};
 use crate::grant::Grant;
 use crate::internal::ClientHandle;
 use crate::internal::calls::GetLock;
+use crate::internal::logging;
 use crate::internal::thread::Running;
 use crate::owner::Owner;
 use crate::request::{Request, Wanted};
+use crate::stop::Stop;
 use crate::text::IntoText;
 
 /// Leaders that are buffered for the reader.
 const AHEAD_MAX: usize = 16;
+/// The time between a failed campaign and the next one.
+const CAMPAIGN_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A leader election; see [`Tenure::election`](crate::Tenure::election).
 #[derive(Debug, Clone)]
@@ -76,15 +81,37 @@ impl Election {
         Election { client, name: name.map_err(|why| Refusal::text("name", &why)) }
     }
 
-    /// Waits until this program is the leader, with this value. Dropping the future withdraws.
+    /// Waits until this program is the leader, with this value, through any outage. Dropping the future withdraws.
     pub async fn campaign(&self, value: impl IntoText<Note>) -> Result<Leadership, AcquireError> {
         let name = self.name.clone().map_err(Error::from)?;
         let request = Request::new(&self.client, [Wanted::exclusive(name)]).note(value);
-        let grant = request
-            .owner(&Owner::new(&self.client.names, tenure_core::CANDIDATE))
-            .acquire()
-            .await?;
-        Ok(Leadership { grant })
+        loop {
+            let owner = Owner::new(&self.client.names, tenure_core::CANDIDATE);
+            match request.clone().owner(&owner).acquire().await {
+                Err(AcquireError::Other(error)) if is_outage(&error) => {
+                    logging::log(move || tracing::warn!(event = "campaign_failed", %error));
+                    self.client.sleep(CAMPAIGN_RETRY_DELAY).await?;
+                }
+                acquired => return Ok(Leadership { grant: acquired? }),
+            }
+        }
+    }
+
+    /// Runs `term` whenever this program is the leader. It should return at its [stop notice](Grant::stopped), and is
+    /// dropped if the lock is lost. After a loss or a recall this campaigns again; otherwise it returns the result.
+    pub async fn lead<T>(
+        &self,
+        value: impl IntoText<Note>,
+        mut term: impl AsyncFnMut(&Grant) -> T,
+    ) -> Result<T, RunError> {
+        let value = checked_value(value)?;
+        loop {
+            let grant = self.campaign(value.clone()).await?.into_grant();
+            let done = grant.protect(term(&grant)).await;
+            if !end_term(grant).await {
+                return Ok(done?);
+            }
+        }
     }
 
     /// The leader now; `None`: there is none.
@@ -137,6 +164,28 @@ impl Election {
             };
         }
     }
+}
+
+pub(crate) fn checked_value(value: impl IntoText<Note>) -> Result<Note, AcquireError> {
+    value.into_text().map_err(|why| Error::from(Refusal::text("note", &why)).into())
+}
+
+/// Releases the grant of a leader. Returns whether to campaign again.
+pub(crate) async fn end_term(grant: Grant) -> bool {
+    let goes_on = matches!(grant.stop_notice(), Some(Stop::Lost { .. } | Stop::Recalled(_)));
+    // The term is over, and a failed release is repeated in the background.
+    let _unread = grant.release().await;
+    goes_on
+}
+
+fn is_outage(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Unavailable { .. }
+            | Error::Unknown { .. }
+            | Error::NotUnderstood { .. }
+            | Error::SessionEnded(SessionEnd::Expired | SessionEnd::Unknown)
+    )
 }
 
 fn leader_of(view: &LockView) -> Option<Leader> {

@@ -46,6 +46,13 @@ pub enum Error {
         /// What is wrong with it.
         why: String,
     },
+    /// Work was still running at the time limit of a `close`. Its locks are not renewed any more, and expire.
+    #[error("not released in time, and left to expire: {}", names.join(", "))]
+    #[non_exhaustive]
+    StillHeld {
+        /// The locks and resources.
+        names: Vec<String>,
+    },
 }
 
 /// A request that the server or the library refuses.
@@ -60,11 +67,13 @@ pub struct Refusal {
     pub field: Option<String>,
     /// When to try again; `None`: never.
     pub retry_after: Option<Duration>,
+    /// The name of the exceeded limit, such as `requests_per_second`.
+    pub limit: Option<String>,
 }
 
 impl Refusal {
     pub(crate) fn new(code: Code, detail: impl Into<String>) -> Self {
-        Refusal { code, detail: detail.into(), field: None, retry_after: None }
+        Refusal { code, detail: detail.into(), field: None, retry_after: None, limit: None }
     }
 
     pub(crate) fn field(field: &str, detail: impl Into<String>) -> Self {
@@ -311,10 +320,13 @@ pub enum LossReason {
     Broken(Force),
     /// Another process has taken it over.
     HandedOver,
-    /// It could not be renewed in time, because the server was unreachable. Another client may hold the lock now.
+    /// It could not be renewed in time, and another client can get the lock after the [grace](crate::Connect::grace).
+    /// [`Stop::Lost`](crate::Stop::Lost) has the cause.
     Unreachable,
     /// The server does not know it, or no longer knows why it ended.
     Unknown,
+    /// The time of [`Request::at_most`](crate::Request::at_most) is over.
+    AtMost,
 }
 
 impl LossReason {
@@ -358,6 +370,7 @@ impl fmt::Display for LossReason {
             LossReason::Broken(force) => write!(f, "it was ended by {force}"),
             LossReason::HandedOver => f.write_str("another process has taken it over"),
             LossReason::Unreachable => f.write_str("it was not renewed in time"),
+LossReason::AtMost => f.write_str("it was held for longer than `at_most`"),
             LossReason::Unknown => f.write_str(UNKNOWN),
         }
     }

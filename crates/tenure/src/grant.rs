@@ -15,8 +15,12 @@ use crate::internal::calls::{Release, Renew};
 use crate::internal::lease::{
     GrantId, HeldGrant, LeaseKind, LeaseMachine, Phase, SharedLease, Validity, keeper,
 };
+use crate::internal::open_work::{Holding, Registration};
+use crate::internal::thread::Running;
 use crate::internal::{ClientHandle, Denied, Failure, random};
 use crate::recall::Recall;
+use crate::session::Session;
+use crate::stop::Stop;
 use crate::text::IntoText;
 
 mod calls;
@@ -55,10 +59,48 @@ pub struct Grant {
     tokens: BTreeMap<LockName, Token>,
     owner: OwnerText,
     request: RequestId,
-    held: Arc<HeldGrant>,
+    pub(crate) held: Arc<HeldGrant>,
     client: Arc<ClientHandle>,
     /// Whether the server may still have it.
     needs_release: bool,
+    _guards: Box<Guards>,
+}
+
+/// What lasts as long as a grant.
+struct Guards {
+    _in_client: Registration,
+    /// A session ends with its last handle.
+    _in_session: Option<(Registration, Session)>,
+    _at_most: Option<Running<()>>,
+}
+
+/// The settings of a request that concern only the library.
+#[derive(Default)]
+pub(crate) struct GrantOptions {
+    pub(crate) is_reentrant: bool,
+    pub(crate) at_most: Option<Duration>,
+    pub(crate) session: Option<Session>,
+    /// The grants in whose work it is acquired.
+    pub(crate) outer: Vec<Arc<HeldGrant>>,
+}
+
+impl Guards {
+    /// Fails if the client or the session is being closed.
+    fn new(
+        client: &ClientHandle,
+        held: &Arc<HeldGrant>,
+        session: Option<Session>,
+        at_most: Option<Duration>,
+    ) -> Result<Self, Failure> {
+        let holding = || Holding::Grant(held.clone());
+        let in_session = session.as_ref().map(|session| session.work().add(holding()));
+        let end_after = |span| client.start(|client| calls::end_after(client, held.clone(), span));
+        Ok(Guards {
+            _in_client: client.work.add(holding())?,
+            _in_session: in_session.transpose()?.zip(session),
+            _at_most: at_most.map(end_after),
+        })
+    }
 }
 
 impl fmt::Debug for Grant {
@@ -76,7 +118,7 @@ impl Grant {
         client: Arc<ClientHandle>,
         granted: Granted,
         name: LockName,
-        is_reentrant: bool,
+        options: GrantOptions,
     ) -> Result<Self, Failure> {
         let Granted { answer, validity, session, mut pending } = granted;
         let tokens: BTreeMap<_, _> = answer.tokens().into_iter().collect();
@@ -85,25 +127,27 @@ impl Grant {
                 "a grant without its lease or without the requested lock".into(),
             ));
         };
-        pending.settle();
         let lease = match &session {
             Some(session) => session.lease.clone(),
             None => SharedLease::new(
                 client.runtime.clone(),
                 LeaseKind::Grant,
                 answer.ttl.get(),
+                client.options.grace_for(answer.ttl.get()),
                 validity,
             ),
         };
         let entry = lease.add(named_first(&name, &tokens), validity);
-        let release_id = is_reentrant.then(|| random::request_id(&*client.runtime));
-        let held = Arc::new(HeldGrant { entry, secret, release_id, session });
+        let release_id = options.is_reentrant.then(|| random::request_id(&*client.runtime));
+        let outer = options.outer.into();
+        let held = Arc::new(HeldGrant { entry, secret, release_id, session, outer });
+        let _guards = Box::new(Guards::new(&client, &held, options.session, options.at_most)?);
+        pending.settle();
         if held.session.is_none() {
-            client.grants_with_ttl.add(&held);
             keeper::keep_grant(&client, &held);
         }
         let (owner, request) = (answer.owner, answer.request_id);
-        Ok(Grant { name, tokens, owner, request, held, client, needs_release: true })
+        Ok(Grant { name, tokens, owner, request, held, client, needs_release: true, _guards })
     }
 
     /// The lock; of several the one named first.
@@ -138,10 +182,22 @@ impl Grant {
     }
 
     /// Whether it is valid now, and for how long at least. The library counts the time from when it sent the last
-    /// request, with a clock that also runs while the machine sleeps. The grant ends slightly earlier here than at the
-    /// server.
+    /// request, with a clock that also runs while the machine sleeps. The grant ends a [grace](crate::Connect::grace)
+    /// earlier here than at the server.
     pub fn state(&self) -> State {
         state_of(&self.held).expect("a grant is not released while its user has it")
+    }
+
+    /// Resolves when the work has to stop, with the first reason: the grant is lost or recalled, the connection is being
+    /// closed, or the same happens to an [outer lock](crate::Request::under). Never resolves if the grant is released
+    /// before.
+    pub fn stopped(&self) -> impl Future<Output = Stop> + Send + 'static {
+        self.held.clone().stopped()
+    }
+
+    /// The result of [`stopped`](Grant::stopped), if there is one yet.
+    pub fn stop_notice(&self) -> Option<Stop> {
+        self.held.stop_notice()
     }
 
     /// Resolves when the grant is lost: as soon as the server reports it, and at the latest when the grant was not
@@ -189,10 +245,11 @@ impl Grant {
         }
     }
 
-    /// Runs `work` while the grant is valid. If the grant is lost, `work` is dropped before another client can get
-    /// the lock. This works only at an `await`: code that blocks its thread cannot be stopped.
+    /// Runs `work` while the grant is valid. If it or an [outer lock](crate::Request::under) is lost, `work` is dropped
+    /// before another client can get the lock. This works only at an `await`: code that blocks its thread cannot be
+    /// stopped.
     pub async fn protect<F: Future>(&self, work: F) -> Result<F::Output, Loss> {
-        self.held.entry.protect(work).await.map_err(|reason| self.held.loss(reason))
+        self.held.protect(work).await
     }
 
     /// Replaces the note that others see, 1,024 bytes at most.
@@ -222,7 +279,10 @@ impl Grant {
     }
 
     fn update(&self, input: impl FnOnce(&mut LeaseMachine, GrantId)) {
-        self.held.entry.lease.update(|lease, _| input(lease, self.held.entry.id));
+        self.held.entry.lease.update(|lease, now| {
+            lease.advance_grant(self.held.entry.id, now);
+            input(lease, self.held.entry.id);
+        });
     }
 
     /// Makes an exclusive grant shared, at once and with the same token. If this fails, the grant is released.
@@ -295,6 +355,13 @@ impl Grant {
         Ok(GrantHandle::new(self.name.clone(), tokens, lease))
     }
 
+    /// Ends the work without a release, for a caller that goes on with [`Tenure::raw`](crate::Tenure::raw). The lock
+    /// is free at the latest when its session ends or its own TTL is over; `close` does not wait for it.
+    pub fn into_lease(mut self) -> Lease {
+        self.needs_release = false;
+        self.held.secret
+    }
+
     /// Releases the grant and waits for the answer, at most for as long as the grant could have lasted.
     /// [`ReleaseError::Lost`]: it was lost before. Dropping the future releases the grant in the background.
     pub async fn release(mut self) -> Result<(), ReleaseError> {
@@ -322,6 +389,7 @@ impl Grant {
 impl Drop for Grant {
     fn drop(&mut self) {
         self.update(LeaseMachine::finish);
+        self.held.outer.lock().clear();
         if self.needs_release {
             self.client.release_later(&self.held);
         }
@@ -331,13 +399,18 @@ impl Drop for Grant {
 /// `None`: it is released.
 fn state_of(grant: &HeldGrant) -> Option<State> {
     let entry = &grant.entry;
-    let (phase, validity, now) =
-        entry.lease.read(|lease, now| (lease.phase(entry.id, now), lease.validity(), now));
+    let (phase, for_sure, is_overdue) = entry.lease.read(|lease, now| {
+        (
+            lease.phase(entry.id, now),
+            lease.time_left(entry.id, now),
+            now >= lease.validity().overdue_at,
+        )
+    });
     match phase {
         Phase::Released => None,
         Phase::Lost(reason) => Some(State::Lost(grant.loss(reason))),
-        _ if now >= validity.overdue_at => Some(State::Jeopardy { for_sure: validity.left(now) }),
-        _ => Some(State::Held { for_sure: validity.left(now) }),
+        _ if is_overdue => Some(State::Jeopardy { for_sure }),
+        _ => Some(State::Held { for_sure }),
     }
 }
 

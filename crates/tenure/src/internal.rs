@@ -22,6 +22,9 @@
 //! A lock passes three stages. [`acquire`] sends one request under one ID until it is answered. The grant then is an
 //! entry in a lease, which [`lease::keeper`] renews. Whatever a caller drops on the way, answered or not, goes to
 //! [`cleanup`], which releases it in the background. `docs/design/clients.md` has the rules that all this follows.
+//!
+//! A request that waits at a server in a session sends nothing: [`waiters`] passes the news of the session's wait on to
+//! it. Requests and grants are members of [`open_work`], which `close` waits for.
 
 pub(crate) mod acquire;
 pub(crate) mod answer;
@@ -47,7 +50,10 @@ pub(crate) mod http;
 pub(crate) mod injected_bug;
 pub(crate) mod inline;
 pub(crate) mod lease;
+pub(crate) mod logging;
 mod namespace;
+pub(crate) mod nesting;
+pub(crate) mod open_work;
 mod problem;
 pub(crate) mod random;
 pub(crate) mod retry;
@@ -57,6 +63,7 @@ pub(crate) mod simulated;
 pub(crate) mod thread;
 pub(crate) mod timeouts;
 pub(crate) mod url;
+mod waiters;
 mod weak_list;
 
 pub(crate) use client::Client;

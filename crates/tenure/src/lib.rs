@@ -26,6 +26,7 @@
 //! | To | use |
 //! | --- | --- |
 //! | acquire and hold locks | [`Tenure::lock`], [`Request`], [`Grant`] |
+//! | stop work at a loss, a recall or a shutdown | [`Grant::stopped`], [`Tenure::close`] |
 //! | run a task once per hour, in one of many programs | [`Tenure::once`] |
 //! | elect a leader | [`Tenure::election`] |
 //! | store rows with conditional writes | [`Tenure::table`] |
@@ -68,6 +69,7 @@ mod recall;
 mod request;
 mod resources;
 mod session;
+mod stop;
 mod table;
 mod tenure;
 mod text;
@@ -78,7 +80,7 @@ pub use backup::Backup;
 pub use changes::{ChangeStream, Changes, Consumer, Cursor, DispatchError, Event};
 #[allow(deprecated, reason = "programs may use the old name")]
 pub use connect::PATIENCE_DEFAULT;
-pub use connect::{Connect, RETRY_DEFAULT, SESSION_TTL_DEFAULT};
+pub use connect::{CLOSE_LIMIT_DEFAULT, Connect, RETRY_DEFAULT, SESSION_TTL_DEFAULT};
 pub use election::{Election, Leader, Leaders, Leadership};
 pub use error::{
     AcquireError, ConnectError, Cycle, Error, Force, GrantError, Held, Loss, LossReason, Refusal,
@@ -98,6 +100,7 @@ pub use resources::{
     Resources, Work, WorkError,
 };
 pub use session::Session;
+pub use stop::Stop;
 pub use table::{Entry, Expected, Row, Rows, Sync, Table, TableCopy, Tables, WriteError};
 pub use tenure::Tenure;
 pub use text::IntoText;

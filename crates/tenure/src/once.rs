@@ -14,6 +14,9 @@ use crate::owner::Owner;
 use crate::request::{Attempt, Request, Wanted};
 use crate::text::IntoText;
 
+/// How long the library tries to mark a run as stopped, even if its grant is lost.
+const STOP_NOTE_TIME_MIN: Duration = Duration::from_secs(1);
+
 /// A task that runs at most once per interval, in one of all programs; see [`Tenure::once`](crate::Tenure::once). The
 /// next run is possible after nine tenths of the interval, so that the jitter of a timer does not skip one.
 #[must_use = "nothing runs before `run`"]
@@ -57,8 +60,8 @@ impl<'a> Once<'a> {
     }
 
     /// Runs `work` if no program has done so within the interval. If the lock is lost, `work` is dropped as by
-    /// [`Grant::protect`]. The history shows a run as stopped if `work` panics or is dropped or the connection is closed,
-    /// and otherwise as finished.
+    /// [`Grant::protect`]. The history shows a run as stopped if `work` panics or is dropped, and otherwise as
+    /// finished.
     pub async fn run<T>(self, work: impl AsyncFnOnce(&Grant) -> T) -> Result<Turn<T>, RunError> {
         self.run_and_report(work, |_| false).await
     }
@@ -83,10 +86,7 @@ impl<'a> Once<'a> {
             Attempt::Granted(grant) => grant,
             Attempt::Held(held) => return Ok(Turn::Skipped(held)),
         };
-        let (lease, closed) = (Some(grant.lease()), Some(note.stopped("client closed")));
-        let on_close = Arc::new(Renew(RenewRequest { lease, note: closed, ..Default::default() }));
-        client.open_runs.add(&on_close);
-        let mut run = OpenRun { client, grant: Some(grant), note, on_close };
+        let mut run = OpenRun { client, grant: Some(grant), note };
         let grant = run.grant.as_ref().expect("it was just set");
         let done = grant.protect(work(grant)).await?;
         if has_failed(&done) {
@@ -113,17 +113,19 @@ struct OpenRun<'a> {
     client: &'a ClientHandle,
     grant: Option<Grant>,
     note: Note,
-    /// The client sends it if it is closed while this exists.
-    on_close: Arc<Renew>,
 }
 
 impl Drop for OpenRun<'_> {
     fn drop(&mut self) {
         let Some(grant) = self.grant.take() else { return };
-        let (note, on_close) = (self.note.stopped("cancelled"), self.on_close.clone());
+        let (lease, note) = (Some(grant.lease()), Some(self.note.stopped("cancelled")));
+        let call = Renew(RenewRequest { lease, note, ..RenewRequest::default() });
+        let client = Arc::clone(self.client);
         self.client.runtime.spawn(Box::pin(async move {
-            drop(grant.set_note(note).await);
-            drop(on_close);
+            // The server may still have a lost grant, and a release without the note counts as finished.
+            let pointless =
+                futures::future::join(grant.lost(), client.runtime.sleep(STOP_NOTE_TIME_MIN));
+            drop(client.retry_until(&call, pointless).await);
         }));
     }
 }

@@ -49,7 +49,9 @@ impl<'a> Raw<'a> {
         let lifetime = Lifetime::Raw(request.ttl.map(Seconds::get));
         Ok(self
             .client
-            .start(|client| acquire::acquire(client, request, lifetime, wait))
+            .start(|client| {
+                client.work.clone().run_request(acquire::acquire(client, request, lifetime, wait))
+            })
             .await??
             .into_answer())
     }

@@ -7,11 +7,11 @@ use tenure_api::{AcquireRequest, Mode, Seconds, Wanted as WireWanted};
 use tenure_core::{Lease, LockName, Note, Permits, Weight};
 
 use crate::error::{AcquireError, Error, Held, Refusal, ReleaseError, RunError};
-use crate::grant::Grant;
+use crate::grant::{Grant, GrantOptions};
 use crate::internal::ClientHandle;
 use crate::internal::acquire::{Lifetime, acquire};
 use crate::internal::inline::InlineCall;
-use crate::internal::{Denied, Failure};
+use crate::internal::{Denied, Failure, nesting};
 use crate::owner::Owner;
 use crate::session::Session;
 use crate::text::IntoText;
@@ -99,6 +99,7 @@ struct RequestParams {
     session: Option<Session>,
     /// `None`: without limit.
     wait: Option<Duration>,
+    at_most: Option<Duration>,
 }
 
 /// The result of [`Request::try_acquire`]. That a lock is held by others is a normal result, not an error.
@@ -132,7 +133,7 @@ impl<'a> Request<'a> {
                 return Err(Refusal::field("locks", "must name 1 to 256 locks"));
             }
             let body = AcquireRequest { locks: Some(locks), ..AcquireRequest::default() };
-            Ok(RequestParams { body, session: None, wait: None })
+            Ok(RequestParams { body, session: None, wait: None, at_most: None })
         });
         Request { client, params }
     }
@@ -169,7 +170,8 @@ impl<'a> Request<'a> {
         self.set(|params| params.body.ttl = Some(Seconds(ttl)))
     }
 
-    /// How long [`acquire`](Request::acquire) waits at most. The default is to wait without limit.
+    /// How long [`acquire`](Request::acquire) waits at most. The default is to wait without limit. The call ends at
+    /// most [a second](crate::Connect::wait_allowance) later, also if the backend is away.
     pub fn wait(self, at_most: Duration) -> Self {
         self.set(|params| params.wait = Some(at_most))
     }
@@ -184,6 +186,10 @@ impl<'a> Request<'a> {
 
     /// The lease of locks whose holder waits for this program, such as the command that started it. A request that
     /// would wait for these locks is refused as a deadlock.
+    ///
+    /// If it is the [lease](Grant::lease) of a grant of this connection, that is an *outer lock*: the new grant gets its
+    /// [stop notice](Grant::stopped), too. Inside [`run`](Request::run) and [`Grant::protect`], their grant is an outer
+    /// lock without this call.
     pub fn under(self, lease: Lease) -> Self {
         self.set(|params| params.body.under = Some(lease))
     }
@@ -209,6 +215,12 @@ impl<'a> Request<'a> {
     /// Keeps the lock closed until this time after it was granted, even if it is released earlier.
     pub fn at_least(self, span: Duration) -> Self {
         self.set(|params| params.body.at_least = Some(Seconds(span)))
+    }
+
+    /// Bounds work that hangs or leaks its grant: the grant is lost after this time, and released a
+    /// [grace](crate::Connect::grace) later, even if the work still runs.
+    pub fn at_most(self, span: Duration) -> Self {
+        self.set(|params| params.at_most = Some(span))
     }
 
     /// A note for people who see or wait for the lock, 1,024 bytes at most. The default is the connection's note.
@@ -239,7 +251,7 @@ impl<'a> Request<'a> {
     /// [`Grant::protect`].
     pub async fn run<T>(self, work: impl AsyncFnOnce(&Grant) -> T) -> Result<T, RunError> {
         let grant = self.acquire().await?;
-        let done = grant.protect(work(&grant)).await?;
+        let done = grant.protect(async { work(&grant).await }).await?;
         match grant.release().await {
             // An unknown result of the release does not concern the work: it was done in time.
             Ok(()) | Err(ReleaseError::Unknown(_)) => Ok(done),
@@ -248,7 +260,7 @@ impl<'a> Request<'a> {
     }
 
     fn start(self) -> Result<InlineCall<Result<Grant, Failure>>, Error> {
-        let (RequestParams { mut body, session, wait }, client) =
+        let (RequestParams { mut body, session, wait, at_most }, client) =
             (self.params?, self.client.clone());
         let lifetime = match (&session, body.ttl) {
             (Some(_), Some(_)) => {
@@ -268,14 +280,23 @@ impl<'a> Request<'a> {
             body.name = Some(first.name.clone());
             (body.mode, body.permits, body.weight) = (first.mode, first.permits, first.weight);
         }
+        let mut outer = nesting::enclosing_blocks();
+        outer.extend(body.under.and_then(|lease| client.work.find(lease)));
+        let options = GrantOptions {
+            is_reentrant,
+            at_most,
+            session,
+            outer: nesting::with_outer_grants(&outer),
+        };
         Ok(self.client.start_inline(|inner| {
-            let granted = acquire(inner, body, lifetime, wait);
-            async move {
-                let granted = granted.await?;
-                // Not sooner: a session ends with its last handle.
-                drop(session);
-                Grant::keep(client, granted, first.name, is_reentrant)
+            let mut granted = acquire(inner, body, lifetime, wait);
+            if let Some(session) = &options.session {
+                granted = Box::pin(session.work().clone().run_request(granted));
             }
+            let work = client.work.clone();
+            work.run_request(
+                async move { Grant::keep(client, granted.await?, first.name, options) },
+            )
         }))
     }
 }

@@ -7,16 +7,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tenure_core::SessionId;
+use tokio::sync::oneshot;
 
+use crate::connect::CLOSE_LIMIT_DEFAULT;
 use crate::error::{Error, SessionEnd};
-use crate::internal::ClientHandle;
 use crate::internal::cleanup::{CleanupTask, GiveUpAt, PendingSessionEnd};
-
+use crate::internal::client::closing::unconfirmed;
 use crate::internal::lease::{SessionState, keeper};
+use crate::internal::open_work::OpenWork;
+use crate::internal::{ClientHandle, nesting};
 
 /// A lifetime that several grants and rows share; see [`Tenure::session`](crate::Tenure::session). All locks that
 /// were acquired [in it](crate::Request::in_session) are released when it ends. The library keeps it alive until the
-/// last clone is dropped or it is [closed](Session::close).
+/// last clone and its last grant are dropped, or it is [closed](Session::close).
 #[derive(Clone)]
 pub struct Session {
     shared: Arc<SharedSession>,
@@ -25,6 +28,7 @@ pub struct Session {
 struct SharedSession {
     state: Arc<SessionState>,
     client: Arc<ClientHandle>,
+    work: Arc<OpenWork>,
     /// Whether the server has confirmed its end.
     is_closed: AtomicBool,
 }
@@ -42,7 +46,8 @@ impl Session {
         let open = |inner: Arc<crate::internal::Client>| async move {
             let state = inner.open_session(ttl, inner.now(), Some(Duration::ZERO)).await?;
             let is_closed = AtomicBool::new(false);
-            let shared = SharedSession { state, client: its_client, is_closed };
+            let shared =
+                SharedSession { state, client: its_client, work: Arc::default(), is_closed };
             Ok(Session { shared: Arc::new(shared) })
         };
         client.start(open).await?
@@ -50,6 +55,10 @@ impl Session {
 
     pub(crate) fn state(&self) -> Arc<SessionState> {
         self.shared.state.clone()
+    }
+
+    pub(crate) fn work(&self) -> &Arc<OpenWork> {
+        &self.shared.work
     }
 
     /// Its id, which is no secret.
@@ -78,21 +87,45 @@ impl Session {
     /// Resolves when it has ended, with the reason.
     pub fn ended(&self) -> impl Future<Output = SessionEnd> + Send + 'static {
         let state = self.state();
-        async move {
-            state.lease.over().await;
-            state.ended().expect("it is over")
-        }
+        async move { state.over().await }
     }
 
-    /// Ends it, releases all that it holds, and waits for the server's answer.
+    /// Closes it within 10 s; see [`Session::close_within`].
     pub async fn close(self) -> Result<(), Error> {
-        let state = self.state();
-        self.shared
-            .client
-            .start(|client| async move { client.end_session(&state).await })
-            .await??;
-        self.shared.is_closed.store(true, Ordering::Release);
-        Ok(())
+        self.close_within(CLOSE_LIMIT_DEFAULT).await
+    }
+
+    /// Tells the work under its grants to stop, waits until they are released, and ends it, as
+    /// [`Tenure::close_within`](crate::Tenure::close_within) does for a connection.
+    pub async fn close_within(self, limit: Duration) -> Result<(), Error> {
+        let (shared, blocks) = (self.shared.clone(), nesting::enclosing_blocks());
+        let (deadline, ended) = (shared.client.now() + limit, shared.clone().end_after_work());
+        let closing = self.shared.client.start(|client| async move {
+            if client.runtime.until(deadline, shared.work.ended_except(&blocks)).await.is_none() {
+                shared.work.abandon().inspect_err(|_| shared.state.end(SessionEnd::Closed))?;
+            }
+            if shared.work.has_holdings() {
+                return Ok(());
+            }
+            let result = client.runtime.until(deadline, ended).await.and_then(Result::ok);
+            result.ok_or_else(|| unconfirmed(limit))?
+        });
+        closing.await?
+    }
+}
+
+impl SharedSession {
+    /// Ends the session in the background after its last release.
+    fn end_after_work(self: Arc<Self>) -> oneshot::Receiver<Result<(), Error>> {
+        let (sender, ended) = oneshot::channel();
+        self.work.begin_closing();
+        self.client.runtime.clone().spawn(Box::pin(async move {
+            self.work.ended_except(&[]).await;
+            let result = self.client.end_session(&self.state).await;
+            self.is_closed.fetch_or(result.is_ok(), Ordering::Release);
+            let _unread = sender.send(result);
+        }));
+        ended
     }
 }
 

@@ -8,11 +8,11 @@ use tenure_core::{LockName, Permits, RequestId};
 
 use crate::admin::Admin;
 use crate::changes::Changes;
-use crate::connect::Connect;
+use crate::connect::{CLOSE_LIMIT_DEFAULT, Connect};
 use crate::election::Election;
 use crate::error::{ConnectError, Error, GrantError, Loss, Refusal};
-use crate::grant::Grant;
 use crate::grant::handle::GrantHandle;
+use crate::grant::{Grant, GrantOptions};
 use crate::internal::ClientHandle;
 use crate::internal::Denied;
 use crate::internal::acquire::{self, Lifetime};
@@ -147,9 +147,12 @@ impl Tenure {
         let (name, token, lease) = handle.open()?;
         let names = [name.clone()].into_iter().chain(handle.other_names()).collect();
         let (client, first) = (self.client.clone(), name.clone());
-        let taken_over = self.client.start(|inner| async move {
-            let granted = acquire::take_over(inner, names, lease, Lifetime::DefaultSession).await?;
-            Grant::keep(client, granted, first, false)
+        let taken_over = self.client.start(|inner| {
+            inner.work.clone().run_request(async move {
+                let granted =
+                    acquire::take_over(inner, names, lease, Lifetime::DefaultSession).await?;
+                Grant::keep(client, granted, first, GrantOptions::default())
+            })
         });
         taken_over.await?.map_err(|failure| match failure.denial().cloned() {
             Some(Denied::Lost(reason)) => GrantError::Lost(Loss { name, token, reason }),
@@ -179,9 +182,19 @@ impl Tenure {
         Raw::new(&self.client)
     }
 
-    /// Releases everything, ends the session, and waits for the answers, 5 s at most. Remaining clones and grants
-    /// cannot be used any more. A directory (`file:`) can be opened again afterwards.
+    /// Closes the connection within 10 s; see [`Tenure::close_within`].
     pub async fn close(self) -> Result<(), Error> {
-        self.client.close().await
+        self.close_within(CLOSE_LIMIT_DEFAULT).await
+    }
+
+    /// Refuses new acquires, ends waiting ones, and tells all work to [stop](Grant::stopped). Renews the grants until
+    /// each is released or dropped, and then ends the session. Remaining clones cannot be used any more, and a
+    /// directory (`file:`) can be opened again.
+    ///
+    /// No lock is released under running work. After `limit`, the remaining grants are lost and left to expire, and
+    /// this returns [`Error::StillHeld`]. Inside [`Request::run`] or [`Grant::protect`], it does not wait for that
+    /// grant. Then, and if the future is dropped, the session ends after the last release.
+    pub async fn close_within(self, limit: Duration) -> Result<(), Error> {
+        self.client.close(limit).await
     }
 }

@@ -7,13 +7,14 @@ use futures::future::BoxFuture;
 use tenure_api::{ConvertRequest, Grant, HandOverRequest, Mode, Seconds};
 use tenure_core::{LockName, Token, limits};
 
+use crate::error::LossReason;
 use crate::internal::call::Call;
 use crate::internal::calls::{Convert, HandOver};
 use crate::internal::cleanup::{AbandonedRequest, GiveUpAt, PendingRequests};
 use crate::internal::lease::{HeldGrant, Validity};
 use crate::internal::retry::waiting::{NextStep, next_poll};
 use crate::internal::timeouts::HOLD_MAX;
-use crate::internal::{Client, Denied, Failure, random};
+use crate::internal::{Client, Denied, Failure, logging, random};
 
 /// Sends a call about a grant until it is answered or the grant is lost.
 pub(super) async fn while_held<C: Call>(
@@ -64,7 +65,7 @@ pub(super) fn convert(
         loop {
             let sent = client.now();
             match while_held(&client, &grant, &call).await {
-                Err(failure) if failure.denial() == Some(&Denied::Waiting) => {}
+                Err(failure) if matches!(failure.denial(), Some(Denied::Waiting(_))) => {}
                 answer => {
                     return answer
                         .map(|answer| (answer.clone(), Validity::of_grant(sent, &answer)));
@@ -79,12 +80,28 @@ pub(super) fn convert(
     })
 }
 
+/// Reports the loss of a grant after `span`, and releases it when its work has had the grace to stop.
+pub(super) fn end_after(
+    client: Arc<Client>,
+    grant: Arc<HeldGrant>,
+    span: Duration,
+) -> BoxFuture<'static, ()> {
+    let end = client.now() + span;
+    grant.entry.lease.update(|lease, _| lease.limit(grant.entry.id, end));
+    Box::pin(async move {
+        client.runtime.sleep_until(end).await;
+        let loss = grant.lose(LossReason::AtMost);
+        logging::log(move || tracing::warn!(event = "held_too_long", %loss));
+        client.runtime.sleep(client.options.grace_for(grant.entry.lease.ttl)).await;
+        client.release_later(&grant);
+    })
+}
+
 /// Injects the bug `KeepsOldValidityAfterUpgrade`.
 #[cfg(feature = "simulation")]
 pub(super) fn inject_old_validity(client: &Client, grant: &Arc<HeldGrant>) {
     use futures::FutureExt;
 
-    use crate::error::LossReason;
     use crate::internal::injected_bug::InjectedBug;
 
     if client.options.injected_bug == Some(InjectedBug::KeepsOldValidityAfterUpgrade)

@@ -1,24 +1,31 @@
 //! Acquires locks: sends the request, repeats it under the same ID until it is answered, and gives it up if the caller
 //! stops waiting.
 
+mod attempts;
+pub(super) mod batches;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_api::{AcquireRequest, Code, Grant, HandOverRequest, Seconds};
 use tenure_core::{Lease, LockName, RequestId, limits};
+use tenure_runtime::Moment;
 
-use super::call::Call;
-use super::calls::{Acquire, HandOver};
+use super::calls::HandOver;
 use super::cleanup::{AbandonedRequest, GiveUpAt, PendingRequests};
 use super::lease::{SessionState, Validity};
+use super::retry::Backoff;
 use super::retry::waiting::RetryState;
-use super::timeouts::HOLD_MAX;
 use super::{Client, Denied, Failure, random};
-use crate::error::LossReason;
+use crate::error::{Held, LossReason};
+use attempts::Outcome;
+use batches::Position;
 
 /// How often a request is repeated under a new ID because the old one, or its session, has ended.
 const NEW_IDS_MAX: u32 = 3;
+/// A shorter rest of a wait is not worth a new request: the clocks of client and server differ.
+const WAIT_LEFT_MIN: Duration = Duration::from_millis(250);
 
 /// What a grant lasts as long as.
 pub(crate) enum Lifetime {
@@ -52,12 +59,13 @@ impl Lifetime {
     async fn begin_request(
         &self,
         client: &Arc<Client>,
+        began: Moment,
         wait: Option<Duration>,
     ) -> Result<(RequestId, GiveUpAt), Failure> {
         let without_session =
             |ttl| Ok((random::request_id(&*client.runtime), GiveUpAt::after(client.now(), ttl)));
         let session = match self {
-            Lifetime::DefaultSession => client.session(wait).await?,
+            Lifetime::DefaultSession => client.session(began, wait).await?,
             Lifetime::Session(session) => match session.ended() {
                 Some(end) => return Err(Denied::SessionEnded(end).into()),
                 None => session.clone(),
@@ -73,47 +81,139 @@ impl Lifetime {
 /// one is used.
 pub(crate) fn acquire(
     client: Arc<Client>,
-    mut body: AcquireRequest,
+    body: AcquireRequest,
     lifetime: Lifetime,
     wait: Option<Duration>,
 ) -> BoxFuture<'static, Result<Granted, Failure>> {
-    Box::pin(async move {
-        let (began, given_id, mut new_ids) = (client.now(), body.request_id.take(), 0);
-        // An owner for each request, so that the tasks of one program exclude each other.
-        let new_owner = !matches!(lifetime, Lifetime::Raw(_));
+    let waits_in_session = matches!(lifetime, Lifetime::DefaultSession | Lifetime::Session(_))
+        && wait != Some(Duration::ZERO)
+        && client.is_remote();
+    // Outside of the future, so that the order is that of the calls.
+    let first = lock_names(&body).next().filter(|_| waits_in_session);
+    let position = first.map(|name| Position::last(client.clone(), name.clone()));
+    let began = client.now();
+    Box::pin(Acquisition { client, body, lifetime, began, wait, position, held: None }.run())
+}
+
+/// One call for locks, which may need several requests.
+struct Acquisition {
+    client: Arc<Client>,
+    body: AcquireRequest,
+    lifetime: Lifetime,
+    began: Moment,
+    wait: Option<Duration>,
+    /// `None`: it does not use the session's wait.
+    position: Option<Position>,
+    /// Why it had to wait, when the server last said so.
+    held: Option<Held>,
+}
+
+impl Acquisition {
+    async fn run(mut self) -> Result<Granted, Failure> {
+        let (mut new_ids, mut backoff) = (0, Backoff::default());
         loop {
-            let (id, give_up_at) = lifetime.begin_request(&client, wait).await?;
-            let id = given_id.clone().unwrap_or(id);
-            let wait_left = wait.map(|wait| wait.saturating_sub(client.now().since(began)));
-            let server_wait = wait_left.unwrap_or(limits::WAIT_MAX).min(limits::WAIT_MAX);
-            let call = Acquire(AcquireRequest {
-                session: give_up_at.session().map(|session| session.handle).or(body.session),
-                owner: body.owner.clone().or_else(|| new_owner.then(|| client.names.owner("o"))),
-                wait: Some(Seconds(server_wait)),
-                hold: Some(Seconds(server_wait.min(HOLD_MAX))),
-                request_id: Some(id.clone()),
-                ..body.clone()
-            });
-            let several = body.locks.iter().flatten().map(|wanted| &wanted.name);
-            let names = body.name.iter().chain(several).cloned().collect();
-            let requests = vec![AbandonedRequest { names, request: id, give_up_at }];
-            let failure = match send(&client, call, requests, wait_left).await {
+            let failure = match self.request().await {
                 Ok(granted) => return Ok(granted),
                 Err(failure) => failure,
             };
+            let has_time = self.wait_left().is_none_or(|left| left >= WAIT_LEFT_MIN);
             match failure.denial() {
-                _ if is_under_unknown(&failure) && body.under.is_some() => body.under = None,
-                _ if given_id.is_some() => return Err(failure),
-                // The server was away for so long that the request or its session has ended.
+                _ if is_under_unknown(&failure) && self.body.under.is_some() => {
+                    self.body.under = None
+                }
+                _ if self.body.request_id.is_some() => return Err(failure),
+                // The request or its session has ended. A new request also learns the present holders.
                 Some(Denied::Finished(..) | Denied::SessionEnded(_)) if new_ids < NEW_IDS_MAX => {
                     new_ids += 1;
                 }
-                // The longest wait that a server allows is over, but the caller waits longer.
-                Some(Denied::TimedOut(_)) if wait_left.is_none_or(|left| left > server_wait) => {}
+                // For example, the longest wait that a server allows is over.
+                Some(Denied::TimedOut(_) | Denied::Finished(..)) if has_time => {
+                    let delay = backoff.next(Duration::ZERO, self.client.runtime.random());
+                    self.client.runtime.sleep(delay.min(WAIT_LEFT_MIN)).await;
+                }
+                Some(Denied::Held(held) | Denied::TimedOut(held)) if self.held.is_some() => {
+                    return Err(self.timed_out(held.clone()));
+                }
                 _ => return Err(failure),
             }
         }
-    })
+    }
+
+    /// Sends one request under one ID until it is answered or the caller's time is over.
+    async fn request(&mut self) -> Result<Granted, Failure> {
+        let client = self.client.clone();
+        let (id, give_up_at) = self.lifetime.begin_request(&client, self.began, self.wait).await?;
+        let request = self.body.request_id.clone().unwrap_or(id);
+        let session = give_up_at.session().cloned();
+        let body = self.complete_body(request.clone(), session.as_deref());
+        let names = lock_names(&body).cloned().collect();
+        let abandoned = AbandonedRequest { names, request: request.clone(), give_up_at };
+        let pending = PendingRequests::new(client.clone(), vec![abandoned]);
+        // Without a limit for the wait, the time for retries begins anew with each request.
+        let began = self.wait.map_or_else(|| client.now(), |_| self.began);
+        let mut state = RetryState::new(began, self.wait, client.options.retry);
+        let deadline = client.deadline(self.began, self.wait);
+        let outcome = client.until(deadline, self.send(body, session.as_deref(), &mut state)).await;
+        self.held = state.held.take().or(self.held.take());
+        let answered_at = session.as_ref().map(|session| session.waiters.answered_at());
+        let outcome = match (outcome, &self.held) {
+            (Some(outcome), _) => outcome,
+            (None, Some(held)) if state.was_answered_at_end(answered_at) => {
+                return Err(self.timed_out(held.clone()));
+            }
+            (None, _) => Err(state.interrupt()),
+        };
+        conclude(outcome, &state, request, session, pending)
+    }
+
+    async fn send(
+        &mut self,
+        body: AcquireRequest,
+        session: Option<&SessionState>,
+        state: &mut RetryState,
+    ) -> Outcome {
+        let client = &self.client;
+        let (answer, validity) = match session.zip(self.position.as_mut()) {
+            // Boxed, so that other calls do not carry the memory of this future.
+            Some((session, position)) => {
+                Box::pin(attempts::with_session_wait(client, session, position, body, state))
+                    .await?
+            }
+            None => attempts::with_held_request(client, body, state).await?,
+        };
+        if let Some(session) = session {
+            // A grant in a session that is overdue would be lost at once.
+            session.revalidated(validity).await.map_err(Denied::SessionEnded)?;
+        }
+        Ok((answer, validity))
+    }
+
+    fn complete_body(&self, request: RequestId, session: Option<&SessionState>) -> AcquireRequest {
+        // An owner for each request, so that the tasks of one program exclude each other.
+        let needs_owner = !matches!(self.lifetime, Lifetime::Raw(_));
+        let body = self.body.clone();
+        AcquireRequest {
+            session: session.map(|session| session.handle).or(body.session),
+            owner: body.owner.or_else(|| needs_owner.then(|| self.client.names.owner("o"))),
+            wait: Some(Seconds(self.wait_left().unwrap_or(limits::WAIT_MAX).min(limits::WAIT_MAX))),
+            request_id: Some(request),
+            ..body
+        }
+    }
+
+    fn wait_left(&self) -> Option<Duration> {
+        self.wait.map(|wait| wait.saturating_sub(self.client.now().since(self.began)))
+    }
+
+    /// The server knows only how long the last request has waited.
+    fn timed_out(&self, held: Held) -> Failure {
+        let waited = held.waited.max(self.wait.unwrap_or_default());
+        Denied::TimedOut(Held { waited, ..held }).into()
+    }
+}
+
+fn lock_names(body: &AcquireRequest) -> impl Iterator<Item = &LockName> {
+    body.name.iter().chain(body.locks.iter().flatten().map(|wanted| &wanted.name))
 }
 
 /// Whether the server is too old to know the field `under`.
@@ -130,9 +230,9 @@ pub(crate) fn take_over(
     lifetime: Lifetime,
 ) -> BoxFuture<'static, Result<Granted, Failure>> {
     Box::pin(async move {
-        let mut new_ids = 0;
+        let (mut new_ids, no_wait) = (0, Some(Duration::ZERO));
         loop {
-            let (id, give_up_at) = lifetime.begin_request(&client, Some(Duration::ZERO)).await?;
+            let (id, give_up_at) = lifetime.begin_request(&client, client.now(), no_wait).await?;
             let body = HandOverRequest {
                 lease,
                 session: give_up_at.session().map(|session| session.handle),
@@ -141,7 +241,12 @@ pub(crate) fn take_over(
             };
             let requests = AbandonedRequest::of_each(names.iter().cloned(), &id, &give_up_at);
             let call = HandOver { name: names[0].clone(), body };
-            let failure = match send(&client, call, requests, Some(Duration::ZERO)).await {
+            let pending = PendingRequests::new(client.clone(), requests);
+            let mut state = RetryState::new(client.now(), no_wait, client.options.retry);
+            let answer = client.wait_for_answer(call, &mut state, |_, _| {}).await;
+            let outcome = answer.map(|(answer, sent)| attempts::with_validity(answer, sent));
+            let session = give_up_at.session().cloned();
+            let failure = match conclude(outcome, &state, id, session, pending) {
                 Ok(granted) => return Ok(granted),
                 Err(failure) => failure,
             };
@@ -162,22 +267,16 @@ pub(crate) fn take_over(
     })
 }
 
-/// Sends one request under one ID until it is answered. `requests` give it up, unless it certainly holds nothing.
-async fn send<C: Call<Answer = Grant>>(
-    client: &Arc<Client>,
-    call: C,
-    requests: Vec<AbandonedRequest>,
-    wait: Option<Duration>,
+/// The result of a request after its last attempt. `pending` gives a failed one up, unless it certainly holds nothing.
+fn conclude(
+    outcome: Outcome,
+    state: &RetryState,
+    request: RequestId,
+    session: Option<Arc<SessionState>>,
+    mut pending: PendingRequests,
 ) -> Result<Granted, Failure> {
-    let (request, session) =
-        (requests[0].request.clone(), requests[0].give_up_at.session().cloned());
-    let mut pending = PendingRequests::new(client.clone(), requests);
-    let mut state = RetryState::new(client.now(), wait, client.options.retry);
-    let failure = match client.wait_for_answer(call, &mut state, |_, _| {}).await {
-        Ok((answer, sent)) => {
-            let validity = Validity::of_grant(sent, &answer);
-            return Ok(Granted { answer, validity, session, pending });
-        }
+    let failure = match outcome {
+        Ok((answer, validity)) => return Ok(Granted { answer, validity, session, pending }),
         Err(failure) => failure,
     };
     if state.holds_nothing_after(&failure) {

@@ -109,8 +109,24 @@ calls! {
     ReleaseMany(ReleaseRequest) -> Many, |c, b| Repeatable,
     HttpCall::post("/v1/release", &c.0), b.service.release_many(&b.identity, c.0);
 
-    OpenSession(OpenSessionRequest) -> SessionOpened, |c, b| Repeatable,
-    HttpCall::post("/v1/sessions", &c.0), b.service.open_session(&b.identity, c.0);
+    OpenSession(OpenSessionRequest) -> SessionStart, |c, b| Repeatable,
+    HttpCall::post("/v1/sessions", &c.0), b.service.start_session(&b.identity, c.0);
+
+    /// The names in its requests and results have the prefix of the URL.
+    AcquireInSession { id: SessionId, body: SessionAcquireRequest } -> AcquireResults, |c, b| Repeatable,
+    HttpCall::post(format!("/v1/sessions/{}/acquire", c.id), &c.body),
+    b.service.acquire_in_session(&b.identity, c.body);
+
+    /// The names in `granted` and `changed` keep the prefix of the URL.
+    WaitInSession { id: SessionId, body: SessionWaitRequest, hold: Duration } -> SessionUpdates,
+    |c, b| CallKind::SessionWait,
+    HttpCall::post(format!("/v1/sessions/{}/wait", c.id), &c.body), b.service.wait_in_session(&b.identity, c.body), {
+        fn hold(&self) -> Duration { self.hold }
+        fn shorten(updates: &mut SessionUpdates, shorten: Shorten<'_>) {
+            updates.lost.iter_mut().map(|lost| &mut lost.name).for_each(shorten);
+            updates.recalled.iter_mut().map(|recalled| &mut recalled.name).for_each(shorten);
+        }
+    };
 
     KeepAlive(SessionHandle) -> KeptAlive, |c, b| Renewal,
     HttpCall::post(format!("/v1/sessions/{}/keepalive", c.0.id), &KeepAliveRequest { session: Some(c.0) }),

@@ -1,5 +1,6 @@
 //! What all parts of one connected program share: the router, its sessions, and the cleanup in the background.
 
+pub(crate) mod closing;
 mod sending;
 mod sessions;
 mod streams;
@@ -7,33 +8,34 @@ mod streams;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all, pending};
 use tenure_core::Note;
 use tenure_runtime::{Moment, Runtime};
-use tokio::sync::{Mutex, oneshot, watch};
+use tokio::sync::{Mutex, watch};
 
-use super::calls::Renew;
-use super::cleanup::{Cleanup, CleanupTask};
+use super::acquire::batches::Batches;
+use super::cleanup::Cleanup;
 use super::inline::InlineCalls;
-use super::lease::{HeldGrant, Phase, SessionState};
+use super::lease::SessionState;
+use super::open_work::OpenWork;
 use super::random::UniqueNames;
 use super::retry::RetryLimits;
 use super::router::Router;
+use super::timeouts::ANSWER_MAX;
 use super::weak_list::WeakList;
 use super::{Failure, Namespace};
-use crate::error::{Error, LossReason};
+use crate::error::Error;
 use crate::reachability::Reachability;
 
-/// Longest time that closing takes.
-const CLOSE_MAX: Duration = Duration::from_secs(5);
-/// The part of it for the notes of jobs.
-const STOP_RUNS_MAX: Duration = Duration::from_secs(1);
+/// Longest grace, unless the user sets one.
+const GRACE_DEFAULT_MAX: Duration = Duration::from_secs(5);
 
 /// What the user has set.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientOptions {
     /// How long a session lives without a keep-alive.
     pub(crate) session_ttl: Duration,
+    /// `None`: it depends on the TTL.
+    pub(crate) grace: Option<Duration>,
     /// Describes this program to others.
     pub(crate) note: Option<Note>,
     pub(crate) retry: RetryLimits,
@@ -41,6 +43,13 @@ pub(crate) struct ClientOptions {
     pub(crate) reachability: Option<Reachability>,
     #[cfg(feature = "simulation")]
     pub(crate) injected_bug: Option<crate::internal::injected_bug::InjectedBug>,
+}
+
+impl ClientOptions {
+    /// The time that work has to stop, under a lease with this TTL.
+    pub(crate) fn grace_for(&self, ttl: Duration) -> Duration {
+        self.grace.unwrap_or((ttl / 4).min(GRACE_DEFAULT_MAX)).min(ttl / 2)
+    }
 }
 
 /// A client of one backend. Its futures run on its runtime, unless [`Client::is_remote`].
@@ -51,10 +60,8 @@ pub(crate) struct Client {
     pub(crate) cleanup: Cleanup,
     pub(crate) inline_calls: InlineCalls,
     pub(crate) names: UniqueNames,
-    /// The grants that belong to no session.
-    pub(crate) grants_with_ttl: WeakList<HeldGrant>,
-    /// For each job that has not ended, the renewal that marks its run as stopped.
-    pub(crate) open_runs: WeakList<Renew>,
+    pub(crate) work: Arc<OpenWork>,
+    pub(super) batches: Batches,
     #[cfg(feature = "testing")]
     pub(crate) faults: super::faults::Faults,
     router: Arc<Router>,
@@ -62,8 +69,10 @@ pub(crate) struct Client {
     session: Mutex<Option<Arc<SessionState>>>,
     /// All sessions, that one included.
     sessions: WeakList<SessionState>,
-    /// Locked while it is being closed.
-    closing: Mutex<()>,
+    /// Why the last attempt to open a session has failed.
+    session_failure: parking_lot::Mutex<Option<Failure>>,
+    /// `None` until the client is closed and its backend has stopped.
+    close_result: watch::Sender<Option<Result<(), Error>>>,
     is_closed: watch::Sender<bool>,
 }
 
@@ -83,14 +92,15 @@ impl Client {
             options,
             cleanup,
             inline_calls: InlineCalls::default(),
-            grants_with_ttl: WeakList::default(),
-            open_runs: WeakList::default(),
+            work: Arc::default(),
+            batches: Batches::default(),
             #[cfg(feature = "testing")]
             faults: Default::default(),
             router,
             session: Mutex::default(),
             sessions: WeakList::default(),
-            closing: Mutex::default(),
+            session_failure: parking_lot::Mutex::default(),
+            close_result: watch::Sender::default(),
             is_closed: watch::Sender::default(),
         });
         let own = client.clone();
@@ -121,42 +131,32 @@ impl Client {
         if *self.is_closed.borrow() { Err(Failure::closed()) } else { Ok(()) }
     }
 
-    /// Releases all grants, ends all sessions and stops the backend, within [`CLOSE_MAX`].
-    pub(crate) fn close(&self) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move {
-            let _one_at_a_time = self.closing.lock().await;
-            if self.check_open().is_err() {
-                return Ok(());
-            }
-            let deadline = self.now() + CLOSE_MAX;
-            self.stop_runs().await;
-            for grant in self.grants_with_ttl.all() {
-                if grant.entry.phase() == Phase::Held {
-                    self.release_later(&grant);
-                    grant.lose(LossReason::SessionEnded);
-                }
-            }
-            let (done, is_done) = oneshot::channel();
-            self.cleanup.add(CleanupTask::Flush(done));
-            let released = self.runtime.until(deadline, is_done).await;
-            let mut sessions = self.sessions.all();
-            sessions.retain(|session| session.ended().is_none());
-            let ends = join_all(sessions.iter().map(|session| self.end_session(session)));
-            let ended = self.runtime.until(deadline, ends).await;
-            self.is_closed.send_replace(true);
-            // They end with the runtime, whose timers they use. Later calls fail before they need one.
-            self.inline_calls.move_all(&*self.runtime);
-            self.router.current().connection.stop().await;
-            let why = format!("not released within {} s", CLOSE_MAX.as_secs());
-            let late = Error::Unavailable { retry_after: Duration::ZERO, why };
-            released.and(ended).ok_or(late)?.into_iter().collect()
-        })
+    /// When a call for locks ends at the latest, whatever is in flight.
+    pub(crate) fn deadline(&self, began: Moment, wait: Option<Duration>) -> Option<Moment> {
+        let limit = self.options.retry.with_wait(wait?);
+        match wait? {
+            // One attempt always has its time. A database has time limits of its own.
+            Duration::ZERO => self.is_remote().then(|| began + limit.max(ANSWER_MAX)),
+            _ => Some(began + limit),
+        }
     }
 
-    /// The end of a session releases its grants, and a run that is released without a note counts as finished.
-    async fn stop_runs(&self) {
-        let runs = self.open_runs.take();
-        let marks = join_all(runs.iter().map(|run| self.retry_until(&**run, pending::<()>())));
-        drop(self.runtime.until(self.now() + STOP_RUNS_MAX, marks).await);
+    /// Runs `work` until the deadline, if there is one. `None`: it was not done by then.
+    pub(crate) async fn until<F: Future>(
+        &self,
+        deadline: Option<Moment>,
+        work: F,
+    ) -> Option<F::Output> {
+        let timer = async {
+            match deadline {
+                Some(deadline) => self.runtime.sleep_until(deadline).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = timer => None,
+        }
     }
 }

@@ -12,7 +12,7 @@ use super::call::Call;
 use super::inline::InlineCall;
 use super::retry::rule::RetryRule;
 use super::thread::{LibraryThread, Running};
-use super::{Client, Failure};
+use super::{Client, Failure, nesting};
 use crate::error::Error;
 
 /// What all clones and grants of a [`Tenure`](crate::Tenure) share. The client is closed when this is dropped; its own
@@ -82,10 +82,10 @@ impl ClientHandle {
         self.start(|client| async move { client.runtime.sleep(span).await }).await
     }
 
-    /// Closes the client, and waits until its thread has ended.
-    pub(crate) async fn close(&self) -> Result<(), Error> {
-        let closed = self.start(|client| async move { client.close().await }).await;
-        let thread = self.thread.lock().take();
+    /// See [`Client::close`]. If that has stopped the client, this also waits until its thread has ended.
+    pub(crate) async fn close(&self, limit: Duration) -> Result<(), Error> {
+        let closed = self.start(|client| client.close(limit, nesting::enclosing_blocks())).await;
+        let thread = self.thread.lock().take_if(|_| self.has_stopped());
         if let Some(thread) = thread {
             thread.stop().await;
         }
@@ -98,8 +98,9 @@ impl Drop for ClientHandle {
     fn drop(&mut self) {
         let (client, thread) = (self.client.clone(), self.thread.get_mut().take());
         self.client.runtime.spawn(Box::pin(async move {
+            client.begin_closing();
             // There is no caller left for the result. What could not be released ends with the session.
-            let _unread = client.close().await;
+            let _unread = client.closed().await;
             drop(thread);
         }));
     }

@@ -41,7 +41,8 @@ impl Connection {
                     is_download: call.is_download(),
                     request: &|hold| with_hold(call, hold),
                 };
-                http.send(sending).await?.and_then(C::from_http)
+                let answer = http.send(sending).await?.and_then(C::from_http);
+                answer.map_err(|failure| super::http::of_foreign_body(failure, call.kind()))
             }
             #[cfg(feature = "simulation")]
             Connection::Simulated(simulated) => {

@@ -140,7 +140,7 @@ mod tests {
         wait: Duration,
     ) -> Result<ResourceView, Failure> {
         let opened = calls::OpenSession(OpenSessionRequest::default()).execute(program).await?;
-        let (session, wait) = (Some(opened.session), Some(Seconds(wait)));
+        let (session, wait) = (Some(opened.opened.session), Some(Seconds(wait)));
         let (value, if_revision, hold, note, request_id) = (None, None, None, None, None);
         let body = BeginRequest { op, session, value, if_revision, wait, hold, note, request_id };
         let kind = TableName::new("network").expect("it is a kind");

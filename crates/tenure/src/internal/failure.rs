@@ -57,7 +57,7 @@ pub(crate) enum Denied {
     Held(Held),
     TimedOut(Held),
     /// The request is still queued: send it again with the same id.
-    Waiting,
+    Waiting(Held),
     Deadlock(Cycle),
     AlreadyHeld(Token),
     CapacityMismatch(Permits),
@@ -90,6 +90,10 @@ impl Failure {
         Denied::SessionEnded(SessionEnd::Closed).into()
     }
 
+    pub(crate) fn panicked() -> Self {
+        Failure::Unknown("a panic while the request was sent".into())
+    }
+
     /// The refusal of the rules, if it is one.
     pub(crate) fn denial(&self) -> Option<&Denied> {
         if let Failure::Denied(denied) = self { Some(denied) } else { None }
@@ -110,6 +114,32 @@ impl Failure {
     pub(crate) fn is_transient(&self) -> bool {
         let is_unanswered = matches!(self, Failure::Unavailable { .. } | Failure::Unknown(_));
         is_unanswered && !self.is_of(Obstacle::Settings)
+    }
+
+    /// Whether a request for locks is repeated if its caller waits for `wait`; `None`: without limit.
+    pub(crate) fn is_worth_waiting(&self, wait: Option<Duration>) -> bool {
+        let may_pass = self.is_of_request_rate() || self.is_of(Obstacle::Settings);
+        self.is_transient() || may_pass && wait != Some(Duration::ZERO)
+    }
+
+    fn is_of_request_rate(&self) -> bool {
+        matches!(self, Failure::Refused(it) if it.limit.as_deref() == Some("requests_per_second"))
+    }
+
+    /// Whether the server is too old for the route.
+    pub(crate) fn is_unknown_route(&self) -> bool {
+        matches!(
+            self,
+            Failure::Refused(Refusal { code: Code::NotFound | Code::MethodNotAllowed, .. })
+        )
+    }
+
+    /// The text for people who look for the cause of a loss.
+    pub(crate) fn cause(&self) -> String {
+        match self {
+            Failure::Refused(refusal) if self.is_of_key() => format!("status 401, {refusal}"),
+            _ => self.outage().unwrap_or_else(|| Error::from(self.clone()).to_string()),
+        }
     }
 
     /// Whether the call may have been executed.
@@ -148,9 +178,9 @@ impl Failure {
     }
 
     /// Whether this is the final result of a release. The response of a proxy is not: it may be another one in a
-    /// moment, as while its routes are changed.
+    /// moment, as while its routes are changed. A rejected key may be replaced.
     pub(crate) fn is_definitive(&self) -> bool {
-        self.is_final() && !matches!(self, Failure::NotUnderstood(_))
+        self.is_final() && !self.is_of_key() && !matches!(self, Failure::NotUnderstood(_))
     }
 
     /// The failure of a request if an earlier attempt may have been executed.
@@ -196,6 +226,9 @@ impl Failure {
     pub(crate) fn retry_after(&self) -> Duration {
         match self {
             Failure::Unavailable { retry_after, .. } => *retry_after,
+            Failure::Refused(refusal) if self.is_of_request_rate() => {
+                refusal.retry_after.unwrap_or_default()
+            }
             _ => Duration::ZERO,
         }
     }
@@ -241,7 +274,7 @@ fn into_error(denied: Denied) -> Error {
         Denied::SessionEnded(end) | Denied::QueuePositionLost(end) => Error::SessionEnded(end),
         Denied::Held(held) => refused(Code::Held, held.to_string()),
         Denied::TimedOut(held) => refused(Code::TimedOut, held.to_string()),
-        Denied::Waiting => refused(Code::Waiting, "the request is still queued".into()),
+        Denied::Waiting(_) => refused(Code::Waiting, "the request is still queued".into()),
         Denied::Deadlock(cycle) => refused(Code::Deadlock, cycle.to_string()),
         Denied::AlreadyHeld(token) => {
             refused(Code::AlreadyHeld, format!("this owner has the lock already (token {token})"))

@@ -31,6 +31,11 @@ fn take_one(count: &mut usize) -> bool {
     is_due
 }
 
+/// Whether the library sends the call by itself, so that a test cannot count it.
+fn is_background(kind: CallKind) -> bool {
+    matches!(kind, CallKind::Renewal | CallKind::SessionWait)
+}
+
 impl Faults {
     pub(crate) fn delay_next(&self, calls: usize, by: Duration) {
         self.next.lock().delayed = (calls, by);
@@ -65,7 +70,7 @@ impl Faults {
         if self.is_cut.load(Relaxed) {
             return Err(Failure::unavailable("the test script has cut the network"));
         }
-        if kind == CallKind::Renewal {
+        if is_background(kind) {
             return Ok(());
         }
         let (is_unavailable, delay) = {
@@ -88,7 +93,7 @@ impl Faults {
         if self.is_cut.load(Relaxed) {
             return Err(Failure::Unknown("the test script has cut the network".into()));
         }
-        if kind != CallKind::Renewal && take_one(&mut self.next.lock().unanswered) {
+        if !is_background(kind) && take_one(&mut self.next.lock().unanswered) {
             return Err(Failure::Unknown("the test script has lost the answer".into()));
         }
         Ok(())

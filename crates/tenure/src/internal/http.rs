@@ -12,15 +12,18 @@ mod tls;
 mod unsent;
 mod websocket;
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use reqwest::Response;
 use tenure_runtime::Moment;
 
+pub(crate) use failure::of_foreign_body;
 pub(crate) use message::{FromHttp, HttpAnswer, HttpCall};
 pub(crate) use pools::HttpSettings;
 pub(crate) use tls::{Credentials, route};
@@ -175,7 +178,7 @@ impl HttpConnection {
         failure: Option<&Failure>,
         used: &Arc<Pools>,
     ) -> Option<Arc<Pools>> {
-        failure.filter(|failure| failure.rejects_client())?;
+        failure.filter(|failure| failure::may_be_of_credentials(failure))?;
         let renewed = Box::pin(used.with_new_credentials()).await?;
         let mut current = self.pools.lock();
         if Arc::ptr_eq(&current, used) {
@@ -202,6 +205,10 @@ async fn send_plain(
             plain_request::call(&own, pool, &call, within).await.map(Arrival::Complete)
         }
     };
+    // The HTTP client calls the program's logger, whose panic must not end the probes or the cleanup.
+    let exchange = AssertUnwindSafe(exchange)
+        .catch_unwind()
+        .map(|it| it.unwrap_or_else(|_| Err(Failure::panicked())));
     // Its sockets belong to the runtime, whichever executor polls this.
     let sent = Running::start(&*pools.settings.runtime, exchange).await;
     sent.unwrap_or_else(|_| Err(Failure::closed()))

@@ -15,24 +15,26 @@
 //! [`SharedLease`] puts the machine behind a lock and wakes those that wait for it; [`keeper`] sends the renewals.
 
 pub(crate) mod keeper;
+mod session_wait;
 mod shared;
 mod validity;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use tenure_api::{LostEvent, RecalledEvent};
+use tenure_api::{LostEvent, RecalledEvent, Seconds};
 use tenure_core::{LockName, Token};
 use tenure_runtime::Moment;
 
 pub(crate) use shared::{HeldGrant, SessionState, SharedLease};
 pub(crate) use validity::Validity;
 
-use crate::error::{LossReason, SessionEnd};
+use crate::error::{Loss, LossReason, SessionEnd};
 use crate::internal::retry::Backoff;
 use crate::recall::Recall;
+use crate::stop::Stop;
 
-/// Losses that are remembered for grants whose answers are still on their way.
+/// Losses, and as many recalls, that are remembered for grants whose answers are still on their way.
 const RECENT_LOSSES_MAX: usize = 256;
 /// Longest delay before the next attempt if a renewal is overdue.
 const OVERDUE_DELAY_MAX: Duration = Duration::from_millis(500);
@@ -68,14 +70,21 @@ pub(crate) enum Phase {
 pub(crate) struct LeaseMachine {
     kind: LeaseKind,
     ttl: Duration,
-    validity: Validity,
+    /// What the server has promised.
+    promised: Validity,
+    /// How long before the end of that the grants are lost.
+    grace: Duration,
+    /// Why the last renewal has failed, if it has.
+    renewal_failure: Option<String>,
     renewal_due: Moment,
     backoff: Backoff,
     end: Option<SessionEnd>,
     grants: BTreeMap<GrantId, GrantRecord>,
     last_id: u64,
     recent_losses: VecDeque<LostEvent>,
-    /// The grants that were lost or recalled since [`LeaseMachine::take_changed`].
+    /// With the times of their arrival.
+    recent_recalls: VecDeque<(RecalledEvent, Moment)>,
+    /// The grants that were lost, recalled or told to stop since [`LeaseMachine::take_changed`].
     changed: Vec<GrantId>,
 }
 
@@ -86,6 +95,10 @@ struct GrantRecord {
     phase: Phase,
     /// The latest recall, with its deadline.
     recall: Option<(Recall, Moment)>,
+    /// The first reason to stop the work.
+    stop: Option<Stop>,
+    /// When it is lost in spite of renewals.
+    ends_at: Option<Moment>,
 }
 
 impl GrantRecord {
@@ -100,26 +113,56 @@ impl GrantRecord {
 
 /// Inputs. [`LeaseMachine::advance`] comes before each of the others.
 impl LeaseMachine {
-    pub(crate) fn new(kind: LeaseKind, ttl: Duration, validity: Validity, now: Moment) -> Self {
+    pub(crate) fn new(
+        kind: LeaseKind,
+        ttl: Duration,
+        grace: Duration,
+        promised: Validity,
+        now: Moment,
+    ) -> Self {
         LeaseMachine {
             kind,
             ttl,
-            validity,
+            promised,
+            grace,
+            renewal_failure: None,
             // The answer that began it may have taken long.
-            renewal_due: now + (ttl / 3).min(validity.left(now) / 2),
+            renewal_due: now + (ttl / 3).min(promised.shortened(grace).left(now) / 2),
             backoff: Backoff::default(),
             end: None,
             grants: BTreeMap::new(),
             last_id: 0,
             recent_losses: VecDeque::new(),
+            recent_recalls: VecDeque::new(),
             changed: Vec::new(),
         }
     }
 
     /// Time has passed. If the validity is over, all grants are lost.
     pub(crate) fn advance(&mut self, now: Moment) {
-        if self.validity.is_over(now) {
+        if self.validity().is_over(now) {
             self.lose_where(|_| true, &LossReason::Unreachable);
+        }
+    }
+
+    /// Time has passed for a grant that may have a limit of its own.
+    pub(crate) fn advance_grant(&mut self, id: GrantId, now: Moment) {
+        if let Phase::Lost(reason) = self.phase(id, now) {
+            self.lose(id, reason);
+        }
+    }
+
+    /// The program wants a grant until `end` at most.
+    pub(crate) fn limit(&mut self, id: GrantId, end: Moment) {
+        self.grant_mut(id).ends_at = Some(end);
+    }
+
+    /// Work under a grant has to stop. The first reason stays.
+    pub(crate) fn stop(&mut self, id: GrantId, stop: Stop) {
+        let grant = self.grant_mut(id);
+        if grant.is_active() {
+            grant.stop.get_or_insert(stop);
+            self.changed.push(id);
         }
     }
 
@@ -133,8 +176,12 @@ impl LeaseMachine {
         self.last_id += 1;
         let id = GrantId(self.last_id);
         self.extend(validity);
-        self.grants.insert(id, GrantRecord { tokens, phase: Phase::Held, recall: None });
+        self.grants.insert(
+            id,
+            GrantRecord { tokens, phase: Phase::Held, recall: None, stop: None, ends_at: None },
+        );
         self.apply_earlier_losses(id, now);
+        self.apply_earlier_recall(id, now);
         id
     }
 
@@ -155,13 +202,21 @@ impl LeaseMachine {
     pub(crate) fn renewed(&mut self, sent: Moment, valid_for: Duration) {
         self.extend(Validity::of(sent, Duration::ZERO, valid_for));
         self.backoff.reset();
+        self.renewal_failure = None;
         self.renewal_due = self.renewal_due.max(sent + self.ttl / 3);
     }
 
     /// A renewal has failed. It is repeated well before the validity ends, whatever delay the server requests: work may
     /// have to stop at any moment in the second half of the TTL.
-    pub(crate) fn renewal_failed(&mut self, retry_after: Duration, random: u64, now: Moment) {
-        let until_overdue = self.validity.overdue_at.since(now);
+    pub(crate) fn renewal_failed(
+        &mut self,
+        cause: String,
+        retry_after: Duration,
+        random: u64,
+        now: Moment,
+    ) {
+        self.renewal_failure = Some(cause);
+        let until_overdue = self.promised.overdue_at.since(now);
         let delay_max = (until_overdue / 3).max(OVERDUE_DELAY_MAX).min(self.ttl / 6);
         self.renewal_due = now + self.backoff.next(retry_after, random).min(delay_max);
     }
@@ -186,8 +241,12 @@ impl LeaseMachine {
         self.recent_losses.push_back(lost);
     }
 
-    /// The server reports the recall of a lock.
+    /// The server reports the recall of a lock, perhaps before the answer that granted it.
     pub(crate) fn report_recall(&mut self, recalled: &RecalledEvent, now: Moment) {
+        if self.recent_recalls.len() == RECENT_LOSSES_MAX {
+            self.recent_recalls.pop_front();
+        }
+        self.recent_recalls.push_back((recalled.clone(), now));
         for id in self.find(|grant| grant.has(&recalled.name, recalled.token)) {
             let recall = Recall::new(recalled.within, &recalled.reason, recalled.by.as_ref());
             self.recall(id, recall, now);
@@ -203,15 +262,20 @@ impl LeaseMachine {
                 && deadline + RECALL_JITTER_MAX > *known_deadline
         });
         if !is_repeated {
-            *latest = Some((recall, deadline));
-            self.changed.push(id);
+            *latest = Some((recall.clone(), deadline));
+            self.stop(id, Stop::Recalled(recall));
         }
     }
 
     /// A grant is lost, unless its phase is final.
     pub(crate) fn lose(&mut self, id: GrantId, reason: LossReason) {
+        let cause = (reason == LossReason::Unreachable).then(|| self.renewal_failure().to_owned());
         let grant = self.grant_mut(id);
         if grant.is_active() {
+            if let Some((name, token)) = grant.tokens.first().cloned() {
+                let loss = Loss { name, token, reason: reason.clone() };
+                grant.stop.get_or_insert(Stop::Lost { loss, cause });
+            }
             grant.phase = Phase::Lost(reason);
             self.changed.push(id);
         }
@@ -246,7 +310,7 @@ impl LeaseMachine {
     }
 
     fn extend(&mut self, validity: Validity) {
-        self.validity = self.validity.or_longer(validity);
+        self.promised = self.promised.or_longer(validity);
     }
 
     /// A loss, the end of the session and the end of the validity can all come before the answer that grants a lock.
@@ -258,6 +322,15 @@ impl LeaseMachine {
             self.lose(id, reason);
         }
         self.advance(now);
+    }
+
+    fn apply_earlier_recall(&mut self, id: GrantId, now: Moment) {
+        let grant = &self.grants[&id];
+        let latest = self.recent_recalls.iter().rfind(|(it, _)| grant.has(&it.name, it.token));
+        if let Some((recalled, at)) = latest {
+            let within = Seconds(recalled.within.get().saturating_sub(now.since(*at)));
+            self.recall(id, Recall::new(within, &recalled.reason, recalled.by.as_ref()), now);
+        }
     }
 
     fn lose_where(&mut self, is_lost: impl Fn(&GrantRecord) -> bool, reason: &LossReason) {
@@ -281,8 +354,11 @@ impl LeaseMachine {
     /// The phase of a grant, also if [`LeaseMachine::advance`] is late.
     pub(crate) fn phase(&self, id: GrantId, now: Moment) -> Phase {
         match &self.grants[&id] {
-            grant if grant.is_active() && self.validity.is_over(now) => {
+            grant if grant.is_active() && self.validity().is_over(now) => {
                 Phase::Lost(LossReason::Unreachable)
+            }
+            grant if grant.phase == Phase::Held && grant.ends_at.is_some_and(|end| now >= end) => {
+                Phase::Lost(LossReason::AtMost)
             }
             grant => grant.phase.clone(),
         }
@@ -296,8 +372,24 @@ impl LeaseMachine {
         self.grants[&id].recall.as_ref().map(|(recall, _)| recall)
     }
 
+    pub(crate) fn stop_notice(&self, id: GrantId) -> Option<&Stop> {
+        self.grants[&id].stop.as_ref()
+    }
+
+    /// Why the lease is not renewed.
+    pub(crate) fn renewal_failure(&self) -> &str {
+        self.renewal_failure.as_deref().unwrap_or("no response, or this program was paused")
+    }
+
+    /// How long a grant is valid without another renewal.
+    pub(crate) fn time_left(&self, id: GrantId, now: Moment) -> Duration {
+        let until = self.validity().until;
+        self.grants[&id].ends_at.map_or(until, |end| end.min(until)).since(now)
+    }
+
+    /// The validity of its grants, which ends a grace before the server's promise.
     pub(crate) fn validity(&self) -> Validity {
-        self.validity
+        self.promised.shortened(self.grace)
     }
 
     pub(crate) fn ended(&self) -> Option<&SessionEnd> {
@@ -321,7 +413,7 @@ impl LeaseMachine {
         }
     }
 
-    /// The grants that were lost or recalled since the last call.
+    /// The grants that were lost, recalled or told to stop since the last call.
     pub(crate) fn take_changed(&mut self) -> Vec<GrantId> {
         std::mem::take(&mut self.changed)
     }

@@ -86,7 +86,7 @@ impl Namespace {
     pub(crate) fn shorten_failure(&self, failure: &mut Failure) {
         let Failure::Denied(denied) = failure else { return };
         match &mut **denied {
-            Denied::Held(held) | Denied::TimedOut(held) => {
+            Denied::Held(held) | Denied::TimedOut(held) | Denied::Waiting(held) => {
                 held.blocked_by.iter_mut().for_each(|name| *name = self.short(name.clone()));
             }
             Denied::Deadlock(cycle) => {

@@ -27,6 +27,7 @@ impl Failure {
                     code: problem.code,
                     detail,
                     field: problem.field,
+                    limit: problem.limit,
                     retry_after: Some(retry_after).filter(|after| !after.is_zero()),
                 }),
             },
@@ -51,7 +52,7 @@ fn denied(problem: &Problem) -> Option<Denied> {
         Code::Held => Denied::Held(held(problem)),
         Code::TimedOut => Denied::TimedOut(held(problem)),
         Code::WrongState => Denied::WrongState(problem.resource_status?),
-        Code::Waiting => Denied::Waiting,
+        Code::Waiting => Denied::Waiting(held(problem)),
         Code::Deadlock => {
             Denied::Deadlock(Cycle { members: problem.cycle.clone().unwrap_or_default() })
         }

@@ -19,9 +19,16 @@ pub(crate) struct RetryLimits {
     pub(crate) outage: Duration,
     /// While a server that was there restarts, for requests that may wait that long.
     pub(crate) restart: Duration,
+    /// After the end of a caller's wait.
+    pub(crate) allowance: Duration,
 }
 
 impl RetryLimits {
+    /// How long a request that may wait for `wait` is repeated.
+    pub(crate) fn with_wait(self, wait: Duration) -> Duration {
+        if wait.is_zero() { self.outage } else { wait.saturating_add(self.allowance) }
+    }
+
     /// How long to retry during a restart for a request that may wait for `wait`; `None`: without limit.
     pub(crate) fn with_restart(self, wait: Option<Duration>) -> Duration {
         let bounded = wait.map(|wait| wait.saturating_add(self.outage));

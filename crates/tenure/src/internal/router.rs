@@ -70,7 +70,7 @@ impl Router {
     }
 
     /// Sends a call on the current route, and on others as its kind allows. `late`: when a renewal or read is sent on
-    /// the next route, too.
+    /// the next route, too, and when probes begin for a session's wait.
     pub(crate) async fn send<C: Call>(
         &self,
         call: &C,
@@ -152,14 +152,25 @@ impl Router {
                 Box::pin(self.hedge(self.servers.max(HEDGES_MAX), late, attempt)).await
             }
             CallKind::Repeatable | CallKind::Upload | CallKind::AtMostOnce => {
+                let _open = self.begin_call();
                 self.in_turn(kind, attempt).await
+            }
+            CallKind::SessionWait => {
+                let mut waiting = Box::pin(self.in_turn(kind, attempt));
+                if let Some(result) =
+                    self.runtime.until(self.runtime.now() + late, &mut waiting).await
+                {
+                    return result;
+                }
+                let _open = self.begin_call();
+                waiting.await
             }
         }
     }
 
     /// Tries one route after the other, as long as the call was certainly not executed.
     async fn in_turn(&self, kind: CallKind, attempt: &Attempt<'_>) -> Result<(u64, u64), Failure> {
-        let (mut route, _open) = self.begin_call();
+        let mut route = self.current();
         let (first, mut tried, mut reported) = (route.number, 0, None::<Failure>);
         loop {
             // A server with too many waiters still serves those that it has, so the client stays there.
@@ -243,12 +254,12 @@ impl Router {
         if failure.rejects_client() { self.servers } else { self.servers.max(2) }
     }
 
-    fn begin_call(&self) -> (Route<Arc<Connection>>, OpenCall<'_>) {
+    fn begin_call(&self) -> OpenCall<'_> {
         let mut failover = self.failover.lock();
         if failover.call_began(self.runtime.now()) {
             self.probe_needed.notify_one();
         }
-        (failover.current().clone(), OpenCall(self))
+        OpenCall(self)
     }
 
     fn next(

@@ -98,7 +98,7 @@ fn begin(
         let until = client.now() + wait.min(limits::WAIT_MAX);
         let mut sessions = 0;
         loop {
-            let session = client.session(Some(Duration::ZERO)).await?;
+            let session = client.session(client.now(), Some(Duration::ZERO)).await?;
             let request_id = Some(random::request_id(&*client.runtime));
             let body = BeginRequest { session: Some(session.handle), request_id, ..body.clone() };
             let call = BeginWork { name: name.clone(), body };

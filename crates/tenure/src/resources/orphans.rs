@@ -93,7 +93,7 @@ fn claim(
     Box::pin(async move {
         let mut sessions = 0;
         loop {
-            let session = client.session(Some(Default::default())).await?;
+            let session = client.session(client.now(), Some(Default::default())).await?;
             let (handle, request_id) =
                 (Some(session.handle), Some(random::request_id(&*client.runtime)));
             // One at a time, so that a program owns no more than it works on.

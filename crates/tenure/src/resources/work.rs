@@ -18,6 +18,7 @@ use crate::internal::calls::{CommitWork, RenewWork};
 use crate::internal::cleanup::CleanupTask;
 use crate::internal::cleanup::work::{AbandonedWork, fail_work};
 use crate::internal::lease::SessionState;
+use crate::internal::open_work::{Holding, Registration};
 use crate::internal::retry::rule::RetryRule;
 use crate::table::Row;
 use crate::text::IntoText;
@@ -156,6 +157,8 @@ pub(super) struct Ownership {
     name: Name,
     token: Token,
     has_ended: bool,
+    /// `None`: the client was being closed when the operation began, and does not wait for it.
+    _open: Option<Registration>,
 }
 
 impl Ownership {
@@ -165,7 +168,8 @@ impl Ownership {
         name: Name,
         token: Token,
     ) -> Self {
-        Ownership { client, session, name, token, has_ended: false }
+        let _open = client.work.add(Holding::Operation(name.to_string())).ok();
+        Ownership { client, session, name, token, has_ended: false, _open }
     }
 
     /// After an unknown result the work is ended as failed in the background, which changes nothing if it had ended

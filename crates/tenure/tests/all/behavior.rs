@@ -52,7 +52,7 @@ behaviors!(everywhere on embedded, server, server_over_a_store, sqlite, etcd, re
     renewal::a_recall_reaches_the_holder,
     renewal::a_grant_with_its_own_ttl_is_renewed,
     renewal::the_loss_of_a_grant_with_its_own_ttl_is_reported,
-    renewal::grants_of_a_session_end_with_it,
+    renewal::a_session_ends_after_its_grants,
     renewal::the_operator_and_reason_of_an_ended_session_are_reported,
     renewal::a_waiter_gets_an_error_if_its_session_ends,
     owners::a_deadlock_is_refused_with_the_cycle,
@@ -114,7 +114,7 @@ behaviors!(local_cursors on rethinkdb: {
 });
 
 behaviors!(several_programs on server, sqlite: {
-    views::a_task_that_is_running_at_the_close_is_stopped,
+    views::a_task_that_is_running_at_the_limit_of_close_is_stopped,
 });
 
 behaviors!(over_a_log on embedded, server: {

@@ -96,6 +96,7 @@ async fn a_server_of_a_trusted_authority_is_used_encrypted() {
     for waiter in waiting {
         soon(waiter).await.unwrap().unwrap().release().await.unwrap();
     }
+    drop(holder);
     tenure.close().await.unwrap();
 }
 

@@ -99,8 +99,11 @@ async fn a_renewal_passes_each_silent_node_within_a_second() {
             *nodes.faults.lock() = vec![Some(Fault::Silent); 2];
             assert!(matches!(grant.renewed().await, State::Held { .. }));
             assert_eq!(began.elapsed().as_secs_f64().round(), 5.0 + 2.0, "{is_balanced} {ttl:?}");
+            sleep(SECOND * 30).await;
             grant.release().await.unwrap();
-            assert_eq!(nodes.connections.load(Ordering::Relaxed), 3, "it stays at the third node");
+            // The late wait of a session causes a probe, which can need a connection, too.
+            let connections = nodes.connections.load(Ordering::Relaxed);
+            assert!(connections <= 3 + usize::from(ttl.is_none()), "it stays at the third node");
         }
     }
 }

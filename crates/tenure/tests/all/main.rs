@@ -4,6 +4,7 @@
 #![cfg(test)]
 
 mod behavior;
+mod closing;
 mod downloads;
 mod drain;
 mod encrypted;
@@ -17,7 +18,9 @@ mod paused;
 mod proxy;
 mod scripted;
 mod shared_connection;
+mod stopping;
 mod threads;
+mod waiters;
 mod works;
 mod world;
 

@@ -42,6 +42,8 @@ struct Plan {
     cut_after: Mutex<Option<(Direction, usize)>>,
     /// Connections so far.
     accepted: AtomicUsize,
+    /// Responses to acquires so far.
+    acquires: AtomicUsize,
     /// Changes with each cut, which ends the open connections.
     cuts: watch::Sender<u64>,
 }
@@ -64,6 +66,7 @@ impl Proxy {
             refuses_websockets: AtomicBool::new(false),
             cut_after: Mutex::default(),
             accepted: AtomicUsize::new(0),
+            acquires: AtomicUsize::new(0),
             cuts: watch::channel(0).0,
         });
         runtime.spawn(accept(listener, plan.clone()));
@@ -113,6 +116,11 @@ impl Proxy {
     /// How many connections there have been.
     pub(crate) fn connections(&self) -> usize {
         self.plan.accepted.load(Ordering::Relaxed)
+    }
+
+    /// How many acquires were answered. Large messages on a WebSocket are not counted.
+    pub(crate) fn acquires(&self) -> usize {
+        self.plan.acquires.load(Ordering::Relaxed)
     }
 
     /// How many answers are still to be lost.
@@ -179,7 +187,10 @@ async fn carry(mut client: TcpStream, server: SocketAddr, plan: &Plan) -> std::i
             }
             read = server.read(&mut answer) => {
                 let bytes = &answer[..read?];
-                let is_lost = open.take_answered(bytes).iter().any(|request| plan.is_lost(request));
+                let answered = open.take_answered(bytes);
+                let acquires = answered.iter().filter(|request| request.contains("/acquire"));
+                plan.acquires.fetch_add(acquires.count(), Ordering::Relaxed);
+                let is_lost = answered.iter().any(|request| plan.is_lost(request));
                 if bytes.is_empty() || is_lost {
                     return Ok(());
                 }

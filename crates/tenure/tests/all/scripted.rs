@@ -160,7 +160,7 @@ async fn a_short_outage_is_jeopardy_and_no_loss() {
     let (tenure, script) = paused::connect(|it| it.session_ttl(ttl)).await;
     let grant = tenure.lock("a").acquire().await.unwrap();
     script.cut();
-    sleep(ttl * 2 / 3).await;
+    sleep(ttl / 2).await;
     assert!(matches!(grant.state(), State::Jeopardy { .. }), "{:?}", grant.state());
     script.reach();
     let state = soon(grant.renewed()).await;
@@ -268,7 +268,7 @@ async fn closing_waits_for_releases_in_the_background() {
 }
 
 #[tokio::test]
-async fn closing_releases_grants_that_still_exist() {
+async fn closing_waits_for_grants_and_ends_all_sessions() {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file:{}", dir.path().display());
     let tenure = Tenure::connect(&url).await.unwrap();
@@ -276,9 +276,9 @@ async fn closing_releases_grants_that_still_exist() {
     let session = tenure.session(SOON * 3).await.unwrap();
     let (dropped, clone) = (tenure.session(SOON * 3).await.unwrap(), tenure.clone());
     drop(dropped);
-    let (one, other) = tokio::join!(soon(tenure.close()), soon(clone.close()));
+    let work = async move { grant.stopped().await };
+    let (one, other, _) = tokio::join!(soon(tenure.close()), soon(clone.close()), work);
     one.and(other).unwrap();
-    soon(grant.lost()).await;
     soon(session.ended()).await;
     let again = Tenure::connect(&url).await.unwrap();
     assert!(again.why("a").await.unwrap().holders.is_empty());

@@ -90,7 +90,7 @@ async fn an_unanswered_commit_leaves_no_owner() {
 async fn an_abandoned_begin_does_not_delay_releases() {
     let tenure = Tenure::connect("memory:").await.unwrap();
     let networks = tenure.resources::<u64>("network");
-    let _busy = networks.begin(Op::create("n1", 1)).await.unwrap();
+    let busy = networks.begin(Op::create("n1", 1)).await.unwrap();
     let patient = networks.wait(SOON);
     let locks = async {
         for _ in 0..40 {
@@ -106,6 +106,7 @@ async fn an_abandoned_begin_does_not_delay_releases() {
         }
     };
     soon(locks).await;
+    drop(busy);
     soon(tenure.close()).await.unwrap();
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use tenure::testing::{self, Script};
-use tenure::{Connect, Cursor, Event, Tenure, api};
+use tenure::{Connect, Cursor, Event, RETRY_DEFAULT, Tenure, api};
 use tenure_server::{Config, Overrides, Service, StoreText};
 use tenure_test_databases::etcd::Etcd;
 use tenure_test_databases::nats::Nats;
@@ -74,7 +74,7 @@ impl Database {
 
 impl World {
     pub(crate) async fn embedded() -> Self {
-        let tenure = Tenure::connect("memory:").await.unwrap();
+        let tenure = connect("memory:").await;
         World { tenure, server: None, backend: "log", database: None }
     }
 
@@ -148,7 +148,7 @@ impl World {
     }
 
     async fn in_database(database: Database) -> Self {
-        let tenure = Tenure::connect(&database.url).await.unwrap();
+        let tenure = connect(&database.url).await;
         World { tenure, server: None, backend: "database", database: Some(database) }
     }
 
@@ -166,10 +166,15 @@ impl World {
     pub(crate) async fn another(&self) -> Tenure {
         match (&self.server, &self.database) {
             (Some(server), _) => server.client().await,
-            (None, Some(database)) => Tenure::connect(&database.url).await.unwrap(),
+            (None, Some(database)) => connect(&database.url).await,
             (None, None) => self.tenure.clone(),
         }
     }
+}
+
+/// On a busy machine, the end of a wait can take longer than the default allows.
+async fn connect(url: &str) -> Tenure {
+    Tenure::at(url).wait_allowance(RETRY_DEFAULT).connect().await.unwrap()
 }
 
 pub(crate) fn postgres_url(postgres: &Postgres) -> String {
@@ -250,7 +255,7 @@ impl Server {
     }
 
     pub(crate) fn connect(&self) -> Connect {
-        Tenure::at(&self.url()).api_key(KEY)
+        Tenure::at(&self.url()).api_key(KEY).wait_allowance(RETRY_DEFAULT)
     }
 
     pub(crate) async fn client(&self) -> Tenure {

@@ -7,8 +7,10 @@ use tokio::time::sleep;
 use super::{Match, start_redis};
 use crate::contender::Contender;
 use crate::cycles::{self, Cycles, WARM_UP};
+use crate::hand_over::{self, HandOver};
 use crate::library::Library;
 use crate::markdown::{grouped, milliseconds, table};
+use crate::options::Options;
 use crate::page::Section;
 use crate::peers::multiplexed_redis::MultiplexedRedis;
 use crate::process::Process;
@@ -19,6 +21,8 @@ use crate::{BenchError, on_own_thread, own_server, setting};
 const COMMAND: &str = "cargo xtask bench --library";
 /// Tasks of the program, each with its own lock.
 const TASKS: usize = 64;
+/// Requests of the program that wait for another lock than the busy one.
+const IDLE_WAITERS: usize = 1_000;
 
 /// One run of one library.
 struct Run {
@@ -53,8 +57,27 @@ pub fn run(plan: &Match) -> Result<Section, BenchError> {
             "server CPU, µs per cycle",
         ];
         let rows = [row("Tenure, Rust library", &own), row("Redis, `redis` crate", &theirs)];
-        Ok(Section { name: "library", paragraphs: vec![table(&heading, 1, rows), setting] })
+        let busy = busy_lock(&options, plan).await?;
+        Ok(Section { name: "library", paragraphs: vec![table(&heading, 1, rows), busy, setting] })
     })
+}
+
+/// The sentence about one contended lock, alone and beside idle waiters.
+async fn busy_lock(options: &Options, plan: &Match) -> Result<String, BenchError> {
+    let library = Library::connect(options).await?;
+    let rounds = async || {
+        let mut runs = Vec::new();
+        for _ in 0..plan.rounds {
+            runs.push(hand_over::run(&library, plan.period).await?);
+        }
+        Ok::<_, BenchError>(grouped(HandOver::median(&runs).per_second))
+    };
+    let alone = rounds().await?;
+    let beside = library.beside_waiters(IDLE_WAITERS, rounds()).await?;
+    let idle = grouped(IDLE_WAITERS as f64);
+    Ok(format!(
+        "A busy lock has {alone} hand-overs a second, and {beside} beside {idle} idle waiters."
+    ))
 }
 
 async fn measure(contender: &impl Contender, period: Duration) -> Result<Run, BenchError> {

@@ -58,6 +58,8 @@ impl Deployment {
         loop {
             // The default note names the real process, which differs between two runs of a seed.
             let settings = Tenure::at("").session_ttl(session_ttl).note("simulated");
+            // A grace would hide a validity that is too long. With the allowance, a short wait outlasts an election.
+            let settings = settings.grace(Duration::ZERO).wait_allowance(tenure::RETRY_DEFAULT);
             match simulation::connect(settings, runtime.clone(), network.clone(), bug).await {
                 Ok(tenure) => return tenure,
                 Err(_) => client.sleep(CONNECT_RETRY_DELAY).await,

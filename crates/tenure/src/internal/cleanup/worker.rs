@@ -141,6 +141,11 @@ async fn run_single(client: &Client, task: CleanupTask) -> Option<CleanupTask> {
             let body = ReleaseRequest { lease, request_id, ..ReleaseRequest::default() };
             (body, &release.give_up_at)
         }
+        CleanupTask::GiveUp(request)
+            if request.give_up_at.session().is_some_and(|it| client.is_ending(it)) =>
+        {
+            return None;
+        }
         CleanupTask::GiveUp(request) => (request.release_request(), &request.give_up_at),
         CleanupTask::EndSession(PendingSessionEnd { session, give_up_at }) => {
             let body = EndSessionRequest { session: Some(*session), reason: None };

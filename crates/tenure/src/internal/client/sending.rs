@@ -1,8 +1,10 @@
 //! Sends calls: once, or again by a rule. Callers use names without the URL's prefix.
 
 use std::borrow::Cow;
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
+use futures::FutureExt;
 use tenure_core::LockName;
 use tenure_runtime::Moment;
 
@@ -81,16 +83,26 @@ impl Client {
                 Ok(answer) => return Ok((answer, sent)),
                 Err(failure) => failure,
             };
-            match state.next(&failure, sent, self.now(), self.runtime.random()) {
-                NextStep::RepeatNow => {}
-                NextStep::RepeatAfter(delay) => self.runtime.sleep(delay).await,
-                NextStep::Final => return Err(failure),
-                NextStep::GiveUp if state.may_have_happened => {
-                    return Err(Failure::Unknown(failure.outage().unwrap_or_default()));
-                }
-                NextStep::GiveUp => return Err(failure),
-            }
+            self.pause_or_give_up(state, failure, sent).await?;
         }
+    }
+
+    /// Waits until the next attempt is due after one that was sent at `sent`. An error: there is none.
+    pub(crate) async fn pause_or_give_up(
+        &self,
+        state: &mut RetryState,
+        failure: Failure,
+        sent: Moment,
+    ) -> Result<(), Failure> {
+        match state.next(&failure, sent, self.now(), self.runtime.random()) {
+            NextStep::RepeatNow => {}
+            NextStep::RepeatAfter(delay) => self.runtime.sleep(delay).await,
+            NextStep::GiveUp if state.may_have_happened => {
+                return Err(Failure::Unknown(failure.outage().unwrap_or_default()));
+            }
+            NextStep::Final | NextStep::GiveUp => return Err(failure),
+        }
+        Ok(())
     }
 
     /// Waits for the next delay of `backoff`.
@@ -106,30 +118,49 @@ impl Client {
         self.send_hedged(call, LATE)
     }
 
-    /// Like [`Client::send`]. After `late`, a renewal or read goes to the next connection, too.
-    pub(crate) async fn send_hedged<C: Call>(
+    /// Like [`Client::send_hedged`], for a task that others depend on. It outlasts a panic of the program's logger,
+    /// which a backend in this process calls.
+    pub(crate) async fn send_in_background<C: Call>(
         &self,
         call: &C,
         late: Duration,
     ) -> Result<C::Answer, Failure> {
+        let answer = AssertUnwindSafe(self.send_hedged(call, late)).catch_unwind().await;
+        answer.unwrap_or_else(|_| Err(Failure::panicked()))
+    }
+
+    /// Like [`Client::send`]. After `late`, a renewal or read goes to the next connection, too.
+    async fn send_hedged<C: Call>(&self, call: &C, late: Duration) -> Result<C::Answer, Failure> {
         let mut call = Cow::Borrowed(call);
         if !self.namespace.is_empty() {
-            let add_prefix =
-                |name: &mut LockName| self.namespace.full(name).map(|full| *name = full);
-            call.to_mut().rename(&add_prefix).map_err(Failure::Refused)?;
+            self.add_prefix(call.to_mut())?;
         }
-        let reachability = self.options.reachability.as_ref();
+        // A session's wait is always open, and would hide the outages of other calls.
+        let reachability =
+            self.options.reachability.as_ref().filter(|_| call.kind() != CallKind::SessionWait);
         let tracked =
             reachability.map(|watched| watched.begin(call.kind(), !call.hold().is_zero()));
         let arrival = self.route(&*call, late).await;
         if let Some(tracked) = tracked {
             tracked.end(arrival.as_ref().err());
         }
-        let mut answer = match arrival {
+        let answer = match arrival {
             Ok(Arrival::Complete(answer)) => Ok(answer),
             Ok(Arrival::Begun(rest)) => rest.await,
             Err(failure) => Err(failure),
         };
+        self.remove_prefix::<C>(answer)
+    }
+
+    pub(crate) fn add_prefix(&self, call: &mut impl Call) -> Result<(), Failure> {
+        let add = |name: &mut LockName| self.namespace.full(name).map(|full| *name = full);
+        call.rename(&add).map_err(Failure::Refused)
+    }
+
+    pub(crate) fn remove_prefix<C: Call>(
+        &self,
+        mut answer: Result<C::Answer, Failure>,
+    ) -> Result<C::Answer, Failure> {
         match &mut answer {
             _ if self.namespace.is_empty() => {}
             Ok(answer) => C::shorten(answer, &|name| *name = self.namespace.short(name.clone())),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tenure_api::{EndSessionRequest, OpenSessionRequest, Seconds};
+use tenure_api::{EndSessionRequest, OpenSessionRequest, Seconds, SessionStart};
 use tenure_runtime::Moment;
 
 use super::Client;
@@ -12,25 +12,32 @@ use crate::error::{Error, SessionEnd};
 use crate::internal::calls::{EndSession, OpenSession};
 use crate::internal::lease::{SessionState, keeper};
 use crate::internal::retry::Backoff;
-use crate::internal::{Failure, Obstacle, random};
+use crate::internal::{Failure, random};
 
 impl Client {
     /// The client's own session, which is opened if there is none. `wait`: how long the request that needs it may
-    /// wait; `None`: without limit.
+    /// wait from `began`; `None`: without limit.
     pub(crate) async fn session(
         self: &Arc<Self>,
+        began: Moment,
         wait: Option<Duration>,
     ) -> Result<Arc<SessionState>, Failure> {
-        self.check_open()?;
+        self.check_not_closing()?;
         // Before the lock: otherwise many requests that need a session at once would use up their time one after the
         // other.
-        let began = self.now();
-        let mut current = self.session.lock().await;
-        if let Some(session) = current.as_ref().filter(|session| session.ended().is_none()) {
-            return Ok(session.clone());
-        }
-        let session = self.open_session(self.options.session_ttl, began, wait).await?;
-        Ok(current.insert(session).clone())
+        let asked = self.now();
+        let open = async {
+            let mut current = self.session.lock().await;
+            if let Some(session) = current.as_ref().filter(|session| session.ended().is_none()) {
+                return Ok(session.clone());
+            }
+            let session = self.open_session(self.options.session_ttl, asked, wait).await?;
+            Ok(current.insert(session).clone())
+        };
+        self.until(self.deadline(began, wait), open).await.unwrap_or_else(|| {
+            let last = self.session_failure.lock().clone();
+            Err(last.unwrap_or_else(|| Failure::unavailable("no response in time")))
+        })
     }
 
     /// Opens a session and keeps it alive. The time for retries counts from `began`.
@@ -46,32 +53,39 @@ impl Client {
                 note: self.options.note.clone(),
                 request_id: Some(random::request_id(&*self.runtime)),
             });
-            let (mut backoff, mut give_up_at) =
-                (Backoff::default(), began + self.options.retry.outage);
+            let limits = self.options.retry;
+            let limit = if self.is_remote() { limits.with_restart(wait) } else { limits.outage };
+            let mut backoff = Backoff::default();
             loop {
-                self.check_open()?;
+                self.check_not_closing()?;
                 let sent = self.now();
-                let failure = match self.send(&call).await {
-                    Ok(opened) => {
-                        let session =
-                            Arc::new(SessionState::new(self.runtime.clone(), &opened, sent));
-                        self.sessions.add(&session);
-                        keeper::keep_session(self, &session);
-                        return Ok(session);
-                    }
+                // If a session was opened in spite of a failure, it holds nothing and expires.
+                let answer = self.send(&call).await.map_err(Failure::of_repeatable);
+                *self.session_failure.lock() = answer.as_ref().err().cloned();
+                let failure = match answer {
+                    Ok(start) => return Ok(self.keep_session(start, sent)),
                     Err(failure) => failure,
                 };
-                if failure.is_of(Obstacle::Restart) {
-                    give_up_at = give_up_at.max(began + self.options.retry.with_restart(wait));
-                }
                 let next = self.now() + backoff.next(failure.retry_after(), self.runtime.random());
-                if !failure.is_transient() || next >= give_up_at {
-                    // If a session was opened after all, it holds nothing and expires.
-                    return Err(failure.of_repeatable());
+                if !failure.is_worth_waiting(wait) || next >= began + limit {
+                    return Err(failure);
                 }
                 self.runtime.sleep_until(next).await;
             }
         })
+    }
+
+    fn keep_session(self: &Arc<Self>, start: SessionStart, sent: Moment) -> Arc<SessionState> {
+        let grace = self.options.grace_for(start.opened.ttl.get());
+        let session = Arc::new(SessionState::new(self.runtime.clone(), &start.opened, sent, grace));
+        self.sessions.add(&session);
+        // In this process, a held request costs nothing.
+        keeper::keep_session(self, &session, start.cursor.filter(|_| self.is_remote()));
+        session
+    }
+
+    fn check_not_closing(&self) -> Result<(), Failure> {
+        if self.work.is_closing() { Err(Failure::closed()) } else { Ok(()) }
     }
 
     /// Ends a session. All that it holds is lost from now on, whatever the server answers.

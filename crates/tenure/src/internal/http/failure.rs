@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use tenure_api::Problem;
+use tenure_api::{Code, Problem};
 
 use super::{HttpAnswer, unsent};
+use crate::internal::call_kind::CallKind;
 use crate::internal::{Failure, Obstacle};
 
 /// The response if it is a success, otherwise its failure.
@@ -19,7 +20,8 @@ pub(super) fn of_status(status: u16, answer: HttpAnswer) -> Result<HttpAnswer, F
 /// The failure of a response that is no success. A body that is no problem comes from a proxy. After a 4xx it never
 /// passed the request on, after a 5xx it may have. Neither is final: the server may be back in a moment.
 fn failure(status: u16, retry_after: Duration, body: &[u8]) -> Failure {
-    let Ok(problem) = serde_json::from_slice::<Problem>(body) else {
+    let problem = serde_json::from_slice::<Problem>(body).ok();
+    let Some(problem) = problem.filter(|problem| problem.kind.starts_with("urn:tenure:")) else {
         return match status {
             500.. => Failure::Unknown(format!("status {status} from a proxy")),
             _ => of_proxy(
@@ -31,13 +33,29 @@ fn failure(status: u16, retry_after: Duration, body: &[u8]) -> Failure {
     Failure::of_problem(problem, retry_after)
 }
 
+/// The failure of a call whose response has the status of a success, but not the body. It is repeated if it may be.
+pub(crate) fn of_foreign_body(failure: Failure, kind: CallKind) -> Failure {
+    match failure {
+        Failure::NotUnderstood(why) if kind != CallKind::AtMostOnce => {
+            of_proxy(format!("status 200 without a response of Tenure: {why}"), Duration::ZERO)
+        }
+        failure => failure,
+    }
+}
+
+/// Whether a new key or certificate may help. A proxy rejects a certificate with a response of its own.
+pub(super) fn may_be_of_credentials(failure: &Failure) -> bool {
+    let is_forbidden = matches!(failure, Failure::Refused(it) if it.code == Code::Forbidden);
+    is_forbidden || failure.rejects_client() || failure.is_of(Obstacle::Proxy)
+}
+
 fn of_proxy(why: String, retry_after: Duration) -> Failure {
     Failure::Unavailable { retry_after, why, obstacle: Obstacle::Proxy }
 }
 
 /// The failure of a request to `server` that was redirected. A redirect to the same host with TLS means a wrong URL;
 /// any other may lead to a login page for a while.
-pub(super) fn redirected(server: &str, to: Option<&str>) -> Failure {
+pub(super) fn redirected(server: &str, status: u16, to: Option<&str>) -> Failure {
     // What follows a question mark may be secret.
     let to = to.and_then(|to| to.split(['?', '#']).next()).unwrap_or("nowhere");
     let host = |url: &str| {
@@ -46,20 +64,27 @@ pub(super) fn redirected(server: &str, to: Option<&str>) -> Failure {
     };
     if server.starts_with("http:") && to.starts_with("https:") && host(server) == host(to) {
         let end = to.match_indices('/').nth(2).map_or(to.len(), |(at, _)| at);
-        return unsent::of_settings(format!("{server} leads to {}: use that URL", &to[..end]));
+        return unsent::of_settings(format!(
+            "{server} leads to {}: use that URL (status {status})",
+            &to[..end]
+        ));
     }
-    of_proxy(format!("{server} leads to {to}, which is not a Tenure server"), Duration::ZERO)
+    of_proxy(
+        format!("{server} leads to {to}, which is not a Tenure server (status {status})"),
+        Duration::ZERO,
+    )
 }
 
 /// The failure of a request that was answered with a web page, such as a login or a maintenance notice.
-pub(super) fn page(server: &str) -> Failure {
-    of_proxy(format!("{server} answers with a web page, not as a Tenure server"), Duration::ZERO)
+pub(super) fn page(server: &str, status: u16) -> Failure {
+    of_proxy(
+        format!("{server} answers with a web page, not as a Tenure server (status {status})"),
+        Duration::ZERO,
+    )
 }
 
 #[cfg(test)]
 mod tests {
-    use tenure_api::Code;
-
     use super::*;
     use crate::error::Error;
     use crate::internal::Denied;
@@ -95,13 +120,19 @@ mod tests {
     }
 
     #[test]
+    fn a_problem_of_another_service_is_not_final() {
+        let json = r#"{"type":"about:blank","title":"t","status":404,"code":"not_found"}"#;
+        assert!(of(404, json).is_of(Obstacle::Proxy));
+    }
+
+    #[test]
     fn a_redirect_names_its_target() {
-        let wrong = redirected("http://a:80", Some("https://a/v1?token=secret"));
+        let wrong = redirected("http://a:80", 301, Some("https://a/v1?token=secret"));
         assert!(wrong.is_of(Obstacle::Settings), "{wrong:?}");
         let said = Error::from(wrong).to_string();
         assert!(said.contains("https://a:") && !said.contains("secret"), "{said}");
-        assert!(redirected("http://a", Some("https://login/x")).is_transient());
-        assert!(redirected("https://a", None).is_transient());
+        assert!(redirected("http://a", 302, Some("https://login/x")).is_transient());
+        assert!(redirected("https://a", 302, None).is_transient());
     }
 
     #[test]

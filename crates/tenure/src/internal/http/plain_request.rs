@@ -130,11 +130,11 @@ fn from_server(sent: reqwest::Result<Response>, server: &str) -> Result<Response
     let response = sent.map_err(|error| unsent::failure(&error, server))?;
     let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
     if response.status().is_redirection() {
-        return Err(failure::redirected(server, header(LOCATION)));
+        return Err(failure::redirected(server, response.status().as_u16(), header(LOCATION)));
     }
     let is_page = header(CONTENT_TYPE).is_some_and(|kind| kind.starts_with("text/html"));
     if response.status().is_success() && is_page {
-        Err(failure::page(server))
+        Err(failure::page(server, response.status().as_u16()))
     } else {
         Ok(response)
     }

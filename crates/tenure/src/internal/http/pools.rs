@@ -13,13 +13,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::dns::Resolver;
 use super::websocket::{WebSocket, WebSocketSlot};
 use super::{Credentials, HttpCall, PING_INTERVAL, unsent};
-use crate::internal::Failure;
 use crate::internal::call_kind::CallKind;
 use crate::internal::thread::Running;
+use crate::internal::{Failure, logging};
 
-/// Plain requests at once, for [`Pool::Calls`], [`Pool::Holds`] and [`Pool::Renewals`]. The sum is less than a server
+/// Plain requests at once, in the order of [`Pool`]. Besides one wait for each session, the sum is less than a server
 /// allows one address by default (256).
-const REQUESTS_MAX: [usize; 3] = [64, 96, 32];
+const REQUESTS_MAX: [usize; 5] = [16, 48, 96, 32, Semaphore::MAX_PERMITS];
 /// Longest life of an unused connection. It is below the server's 75 s, so that the client closes it first.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
@@ -43,9 +43,12 @@ pub(crate) struct HttpSettings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pool {
     Calls,
+    /// Reads and large writes, which can take long.
+    Transfers,
     /// Calls with delayed responses.
     Holds,
     Renewals,
+    SessionWaits,
     /// For HTTP/1.1, the only version from which a connection can become a WebSocket.
     Upgrades,
 }
@@ -56,8 +59,8 @@ pub(super) struct Pools {
     server: usize,
     number: u64,
     credentials: Arc<Credentials>,
-    clients: [OnceLock<Result<Client, String>>; 4],
-    permits: [Arc<Semaphore>; 3],
+    clients: [OnceLock<Result<Client, String>>; 6],
+    permits: [Arc<Semaphore>; 5],
     websocket: WebSocketSlot,
 }
 
@@ -140,7 +143,7 @@ impl Pools {
             // The disk may be slow, and keep-alives run on the runtime's thread.
             let read = async { tokio::task::spawn_blocking(move || settings.read_again()).await };
             if let Ok(Ok(Err(why))) = Running::start(&*self.settings.runtime, read).await {
-                tracing::warn!(event = "credentials_unreadable", %why);
+                logging::log(move || tracing::warn!(event = "credentials_unreadable", %why));
             }
         }
         are_replaced().then(|| Pools::new(&self.settings, self.server, self.number))
@@ -158,21 +161,29 @@ impl Pools {
         hold: Duration,
     ) -> (Pool, OwnedSemaphorePermit) {
         if !hold.is_zero()
+            && kind != CallKind::SessionWait
             && let Ok(permit) = self.permits[Pool::Holds as usize].clone().try_acquire_owned()
         {
             return (Pool::Holds, permit);
         }
-        let pool = if kind == CallKind::Renewal { Pool::Renewals } else { Pool::Calls };
+        let pool = match kind {
+            CallKind::Renewal => Pool::Renewals,
+            CallKind::SessionWait => Pool::SessionWaits,
+            CallKind::Read | CallKind::Upload => Pool::Transfers,
+            CallKind::Repeatable | CallKind::AtMostOnce => Pool::Calls,
+        };
         let permit = self.permits[pool as usize].clone().acquire_owned().await;
         (pool, permit.expect("the semaphore is never closed"))
     }
 
     pub(super) fn client(&self, pool: Pool) -> Result<&Client, String> {
-        // Without TLS, all connections begin with HTTP/1.1.
-        let pool = if pool == Pool::Upgrades && !self.settings.is_encrypted() {
-            Pool::Calls
-        } else {
-            pool
+        let pool = match pool {
+            // Without TLS, all connections begin with HTTP/1.1.
+            Pool::Upgrades if !self.settings.is_encrypted() => Pool::Calls,
+            // These differ only in their permits.
+            Pool::Transfers => Pool::Calls,
+            Pool::SessionWaits => Pool::Holds,
+            pool => pool,
         };
         let make = || self.settings.client(&self.credentials, pool, self.number);
         self.clients[pool as usize].get_or_init(make).as_ref().map_err(String::clone)

@@ -7,12 +7,12 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use tenure_api::{RenewRequest, Seconds};
 
-use super::{HeldGrant, SessionState, SharedLease};
+use super::{HeldGrant, SessionState, SharedLease, session_wait};
 use crate::internal::call::Call;
 use crate::internal::calls::{KeepAlive, Renew};
 use crate::internal::failover::LATE;
 use crate::internal::retry::Backoff;
-use crate::internal::{Client, Denied, Failure, Obstacle, SessionEvent};
+use crate::internal::{Client, Denied, Failure, Obstacle, SessionEvent, logging};
 use crate::recall::Recall;
 
 /// Longest wait for the answer to one renewal.
@@ -25,15 +25,28 @@ const DRAIN_DELAY_MAX: Duration = Duration::from_secs(1);
 /// An event stream is normally open after this time.
 const STREAM_OPEN_MAX: Duration = Duration::from_millis(500);
 
-/// Keeps a session alive until it ends.
-pub(crate) fn keep_session(client: &Arc<Client>, session: &Arc<SessionState>) {
+/// Keeps a session alive until it ends. With a cursor its news come from the session's wait, otherwise from a stream.
+pub(crate) fn keep_session(
+    client: &Arc<Client>,
+    session: &Arc<SessionState>,
+    cursor: Option<String>,
+) {
+    if cursor.is_some() {
+        session.waiters.enable();
+    }
     let (own_client, session) = (client.clone(), session.clone());
     client.runtime.spawn(Box::pin(async move {
         let renew = || keep_alive(&own_client, &session);
+        let receive = async {
+            if let Some(cursor) = cursor {
+                session_wait::run(&own_client, &session, cursor).await;
+            }
+            receive_events(&own_client, &session).await;
+        };
         tokio::select! {
             biased;
             () = keep(&own_client, &session.lease, &renew) => {}
-            () = receive_events(&own_client, &session) => {}
+            () = receive => {}
         }
     }));
 }
@@ -54,7 +67,12 @@ async fn keep<'a>(client: &Client, lease: &SharedLease, renew: &(dyn Fn() -> Ren
         loop {
             let validity = lease.validity();
             client.runtime.sleep_until(validity.until).await;
-            lease.update(|_, _| ());
+            let cause = lease.update(|lease, now| {
+                lease.validity().is_over(now).then(|| lease.renewal_failure().to_owned())
+            });
+            if let Some(cause) = cause {
+                logging::log(move || tracing::warn!(event = "not_renewed_in_time", %cause));
+            }
             lease.extended_beyond(validity).await;
         }
     };
@@ -63,9 +81,11 @@ async fn keep<'a>(client: &Client, lease: &SharedLease, renew: &(dyn Fn() -> Ren
             if now < due {
                 client.runtime.sleep_until(due).await;
             } else if let Err(failure) = renew().await {
-                tracing::debug!(event = "renewal_failed", ?failure);
-                let random = client.runtime.random();
-                lease.update(|lease, now| lease.renewal_failed(failure.retry_after(), random, now));
+                let (cause, random) = (failure.cause(), client.runtime.random());
+                lease.update(|lease, now| {
+                    lease.renewal_failed(cause, failure.retry_after(), random, now)
+                });
+                logging::log(move || tracing::debug!(event = "renewal_failed", ?failure));
             }
         }
         std::future::pending().await
@@ -125,7 +145,8 @@ async fn send<C: Call>(client: &Client, call: &C, ttl: Duration) -> Result<C::An
         Some(crate::internal::injected_bug::InjectedBug::WaitsForEachServer) => (ttl, ttl),
         _ => (late, at_most),
     };
-    let answer = client.runtime.until(client.now() + at_most, client.send_hedged(call, late)).await;
+    let answer =
+        client.runtime.until(client.now() + at_most, client.send_in_background(call, late)).await;
     answer.unwrap_or_else(|| Err(Failure::Unknown("no answer to the renewal in time".into())))
 }
 

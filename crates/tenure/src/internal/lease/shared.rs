@@ -16,6 +16,8 @@ use tokio::sync::Notify;
 
 use super::{GrantId, LeaseKind, LeaseMachine, Phase, Validity};
 use crate::error::{Loss, LossReason, SessionEnd};
+use crate::internal::waiters::Waiters;
+use crate::stop::Stop;
 
 /// A [`LeaseMachine`] with a clock.
 pub(crate) struct SharedLease {
@@ -37,9 +39,10 @@ impl SharedLease {
         runtime: Arc<dyn Runtime>,
         kind: LeaseKind,
         ttl: Duration,
+        grace: Duration,
         validity: Validity,
     ) -> Arc<Self> {
-        let machine = LeaseMachine::new(kind, ttl, validity, runtime.now());
+        let machine = LeaseMachine::new(kind, ttl, grace, validity, runtime.now());
         let locked = Mutex::new(Locked { machine, listeners: BTreeMap::new() });
         Arc::new(SharedLease { runtime, ttl, locked, extended: Notify::new(), over: Notify::new() })
     }
@@ -88,6 +91,11 @@ impl SharedLease {
         self.locked.lock().machine.validity()
     }
 
+    /// The validity without the grace, as [`SharedLease::add`] takes it.
+    pub(crate) fn promised(&self) -> Validity {
+        self.locked.lock().machine.promised
+    }
+
     /// Resolves when the validity is another one than `old`.
     pub(crate) async fn extended_beyond(&self, old: Validity) {
         self.wait_for(&self.extended, |machine, _| (machine.validity() != old).then_some(())).await;
@@ -125,7 +133,7 @@ impl LeaseEntry {
         self.lease.read(|machine, now| machine.phase(self.id, now))
     }
 
-    /// Waits until `find` has a result. It is called again after each loss and recall.
+    /// Waits until `find` has a result. It is called again after each loss, recall and stop notice.
     pub(crate) async fn wait_for<T>(&self, find: impl Fn(&LeaseMachine, Moment) -> Option<T>) -> T {
         let listener = self.lease.locked.lock().listeners.entry(self.id).or_default().clone();
         self.lease.wait_for(&listener, find).await
@@ -138,6 +146,11 @@ impl LeaseEntry {
             _ => None,
         })
         .await
+    }
+
+    /// Resolves when it has a stop notice.
+    pub(crate) async fn stopped(&self) {
+        self.wait_for(|machine, _| machine.stop_notice(self.id).map(drop)).await;
     }
 
     /// Runs `work` until it is done or the entry is lost.
@@ -173,9 +186,20 @@ pub(crate) struct HeldGrant {
     pub(crate) release_id: Option<RequestId>,
     /// `None`: it has its own TTL.
     pub(crate) session: Option<Arc<SessionState>>,
+    /// The grants in whose work it was acquired, at any depth. Empty after its release.
+    pub(crate) outer: Mutex<Vec<Arc<HeldGrant>>>,
 }
 
 impl HeldGrant {
+    pub(crate) fn name(&self) -> LockName {
+        self.entry.lease.read(|lease, _| lease.tokens(self.entry.id)[0].0.clone())
+    }
+
+    /// Tells its work to stop.
+    pub(crate) fn stop(&self, stop: Stop) {
+        self.entry.lease.update(|lease, _| lease.stop(self.entry.id, stop));
+    }
+
     /// The loss of this grant, for its user.
     pub(crate) fn loss(&self, reason: LossReason) -> Loss {
         let (name, token) =
@@ -197,15 +221,27 @@ impl HeldGrant {
 pub(crate) struct SessionState {
     pub(crate) handle: SessionHandle,
     pub(crate) lease: Arc<SharedLease>,
+    pub(in crate::internal) waiters: Waiters,
     requests: AtomicU64,
 }
 
 impl SessionState {
     /// `sent`: when the request to open it was sent.
-    pub(crate) fn new(runtime: Arc<dyn Runtime>, opened: &SessionOpened, sent: Moment) -> Self {
+    pub(crate) fn new(
+        runtime: Arc<dyn Runtime>,
+        opened: &SessionOpened,
+        sent: Moment,
+        grace: Duration,
+    ) -> Self {
         let validity = Validity::of(sent, Duration::ZERO, opened.valid_for.get());
-        let lease = SharedLease::new(runtime, LeaseKind::Session, opened.ttl.get(), validity);
-        SessionState { handle: opened.session, lease, requests: AtomicU64::new(1) }
+        let lease =
+            SharedLease::new(runtime, LeaseKind::Session, opened.ttl.get(), grace, validity);
+        SessionState {
+            handle: opened.session,
+            lease,
+            waiters: Waiters::default(),
+            requests: AtomicU64::new(1),
+        }
     }
 
     /// The ID of the next request. IDs rise, so that the server need not remember each of them.
@@ -219,6 +255,27 @@ impl SessionState {
         self.lease.locked.lock().machine.ended().cloned()
     }
 
+    /// Resolves when it has ended, with the reason.
+    pub(crate) async fn over(&self) -> SessionEnd {
+        self.lease.wait_for(&self.lease.over, |machine, _| machine.ended().cloned()).await
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
+        self.lease.read(|machine, now| !machine.validity().is_over(now))
+    }
+
+    /// Records the validity of an answer, and waits for a keep-alive if that is not enough to make the session valid.
+    pub(crate) async fn revalidated(&self, validity: Validity) -> Result<(), SessionEnd> {
+        self.lease.update(|machine, _| machine.extend(validity));
+        let is_valid =
+            |machine: &LeaseMachine, now| (!machine.validity().is_over(now)).then_some(());
+        tokio::select! {
+            biased;
+            () = self.lease.wait_for(&self.lease.extended, is_valid) => Ok(()),
+            end = self.over() => Err(end),
+        }
+    }
+
     /// Records that it has ended, and all its grants are lost.
     pub(crate) fn end(&self, end: SessionEnd) {
         self.lease.update(|machine, _| machine.end(end));
@@ -226,6 +283,6 @@ impl SessionState {
 
     /// An entry that is lost as soon as the session is not certainly valid.
     pub(crate) fn watch(&self) -> LeaseEntry {
-        self.lease.add(Vec::new(), self.lease.validity())
+        self.lease.add(Vec::new(), self.lease.promised())
     }
 }

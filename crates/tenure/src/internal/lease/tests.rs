@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use tenure_api::{LostName, Seconds};
+use tenure_api::LostName;
 use tenure_core::Reason;
 
 use super::*;
@@ -18,7 +18,7 @@ fn sent_at(seconds: f64) -> Validity {
 }
 
 fn machine(kind: LeaseKind) -> LeaseMachine {
-    LeaseMachine::new(kind, TTL, sent_at(0.0), at(0.0))
+    LeaseMachine::new(kind, TTL, Duration::ZERO, sent_at(0.0), at(0.0))
 }
 
 /// `NAME/TOKEN`.
@@ -123,7 +123,7 @@ fn a_lease_is_renewed_after_a_third_of_its_ttl_or_sooner_if_its_answer_was_late(
     assert_eq!(lease.renewal_due(), Some(at(0.0) + TTL / 3));
     lease.renewed(at(4.0), TTL);
     assert_eq!(lease.renewal_due(), Some(at(4.0) + TTL / 3));
-    let late = LeaseMachine::new(LeaseKind::Session, TTL, sent_at(0.0), at(8.0));
+    let late = LeaseMachine::new(LeaseKind::Session, TTL, Duration::ZERO, sent_at(0.0), at(8.0));
     assert!(late.renewal_due() < Some(at(9.0)));
 }
 
@@ -131,7 +131,7 @@ fn a_lease_is_renewed_after_a_third_of_its_ttl_or_sooner_if_its_answer_was_late(
 fn a_failed_renewal_is_repeated_in_time_whatever_the_server_requests() {
     let mut lease = machine(LeaseKind::Session);
     for (now, latest) in [(0.0, 1.7), (3.5, 4.0), (9.0, 9.5)] {
-        lease.renewal_failed(TTL * 3, u64::MAX, at(now));
+        lease.renewal_failed(String::new(), TTL * 3, u64::MAX, at(now));
         assert!(lease.renewal_due() <= Some(at(latest)), "{now}: {:?}", lease.renewal_due());
     }
 }
@@ -140,4 +140,16 @@ fn a_failed_renewal_is_repeated_in_time_whatever_the_server_requests() {
 fn a_short_ttl_keeps_most_of_its_time() {
     let validity = Validity::of(at(0.0), Duration::ZERO, Duration::from_millis(99));
     assert!(validity.left(at(0.0)) >= Duration::from_millis(97));
+}
+
+#[test]
+fn a_recall_can_overtake_its_grant() {
+    let mut lease = machine(LeaseKind::Session);
+    let ((name, token), reason) = (lock("a/1"), Reason::new("deploy").unwrap());
+    lease.report_recall(
+        &RecalledEvent { name, token, within: Seconds(TTL), reason, by: None },
+        at(0.0),
+    );
+    let id = lease.add_grant(vec![lock("a/1")], sent_at(0.0), at(5.0));
+    assert!(matches!(lease.stop_notice(id), Some(Stop::Recalled(it)) if it.within == TTL / 2));
 }

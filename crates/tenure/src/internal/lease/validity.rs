@@ -33,6 +33,11 @@ impl Validity {
         Self::of(sent, grant.since_request.get(), grant.valid_for.get())
     }
 
+    pub(crate) fn shortened(self, by: Duration) -> Self {
+        let start = Moment::default();
+        Validity { until: start + self.until.since(start).saturating_sub(by), ..self }
+    }
+
     pub(crate) fn left(&self, now: Moment) -> Duration {
         self.until.since(now)
     }

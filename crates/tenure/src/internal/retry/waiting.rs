@@ -5,6 +5,7 @@ use std::time::Duration;
 use tenure_runtime::Moment;
 
 use super::{Backoff, RetryLimits, jitter};
+use crate::error::Held;
 use crate::internal::{Denied, Failure, Obstacle};
 
 /// Delay before the next request if an answer "still waiting" comes at once. Well below the time for which the server
@@ -22,6 +23,13 @@ pub(crate) struct RetryState {
     backoff: Backoff,
     pub(crate) was_queued: bool,
     pub(crate) may_have_happened: bool,
+    /// Whether a proxy has responded, which may have replaced the server's response.
+    met_proxy: bool,
+    /// Why the request has to wait, and when the server last said so.
+    pub(crate) held: Option<Held>,
+    queued_at: Option<Moment>,
+    /// Why the last attempt since then has failed.
+    outage: Option<String>,
 }
 
 /// After the answer "still waiting": repeats the request at once if the server held it, otherwise after a delay.
@@ -59,7 +67,35 @@ impl RetryState {
             backoff: Backoff::default(),
             was_queued: false,
             may_have_happened: false,
+            met_proxy: false,
+            held: None,
+            queued_at: None,
+            outage: None,
         }
+    }
+
+    /// When the caller's wait ends; `None`: never.
+    pub(crate) fn wait_end(&self) -> Option<Moment> {
+        self.wait.map(|wait| self.began + wait)
+    }
+
+    /// The server has answered that the request is in the queue.
+    pub(crate) fn queued(&mut self, held: &Held, now: Moment) {
+        self.backoff.reset();
+        self.was_queued = true;
+        (self.held, self.queued_at, self.outage) = (Some(held.clone()), Some(now), None);
+    }
+
+    /// Whether the server was there when the caller's wait had ended: it has answered this request since, or the
+    /// session's wait at `session_answered_at`.
+    pub(crate) fn was_answered_at_end(&self, session_answered_at: Option<Moment>) -> bool {
+        self.outage.is_none() && self.queued_at.max(session_answered_at) >= self.wait_end()
+    }
+
+    /// The caller's time is over while an attempt may be in flight. Returns the failure for the caller.
+    pub(crate) fn interrupt(&mut self) -> Failure {
+        self.may_have_happened = true;
+        Failure::Unknown(self.outage.take().unwrap_or_else(|| "no response in time".into()))
     }
 
     /// What to do after an attempt that was sent at `sent` and has failed.
@@ -70,23 +106,27 @@ impl RetryState {
         now: Moment,
         random: u64,
     ) -> NextStep {
-        if failure.denial() == Some(&Denied::Waiting) {
-            self.backoff.reset();
-            self.was_queued = true;
+        if let Some(Denied::Waiting(held)) = failure.denial() {
+            self.queued(held, now);
             return next_poll(now.since(sent), random);
         }
         // A server that stops sends its waiters away; it holds no other requests.
         self.was_queued |= failure.is_of(Obstacle::Restart) && now.since(sent) >= POLL_DELAY;
         // If a limit on requests is exceeded, the position in the queue is kept.
         let is_limited = self.was_queued && !failure.is_final();
-        if !failure.is_transient() && !is_limited {
+        if !failure.is_worth_waiting(self.wait) && !is_limited {
             return NextStep::Final;
         }
         self.may_have_happened |= failure.may_have_happened();
+        self.met_proxy |= failure.is_of(Obstacle::Proxy);
+        self.outage = failure.outage();
         if self.backoff.failures() == 0 && was_held(failure, now.since(sent)) {
             self.away_since = now;
         }
         let pause = self.backoff.next(failure.retry_after(), random);
+        // There is a last attempt at the end of the wait.
+        let wait_left = self.wait_end().map(|end| end.since(now)).filter(|left| !left.is_zero());
+        let pause = wait_left.map_or(pause, |left| pause.min(left));
         let is_too_late = self.give_up_at().is_some_and(|at| now + pause >= at);
         if is_too_late { NextStep::GiveUp } else { NextStep::RepeatAfter(pause) }
     }
@@ -104,7 +144,7 @@ impl RetryState {
             ) => !self.may_have_happened,
             Some(_) => true,
             // The last attempt was not looked at, so its failure says nothing about earlier ones.
-            None => !self.was_queued && !self.may_have_happened,
+            None => !self.was_queued && !self.may_have_happened && !self.met_proxy,
         }
     }
 
@@ -113,7 +153,7 @@ impl RetryState {
     /// it is over.
     fn give_up_at(&self) -> Option<Moment> {
         match (self.wait, self.was_queued) {
-            (Some(wait), _) => Some(self.began + wait.saturating_add(self.limits.outage)),
+            (Some(wait), _) => Some(self.began + self.limits.with_wait(wait)),
             (None, false) => Some(self.away_since + self.limits.restart),
             (None, true) => None,
         }
@@ -123,7 +163,7 @@ impl RetryState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::{Held, Refusal};
+    use crate::error::Refusal;
 
     const SECOND: Duration = Duration::from_secs(1);
     const TEN: Duration = Duration::from_secs(10);
@@ -132,7 +172,11 @@ mod tests {
         Failure::unavailable("gone")
     }
 
-    const LIMITS: RetryLimits = RetryLimits { outage: TEN, restart: TEN };
+    fn waiting() -> Failure {
+        Denied::Waiting(Held::default()).into()
+    }
+
+    const LIMITS: RetryLimits = RetryLimits { outage: TEN, restart: TEN, allowance: TEN };
 
     fn retry_state(wait: Option<Duration>) -> (RetryState, Moment) {
         let began = Moment::default();
@@ -157,9 +201,9 @@ mod tests {
     fn a_queued_request_is_never_given_up() {
         let (mut retry_state, began) = retry_state(None);
         let answered = began + SECOND * 25;
-        let next = retry_state.next(&Failure::from(Denied::Waiting), began, answered, 0);
+        let next = retry_state.next(&waiting(), began, answered, 0);
         assert_eq!(next, NextStep::RepeatNow);
-        let at_once = retry_state.next(&Failure::from(Denied::Waiting), began, began, 0);
+        let at_once = retry_state.next(&waiting(), began, began, 0);
         assert!(matches!(at_once, NextStep::RepeatAfter(_)), "{at_once:?}");
         let next = retry_state.next(&unavailable(), began, began + SECOND * 10_000, 0);
         assert!(matches!(next, NextStep::RepeatAfter(_)), "{next:?}");
@@ -214,7 +258,7 @@ mod tests {
     #[test]
     fn a_bounded_wait_ends_soon_after_its_bound() {
         let (mut retry_state, began) = retry_state(Some(SECOND * 60));
-        retry_state.next(&Failure::from(Denied::Waiting), began, began, 0);
+        retry_state.next(&waiting(), began, began, 0);
         assert!(matches!(
             retry_state.next(&unavailable(), began, began + SECOND * 65, 0),
             NextStep::RepeatAfter(_)
@@ -240,7 +284,7 @@ mod tests {
         for _ in 0..5 {
             retry_state.next(&unavailable(), began, began, 255);
         }
-        retry_state.next(&Failure::from(Denied::Waiting), began, began, 255);
+        retry_state.next(&waiting(), began, began, 255);
         assert_eq!(retry_state.next(&unavailable(), began, began, 255), first);
     }
 
@@ -253,8 +297,23 @@ mod tests {
             NextStep::Final,
             "it is not queued"
         );
-        retry_state.next(&Failure::from(Denied::Waiting), began, began, 0);
+        retry_state.next(&waiting(), began, began, 0);
         assert!(matches!(retry_state.next(&limited, began, began, 0), NextStep::RepeatAfter(_)));
+    }
+
+    #[test]
+    fn an_exceeded_request_rate_is_repeated_only_while_the_caller_waits() {
+        let limited = Failure::Refused(Refusal {
+            limit: Some("requests_per_second".into()),
+            retry_after: Some(SECOND),
+            ..Refusal::new(tenure_api::Code::Limit, "too many requests")
+        });
+        for (wait, next) in
+            [(TEN, NextStep::RepeatAfter(SECOND)), (Duration::ZERO, NextStep::Final)]
+        {
+            let (mut retry_state, began) = retry_state(Some(wait));
+            assert_eq!(retry_state.next(&limited, began, began, 255), next);
+        }
     }
 
     #[test]

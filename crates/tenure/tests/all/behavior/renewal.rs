@@ -93,7 +93,7 @@ pub(crate) async fn the_loss_of_a_grant_with_its_own_ttl_is_reported(world: Worl
     assert!(matches!(loss.reason, LossReason::Broken { .. }), "{loss}");
 }
 
-pub(crate) async fn grants_of_a_session_end_with_it(world: World) {
+pub(crate) async fn a_session_ends_after_its_grants(world: World) {
     let mut changes = watch(&world.tenure, "a").await;
     let session = world.tenure.session(Duration::from_secs(30)).await.unwrap();
     assert!(session.for_sure() > Duration::from_secs(20));
@@ -101,11 +101,12 @@ pub(crate) async fn grants_of_a_session_end_with_it(world: World) {
     let grant = world.tenure.lock("a").in_session(&session).acquire().await.unwrap();
     let own = world.tenure.lock("b").acquire().await.unwrap();
     assert_ne!(grant.session(), own.session());
-    session.clone().close().await.unwrap();
+    let work = async move { grant.stopped().await };
+    let (closed, stop) = tokio::join!(session.clone().close_within(crate::world::SOON), work);
+    assert_eq!((closed, stop), (Ok(()), tenure::Stop::Closed));
     let late = world.tenure.lock("c").in_session(&session).try_acquire().await.unwrap_err();
     assert!(matches!(late, Error::SessionEnded(_)), "{late:?}");
     until(&mut changes, ActionName::Released).await;
-    assert_eq!(soon(grant.lost()).await.reason, LossReason::SessionEnded);
     assert!(matches!(own.state(), State::Held { .. }));
 }
 
@@ -116,7 +117,6 @@ pub(crate) async fn a_waiter_gets_an_error_if_its_session_ends(world: World) {
     let tenure = world.tenure.clone();
     let waiting = tokio::spawn(async move { tenure.lock("a").acquire().await });
     until(&mut changes, ActionName::Queued).await;
-    // The server still holds the first request, so the client does not know yet that it is queued.
     let session = world.tenure.lock("look").acquire().await.unwrap().session().unwrap().id;
     other.admin().end_session(session, "host died").await.unwrap();
     let refused = soon(waiting).await.unwrap().unwrap_err();

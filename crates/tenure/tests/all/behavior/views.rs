@@ -137,11 +137,15 @@ pub(crate) async fn the_history_shows_how_a_task_ended(world: World) {
     }
 }
 
-pub(crate) async fn a_task_that_is_running_at_the_close_is_stopped(world: World) {
+pub(crate) async fn a_task_that_is_running_at_the_limit_of_close_is_stopped(world: World) {
     let closing = world.another().await;
     let once = |name| closing.once(name, Duration::from_secs(3600));
     once("finished").run(async |_| ()).await.unwrap();
-    let _lost = once("stopped").run(async |_| closing.clone().close().await.unwrap()).await;
+    let hanging = once("stopped").run(async |_| {
+        tokio::spawn(closing.clone().close_within(Duration::ZERO));
+        std::future::pending::<()>().await;
+    });
+    hanging.await.unwrap_err();
     for name in ["finished", "stopped"] {
         let history = async || world.tenure.why(name).await.unwrap().history;
         // A database can learn of the end of a session later.

@@ -1,0 +1,162 @@
+//! Sends the requests for a lock in the order of their callers. For each lock, one call is in flight; the requests that
+//! come meanwhile go together in the next one.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tenure_api::{AcquireRequest, AcquireResult, Grant, SessionAcquireRequest};
+use tenure_core::{LockName, SessionHandle};
+use tenure_runtime::Moment;
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::internal::calls::AcquireInSession;
+use crate::internal::failover::LATE;
+use crate::internal::{Client, Failure};
+
+/// Most locks in the requests of one call, unless it has only one request. That also bounds its size.
+const BATCH_LOCKS_MAX: usize = 256;
+/// Most calls in flight, for all locks. Further ones wait here, where no time limit for a response runs.
+const BATCHES_MAX: usize = 512;
+
+/// The result of a request, whose names have the URL's prefix, and when it was sent.
+type Reply = (Result<Grant, Failure>, Moment);
+
+/// The unsent requests of a client, by their first lock.
+pub(crate) struct Batches {
+    backlogs: Mutex<HashMap<LockName, Backlog>>,
+    permits: Semaphore,
+}
+
+#[derive(Default)]
+struct Backlog {
+    /// The callers that are not in the server's queue yet. One that has no request ready delays those after it.
+    ordered: BTreeMap<u64, Option<Box<Unsent>>>,
+    /// Requests whose order does not matter any more.
+    repeated: VecDeque<Unsent>,
+    is_sending: bool,
+}
+
+struct Unsent {
+    session: SessionHandle,
+    body: AcquireRequest,
+    reply: oneshot::Sender<Reply>,
+}
+
+/// A caller's position among those of one lock, which it keeps through failed attempts.
+pub(super) struct Position {
+    client: Arc<Client>,
+    name: LockName,
+    /// `None`: later callers do not wait for this one any more.
+    number: Option<u64>,
+}
+
+impl Default for Batches {
+    fn default() -> Self {
+        Batches { backlogs: Mutex::default(), permits: Semaphore::new(BATCHES_MAX) }
+    }
+}
+
+impl Position {
+    pub(super) fn last(client: Arc<Client>, name: LockName) -> Self {
+        let number = update(&client, &name, |backlog| {
+            let number = backlog.ordered.last_key_value().map_or(0, |(last, _)| last + 1);
+            backlog.ordered.insert(number, None);
+            number
+        });
+        Position { client, name, number: Some(number) }
+    }
+
+    /// Sends a request once. Its names have the URL's prefix.
+    pub(super) async fn send(&self, session: SessionHandle, body: AcquireRequest) -> Reply {
+        let (reply, replied) = oneshot::channel();
+        let unsent = Unsent { session, body, reply };
+        update(&self.client, &self.name, |backlog| match self.number {
+            Some(number) => drop(backlog.ordered.insert(number, Some(Box::new(unsent)))),
+            None => backlog.repeated.push_back(unsent),
+        });
+        replied.await.unwrap_or_else(|_| (Err(Failure::closed()), self.client.now()))
+    }
+
+    /// Lets the later callers go on.
+    pub(super) fn leave(&mut self) {
+        if let Some(number) = self.number.take() {
+            update(&self.client, &self.name, |backlog| backlog.ordered.remove(&number));
+        }
+    }
+}
+
+impl Drop for Position {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
+impl Backlog {
+    fn is_ready(&self) -> bool {
+        !self.repeated.is_empty() || self.ordered.values().next().is_some_and(Option::is_some)
+    }
+
+    /// Removes the next requests, which belong to one session.
+    fn take_batch(&mut self) -> Vec<Unsent> {
+        let (mut session, mut locks) = (None, 0);
+        let mut fits = |next: &Unsent| {
+            let is_first = session.is_none();
+            locks += next.body.locks.as_ref().map_or(1, Vec::len);
+            *session.get_or_insert(next.session) == next.session
+                && (is_first || locks <= BATCH_LOCKS_MAX)
+        };
+        let repeated = std::iter::from_fn(|| self.repeated.pop_front_if(|next| fits(next)));
+        let mut batch: Vec<_> = repeated.filter(|unsent| !unsent.reply.is_closed()).collect();
+        let ordered = self.ordered.values_mut().map_while(|slot| slot.take_if(|next| fits(next)));
+        batch.extend(ordered.map(|unsent| *unsent));
+        batch
+    }
+}
+
+/// Changes the backlog of a lock, and starts its next call if that is possible now.
+fn update<T>(client: &Arc<Client>, name: &LockName, change: impl FnOnce(&mut Backlog) -> T) -> T {
+    let mut backlogs = client.batches.backlogs.lock();
+    let backlog = backlogs.entry(name.clone()).or_default();
+    let output = change(backlog);
+    if backlog.is_sending {
+        return output;
+    }
+    if backlog.is_ready() {
+        backlog.is_sending = true;
+        drop(backlogs);
+        client.runtime.spawn(Box::pin(send_next(client.clone(), name.clone())));
+    } else if backlog.ordered.is_empty() {
+        backlogs.remove(name);
+    }
+    output
+}
+
+async fn send_next(client: Arc<Client>, name: LockName) {
+    let _permit = client.batches.permits.acquire().await;
+    let batch = update(&client, &name, Backlog::take_batch);
+    if let Some(session) = batch.first().map(|first| first.session) {
+        let (bodies, replies): (_, Vec<_>) =
+            batch.into_iter().map(|it| (it.body, it.reply)).unzip();
+        let body = SessionAcquireRequest::new(session, bodies);
+        let (call, sent) = (AcquireInSession { id: session.id, body }, client.now());
+        let answer = client.send_in_background(&call, LATE).await;
+        let mut results = answer.map(|answer| answer.results.into_iter());
+        for reply in replies {
+            let result = results.as_mut().map(Iterator::next).map_err(|failure| failure.clone());
+            // A caller that has left cancels its request.
+            let _unread = reply.send((result.and_then(into_grant), sent));
+        }
+    }
+    update(&client, &name, |backlog| backlog.is_sending = false);
+}
+
+fn into_grant(result: Option<AcquireResult>) -> Result<Grant, Failure> {
+    match result {
+        Some(AcquireResult::Grant(grant)) => Ok(*grant),
+        Some(AcquireResult::Error(problem)) => {
+            Err(Failure::of_problem(*problem, Default::default()))
+        }
+        _ => Err(Failure::Unknown("the response has no result for the request".into())),
+    }
+}

@@ -1,0 +1,126 @@
+//! The waiting requests of a session, and the news that the session's wait brings for each of them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tenure_api::{Grant, SessionUpdates};
+use tenure_core::{LockName, RequestId};
+use tenure_runtime::Moment;
+use tokio::sync::Notify;
+
+/// A lock, with the URL's prefix, and the owner that waits for it.
+type WaitKey = (LockName, String);
+
+/// The requests that rely on the wait of one session.
+#[derive(Default)]
+pub(crate) struct Waiters(Mutex<Mailboxes>);
+
+#[derive(Default)]
+struct Mailboxes {
+    is_enabled: bool,
+    by_request: BTreeMap<RequestId, Arc<Mailbox>>,
+    by_wait: BTreeMap<WaitKey, BTreeMap<RequestId, Arc<Mailbox>>>,
+    answered_at: Moment,
+}
+
+#[derive(Default)]
+struct Mailbox {
+    grant: Mutex<Option<Box<Grant>>>,
+    has_news: Notify,
+}
+
+/// Receives the news of one request until it is dropped.
+pub(crate) struct Waiter<'a> {
+    waiters: &'a Waiters,
+    request: RequestId,
+    waits: Vec<WaitKey>,
+    mailbox: Arc<Mailbox>,
+}
+
+impl Waiters {
+    /// Whether the session has a wait. Otherwise each waiter holds a request of its own.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.0.lock().is_enabled
+    }
+
+    pub(crate) fn enable(&self) {
+        self.0.lock().is_enabled = true;
+    }
+
+    /// A server is too old for the session's wait.
+    pub(crate) fn disable(&self) {
+        if std::mem::take(&mut self.0.lock().is_enabled) {
+            self.wake_all();
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().by_request.is_empty()
+    }
+
+    /// When the server last responded to the session's wait.
+    pub(crate) fn answered_at(&self) -> Moment {
+        self.0.lock().answered_at
+    }
+
+    /// Call this before the request is sent: its news can overtake its response.
+    pub(crate) fn add(&self, request: RequestId, waits: Vec<WaitKey>) -> Waiter<'_> {
+        let (mut all, mailbox) = (self.0.lock(), Arc::<Mailbox>::default());
+        all.by_request.insert(request.clone(), mailbox.clone());
+        for wait in &waits {
+            all.by_wait.entry(wait.clone()).or_default().insert(request.clone(), mailbox.clone());
+        }
+        Waiter { waiters: self, request, waits, mailbox }
+    }
+
+    /// Passes the news on. Those for unknown requests are ignored.
+    pub(crate) fn deliver(&self, updates: SessionUpdates, now: Moment) {
+        let (mut all, mut woken) = (self.0.lock(), Vec::new());
+        all.answered_at = now;
+        for grant in updates.granted {
+            if let Some(mailbox) = all.by_request.get(&grant.request_id) {
+                *mailbox.grant.lock() = Some(Box::new(grant));
+                woken.push(mailbox.clone());
+            }
+        }
+        for changed in updates.changed {
+            let mailboxes = all.by_wait.get(&(changed.name, changed.owner));
+            woken.extend(mailboxes.into_iter().flat_map(BTreeMap::values).cloned());
+        }
+        // A waker may drop a task, and with it a waiter.
+        drop(all);
+        woken.iter().for_each(|mailbox| mailbox.has_news.notify_one());
+        if updates.resync {
+            self.wake_all();
+        }
+    }
+
+    /// Has all requests sent again.
+    pub(crate) fn wake_all(&self) {
+        let all: Vec<_> = self.0.lock().by_request.values().cloned().collect();
+        all.iter().for_each(|mailbox| mailbox.has_news.notify_one());
+    }
+}
+
+impl Waiter<'_> {
+    /// Waits for news. `None`: the request has to be sent again for its result.
+    pub(crate) async fn news(&self) -> Option<Grant> {
+        self.mailbox.has_news.notified().await;
+        self.mailbox.grant.lock().take().map(|grant| *grant)
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        let mut all = self.waiters.0.lock();
+        all.by_request.remove(&self.request);
+        for wait in &self.waits {
+            let Some(mailboxes) = all.by_wait.get_mut(wait) else { continue };
+            mailboxes.remove(&self.request);
+            if mailboxes.is_empty() {
+                all.by_wait.remove(wait);
+            }
+        }
+    }
+}
