@@ -1,5 +1,5 @@
 """Measures the processor time of `with lock: pass` in this process, beside that of redis-py, and how soon a thousand
-`asyncio` tasks get one lock, one after the other.
+`asyncio` tasks get one lock, one after the other. It also times a busy lock, alone and beside idle waiters.
 
     pip install redis
     TENURE_BIN=$HOME/.cargo/bin/tenure python python/benchmarks/locks.py
@@ -31,6 +31,7 @@ from tenure import aio
 KEY = "a-key-for-benchmarks-only"
 START_MAX = 60.0
 WAITERS = 1000
+BUSY_TASKS, TURNS = 4, 250
 
 
 def main() -> None:
@@ -50,11 +51,13 @@ def main() -> None:
                 for name, lock in clients.items():
                     figures[name].append(measure(lock, arguments.cycles))
         hand_overs = asyncio.run(serve_waiters(url))
+        alone, beside = (asyncio.run(use_busy_lock(url, idle)) for idle in (0, WAITERS))
     medians = {name: statistics.median(of_one) for name, of_one in figures.items()}
     for name, median in medians.items():
         print(f"{name:10}{median * 1e6:8.1f} µs")  # noqa: T201
     print(f"{'ratio':10}{medians['tenure'] / medians['redis-py']:8.2f}")  # noqa: T201
     print(f"{WAITERS} tasks had one lock in order within {hand_overs:.2f} s")  # noqa: T201
+    print(f"busy lock: {alone:.0f} grants/s alone, {beside:.0f} beside {WAITERS} idle waiters")  # noqa: T201
 
 
 def measure(lock: AbstractContextManager[object], cycles: int) -> float:
@@ -84,6 +87,26 @@ async def serve_waiters(url: str) -> float:
         took = time.monotonic() - began
     assert served == [waiter["note"] for waiter in queue], "they were served in another order"
     return took
+
+
+async def use_busy_lock(url: str, idle: int) -> float:
+    """The grants in a second for tasks that share a lock, while so many others wait for another one."""
+
+    async def take_turns() -> None:
+        for _ in range(TURNS):
+            async with locks.lock("busy"):
+                await asyncio.sleep(0)
+
+    async with aio.Tenure(url, api_key=KEY) as locks, locks.lock("idle"):
+        waiters = [asyncio.create_task(locks.lock("idle").acquire()) for _ in range(idle)]
+        while (await locks.why("idle"))["queue_length"] < idle:
+            await asyncio.sleep(0.1)
+        began = time.monotonic()
+        await asyncio.gather(*(take_turns() for _ in range(BUSY_TASKS)))
+        took = time.monotonic() - began
+        for waiter in waiters:
+            waiter.cancel()
+    return BUSY_TASKS * TURNS / took
 
 
 @contextmanager

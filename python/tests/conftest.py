@@ -26,7 +26,7 @@ from tenure import aio
 KEY = "a-key-for-tests-only"
 # Longer than any step takes, also on a busy machine.
 SOON = 60.0
-_PROBLEM = b'{"code":"unavailable","reason":"no_quorum","detail":"no majority"}'
+_PROBLEM = b'{"type":"urn:tenure:unavailable","code":"unavailable","reason":"no_quorum","detail":"no majority"}'
 NO_QUORUM = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: %d\r\n\r\n%s" % (len(_PROBLEM), _PROBLEM)
 
 AsyncTest = Callable[[aio.Tenure], Coroutine[object, object, None]]
@@ -165,7 +165,7 @@ class Proxy:
         self._lost_requests: list[bytes] = []
         self.losses = 0
         """How many answers were lost."""
-        self.received = b""
+        self.received = bytearray()
         self.connections = 0
         # The connections with lower numbers lead to a node that is silent, or that rejects everything.
         self._silent_below: float = 0
@@ -173,7 +173,7 @@ class Proxy:
         threading.Thread(target=self._accept, daemon=True).start()
 
     def lose_answer(self, request: str) -> None:
-        """Loses the answer to the next request that begins so. The server executes it, and the connection ends."""
+        """Loses the answer to the next request with this pattern. The server executes it, and the connection ends."""
         self._lost = request.encode()
 
     def lose_requests(self, request: str, count: int) -> None:
@@ -214,7 +214,7 @@ class Proxy:
                 if self._lost_requests and data.startswith(self._lost_requests[0]):
                     self._lost_requests.pop()
                     break
-                if self._lost and data.startswith(self._lost):
+                if self._lost and re.match(self._lost, data):
                     self._lost = None
                     is_lost.set()
                 server.sendall(data)

@@ -146,7 +146,8 @@ def test_one_wrong_certificate_is_not_final(
 
 
 def test_key_file_can_be_missing_for_a_moment(caller: Caller, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    problem = b'HTTP/1.1 401 No\r\nContent-Length: 39\r\n\r\n{"code":"unauthenticated","title":"no"}'
+    body = b'{"type":"urn:tenure:unauthenticated","code":"unauthenticated","title":"no"}'
+    problem = b"HTTP/1.1 401 No\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
 
     def serve(peer: Peer, connection: socket.socket) -> None:
         while head := peer.read(connection):

@@ -53,14 +53,14 @@ class Program:
         return self.start(function).result(SOON)
 
     def acquire(self, name: str) -> Any:
-        return self.call(self.client.lock(name, wait=5).acquire)
+        return self.call(self.client.lock(name, wait=SOON).acquire)
 
     def renew(self) -> None:
         """Waits until the keeper has renewed the session."""
         session = self.client._client.state().keeper.open_session()
         assert session
         before = session.validity.until
-        _keeper._renew_now(session)
+        session.renew_now()
         eventually(lambda: session.validity.until > before)
 
 
@@ -126,23 +126,24 @@ def test_release_leaves_a_bad_node(connect: Connect, locks: tenure.Tenure, count
 def test_waiter_and_events_move_with_the_keep_alive(
     connect: Connect, locks: tenure.Tenure, monkeypatch: pytest.MonkeyPatch, count: int, fail: Fail
 ) -> None:
-    monkeypatch.setattr("tenure._locks.FIRST_HOLD_MAX", NEVER)
+    monkeypatch.setattr("tenure._session_wait.HOLD", 25)
     program, nodes = connect(count)
     own, other = program.acquire("own"), locks.lock("a").acquire()
     program.renew()
     waiting = program.start(program.client.lock("a").acquire)
     await_waiters(locks, "a", 1)
-    eventually(lambda: b"/events" in nodes[0].received)
-    streams = sum(node.received.count(b"/events") for node in nodes)
+    eventually(lambda: b"/wait" in nodes[0].received)
+    streams = sum(node.received.count(b"/wait") for node in nodes)
     fail(nodes)
     other.release()
     granted = holders(locks, "a")
     program.renew()
     grant = waiting.result(SOON)
     assert [grant.token] == granted
-    eventually(lambda: sum(node.received.count(b"/events") for node in nodes) > streams)
+    eventually(lambda: sum(node.received.count(b"/wait") for node in nodes) > streams)
     break_lock(locks, "own")
     eventually(lambda: not own.valid_for)
+    assert not program.call(own.release)
     assert program.call(grant.release)
 
 

@@ -76,6 +76,7 @@ def test_lock_survives_a_restart_of_the_server(start: Callable[..., Server]) -> 
         assert grant.release()
         waiter.join(SOON)
         assert granted[0].token > grant.token
+        granted[0].release()
 
 
 def free_ports(count: int) -> Iterator[int]:
@@ -163,9 +164,9 @@ def test_operator_asks_for_a_lock(locks: tenure.Tenure) -> None:
 def test_lost_answers_are_asked_for_again(url: str, proxy: Proxy) -> None:
     through_proxy = proxy.url + "?" + url.partition("?")[2]
     with tenure.Tenure(through_proxy, api_key=KEY) as locks:
-        for request in ("POST /v1/sessions", "POST /v1/acquire", "POST /v1/release"):
+        for request in ("POST /v1/sessions", r"POST \S+/acquire", "POST /v1/release"):
             proxy.lose_answer(request)
-        proxy.lose_answer("POST /v1/acquire")
+        proxy.lose_answer(r"POST \S+/acquire")
         with locks.lock("a") as grant:
             assert [holder["token"] for holder in locks.why("a")["holders"]] == [grant.token]
             proxy.lose_answer("POST /v1/release")
@@ -373,7 +374,7 @@ def test_wait_without_limit_survives_outages(start: Callable[..., Server], durab
 
 def test_request_without_an_answer_is_cancelled_and_unavailable(url: str, proxy: Proxy, locks: tenure.Tenure) -> None:
     with tenure.Tenure(proxy.url + "?" + url.partition("?")[2], api_key=KEY, retry=0) as client:
-        proxy.lose_answer("POST /v1/acquire")
+        proxy.lose_answer(r"POST \S+/acquire")
         with pytest.raises(tenure.UnavailableError):
             client.lock("a").try_acquire()
         eventually(lambda: locks.why("a")["history"])

@@ -128,7 +128,7 @@ def test_no_lock_stays_held_after_an_exception_at_any_step(locks: tenure.Tenure,
     kept = interrupt_each(lambda name: FORMS[form](locks, name), lambda: 1 if form == "with" else rng.randint(1, 5))
     assert_all_free(locks)
     transport = locks._client.transport()
-    assert not transport.holds._queue
+    assert not transport.locking._queue
     assert not transport._calls._queue
     assert len(kept) > 200
 
@@ -195,12 +195,11 @@ def test_handler_can_close_at_any_step(url: str, locks: tenure.Tenure) -> None:
     rng, step = random.Random(SEED), 0
     while True:
         client = tenure.Tenure(url, api_key=KEY)
-        leader = client.lock("leader", wait=0).acquire()
-        with contextlib.suppress(tenure.LockLostError, tenure.UnavailableError):
+        client.lock("a", wait=0).acquire().release()
+        with contextlib.suppress(tenure.UnavailableError):
             if not at_step(step, client.close, with_statement(client.lock("a", wait=0))):
                 break
-        assert not leader.valid_for
-        assert not locks.lock("leader", "a").locked()
+        eventually(lambda: not locks.lock("a").locked())
         step += rng.randint(1, 40)
     client.close()
     assert step > 500

@@ -84,12 +84,13 @@ def test_loss_is_reported_while_a_keep_alive_gets_no_answer(
         server.process.send_signal(signal.SIGCONT)
 
 
-def test_lost_grant_that_the_server_still_has_is_released(url: str, locks: tenure.Tenure) -> None:
+def test_lost_grant_that_the_server_still_has_is_released_by_the_next_acquire(url: str, locks: tenure.Tenure) -> None:
     with tenure.Tenure(url, api_key=KEY) as client:
         grant = client.lock("a").acquire()
         # As if renewals had been late, but in time for the server.
         grant._entry.ticket.session.validity.until = 0.0
-        eventually(lambda: holders(locks, "a") == [])
+        assert grant.wait_lost()
+        assert holders(locks, "a") == [grant.token]
         with client.lock("a") as later:
             assert later.valid_for
             assert not grant.valid_for

@@ -88,9 +88,10 @@ def test_close_records_an_open_run_as_stopped(url: str, locks: tenure.Tenure) ->
     thread = threading.Thread(target=pytest.raises, args=(tenure.LockLostError, job))
     thread.start()
     assert has_begun.wait(SOON)
-    closing.close()
+    closing.close(timeout=0)
     may_end.set()
     thread.join(SOON)
+    eventually(lambda: not holders(locks, "job"))
     last = last_grant(locks, "job")
     assert (last["run"]["outcome"], last["note"]) == ("stopped", "stopped, client closed: here")
 
@@ -106,7 +107,7 @@ def test_close_records_the_run_of_a_task_as_stopped(work: Callable[[AsyncTest], 
 
         task = asyncio.create_task(job())
         await has_begun.wait()
-        await closing.close()
+        await closing.close(timeout=0)
         with pytest.raises(tenure.LockLostError):
             await task
 
@@ -195,8 +196,8 @@ def test_run_has_failed_if_close_overtakes_its_outcome(proxy: Proxy, server: Ser
 def test_close_ends_the_session_if_an_outcome_gets_no_response(proxy: Proxy, server: Server) -> None:
     proxy.lose_requests("POST /v1/renew", 1000)
     closing = tenure.Tenure(proxy.url, api_key=KEY, session_ttl="1h")
-    with pytest.raises(tenure.LockLostError):
-        closing.once("unmarked", every="1h")(closing.close)()
+    with closing, pytest.raises(KeyError):
+        closing.once("unmarked", every="1h")(throw)(KeyError())
     assert b"POST /v1/renew" in proxy.received
     with tenure.Tenure(server.url, api_key=KEY) as locks:
         eventually(lambda: not holders(locks, "unmarked"))

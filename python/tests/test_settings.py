@@ -285,8 +285,8 @@ def test_proxy_and_its_headers_are_used(proxy: Proxy, monkeypatch: pytest.Monkey
     monkeypatch.setenv("TENURE_HEADERS", "X-Tenant: a")
     # Only the proxy knows this name.
     with tenure.Tenure("http://locks.invalid?prefix=proxy.", api_key=KEY) as locks, locks.lock("a"):
-        # The events of the session are requested in the background.
-        eventually(lambda: b"GET http://locks.invalid/v1/sessions/" in proxy.received)
+        # The session's wait runs in the background.
+        eventually(lambda: b"POST http://locks.invalid/v1/sessions/" in proxy.received)
     assert b"\r\nX-Tenant: a\r\n" in proxy.received
 
 

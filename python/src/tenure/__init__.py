@@ -14,6 +14,7 @@ from tenure._election import Leader
 from tenure._lease import Recall
 from tenure._resources import Resource
 from tenure._settings import SettingsError
+from tenure._stop import Stop
 from tenure._streams import Change, Message
 from tenure._table import Row
 from tenure._threads import Election, Events, Grant, Lock, Mutex, Operation, Resources, Table, Tenure
@@ -51,6 +52,7 @@ __all__ = [
     "Resources",
     "Row",
     "SettingsError",
+    "Stop",
     "Table",
     "Tenure",
     "TenureError",

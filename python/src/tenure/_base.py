@@ -16,6 +16,7 @@ from tenure._lease import Recall
 from tenure._resources import Begun, Op
 from tenure._scope import Scope
 from tenure._settings import header_fault
+from tenure._stop import Stop
 from tenure._ticket import Entry
 from tenure._wanted import Wanted
 from tenure._with import Block
@@ -66,6 +67,11 @@ class GrantBase:
         """Set when an operator asks for the lock: release it soon."""
         return self._entry.ticket.recall
 
+    @property
+    def should_stop(self) -> Stop | None:
+        """Set after a loss, a recall or `close`, also of an outer lock: end the work, and release the lock."""
+        return self._entry.stop_notice()
+
     def check(self) -> None:
         """Raises `LockLostError` if the lock is not held any more. Call it between two steps of long work."""
         if loss := self._entry.loss():
@@ -78,6 +84,16 @@ class GrantBase:
     def on_recalled(self, act: Callable[[Recall], object]) -> None:
         """Calls `act` when an operator asks for the lock, as `on_lost` does."""
         self._entry.on_recalled(Callback(act, "on_recalled"))
+
+    def on_stop(self, act: Callable[[Stop], object]) -> None:
+        """Calls `act` once, as soon as the work should stop, as `on_lost` does. A release does not call it."""
+        self._entry.on_stop(Callback(act, "on_stop"))
+
+    async def _wait_stop(self, timeout: Duration | None) -> Stop | None:
+        entry, seconds = self._entry, _arguments.wait(timeout, "timeout")
+        if not entry.stop_notice():
+            await entry.ticket.client.transport().io.wait(entry.stop, seconds)
+        return entry.stop_notice()
 
     async def _wait_lost(self, timeout: Duration | None) -> LockLostError | None:
         entry, seconds = self._entry, _arguments.wait(timeout, "timeout")
@@ -92,7 +108,7 @@ def _dropped(entry: Entry, _: object) -> None:
         entry.abandon()
     elif entry.is_open():
         # It is not released, because the caller may rely on the lock, as in `if lock.try_acquire(): work()`.
-        name = entry.ticket.name
+        name, entry.is_dropped = entry.ticket.name, True
         text = f"the lock {name} stays held until the client closes: keep its grant and release it, or use `with`"
         log.warning("%s", text)
         warnings.warn(text, ResourceWarning, stacklevel=2)
@@ -267,10 +283,10 @@ class MutexBase(LockBase[G]):
             wait = _arguments.wait(blocking_timeout, "blocking_timeout")
         wanted, scope.refused_by = self._wanted.waiting(wait if blocking or blocking is None else 0.0), id(self)
         try:
-            await self._open.acquire(self._client, wanted, scope)
+            grant = await self._open.acquire(self._client, wanted, scope)
         except LockHeldError:
             return False
-        scope.refused_by = None
+        scope.refused_by, grant._entry.expects_owner = None, True
         return True
 
     def _to_release(self) -> G:
@@ -403,6 +419,11 @@ class OperationBase:
     def valid_for(self) -> float:
         """How many seconds no other program can work on it."""
         return self._begun.entry.valid_for()
+
+    @property
+    def should_stop(self) -> Stop | None:
+        """Set after a loss or `close`."""
+        return self._begun.entry.stop_notice()
 
     def check(self) -> None:
         """Raises `LockLostError` if another program may work on it by now."""

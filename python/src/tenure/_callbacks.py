@@ -1,12 +1,14 @@
 """Calls the program's functions for losses and recalls, so that none of them can affect other locks."""
 
 import asyncio
+import contextlib
 import inspect
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, TypeVar
 
 from tenure._io import call_soon
+from tenure._reporter import Reporter
 from tenure._sync import Latch, start_thread
 
 T = TypeVar("T")
@@ -63,18 +65,19 @@ async def _await(result: Awaitable[object]) -> None:
         log.exception("a callback of a lock has failed")
 
 
-def call_in_background(callbacks: Sequence[Callback[T]], about: T) -> Latch[None]:
+def call_in_background(callbacks: Sequence[Callback[T]], about: T, reporter: Reporter) -> Latch[None]:
     """Calls the callbacks of one grant in order, on a thread of their own, because they may block."""
 
     def call_each() -> None:
         for callback in callbacks:
-            callback(about)
+            # The log's handler can fail, too.
+            with contextlib.suppress(Exception):
+                callback(about)
 
     try:
         return start_thread("tenure-callback", call_each)
-    except RuntimeError:
+    except (RuntimeError, MemoryError):
         # The program must learn of a loss, also if it can start no more threads.
         called: Latch[None] = Latch()
-        call_each()
-        called.set(None)
+        reporter.call(lambda: called.set_from(call_each))
         return called

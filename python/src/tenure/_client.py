@@ -3,6 +3,7 @@
 import contextlib
 import getpass
 import itertools
+import math
 import os
 import secrets
 import socket
@@ -16,7 +17,8 @@ from functools import partial
 from typing import Any, TypeVar
 from urllib.parse import quote
 
-from tenure import _arguments, _exit, _process, _settings, _transport, _url
+from tenure import _arguments, _closing, _exit, _process, _settings, _transport, _url
+from tenure._clock import now
 from tenure._exit import CLOSE_MAX
 from tenure._http import Request, Response
 from tenure._io import BlockingIo, result, run
@@ -36,6 +38,8 @@ T = TypeVar("T")
 RETRY_DEFAULT = 10.0
 # How often a call begins anew because its session has ended.
 NEW_SESSIONS_MAX = 3
+# The limit of the server.
+LOCK_DELAY_MAX = 60.0
 
 # No body, which is something else than `null`.
 NOTHING = object()
@@ -50,10 +54,21 @@ class Options:
     session_ttl: float
     note: str | None
     is_async: bool
+    grace: float | None = None
+    lock_delay: float = 0.0
 
     @classmethod
     def checked(
-        cls, url: object, api_key: object, tls: object, session_ttl: object, note: object, retry: object, is_async: bool
+        cls,
+        url: object,
+        api_key: object,
+        tls: object,
+        session_ttl: object,
+        note: object,
+        retry: object,
+        grace: object,
+        lock_delay: object,
+        is_async: bool,
     ) -> "Options":
         """Raises an error that names a wrong argument."""
         if not isinstance(tls, ssl.SSLContext | None):
@@ -65,7 +80,10 @@ class Options:
             connect_timeout=None if retry is None else _arguments.seconds(retry, "retry", most=float("inf")),
         )
         checked_note = None if note is None else _arguments.line(note, "note")
-        return cls(given, tls, _arguments.ttl(session_ttl, "session_ttl"), checked_note, is_async)
+        ttl = _arguments.ttl(session_ttl, "session_ttl")
+        checked_grace = None if grace is None else _arguments.seconds(grace, "grace", most=ttl / 2)
+        delay = _arguments.seconds(lock_delay, "lock_delay", most=LOCK_DELAY_MAX)
+        return cls(given, tls, ttl, checked_note, is_async, checked_grace, delay)
 
 
 class ProcessState:
@@ -85,7 +103,11 @@ class ProcessState:
         self.transport = _transport.blocking(servers, find, options.tls, retry)
         self.loops = LoopTransports(self.transport) if options.is_async else None
         self.note = _default_note() if options.note is None else options.note
-        self.keeper = Keeper(self.transport.over(BlockingIo()), url, options.session_ttl, self.note)
+        self.lock_delay = options.lock_delay
+        self.close_deadline = math.inf
+        self.keeper = Keeper(
+            self.transport.over(BlockingIo()), url, options.session_ttl, self.note, options.grace, self.lock_delay > 0
+        )
         self.owner_prefix, self.owners = secrets.token_hex(4), itertools.count(1)
         self.before_close: dict[object, Callable[[], Coroutine[None, None, None]]] = {}
         """What has to be stored before the client closes."""
@@ -98,7 +120,7 @@ class ProcessState:
                 run(store())
 
     def close(self) -> Latch[None]:
-        """Gives everything back, without blocking. The latch is done when the server has answered."""
+        """Ends the session after its work, without blocking. The latch is done when the server has answered."""
         is_closed: Latch[None] = Latch()
 
         def close_connections() -> None:
@@ -121,8 +143,9 @@ class ProcessState:
         def is_in_use(ticket: Ticket) -> bool:
             return any(entry.scope.runner[0] in others for entry in list(ticket.entries))
 
+        self.close_deadline = math.inf
         self.store()
-        self.keeper.prepare_exit(is_in_use)
+        self.keeper.end_at_exit(is_in_use)
         return self.close().wait
 
 
@@ -166,14 +189,17 @@ class Client:
         state = self.state()
         return state.loops.current() if state.loops else state.transport
 
-    async def session(self) -> Session:
+    async def session(self, deadline: float = math.inf) -> Session:
         """The session that everything here depends on. After a pause, only the server knows whether it has ended."""
         opening = self.state().keeper.session()
-        return opening.result() if opening.is_done() else await result(self.transport().io, opening)
+        transport = self.transport()
+        if not await transport.io.wait(opening, None if deadline == math.inf else deadline - now()):
+            raise transport.route.late_error()
+        return opening.result()
 
-    async def confirm(self, session: Session) -> None:
+    async def confirm(self, session: Session, deadline: float = math.inf) -> None:
         """Renews a session now, or learns that it has ended."""
-        await session.keep_alive(self.transport().call)
+        await session.keep_alive(self.transport().call, deadline)
 
     async def in_session(self, call: Callable[[Session], Awaitable[T]]) -> T:
         """Makes a call in the session, and in a new one if the server says that it has ended."""
@@ -203,7 +229,8 @@ class Client:
         """Sends a request once, while the client closes. Needs no event loop, also with asyncio."""
         transport = self.state().transport.over(BlockingIo(), CLOSE_MAX)
         try:
-            return await transport.send_now(Request(method, path, encode(body), headers), CLOSE_MAX)
+            request = Request(method, path, encode(body), headers, deadline=self.state().close_deadline)
+            return await transport.send_now(request, CLOSE_MAX)
         finally:
             transport.close()
 
@@ -222,11 +249,15 @@ class Client:
         found = [f"{name}={quote(str(value), safe='')}" for name, value in fields.items() if value is not None]
         return "?" + "&".join(found) if found else ""
 
-    def close(self) -> None:
-        """Gives everything back. Waits a moment for the server."""
+    def close(self, closer: _closing.Closer, timeout: object) -> None:
+        """Waits for running work, and then a moment for the server."""
+        seconds = _arguments.wait(timeout, "timeout")
         if state := self._states.existing():
+            state.close_deadline = until = math.inf if seconds is None else now() + seconds
             state.store()
-            state.close().wait(CLOSE_MAX)
+            is_closed, session = state.close(), state.keeper.live_session()
+            if session is None or _closing.drain(session, closer, until):
+                is_closed.wait(min(CLOSE_MAX, until - now()))
 
 
 def _close_in_background(states: "_process.PerProcess[ProcessState]") -> None:

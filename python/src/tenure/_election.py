@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 from tenure import _arguments, _retry, _wanted
 from tenure._client import Client
 from tenure._clock import now
+from tenure._lease import Recall
 from tenure._locks import view
 from tenure._signals import raise_if_from_handler
 from tenure._streams import ChangeStream
@@ -35,13 +36,19 @@ def candidacy(name: str, value: object, wait: object) -> Wanted:
     return replace(_wanted.checked((name,), wait=wait, note=note), owner_prefix="candidate-")
 
 
-async def lead(client: Client, name: str, term: Callable[[], Awaitable[T]]) -> T | None:
-    """Repeats a campaign with its term of office until one ends in order. `None`: the client was closed."""
+async def lead(client: Client, name: str, term: Callable[[], Awaitable[tuple[T, Recall | None]]]) -> T | None:
+    """Repeats a campaign with its term of office until one ends without a loss or a recall.
+
+    `None`: the client was closed.
+    """
     failures = 0
     while not client.state().keeper.is_closed:
         began = now()
         try:
-            return await term()
+            result, recall = await term()
+            if not recall:
+                return result
+            failures = 1
         except TenureError as error:
             raise_if_from_handler(error)
             if client.state().keeper.is_closed:

@@ -54,7 +54,7 @@ class ProtocolError(OSError):
     """The answer is not HTTP, or ends too early."""
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Request:
     """A request, apart from what each server needs."""
 
@@ -69,12 +69,20 @@ class Request:
     is_keep_alive: bool = False
     is_duplicated: bool = False
     """Set when it is sent while an earlier attempt has no response. That one can still be executed."""
+    expects: str | None = None
+    """A field without which a successful response is not Tenure's."""
+    deadline: float = math.inf
+    """When all attempts end."""
+
+    def abort(self) -> None:
+        """Ends its attempts soon. Any thread can call it."""
+        self.deadline = 0.0
 
 
 class Response:
     """An answer without or with its body."""
 
-    __slots__ = ("_head", "_lower", "body", "is_last", "status")
+    __slots__ = ("_head", "_json", "_lower", "body", "is_last", "status")
 
     def __init__(self, head: str) -> None:
         """`head`: the status line and the header fields, each with its line end."""
@@ -82,6 +90,7 @@ class Response:
         if not head.startswith("HTTP/1.") or not status.isdecimal():
             raise ProtocolError("the answer is not HTTP")
         self.status, self.body = int(status), b""
+        self._json: Any = None
         if "\n " in head or "\n\t" in head:
             head = _FOLD.sub(" ", head)
         # Most answers are read with a look at one or two fields, so they are not taken apart.
@@ -95,7 +104,7 @@ class Response:
         """Another response with the same head."""
         other = Response.__new__(Response)
         other.status, other.is_last, other.body = self.status, self.is_last, body
-        other._head, other._lower = self._head, self._lower
+        other._head, other._lower, other._json = self._head, self._lower, None
         return other
 
     def header(self, name: str) -> str | None:
@@ -109,7 +118,9 @@ class Response:
     def json(self) -> Any:
         """The body. Raises `OutcomeUnknownError` if it is not JSON, such as the page of a captive portal."""
         try:
-            return json.loads(self.body.decode())
+            if self._json is None:
+                self._json = json.loads(self.body.decode())
+            return self._json
         except (ValueError, RecursionError) as error:
             raise_if_from_handler(error)
         kind = self.header("content-type") or "no content type"

@@ -17,23 +17,30 @@ from typing import Any, NamedTuple
 from tenure import _retry
 from tenure._sync import Latch
 
-# Longest part of the time of validity that is left for stopping the work.
+# Longest part of the time of validity that is left for stopping the work: with a grace of 0, and by default.
 STOPPING_MAX = 0.2
+DEFAULT_GRACE_MAX = 5.0
 # A recall that ends earlier than the last one, by more than messages are late, is a new one.
 RECALL_LATE_MAX = 1.0
-# Losses that are remembered for grants whose answers are still on their way.
+# Losses and recalls that are remembered for grants whose answers are still on their way.
 LOSSES_MAX = 256
 # Longest delay before the next attempt if a renewal is overdue.
 OVERDUE_DELAY_MAX = 0.5
 
 
-def valid_until(sent: float, valid_for: float, since_request: float = 0.0) -> float:
+def valid_until(sent: float, valid_for: float, since_request: float = 0.0, grace: float = 0.0) -> float:
     """When work under a lock must have stopped.
 
-    It counts from when the request was *sent*, so that time on the network never makes it longer, and ends a little
-    before the time of the server. `since_request`: how long the server held the request; clocks differ by up to 1 %.
+    It counts from when the request was *sent*, so that time on the network never makes it longer, and ends `grace`, or
+    at least a little, before the time of the server. `since_request`: how long the server held the request;
+    clocks differ by up to 1 %.
     """
-    return sent + 0.99 * since_request + valid_for - min(valid_for / 50, STOPPING_MAX)
+    return sent + 0.99 * since_request + valid_for - max(grace, min(valid_for / 50, STOPPING_MAX))
+
+
+def grace_for(ttl: float, chosen: float | None) -> float:
+    """How long before the end of the validity a loss is reported."""
+    return min(ttl / 4, DEFAULT_GRACE_MAX) if chosen is None else min(chosen, ttl / 2)
 
 
 @dataclass(frozen=True)
@@ -63,10 +70,12 @@ class Cause(NamedTuple):
 class Validity:
     """How long everything in a session is certainly valid. Extended by its renewals."""
 
-    __slots__ = ("successors", "until")
+    __slots__ = ("failure", "successors", "until")
 
     def __init__(self, until: float) -> None:
         self.until = until
+        self.failure: Exception | None = None
+        """Why the last attempt to extend it has failed."""
         self.successors: list[Validity] = []
         """For the grants after it was over. The first one counts."""
 
@@ -132,6 +141,7 @@ class Lease:
         self.end: Latch[Cause] = Latch()
         self._granted: dict[tuple[str, int], GrantState] = {}
         self._losses: deque[Mapping[str, Any]] = deque(maxlen=LOSSES_MAX)
+        self._recalls: deque[tuple[str, int, Recall, float]] = deque(maxlen=LOSSES_MAX)
 
     def is_valid(self, now: float) -> bool:
         """Whether the server certainly still has it."""
@@ -144,7 +154,7 @@ class Lease:
             validity.successors.append(Validity(until))
             validity = self.validity = validity.successors[0]
         if now < validity.until < until:
-            validity.until = until
+            validity.until, validity.failure = until, None
 
     def add(self, grant: GrantState, tokens: Mapping[str, int]) -> None:
         """Records a grant. It is valid as long as the session is now, and as each renewal in time makes it."""
@@ -156,6 +166,9 @@ class Lease:
         for loss in list(self._losses):
             if tokens.get(loss["name"]) == loss["token"]:
                 grant.lose(Cause.of(loss))
+        for name, token, recall, at in list(self._recalls):
+            if tokens.get(name) == token:
+                grant.record_recall(recall, at)
         if self.end.is_done():
             grant.lose(_cause_for_grants(self.end.result()))
 
@@ -169,15 +182,17 @@ class Lease:
         return next((name for name, found in list(self._granted) if found == token), None)
 
     def record(self, lost: Iterable[Mapping[str, Any]], recalled: Iterable[Mapping[str, Any]], now: float) -> None:
-        """Records the events of a stream or a keep-alive, which repeat each other."""
+        """Records the events of the session's wait or a keep-alive, which repeat each other."""
         for loss in lost:
             if loss not in list(self._losses):
                 self._losses.append(loss)
             if grant := self._granted.get((loss["name"], loss["token"])):
                 grant.lose(Cause.of(loss))
-        for recall in recalled:
-            if grant := self._granted.get((recall["name"], recall["token"])):
-                grant.record_recall(Recall(float(recall["within"]), str(recall["reason"]), recall.get("by")), now)
+        for fields in recalled:
+            recall = Recall(float(fields["within"]), str(fields["reason"]), fields.get("by"))
+            self._recalls.append((fields["name"], fields["token"], recall, now))
+            if grant := self._granted.get((fields["name"], fields["token"])):
+                grant.record_recall(recall, now)
 
     def expire(self, now: float) -> float:
         """Reports the grants whose time is over. Returns the seconds until that of the next one is."""

@@ -3,21 +3,20 @@
 Each request has one ID. It is repeated under it until it is answered, and cancelled by it if the caller stops waiting.
 """
 
-from collections.abc import Mapping
 from typing import Any
 
-from tenure import _arguments, _keeper, _owners, _problems, _retry, _runs
+from tenure import _arguments, _owners, _problems, _runs
 from tenure._client import NEW_SESSIONS_MAX, Client, new_request_id
 from tenure._clock import now
 from tenure._http import Request
-from tenure._lease import Cause, valid_until
+from tenure._lease import Cause
+from tenure._pending import Pending, delay_after, tokens_of, unavailable
 from tenure._retry import HELD_MIN, Waiting
 from tenure._route import HEDGE_DELAY
 from tenure._session import Session
 from tenure._signals import raise_if_from_handler
-from tenure._sync import Latch
 from tenure._ticket import Entry, Ticket, read_handle, write_handle
-from tenure._transport import quoted
+from tenure._transport import ANSWER_MAX, quoted
 from tenure._wanted import Wanted
 from tenure.errors import (
     DeadlockError,
@@ -29,15 +28,6 @@ from tenure.errors import (
     UnavailableError,
 )
 
-# The longest wait that a server accepts. The library waits longer by asking again.
-WAIT_MAX = 86400.0
-# How long the server may hold back a response. A silent node is noticed only after that, while the lock may be free or
-# granted. The short time is for a connection that has not yet answered "still waiting".
-FIRST_HOLD_MAX = 1.0
-HOLD_MAX = 3.0
-# The delay before the next request after an answer "still waiting" that was not held back. A server that has not heard
-# of a waiter for two seconds may grant the lock to the next one.
-POLL_DELAY = 1.0
 # The delay before a lock is requested again that the server still has to take back.
 RELEASE_DELAY = 0.05
 # Answers after which nothing is left of a request at the server.
@@ -53,6 +43,9 @@ async def acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
     """
     if not (wanted.reentrant and _reenter(client, wanted, entry)):
         await _acquire(client, wanted, entry)
+    outer = entry.scope.innermost() if entry.scope.entries else None
+    if outer and outer.ticket.session.process is entry.ticket.session.process:
+        entry.nest_in(outer)
     if entry.block or wanted.reentrant:
         entry.scope.add(entry)
 
@@ -86,7 +79,12 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
             _arguments.name(name, "the name of a lock, with the prefix of the URL,")
     ownership = _owners.choose(client, entry, wanted)
     fields = f"{wanted.fields(names, state.note)},{ownership.fields()}"
-    waiting, restarts = Waiting(now(), wanted.wait, state.transport.retry), 0
+    if state.lock_delay:
+        fields += f',"lock_delay":{state.lock_delay}'
+    if state.program and not state.keeper.has_opened():
+        # The start of the program is not part of the wait.
+        await _session(client, Waiting(now(), 0.0, state.transport.retry))
+    waiting, restarts = Waiting.with_deadline(now(), wanted.wait, state.transport.retry), 0
     while True:
         ticket = Ticket(client, state.keeper.open_session() or await _session(client, waiting), names, entry)
         ticket.wanted, ticket.owner, began = ownership.wanted, ownership.owner, ticket.since
@@ -94,18 +92,28 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
             ticket.outcome, ticket.reserved_until = "stopped, client closed", began + 0.99 * wanted.at_least
         try:
             await _request(ticket, fields, waiting)
+            if ticket.session.is_closing:
+                raise _problems.closed()
             if ticket.valid_for():
                 return
             # The process was paused, or an operator was faster than the answer.
             failure: TenureError = UnavailableError(f"each grant of {wanted.label()} was over when it arrived")
         except RequestError as error:
             if not _begins_anew(ticket.session, error, waiting):
-                raise _explained(ticket, wanted, error, now() - waiting.began) from None
+                raise _explained(ticket, wanted, error, waiting) from None
             failure = error
         _detach(entry)
         restarts = restarts + 1 if now() - began < HELD_MIN or waiting.left(now()) == 0 else 0
         if restarts > NEW_SESSIONS_MAX:
             raise failure
+
+
+def _release_lost(new: Ticket) -> None:
+    """A caller that requests a lock again after losing it has ended its work, and would wait for itself."""
+    for old in list(new.session.lost):
+        is_own = all(not entry.block and entry.scope.runner == new.scope.runner for entry in list(old.entries))
+        if is_own and not set(old.names).isdisjoint(new.names):
+            new.session.release_later(old)
 
 
 def _detach(entry: Entry) -> None:
@@ -117,26 +125,30 @@ def _detach(entry: Entry) -> None:
 
 
 async def _session(client: Client, waiting: Waiting) -> Session:
-    """The session. A call that has waited in the queue also waits for a new one."""
+    """The session. A client that has never had one gives up after `retry`, because its URL may be wrong."""
     while True:
         try:
-            return await client.session()
-        except (UnavailableError, OutcomeUnknownError) as error:
+            return await client.session(waiting.deadline)
+        except TenureError as error:
             raise_if_from_handler(error)
-            if not waiting.was_queued:
-                raise _unavailable(error) from None
-            pause = _after_failure(waiting, error, False)
+            if isinstance(error, UnavailableError | OutcomeUnknownError) and not client.state().keeper.has_opened():
+                raise unavailable(error) from None
+            pause = delay_after(waiting, error, False)
         await client.transport().io.sleep(pause)
 
 
 async def _request(ticket: Ticket, fields: str, waiting: Waiting) -> None:
     """Requests the locks, again while only a release that is still on its way may be the obstacle."""
     while True:
-        left = waiting.left(now())
-        wait = WAIT_MAX if left is None else min(left, WAIT_MAX)
+        _release_lost(ticket)
         is_releasing = ticket.session.is_releasing_for(ticket)
         try:
-            return await _Pending(ticket, "/v1/acquire", f'{fields},"wait":{wait}', wait, waiting).answer()
+            return await Pending(ticket, fields, waiting).acquire()
+        except UnavailableError as error:
+            raise_if_from_handler(error)
+            if not ticket.may_exist:
+                ticket.session.forget(ticket)
+            raise
         except RequestError as error:
             if not (is_releasing and error.code in _BLOCKED and waiting.is_in_time(now() + RELEASE_DELAY)):
                 _forget_if_settled(ticket, error)
@@ -154,19 +166,20 @@ def _begins_anew(session: Session, error: RequestError, waiting: Waiting) -> boo
     """Whether the request can be made again, because only its session, its ID or the server's longest wait is over."""
     if error.code == "timed_out":
         left = waiting.left(now())
-        return left is None or left > POLL_DELAY
+        return left is None or left > 0
     if error.code == "session_ended":
         session.finish(Cause.of(error.fields))
     return error.code in ("session_ended", "request_finished") and error.fields.get("by") is None
 
 
-def _explained(ticket: Ticket, wanted: Wanted, error: RequestError, waited: float) -> RequestError:
+def _explained(ticket: Ticket, wanted: Wanted, error: RequestError, waiting: Waiting) -> RequestError:
     """A rejection in the terms of the caller."""
     client, session = ticket.client, ticket.session
     if client.state().keeper.is_closed:
-        raise _keeper.closed()
+        raise _problems.closed()
     if isinstance(error, LockHeldError):
-        return _problems.held(wanted.label(), error.fields, waited, session.id, client.state().note)
+        fields = {**error.fields, "code": "timed_out"} if waiting.last_answer else error.fields
+        return _problems.held(wanted.label(), fields, now() - waiting.began, session.id, client.state().note)
     if isinstance(error, DeadlockError) and error.cycle:
         return _problems.deadlock(error, client.short)
     if error.code == "already_held":
@@ -177,107 +190,6 @@ def _explained(ticket: Ticket, wanted: Wanted, error: RequestError, waited: floa
         text = f"{wanted.label()} is in use with another kind or number of permits"
         return RequestError(text, code=error.code, fields=error.fields)
     return error
-
-
-class _Pending:
-    """A request under one ID, until it is answered."""
-
-    def __init__(self, ticket: Ticket, path: str, fields: str, wait: float, waiting: Waiting) -> None:
-        self._ticket, self._path, self._waiting = ticket, path, waiting
-        self._fields = f'{fields},"session":{quoted(ticket.session.secret)},"request_id":"{ticket.request_id}"'
-        self._transport = ticket.client.transport()
-        self._wait = wait
-        self._turn: Latch[None] | None = None
-
-    async def answer(self) -> None:
-        """Sends it until it is granted or rejected. The grant may be over by then."""
-        holds = self._transport.holds
-        try:
-            # Without a turn the answers come at once, and the place in the queue is kept.
-            self._turn = holds.take(self) if self._wait else None
-            await self._repeat()
-            holds.end(self)
-        except BaseException:
-            holds.end(self)
-            raise
-
-    async def _repeat(self) -> None:
-        ticket, transport, hold_max = self._ticket, self._transport, FIRST_HOLD_MAX
-        while True:
-            has_turn = self._turn is None or self._turn.is_done()
-            sent, request = now(), self._request(min(self._wait, hold_max) if has_turn else 0.0)
-            try:
-                if request.hold:
-                    response = await transport.send_now(request)
-                else:
-                    response = await transport.send(request, None if has_turn else transport.polls)
-                return await self._record(response.json(), sent)
-            except (UnavailableError, OutcomeUnknownError) as error:
-                raise_if_from_handler(error)
-                ticket.may_exist |= may_be_queued(error, now() - sent)
-                if ticket.client.state().keeper.is_closed:
-                    raise _keeper.closed() from None
-                pause, hold_max = self._after_failure(error), FIRST_HOLD_MAX
-            except RequestError as error:
-                ticket.may_exist |= request.is_duplicated
-                pause = self._after_answer(error, now() - sent)
-                hold_max = FIRST_HOLD_MAX if request.is_duplicated else HOLD_MAX
-            if self._turn and not self._turn.is_done():
-                await transport.io.wait(self._turn, pause)
-            elif pause:
-                await transport.io.sleep(pause)
-
-    def _request(self, hold: float) -> Request:
-        fields = f'{self._fields},"hold":{hold}' if self._wait else self._fields
-        return Request("POST", self._path, f"{{{fields}}}".encode(), None, HEDGE_DELAY, hold)
-
-    async def _record(self, answer: Mapping[str, Any], sent: float) -> None:
-        ticket = self._ticket
-        ticket.may_exist = True
-        ticket.session.extend(valid_until(sent, answer["valid_for"], answer["since_request"]), now())
-        if not ticket.session.is_valid(now()):
-            await ticket.client.confirm(ticket.session)
-        ticket.grant(_tokens(answer), answer["lease"], ticket.wanted.at_most if ticket.wanted else None)
-
-    def _after_failure(self, error: UnavailableError | OutcomeUnknownError) -> float:
-        try:
-            return _after_failure(self._waiting, error, self._ticket.may_exist)
-        except UnavailableError:
-            if not self._ticket.may_exist:
-                self._ticket.session.forget(self._ticket)
-            raise
-
-    def _after_answer(self, error: RequestError, took: float) -> float:
-        """The delay after an answer that is not the last one. Raises the error if it is."""
-        if error.code == "waiting":
-            self._ticket.may_exist = True
-            self._waiting.queued()
-            return 0.0 if took >= HELD_MIN else POLL_DELAY * (0.75 + _retry.jitter() / 2)
-        if error.code == "limit" and self._ticket.may_exist and self._waiting.is_in_time(now() + POLL_DELAY):
-            return POLL_DELAY
-        raise error
-
-
-def may_be_queued(error: UnavailableError | OutcomeUnknownError, took: float) -> bool:
-    """Whether a request that has failed after so many seconds may have a place in the queue."""
-    return isinstance(error, OutcomeUnknownError) or took >= HELD_MIN
-
-
-def _after_failure(waiting: Waiting, error: UnavailableError | OutcomeUnknownError, is_queued: bool) -> float:
-    """The delay after an attempt without an answer. Raises `UnavailableError` if there will be none in time."""
-    pause = waiting.next_delay(now(), is_queued, error.retry_after, _retry.jitter())
-    if pause is None or (isinstance(error, UnavailableError) and error.is_final):
-        raise _unavailable(error) from None
-    return pause
-
-
-def _unavailable(error: UnavailableError | OutcomeUnknownError) -> UnavailableError:
-    """The session cancels a request without an answer, so the caller has no state to check."""
-    return error if isinstance(error, UnavailableError) else UnavailableError(str(error), retry_after=error.retry_after)
-
-
-def _tokens(answer: Mapping[str, Any]) -> dict[str, int]:
-    return {str(lock["name"]): int(lock["token"]) for lock in answer.get("locks") or [answer]}
 
 
 async def release(entry: Entry) -> bool:
@@ -305,7 +217,9 @@ async def give_back(entry: Entry, raised: BaseException | None = None) -> LockLo
         if ticket.outcome:
             await _runs.record_end(ticket, raised, loss)
         if not loss:
-            await ticket.client.transport().send(request)
+            transport = ticket.client.transport()
+            request.expects, request.deadline = "released", now() + ANSWER_MAX
+            await transport.send(request, transport.locking)
             ticket.session.forget(ticket)
     except RequestError as error:
         loss = _loss(ticket.name, error)
@@ -349,7 +263,7 @@ async def hand_over(entry: Entry, good_for: object) -> str:
     ticket.is_handed_over = True
     answer = await _call_about(entry, f"/v1/locks/{client.quote(next(iter(ticket.tokens)))}/hand_over", body)
     ticket.end("handed_over")
-    tokens = {client.short(name): token for name, token in _tokens(answer).items()}
+    tokens = {client.short(name): token for name, token in tokens_of(answer).items()}
     return write_handle(ticket.name, tokens, answer["lease"])
 
 
@@ -362,7 +276,7 @@ async def resume(client: Client, handle: str, entry: Entry) -> None:
     async def take_over(session: Session) -> None:
         ticket = Ticket(client, session, names, entry)
         try:
-            await _Pending(ticket, path, f'"lease":{quoted(lease)}', 0.0, waiting).answer()
+            await Pending(ticket, f'"lease":{quoted(lease)}', waiting).send_alone(path, 0.0)
         except RequestError as error:
             _forget_if_settled(ticket, error)
             raise

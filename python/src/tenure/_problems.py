@@ -31,14 +31,45 @@ _REASONS = {
 _TOO_LARGE = {413: "the body of the request is", 414: "the URL is", 431: "the headers are"}
 
 
+class ForeignResponseError(UnavailableError):
+    """Something between client and server has responded, and has not passed the request on."""
+
+
 def error_of(response: Response, server: str) -> TenureError:
     """The error for a response that is no success."""
     retry_after = _seconds(response.header("retry-after"))
+    if has_field(response, "code") and str(response.json().get("type")).startswith("urn:tenure:"):
+        return error_in(response.json(), retry_after)
+    return _of_another(response, server, retry_after)
+
+
+def has_field(response: Response, name: str) -> bool:
+    """Whether the body is a JSON object with this field."""
     try:
-        problem = response.json()
-        code, detail = str(problem["code"]), str(problem.get("detail") or problem["title"])
-    except (OutcomeUnknownError, KeyError, TypeError):
-        return _of_another(response, server, retry_after)
+        content = response.json()
+    except OutcomeUnknownError:
+        return False
+    return isinstance(content, dict) and name in content
+
+
+def is_missing_route(error: TenureError) -> bool:
+    """Whether it comes from an older server."""
+    return isinstance(error, RequestError) and error.fields.get("status") in (404, 405)
+
+
+def is_rate_limit(error: TenureError) -> bool:
+    """Unlike a quota, this limit passes by itself."""
+    return isinstance(error, RequestError) and error.fields.get("limit") == "requests_per_second"
+
+
+def closed() -> UnavailableError:
+    """The error for a call that needs the session of a closed client."""
+    return UnavailableError("the client was closed", is_final=True)
+
+
+def error_in(problem: Mapping[str, Any], retry_after: float = 0.0) -> TenureError:
+    """The error for a problem that a Tenure server has sent."""
+    code, detail = str(problem["code"]), str(problem.get("detail") or problem.get("title"))
     retry_after = _seconds(problem.get("retry_after")) or retry_after
     if code == "unavailable":
         return UnavailableError(detail, retry_after=retry_after)
@@ -58,7 +89,7 @@ def _of_another(response: Response, server: str, retry_after: float) -> TenureEr
     if 300 <= response.status < 400:
         # What follows a question mark may be secret.
         to = (response.header("location") or "nowhere").partition("?")[0]
-        return UnavailableError(f"{server} leads to {to}, which is no Tenure server", is_final=True)
+        return ForeignResponseError(f"{server} leads to {to}, which is no Tenure server (status {response.status})")
     if response.status in _TOO_LARGE:
         text = f"{server}: status {response.status} from a proxy: {_TOO_LARGE[response.status]} too large for it"
         return RequestError(text, code="too_large", fields={"status": response.status})
@@ -67,7 +98,7 @@ def _of_another(response: Response, server: str, retry_after: float) -> TenureEr
         return UnavailableError(text, is_final=True)
     if response.status >= 500:
         return OutcomeUnknownError(f"{server}: status {response.status} from a proxy", retry_after=retry_after)
-    return UnavailableError(
+    return ForeignResponseError(
         f"{server}: status {response.status} from something that is not a Tenure server", retry_after=retry_after
     )
 

@@ -12,7 +12,7 @@ from tenure._client import Client, new_request_id
 from tenure._clock import now
 from tenure._http import Request
 from tenure._lease import Cause
-from tenure._locks import HOLD_MAX, POLL_DELAY, WAIT_MAX, may_be_queued
+from tenure._pending import HOLD_MAX, REPEAT_DELAY, may_be_queued
 from tenure._retry import HELD_MIN, Waiting
 from tenure._route import HEDGE_DELAY
 from tenure._session import Session
@@ -110,8 +110,7 @@ async def _begin(client: Client, path: str, body: dict[str, Any], waiting: Waiti
     transport = client.transport()
     while True:
         sent = now()
-        left = waiting.left(sent)
-        wait = WAIT_MAX if left is None else min(left, WAIT_MAX)
+        wait = waiting.for_server(sent)
         hold = min(wait, HOLD_MAX)
         pause: float | None
         try:
@@ -131,7 +130,7 @@ async def _begin(client: Client, path: str, body: dict[str, Any], waiting: Waiti
             if error.code != "waiting":
                 raise
             waiting.queued()
-            pause = 0.0 if now() - sent >= HELD_MIN else POLL_DELAY
+            pause = 0.0 if now() - sent >= HELD_MIN else REPEAT_DELAY
         if pause:
             await transport.io.sleep(pause)
 

@@ -49,6 +49,8 @@ class Route:
         self.choice = Choice(0)
         self.has_alternative = len(servers) > 1 or not (servers[0].socket or servers[0].program)
         """Whether another connection can lead to another node."""
+        self.last_failure: str | None = None
+        """`None` after a response."""
         self._hedged_at: deque[float] = deque([-math.inf] * HEDGES_PER_SECOND_MAX, HEDGES_PER_SECOND_MAX)
 
     def move(self, old: Choice, index: int) -> Choice:
@@ -62,6 +64,10 @@ class Route:
     def server_for_stream(self, choice: Choice) -> Server:
         """The preferred server, or a later one for each stream that could not be opened."""
         return self.servers[(choice.index + choice.stream_failures) % len(self.servers)]
+
+    def late_error(self) -> UnavailableError:
+        """The error for a call whose time is over."""
+        return UnavailableError(self.last_failure or f"{self.servers[self.choice.index].url} gave no answer: timed out")
 
     def admit_hedge(self, now: float) -> bool:
         """Counts a hedge. False: there are too many."""
@@ -103,13 +109,18 @@ class Attempts:
 
     def next_round(self, now: float) -> list[Attempt]:
         """The attempts to wait for, one after the other. The first may be new. Raises the error if there are none."""
+        left = self._request.deadline - now
+        if left <= 0:
+            late = self._route.late_error()
+            raise OutcomeUnknownError(str(late)) if self._open else self._failure or late
         if self._is_next_due or (now < self._give_up_at and self._is_hedge_due(now)):
             attempts = [self._begin(now), *self._open]
-            attempts[0].wait = min(CHECK_INTERVAL, self._delay, self._timeout)
+            attempts[0].wait = min(CHECK_INTERVAL, self._delay, self._timeout, left)
+            attempts[0].connect_timeout = min(attempts[0].connect_timeout, left)
         elif self._open and now < self._give_up_at:
             attempts = self._open.copy()
             until = self._hedge_at if now < self._hedge_at < self._give_up_at else self._give_up_at
-            attempts[0].wait = min(CHECK_INTERVAL, until - now)
+            attempts[0].wait = min(CHECK_INTERVAL, until - now, left)
         else:
             raise self._give_up()
         for earlier in attempts[1:]:
@@ -137,6 +148,7 @@ class Attempts:
         self._slow_connects += is_slow_connect
         self.record_rejection(attempt)
         self._failure = _more_telling(self._failure, error)
+        self._route.last_failure = str(self._failure)
         if not self._open and isinstance(self._failure, OutcomeUnknownError):
             self._is_next_due = False
         elif len(self._tried) < len(self._route.servers):
@@ -147,6 +159,7 @@ class Attempts:
 
     def record_response(self, attempt: Attempt) -> Choice:
         """Records the response that counts. Returns the choice to which its connection belongs."""
+        self._route.last_failure = None
         if attempt.index != attempt.choice.index or (self._request.is_keep_alive and not attempt.is_first):
             return self._route.move(attempt.choice, attempt.index)
         return attempt.choice

@@ -23,13 +23,21 @@ Runner: TypeAlias = "tuple[int, weakref.ref[asyncio.Task[Any]] | None]"
 ANCESTORS_MAX = 8
 
 
+class _ThreadLife:
+    """Exists as long as its thread, whose ID a later thread can get."""
+
+
+_of_thread = threading.local()
+
+
 class Scope:
     """The requests of one thread or task in one context of `contextvars`."""
 
-    __slots__ = ("entries", "id", "lineage", "prefixed", "refused_by", "runner")
+    __slots__ = ("_thread", "entries", "id", "lineage", "prefixed", "refused_by", "runner")
 
     def __init__(self, runner: Runner, parent: "Scope | None") -> None:
         self.runner = runner
+        self._thread = weakref.ref(_of_thread.__dict__.setdefault("life", _ThreadLife()))
         self.id = object()
         self.lineage: tuple[object, ...] = (self.id, *(parent.lineage[:ANCESTORS_MAX] if parent else ()))
         """Its ID and those of the tasks that have started it, which may be waiting for it."""
@@ -39,6 +47,12 @@ class Scope:
         """Those of jobs and elections, so that a request need not search thousands of others."""
         self.refused_by: int | None = None
         """The `id` of the mutex whose `acquire` has failed last."""
+
+    def has_ended(self) -> bool:
+        """Whether its thread or task has."""
+        if reference := self.runner[1]:
+            return (task := reference()) is None or task.done()
+        return self._thread() is None
 
     def add(self, entry: "Entry") -> None:
         """Records a block, or a reentrant `acquire()`."""

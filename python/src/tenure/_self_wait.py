@@ -5,8 +5,6 @@ from collections.abc import Iterable, Iterator
 
 from tenure._ticket import Ticket
 
-log = logging.getLogger("tenure")
-
 # Seconds until the warning if the holder is the same thread or task, or has started the waiting task.
 RELATED_WAIT_MAX = 1.0
 # For other threads and tasks it is usual to wait for each other.
@@ -20,7 +18,8 @@ def warn(tickets: Iterable[Ticket], at: float) -> None:
     for name, holder, waited in _blocking([ticket for ticket in tickets if at - ticket.since >= RELATED_WAIT_MAX], at):
         if not holder.was_reported:
             holder.was_reported = True
-            log.warning(
+            holder.session.reporter.log(
+                logging.WARNING,
                 "this process has waited %.0f s for the lock %s, which it holds itself: "
                 "if the holder waits for that call, neither ends",
                 waited,
@@ -30,10 +29,12 @@ def warn(tickets: Iterable[Ticket], at: float) -> None:
 
 def _blocking(tickets: list[Ticket], at: float) -> Iterator[tuple[str, Ticket, float]]:
     holders: dict[str, list[Ticket]] = {name: [] for ticket in tickets if not ticket.tokens for name in ticket.names}
-    for ticket in tickets if holders else ():
+    for ticket in (ticket for ticket in tickets if ticket.tokens):
         for name in holders.keys() & ticket.tokens.keys():
-            if ticket.valid_for() and not ticket.was_reported and len(holders[name]) < HOLDERS_MAX:
+            if ticket.is_needed() and not ticket.was_reported and len(holders[name]) < HOLDERS_MAX:
                 holders[name].append(ticket)
+    if not any(holders.values()):
+        return
     for waiter in (ticket for ticket in tickets if not ticket.tokens):
         lineage = {scope for entry in list(waiter.entries) for scope in entry.scope.lineage}
         for name in waiter.names if lineage else ():

@@ -1,20 +1,27 @@
 """A session as this process knows it: its tickets, and how long they are valid. `_keeper.py` keeps it alive."""
 
+import contextlib
 import itertools
+import logging
 import math
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from tenure import _process
 from tenure._clock import now
 from tenure._http import Request, Response
-from tenure._lease import Cause, Lease, valid_until
+from tenure._lease import Cause, Lease, grace_for, valid_until
+from tenure._reporter import Reporter
 from tenure._route import HEDGE_DELAY
-from tenure._sync import Latch, Wakeup
+from tenure._sync import Latch, Wakeup, first_keys
 from tenure._ticket import Ticket
 from tenure._transport import encode
+from tenure._waiters import Waiters
 from tenure.errors import RequestError
+
+if TYPE_CHECKING:
+    from tenure._batches import Submission
 
 # How often the tickets are checked while there are any: timers stand still while the machine sleeps.
 CHECK_INTERVAL = 1.0
@@ -23,8 +30,9 @@ CHECK_INTERVAL = 1.0
 class Session(Lease):
     """One session. All locks and ephemeral rows of a client depend on it."""
 
-    def __init__(self, opened: Mapping[str, Any], sent: float) -> None:
-        super().__init__(float(opened["ttl"]), valid_until(sent, float(opened["valid_for"])))
+    def __init__(self, opened: Mapping[str, Any], sent: float, grace: float | None) -> None:
+        self.grace = grace_for(float(opened["ttl"]), grace)
+        super().__init__(float(opened["ttl"]), self.valid_until(sent, float(opened["valid_for"])))
         self.id: str = opened["id"]
         self.secret: str = opened["session"]
         self.process = _process.current()
@@ -32,6 +40,17 @@ class Session(Lease):
         """All that the server may have."""
         self.releases: OrderedDict[Ticket, None] = OrderedDict()
         """Those that the keeper has to release."""
+        self.lost: dict[Ticket, None] = {}
+        """Those that are lost and not released."""
+        self.waiters, self.reporter = Waiters(opened.get("cursor")), Reporter()
+        self.lines: dict[object, OrderedDict[Submission, None]] = {}
+        """The requests that are to be sent, for each lock and event loop."""
+        self.is_closing = False
+        """Whether it ends after its work."""
+        self.is_renewed = True
+        """False after `close` has reached its limit."""
+        self.closers: dict[Wakeup, None] = {}
+        """Calls of `close` that wait for work."""
         self.closing_callbacks: list[Latch[None]] = []
         """Callbacks that stop the work under a lock, because the session was closed."""
         self.is_due = False
@@ -41,6 +60,36 @@ class Session(Lease):
         self._next_check = math.inf
         self._was_used = False
         self._unneeded: set[Ticket] = set()
+
+    def valid_until(self, sent: float, valid_for: float, since_request: float = 0.0) -> float:
+        """When its grants are lost, by one response."""
+        return valid_until(sent, valid_for, since_request, self.grace)
+
+    def renew_now(self) -> None:
+        """Lets the keeper send a keep-alive."""
+        self.is_due = True
+        self.keeper_wakeup.set()
+
+    def begin_closing(self) -> None:
+        """Ends the waiting calls, and lets the keeper end the session after its work."""
+        self.is_closing = True
+        self.waiters.interrupt_all()
+        self.keeper_wakeup.set()
+
+    def work(self) -> list[Ticket]:
+        """The grants that the program has not released, also lost ones."""
+        grants = dict.fromkeys(self._granted.copy().values())
+        return [grant for grant in grants if isinstance(grant, Ticket) and grant not in self.releases]
+
+    def is_drained(self) -> bool:
+        """Whether it is closing, and no work is left."""
+        return self.is_closing and not self.work()
+
+    def wait_for_callbacks(self, until: float) -> None:
+        """Waits for the `closing_callbacks`."""
+        while self.closing_callbacks and now() < until:
+            with contextlib.suppress(IndexError):
+                self.closing_callbacks.pop().wait(until - now())
 
     def next_request_id(self) -> str:
         """Numbers that rise, so that the server need not remember each of them."""
@@ -64,28 +113,32 @@ class Session(Lease):
         self.remove(ticket)
         self.tickets.pop(ticket, None)
         self.releases.pop(ticket, None)
+        self.lost.pop(ticket, None)
+        if self.is_closing:
+            self._wake()
 
     def release_later(self, ticket: Ticket) -> None:
         """Releases or cancels a ticket in the background, unless it is forgotten."""
         if ticket in self.tickets and self.process is _process.current():
             self.releases[ticket] = None
-            self.keeper_wakeup.set()
+            self._wake()
 
     def is_releasing_for(self, ticket: Ticket) -> bool:
         """Whether a ticket that the program is done with may still be in the way of this one."""
         if not self.releases:
             return False
         names = set(ticket.names)
-        return any(old.owner == ticket.owner or not names.isdisjoint(old.names) for old in _keys(self.releases))
+        return any(old.owner == ticket.owner or not names.isdisjoint(old.names) for old in first_keys(self.releases))
 
     def next_release(self) -> Ticket | None:
         """The ticket that has waited longest for its release."""
-        return next(iter(_keys(self.releases, 1)), None)
+        return next(iter(first_keys(self.releases, 1)), None)
 
-    async def keep_alive(self, send: Callable[[Request], Awaitable[Response]]) -> None:
+    async def keep_alive(self, send: Callable[[Request], Awaitable[Response]], deadline: float = math.inf) -> None:
         """Renews it, or learns that it has ended."""
         sent, path, data = now(), f"/v1/sessions/{self.id}/keepalive", encode({"session": self.secret})
         request = Request("POST", path, data, hedge_delay=min(self.ttl / 10, HEDGE_DELAY), is_keep_alive=True)
+        request.expects, request.deadline = "valid_for", deadline
         try:
             response = await send(request)
         except RequestError as error:
@@ -95,7 +148,7 @@ class Session(Lease):
             return
         answer = response.json()
         self.record(answer.get("lost") or [], answer.get("recalled") or [], now())
-        self.extend(valid_until(sent, float(answer["valid_for"])), now())
+        self.extend(self.valid_until(sent, float(answer["valid_for"])), now())
 
     def is_over(self) -> bool:
         """Whether its threads have to stop. If they are greenlets, a forked child has them, too."""
@@ -107,12 +160,18 @@ class Session(Lease):
         # Each change from now on wakes the timer.
         self._next_check, was_used, self._was_used = math.inf, self._was_used, False
         unneeded_before, self._unneeded = self._unneeded, set()
-        for ticket in list(self.tickets):
+        # There can be thousands of waiters, whose callers are responsible for them.
+        tickets = [ticket for ticket in list(self.tickets) if ticket.tokens or ticket.request_id not in self.waiters]
+        for ticket in tickets:
             for entry in list(ticket.entries):
                 if not entry.is_open():
                     entry.end()
+                elif entry.expects_owner and entry.scope.has_ended():
+                    entry.expects_owner = False
+                    text = "the lock %s stays held, although the thread or task that has acquired it has ended"
+                    self.reporter.log(logging.WARNING, text, ticket.name)
         pause = min(self.expire(now()), CHECK_INTERVAL)
-        for ticket in list(self.tickets):
+        for ticket in tickets:
             if not ticket.is_needed():
                 # Without entries, the caller is usually releasing it at this moment.
                 if ticket.entries or ticket in unneeded_before:
@@ -125,14 +184,11 @@ class Session(Lease):
 
     def finish(self, cause: Cause) -> None:
         super().finish(cause)
-        self.keeper_wakeup.set()
+        self.waiters.repeat_all()
         self.timer_wakeup.set()
+        self._wake()
 
-
-def _keys(tickets: "OrderedDict[Ticket, None]", count: int | None = None) -> list[Ticket]:
-    while True:
-        try:
-            return list(itertools.islice(tickets, count))
-        except RuntimeError:
-            # Another thread has changed it before the iterator was read.
-            continue
+    def _wake(self) -> None:
+        self.keeper_wakeup.set()
+        for closer in list(self.closers):
+            closer.set()

@@ -7,6 +7,7 @@ to the caller. So code that catches `OSError`, or an error of this package in or
 
 import inspect
 import signal
+import sys
 import traceback
 from functools import partial
 from itertools import pairwise
@@ -19,11 +20,20 @@ def raise_if_from_handler(error: BaseException) -> None:
     # of eventlet when they are closed.
     if not error.args and type(error) is not EOFError and not type(error).__module__.startswith("eventlet"):
         raise error
-    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    if _has_handler([frame for frame, _ in traceback.walk_tb(error.__traceback__)]):
+        raise error
+
+
+def is_in_handler() -> bool:
+    """Whether a signal handler is one of the callers."""
+    return _has_handler([frame for frame, _ in traceback.walk_stack(sys._getframe(1))][::-1])
+
+
+def _has_handler(frames: list[FrameType]) -> bool:
+    """`frames`: the outermost first."""
     installed = {_code_of(signal.getsignal(number)) for number in range(1, signal.NSIG)}
     # Both tests are needed: a handler can replace itself, and it can delete its arguments.
-    if any(frame.f_code in installed or _has_argument(frame, caller) for caller, frame in pairwise(frames)):
-        raise error
+    return any(frame.f_code in installed or _has_argument(frame, caller) for caller, frame in pairwise(frames))
 
 
 def _has_argument(frame: FrameType, interrupted: FrameType) -> bool:

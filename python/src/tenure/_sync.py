@@ -160,13 +160,17 @@ class Turns:
             self._admit()
 
     def _admit(self) -> None:
-        for turn in self._first():
+        for turn in first_keys(self._queue, self._count):
             if latch := self._waiting.get(turn):
                 latch.set(None)
                 self._waiting.pop(turn, None)
 
-    def _first(self) -> list[object]:
-        while True:
-            # Another thread can change the queue before the iterator is read.
-            with contextlib.suppress(RuntimeError):
-                return list(islice(self._queue, self._count))
+
+def first_keys(ordered: "OrderedDict[T, None]", count: int | None = None) -> list[T]:
+    """The first keys, or all, of a dictionary that other threads change."""
+    while True:
+        try:
+            return list(islice(ordered, count))
+        except RuntimeError:
+            # It has changed before the iterator was read.
+            continue

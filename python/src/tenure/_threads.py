@@ -12,9 +12,12 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, ca
 from tenure import _arguments, _base, _decorators, _election, _locks, _resources, _scope, _wanted, _with
 from tenure._arguments import Duration, Name
 from tenure._client import Client, Options
+from tenure._closing import TIMEOUT_DEFAULT, Closer
 from tenure._election import Leader
 from tenure._io import run
+from tenure._lease import Recall
 from tenure._resources import Resource
+from tenure._stop import Stop
 from tenure._streams import Change, ChangeStream, EventStream, Message, MessageStream
 from tenure._table import Row
 from tenure._table import Table as AsyncTable
@@ -64,6 +67,10 @@ class Grant(_base.GrantBase):
     def wait_lost(self, timeout: Duration | None = None) -> LockLostError | None:
         """Waits until the lock is lost or released, and returns why. `None`: it is still held after `timeout`."""
         return run(self._wait_lost(timeout))
+
+    def wait_stop(self, timeout: Duration | None = None) -> Stop | None:
+        """Waits until the work should stop or the lock is released, and returns why. `None`: `timeout` is over."""
+        return run(self._wait_stop(timeout))
 
     def set_note(self, note: str) -> None:
         """Changes the text that others see."""
@@ -202,15 +209,16 @@ class Election:
     def lead(self, value: str, work: Callable[[Grant], T]) -> T | None:
         """Calls `work` with the grant each time this program is elected. Campaigns again after a loss or an outage.
 
-        Returns the result when `work` returns while it is still the leader, and `None` when the client is closed.
+        Returns the result when `work` returns while it is still the leader, and `None` when the client is closed. If
+        `work` returns after a recall, it campaigns again.
         """
         lock = self.campaign(value)
         _decorators.check_for_threads(work)
 
-        async def term() -> T:
+        async def term() -> tuple[T, Recall | None]:
             with lock as grant:
                 result: T = _decorators.complete(work, work(grant))
-                return result
+                return result, grant.recalled
 
         return run(_election.lead(self._client, self.name, term))
 
@@ -364,6 +372,9 @@ class Tenure:
     this machine are tried, as by the command `tenure`. Locks live as long as the program, and `session_ttl` longer
     if it dies. While no server can be reached, requests are repeated for `retry` (10 s).
 
+    `grace`: a lock that cannot be renewed is reported as lost so long before others can get it; by default a quarter
+    of `session_ttl`, and 5 s at most. `lock_delay`: a lock that has expired stays unavailable for so long.
+
     Durations are seconds, a `timedelta`, or a string such as `"5s"`.
     """
 
@@ -376,8 +387,12 @@ class Tenure:
         session_ttl: Duration = 30.0,
         note: str | None = None,
         retry: Duration | None = None,
+        grace: Duration | None = None,
+        lock_delay: Duration = 0.0,
     ) -> None:
-        self._client = Client(Options.checked(url, api_key, tls, session_ttl, note, retry, is_async=False))
+        self._client = Client(
+            Options.checked(url, api_key, tls, session_ttl, note, retry, grace, lock_delay, is_async=False)
+        )
 
     def __enter__(self) -> Self:
         return self
@@ -400,7 +415,7 @@ class Tenure:
     ) -> Lock:
         """A lock, or several of which all are acquired or none. `with` acquires and releases it.
 
-        `wait`: the longest time, `None` without limit. If no server responds, the call takes up to `retry` longer.
+        `wait`: the longest time, `None` without limit. If no server responds, the call takes up to 1 s longer.
         `shared`: together with other shared holders. `permits`: the size of a semaphore, of which `weight` are taken.
         `at_least`: no other client gets it for so long, even if it is released earlier. `at_most`: it is lost after so
         long, even if the work goes on. `reentrant`: inside a block that holds it, it shares that grant. `note`: what
@@ -483,6 +498,10 @@ class Tenure:
         """Calls any route of the HTTP API, such as `/v1/stats`, and returns its JSON."""
         return run(_base.call(self._client, method, path, body, headers))
 
-    def close(self) -> None:
-        """Gives everything back. Happens at the end of the program, too."""
-        self._client.close()
+    def close(self, timeout: Duration | None = TIMEOUT_DEFAULT) -> None:
+        """Refuses new acquires, tells all work to stop, and waits until it has released its locks.
+
+        Grants that the caller has acquired outside a block are released at once. After `timeout` the remaining locks
+        are lost, and left to expire.
+        """
+        self._client.close(Closer(blocks_thread=True), timeout)

@@ -19,9 +19,10 @@ from typing import TYPE_CHECKING, Any, Literal
 from tenure import _process
 from tenure._callbacks import Callback, call_in_background
 from tenure._clock import now
-from tenure._lease import Cause, GrantState, Recall
+from tenure._lease import STOPPING_MAX, Cause, GrantState, Recall
 from tenure._problems import lost
 from tenure._scope import Scope, runner
+from tenure._stop import Stop
 from tenure._sync import Latch
 from tenure._with import Block
 from tenure.errors import LockLostError, RequestError
@@ -30,8 +31,6 @@ if TYPE_CHECKING:
     from tenure._client import Client
     from tenure._session import Session
     from tenure._wanted import Wanted
-
-log = logging.getLogger("tenure")
 
 
 class Ticket(GrantState):
@@ -42,6 +41,7 @@ class Ticket(GrantState):
         # With the client, which closes when nothing refers to it any more.
         self.client, self.session, self.names = client, session, names
         self.request_id = session.next_request_id()
+        self.scope = entry.scope
         self.wanted: Wanted | None = None
         self.owner = ""
         self.entries = {entry: None}
@@ -63,8 +63,8 @@ class Ticket(GrantState):
         """Whether the log says that this process waits for it."""
         entry.ticket = self
         # The last ticket of the entry may have been lost before the caller got it.
-        if entry.is_over.is_done():
-            entry.is_over = Latch()
+        if entry.stop.is_done() or entry.is_over.is_done():
+            entry.is_over, entry.stop = Latch(), Latch()
         session.register(self)
 
     @property
@@ -80,12 +80,28 @@ class Ticket(GrantState):
         self.session.record_grant(self, tokens)
 
     def valid_for(self) -> float:
-        """Seconds that it is certainly ours."""
-        return self.time_left(now()) if self.session.process is _process.current() else 0.0
+        """Seconds that it is certainly ours, with the grace. 0 once it is lost."""
+        if self.cause_of_loss():
+            return 0.0
+        end = self.validity.until + max(self.session.grace - STOPPING_MAX, 0.0)
+        return max(min(end, self.deadline) - now(), 0.0)
 
     def cause_of_loss(self) -> Cause | None:
         """Why it is no longer ours, if it is not."""
-        return self.loss_at(now()) if self.session.process is _process.current() else Cause("forked")
+        if self.session.process is not _process.current():
+            return Cause("forked")
+        if (cause := self.loss_at(now())) and self.tokens and self in self.session.tickets:
+            # The caller can learn of it before the timer.
+            self.session.lost[self] = None
+        return cause
+
+    def error_for(self, cause: Cause) -> LockLostError:
+        """The error for its loss, with the failure that has prevented the renewal."""
+        error, failure = lost(self.name, *cause), self.validity.failure
+        if cause.reason == "unreachable" and failure:
+            status = f"status {failure.fields.get('status')}: " if isinstance(failure, RequestError) else ""
+            error.args, error.__cause__ = (f"{error} ({status}{failure})",), failure
+        return error
 
     def lose(self, cause: Cause) -> None:
         if cause.reason == "handed_over" and self.is_handed_over:
@@ -95,7 +111,7 @@ class Ticket(GrantState):
 
     def report_loss(self, cause: Cause, is_new: bool) -> None:
         if is_new and self.entries and cause.reason != "closed":
-            log.warning("%s", lost(self.name, *cause))
+            self.session.reporter.log(logging.WARNING, "%s", self.error_for(cause))
         for entry in list(self.entries):
             entry.notify_of_loss()
 
@@ -106,10 +122,10 @@ class Ticket(GrantState):
         self.session.forget(self)
 
     def is_needed(self) -> bool:
-        """Whether the server has to keep it. After a loss it may still do so, which protects a block that runs on."""
+        """Whether the server has to keep it. After a loss it may still do so, which protects work that runs on."""
         entries = [entry for entry in list(self.entries) if entry.is_open()]
         if self._losses:
-            return self.deadline > now() and any(entry.block for entry in entries)
+            return self.deadline > now() and any(entry.block or self.lease for entry in entries)
         return bool(entries)
 
     def release_request(self) -> tuple[str, Mapping[str, Any]]:
@@ -121,7 +137,8 @@ class Ticket(GrantState):
         return "/v1/release", {"names": self.names, "request_id": self.request_id, "session": self.session.secret}
 
     def report_recall(self, recall: Recall) -> None:
-        log.warning("the lock %s is recalled within %g s: %s", self.name, recall.within, recall.reason)
+        text = "the lock %s is recalled within %g s: %s"
+        self.session.reporter.log(logging.WARNING, text, self.name, recall.within, recall.reason)
         for entry in list(self.entries):
             entry.notify_of_recall(recall)
 
@@ -137,6 +154,15 @@ class Entry:
         """Done when it is lost or has ended."""
         self.watcher: object = None
         """A weak reference to its grant, whose callback matters until the end."""
+        self.is_dropped = False
+        """Whether nothing refers to its grant any more."""
+        self.expects_owner = False
+        """Whether the end of its thread or task deserves a warning."""
+        self.stop: Latch[Stop | None] = Latch()
+        """The first notice; `None` if it has ended without one."""
+        self._outer: Entry | None = None
+        self._inner: dict[Entry, None] = {}
+        self._on_stop: dict[Callback[Stop], bool] = {}
         self._ends: list[Cause] = []
         self._on_lost: list[Callback[LockLostError]] = []
         self._on_recalled: dict[Callback[Recall], Recall | None] = {}
@@ -158,7 +184,7 @@ class Entry:
         """Why the lock is no longer ours, if it is not. A new exception each time, because each one that is raised
         keeps its traceback."""
         cause = self._ends[0] if self._ends else self.ticket.cause_of_loss()
-        return lost(self.ticket.name, *cause) if cause else None
+        return self.ticket.error_for(cause) if cause else None
 
     def loss_before_end(self) -> LockLostError | None:
         """The loss, if the lock was lost when the caller released it."""
@@ -175,6 +201,8 @@ class Entry:
             ticket.entries.pop(self, None)
         self.silence()
         self.is_over.set(None)
+        self.stop.set(None)
+        self._unnest()
         return self._ends[0] is own
 
     def abandon(self) -> None:
@@ -191,6 +219,49 @@ class Entry:
         self.watcher = None
         self._on_lost.clear()
         self._on_recalled.clear()
+        self._on_stop.clear()
+
+    def nest_in(self, outer: "Entry") -> None:
+        """Lets it get the stop notices of an outer entry."""
+        self._outer, outer._inner[self] = outer, None
+        if outer.stop.is_done() and (notice := outer.stop.result()):
+            self.tell_to_stop(notice)
+
+    def _unnest(self) -> None:
+        outer, self._outer = self._outer, None
+        if outer:
+            for inner in list(self._inner):
+                inner.nest_in(outer)
+            outer._inner.pop(self, None)
+
+    def stop_notice(self) -> Stop | None:
+        """Why its work should stop. Reads the clock, because the timer is late after a pause."""
+        if self.stop.is_done() and (notice := self.stop.result()):
+            return notice
+        entry: Entry | None = self
+        while entry:
+            if (entry is self or entry.is_open()) and (loss := entry.loss()):
+                return Stop(loss.reason, loss.name, loss=loss)
+            entry = entry._outer
+        return None
+
+    def on_stop(self, callback: Callback[Stop]) -> None:
+        """Calls it once at the stop notice; at once, on this thread, if that has come."""
+        self._on_stop[callback] = True
+        if self._ends:
+            self.silence()
+        elif (notice := self.stop_notice()) and self._on_stop.pop(callback, False):
+            callback(notice)
+
+    def tell_to_stop(self, notice: Stop) -> None:
+        """Gives the notice to it and to all entries inside it, unless they have one."""
+        entries = [self]
+        while entries:
+            entry = entries.pop()
+            entry.stop.set(notice)
+            entries += [inner for inner in list(entry._inner) if not inner.stop.is_done()]
+            if callbacks := [callback for callback in list(entry._on_stop) if entry._on_stop.pop(callback, False)]:
+                call_in_background(callbacks, entry.stop.result() or notice, entry.ticket.session.reporter)
 
     def on_lost(self, callback: Callback[LockLostError]) -> None:
         """Calls it once when the lock is lost; at once, on this thread, if it is."""
@@ -206,8 +277,9 @@ class Entry:
         if not (self.ticket.tokens and (loss := self.loss())):
             return
         is_over.set(None)
+        self.tell_to_stop(Stop(loss.reason, loss.name, loss=loss))
         if callbacks := [callback for callback in list(self._on_lost) if self._claim(callback)]:
-            called = call_in_background(callbacks, loss)
+            called = call_in_background(callbacks, loss, self.ticket.session.reporter)
             if loss.reason == "closed":
                 self.ticket.session.closing_callbacks.append(called)
 
@@ -227,8 +299,9 @@ class Entry:
 
     def notify_of_recall(self, recall: Recall) -> None:
         """Starts the callbacks that do not know of it."""
+        self.tell_to_stop(Stop("recalled", self.ticket.name, recall))
         if callbacks := [callback for callback in list(self._on_recalled) if self._is_new_for(callback, recall)]:
-            call_in_background(callbacks, recall)
+            call_in_background(callbacks, recall, self.ticket.session.reporter)
 
     def _is_new_for(self, callback: Callback[Recall], recall: Recall) -> bool:
         known, self._on_recalled[callback] = self._on_recalled.get(callback), recall

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import math
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
@@ -15,9 +16,9 @@ from tenure._events import EventReader
 from tenure._http import Body, Request, Response, Stream, read_head, read_response, send_request
 from tenure._io import BlockingIo, Io, LoopIo, connect_to_any, result, running_loop
 from tenure._pool import Connection, Pool
-from tenure._problems import error_of
+from tenure._problems import error_of, has_field
 from tenure._resolver import Resolver
-from tenure._route import Attempt, Attempts, Route
+from tenure._route import CHECK_INTERVAL, Attempt, Attempts, Route
 from tenure._signals import raise_if_from_handler
 from tenure._sync import Turns
 from tenure._url import FindSocket, Proxy, Server
@@ -27,13 +28,10 @@ T = TypeVar("T")
 
 # How long an answer may take beyond the time that the request allows. A live server answers within five seconds.
 ANSWER_MAX = 6.0
-# Calls in progress at once. Together with the requests that wait for locks they are fewer than the connections that a
-# server allows one address (256).
+# Acquires and releases in progress at once.
+LOCKING_MAX = 16
+# Other calls in progress at once. Keep-alives and requests that the server holds back are not counted.
 CALLS_MAX = 64
-# Requests that wait for locks at the server at once. Those above that ask again from time to time.
-HOLDS_MAX = 96
-# Requests in progress at once that ask again. They are counted apart, so that a release never waits for them.
-POLLS_MAX = 32
 # A stream that is silent for this long is dead: the server sends a comment every 15 s.
 SILENCE_MAX = 40.0
 # A request up to this size fits into the buffer of a socket, so sending it does not wait.
@@ -75,7 +73,7 @@ class Transport:
         self.route, self.io, self.retry, self._process = route, io, retry, _process.current()
         # One attempt does not take longer than all of them. 0 means a single one.
         self._connect_timeout = min(retry or ANSWER_MAX, ANSWER_MAX)
-        self.holds, self.polls = Turns(HOLDS_MAX), Turns(POLLS_MAX)
+        self.locking = Turns(LOCKING_MAX)
         self._resolver, self._credentials = resolver, credentials
         self._calls = Turns(CALLS_MAX)
         self._pools = [Pool() for _ in route.servers]
@@ -104,7 +102,8 @@ class Transport:
                 failures += 1
                 pause = _retry.delay(failures, error.retry_after, _retry.jitter())
                 is_final = isinstance(error, UnavailableError) and error.is_final
-                if is_final or now() + pause >= began + self.retry or (is_uncertain and not is_repeatable):
+                is_late = now() + pause >= min(began + self.retry, request.deadline)
+                if is_final or is_late or (is_uncertain and not is_repeatable):
                     if is_uncertain and not isinstance(error, OutcomeUnknownError):
                         raise OutcomeUnknownError(str(error)) from error
                     raise
@@ -116,7 +115,7 @@ class Transport:
         turn = object()
         try:
             if admitted := turns.take(turn):
-                await self.io.wait(admitted)
+                await self.io.wait(admitted, None if request.deadline == math.inf else request.deadline - now())
             response = await self.send_now(request)
             turns.end(turn)
             return response
@@ -304,7 +303,7 @@ class _Sending:
             if is_new:
                 data = _encode(transport.route.servers[attempt.index], credentials, self._request)
                 # Another timeout for each step would cost a system call.
-                stream.set_timeout(attempt.wait if len(data) <= _BUFFERED_BYTES_MAX else self._timeout)
+                stream.set_timeout(attempt.wait if len(data) <= _BUFFERED_BYTES_MAX else self._step_timeout())
                 self.attempts.record_sent(attempt, now())
                 response = await send_request(stream, data)
             if not response:
@@ -314,11 +313,14 @@ class _Sending:
                 except TimeoutError as error:
                     raise_if_from_handler(error)
                     return None
-                response = await read_response(stream, data, self._timeout)
+                response = await read_response(stream, data, self._step_timeout())
         except OSError as error:
             raise_if_from_handler(error)
             raise self._record_break(attempt, error) from None
         return self._record_response(attempt, response)
+
+    def _step_timeout(self) -> float:
+        return min(self._timeout, max(self._request.deadline - now(), CHECK_INTERVAL))
 
     def _record_break(self, attempt: Attempt, error: OSError) -> Exception:
         transport, connection = self._transport, self.connections.pop(attempt)
@@ -337,10 +339,13 @@ class _Sending:
         transport, connection = self._transport, self.connections[attempt]
         server, pool = transport.route.servers[attempt.index], transport._pools[attempt.index]
         error = _error_of(response, server, connection.credentials) if response.status >= 300 else None
+        if not error and self._request.expects and not has_field(response, self._request.expects):
+            text = f"{server.url}: status {response.status} from something that is not a Tenure server"
+            error = OutcomeUnknownError(text)
         if error is None or isinstance(error, RequestError):
             connection.choice = self.attempts.record_response(attempt)
-        elif response.status in (503, 504):
-            # The node is in trouble. A new connection may lead to another one.
+        elif not (isinstance(error, _RejectedError) and isinstance(error.error, RequestError)):
+            # The node or its proxy is in trouble. A new connection may lead to another one.
             response.is_last = True
             pool.close()
         del self.connections[attempt]
@@ -451,7 +456,7 @@ def _error_of(response: Response, server: Server, credentials: Credentials) -> E
     elif response.status == 401 and isinstance(error, UnavailableError) and _proxy_for(server, credentials):
         # tinyproxy sends it for a wrong password.
         error = UnavailableError(f"{error}: check the user and the password in TENURE_PROXY", is_final=True)
-    return _RejectedError(error) if response.status in (401, 407) else error
+    return _RejectedError(error) if response.status in (401, 403, 407) else error
 
 
 def _not_executed(what: str, error: OSError) -> Exception:

@@ -243,13 +243,16 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
             raise
 
     def stop(self) -> None:
-        """Releases all locks, leaves all groups and stands down as a leader."""
+        """Leaves all groups, stands down as a leader, releases the locks of this thread and waits for the others."""
         # The end of the session does it at once, also while no server can be reached.
         self._joined_groups.clear()
         super().stop()
 
     def _stop(self) -> None:
         if self._client:
+            # These belong to the coordinator, on whichever thread it has acquired them.
+            for grant in filter(None, [self._presence, *self._leaderships.values()]):
+                grant._entry.abandon()
             self._client.close()
         self._client = self._presence = None
         self._capabilities.clear()
@@ -419,6 +422,8 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
             if not hooks or (leadership and leadership.valid_for):
                 continue
             with _as_tooz():
+                if leadership:
+                    leadership.release()
                 leadership = self._election(group_id).campaign(_text(self._member_id)).try_acquire()
             if leadership:
                 self._leaderships[group_id] = leadership

@@ -1,11 +1,19 @@
 """The driver of the Python package for the conformance suite. `docs/design/clients.md` defines its lines."""
 
 import asyncio
+import gc
+import logging
 import os
 import sys
+import time
+import warnings
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
 
-from tenure import LockHeldError, OutcomeUnknownError, RequestError, UnavailableError
+from tenure import LockHeldError, RequestError, Stop, UnavailableError
 from tenure.aio import Grant, Tenure
+
+Steps = asyncio.Queue[Callable[[], Awaitable[None]]]
 
 
 def say(*words: object) -> None:
@@ -13,48 +21,97 @@ def say(*words: object) -> None:
     print(*words, flush=True)
 
 
+class BrokenHandler(logging.Handler):
+    """Fails for each line of the log."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Always raises."""
+        raise MemoryError(record.name)
+
+
 class Driver:
     """Executes commands with one client."""
 
     def __init__(self) -> None:
         self._locks = Tenure(session_ttl=float(os.environ["TENURE_TTL"]))
-        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._tasks: list[asyncio.Task[None]] = []
+        self._workers: dict[str, tuple[asyncio.Task[None], Steps]] = {}
         self._grants: dict[str, Grant] = {}
 
     async def execute(self, line: str) -> None:
-        """Only `acquire` continues in the background."""
+        """`acquire` and `close` continue in the background."""
         match line.split():
-            case ["acquire", id, name, wait]:
-                self._tasks[id] = asyncio.create_task(self._hold(id, name, None if wait == "forever" else float(wait)))
+            case ["acquire", id, name, wait, *words]:
+                options = dict(word.partition("=")[::2] for word in words)
+                _, steps = self._workers[id] = self._workers.get(options.get("under", "")) or self._start_worker()
+                steps.put_nowait(partial(self._acquire, id, name, wait, options.get("at_most")))
             case ["cancel", id]:
-                self._tasks[id].cancel()
+                self._workers[id][0].cancel()
                 say("cancelled", id)
             case ["check", id]:
                 say("valid" if self._grants[id].valid_for else "invalid", id)
             case ["release", id]:
-                self._tasks[id].cancel()
-                say(f"released {id}" if await self._grants.pop(id).release() else f"error {id} lost")
-            case ["close", id]:
-                await self._locks.close()
-                say("closed", id)
+                say(f"released {id}" if await self._grants[id].release() else f"error {id} lost")
+            case ["close", id, *limit]:
+                self._start(self._close(id, limit))
+            case ["forget", id]:
+                self._forget(id)
+            case ["disturb", id, seconds]:
+                logging.getLogger("tenure").addHandler(BrokenHandler())
+                # Real time: the blocked event loop is the disturbance.
+                time.sleep(float(seconds))
+                say("disturbed", id)
             case _:
                 raise ValueError(f"unknown command: {line}")
 
-    async def _hold(self, id: str, name: str, wait: float | None) -> None:
+    def _start(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
+        self._tasks.append(asyncio.create_task(work))
+        return self._tasks[-1]
+
+    def _start_worker(self) -> tuple[asyncio.Task[None], Steps]:
+        """A task for a grant and those under it."""
+        steps = Steps()
+
+        async def work() -> None:
+            while step := await steps.get():
+                await step()
+
+        return self._start(work()), steps
+
+    async def _acquire(self, id: str, name: str, wait: str, at_most: str | None) -> None:
+        # A reentrant grant encloses later ones as a block does, and can be released before them.
+        lock = self._locks.lock(name, wait=None if wait == "forever" else wait, at_most=at_most, reentrant=True)
         try:
-            grant = self._grants[id] = await self._locks.lock(name, wait=wait).acquire()
+            grant = self._grants[id] = await lock.acquire()
         except LockHeldError:
             say("held", id)
         except RequestError as error:
             say("error", id, error.code)
-        except UnavailableError:
-            say("error", id, "unavailable")
-        except OutcomeUnknownError:
-            say("error", id, "unknown")
+        except UnavailableError as error:
+            say("error", id, "closed" if str(error) == "the client was closed" else "unavailable")
         else:
             say("granted", id, grant.token)
-            if loss := await grant.wait_lost():
-                say("lost", id, loss.reason)
+            grant.on_stop(partial(report, id, name))
+
+    async def _close(self, id: str, limit: list[str]) -> None:
+        await self._locks.close(*limit)
+        say("closed", id)
+
+    def _forget(self, id: str) -> None:
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            del self._grants[id]
+            gc.collect()
+        if any("stays held" in str(warning.message) for warning in caught):
+            say("leaked", id)
+
+
+async def report(id: str, name: str, stop: Stop) -> None:
+    """Prints the stop notice of a grant."""
+    reason = "at_most" if stop.reason == "held_too_long" else stop.reason
+    say("stop", id, reason)
+    if stop.loss and stop.name == name:
+        say("lost", id, reason, stop.loss)
 
 
 async def main() -> None:

@@ -1,0 +1,58 @@
+"""The long poll of a session. It reports grants, losses and recalls, and keeps the waiters present."""
+
+from tenure import _problems, _retry
+from tenure._clock import now
+from tenure._http import Request
+from tenure._io import run
+from tenure._lease import Cause
+from tenure._route import HEDGE_DELAY
+from tenure._session import Session
+from tenure._transport import Transport, encode
+from tenure.errors import RequestError, TenureError
+
+# How long the server holds back a response without updates. A silent node is noticed only after that.
+HOLD = 5.0
+# After two seconds without a wait, the server may pass over the waiters.
+RETRY_DELAY_MAX = 1.0
+
+
+def follow(transport: Transport, session: Session) -> None:
+    """Receives updates until the session ends, and then closes the transport."""
+    failures = 0
+    try:
+        while session.waiters.share_wait and session.is_renewed and not session.is_over():
+            try:
+                _receive(transport, session)
+                failures = 0
+            except TenureError as error:
+                failures += 1
+                _record_failure(session, error)
+                if failures == 1:
+                    # A server that stops: the keep-alive moves the session to another one.
+                    session.renew_now()
+                session.end.wait(min(_retry.delay(failures, 0.0, _retry.jitter()), RETRY_DELAY_MAX))
+    finally:
+        transport.close()
+
+
+def _receive(transport: Transport, session: Session) -> None:
+    data = encode({"session": session.secret, "after": session.waiters.cursor, "hold": HOLD})
+    request = Request("POST", f"/v1/sessions/{session.id}/wait", data, None, HEDGE_DELAY, HOLD, expects="cursor")
+    try:
+        session.end.listen(request.abort)
+        updates = run(transport.send_now(request)).json()
+    finally:
+        session.end.unlisten(request.abort)
+    session.record(updates.get("lost") or [], updates.get("recalled") or [], now())
+    session.waiters.deliver(updates, now())
+
+
+def _record_failure(session: Session, error: TenureError) -> None:
+    code = error.code if isinstance(error, RequestError) else None
+    if isinstance(error, RequestError) and code == "session_ended":
+        session.finish(Cause.of(error.fields))
+    elif _problems.is_missing_route(error) or code == "bad_request":
+        session.waiters.fall_back()
+    elif (code or getattr(error, "is_final", False)) and not session.is_valid(now()):
+        # A rejected key or certificate was not replaced in time. The waiters get that error, too.
+        session.waiters.repeat_all()

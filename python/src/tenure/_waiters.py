@@ -1,0 +1,91 @@
+"""The requests of a session that wait for locks, and the updates that the session's wait has for them."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from tenure._http import Request
+from tenure._sync import Latch
+
+
+class Mailbox:
+    """The updates for one request. They can come twice, and before the response to that request."""
+
+    def __init__(self, request_id: str, names: Sequence[str], owner: str) -> None:
+        self.keys: list[object] = [request_id, *[(name, owner) for name in names]]
+        self.grant: Mapping[str, Any] | None = None
+        self.is_due = True
+        """Whether the request has to be sent."""
+        self.signal: Latch[None] = Latch()
+        """The caller replaces it before it looks for updates."""
+        self.request: Request | None = None
+        """What the caller is sending."""
+
+    def wake(self) -> None:
+        """Lets the caller look for updates."""
+        self.signal.set(None)
+
+    def repeat(self) -> None:
+        """Lets the caller send its request again."""
+        self.is_due = True
+        self.wake()
+
+
+class Waiters:
+    """The mailboxes of one session."""
+
+    def __init__(self, cursor: str | None) -> None:
+        self.cursor = cursor
+        self.share_wait = cursor is not None
+        """False at an older server, where each waiter holds a request of its own."""
+        self.answered_at = 0.0
+        """When a server has last responded to the wait or to an acquire."""
+        self._mailboxes: dict[object, Mailbox] = {}
+
+    def __contains__(self, request_id: str) -> bool:
+        return request_id in self._mailboxes
+
+    def add(self, mailbox: Mailbox) -> None:
+        """Must be called before the request is sent."""
+        for key in mailbox.keys:
+            self._mailboxes[key] = mailbox
+
+    def remove(self, mailbox: Mailbox) -> None:
+        """Can be repeated."""
+        for key in mailbox.keys:
+            if self._mailboxes.get(key) is mailbox:
+                self._mailboxes.pop(key, None)
+
+    def deliver(self, updates: Mapping[str, Any], now: float) -> None:
+        """Records a response of the session's wait."""
+        self.answered_at = now
+        for grant in updates.get("granted") or ():
+            if mailbox := self._mailboxes.get(grant["request_id"]):
+                mailbox.grant = grant
+                mailbox.wake()
+        for change in updates.get("changed") or ():
+            if mailbox := self._mailboxes.get((change["name"], change["owner"])):
+                mailbox.repeat()
+        if updates.get("resync"):
+            self.repeat_all()
+        self.cursor = updates["cursor"]
+
+    def repeat_all(self) -> None:
+        """Lets each caller send its request again."""
+        for mailbox in self._all():
+            mailbox.repeat()
+
+    def interrupt_all(self) -> None:
+        """Wakes each caller, also one that waits for a response."""
+        for mailbox in self._all():
+            if request := mailbox.request:
+                request.abort()
+            mailbox.wake()
+
+    def fall_back(self) -> None:
+        """Records that a server does not have the routes of the session."""
+        if self.share_wait:
+            self.share_wait = False
+            self.repeat_all()
+
+    def _all(self) -> dict[Mailbox, None]:
+        return dict.fromkeys(self._mailboxes.copy().values())

@@ -1,0 +1,58 @@
+"""The order and the cost of waiters."""
+
+import asyncio
+from collections.abc import Callable
+
+from conftest import KEY, SOON, AsyncTest, Proxy, Server, await_waiters, eventually
+
+import tenure
+from tenure import aio
+
+COUNT = 10_000
+
+
+def test_ten_thousand_waiters_send_nothing_and_are_served_in_order(start: Callable[..., Server]) -> None:
+    server = start("--durability", "memory")
+    proxy = Proxy(server.url)
+    served: list[int] = []
+
+    async def wait(client: aio.Tenure, number: int) -> None:
+        async with client.lock("a"):
+            served.append(number)
+
+    def watch_idle_waiters() -> None:
+        eventually(lambda: b"seq-%010d" % (COUNT + 1) in proxy.received[-4096:])
+        with tenure.Tenure(server.url, api_key=KEY) as locks:
+            await_waiters(locks, "a", COUNT)
+        # A late response may still cause a repetition during the first of these waits.
+        for _ in range(2):
+            proxy.received.clear()
+            eventually(lambda: b"/wait" in proxy.received)
+        assert b"/acquire" not in proxy.received
+        assert proxy.connections < 50
+
+    async def test() -> None:
+        async with aio.Tenure(proxy.url, api_key=KEY, session_ttl="1h") as client:
+            async with client.lock("a"):
+                waiters = [asyncio.create_task(wait(client, number)) for number in range(COUNT)]
+                await asyncio.to_thread(watch_idle_waiters)
+            await asyncio.wait_for(asyncio.gather(*waiters), 10 * SOON)
+
+    try:
+        asyncio.run(test())
+    finally:
+        proxy.close()
+    assert served == list(range(COUNT))
+
+
+def test_callers_go_on_when_their_sender_is_cancelled(work: Callable[[AsyncTest], None], locks: tenure.Tenure) -> None:
+    async def test(client: aio.Tenure) -> None:
+        async with client.lock("a"):
+            first, *others = [asyncio.create_task(client.lock("a").acquire()) for _ in range(4)]
+            asyncio.get_running_loop().call_soon(first.cancel)
+            await asyncio.wait([first])
+        for other in others:
+            assert await (await other).release()
+
+    work(test)
+    assert not locks.lock("a").locked()
