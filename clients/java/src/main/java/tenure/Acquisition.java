@@ -1,269 +1,348 @@
 package tenure;
 
-import static java.util.concurrent.TimeUnit.NANOSECONDS;
-
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.stream.Collectors;
 
-/**
- * One call that acquires a lock, on the caller's thread. Its progress is in fields, so that it can continue after an
- * interruption with its position in the queue.
- */
+/** One call that acquires locks: it decides what follows from each response. It needs no thread while it waits. */
 final class Acquisition {
-    /** Short enough to leave a silent node behind a load balancer. */
-    private static final long HOLD_NANOS = TimeUnit.SECONDS.toNanos(5);
+    /** How long after the end of its wait a caller without news asks the server. */
+    private static final long OVERDUE_NANOS = TimeUnit.MILLISECONDS.toNanos(250);
 
-    private static final long POLL_NANOS = TimeUnit.SECONDS.toNanos(1);
-    private static final long RECHECK_NANOS = TimeUnit.MILLISECONDS.toNanos(20);
-    private static final long WAIT_NANOS_MAX = TimeUnit.HOURS.toNanos(24);
+    private static final long OWN_LOCK_WARNING_NANOS = TimeUnit.SECONDS.toNanos(3);
 
     private final Client client;
-    private final String name;
-    private final LockOptions options;
-    private final long endOfWaitNanos;
-    private final long deadlineNanos;
-    private String ownerPrefix = "";
-    /** Without the prefix. */
-    private String owner;
+    private final Claim claim;
+    private final long position;
+    private final long startNanos = System.nanoTime();
+    private final CompletableFuture<Grant> result = new CompletableFuture<>();
+    private final List<Scheduler.Timer> timers = new ArrayList<>();
+    private final Backoff backoff = new Backoff();
+    private List<LockHeldException.Holder> holders = List.of();
+    /** Null until the request is sent, and between two requests. */
+    private Ticket ticket;
+    /** That of the last attempt, or null. */
+    private Failure failure;
+    /** The request that an older server holds back, or null. */
+    private Servers.Attempt heldRequest;
+    /** False if an error, such as a full heap, has ended the call before the request could be cancelled. */
+    private volatile boolean hasCaller;
 
-    private int restarts;
-
-    // The current request. Each is null while the request does not have it.
-    private Slots.Ticket turn;
-    private Slots.Ticket slot;
-    private Session session;
-    private String requestForm;
-    private Call call;
-
-    Acquisition(Client client, String name, long waitNanos, LockOptions options) {
+    Acquisition(Client client, Claim claim, long position) {
         this.client = client;
-        this.name = Arguments.name(name);
-        this.options = Objects.requireNonNull(options, "options");
-        endOfWaitNanos = System.nanoTime() + waitNanos;
-        deadlineNanos = endOfWaitNanos + client.servers.retryNanos;
-        client.requireOpen();
-        owner = chooseOwner();
+        this.claim = claim;
+        this.position = position;
     }
 
-    /** Marks the wait as that of a standby, which raises no alert however long it takes. */
-    Acquisition asCandidate() {
-        ownerPrefix = "candidate-";
-        return this;
-    }
-
-    /** Marks the grant as the run of a scheduled job. */
-    Acquisition asRun() {
-        ownerPrefix = "once-";
-        return this;
-    }
-
-    Grant run() throws InterruptedException {
+    /** Blocks the caller, outside the monitor. */
+    Grant await() throws InterruptedException {
         try {
-            return resume();
-        } finally {
-            finishRequest();
+            return Futures.get(result);
+        } catch (InterruptedException | Error e) {
+            leave();
+            throw e;
         }
     }
 
-    Grant runUninterruptibly() {
+    Grant awaitUninterruptibly() {
         try {
-            return Threads.uninterruptibly(this::resume);
-        } finally {
-            finishRequest();
+            return Futures.join(result);
+        } catch (Error e) {
+            leave();
+            throw e;
         }
     }
 
     /** Returns nothing if others hold the lock. */
-    Optional<Grant> tryUninterruptibly() {
+    Optional<Grant> awaitUnlessHeld() {
         try {
-            return Optional.of(runUninterruptibly());
+            return Optional.of(awaitUninterruptibly());
         } catch (LockHeldException e) {
             return Optional.empty();
         }
     }
 
-    /** The server finds deadlocks between owners, so the locks of one thread share one. */
-    private String chooseOwner() {
-        Map<String, Grant> open = grantsOfThread();
-        if (open.containsKey(name)) {
-            throw new RejectedException("already_held", "this thread holds " + name + " already; asLock is reentrant");
-        } else if (options.outer != null) {
-            return newOwner();
-        }
-        return open.values().stream().findAny().map(grant -> grant.owner).orElseGet(this::newOwner);
+    /** Returns a future for the application, which abandons the wait by completing it in any way. */
+    @SuppressWarnings("FutureReturnValueIgnored") // The returned future has the result.
+    CompletableFuture<Grant> toFuture() {
+        CompletableFuture<Grant> future = Futures.relay(result, client.callbacks(), Grant::discard);
+        future.whenComplete((grant, error) -> abandon());
+        return future;
     }
 
-    /**
-     * The prefix of a candidate or a run applies to one lock only. Where it makes the owners of one thread differ, the
-     * request names the latest other grant as the one that waits for it.
-     */
-    private String linkToOtherOwner() {
-        Grant latest = null;
-        Map<String, Grant> open = grantsOfThread();
-        for (Grant grant : ownerPrefix.isEmpty() ? client.prefixedGrants : open.values()) {
-            boolean isOther = grant.equals(open.get(grant.name())) && !grant.ownerPrefix.equals(ownerPrefix);
-            if (isOther && grant.isValid() && (latest == null || grant.grantedNanos - latest.grantedNanos > 0)) {
-                latest = grant;
+    Claim claim() {
+        return claim;
+    }
+
+    /** Its place in the order of calls. */
+    long position() {
+        return position;
+    }
+
+    /** Null if no request is in progress. */
+    Ticket ticket() {
+        return ticket;
+    }
+
+    void start() {
+        if (claim.waitNanos() < Arguments.FOREVER_NANOS) {
+            setTimer(client.timing().limitNanos(claim.waitNanos()), () -> fail(explainTimeout()));
+            if (claim.waitNanos() > 0) {
+                setTimer(claim.waitNanos() + OVERDUE_NANOS, this::repeat);
             }
         }
-        return latest == null || options.outer != null ? "" : Call.field("under", latest.lease);
+        repeat();
+        hasCaller = true;
     }
 
-    private Map<String, Grant> grantsOfThread() {
-        return options.isIndependent ? Map.of() : client.grantsOfThreads.getOrDefault(Thread.currentThread(), Map.of());
+    /** Returns the fields of the next attempt. */
+    Map<String, Object> beginAttempt(Session session) {
+        if (ticket == null) {
+            ticket = client.waiters().newTicket(this, session);
+        }
+        cancelHeldRequest();
+        return ticket.beginAttempt(claim.waitNanos() == 0 ? 0 : Math.max(waitLeftNanos(), 1));
     }
 
-    private String newOwner() {
-        return "java-" + client.owners.incrementAndGet();
+    /** Returns the next attempt for an older server. */
+    Request beginSingleAttempt(Session session, long holdNanos) {
+        Map<String, Object> body = session.body(beginAttempt(session));
+        body.put("hold", Json.seconds(holdNanos));
+        return new Request("/v1/acquire", body, holdNanos, claim::isGrantedBy);
     }
 
-    private Grant resume() throws InterruptedException {
-        while (true) {
-            if (Thread.interrupted()) {
-                throw new InterruptedException();
+    /** Sends the request again, in the order of calls. */
+    void repeat() {
+        if (!result.isDone()) {
+            client.waiters().enqueue(this);
+        }
+    }
+
+    /** Handles the response to an attempt, unless that request is over. */
+    void receive(Ticket sent, Response response) {
+        if (sent != ticket) {
+            return;
+        }
+        ticket.finishAttempt(response);
+        failure = null;
+        if (response.isSuccess()) {
+            accept(response);
+            return;
+        }
+        switch (response.code()) {
+            case "waiting" -> keepWaiting(response);
+            case "timed_out", "request_finished", "lost" -> continueAfterEnd(response);
+            case "session_ended" -> {
+                client.waiters().pause(this, backoff.nextNanos());
+                ticket.session().end(response);
             }
-            client.requireOpen();
-            if (call == null) {
-                beginRequest();
-            }
-            Response response = send();
-            if (response.text("code").equals("waiting")) {
-                keepWaiting();
-                continue;
-            }
-            leaveTurn();
-            if (response.isSuccess()) {
-                var grant = new Grant(client, session, name, ownerPrefix, owner, response);
-                if (accept(grant)) {
-                    return grant;
+            default -> {
+                reject(response);
+                if (!result.isDone()) {
+                    client.waiters().pause(this, backoff.nanosAfter(response));
+                    repeat();
                 }
-            } else {
-                handleRejection(response);
             }
+        }
+    }
+
+    /** Ends the call if this error of its request or its session is final. */
+    void reject(Response response) {
+        failure = response.toFailure();
+        boolean isCampaign = claim.use() == Claim.Use.TERM;
+        boolean isTemporary = response.hasFailed()
+                || (response.isRateLimit() && waitLeftNanos() > 0)
+                || (response.status() == 401 && isCampaign && client.expectsNewKey());
+        if (!isTemporary) {
+            fail(response.toException());
+        } else if (!isCampaign && isMisconfigured()) {
+            fail(explainTimeout());
+        }
+    }
+
+    /** Delivers a grant. While the session is not valid, the next keep-alive decides. */
+    void accept(Response granted) {
+        if (!hasCaller) {
+            abandon();
+            return;
+        }
+        if (!ticket.session().isValid()) {
+            client.waiters().awaitConfirmation(this, granted);
+            return;
+        }
+        var holding = new Holding(client, ticket.session(), claim, granted);
+        if (client.holdings().isLostOnArrival(holding)) {
             restart();
+            return;
+        }
+        // After an error, this runs again.
+        Holding registered = client.holdings()
+                .find(claim.name(), holding.tokens().get(claim.name()))
+                .orElse(holding);
+        client.holdings().add(registered);
+        Grant grant = registered.open();
+        Duration waited = Duration.ofNanos(System.nanoTime() - startNanos);
+        client.reporter().report(listener -> listener.acquired(claim.name(), waited));
+        forgetTicket();
+        result.complete(grant);
+        finish();
+    }
+
+    /** Goes on with a new request. */
+    void restart() {
+        cancelTicket();
+        repeat();
+    }
+
+    void fail(TenureException error) {
+        cancelTicket();
+        if (result.completeExceptionally(error)) {
+            client.reporter().report(listener -> listener.failed(claim.name(), error));
+        }
+        finish();
+    }
+
+    /** Drops the request without telling the server. */
+    void forgetTicket() {
+        if (ticket != null) {
+            cancelHeldRequest();
+            client.waiters().forget(this, ticket);
+            ticket = null;
         }
     }
 
-    private void restart() throws InterruptedException {
-        finishRequest();
-        client.requireOpen();
-        if (restarts > 0 && deadlineNanos - System.nanoTime() <= 0) {
-            throw new UnavailableException("each request for " + name + " has ended without a grant", null);
+    private void leave() {
+        hasCaller = false;
+        abandon();
+        if (!result.isCompletedExceptionally()) {
+            result.join().discard();
         }
-        NANOSECONDS.sleep(Call.backoffNanos(restarts++));
     }
 
-    private void beginRequest() throws InterruptedException {
-        if (turn == null && waitLeftNanos() > 0) {
-            turn = new Slots.Ticket();
-            client.turns.compute(name, (key, slots) -> (slots == null ? new Slots(1) : slots).enter(turn));
-        }
-        if (turn != null && !turn.await(deadlineNanos - System.nanoTime())) {
-            throw new UnavailableException("earlier requests for " + name + " have no response", null);
-        }
-        session = client.session(deadlineNanos);
-        requestForm = session.form + Call.field("name", name) + "&request_id=" + session.beginAcquire();
-        String wait = Call.seconds(Math.min(waitLeftNanos(), WAIT_NANOS_MAX));
-        String ownership = "&owner=" + ownerPrefix + owner + linkToOtherOwner();
-        String form = requestForm + ownership + "&wait=" + wait + options.form(client.note);
-        call = new Call(client.servers, "/v1/acquire", form, deadlineNanos);
-    }
-
-    /** The first request only enters the queue. Then the oldest waiters have long polls, and the others short ones. */
-    private Response send() throws InterruptedException {
-        if (slot == null) {
-            return call.send(client.firstRequests, "&hold=0", 0);
-        } else if (!slot.await(Math.min(POLL_NANOS, waitLeftNanos() + RECHECK_NANOS))) {
-            var poll = new Slots.Ticket();
-            client.polls.enter(poll);
-            try {
-                // A waiter that has become one of the oldest must not stay behind the polls of the others.
-                if (!poll.awaitEither(slot, Math.max(deadlineNanos - System.nanoTime(), POLL_NANOS))) {
-                    throw new OutcomeUnknownException("earlier requests have no response", null);
-                } else if (!slot.isServed) {
-                    return call.send(client.unlimited, "&hold=0", 0);
-                }
-            } finally {
-                client.polls.leave(poll);
+    private void abandon() {
+        synchronized (client.scheduler()) {
+            if (!result.isDone()) {
+                cancelTicket();
+                result.completeExceptionally(new InterruptedException("the caller has left"));
+                finish();
             }
         }
-        long holdNanos = Math.min(HOLD_NANOS, waitLeftNanos() + POLL_NANOS);
-        return call.send(client.unlimited, "&hold=" + Call.seconds(holdNanos), holdNanos);
     }
 
-    private void keepWaiting() {
-        // The wait at the server ends later than the caller's if the request has arrived late.
-        if (System.nanoTime() - endOfWaitNanos > POLL_NANOS) {
-            throw new LockHeldException("timed_out", name + " is still held", List.of());
-        } else if (slot == null) {
-            slot = new Slots.Ticket();
-            client.heldRequests.enter(slot);
-            leaveTurn();
+    private void keepWaiting(Response response) {
+        boolean isFirst = holders.isEmpty();
+        holders = response.holders();
+        backoff.reset();
+        if (waitLeftNanos() <= -OVERDUE_NANOS) {
+            // The wait at the server ends later than the caller's if the request has arrived late.
+            fail(stillHeld());
+            return;
         }
-    }
-
-    /** Returns false if the grant is over. While the session is not valid, the next keep-alive decides. */
-    private boolean accept(Grant grant) throws InterruptedException {
-        while (!session.add(grant)) {
-            if (session.isOver(grant)) {
-                return false;
-            } else if (deadlineNanos - System.nanoTime() <= 0) {
-                throw new OutcomeUnknownException("the session cannot be renewed", null);
-            }
-            NANOSECONDS.sleep(RECHECK_NANOS);
+        if (isFirst && isBlockedByOwnThread()) {
+            setTimer(OWN_LOCK_WARNING_NANOS, this::warnOfOwnLock);
         }
-        call = null;
-        if (!options.isIndependent) {
-            grant.bindToThread();
-        }
-        return true;
-    }
-
-    /** Throws the rejection unless a new request can succeed. */
-    private void handleRejection(Response response) {
-        switch (response.text("code")) {
-            case "session_ended" -> session.end(response);
-            // An earlier grant of this thread is still being released in the background.
-            case "already_held" -> owner = newOwner();
-            case "request_finished", "lost" -> call = null;
-            case "timed_out" -> {
-                call = null;
-                if (waitLeftNanos() < POLL_NANOS) {
-                    throw response.toException();
-                }
-            }
-            default -> throw response.toException();
+        if (!ticket.session().news().isSupported()) {
+            holdRequest();
         }
     }
 
-    /** Gives back what the request has, and cancels it unless it is known to be over or has become a grant. */
-    private void finishRequest() {
-        leaveTurn();
-        if (slot != null) {
-            client.heldRequests.leave(slot);
-        }
-        if (call != null && call.mayHaveRun()) {
-            client.releaseInBackground(session, requestForm);
-        }
-        if (session != null) {
-            session.finishAcquire();
-        }
-        slot = null;
-        call = null;
-        session = null;
+    private void holdRequest() {
+        Ticket sent = ticket;
+        Request request = beginSingleAttempt(sent.session(), Request.HOLD_NANOS);
+        heldRequest = client.servers().send(request, response -> receive(sent, response));
+        heldRequest.onMove(this::holdRequest);
     }
 
-    private void leaveTurn() {
-        if (turn != null) {
-            client.turns.compute(name, (key, slots) -> slots.leave(turn) ? null : slots);
-            turn = null;
+    private void continueAfterEnd(Response response) {
+        boolean hasTimedOut = response.code().equals("timed_out");
+        if (waitLeftNanos() > 0 || (claim.waitNanos() == 0 && !hasTimedOut)) {
+            client.waiters()
+                    .pause(
+                            this,
+                            Math.min(backoff.nextNanos(), claim.waitNanos() == 0 ? Long.MAX_VALUE : waitLeftNanos()));
+            restart();
+        } else {
+            fail(hasTimedOut && !response.holders().isEmpty() ? response.toException() : stillHeld());
         }
+    }
+
+    /** A client that has never reached Tenure does not wait without limit at a wrong address or certificate. */
+    private boolean isMisconfigured() {
+        boolean isLasting = System.nanoTime() - startNanos > client.timing().connectNanos();
+        return !client.servers().hasSeenTenure()
+                && client.servers().hasTriedAll()
+                && (failure.isCertificateRefused() || (failure.suggestsWrongAddress() && isLasting));
+    }
+
+    private TenureException explainTimeout() {
+        if (ticket != null && ticket.isQueued() && client.servers().hasRespondedSince(startNanos + claim.waitNanos())) {
+            return stillHeld();
+        }
+        Failure cause = failure != null ? failure : client.servers().lastFailure();
+        if (ticket != null && ticket.mayBeActive()) {
+            return new OutcomeUnknownException(cause.getMessage(), cause.origin());
+        }
+        return cause.suggestsWrongAddress() && !client.servers().hasSeenTenure()
+                ? cause.toRejected()
+                : cause.toUnavailable();
+    }
+
+    private LockHeldException stillHeld() {
+        String notes = holders.stream().map(LockHeldException.Holder::note).collect(Collectors.joining(", "));
+        String detail = String.join(" or ", claim.names()) + " is still held" + (notes.isEmpty() ? "" : " by " + notes);
+        return new LockHeldException("timed_out", detail, holders);
+    }
+
+    private boolean isBlockedByOwnThread() {
+        return claim.use() != Claim.Use.ASYNC
+                && holders.stream()
+                        .flatMap(holder -> client.holdings().find(claim.name(), holder.token()).stream())
+                        .map(Holding::claim)
+                        .anyMatch(held -> held.use() == Claim.Use.PLAIN
+                                && !held.options().isIndependent()
+                                && held.thread().equals(claim.thread()));
+    }
+
+    private void warnOfOwnLock() {
+        if (isBlockedByOwnThread()) {
+            client.reporter()
+                    .log(
+                            Level.WARNING,
+                            "The thread " + claim.thread().getName() + " waits for " + claim.name()
+                                    + ", which it has acquired itself. Another thread must close that grant; asLock is reentrant");
+        }
+    }
+
+    private void cancelTicket() {
+        if (ticket != null && ticket.mayBeActive() && ticket.session().isRenewed()) {
+            Call.release(client, ticket.session(), ticket.cancellation());
+        }
+        forgetTicket();
+    }
+
+    private void cancelHeldRequest() {
+        if (heldRequest != null) {
+            heldRequest.cancel();
+            heldRequest = null;
+        }
+    }
+
+    private void setTimer(long delayNanos, Runnable task) {
+        timers.add(client.scheduler().after(delayNanos, task));
+    }
+
+    private void finish() {
+        client.waiters().remove(this);
+        timers.forEach(client.scheduler()::cancel);
     }
 
     private long waitLeftNanos() {
-        return Math.max(endOfWaitNanos - System.nanoTime(), 0);
+        return claim.waitNanos() - (System.nanoTime() - startNanos);
     }
 }

@@ -11,7 +11,8 @@ import java.util.regex.Pattern;
 record Address(boolean isTls, String host, int port, String authority, String path) {
     // java.net.URI rejects host names with underscores, which containers often have.
     private static final Pattern URL =
-            Pattern.compile("(?i)http(s)?://((?:\\[([0-9a-f:.]+)]|([\\w.-]+))(?::(\\d{1,5}))?)(/[!-~&&[^#]]*)?");
+            Pattern.compile("(?i)http(s)?://((?:\\[([0-9a-f:.]+)]|([\\w.-]+))(?::(\\d{1,5}))?)"
+                    + "(/(?:[\\w.~!$&'()*+;=:/-]|%[0-9a-f]{2})*)?");
 
     /** No message repeats the URL, because it may contain a password. */
     static Address parse(String url) {

@@ -3,6 +3,8 @@ package tenure;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.time.Duration;
+import java.util.Collection;
+import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.TimeUnit;
 
@@ -28,6 +30,12 @@ final class Arguments {
         text(name, "name", 512);
         require(!name.isEmpty() && !name.equals(".") && !name.equals(".."), "name must not be empty, . or ..");
         return name;
+    }
+
+    /** A name that is given twice counts once. */
+    static List<String> names(Collection<String> names) {
+        require(!Objects.requireNonNull(names, "names").isEmpty(), "names must not be empty");
+        return names.stream().map(Arguments::name).distinct().toList();
     }
 
     static String text(String text, String argument, int bytesMax) {

@@ -1,100 +1,109 @@
 package tenure;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.BooleanSupplier;
+import java.util.function.Predicate;
 
-import java.math.BigDecimal;
-import java.net.URLEncoder;
-import java.util.concurrent.Semaphore;
-import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.TimeUnit;
-
-/** One request, which is sent again after each failure until a deadline. */
-final class Call {
-    private final Servers servers;
-    private final String path;
-    private final String form;
-    private final long deadlineNanos;
-    private int failures;
+/** A request that is sent again until Tenure gives a final response, or until it is no longer needed. */
+final class Call implements Pool.Sender {
+    private final Client client;
+    private final Request request;
+    private final Predicate<Response> isFinal;
+    private final BooleanSupplier isNeeded;
+    private final Backoff backoff = new Backoff();
+    private final CompletableFuture<Optional<Response>> result = new CompletableFuture<>();
+    private Failure lastFailure;
     private boolean mayHaveRun;
 
-    Call(Servers servers, String path, String form, long deadlineNanos) {
-        this.servers = servers;
-        this.path = path;
-        this.form = form;
-        this.deadlineNanos = deadlineNanos;
+    private Call(Client client, Request request, Predicate<Response> isFinal, BooleanSupplier isNeeded) {
+        this.client = client;
+        this.request = request;
+        this.isFinal = isFinal;
+        this.isNeeded = isNeeded;
     }
 
-    /** 50 ms, doubled for each earlier failure up to 1 s. A random number from 0 to 1 takes off up to half. */
-    static long backoffNanos(int failures, double random) {
-        return (long) (Math.min(50e6 * Math.pow(2, failures), 1e9) * (1 - random / 2));
+    /** Starts a release or a cancellation, which is repeated after a refused key and at a limit, too. */
+    static Call release(Client client, Session session, Map<String, ?> body) {
+        long deadlineNanos = System.nanoTime() + client.timing().connectNanos();
+        var request = new Request("/v1/release", body, 0, response -> response.has("released"));
+        Predicate<Response> isFinal =
+                response -> response.status() != 401 && response.status() != 429 && response.status() != 500;
+        BooleanSupplier isNeeded =
+                () -> session.isRenewed() || (!session.hasEnded() && deadlineNanos - System.nanoTime() > 0);
+        return new Call(client, request, isFinal, isNeeded).start();
     }
 
-    static long backoffNanos(int failures) {
-        return backoffNanos(failures, ThreadLocalRandom.current().nextDouble());
+    /** Starts a call that begins no attempt after the limit. */
+    static Call within(Client client, Request request, long limitNanos) {
+        long deadlineNanos = System.nanoTime() + limitNanos;
+        return new Call(
+                        client,
+                        request,
+                        response -> !response.isRateLimit(),
+                        () -> deadlineNanos - System.nanoTime() > 0)
+                .start();
     }
 
-    /** A further field of a form. */
-    static String field(String name, String value) {
-        return "&" + name + "=" + URLEncoder.encode(value, UTF_8);
-    }
-
-    static String seconds(long nanos) {
-        return BigDecimal.valueOf(TimeUnit.NANOSECONDS.toMillis(nanos + 999_999), 3)
-                .toPlainString();
-    }
-
-    /** Sends until there is a response. Each attempt takes a permit. */
-    Response send(Semaphore permits, String moreFields, long holdNanos) throws InterruptedException {
-        while (true) {
-            try {
-                return attempt(permits, moreFields, holdNanos);
-            } catch (Servers.Failure failure) {
-                retryAfter(failure);
-            }
+    /** Blocks until there is a final response, for the limit at most. Call it outside the monitor. */
+    static Response await(Client client, Request request, long limitNanos) {
+        Call call;
+        synchronized (client.scheduler()) {
+            call = within(client, request, limitNanos);
+        }
+        Futures.awaitUninterruptibly(call.result, limitNanos);
+        synchronized (client.scheduler()) {
+            return call.response().orElseThrow(() -> call.lastFailure().toUnavailable());
         }
     }
 
-    Response attempt(Semaphore permits, String moreFields, long holdNanos)
-            throws Servers.Failure, InterruptedException {
-        long patienceNanos = Math.max(deadlineNanos - System.nanoTime(), Servers.RESPONSE_NANOS_MAX);
-        if (!permits.tryAcquire(patienceNanos, TimeUnit.NANOSECONDS)) {
-            throw new Servers.Failure("earlier requests have no response", null, false, false);
-        }
-        try {
-            Response response = servers.send(servers.route(), path, form + moreFields, holdNanos);
-            if (response.isSuccess() || response.text("code").equals("waiting")) {
-                mayHaveRun = true;
-                failures = 0;
-            }
-            // The request may have been executed although a proxy has replaced the response, or after a bug.
-            mayHaveRun |= response.status >= 500 || response.text("code").isEmpty();
-            return response;
-        } catch (InterruptedException e) {
-            mayHaveRun = true;
-            throw e;
-        } finally {
-            permits.release();
-        }
+    /** Runs the action inside the monitor when the call has ended, with or without a response. */
+    @SuppressWarnings("FutureReturnValueIgnored") // The scheduler reports a failure of the action.
+    void whenOver(Runnable action) {
+        result.thenRun(() -> client.scheduler().run(action));
     }
 
-    /** Pauses before the next attempt, or gives up. */
-    void retryAfter(Servers.Failure failure) throws InterruptedException {
-        mayHaveRun |= failure.mayHaveRun;
-        if (deadlineNanos - System.nanoTime() <= 0) {
-            throw mayHaveRun
-                    ? new OutcomeUnknownException(failure.getMessage(), failure.getCause())
-                    : new UnavailableException(failure.getMessage(), failure.getCause());
-        }
-        pauseAfter(failure);
+    boolean isOver() {
+        return result.isDone();
     }
 
-    void pauseAfter(Servers.Failure failure) throws InterruptedException {
-        if (failure.needsPause) {
-            TimeUnit.NANOSECONDS.sleep(Math.min(backoffNanos(failures++), deadlineNanos - System.nanoTime()));
-        }
+    Optional<Response> response() {
+        return result.getNow(Optional.empty());
     }
 
+    /** Whether an attempt without a final response may have been executed. */
     boolean mayHaveRun() {
         return mayHaveRun;
+    }
+
+    Failure lastFailure() {
+        return lastFailure != null ? lastFailure : client.servers().lastFailure();
+    }
+
+    @Override
+    public Request nextRequest() {
+        if (isNeeded.getAsBoolean()) {
+            return request;
+        }
+        // Not at once, because the actions could use the pool, which is calling.
+        client.scheduler().after(0, () -> result.complete(Optional.empty()));
+        return null;
+    }
+
+    @Override
+    public void receive(Response response, Servers.Attempt attempt) {
+        if (!response.hasFailed() && isFinal.test(response)) {
+            result.complete(Optional.of(response));
+            return;
+        }
+        lastFailure = response.toFailure();
+        mayHaveRun |= lastFailure.mayHaveRun();
+        client.scheduler().after(backoff.nanosAfter(response), this::start);
+    }
+
+    private Call start() {
+        client.pool().submit(this);
+        return this;
     }
 }

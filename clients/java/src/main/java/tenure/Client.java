@@ -1,176 +1,186 @@
 package tenure;
 
-import java.io.IOException;
-import java.lang.System.Logger.Level;
-import java.util.HashSet;
+import static java.util.Objects.requireNonNull;
+
+import java.util.Collection;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.CountDownLatch;
+import java.util.Optional;
 import java.util.concurrent.Executor;
-import java.util.concurrent.Semaphore;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.concurrent.atomic.AtomicLong;
-import javax.net.ssl.SSLHandshakeException;
-import tenure.LockLostException.Loss;
 
-/** What the acquires and grants of one {@link Tenure} share: the session, and the limits on requests. */
+/**
+ * The parts of one {@link Tenure}, and its session. Unless they say otherwise, their methods are called inside the monitor
+ * of the {@link Scheduler}.
+ */
 final class Client {
-    static final int HELD_REQUESTS_MAX = 64;
-    /** Enough to leave one silent server. */
-    private static final long CLOSE_NANOS_MAX = TimeUnit.SECONDS.toNanos(6);
-    /** The part of that for the outcomes of all open runs. */
-    private static final long OUTCOMES_NANOS_MAX = TimeUnit.SECONDS.toNanos(1);
+    private final Timing timing;
+    private final String note;
+    private final boolean hasFixedKey;
+    private final Reporter reporter;
+    private final Scheduler scheduler;
+    private final Servers servers;
+    private final Pool pool;
+    private final Workers callbacks = new Workers("tenure-callback");
+    private final Waiters waiters = new Waiters(this);
+    private final Holdings holdings = new Holdings(this);
+    private final Shutdown shutdown = new Shutdown(this);
+    private final Blocks blocks = new Blocks();
+    private final Backoff openingBackoff = new Backoff();
+    private Session session;
+    private boolean isOpening;
 
-    final Servers servers;
-    final String note;
-    final AtomicLong owners = new AtomicLong();
-    /** For each name, the acquires that have to enter the server's queue. */
-    final Map<String, Slots> turns = new ConcurrentHashMap<>();
-    /** For each thread, the open grants that it has acquired, by name. */
-    final Map<Thread, Map<String, Grant>> grantsOfThreads = new ConcurrentHashMap<>();
-
-    /** Those of jobs and elections, so that a request need not search thousands of others. */
-    final Set<Grant> prefixedGrants = ConcurrentHashMap.newKeySet();
-
-    // Each kind of request has its own limit, so that none waits behind another kind. Keep-alives have no limit.
-    final Slots heldRequests = new Slots(HELD_REQUESTS_MAX);
-    final Semaphore firstRequests = new Semaphore(16, true);
-    final Slots polls = new Slots(16);
-    final Semaphore unlimited = new Semaphore(Integer.MAX_VALUE);
-    private final Semaphore releases = new Semaphore(8, true);
-
-    private final Executor background = Threads.bounded("tenure-release", 4);
-    private final Semaphore opening = new Semaphore(1, true);
-    private final AtomicBoolean isClosed = new AtomicBoolean();
-    private final String sessionForm;
-    private volatile Session session;
-
-    Client(Servers servers, long ttlNanos, String note) {
-        this.servers = servers;
-        this.note = note;
-        sessionForm = "ttl=" + Call.seconds(ttlNanos) + Call.field("note", note);
+    Client(Settings settings, Timing timing, Transport transport, Reporter reporter) {
+        this.timing = timing;
+        this.reporter = reporter;
+        note = settings.defaultNote();
+        hasFixedKey = settings.hasFixedKey();
+        scheduler = new Scheduler(reporter);
+        servers = new Servers(scheduler, transport, reporter);
+        pool = new Pool(scheduler, servers);
     }
 
-    void requireOpen() {
-        if (isClosed.get()) {
-            throw new ClientClosedException();
+    /** Begins an acquire, on the caller's thread and outside the monitor. */
+    Acquisition acquire(Collection<String> names, long waitNanos, LockOptions options, Claim.Use use) {
+        List<String> checked = Arguments.names(names);
+        GrantState outer = requireNonNull(options, "options").outer();
+        if (use != Claim.Use.ASYNC && !options.isIndependent()) {
+            checked.forEach(blocks::requireNotHeld);
+            outer = outer != null ? outer : blocks.innermost();
         }
-    }
-
-    /** Opens a session if there is none. */
-    Session session(long deadlineNanos) throws InterruptedException {
-        Session known = session;
-        if (known != null && !known.hasEnded()) {
-            return known;
-        } else if (!opening.tryAcquire(deadlineNanos - System.nanoTime(), TimeUnit.NANOSECONDS)) {
-            throw new UnavailableException("no session could be opened", null);
-        }
-        try {
-            if (session == null || session.hasEnded()) {
-                session = open(deadlineNanos);
-                // A concurrent close may have missed the new session. That has no locks, and expires.
-                requireOpen();
-                session.start();
+        var claim = new Claim(checked, waitNanos, options, use, outer, Thread.currentThread());
+        synchronized (scheduler) {
+            if (!shutdown.allows(claim)) {
+                throw new ClientClosedException();
             }
-            return session;
-        } finally {
-            opening.release();
+            return waiters.start(claim);
         }
     }
 
-    /** Returns the final response, or null if the session has ended before. */
-    Response release(Session owner, Call call) throws InterruptedException {
-        while (!owner.hasEnded()) {
-            try {
-                Response response = call.attempt(releases, "", 0);
-                boolean isFromTenure =
-                        response.isSuccess() || !response.text("code").isEmpty();
-                if (isFromTenure && response.status != 401 && response.status != 429) {
-                    return response;
-                }
-                throw new Servers.Failure(response.toException().getMessage(), null, false, true);
-            } catch (Servers.Failure failure) {
-                call.retryAfter(failure);
-            } catch (ClientClosedException e) {
-                break;
+    /** Acquires and blocks, outside the monitor. */
+    Grant await(Collection<String> names, long waitNanos, LockOptions options, Claim.Use use)
+            throws InterruptedException {
+        if (Thread.interrupted()) {
+            throw new InterruptedException();
+        }
+        return acquire(names, waitNanos, options, use).await();
+    }
+
+    /** Asks a server and blocks, outside the monitor. */
+    List<LockHeldException.Holder> holders(String name) {
+        synchronized (scheduler) {
+            if (shutdown.isClosing()) {
+                throw new ClientClosedException();
             }
+            startThreads();
         }
-        return null;
+        Response view = Call.await(this, Request.view(name), timing.connectNanos());
+        if (!view.isSuccess()) {
+            throw view.toException();
+        }
+        return view.holders();
     }
 
-    void releaseInBackground(Session owner, String form) {
-        var call = new Call(servers, "/v1/release", form, System.nanoTime() + Arguments.FOREVER_NANOS);
-        background.execute(() -> Threads.uninterruptibly(() -> release(owner, call)));
+    /** The session, if one is being renewed. */
+    Optional<Session> session() {
+        return Optional.ofNullable(session).filter(Session::isRenewed);
     }
 
-    void close() {
-        if (isClosed.getAndSet(true)) {
+    /** Tries to open a session for as long as callers wait. */
+    void openSession() {
+        if (isOpening || waiters.isEmpty() || session().isPresent()) {
             return;
         }
-        Session last = session;
-        try {
-            if (last != null && !last.hasEnded()) {
-                // The server may still have the grant of a run that counts as lost here.
-                var grants = new HashSet<>(prefixedGrants);
-                List<Grant> lost = last.end(new Loss("closed", "", ""));
-                lost.forEach(Grant::awaitNotice);
-                grants.addAll(lost);
-                long deadlineNanos = System.nanoTime() + Math.min(servers.retryNanos, CLOSE_NANOS_MAX);
-                recordOutcomes(grants.stream().filter(Grant::isRun).toList());
-                var call = new Call(servers, last.path + "/end", last.form, deadlineNanos);
-                Threads.uninterruptibly(() -> call.send(unlimited, "", 0));
-            }
-        } catch (TenureException e) {
-            servers.log(Level.WARNING, "The locks are free when the session expires: " + e.getMessage());
-        } finally {
-            servers.close();
-        }
+        startThreads();
+        Moment sent = Moment.now();
+        var body = Map.of("ttl", Json.seconds(timing.ttlNanos()), "note", note);
+        var request = new Request("/v1/sessions", body, 0, it -> it.has("session") && it.nanos("valid_for") > 0);
+        servers.send(request, response -> receiveSession(response, sent));
+        isOpening = true;
     }
 
-    /** Precedes the end of the session, after which the server would show these runs as finished. */
-    private void recordOutcomes(List<Grant> runs) {
-        long deadlineNanos = System.nanoTime() + OUTCOMES_NANOS_MAX;
-        Servers.Route route = servers.route();
-        var pending = new CountDownLatch(runs.size());
-        for (Grant run : runs) {
-            // On other threads, because one attempt can take longer than the limit.
-            Threads.SESSIONS.execute(() -> {
-                run.recordOutcome();
-                pending.countDown();
+    /** Whether a refused key has worked before, and comes from a file that can be replaced. */
+    boolean expectsNewKey() {
+        return session != null && !hasFixedKey;
+    }
+
+    void stopThreads() {
+        servers.close();
+        List.of(scheduler.thread, reporter.thread, callbacks).forEach(threads -> threads.keep(0));
+    }
+
+    Timing timing() {
+        return timing;
+    }
+
+    String note() {
+        return note;
+    }
+
+    Reporter reporter() {
+        return reporter;
+    }
+
+    Scheduler scheduler() {
+        return scheduler;
+    }
+
+    Servers servers() {
+        return servers;
+    }
+
+    Pool pool() {
+        return pool;
+    }
+
+    /** Runs code of the application, which may block or throw. */
+    Executor callbacks() {
+        return callbacks;
+    }
+
+    Waiters waiters() {
+        return waiters;
+    }
+
+    Holdings holdings() {
+        return holdings;
+    }
+
+    Shutdown shutdown() {
+        return shutdown;
+    }
+
+    Blocks blocks() {
+        return blocks;
+    }
+
+    /** Before any lock is held, so that renewals and notices need no new thread. */
+    private void startThreads() {
+        servers.startThreads();
+        scheduler.thread.keep(1);
+        reporter.thread.keep(1);
+        callbacks.keep(2);
+    }
+
+    private void receiveSession(Response response, Moment sent) {
+        if (!response.isSuccess()) {
+            waiters.rejectAll(response);
+            scheduler.after(waiters.isEmpty() ? 0 : openingBackoff.nanosAfter(response), () -> {
+                isOpening = false;
+                openSession();
             });
+            return;
         }
-        if (!Threads.uninterruptibly(() -> pending.await(deadlineNanos - System.nanoTime(), TimeUnit.NANOSECONDS))) {
-            // The rest of the time is too short to leave a silent server.
-            servers.move(route, "the outcome of a run has no response");
+        if (shutdown.isClosing()) {
+            // The session has no locks, and expires.
+            return;
         }
-    }
-
-    private Session open(long deadlineNanos) throws InterruptedException {
-        var call = new Call(servers, "/v1/sessions", sessionForm, deadlineNanos);
-        for (int refusals = 0; ; ) {
-            requireOpen();
-            Moment sent = Moment.now();
-            try {
-                Response response = call.attempt(unlimited, "", 0);
-                if (!response.isSuccess()) {
-                    throw response.toException();
-                }
-                return new Session(servers, response, sent);
-            } catch (Servers.Failure failure) {
-                refusals += isCertificateRefused(failure.getCause()) ? 1 : 0;
-                // No lock has been requested, so the outcome is known even if a session was opened.
-                if (refusals == servers.addresses.size() || deadlineNanos - System.nanoTime() <= 0) {
-                    throw new UnavailableException(failure.getMessage(), failure.getCause());
-                }
-                call.pauseAfter(failure);
-            }
+        if (isOpening) {
+            holdings.forgetTokens();
+            session = new Session(this, response, sent);
+            isOpening = false;
         }
-    }
-
-    private static boolean isCertificateRefused(Throwable failure) {
-        return failure instanceof SSLHandshakeException && !(failure.getCause() instanceof IOException);
+        openingBackoff.reset();
+        session.start();
+        waiters.flush();
     }
 }

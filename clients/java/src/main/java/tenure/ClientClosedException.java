@@ -4,7 +4,8 @@ package tenure;
 public final class ClientClosedException extends TenureException {
     private static final long serialVersionUID = 1;
 
-    ClientClosedException() {
+    /** Public for the stubs of tests. */
+    public ClientClosedException() {
         super("closed", "the client is closed", null);
     }
 }

@@ -12,7 +12,8 @@ public final class DeadlockException extends TenureException {
 
     private final Member[] cycle;
 
-    DeadlockException(String description, List<Member> cycle) {
+    /** Public for the stubs of tests. */
+    public DeadlockException(String description, List<Member> cycle) {
         super("deadlock", "deadlock: " + description, null);
         this.cycle = cycle.toArray(new Member[0]);
     }

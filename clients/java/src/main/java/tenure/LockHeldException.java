@@ -12,7 +12,8 @@ public final class LockHeldException extends TenureException {
 
     private final Holder[] holders;
 
-    LockHeldException(String code, String detail, List<Holder> holders) {
+    /** Public for the stubs of tests. */
+    public LockHeldException(String code, String detail, List<Holder> holders) {
         super(code, detail, null);
         this.holders = holders.toArray(new Holder[0]);
     }

@@ -1,25 +1,25 @@
 package tenure;
 
-import java.io.Serializable;
-
 /** Others can have the lock now. Stop the work. */
 public final class LockLostException extends TenureException {
     private static final long serialVersionUID = 1;
 
-    record Loss(String reason, String by, String why) implements Serializable {
-        String describe(String name) {
-            return "The lock " + name + " is lost: " + reason + (by.isEmpty() ? "" : " (by " + by + ": " + why + ")");
-        }
+    private final Stop loss;
+
+    /** Public for the stubs of tests. */
+    public LockLostException(String name, String reason) {
+        this(name, Stop.loss(reason));
     }
 
-    private final Loss loss;
-
-    LockLostException(String name, Loss loss) {
-        super("lost", loss.describe(name), null);
+    LockLostException(String name, Stop loss) {
+        super("lost", "The lock " + name + " is lost: " + loss, loss.cause());
         this.loss = loss;
     }
 
-    /** Returns {@code unreachable}, {@code closed}, or a reason of the server: {@code broken}, {@code session_ended}. */
+    /**
+     * Returns {@code unreachable}, {@code at_most}, {@code closed}, or a reason of the server such as {@code broken} and
+     * {@code session_ended}. With {@code unreachable}, the cause is the last failure of a keep-alive.
+     */
     public String reason() {
         return loss.reason();
     }
@@ -32,5 +32,9 @@ public final class LockLostException extends TenureException {
     /** Returns the reason that the operator has given, or the empty string. */
     public String why() {
         return loss.why();
+    }
+
+    Stop notice() {
+        return loss;
     }
 }

@@ -1,34 +1,46 @@
 package tenure;
 
+import static java.util.Objects.requireNonNull;
 import static tenure.Arguments.require;
 
 import java.time.Duration;
-import java.util.Objects;
+import java.util.LinkedHashMap;
+import java.util.Map;
+import java.util.concurrent.TimeUnit;
 
 /** How a lock is taken. Each method returns a changed copy, so options can be shared and kept in constants. */
 public final class LockOptions {
-    final Grant outer;
-    final boolean isIndependent;
-    private final String claim;
-    private final String note;
-    private final long atLeastNanos;
+    private final Map<String, Object> mode;
+    private final Map<String, Object> fields;
+    private final long atMostNanos;
+    private final GrantState outer;
+    private final boolean isIndependent;
 
-    private LockOptions(String claim, String note, long atLeastNanos, Grant outer, boolean isIndependent) {
-        this.claim = claim;
-        this.note = note;
-        this.atLeastNanos = atLeastNanos;
+    private LockOptions(Map<String, Object> mode) {
+        this(mode, Map.of(), 0, null, false);
+    }
+
+    private LockOptions(
+            Map<String, Object> mode,
+            Map<String, Object> fields,
+            long atMostNanos,
+            GrantState outer,
+            boolean isIndependent) {
+        this.mode = mode;
+        this.fields = fields;
+        this.atMostNanos = atMostNanos;
         this.outer = outer;
         this.isIndependent = isIndependent;
     }
 
     /** Returns the default: one holder at a time. */
     public static LockOptions exclusive() {
-        return new LockOptions("", null, 0, null, false);
+        return new LockOptions(Map.of());
     }
 
     /** Returns options for a lock that is held together with other shared holders, but no exclusive one. */
     public static LockOptions shared() {
-        return new LockOptions("&mode=shared", null, 0, null, false);
+        return new LockOptions(Map.of("mode", "shared"));
     }
 
     /** Returns options for one permit of a semaphore of this size. */
@@ -40,39 +52,84 @@ public final class LockOptions {
     public static LockOptions semaphore(int permits, int weight) {
         require(permits > 0, "permits must be positive");
         require(weight > 0 && weight <= permits, "weight must be 1 to permits");
-        return new LockOptions("&permits=" + permits + "&weight=" + weight, null, 0, null, false);
+        return new LockOptions(Map.of("permits", permits, "weight", weight));
     }
 
     /** Sets the text that others see, up to 1,024 bytes. The default is {@code user@host:pid program}. */
     public LockOptions note(String note) {
-        return new LockOptions(claim, Arguments.text(note, "note", 1024), atLeastNanos, outer, isIndependent);
+        return with("note", Arguments.text(note, "note", 1024));
     }
 
     /** Sets the minimum time from this grant to the next one, even if the lock is released earlier. */
     public LockOptions atLeast(Duration atLeast) {
-        return new LockOptions(claim, note, Arguments.nanos(atLeast, "atLeast"), outer, isIndependent);
+        return with("at_least", Json.seconds(Arguments.nanos(atLeast, "atLeast")));
     }
 
     /**
-     * Declares that the holder of {@code outer} waits for this lock, so that a deadlock is reported. This is automatic
-     * on the thread that has acquired {@code outer}.
+     * Limits a grant whose work may hang or forget it. After this time it is lost with the reason {@code at_most}. A
+     * {@linkplain Tenure.Builder#grace grace} later it is released, even if the work still runs.
+     */
+    public LockOptions atMost(Duration atMost) {
+        long nanos = Arguments.nanos(atMost, "atMost");
+        require(nanos > 0, "atMost must be positive");
+        return new LockOptions(mode, fields, nanos, outer, isIndependent);
+    }
+
+    /** Keeps the lock unavailable for this long, up to 60 s, if the session ends without a release. */
+    public LockOptions lockDelay(Duration lockDelay) {
+        long nanos = Arguments.nanos(lockDelay, "lockDelay");
+        require(nanos <= TimeUnit.MINUTES.toNanos(1), "lockDelay must be at most 60 s");
+        return with("lock_delay", Json.seconds(nanos));
+    }
+
+    /**
+     * Declares that this lock is part of the work under {@code outer}. Then it gets the notices of that grant, and a
+     * deadlock is reported. This is automatic for blocking calls inside {@code withLock}, {@code asLock}, {@code once}
+     * and {@code lead}.
      */
     public LockOptions inside(Grant outer) {
-        return new LockOptions(claim, note, atLeastNanos, Objects.requireNonNull(outer, "outer"), isIndependent);
+        return new LockOptions(
+                mode, fields, atMostNanos, requireNonNull(outer, "outer").state(), isIndependent);
     }
 
-    /**
-     * Separates the grant from the other locks of the calling thread. Use this if the thread passes the grant on and
-     * continues with other work, which may then wait for the same name.
-     */
+    /** Separates the grant from the block in which it is acquired. Use this if it is passed on to other work. */
     public LockOptions independent() {
-        return new LockOptions(claim, note, atLeastNanos, outer, true);
+        return new LockOptions(mode, fields, atMostNanos, outer, true);
     }
 
-    String form(String defaultNote) {
-        return claim
-                + Call.field("note", Objects.requireNonNullElse(note, defaultNote))
-                + (atLeastNanos == 0 ? "" : "&at_least=" + Call.seconds(atLeastNanos))
-                + (outer == null ? "" : Call.field("under", outer.lease));
+    /** 0 without a limit. */
+    long atMostNanos() {
+        return atMostNanos;
+    }
+
+    GrantState outer() {
+        return outer;
+    }
+
+    boolean isIndependent() {
+        return isIndependent;
+    }
+
+    /** Whether a grant with these options keeps out all that one with the others would. */
+    boolean covers(LockOptions other) {
+        return mode.isEmpty() || mode.equals(other.mode);
+    }
+
+    Map<String, Object> lockFields(String name) {
+        Map<String, Object> lock = new LinkedHashMap<>(mode);
+        lock.put("name", name);
+        return lock;
+    }
+
+    Map<String, Object> requestFields(String defaultNote) {
+        Map<String, Object> request = new LinkedHashMap<>(fields);
+        request.putIfAbsent("note", defaultNote);
+        return request;
+    }
+
+    private LockOptions with(String field, Object value) {
+        Map<String, Object> changed = new LinkedHashMap<>(fields);
+        changed.put(field, value);
+        return new LockOptions(mode, changed, atMostNanos, outer, isIndependent);
     }
 }

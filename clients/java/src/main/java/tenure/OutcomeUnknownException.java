@@ -4,7 +4,8 @@ package tenure;
 public final class OutcomeUnknownException extends TenureException {
     private static final long serialVersionUID = 1;
 
-    OutcomeUnknownException(String problem, Throwable cause) {
+    /** Public for the stubs of tests. */
+    public OutcomeUnknownException(String problem, Throwable cause) {
         super("unknown", "the outcome is unknown: " + problem, cause);
     }
 }

@@ -5,7 +5,8 @@ public final class RejectedException extends TenureException {
     private static final long serialVersionUID = 1;
     private final String detail;
 
-    RejectedException(String code, String detail) {
+    /** Public for the stubs of tests. */
+    public RejectedException(String code, String detail) {
         super(code, code + ": " + detail, null);
         this.detail = detail;
     }

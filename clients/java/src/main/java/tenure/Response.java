@@ -1,91 +1,162 @@
 package tenure;
 
+import java.math.BigDecimal;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.function.Function;
 
-/** A status, and the {@code name=value} lines of a body. Not a record: that would print the secrets among them. */
+/**
+ * The result of an attempt: the {@code name=value} lines of Tenure, a nested part of them, or a failure without any.
+ * Not a record, which would print the secrets among them.
+ */
 final class Response {
-    final int status;
-    private final Map<String, String> fields = new HashMap<>();
+    private final int status;
+    private final Map<String, String> fields;
+    private final String prefix;
+    private final Failure failure;
 
-    Response(int status, String body) {
+    private Response(int status, Map<String, String> fields, String prefix, Failure failure) {
         this.status = status;
-        for (String line : body.split("\n", -1)) {
-            int separator = line.indexOf('=');
-            if (separator > 0) {
+        this.fields = fields;
+        this.prefix = prefix;
+        this.failure = failure;
+    }
+
+    /** A body that is cut within a line, or has lines of another form, has no fields. */
+    static Response parse(int status, String body) {
+        Map<String, String> fields = new HashMap<>();
+        List<String> lines = body.lines().toList();
+        if (body.endsWith("\n") && lines.stream().allMatch(line -> line.indexOf('=') > 0)) {
+            for (String line : lines) {
+                int separator = line.indexOf('=');
                 fields.put(line.substring(0, separator), line.substring(separator + 1));
             }
         }
+        return new Response(status, fields, "", null);
     }
 
-    /** The page of a proxy has no fields, and is no success with any status. */
+    static Response of(Failure failure) {
+        return new Response(0, Map.of(), "", failure);
+    }
+
+    int status() {
+        return status;
+    }
+
+    String code() {
+        return text("code");
+    }
+
     boolean isSuccess() {
-        return status / 100 == 2 && !fields.isEmpty();
+        return status / 100 == 2;
+    }
+
+    /** Whether it has the form of Tenure's errors. */
+    boolean isProblem() {
+        return status >= 400 && text("type").startsWith("urn:tenure:") && has("code") && number("status") == status;
+    }
+
+    /** Whether the request is to be repeated after a move. */
+    boolean hasFailed() {
+        return failure != null || (status >= 502 && status <= 504);
+    }
+
+    boolean isRateLimit() {
+        return status == 429 && text("limit").equals("requests_per_second");
+    }
+
+    boolean isUnknownRoute() {
+        return status == 404 || status == 405;
+    }
+
+    boolean has(String name) {
+        return fields.containsKey(prefix + name);
     }
 
     /** Empty if the field is absent. */
     String text(String name) {
-        return fields.getOrDefault(name, "");
+        return fields.getOrDefault(prefix + name, "");
     }
 
+    /** 0 if the field is no number. */
     long number(String name) {
-        return parse(name, Long::parseLong);
+        return decimal(name).longValue();
     }
 
     long nanos(String name) {
-        return (long) (parse(name, Double::parseDouble) * 1e9);
+        return (long) (decimal(name).doubleValue() * 1e9);
     }
 
-    /** Calls the function with the prefix of each item, such as {@code holders.0.}. All items have the field given. */
-    <T> List<T> list(String name, String field, Function<String, T> item) {
-        List<T> items = new ArrayList<>();
-        while (fields.containsKey(name + "." + items.size() + "." + field)) {
-            items.add(item.apply(name + "." + items.size() + "."));
+    /** The items of a list, all of which have the given field. */
+    List<Response> list(String name, String field) {
+        List<Response> items = new ArrayList<>();
+        while (has(name + "." + items.size() + "." + field)) {
+            items.add(part(status, name + "." + items.size()));
         }
-        return List.copyOf(items);
+        return items;
     }
 
-    LockLostException.Loss loss(String prefix) {
-        return new LockLostException.Loss(text(prefix + "reason"), text(prefix + "by"), text(prefix + "why"));
+    /** The result of one of the acquires that were sent together. An error of the whole counts for each. */
+    Response result(int index) {
+        if (!isSuccess()) {
+            return this;
+        }
+        String error = "results." + index + ".error";
+        return has(error + ".code")
+                ? part((int) number(error + ".status"), error)
+                : part(status, "results." + index + ".grant");
+    }
+
+    /** The tokens of a grant, by the names of its locks. */
+    Map<String, Long> tokens() {
+        Map<String, Long> tokens = new HashMap<>();
+        for (Response lock : has("token") ? List.of(this) : list("locks", "token")) {
+            tokens.put(lock.text("name"), lock.number("token"));
+        }
+        return tokens;
+    }
+
+    List<LockHeldException.Holder> holders() {
+        return list("holders", "token").stream()
+                .map(it -> new LockHeldException.Holder(it.text("note"), it.text("session"), it.number("token")))
+                .toList();
+    }
+
+    /** Describes anything but a success. */
+    Failure toFailure() {
+        return failure != null ? failure : Failure.rejection(status, code(), text("detail"));
     }
 
     TenureException toException() {
-        String code = text("code");
-        return switch (code) {
-            case "held", "timed_out" ->
-                new LockHeldException(code, text("detail"), list("holders", "token", this::holder));
-            case "deadlock" ->
-                new DeadlockException(
-                        String.join(", ", list("cycle", "name", this::describeMember)),
-                        list("cycle", "name", this::member));
-            case "" ->
-                new RejectedException("http_" + status, "status " + status + " from a server that is not Tenure");
-            default -> new RejectedException(code, text("detail"));
+        return switch (code()) {
+            case "held", "timed_out" -> new LockHeldException(code(), text("detail"), holders());
+            case "deadlock" -> toDeadlock(list("cycle", "name"));
+            default -> hasFailed() ? toFailure().toUnavailable() : new RejectedException(code(), text("detail"));
         };
     }
 
-    private LockHeldException.Holder holder(String prefix) {
-        return new LockHeldException.Holder(text(prefix + "note"), text(prefix + "session"), number(prefix + "token"));
+    private static DeadlockException toDeadlock(List<Response> cycle) {
+        List<DeadlockException.Member> members = new ArrayList<>();
+        List<String> steps = new ArrayList<>();
+        for (Response step : cycle) {
+            var member = new DeadlockException.Member(step.text("name"), step.text("waits_for"), step.text("note"));
+            String holder = member.note().isEmpty() ? step.text("owner") : member.note();
+            members.add(member);
+            steps.add(holder + " has " + member.holds() + " and waits for " + member.waitsFor());
+        }
+        return new DeadlockException(String.join(", ", steps), members);
     }
 
-    private DeadlockException.Member member(String prefix) {
-        return new DeadlockException.Member(text(prefix + "name"), text(prefix + "waits_for"), text(prefix + "note"));
+    private Response part(int statusOfPart, String name) {
+        return new Response(statusOfPart, fields, prefix + name + ".", null);
     }
 
-    private String describeMember(String prefix) {
-        var member = member(prefix);
-        String holder = member.note().isEmpty() ? text(prefix + "owner") : member.note();
-        return holder + " has " + member.holds() + " and waits for " + member.waitsFor();
-    }
-
-    private <T> T parse(String name, Function<String, T> parser) {
+    private BigDecimal decimal(String name) {
         try {
-            return parser.apply(text(name));
+            return new BigDecimal(text(name));
         } catch (NumberFormatException e) {
-            throw new RejectedException("bad_response", "the response has no number " + name);
+            return BigDecimal.ZERO;
         }
     }
 }

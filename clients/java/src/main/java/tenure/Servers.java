@@ -1,206 +1,193 @@
 package tenure;
 
-import static java.nio.charset.StandardCharsets.US_ASCII;
-
 import java.io.IOException;
-import java.lang.System.Logger;
-import java.net.InetAddress;
-import java.net.ProtocolException;
-import java.net.SocketTimeoutException;
-import java.net.UnknownHostException;
-import java.util.Deque;
+import java.lang.System.Logger.Level;
+import java.net.http.HttpTimeoutException;
+import java.util.LinkedHashSet;
 import java.util.List;
-import java.util.Map;
 import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.ConcurrentLinkedDeque;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
-import java.util.concurrent.atomic.AtomicReference;
-import javax.net.ssl.SSLContext;
+import java.util.function.Consumer;
 
-/** Sends single requests over pooled connections, and moves to the next address after a failure. */
+/** Runs attempts in the background, limits their time, and moves to the next address after a failure. */
 final class Servers {
-    static final long RESPONSE_NANOS_MAX = TimeUnit.SECONDS.toNanos(5);
-    private static final long LOOKUP_NANOS_MAX = TimeUnit.MILLISECONDS.toNanos(500);
+    private static final long RESPONSE_NANOS_MAX = TimeUnit.SECONDS.toNanos(5);
 
-    /** The time between two moves, with the connections that were opened in it. */
-    final class Route {
-        private final int number;
-        private final Address address;
-        private final Deque<Connection> idle = new ConcurrentLinkedDeque<>();
-        private final Set<Connection> waiting = ConcurrentHashMap.newKeySet();
-        private volatile boolean hasResponded;
+    /** One attempt. Its handler gets one response or failure, unless the attempt is cancelled. */
+    final class Attempt {
+        private final long movesAtStart = moves;
+        private final Request request;
+        private final Consumer<Response> handler;
+        private Scheduler.Timer timeout;
+        private Runnable moveAction;
+        private Thread thread;
+        private boolean isOver;
 
-        private Route(int number) {
-            this.number = number;
-            address = addresses.get(number % addresses.size());
+        private Attempt(Request request, Consumer<Response> handler) {
+            this.request = request;
+            this.handler = handler;
+        }
+
+        Request request() {
+            return request;
+        }
+
+        /** Runs the action if the client moves while this attempt is in progress. */
+        void onMove(Runnable action) {
+            moveAction = action;
+        }
+
+        /** Moves, unless that has happened since the start: requests that fail together cause one move. */
+        void leaveServer(Failure failure) {
+            if (movesAtStart == moves) {
+                move(failure);
+            }
+        }
+
+        void cancel() {
+            attempts.remove(this);
+            scheduler.cancel(timeout);
+            synchronized (this) {
+                isOver = true;
+                if (thread != null) {
+                    thread.interrupt();
+                }
+            }
+        }
+
+        /** If an error ends this, the timeout finishes the attempt. */
+        private void run() {
+            if (!setThread(Thread.currentThread())) {
+                return;
+            }
+            Response response = exchange();
+            Workers.persist(() -> scheduler.run(() -> finish(response)));
+        }
+
+        private Response exchange() {
+            try {
+                return transport.send(movesAtStart, request);
+            } catch (IOException | InterruptedException | RuntimeException | Error e) {
+                return Response.of(Failure.of(transport.address(movesAtStart), e));
+            } finally {
+                setThread(null);
+            }
+        }
+
+        /** Returns whether the attempt is still wanted. */
+        private synchronized boolean setThread(Thread sender) {
+            thread = sender;
+            return !isOver;
+        }
+
+        private void finish(Response response) {
+            if (isOver) {
+                return;
+            }
+            attempts.remove(this);
+            hasSeenTenure |= response.status() != 0;
+            if (response.hasFailed()) {
+                leaveServer(response.toFailure());
+            } else if (response.status() == 401 || response.status() == 429) {
+                lastFailure = response.toFailure();
+            } else {
+                lastFailure = null;
+                lastResponseNanos = System.nanoTime();
+            }
+            handler.accept(response);
+            cancel();
+        }
+
+        private void timeOut() {
+            var cause = new HttpTimeoutException("no response in time");
+            finish(Response.of(Failure.of(transport.address(movesAtStart), cause)));
         }
     }
 
-    /** An attempt without a final response. */
-    static final class Failure extends Exception {
-        private static final long serialVersionUID = 1;
-        final boolean mayHaveRun;
-        final boolean needsPause;
+    private final Scheduler scheduler;
+    private final Transport transport;
+    private final Reporter reporter;
+    private final Workers requestThreads = new Workers("tenure-request");
+    private final Workers keepAliveThreads = new Workers("tenure-keepalive");
+    private final Set<Attempt> attempts = new LinkedHashSet<>();
+    private long moves;
+    private boolean hasSeenTenure;
+    private long lastResponseNanos = System.nanoTime();
+    /** Null if a server has responded since. */
+    private Failure lastFailure;
 
-        Failure(String message, Throwable cause, boolean mayHaveRun, boolean needsPause) {
-            super(message, cause);
-            this.mayHaveRun = mayHaveRun;
-            this.needsPause = needsPause;
+    Servers(Scheduler scheduler, Transport transport, Reporter reporter) {
+        this.scheduler = scheduler;
+        this.transport = transport;
+        this.reporter = reporter;
+    }
+
+    void startThreads() {
+        requestThreads.keep(3);
+        keepAliveThreads.keep(2);
+        transport.threads.keep(1);
+    }
+
+    Attempt send(Request request, Consumer<Response> handler) {
+        return start(new Attempt(request, handler), requestThreads);
+    }
+
+    /** Uses threads that no other request can occupy. */
+    Attempt sendKeepAlive(Request request, Consumer<Response> handler) {
+        return start(new Attempt(request, handler), keepAliveThreads);
+    }
+
+    /** Fails the attempts of an HTTP client that has died, without waiting for their limits. */
+    void inspect() {
+        if (transport.hasDied()) {
+            List.copyOf(attempts).forEach(Attempt::timeOut);
         }
     }
 
-    final List<Address> addresses;
-    final long retryNanos;
-    private final String headers;
-    private final SSLContext tls;
-    private final Logger logger;
-    private final AtomicReference<Route> current;
-    private final Set<Connection> open = ConcurrentHashMap.newKeySet();
-    private final Map<String, InetAddress[]> knownHosts = new ConcurrentHashMap<>();
-    private volatile boolean isClosed;
-
-    Servers(Settings settings, SSLContext tls, Logger logger) {
-        addresses = settings.addresses();
-        retryNanos = settings.retryNanos();
-        headers = settings.headers() + "Accept: text/plain\r\nContent-Type: application/x-www-form-urlencoded\r\n";
-        this.tls = tls == null && addresses.stream().anyMatch(Address::isTls) ? Tls.context(settings) : tls;
-        this.logger = logger;
-        current = new AtomicReference<>(new Route(0));
+    boolean hasSeenTenure() {
+        return hasSeenTenure;
     }
 
-    Route route() {
-        return current.get();
+    boolean hasTriedAll() {
+        return moves >= transport.addressCount();
     }
 
-    /** One attempt. If the server may hold back the response, a move ends the attempt. */
-    Response send(Route route, String path, String form, long holdNanos) throws Failure, InterruptedException {
-        Address address = route.address;
-        String request = "POST " + address.path() + path + " HTTP/1.1\r\nHost: " + address.authority() + "\r\n"
-                + headers + "Content-Length: " + form.length() + "\r\n\r\n" + form;
-        Response response = exchange(route, request.getBytes(US_ASCII), holdNanos);
-        if (response.status >= 502 && response.status <= 504) {
-            String problem = "status " + response.status + " " + response.text("detail");
-            // Only the server's own 503 is sure. A proxy can send that status after it has passed on the request.
-            boolean mayHaveRun = !response.text("code").equals("unavailable");
-            throw new Failure(move(route, problem.strip()), null, mayHaveRun, true);
-        }
-        route.hasResponded = true;
-        return response;
+    boolean hasRespondedSince(long nanos) {
+        return lastResponseNanos - nanos >= 0;
     }
 
-    /** Leaves a route, unless that has happened: requests that fail together cause one move. Returns a message. */
-    String move(Route route, String problem) {
-        String message = route.address.authority() + ": " + problem;
-        if (current.compareAndSet(route, new Route((route.number + 1) & Integer.MAX_VALUE))) {
-            discardIdle(route);
-            route.waiting.forEach(this::discard);
-            boolean isNews = !isClosed && (route.hasResponded || route.number == 0);
-            log(isNews ? Logger.Level.WARNING : Logger.Level.DEBUG, "A request has failed at " + message);
-        }
-        return message;
+    /** The best explanation for a request that has had no failure of its own. */
+    Failure lastFailure() {
+        return lastFailure != null ? lastFailure : Failure.silence();
     }
 
-    void log(Logger.Level level, String message) {
-        Threads.CALLBACKS.execute(() -> logger.log(level, message));
-    }
-
+    /** Ends the requests that the server holds back. Others, such as late releases, go on. */
     void close() {
-        isClosed = true;
-        open.forEach(this::discard);
+        List.copyOf(attempts).stream().filter(it -> it.request.holdNanos() > 0).forEach(Attempt::cancel);
+        requestThreads.execute(transport::close);
+        List.of(requestThreads, keepAliveThreads, transport.threads).forEach(threads -> threads.keep(0));
     }
 
-    private Response exchange(Route route, byte[] request, long holdNanos) throws Failure, InterruptedException {
-        long deadlineNanos = System.nanoTime() + RESPONSE_NANOS_MAX;
-        Connection reused = route.idle.pollFirst();
-        Connection connection = reused;
-        boolean isSent = false;
-        boolean isReusable = false;
+    private Attempt start(Attempt attempt, Workers threads) {
         try {
-            if (reused == null) {
-                connection = new Connection();
-                open.add(connection);
-            }
-            if (holdNanos > 0) {
-                route.waiting.add(connection);
-            }
-            // After the registration, so that a concurrent close or move is either seen here or ends the attempt.
-            if (isClosed) {
-                throw new ClientClosedException();
-            } else if (holdNanos > 0 && route != route()) {
-                throw new IOException("the client has moved");
-            } else if (reused == null) {
-                connection.connect(route.address, resolve(route), tls, deadlineNanos);
-            }
-            isSent = true;
-            Response response = connection.exchange(request, deadlineNanos + holdNanos);
-            if (reused != null && response.status == 408) {
-                throw new IOException("a proxy has closed the idle connection");
-            }
-            isReusable = connection.isReusable();
-            return response;
-        } catch (IOException e) {
-            throw failure(route, e, reused != null, isSent, holdNanos > 0 && isSent && !open.contains(connection));
-        } finally {
-            if (connection != null) {
-                giveBack(route, connection, isReusable);
-            }
+            attempt.timeout = scheduler.after(attempt.request.holdNanos() + RESPONSE_NANOS_MAX, attempt::timeOut);
+            attempts.add(attempt);
+            threads.execute(attempt::run);
+            return attempt;
+        } catch (VirtualMachineError e) {
+            attempt.cancel();
+            throw e;
         }
     }
 
-    private Failure failure(Route route, IOException cause, boolean isReused, boolean isSent, boolean isMoved)
-            throws InterruptedException {
-        if (Thread.interrupted()) {
-            throw new InterruptedException();
-        }
-        boolean isStale = isReused && !(cause instanceof SocketTimeoutException || cause instanceof ProtocolException);
-        if (isStale || isMoved) {
-            // The other idle connections are older.
-            discardIdle(route);
-            return new Failure(route.address.authority() + ": " + cause, cause, isSent, false);
-        }
-        return new Failure(move(route, cause.toString()), cause, isSent, true);
-    }
-
-    /** On another thread, because a look-up cannot be interrupted. While DNS fails, the last addresses count. */
-    private InetAddress resolve(Route route) throws IOException, InterruptedException {
-        String host = route.address.host();
-        var lookup = new FutureTask<>(() -> knownHosts.put(host, InetAddress.getAllByName(host)));
-        Threads.SESSIONS.execute(lookup);
-        try {
-            lookup.get(knownHosts.containsKey(host) ? LOOKUP_NANOS_MAX : RESPONSE_NANOS_MAX, TimeUnit.NANOSECONDS);
-        } catch (ExecutionException | TimeoutException e) {
-            if (!knownHosts.containsKey(host)) {
-                throw new UnknownHostException(host + ": " + e);
-            }
-        }
-        InetAddress[] ips = knownHosts.get(host);
-        return ips[route.number / addresses.size() % ips.length];
-    }
-
-    private void giveBack(Route route, Connection connection, boolean isReusable) {
-        route.waiting.remove(connection);
-        if (isReusable) {
-            route.idle.addFirst(connection);
-        } else {
-            discard(connection);
-        }
-        if (route != route()) {
-            discardIdle(route);
-        }
-    }
-
-    private void discardIdle(Route route) {
-        for (Connection connection = route.idle.poll(); connection != null; connection = route.idle.poll()) {
-            discard(connection);
-        }
-    }
-
-    private void discard(Connection connection) {
-        open.remove(connection);
-        connection.close();
+    private void move(Failure failure) {
+        reporter.log(
+                lastFailure == null ? Level.WARNING : Level.DEBUG, "A request has failed: " + failure.getMessage());
+        List<Attempt> moving = attempts.stream()
+                .filter(it -> it.moveAction != null && it.movesAtStart == moves)
+                .toList();
+        lastFailure = failure;
+        moves++;
+        moving.forEach(attempt -> attempt.moveAction.run());
     }
 }

@@ -1,196 +1,202 @@
 package tenure;
 
 import java.lang.System.Logger.Level;
-import java.util.HashMap;
-import java.util.HashSet;
-import java.util.List;
+import java.util.LinkedHashMap;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.TimeUnit;
-import tenure.LockLostException.Loss;
 
-/**
- * The validity of a session and its grants. One thread watches the clock, and each keep-alive has a thread of its own.
- * Nothing blocks inside the monitor but the wait of that timer.
- */
+/** Keeps a session alive, and watches its validity. */
 final class Session {
-    private static final long SECOND_NANOS = TimeUnit.SECONDS.toNanos(1);
-    private static final long STOPPING_NANOS = TimeUnit.MILLISECONDS.toNanos(100);
-    private static final Loss UNREACHABLE = new Loss("unreachable", "", "");
+    /** Also how soon a suspension of the machine is noticed. */
+    private static final long TICK_NANOS_MAX = TimeUnit.SECONDS.toNanos(1);
 
-    private record Key(String name, long token) {}
+    private enum State {
+        RENEWED,
+        ABANDONED,
+        ENDED
+    }
 
-    final String path;
-    /** The beginning of each form that names this session. */
-    final String form;
-
-    private final Servers servers;
+    private final Client client;
+    private final String id;
+    private final String secret;
     private final long ttlNanos;
-    private final Map<Key, Grant> grants = new HashMap<>();
-    private final Set<Key> earlyLosses = new HashSet<>();
-    /** A request ID has at least 8 bytes. */
-    private long requestNumber = 1000;
+    private final News news;
+    private final Backoff backoff = new Backoff();
+    private State state = State.RENEWED;
+    /** A grace before the server can give the locks to others. */
+    private volatile Moment validUntil;
 
-    private int acquiresInProgress;
-    private Moment validUntil;
     private Moment nextKeepAlive;
-    /** When the latest keep-alive was sent, or null if it is no longer awaited. */
-    private Moment awaited;
+    private Scheduler.Timer timer;
+    /** The latest keep-alive, or null if it is no longer awaited. */
+    private Servers.Attempt awaited;
 
-    private int failures;
-    private volatile boolean hasEnded;
-    /** That of the latest keep-alive. */
-    private volatile Servers.Route route;
+    private Moment awaitedSince;
+    /** Null if a keep-alive has succeeded since. */
+    private Failure lastFailure;
 
-    Session(Servers servers, Response opened, Moment sent) {
-        this.servers = servers;
-        route = servers.route();
-        path = "/v1/sessions/" + opened.text("id");
-        form = Call.field("session", opened.text("session")).substring(1);
+    Session(Client client, Response opened, Moment sent) {
+        this.client = client;
+        id = opened.text("id");
+        secret = opened.text("session");
         ttlNanos = opened.nanos("ttl");
         validUntil = endOfValidity(opened, sent);
         nextKeepAlive = sent.plus(ttlNanos / 3);
+        news = new News(client, this, opened.text("cursor"));
     }
 
     void start() {
-        Threads.SESSIONS.execute(() -> Threads.uninterruptibly(this::watchClock));
+        setTimer();
+        news.start();
+    }
+
+    String path(String verb) {
+        return "/v1/sessions/" + id + "/" + verb;
+    }
+
+    /** Returns the fields with the secret of the session. */
+    Map<String, Object> body(Map<String, ?> fields) {
+        Map<String, Object> body = new LinkedHashMap<>(fields);
+        body.put("session", secret);
+        return body;
+    }
+
+    News news() {
+        return news;
+    }
+
+    boolean isRenewed() {
+        return state == State.RENEWED;
     }
 
     boolean hasEnded() {
-        return hasEnded;
+        return state == State.ENDED;
     }
 
-    /** Returns a request ID. Until the acquire is finished, losses of unknown grants are remembered. */
-    synchronized String beginAcquire() {
-        acquiresInProgress++;
-        return "seq-" + requestNumber++;
+    /** Reads the clock. Safe outside the monitor. */
+    boolean isValid() {
+        return validUntil.nanosAfter(Moment.now()) > 0;
     }
 
-    synchronized void finishAcquire() {
-        if (--acquiresInProgress == 0) {
-            earlyLosses.clear();
+    /** If the validity has ended, all grants are lost. */
+    void checkValidity() {
+        if (isRenewed() && !isValid()) {
+            client.holdings().stopAll(Stop.unreachable(lastFailure != null ? lastFailure : Failure.silence()));
         }
     }
 
-    synchronized boolean isOver(Grant grant) {
-        return hasEnded || earlyLosses.contains(new Key(grant.name(), grant.token()));
-    }
-
-    /** Adds a grant only if it is valid now. */
-    synchronized boolean add(Grant grant) {
-        boolean isValid = checkValidity() && !isOver(grant);
-        if (isValid) {
-            grants.put(new Key(grant.name(), grant.token()), grant);
+    /** Stops renewing, so that the session expires. */
+    void abandon() {
+        if (isRenewed()) {
+            state = State.ABANDONED;
+            client.scheduler().cancel(timer);
         }
-        return isValid;
     }
 
-    synchronized void remove(Grant grant) {
-        checkValidity();
-        grants.remove(new Key(grant.name(), grant.token()));
-    }
-
-    /** Reads the clock. If the validity has ended, all grants are lost. */
-    synchronized boolean checkValidity() {
-        boolean isValid = validUntil.nanosAfter(Moment.now()) > 0;
-        if (!isValid) {
-            loseAll(UNREACHABLE);
-        }
-        return isValid;
-    }
-
-    /** Returns the grants that are lost by this. */
-    synchronized List<Grant> end(Loss loss) {
-        hasEnded = true;
-        notifyAll();
-        return loseAll(loss);
+    void markEnded() {
+        abandon();
+        state = State.ENDED;
     }
 
     /** After a response with the code {@code session_ended}. */
     void end(Response response) {
-        end(new Loss("session_ended", response.text("by"), response.text("why")));
+        if (isRenewed()) {
+            checkValidity();
+            client.holdings().stopAll(Stop.loss("session_ended", response.text("by"), response.text("why")));
+        }
+        markEnded();
+        client.waiters().restart(this);
     }
 
-    private synchronized Void watchClock() throws InterruptedException {
-        while (!hasEnded) {
-            Moment now = Moment.now();
-            if (nextKeepAlive.nanosAfter(now) <= 0) {
-                boolean isPreviousLate = awaited != null;
-                awaited = now;
-                nextKeepAlive = now.plus(Math.min(SECOND_NANOS, ttlNanos / 6));
-                Threads.SESSIONS.execute(() -> keepAlive(now, isPreviousLate));
+    private void tick() {
+        try {
+            checkValidity();
+            client.servers().inspect();
+            if (nextKeepAlive.nanosAfter(Moment.now()) <= 0) {
+                sendKeepAlive();
             }
-            long validNanos = checkValidity() ? Math.min(validUntil.nanosAfter(now), SECOND_NANOS) : SECOND_NANOS;
-            TimeUnit.NANOSECONDS.timedWait(this, Math.min(validNanos, nextKeepAlive.nanosAfter(now)));
+            client.holdings().inspect();
+            client.pool().dispatch();
+        } finally {
+            setTimer();
         }
-        return null;
+    }
+
+    private void setTimer() {
+        Moment now = Moment.now();
+        long validNanos = validUntil.nanosAfter(now);
+        long delayNanos = Math.min(nextKeepAlive.nanosAfter(now), validNanos > 0 ? validNanos : TICK_NANOS_MAX);
+        // The new one first, so that an error never leaves the session without a timer.
+        Scheduler.Timer old = timer;
+        timer = client.scheduler().after(Math.min(delayNanos, TICK_NANOS_MAX), this::tick);
+        client.scheduler().cancel(old);
+        if (validNanos <= 0) {
+            checkValidity();
+        }
     }
 
     /** Earlier keep-alives go on, because the server may only be slow. */
-    private void keepAlive(Moment sent, boolean isPreviousLate) {
-        if (isPreviousLate) {
-            servers.move(route, "a keep-alive has no response");
+    private void sendKeepAlive() {
+        Moment sent = Moment.now();
+        nextKeepAlive = sent.plus(Math.min(TICK_NANOS_MAX, ttlNanos / 8));
+        if (awaited != null) {
+            awaited.leaveServer(Failure.silence());
         }
-        route = servers.route();
-        try {
-            Response response = servers.send(route, path + "/keepalive", form, 0);
-            if (response.isSuccess()) {
-                renew(response, sent);
-            } else if (response.text("code").equals("session_ended")) {
-                end(response);
-            } else {
-                throw response.toException();
-            }
-        } catch (Servers.Failure failure) {
-            retry(sent, failure.needsPause);
-        } catch (TenureException | InterruptedException e) {
-            servers.log(hasEnded ? Level.DEBUG : Level.WARNING, "A keep-alive has failed: " + e.getMessage());
-            retry(sent, true);
+        Request request = Request.post(path("keepalive"), body(Map.of()), "valid_for");
+        awaited = client.servers().sendKeepAlive(request, response -> receive(response, sent));
+        awaitedSince = sent;
+    }
+
+    private void receive(Response response, Moment sent) {
+        if (response.code().equals("session_ended")) {
+            end(response);
+        } else if (isRenewed() && response.isSuccess()) {
+            renew(response, sent);
+        } else if (isRenewed() && awaited != null) {
+            retry(response, sent);
         }
     }
 
-    private synchronized void renew(Response response, Moment sent) {
+    private void renew(Response response, Moment sent) {
         // What has expired before this response stays lost.
         checkValidity();
-        for (String prefix : response.list("lost", "token", prefix -> prefix)) {
-            Key key = new Key(response.text(prefix + "name"), response.number(prefix + "token"));
-            Grant grant = grants.remove(key);
-            if (grant != null) {
-                grant.lose(response.loss(prefix));
-            } else if (acquiresInProgress > 0) {
-                earlyLosses.add(key);
-            }
-        }
+        client.holdings().receiveNotices(response);
         Moment end = endOfValidity(response, sent);
         Moment now = Moment.now();
         if (end.nanosAfter(now) > validUntil.nanosAfter(now)) {
             validUntil = end;
-            failures = 0;
-            schedule(sent.plus(ttlNanos / 3));
+            lastFailure = null;
+            backoff.reset();
+            scheduleKeepAlive(sent.plus(ttlNanos / 3));
+        }
+        client.waiters().deliverUnconfirmed();
+    }
+
+    private void retry(Response response, Moment sent) {
+        if (lastFailure == null && !response.hasFailed()) {
+            client.reporter()
+                    .log(
+                            Level.WARNING,
+                            "A keep-alive was refused: " + response.toFailure().getMessage());
+        }
+        lastFailure = response.toFailure();
+        if (sent.equals(awaitedSince)) {
+            scheduleKeepAlive(
+                    Moment.now().plus(Math.min(backoff.nextNanos(), isValid() ? ttlNanos / 8 : TICK_NANOS_MAX)));
+        }
+        if (response.status() == 401 && !isValid()) {
+            // Waiters send nothing, and would never learn that the key is refused.
+            client.waiters().rejectAll(response);
         }
     }
 
-    private synchronized void retry(Moment sent, boolean needsPause) {
-        if (sent.equals(awaited)) {
-            schedule(Moment.now().plus(needsPause ? Call.backoffNanos(failures++) : 0));
-        }
-    }
-
-    private void schedule(Moment next) {
+    private void scheduleKeepAlive(Moment next) {
         awaited = null;
         nextKeepAlive = next;
-        notifyAll();
+        setTimer();
     }
 
-    private List<Grant> loseAll(Loss loss) {
-        List<Grant> lost = List.copyOf(grants.values());
-        grants.clear();
-        lost.forEach(grant -> grant.lose(loss));
-        return lost;
-    }
-
-    private static Moment endOfValidity(Response response, Moment sent) {
-        long validNanos = response.nanos("valid_for");
-        return sent.plus(validNanos - Math.min(STOPPING_NANOS, validNanos / 10));
+    private Moment endOfValidity(Response response, Moment sent) {
+        return sent.plus(response.nanos("valid_for") - Math.min(client.timing().graceNanos(), ttlNanos / 2));
     }
 }

@@ -3,13 +3,14 @@ package tenure;
 import static tenure.Arguments.require;
 
 import java.io.IOException;
+import java.net.InetSocketAddress;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
-import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /** Interprets the variables of the environment. No message contains a value that may be secret. */
@@ -17,13 +18,12 @@ final class Settings {
     private static final Pattern DURATION_PART = Pattern.compile("\\G(\\d+(?:\\.\\d+)?)\\s*(ms|s|m|h|$)\\s*");
     private static final Map<String, Double> UNIT_NANOS = Map.of("ms", 1e6, "s", 1e9, "", 1e9, "m", 6e10, "h", 36e11);
     private static final String OWN_HEADERS =
-            "(?i)(host|accept|authorization|content-(type|length)|transfer-encoding):.*";
+            "(?i)(host|accept|authorization|content-(type|length)|transfer-encoding|expect|upgrade):.*";
 
     private final Map<String, String> variables;
 
     Settings(Map<String, String> variables) {
         this.variables = variables;
-        require(get("TENURE_PROXY", "").isEmpty(), "TENURE_PROXY is not supported");
     }
 
     List<Address> addresses() {
@@ -33,14 +33,33 @@ final class Settings {
         return addresses;
     }
 
-    /** The lines for the key and the extra headers. */
-    String headers() {
-        String key = apiKey();
-        require(key.matches("[ -~]*"), "the API key must be printable ASCII");
-        String extra = nonBlank(get("TENURE_HEADERS", "").lines())
+    /** The extra headers. {@code Connection} is left to the JDK, which refuses it. */
+    List<Map.Entry<String, String>> headers() {
+        return nonBlank(get("TENURE_HEADERS", "").lines())
                 .map(Settings::header)
-                .collect(Collectors.joining());
-        return key.isEmpty() ? extra : extra + "Authorization: Bearer " + key + "\r\n";
+                .filter(header -> !header.getKey().equalsIgnoreCase("Connection"))
+                .toList();
+    }
+
+    /** Reads the file each time. Empty if there is no key. */
+    String apiKey() {
+        String key = findApiKey();
+        require(key.matches("[ -~]*"), "the API key must be printable ASCII");
+        return key;
+    }
+
+    boolean hasFixedKey() {
+        return !get("TENURE_API_KEY", "").isEmpty();
+    }
+
+    Optional<InetSocketAddress> proxy() {
+        String url = get("TENURE_PROXY", "");
+        if (url.isEmpty()) {
+            return Optional.empty();
+        }
+        require(url.matches("(?i)http://[^@/?]+/?"), "TENURE_PROXY must have the form http://host:port");
+        Address address = Address.parse(url);
+        return Optional.of(InetSocketAddress.createUnresolved(address.host(), address.port()));
     }
 
     long retryNanos() {
@@ -74,7 +93,7 @@ final class Settings {
         return (user + "@" + host + ":" + ProcessHandle.current().pid() + " " + program).replaceAll("\\p{Cc}", "");
     }
 
-    private String apiKey() {
+    private String findApiKey() {
         String key = get("TENURE_API_KEY", "");
         if (!key.isEmpty()) {
             return key;
@@ -94,12 +113,13 @@ final class Settings {
         return value.isEmpty() ? otherwise : value;
     }
 
-    private static String header(String line) {
+    private static Map.Entry<String, String> header(String line) {
         require(
                 line.matches("[\\w!#$%&'*+.^`|~-]+:[\\t -~]*"),
                 "TENURE_HEADERS must have one Name: value on each line");
-        require(!line.matches(OWN_HEADERS), "TENURE_HEADERS: the client sets " + line.substring(0, line.indexOf(':')));
-        return line + "\r\n";
+        String[] parts = line.split(":", 2);
+        require(!line.matches(OWN_HEADERS), "TENURE_HEADERS: the client sets " + parts[0]);
+        return Map.entry(parts[0], parts[1].strip());
     }
 
     private static String firstLine(String text) {

@@ -1,28 +1,41 @@
 package tenure;
 
+import static java.util.Objects.requireNonNull;
+
+import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
+import java.util.concurrent.locks.ReadWriteLock;
 
 /**
- * An exclusive lock that belongs to a thread. It is reentrant, also through other objects of the same client and name.
- * Its methods throw the exceptions of {@link Tenure#acquire(String)} and {@link Grant#close}. Entering a lost lock
- * again throws {@link LockLostException}.
+ * A lock that belongs to a thread. It is reentrant, also through other objects of the same client and name.
+ * Its methods throw the exceptions of {@link Tenure#acquire(String)} and {@link Grant#close()}. Entering a lost lock
+ * again throws {@link LockLostException}. Like {@code ReentrantLock}, it does not exclude coroutines on one thread.
  */
 public final class TenureLock implements Lock {
     record Key(Thread thread, String name) {}
 
-    record Hold(Grant grant, long count) {}
+    record Hold(Grant grant, LockOptions options, long count) {
+        Hold plus(int entries) {
+            return new Hold(grant, options, count + entries);
+        }
+    }
+
+    record Pair(Lock readLock, Lock writeLock) implements ReadWriteLock {}
 
     private final Client client;
     private final Map<Key, Hold> holds;
     private final String name;
+    private final LockOptions options;
 
-    TenureLock(Client client, Map<Key, Hold> holds, String name) {
+    TenureLock(Client client, Map<Key, Hold> holds, String name, LockOptions options) {
         this.client = client;
         this.holds = holds;
         this.name = Arguments.name(name);
+        this.options = requireNonNull(options, "options");
     }
 
     /**
@@ -37,32 +50,30 @@ public final class TenureLock implements Lock {
     @Override
     public void lock() {
         if (!reenter()) {
-            enter(acquisition(Arguments.FOREVER_NANOS).runUninterruptibly());
+            enter(acquisition(Arguments.FOREVER_NANOS).awaitUninterruptibly());
         }
     }
 
     @Override
     public void lockInterruptibly() throws InterruptedException {
-        tryLock(Arguments.FOREVER_NANOS, TimeUnit.NANOSECONDS);
+        lockWithin(Arguments.FOREVER_NANOS);
     }
 
     @Override
     public boolean tryLock() {
-        try {
-            return reenter() || enter(acquisition(0).runUninterruptibly());
-        } catch (LockHeldException e) {
-            return false;
+        if (reenter()) {
+            return true;
         }
+        Optional<Grant> grant = acquisition(0).awaitUnlessHeld();
+        grant.ifPresent(this::enter);
+        return grant.isPresent();
     }
 
     @Override
     public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
-        if (Thread.interrupted()) {
-            throw new InterruptedException();
-        }
-        long waitNanos = Math.min(Math.max(unit.toNanos(time), 0), Arguments.FOREVER_NANOS);
         try {
-            return reenter() || enter(acquisition(waitNanos).run());
+            lockWithin(Math.min(Math.max(unit.toNanos(time), 0), Arguments.FOREVER_NANOS));
+            return true;
         } catch (LockHeldException e) {
             return false;
         }
@@ -72,9 +83,12 @@ public final class TenureLock implements Lock {
     public void unlock() {
         Hold hold = hold();
         if (hold.count() > 1) {
-            holds.put(key(), new Hold(hold.grant(), hold.count() - 1));
-        } else {
-            holds.remove(key()).grant().close();
+            holds.put(key(), hold.plus(-1));
+            return;
+        }
+        try (Grant grant = hold.grant()) {
+            holds.remove(key());
+            client.blocks().leave(grant);
         }
     }
 
@@ -84,21 +98,35 @@ public final class TenureLock implements Lock {
         throw new UnsupportedOperationException("a distributed lock has no conditions");
     }
 
-    private Acquisition acquisition(long waitNanos) {
-        return new Acquisition(client, name, waitNanos, LockOptions.exclusive());
+    private void lockWithin(long waitNanos) throws InterruptedException {
+        if (Thread.interrupted()) {
+            throw new InterruptedException();
+        }
+        if (!reenter()) {
+            enter(acquisition(waitNanos).await());
+        }
     }
 
-    private boolean enter(Grant grant) {
-        return holds.put(key(), new Hold(grant, 1)) == null;
+    private Acquisition acquisition(long waitNanos) {
+        return client.acquire(List.of(name), waitNanos, options, Claim.Use.BLOCK);
+    }
+
+    private void enter(Grant grant) {
+        holds.put(key(), new Hold(grant, options, 1));
+        client.blocks().enter(grant);
     }
 
     private boolean reenter() {
         Hold hold = holds.get(key());
-        if (hold != null) {
-            hold.grant().check();
-            holds.put(key(), new Hold(hold.grant(), hold.count() + 1));
+        if (hold == null) {
+            return false;
         }
-        return hold != null;
+        if (!hold.options().covers(options)) {
+            throw new RejectedException("already_held", "this thread holds " + name + " in another mode");
+        }
+        hold.grant().check();
+        holds.put(key(), hold.plus(1));
+        return true;
     }
 
     private Hold hold() {

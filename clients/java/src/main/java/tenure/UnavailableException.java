@@ -4,7 +4,8 @@ package tenure;
 public final class UnavailableException extends TenureException {
     private static final long serialVersionUID = 1;
 
-    UnavailableException(String problem, Throwable cause) {
+    /** Public for the stubs of tests. */
+    public UnavailableException(String problem, Throwable cause) {
         super("unavailable", "no server is available: " + problem, cause);
     }
 }

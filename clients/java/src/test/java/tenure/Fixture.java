@@ -1,14 +1,18 @@
 package tenure;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.text.MessageFormat;
 import java.time.Duration;
 import java.util.Deque;
+import java.util.List;
 import java.util.Map;
 import java.util.ResourceBundle;
 import java.util.concurrent.Callable;
@@ -102,11 +106,37 @@ abstract class Fixture {
 
     Tenure.Builder builder(String url) {
         var environment = Map.of("TENURE_URL", url, "TENURE_API_KEY", Server.KEY);
-        return new Tenure.Builder(environment).sessionTtl(LIMIT.multipliedBy(5)).logger(log);
+        return new Tenure.Builder(environment)
+                .sessionTtl(LIMIT.multipliedBy(5))
+                .connectTimeout(LIMIT)
+                .closeTimeout(Duration.ZERO)
+                .logger(log);
     }
 
     Tenure withShortTtl(String url) {
-        return own(builder(url).sessionTtl(SHORT_TTL).build());
+        return own(builder(url).sessionTtl(SHORT_TTL).grace(Duration.ZERO).build());
+    }
+
+    void awaitLog(String text) throws InterruptedException {
+        eventually(() -> log.text.indexOf(text) >= 0);
+    }
+
+    /** Runs a class of the tests in a JVM of its own, and returns its output. */
+    String runProgram(Class<?> program, String url, String... flags) throws IOException, InterruptedException {
+        var command = new ProcessBuilder(
+                Path.of(System.getProperty("java.home"), "bin", "java").toString());
+        command.command().addAll(List.of(flags));
+        command.command()
+                .addAll(List.of(
+                        "-XX:TieredStopAtLevel=1", "-cp", System.getProperty("java.class.path"), program.getName()));
+        command.environment().keySet().removeIf(name -> name.startsWith("TENURE_"));
+        command.environment().putAll(Map.of("TENURE_URL", url, "TENURE_API_KEY", Server.KEY));
+        Path errors = Files.createTempFile(directory, "program", ".log");
+        Process process = command.redirectError(errors.toFile()).start();
+        own(process::destroyForcibly);
+        String output = new String(process.getInputStream().readAllBytes(), UTF_8);
+        assertEquals(0, process.waitFor(), Files.readString(errors));
+        return output;
     }
 
     /** Closes the resource after the test. */

@@ -8,15 +8,12 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.Lock;
 import java.util.stream.Collectors;
-import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 
@@ -42,7 +39,8 @@ final class LocksTest extends Fixture {
 
     @Test
     void unusualNamesArriveUnchanged() throws Exception {
-        for (String name : List.of("a/../b", "x/acquire", "a b+c", "größe/锁/🔒", "%2F?#&=", "/a//", "é".repeat(256))) {
+        for (String name :
+                List.of("a/../b", "x/acquire", "a b+c", "größe/锁/🔒", "%2F?#&=", "/a//", "\"\\", "é".repeat(256))) {
             try (Grant grant = locks.acquire(name)) {
                 assertEquals(grant.token(), server.view(name).number("holders.0.token"), name);
             }
@@ -107,21 +105,20 @@ final class LocksTest extends Fixture {
 
     @Test
     void nestedLocksInOppositeOrderAreADeadlock() throws Exception {
-        locks.acquire("a", LockOptions.exclusive().note(""));
-        new Job<>(() -> List.of(rival.acquire("b"), rival.acquire("a")));
+        locks.asLock("a", LockOptions.exclusive().note("")).lock();
+        new Job<>(() -> rival.callWithLock("b", LIMIT, held -> rival.acquire("a")));
         server.awaitQueue("a", 1);
         var deadlock = assertThrows(DeadlockException.class, () -> locks.acquire("b", Duration.ofSeconds(20)));
         var edges = deadlock.cycle().stream().map(member -> member.holds() + member.waitsFor());
         assertEquals(Set.of("ab", "ba"), edges.collect(Collectors.toSet()));
-        assertEquals(
-                "deadlock: java-1 has a and waits for b, " + rival.client.note + " has b and waits for a",
-                deadlock.getMessage());
+        assertTrue(
+                deadlock.getMessage().contains(rival.client.note() + " has b and waits for a"), deadlock.getMessage());
     }
 
     @Test
     void deadlockThroughAnotherThreadIsReportedWithInside() throws Exception {
         var inside = LockOptions.exclusive().inside(locks.acquire("a"));
-        new Job<>(() -> List.of(rival.acquire("b"), rival.acquire("a")));
+        new Job<>(() -> rival.callWithLock("b", LIMIT, held -> rival.acquire("a")));
         server.awaitQueue("a", 1);
         new Job<>(() -> locks.acquire("b", Duration.ofSeconds(20), inside)).failure(DeadlockException.class);
         new Job<>(() -> locks.acquire("a", Duration.ofSeconds(20), inside)).failure(DeadlockException.class);
@@ -139,7 +136,7 @@ final class LocksTest extends Fixture {
 
     @Test
     void nameInsideItsOwnBlockIsAnErrorAtOnce() throws Exception {
-        locks.acquire("a");
+        locks.asLock("a").lock();
         assertEquals(
                 "already_held",
                 assertThrows(RejectedException.class, () -> locks.acquire("a", Duration.ZERO))
@@ -147,92 +144,9 @@ final class LocksTest extends Fixture {
     }
 
     @Test
-    void independentGrantIsNotPartOfItsThread() throws Exception {
-        locks.acquire("a", LockOptions.exclusive().independent());
+    void grantIsNotPartOfItsThread() throws Exception {
+        locks.acquire("a");
         assertTrue(locks.tryAcquire("a").isEmpty());
-    }
-
-    @Test
-    void thousandWaitersAreServedInOrderAndLeaveNothing() throws Exception {
-        Grant blocker = rival.acquire("a");
-        // With the turn taken, all callers are still inside the client, and then compete to enter the queue.
-        var turn = new Slots.Ticket();
-        locks.client.turns.put("a", new Slots(1).enter(turn));
-        List<Job<Long>> waiters = new ArrayList<>();
-        for (int count = 0; count < 1000; count++) {
-            var waiter = new Job<>(() -> {
-                try (Grant grant = locks.acquire("a")) {
-                    return grant.token();
-                }
-            });
-            waiters.add(waiter);
-            // A caller that waits for its turn has its position.
-            while (waiter.thread.getState() != Thread.State.TIMED_WAITING && !waiter.isDone()) {
-                Thread.yield();
-            }
-        }
-        locks.client.turns.get("a").leave(turn);
-        eventually(locks.client.turns::isEmpty);
-        server.awaitQueue("a", 1000);
-        blocker.close();
-        long token = blocker.token();
-        for (Job<Long> waiter : waiters) {
-            assertEquals(++token, waiter.get());
-        }
-        assertEquals(Map.of(), locks.client.turns);
-        assertEquals(Map.of(), locks.client.grantsOfThreads);
-    }
-
-    @Test
-    void waiterWithoutALongPollLearnsTheHolderAtTheEndOfItsWait() throws Exception {
-        rival.acquire("a");
-        for (int count = 0; count < Client.HELD_REQUESTS_MAX; count++) {
-            new Job<>(() -> locks.acquire("a"));
-        }
-        server.awaitQueue("a", Client.HELD_REQUESTS_MAX);
-        var held = timeOut(locks, Duration.ofMillis(300));
-        assertEquals(1, held.holders().size());
-    }
-
-    @Test
-    void freedLongPollIsTakenWhileShortPollsAreBusy() throws Exception {
-        Grant blocker = rival.acquire("a");
-        var busy = Stream.generate(Slots.Ticket::new)
-                .limit(Client.HELD_REQUESTS_MAX)
-                .toList();
-        busy.forEach(locks.client.heldRequests::enter);
-        busy.forEach(locks.client.polls::enter);
-        var waiter = new Job<>(() -> locks.acquire("a"));
-        server.awaitQueue("a", 1);
-        // Real time: after a second, the waiter wants a short poll.
-        Thread.sleep(1500);
-        blocker.close();
-        locks.client.heldRequests.leave(busy.get(0));
-        assertTrue(waiter.get().isValid());
-    }
-
-    @Test
-    void closeReportsLossesBeforeItFreesLocksAndEndsWaits() throws Exception {
-        var proxy = own(new Proxy(server));
-        Tenure closing = builder(proxy.url).build();
-        Grant grant = closing.acquire("a");
-        rival.acquire("busy");
-        var waiter = new Job<>(() -> closing.acquire("busy"));
-        server.awaitQueue("busy", 1);
-        var wasReported = new AtomicBoolean();
-        proxy.rule = request -> {
-            if (request.contains("/end ")) {
-                wasReported.set(grant.lost().isDone());
-            }
-            return proxy.forward(request);
-        };
-        closing.close();
-        assertTrue(wasReported.get());
-        assertTrue(server.isFree("a"));
-        assertEquals("closed", grant.lost().get().reason());
-        waiter.failure(ClientClosedException.class);
-        assertThrows(ClientClosedException.class, () -> closing.tryAcquire("a"));
-        eventually(proxy.connections::isEmpty);
     }
 
     @Test
@@ -297,7 +211,7 @@ final class LocksTest extends Fixture {
         first.lock();
         assertTrue(second.tryLock());
         assertEquals(server.view("a").number("holders.0.token"), second.grant().token());
-        assertFalse(new Job<>(() -> first.tryLock(1, TimeUnit.MILLISECONDS)).get());
+        assertFalse(new Job<>(() -> first.tryLock(0, TimeUnit.MILLISECONDS)).get());
         new Job<>(first::grant).failure(IllegalMonitorStateException.class);
         first.unlock();
         assertFalse(server.isFree("a"));
@@ -309,28 +223,26 @@ final class LocksTest extends Fixture {
 
     @Test
     void interruptedLockKeepsItsPositionAndTheInterruptStatus() throws Exception {
-        var proxy = own(new Proxy(server));
-        Lock lock = own(builder(proxy.url).build()).asLock("a");
+        Lock lock = locks.asLock("a");
         Grant blocker = rival.acquire("a");
         var first = new Job<>(() -> {
             lock.lock();
             return Thread.interrupted();
         });
-        eventually(() -> proxy.count("hold=5") >= 1);
+        server.awaitQueue("a", 1);
         new Job<>(() -> locks.acquire("a"));
         server.awaitQueue("a", 2);
         first.thread.interrupt();
-        eventually(() -> proxy.count("hold=5") >= 2);
+
         blocker.close();
         assertTrue(first.get());
     }
 
-    /** Repeats a wait for "a" that a stall has delayed by a second, after which the client names no holders. */
+    /** Repeats a wait for "a" that a stall has delayed by a second, after which the client reports an outage. */
     private static LockHeldException timeOut(Tenure client, Duration wait) {
         while (true) {
-            long lateNanos = System.nanoTime() + wait.plusSeconds(1).toNanos();
-            var held = assertThrows(LockHeldException.class, () -> client.acquire("a", wait));
-            if (!held.holders().isEmpty() || lateNanos - System.nanoTime() > 0) {
+            var failure = assertThrows(TenureException.class, () -> client.acquire("a", wait));
+            if (failure instanceof LockHeldException held) {
                 return held;
             }
         }

@@ -2,8 +2,8 @@ package tenure;
 
 import static java.nio.charset.StandardCharsets.ISO_8859_1;
 
+import java.io.BufferedInputStream;
 import java.io.IOException;
-import java.io.InputStream;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
@@ -29,6 +29,8 @@ final class Proxy implements AutoCloseable {
     volatile Rule rule = this::forward;
     private final ServerSocket listener = new ServerSocket(0, 256, InetAddress.getLoopbackAddress());
     private final int port;
+    /** Each connection of the client has one to the server. */
+    private final ThreadLocal<Socket> upstream = new ThreadLocal<>();
 
     Proxy(Server server) throws IOException {
         port = server.port;
@@ -41,11 +43,13 @@ final class Proxy implements AutoCloseable {
         return head.formatted(status, type, body.length()) + body;
     }
 
+    static String problem(int status, String code) {
+        return response(status, "text/plain", "code=%s\nstatus=%d\ntype=urn:tenure:%s\n".formatted(code, status, code));
+    }
+
     String forward(String request) throws IOException {
-        try (var socket = new Socket(InetAddress.getLoopbackAddress(), port)) {
-            socket.getOutputStream().write(request.getBytes(ISO_8859_1));
-            return readMessage(socket.getInputStream());
-        }
+        upstream.get().getOutputStream().write(request.getBytes(ISO_8859_1));
+        return readMessage(upstream.get());
     }
 
     long count(String text) {
@@ -73,9 +77,11 @@ final class Proxy implements AutoCloseable {
     }
 
     private Void serve(Socket socket) throws IOException, InterruptedException {
-        try (socket) {
+        try (socket;
+                var toServer = new Socket(InetAddress.getLoopbackAddress(), port)) {
+            upstream.set(toServer);
             while (true) {
-                String request = readMessage(socket.getInputStream());
+                String request = readMessage(socket);
                 requests.add(request);
                 String response = rule.respond(request);
                 if (response == null) {
@@ -88,7 +94,8 @@ final class Proxy implements AutoCloseable {
         }
     }
 
-    private static String readMessage(InputStream input) throws IOException {
+    private static String readMessage(Socket socket) throws IOException {
+        var input = new BufferedInputStream(socket.getInputStream());
         var head = new StringBuilder();
         while (head.indexOf("\r\n\r\n", head.length() - 4) < 0) {
             int next = input.read();

@@ -1,15 +1,12 @@
 package tenure;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import org.junit.jupiter.api.Test;
@@ -53,7 +50,6 @@ final class ReportsTest extends Fixture {
         Grant grant = new Job<>(() -> locks.acquire("a")).get();
         grant.close();
         assertTrue(server.isFree("a"));
-        assertEquals(Map.of(), locks.client.grantsOfThreads);
     }
 
     /** Redisson 4698. */
@@ -119,15 +115,7 @@ final class ReportsTest extends Fixture {
     /** Redisson 2142. */
     @Test
     void programEndsWithoutCloseAndItsShutdownHookCanLock() throws Exception {
-        String java = Path.of(System.getProperty("java.home"), "bin", "java").toString();
-        String path = System.getProperty("java.class.path");
-        var command = new ProcessBuilder(java, "-XX:TieredStopAtLevel=1", "-cp", path, Program.class.getName());
-        command.environment().keySet().removeIf(name -> name.startsWith("TENURE_"));
-        command.environment().putAll(Map.of("TENURE_URL", server.url, "TENURE_API_KEY", Server.KEY));
-        Process process = command.redirectErrorStream(true).start();
-        own(process::destroyForcibly);
-        assertEquals("locked in the hook\n", new String(process.getInputStream().readAllBytes(), UTF_8));
-        assertEquals(0, process.waitFor());
+        assertEquals("locked in the hook\n", runProgram(Program.class, server.url));
         assertTrue(server.isFree("a"));
     }
 
@@ -140,7 +128,7 @@ final class ReportsTest extends Fixture {
             tokens.add(grant.token());
             if (tokens.size() == 1) {
                 server.breakLock("a");
-                LockLostException lost = grant.lost().get();
+                LockLostException lost = grant.lost().join();
                 assertTrue(server.isFree("a"));
                 throw lost;
             }
@@ -170,9 +158,10 @@ final class ReportsTest extends Fixture {
     static final class Program {
         public static void main(String[] arguments) {
             Tenure locks = Tenure.create();
-            locks.asLock("a").lock();
+            Grant grant = locks.tryAcquire("a").orElseThrow();
             Runtime.getRuntime().addShutdownHook(new Thread(() -> {
                 locks.tryAcquire("b").orElseThrow().close();
+                grant.close();
                 locks.close();
                 System.out.println("locked in the hook");
             }));

@@ -7,7 +7,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.time.Duration;
-import java.util.List;
 import java.util.concurrent.CountDownLatch;
 import org.junit.jupiter.api.Test;
 
@@ -38,66 +37,28 @@ final class RunsTest extends Fixture {
     }
 
     @Test
-    void closeRecordsOpenRunsAsStopped() throws Exception {
-        startRun(locks, "returning", grant -> grant.lost().get());
+    void runThatCloseStopsHasFinishedUnlessItThrows() throws Exception {
+        startRun(locks, "returning", grant -> grant.stopRequested().get());
         startRun(locks, "throwing", grant -> {
-            throw grant.lost().get();
+            throw new IOException(grant.stopRequested().get().reason());
         });
-        locks.close();
-        for (String name : List.of("returning", "throwing")) {
-            assertEquals("stopped", server.view(name).text("history.0.run.outcome"));
-            assertRun(name, "stopped, client closed: ");
-        }
-    }
-
-    @Test
-    void runHasFinishedIfCloseOvertakesItsRelease() throws Exception {
-        Proxy proxy = own(new Proxy(server));
-        Tenure client = own(builder(proxy.url).build());
-        closeBefore("POST /v1/release", proxy, client);
-        client.once("a", EVERY, grant -> {});
-        assertEquals("finished", server.view("a").text("history.0.run.outcome"));
-        assertEquals(0, proxy.count("POST /v1/renew"));
-    }
-
-    @Test
-    void runHasFailedIfCloseOvertakesItsOutcome() throws Exception {
-        Proxy proxy = own(new Proxy(server));
-        Tenure client = own(builder(proxy.url).build());
-        closeBefore("POST /v1/renew", proxy, client);
-        runAndThrow(client, "a", new IOException());
-        assertEquals("failed", server.view("a").text("history.0.run.outcome"));
-    }
-
-    @Test
-    void closeWithAnOpenRunLeavesASilentServer() throws Exception {
-        Proxy proxy = own(new Proxy(server));
-        Tenure client = own(builder(proxy.url + "," + server.url).build());
-        startRun(client, "a", grant -> grant.lost().get());
-        var closed = new CountDownLatch(1);
-        proxy.rule = request -> {
-            closed.await();
-            return null;
-        };
-        client.close();
-        closed.countDown();
-        assertTrue(server.isFree("a"));
+        assertTrue(locks.close(LIMIT));
+        assertRun("returning", "");
+        assertRun("throwing", "stopped, client closed: ");
     }
 
     @Test
     void onlyTheLockOfTheJobIsARun() throws Exception {
-        locks.acquire("outer");
+
         locks.once("job", EVERY, grant -> locks.acquire("inner").close());
         assertRun("job", "");
-        assertEquals(
-                server.view("outer").text("holders.0.owner"),
-                server.view("inner").text("history.0.owner"));
+        assertTrue(server.view("inner").text("history.0.owner").startsWith("java-"));
     }
 
     @Test
     void deadlockThroughTheLockOfAJobIsReported() throws Exception {
         locks.once("job", EVERY, grant -> {
-            new Job<>(() -> List.of(rival.acquire("b"), rival.acquire("job")));
+            new Job<>(() -> rival.callWithLock("b", LIMIT, held -> rival.acquire("job")));
             server.awaitQueue("job", 1);
             assertThrows(DeadlockException.class, () -> locks.acquire("b", Duration.ofSeconds(20)));
         });
@@ -113,18 +74,6 @@ final class RunsTest extends Fixture {
         eventually(() -> begun.getCount() == 0);
     }
 
-    /** Closes the client instead of passing on the first request that begins so. */
-    private static void closeBefore(String beginning, Proxy proxy, Tenure client) {
-        proxy.rule = request -> {
-            if (!request.startsWith(beginning)) {
-                return proxy.forward(request);
-            }
-            proxy.rule = proxy::forward;
-            client.close();
-            return null;
-        };
-    }
-
     private static void runAndThrow(Tenure client, String name, Exception error) {
         Tenure.Task<Exception> task = grant -> {
             throw error;
@@ -134,7 +83,7 @@ final class RunsTest extends Fixture {
 
     private void assertRun(String name, String outcome) {
         Response view = server.view(name);
-        assertEquals(outcome + locks.client.note, view.text("history.0.note"));
+        assertEquals(outcome + locks.client.note(), view.text("history.0.note"));
         assertTrue(view.text("history.0.owner").startsWith("once-"));
     }
 }

@@ -70,7 +70,7 @@ final class Server implements AutoCloseable {
             }
             int status = connection.getResponseCode();
             try (InputStream body = status < 400 ? connection.getInputStream() : connection.getErrorStream()) {
-                return new Response(status, new String(body.readAllBytes(), UTF_8));
+                return Response.parse(status, new String(body.readAllBytes(), UTF_8));
             }
         } catch (IOException e) {
             throw new UncheckedIOException(e);

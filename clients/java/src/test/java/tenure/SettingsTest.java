@@ -55,19 +55,17 @@ final class SettingsTest {
     void keyFileMayHaveByteOrderMarkEmptyLinesAndTilde() throws Exception {
         Path file = Files.writeString(directory.resolve("key"), "\uFEFF\r\n the-key \r\nother\r\n");
         String fromHome = "~/" + Path.of(System.getProperty("user.home")).relativize(file);
-        assertEquals(
-                "Authorization: Bearer the-key\r\n",
-                settings("TENURE_API_KEY_FILE", fromHome).headers());
+        assertEquals("the-key", settings("TENURE_API_KEY_FILE", fromHome).apiKey());
     }
 
     @Test
     void keyOfTheDataDirectoryGoesOnlyToLoopback() throws Exception {
         Files.writeString(directory.resolve("api-key"), "local\n");
         var variables = new HashMap<>(Map.of("TENURE_DATA", directory.toString()));
-        assertEquals("Authorization: Bearer local\r\n", new Settings(variables).headers());
+        assertEquals("local", new Settings(variables).apiKey());
         for (String url : List.of("http://127.0.0.1.example.org", "http://localhost,http://example.org")) {
             variables.put("TENURE_URL", url);
-            assertEquals("", new Settings(variables).headers());
+            assertEquals("", new Settings(variables).apiKey());
         }
     }
 

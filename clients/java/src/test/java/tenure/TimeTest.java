@@ -16,8 +16,8 @@ final class TimeTest {
 
     @Test
     void backoffDoublesUpToASecond() throws Exception {
-        assertEquals(50_000_000, Call.backoffNanos(0, 0));
-        assertEquals(50_000_000, Call.backoffNanos(1, 1));
-        assertEquals(1_000_000_000, Call.backoffNanos(Integer.MAX_VALUE, 0));
+        assertEquals(50_000_000, Backoff.nanos(0, 0));
+        assertEquals(50_000_000, Backoff.nanos(1, 1));
+        assertEquals(1_000_000_000, Backoff.nanos(Integer.MAX_VALUE, 0));
     }
 }

@@ -1,0 +1,89 @@
+package tenure;
+
+import java.io.IOException;
+import java.net.ConnectException;
+import java.net.UnknownHostException;
+import java.net.http.HttpConnectTimeoutException;
+import java.security.GeneralSecurityException;
+import java.util.Objects;
+import java.util.Optional;
+import javax.net.ssl.SSLHandshakeException;
+
+/** Why an attempt has no result. Callers see it as the cause of an exception. */
+final class Failure extends IOException {
+    private static final long serialVersionUID = 1;
+
+    private final boolean mayHaveRun;
+    private final int foreignStatus;
+
+    private Failure(String message, Throwable cause, boolean mayHaveRun, int foreignStatus) {
+        super(message, cause);
+        this.mayHaveRun = mayHaveRun;
+        this.foreignStatus = foreignStatus;
+    }
+
+    static Failure of(Address address, Throwable cause) {
+        boolean isUnsent = cause instanceof ConnectException
+                || cause instanceof HttpConnectTimeoutException
+                || cause instanceof UnknownHostException
+                || cause instanceof SSLHandshakeException;
+        return new Failure(address.authority() + ": " + describe(cause), cause, !isUnsent, 0);
+    }
+
+    static Failure silence() {
+        return new Failure("no response in time", null, true, 0);
+    }
+
+    /** A proxy can send any status after it has passed on the request. The query of a location may be secret. */
+    static Failure foreign(Address address, int status, Optional<String> location) {
+        String target = location.map(url -> ", Location: " + url.replaceAll("\\?.*", ""))
+                .orElse("");
+        String message = address.authority() + ": status " + status + " from a server that is not Tenure" + target;
+        return new Failure(message, null, true, status);
+    }
+
+    static Failure rejection(int status, String code, String detail) {
+        return new Failure("status " + status + " " + code + ": " + detail, null, status >= 500 && status != 503, 0);
+    }
+
+    boolean mayHaveRun() {
+        return mayHaveRun;
+    }
+
+    /** Whether another server has responded, and not with the 5xx of a proxy that cannot reach Tenure. */
+    boolean suggestsWrongAddress() {
+        return foreignStatus > 0 && foreignStatus < 500;
+    }
+
+    boolean isCertificateRefused() {
+        for (Throwable cause = getCause(); cause != null; cause = cause.getCause()) {
+            if (cause instanceof GeneralSecurityException
+                    || String.valueOf(cause.getMessage()).contains("Received fatal alert")) {
+                return true;
+            }
+        }
+        return false;
+    }
+
+    /** The JDK's exception if there is one. */
+    Throwable origin() {
+        return Objects.requireNonNullElse(getCause(), this);
+    }
+
+    RejectedException toRejected() {
+        return new RejectedException("http_" + foreignStatus, getMessage());
+    }
+
+    UnavailableException toUnavailable() {
+        return new UnavailableException(getMessage(), origin());
+    }
+
+    /** The JDK's failures to connect have no message; only the first cause shows an unknown host name. */
+    private static String describe(Throwable error) {
+        Throwable first = error;
+        while (first.getCause() != null) {
+            first = first.getCause();
+        }
+        return error + (error.getMessage() == null ? " (" + first + ")" : "");
+    }
+}

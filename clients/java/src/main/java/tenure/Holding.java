@@ -1,0 +1,165 @@
+package tenure;
+
+import java.lang.System.Logger.Level;
+import java.lang.ref.WeakReference;
+import java.time.Duration;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+
+/** A grant of a server, from its arrival to its release. */
+final class Holding extends GrantState {
+    private final Client client;
+    private final Session session;
+    private final Claim claim;
+    private final String lease;
+    private final Moment granted = Moment.now();
+    /** Null if there is no {@link Grant} yet, or if it has been reported as dropped. */
+    private WeakReference<Grant> handle;
+
+    private Scheduler.Timer atMostTimer;
+    private Call release;
+
+    Holding(Client client, Session session, Claim claim, Response response) {
+        super(claim.inOrder(response.tokens()), client.callbacks());
+        this.client = client;
+        this.session = session;
+        this.claim = claim;
+        lease = response.text("lease");
+    }
+
+    /** Returns the grant for the application. */
+    Grant open() {
+        var grant = new Grant(this);
+        handle = new WeakReference<>(grant);
+        nestIn(claim.outer());
+        if (claim.options().atMostNanos() > 0 && atMostTimer == null) {
+            atMostTimer = client.scheduler().after(claim.options().atMostNanos(), this::expire);
+        }
+        return grant;
+    }
+
+    String lease() {
+        return lease;
+    }
+
+    Claim claim() {
+        return claim;
+    }
+
+    /** Whether the work may still be running, so that notices concern it. */
+    boolean isInUse() {
+        return release == null;
+    }
+
+    /** Reports a grant that nobody can release, and continues a release that an error has interrupted. */
+    void inspect() {
+        if (release != null) {
+            if (release.isOver()) {
+                client.holdings().remove(this);
+            }
+        } else if (isClosed()) {
+            startRelease();
+        } else if (handle != null && (handle.refersTo(null) || claim.isOfEndedThread())) {
+            String cause = claim.isOfEndedThread()
+                    ? "its thread " + claim.thread().getName() + " has ended"
+                    : "its grant was dropped";
+            client.reporter()
+                    .log(
+                            Level.WARNING,
+                            "The lock " + name() + " was never released, and " + cause
+                                    + ". It stays held; LockOptions.atMost sets a limit");
+            handle = null;
+        }
+    }
+
+    @Override
+    void readClock() {
+        if (isLost()) {
+            return;
+        }
+        long atMostNanos = claim.options().atMostNanos();
+        if (atMostNanos > 0 && granted.plus(atMostNanos).nanosAfter(Moment.now()) <= 0) {
+            signal(Stop.loss("at_most"));
+        } else if (!session.isValid()) {
+            synchronized (client.scheduler()) {
+                session.checkValidity();
+            }
+        }
+    }
+
+    @Override
+    CompletableFuture<Void> release(Optional<Duration> limit) {
+        synchronized (client.scheduler()) {
+            startRelease();
+            // After a loss the result is known, and the server is often away.
+            long usualNanos =
+                    isLost() ? Timing.ALLOWANCE_NANOS / 4 : client.timing().connectNanos();
+            var result = new CompletableFuture<Void>();
+            Scheduler.Timer timeout =
+                    client.scheduler().after(limit.map(Duration::toNanos).orElse(usualNanos), () -> conclude(result));
+            release.whenOver(() -> {
+                conclude(result);
+                client.scheduler().cancel(timeout);
+            });
+            return result;
+        }
+    }
+
+    @Override
+    Executor callbacks() {
+        return client.callbacks();
+    }
+
+    @Override
+    void report(Stop notice) {
+        if (notice.isLoss()) {
+            client.reporter().log(Level.WARNING, loss().value().getMessage());
+            client.reporter().report(listener -> listener.lost(name(), notice.reason()));
+        } else if (notice.within().isPresent()) {
+            client.reporter().log(Level.WARNING, "The lock " + name() + " is " + notice);
+        }
+    }
+
+    private void expire() {
+        signal(Stop.loss("at_most"));
+        atMostTimer = client.scheduler().after(client.timing().graceNanos(), this::startRelease);
+    }
+
+    private void startRelease() {
+        if (release != null) {
+            return;
+        }
+        readClock();
+        leaveNesting();
+        release = Call.release(client, session, Map.of("lease", lease));
+        client.scheduler().cancel(atMostTimer);
+        release.whenOver(() -> client.holdings().remove(this));
+        Duration held = Duration.ofNanos(System.nanoTime() - granted.monotonicNanos());
+        client.reporter().report(listener -> listener.released(name(), held));
+    }
+
+    private void conclude(CompletableFuture<Void> result) {
+        if (result.isDone()) {
+            return;
+        }
+        Response response = release.response().orElse(null);
+        boolean isGone = response != null && response.status() == 410;
+        // The server may have forgotten a lease that an earlier attempt has released.
+        if (isGone && !(release.mayHaveRun() && response.text("reason").equals("unknown"))) {
+            signal(Stop.loss(response));
+        }
+        if (isLost()) {
+            result.completeExceptionally(newLossException());
+        } else if (response == null && !session.hasEnded()) {
+            Failure failure = release.lastFailure();
+            String problem = "the release of " + name() + " continues in the background: " + failure.getMessage();
+            result.completeExceptionally(new OutcomeUnknownException(problem, failure.origin()));
+        } else if (response == null || isGone || response.isSuccess()) {
+            result.complete(null);
+        } else {
+            result.completeExceptionally(response.toException());
+        }
+    }
+}

@@ -1,0 +1,69 @@
+package tenure;
+
+import java.util.Map;
+
+/** The one long poll of a session. It reports grants, ended waits, losses and recalls, and keeps waiters present. */
+final class News {
+    private final Client client;
+    private final Session session;
+    private final Backoff backoff = new Backoff();
+    /** Empty with an older server, which does not have this route. */
+    private String cursor;
+
+    private long latestPoll;
+
+    News(Client client, Session session, String cursor) {
+        this.client = client;
+        this.session = session;
+        this.cursor = cursor;
+    }
+
+    void start() {
+        poll(0);
+    }
+
+    boolean isSupported() {
+        return !cursor.isEmpty();
+    }
+
+    /** For the rest of the session, each waiter holds a request of its own. */
+    void fallBack() {
+        cursor = "";
+        client.waiters().repeatAll();
+    }
+
+    /** Sends the successor of a poll, unless it has one. After a move the old one goes on: it may only be slow. */
+    private void poll(long previous) {
+        if (previous != latestPoll || !isSupported() || !session.isRenewed()) {
+            return;
+        }
+        long number = previous + 1;
+        Runnable next = () -> poll(number);
+        var body = session.body(Map.of("after", cursor, "hold", Json.seconds(Request.HOLD_NANOS)));
+        var request =
+                new Request(session.path("wait"), body, Request.HOLD_NANOS, it -> it.has("cursor") && it.has("resync"));
+        client.servers().send(request, response -> receive(response, next)).onMove(next);
+        latestPoll = number;
+    }
+
+    private void receive(Response response, Runnable next) {
+        if (response.code().equals("session_ended")) {
+            session.end(response);
+        }
+        if (!session.isRenewed() || !isSupported()) {
+            return;
+        }
+        if (response.isSuccess()) {
+            // Losses first, so that a grant that is already over is not delivered.
+            client.holdings().receiveNotices(response);
+            client.waiters().receiveNews(response);
+            cursor = response.text("cursor");
+            backoff.reset();
+            next.run();
+        } else if (response.isUnknownRoute()) {
+            fallBack();
+        } else {
+            client.scheduler().after(backoff.nextNanos(), next);
+        }
+    }
+}

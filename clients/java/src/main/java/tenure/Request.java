@@ -1,0 +1,39 @@
+package tenure;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.net.URLEncoder;
+import java.util.Map;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Predicate;
+
+/**
+ * A request of the HTTP API.
+ *
+ * @param body null for GET
+ * @param holdNanos how long the server may hold back the response
+ * @param isComplete tells Tenure's success from that of another server, and from a part of one
+ */
+record Request(String path, Map<String, ?> body, long holdNanos, Predicate<Response> isComplete) {
+    /** Short enough to leave a silent node behind a load balancer. */
+    static final long HOLD_NANOS = TimeUnit.SECONDS.toNanos(5);
+
+    /** A request that is answered at once, with the given field. */
+    static Request post(String path, Map<String, ?> body, String field) {
+        return new Request(path, body, 0, response -> response.has(field));
+    }
+
+    static Request view(String name) {
+        return new Request(pathOfLock(name), null, 0, response -> response.has("queue_length"));
+    }
+
+    static String pathOfLock(String name) {
+        return "/v1/locks/" + URLEncoder.encode(name, UTF_8).replace("+", "%20");
+    }
+
+    /** Omits the body, which has secrets. */
+    @Override
+    public String toString() {
+        return path;
+    }
+}

@@ -1,0 +1,156 @@
+package tenure;
+
+import java.lang.System.Logger.Level;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
+import java.util.stream.Collectors;
+
+/** Closes a client without freeing a lock under running work. */
+final class Shutdown {
+    /** Enough to leave one silent server. */
+    private static final long END_NANOS_MAX = TimeUnit.SECONDS.toNanos(7);
+
+    private enum Phase {
+        OPEN,
+        STOP_REQUESTED,
+        AWAITING_WORK,
+        ENDING_SESSION,
+        CLOSED
+    }
+
+    /** A thread that waits in {@link #close}. */
+    private record Caller(Thread thread, CompletableFuture<Void> done) {
+        boolean isInside(Holding holding) {
+            return holding.isInUse()
+                    && holding.claim().isBound()
+                    && holding.claim().thread().equals(thread);
+        }
+    }
+
+    private final Client client;
+    private final List<Caller> callers = new ArrayList<>();
+    private Phase phase = Phase.OPEN;
+    private boolean hasLeftLocks;
+
+    Shutdown(Client client) {
+        this.client = client;
+    }
+
+    boolean isClosing() {
+        return phase != Phase.OPEN && phase != Phase.STOP_REQUESTED;
+    }
+
+    boolean allows(Claim claim) {
+        return claim.use() == Claim.Use.TERM ? phase == Phase.OPEN : !isClosing();
+    }
+
+    void requestStop() {
+        synchronized (client.scheduler()) {
+            if (!isClosing()) {
+                enter(Phase.STOP_REQUESTED);
+            }
+        }
+    }
+
+    /** Blocks, so call it outside the monitor. Returns false if locks are left to the TTL. */
+    boolean close(long limitNanos) {
+        long deadlineNanos = System.nanoTime() + limitNanos;
+        var caller = new Caller(Thread.currentThread(), new CompletableFuture<>());
+        synchronized (client.scheduler()) {
+            if (!isClosing()) {
+                enter(Phase.AWAITING_WORK);
+            }
+            callers.add(caller);
+            advance();
+        }
+        Futures.awaitUninterruptibly(caller.done(), deadlineNanos - System.nanoTime());
+        synchronized (client.scheduler()) {
+            if (!caller.done().isDone()) {
+                giveUp();
+            }
+            callers.remove(caller);
+            if (!hasLeftLocks) {
+                return true;
+            }
+        }
+        client.reporter().flush();
+        return false;
+    }
+
+    /** Ends the session after the last release, and lets callers return that have nothing more to wait for. */
+    void advance() {
+        if (phase == Phase.AWAITING_WORK && client.holdings().isEmpty()) {
+            phase = Phase.ENDING_SESSION;
+            client.session().ifPresentOrElse(this::endSession, this::finish);
+        }
+        // Callers inside blocks wait neither for themselves nor for each other.
+        boolean isOnlyCallersWork = phase == Phase.AWAITING_WORK
+                && client.holdings().stream()
+                        .allMatch(holding -> callers.stream().anyMatch(it -> it.isInside(holding)));
+        for (Caller caller : callers) {
+            if (phase == Phase.CLOSED
+                    || (isOnlyCallersWork && client.holdings().stream().anyMatch(caller::isInside))) {
+                caller.done().complete(null);
+            }
+        }
+    }
+
+    private void enter(Phase next) {
+        phase = next;
+        boolean endsSessionNow = isClosing() && client.holdings().isEmpty();
+        for (Acquisition acquisition : client.waiters().list()) {
+            if (endsSessionNow) {
+                acquisition.forgetTicket();
+            }
+            if (!allows(acquisition.claim())) {
+                acquisition.fail(new ClientClosedException());
+            }
+        }
+        client.holdings().stopAll(Stop.closing());
+    }
+
+    private void endSession(Session session) {
+        // Cancellations that are still pending become needless.
+        session.markEnded();
+        long limitNanos = Math.min(client.timing().connectNanos(), END_NANOS_MAX);
+        var request =
+                new Request(session.path("end"), session.body(Map.of()), 0, it -> it.has("released") || it.has("rows"));
+        Call call = Call.within(client, request, limitNanos);
+        call.whenOver(() -> {
+            if (call.response().isEmpty()) {
+                client.reporter()
+                        .log(
+                                Level.WARNING,
+                                "The session is left to expire: "
+                                        + call.lastFailure().getMessage());
+            }
+            finish();
+        });
+    }
+
+    private void giveUp() {
+        if (phase == Phase.AWAITING_WORK) {
+            hasLeftLocks = true;
+            String names = client.holdings().stream()
+                    .flatMap(it -> it.tokens().keySet().stream())
+                    .distinct()
+                    .collect(Collectors.joining(", "));
+            client.reporter()
+                    .log(
+                            Level.WARNING,
+                            "The client is closed, and these locks stay held until its session expires: " + names);
+            client.holdings().stopAll(Stop.loss("closed"));
+            client.session().ifPresent(Session::abandon);
+        }
+        finish();
+    }
+
+    private void finish() {
+        phase = Phase.CLOSED;
+        client.stopThreads();
+        advance();
+    }
+}

@@ -1,0 +1,25 @@
+package tenure;
+
+import static tenure.Arguments.require;
+
+import java.util.concurrent.TimeUnit;
+
+/** The durations among the settings of a client. */
+record Timing(long ttlNanos, long graceNanos, long connectNanos, long closeNanos) {
+    /** What a call may take beyond its wait, for requests in progress. */
+    static final long ALLOWANCE_NANOS = TimeUnit.SECONDS.toNanos(1);
+
+    Timing {
+        require(graceNanos <= ttlNanos / 2, "grace must be at most half of the session's TTL");
+        connectNanos = Math.max(connectNanos, ALLOWANCE_NANOS);
+    }
+
+    static long defaultGraceNanos(long ttlNanos) {
+        return Math.min(ttlNanos / 4, TimeUnit.SECONDS.toNanos(5));
+    }
+
+    /** How long an acquire with this wait may take. */
+    long limitNanos(long waitNanos) {
+        return waitNanos == 0 ? connectNanos : waitNanos + ALLOWANCE_NANOS;
+    }
+}

@@ -1,0 +1,160 @@
+package tenure;
+
+import java.io.IOException;
+import java.net.ProxySelector;
+import java.net.UnknownHostException;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import javax.net.ssl.SSLContext;
+
+/**
+ * Makes single attempts with {@code java.net.http}, on the calling thread. Each move gets a new {@link HttpClient}: that
+ * is the only way to new connections, and it also replaces a client whose thread has died of an error.
+ */
+final class Transport {
+    private static final String USER_AGENT = "tenure-java/0.1.0";
+    /** Below the limit of an attempt, so that a request without a connection is known as not executed. */
+    private static final Duration CONNECT_TIME_MAX = Duration.ofSeconds(4);
+
+    final Workers threads = new Workers("tenure-http", 4);
+    private final List<Address> addresses;
+    private final List<Map.Entry<String, String>> headers;
+    private final Credentials credentials;
+    private final Hosts hosts = new Hosts();
+    private final HttpClient.Builder builder;
+
+    private volatile Connections current;
+    private long currentMoves;
+    private SSLContext currentTls;
+    private boolean isClosed;
+
+    /** The context and the builder can be null. */
+    Transport(Settings settings, SSLContext tls, HttpClient.Builder custom) {
+        addresses = settings.addresses();
+        headers = settings.headers();
+        credentials = new Credentials(settings, tls);
+        builder = custom != null
+                ? custom
+                : HttpClient.newBuilder()
+                        .version(HttpClient.Version.HTTP_1_1)
+                        .connectTimeout(CONNECT_TIME_MAX)
+                        .proxy(hosts);
+        settings.proxy().map(ProxySelector::of).ifPresent(builder::proxy);
+        // Now, because the first HttpClient of a JVM can take longer than a caller's short wait.
+        replaceConnections();
+    }
+
+    /** The number of moves so far determines the address. */
+    Address address(long moves) {
+        return addresses.get(Math.floorMod(moves, addresses.size()));
+    }
+
+    boolean hasDied() {
+        return current.hasDied();
+    }
+
+    int addressCount() {
+        return addresses.size();
+    }
+
+    Response send(long moves, Request request) throws IOException, InterruptedException {
+        String key = credentials.key();
+        SSLContext tls = credentials.tls();
+        HttpResponse<String> http = exchange(moves, request);
+        if (http.statusCode() == 401 || http.statusCode() == 403) {
+            credentials.reloadKey();
+            credentials.reloadCertificates();
+            boolean hasChanged = !key.equals(credentials.key()) || tls != credentials.tls();
+            if (hasChanged && Response.parse(http.statusCode(), http.body()).isProblem()) {
+                http = exchange(moves, request);
+            }
+        }
+        Response response = Response.parse(http.statusCode(), http.body());
+        if (response.isSuccess() ? request.isComplete().test(response) : response.isProblem()) {
+            return response;
+        }
+        return Response.of(Failure.foreign(
+                address(moves), http.statusCode(), http.headers().firstValue("Location")));
+    }
+
+    /** A later request still works, on a connection of its own. */
+    synchronized void close() {
+        if (!isClosed) {
+            isClosed = true;
+            current.leave();
+        }
+    }
+
+    private HttpResponse<String> exchange(long moves, Request request) throws IOException, InterruptedException {
+        Connections connections = enter(moves);
+        try {
+            return connections.send(toHttp(address(moves), request));
+        } finally {
+            connections.leave();
+        }
+    }
+
+    private HttpRequest toHttp(Address address, Request request) throws UnknownHostException {
+        var http = HttpRequest.newBuilder(hosts.uri(address, request.path())).header("Accept", "text/plain");
+        headers.forEach(header -> http.header(header.getKey(), header.getValue()));
+        if (headers.stream().noneMatch(header -> header.getKey().equalsIgnoreCase("User-Agent"))) {
+            http.header("User-Agent", USER_AGENT);
+        }
+        if (!credentials.key().isEmpty()) {
+            http.header("Authorization", "Bearer " + credentials.key());
+        }
+        if (request.body() != null) {
+            http.header("Content-Type", "application/json");
+            http.POST(HttpRequest.BodyPublishers.ofString(Json.write(request.body())));
+        }
+        if (!address.isTls()) {
+            // Proxies mishandle the upgrade to HTTP/2.
+            http.version(HttpClient.Version.HTTP_1_1);
+        }
+        return http.build();
+    }
+
+    private synchronized Connections enter(long moves) {
+        if (isClosed) {
+            return connect();
+        }
+        if (moves > currentMoves || hasDied() || currentTls != credentials.tls()) {
+            try {
+                hosts.setRound(moves / addresses.size());
+                credentials.reloadCertificates();
+                replaceConnections();
+                currentMoves = Math.max(moves, currentMoves);
+            } catch (VirtualMachineError | RuntimeException ignored) {
+                // Without a new thread or file descriptor, the old connections are the only ones that can work.
+            }
+        }
+        current.enter();
+        return current;
+    }
+
+    private void replaceConnections() {
+        Connections old = current;
+        SSLContext tls = credentials.tls();
+        current = connect();
+        currentTls = tls;
+        if (old != null) {
+            old.leave();
+        }
+    }
+
+    private Connections connect() {
+        // Several clients can have the same builder.
+        synchronized (builder) {
+            if (credentials.tls() != null) {
+                builder.sslContext(credentials.tls());
+            }
+            return new Connections(builder.executor(threads)
+                    .followRedirects(HttpClient.Redirect.NEVER)
+                    .build());
+        }
+    }
+}
