@@ -47,7 +47,8 @@ func pageTests() string {
 			if err := example(ctx, locks); err != nil && !errors.Is(err, context.DeadlineExceeded) { t.Fatal(err) }
 		}
 	`
-	const test = "func Test%d(t *testing.T) { run(t, func(ctx context.Context, locks *tenure.Client) error {{\n%s}; return nil }) }\n"
+	const test = "func Test%d(t *testing.T) {" +
+		"run(t, func(ctx context.Context, locks *tenure.Client) error {{\n%s}; return nil }) }\n"
 	for i, example := range pageBlocks("go")[1:] {
 		if strings.HasPrefix(example, "func Test") {
 			source += example

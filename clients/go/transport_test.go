@@ -164,11 +164,12 @@ func TestRenewalOutlastsCallbacksThatFail(t *testing.T) {
 		}
 		return nil, errors.New("no token")
 	})
-	c := s.client(WithAPIKey("replaced"), WithSessionTTL(6*time.Second), WithGrace(0), header, intercept(func(r *http.Request) {
+	transport := intercept(func(r *http.Request) {
 		if isVerb(r, "keepalive") && keepAlives.Add(1) == 1 {
 			panic("bug")
 		}
-	}))
+	})
+	c := s.client(WithAPIKey("replaced"), WithSessionTTL(6*time.Second), WithGrace(0), header, transport)
 	grant := must(c.Lock(background, "a"))
 	expectError(t, errorOf(s.client().Lock(background, "a", WithWait(7*time.Second))), ErrHeld)
 	expect(t, grant.Unlock(), nil)
