@@ -1,10 +1,17 @@
 """The driver of the reference client. Its argument, if any, is the bug that the client has."""
 
 import asyncio
+import gc
+import logging
 import os
 import sys
 
-from reference_client import BUGS, Client, Grant, RequestError
+from reference.bugs import BUGS
+from reference.client import Client
+from reference.grant import Grant
+from reference.responses import RequestError
+from reference.runtime import spawn
+from reference.session import LOGGER
 
 
 def say(*words: object) -> None:
@@ -12,51 +19,82 @@ def say(*words: object) -> None:
     print(*words, flush=True)
 
 
-class Driver:
-    """Executes commands with one client."""
+class Driver(logging.Handler):
+    """Executes commands with one client, and receives its log."""
 
     def __init__(self) -> None:
-        settings = os.environ
-        self._client = Client(settings["TENURE_URL"], settings["TENURE_API_KEY"], float(settings["TENURE_TTL"]))
+        super().__init__()
+        self._client = Client(os.environ)
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._grants: dict[str, Grant] = {}
+        self._forgotten: list[str] = []
+        self._is_disturbed = False
 
-    async def execute(self, line: str) -> None:
-        """Only `acquire` continues in the background."""
+    def execute(self, line: str) -> None:
+        """Whatever takes time continues in the background."""
         match line.split():
-            case ["acquire", id, name, wait]:
-                self._tasks[id] = asyncio.create_task(self._hold(id, name, float(wait.replace("forever", "inf"))))
+            case ["acquire", id, name, wait, *words]:
+                options = {key: value for key, _, value in (word.partition("=") for word in words)}
+                self._tasks[id] = spawn(self._acquire(id, name, float(wait.replace("forever", "inf")), options))
             case ["cancel", id]:
                 self._tasks[id].cancel()
                 say("cancelled", id)
             case ["check", id]:
                 say("valid" if self._grants[id].is_valid() else "invalid", id)
             case ["release", id]:
-                say(f"released {id}" if await self._grants.pop(id).release() else f"error {id} lost")
-            case ["close", id]:
-                await self._client.close()
-                say("closed", id)
+                spawn(self._release(id))
+            case ["close", id, *limit]:
+                spawn(self._close(id, *map(float, limit)))
+            case ["forget", id]:
+                self._forgotten.append(id)
+                del self._grants[id]
+                gc.collect()
+            case ["disturb", id, seconds]:
+                spawn(self._disturb(id, float(seconds)))
             case _:
                 raise ValueError(f"unknown command: {line}")
 
-    async def _hold(self, id: str, name: str, wait: float) -> None:
+    def emit(self, record: logging.LogRecord) -> None:
+        """The only warning of the client is that of a forgotten grant."""
+        if self._is_disturbed:
+            raise MemoryError
+        if record.levelno == logging.WARNING and self._forgotten:
+            say("leaked", self._forgotten.pop())
+
+    async def _acquire(self, id: str, name: str, wait: float, options: dict[str, str]) -> None:
+        under = self._grants[options["under"]] if "under" in options else None
+        at_most = float(options["at_most"]) if "at_most" in options else None
         try:
-            grant = self._grants[id] = await self._client.acquire(name, wait)
+            grant = self._grants[id] = await self._client.acquire(name, wait, under, at_most)
         except RequestError as error:
-            say(f"held {id}" if error.code in ("held", "timed_out") else f"error {id} {error.code}")
+            say(f"held {id}" if error.code == "held" else f"error {id} {error.code}")
         else:
-            say("granted", id, grant.token)
-            await grant.is_lost.wait()
-            say("lost", id, grant.reason)
+            say("granted", id, grant.work.token)
+            grant.work.listen(lambda notice: say(notice[0], id, notice[1]))
+
+    async def _release(self, id: str) -> None:
+        say(f"released {id}" if await self._grants.pop(id).release() else f"error {id} lost")
+
+    async def _close(self, id: str, *limit: float) -> None:
+        await self._client.close(*limit)
+        say("closed", id)
+
+    async def _disturb(self, id: str, seconds: float) -> None:
+        self._is_disturbed = True
+        await asyncio.sleep(seconds)
+        self._is_disturbed = False
+        say("disturbed", id)
 
 
 async def main() -> None:
     """Executes the commands of standard input."""
     BUGS.update(sys.argv[1:])
     driver, lines = Driver(), asyncio.StreamReader()
+    LOGGER.setLevel(logging.DEBUG)
+    LOGGER.addHandler(driver)
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
     async for line in lines:
-        await driver.execute(line.decode())
+        driver.execute(line.decode())
 
 
 asyncio.run(main())

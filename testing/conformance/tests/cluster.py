@@ -32,7 +32,8 @@ Fields = dict[str, Any]
 def environment(settings: Mapping[str, str]) -> dict[str, str]:
     """The variables for a program: those of this process, with no other settings of Tenure than these."""
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("TENURE_")}
-    return {**inherited, "TENURE_API_KEY": API_KEY, **settings}
+    key = {} if "TENURE_API_KEY_FILE" in settings else {"TENURE_API_KEY": API_KEY}
+    return {**inherited, **key, **settings}
 
 
 class Node:
@@ -131,6 +132,7 @@ class Cluster:
     def __init__(self, cleanup: AsyncExitStack, directory: Path, size: int) -> None:
         self.nodes = [Node(cleanup, directory, number) for number in range(1, size + 1)]
         """After the start, the leader is the last."""
+        self.directory = directory
         self._cleanup = cleanup
         self._peers = {node.number: node.peer_port for node in self.nodes}
 
@@ -140,6 +142,12 @@ class Cluster:
         for node in self.nodes:
             self._peers[node.number] = await relay.listen(self._cleanup, partial(self._forward, node))
             node.is_relayed = True
+
+    def share_database(self) -> None:
+        """Before the start: makes the nodes separate servers over one SQLite file."""
+        self._peers = {}
+        for node in self.nodes:
+            node.arguments = [f"--store=sqlite:{self.directory}/locks.db"]
 
     async def start(self) -> None:
         for node in self.nodes:
@@ -155,7 +163,7 @@ class Cluster:
         node.start(self._peers)
 
     async def leader(self) -> Node:
-        if len(self.nodes) == 1:
+        if len(self._peers) <= 1:
             return self.nodes[0]
         number = await wait_until("all nodes vote", self._find_leader)
         return next(node for node in self.nodes if node.number == number)
@@ -198,6 +206,12 @@ class Cluster:
     async def break_lock(self, name: str) -> None:
         await self.call("POST", f"/v1/locks/{name}/break", {"any": True, "reason": "test"})
 
+    async def recall(self, name: str) -> None:
+        await self.call("POST", f"/v1/locks/{name}/recall", {"within": 300, "reason": "test"})
+
+    async def sessions(self) -> list[Fields]:
+        return list((await self.call("GET", "/v1/sessions"))["sessions"])
+
     async def view(self, name: str) -> Fields:
         return await self.call("GET", f"/v1/locks/{name}")
 
@@ -211,11 +225,11 @@ class Cluster:
 
         await wait_until(f"the queue has {length} waiters", has_length, limit)
 
-    async def wait_until_free(self, name: str) -> None:
+    async def wait_until_free(self, name: str, limit: float = LIMIT) -> None:
         async def is_free() -> bool:
             return not await self.tokens(name)
 
-        await wait_until("the lock is free", is_free)
+        await wait_until("the lock is free", is_free, limit)
 
     async def _find_leader(self) -> int | None:
         status = await self.call("GET", "/v1/cluster")

@@ -21,11 +21,12 @@ CLIENTS = {
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--client", choices=CLIENTS, help="test only this client of the repository")
     parser.addoption("--driver", help="command line of a driver, to test in place of the clients of this repository")
 
 
 def pytest_configure() -> None:
-    # A thousand waiters can have a connection each. Nodes and drivers inherit the limit.
+    # Hundreds of waiters can have a connection each. Nodes and drivers inherit the limit.
     _, highest = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (highest, highest))
 
@@ -37,5 +38,6 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         commands = [
             pytest.param(command, id=name, marks=[pytest.mark.self_test] if command is REFERENCE else [])
             for name, command in clients.items()
+            if metafunc.config.getoption("client") in (None, name)
         ]
         metafunc.parametrize("command", commands)

@@ -48,6 +48,10 @@ class Driver:
     def __init__(self, program: Program) -> None:
         self.losses: dict[str, str] = {}
         """The reason for each ID."""
+        self.messages: dict[str, str] = {}
+        """The text of each loss."""
+        self.stops: dict[str, list[str]] = defaultdict(list)
+        """The reasons of the stop notices for each ID."""
         self._program = program
         self._replies: dict[str, list[str]] = defaultdict(list)
         self._reader = asyncio.create_task(self._read())
@@ -62,16 +66,24 @@ class Driver:
     def resume(self) -> None:
         self._program.signal(signal.SIGCONT)
 
+    async def end(self, number: signal.Signals) -> None:
+        log("suite", f"the driver gets {number.name}")
+        self._program.signal(number)
+        await wait_until("the driver ends", self._reader.done)
+
+    def has_reply(self, id: str) -> bool:
+        return bool(self._replies[id])
+
     async def reply(self, id: str, limit: float = LIMIT) -> str:
-        """The next line about this ID that is no loss, without the ID."""
+        """The next line about this ID that is no notice, without the ID."""
         await wait_until(f"the driver replies about {id}", lambda: self._replies[id] or self._reader.done(), limit)
         if not self._replies[id]:
             self._reader.result()
             raise RuntimeError("the driver has ended")
         return self._replies[id].pop(0)
 
-    async def expect(self, id: str, expected: str) -> None:
-        reply = await self.reply(id)
+    async def expect(self, id: str, expected: str, limit: float = LIMIT) -> None:
+        reply = await self.reply(id, limit)
         assert reply == expected, f"{id}: expected `{expected}`, got `{reply}`"
 
     async def expect_grant(self, id: str, limit: float = LIMIT) -> int:
@@ -84,9 +96,13 @@ class Driver:
         """Returns the reason."""
         return await wait_until(f"the driver reports the loss of {id}", lambda: self.losses.get(id), limit)
 
-    async def acquire(self, name: str) -> int:
+    async def expect_stop(self, id: str) -> str:
+        """Returns the reason."""
+        return (await wait_until(f"the work of {id} is told to stop", lambda: self.stops[id]))[0]
+
+    async def acquire(self, name: str, *options: str) -> int:
         """Waits for a lock, whose name is also the ID. Returns the token."""
-        self.send(f"acquire {name} {name} forever")
+        self.send(" ".join(["acquire", name, name, "forever", *options]))
         return await self.expect_grant(name)
 
     async def ask(self, verb: str, id: str, expected: str) -> None:
@@ -106,6 +122,8 @@ class Driver:
             log("driver >", line.decode().rstrip())
             word, subject, *details = line.decode().split()
             if word == "lost":
-                self.losses[subject] = " ".join(details)
+                self.losses[subject], self.messages[subject] = details[0], " ".join(details[1:])
+            elif word == "stop":
+                self.stops[subject].append(details[0])
             else:
                 self._replies[subject].append(" ".join([word, *details]))

@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any, TypeVar
 
-from cluster import API_KEY, Cluster, Node
+from cluster import Cluster, Node
 from driver import Driver, Program
 from proxy import Proxy
 
@@ -30,11 +30,9 @@ class Fixture:
     def addresses_without_proxy(self) -> str:
         return ",".join(node.url for node in self.cluster.nodes)
 
-    async def start_driver(self, ttl: float, url: str | None = None, key: str = API_KEY) -> Driver:
+    async def start_driver(self, ttl: float, url: str | None = None, **settings: str) -> Driver:
         url = url or await self.list_of_addresses()
-        return Driver(
-            await self.start_program([], {"TENURE_URL": url, "TENURE_API_KEY": key, "TENURE_TTL": f"{ttl:g}"})
-        )
+        return Driver(await self.start_program([], {"TENURE_URL": url, "TENURE_TTL": f"{ttl:g}", **settings}))
 
     async def start_program(self, arguments: Sequence[str], settings: Mapping[str, str]) -> Program:
         return await Program.start(self._cleanup, [*self._command, *arguments], settings)
@@ -46,7 +44,11 @@ class Fixture:
 
 
 def run(
-    test: Callable[[Fixture], Awaitable[None]], command: Sequence[str], nodes: int = 3, is_relayed: bool = False
+    test: Callable[[Fixture], Awaitable[None]],
+    command: Sequence[str],
+    nodes: int = 3,
+    is_relayed: bool = False,
+    has_database: bool = False,
 ) -> None:
     """Runs a test of the program with this command. Only relayed nodes can be cut off."""
 
@@ -56,6 +58,8 @@ def run(
             cluster = Cluster(cleanup, Path(directory), nodes)
             if is_relayed:
                 await cluster.relay_traffic()
+            if has_database:
+                cluster.share_database()
             await cluster.start()
             await test(Fixture(cleanup, cluster, command))
 

@@ -8,7 +8,7 @@ import pytest
 from cluster import PROGRAM, Node
 from driver import Program
 from fixture import Fixture, run
-from scenarios import MOVE_MAX, OUTAGE
+from scenarios.steps import MOVE_MAX, OUTAGE
 from waiting import LIMIT
 
 DEFAULT_TTL = 15.0

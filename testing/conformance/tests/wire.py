@@ -48,6 +48,16 @@ async def read_chunks(reader: asyncio.StreamReader) -> AsyncIterator[bytes]:
         yield line + await reader.readexactly(size + 2)
 
 
+def parse_object(head: Head, body: bytes) -> dict[str, Any]:
+    """The fields of a result of `read_body`; none if it is not JSON."""
+    content = b"" if head.is_chunked else body
+    while head.is_chunked and body:
+        line, _, rest = body.partition(b"\r\n")
+        size = int(line, 16)
+        content, body = content + rest[:size], rest[size + 2 :]
+    return dict(json.loads(content)) if content.startswith(b"{") else {}
+
+
 def encode_request(method: str, path: str, headers: Mapping[str, str], body: Any) -> bytes:
     content = b"" if body is None else json.dumps(body).encode()
     return encode_message(f"{method} {path} HTTP/1.1", {**headers, "host": "localhost"}, "application/json", content)

@@ -1,0 +1,70 @@
+"""Tells successes, final errors and failures apart."""
+
+import json
+from typing import Any
+
+from reference.bugs import has_bug
+
+Fields = dict[str, Any]
+
+# By the last segment of the path: a field that each success of Tenure has.
+MARKS = {
+    "sessions": {"session"},
+    "keepalive": {"valid_for"},
+    "wait": {"cursor"},
+    "acquire": {"results", "token"},
+    "release": {"released"},
+    "end": {"released"},
+}
+
+
+class RequestError(Exception):
+    """A final error."""
+
+    def __init__(self, code: str) -> None:
+        super().__init__(code)
+        self.code = code
+
+
+class TransientError(Exception):
+    """A failure: the request can be sent again."""
+
+
+class RateLimitError(TransientError):
+    """The request can be sent again after a pause, to the same server."""
+
+    def __init__(self, retry_after: float) -> None:
+        super().__init__("status 429")
+        self.retry_after = 0 if has_bug("ignores_retry_after") else retry_after
+
+
+class ForeignError(TransientError):
+    """Rule 26: the response is not Tenure's."""
+
+
+def parse(path: str, status: int, location: str, content: bytes) -> Fields:
+    """The fields of a success. Raises one of the errors above for any other response."""
+    try:
+        fields: Fields = json.loads(content) if content.startswith(b"{") else {}
+    except ValueError:
+        fields = {}
+    if status < 300 and (fields.keys() & MARKS[path.rpartition("/")[2]] or has_bug("foreign_200_is_success")):
+        return fields
+    if str(fields.get("type")).startswith("urn:tenure:") or ("code" in fields and has_bug("trusts_any_code")):
+        raise classify(fields)
+    if status == 410 and has_bug("foreign_410_ends_session"):
+        raise RequestError("session_ended")
+    if has_bug("foreign_error_is_final"):
+        raise RequestError(f"http_{status}")
+    raise ForeignError(f"status {status} from another program {location}")
+
+
+def classify(problem: Fields) -> RequestError | TransientError:
+    """Rule 15, for an error of Tenure."""
+    status = problem["status"]
+    is_rate = problem.get("limit") == "requests_per_second" or has_bug("repeats_quota")
+    if status == 429 and is_rate and not has_bug("rate_limit_is_final"):
+        return RateLimitError(problem["retry_after"])
+    if status == 503 or (status == 504 and not has_bug("504_is_final")) or (status == 401 and has_bug("repeats_401")):
+        return TransientError(f"status {status}")
+    return RequestError(problem["code"])

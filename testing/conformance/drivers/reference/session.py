@@ -1,0 +1,161 @@
+"""Keep-alives, validity, losses and releases."""
+
+import asyncio
+import contextlib
+import itertools
+import logging
+
+from reference.bugs import has_bug
+from reference.responses import Fields, RequestError, TransientError
+from reference.runtime import TIMER_INTERVAL, back_off, now, spawn
+from reference.servers import Servers, lock_path
+from reference.work import Work
+
+LATE = 1.0
+GRACE_MAX = 5.0
+
+LOGGER = logging.getLogger("reference")
+
+
+def log(text: str, *, is_guarded: bool) -> None:
+    """Rule 25: the program's logger can fail."""
+    with contextlib.suppress(Exception) if is_guarded else contextlib.nullcontext():
+        LOGGER.debug(text)
+
+
+class Session:
+    """A session, its validity and the work under its grants."""
+
+    def __init__(self, servers: Servers, opened: Fields, sent: float) -> None:
+        self.servers = servers
+        self.secret: str = opened["session"]
+        self.path = f"/v1/sessions/{opened['id']}"
+        self.has_ended = asyncio.Event()
+        self.is_renewed = not has_bug("no_keep_alives")
+        self.running: set[Work] = set()
+        self._ttl: float = opened["ttl"]
+        self.grace = 0 if has_bug("no_grace") else min(self._ttl / 4, GRACE_MAX)
+        self._losses: dict[tuple[str, int], str] = {}
+        self._recalls: set[tuple[str, int]] = set()
+        self._last_failure = ""
+        self._valid_until: float = sent + opened["valid_for"]
+        self._counted_time = sent
+        spawn(self._keep_alive(sent))
+        spawn(self._watch_clock())
+
+    def is_valid(self) -> bool:
+        """Rules 6 and 7: it reads the clock, and leaves the grace."""
+        time = self._counted_time if has_bug("clock_stops_in_pause") else now()
+        return not self.has_ended.is_set() and time < self._valid_until - self.grace
+
+    def add(self, work: Work) -> None:
+        """Rule 9."""
+        self.running.add(work)
+        if not has_bug("forgets_early_news"):
+            self._notify(work)
+
+    def report(self, news: Fields) -> None:
+        """Rules 2 and 24, for the response to a keep-alive or to the wait."""
+        self._losses |= {(loss["name"], loss["token"]): loss["reason"] for loss in news["lost"]}
+        self._recalls |= {(recall["name"], recall["token"]) for recall in news["recalled"]}
+        for work in self.running:
+            self._notify(work)
+
+    def check_end(self, error: RequestError) -> None:
+        """Rule 3."""
+        if error.code == "session_ended" and not has_bug("ignores_end_of_session"):
+            self.has_ended.set()
+            for work in self.running:
+                work.lose("session_ended")
+
+    async def end(self) -> None:
+        """Frees all locks."""
+        self.has_ended.set()
+        with contextlib.suppress(RequestError):
+            await self.servers.call(f"{self.path}/end", {"session": self.secret})
+
+    async def release(self, name: str, request_id: str) -> None:
+        """Rule 13: ends a request in any state."""
+        body = {"request_id": request_id}
+        if not has_bug("cancels_without_session"):
+            body["session"] = self.secret
+        for failures in itertools.count():
+            if self.has_ended.is_set() or (failures and has_bug("releases_once")):
+                return
+            try:
+                await self.servers.send_in_pool(lock_path(name, "release"), body)
+                return
+            except TransientError:
+                pass
+            except RequestError as error:
+                if error.code not in ("unauthenticated", "limit"):
+                    return
+            await back_off(failures)
+
+    def _notify(self, work: Work) -> None:
+        if reason := self._losses.get((work.name, work.token)):
+            work.lose(reason)
+        elif (work.name, work.token) in self._recalls and not has_bug("ignores_recalls"):
+            (work.lose if has_bug("recall_is_a_loss") else work.stop)("recalled")
+
+    async def _keep_alive(self, sent: float | None) -> None:
+        """Rule 1."""
+        while sent is not None:
+            await asyncio.sleep(sent + self._ttl / 3 - now())
+            log("renewing", is_guarded=not has_bug("error_ends_renewal"))
+            sent = await self._renew()
+
+    async def _renew(self) -> float | None:
+        """Rules 18 and 20: sends keep-alives until one succeeds, and returns when that was sent."""
+        attempts: set[asyncio.Task[float | None]] = set()
+        patience = self._ttl / 3 if has_bug("waits_for_each_keep_alive") else min(LATE, self._ttl / 6)
+        for failures in itertools.count():
+            if self.has_ended.is_set() or not self.is_renewed or (failures > 2 and has_bug("keep_alives_give_up")):
+                break
+            moves = self.servers.moves
+            attempts.add(spawn(self._send_keep_alive()))
+            done, attempts = await asyncio.wait(attempts, timeout=patience, return_when=asyncio.FIRST_COMPLETED)
+            if successes := [sent for attempt in done if (sent := attempt.result())]:
+                return max(successes)
+            if done:
+                await back_off(failures)
+            else:
+                self.servers.move(moves)
+            while attempts and has_bug("abandons_late_keep_alive"):
+                attempts.pop().cancel()
+        return None
+
+    async def _send_keep_alive(self) -> float | None:
+        sent = now()
+        send = self.servers.send_in_pool if has_bug("keep_alives_in_pool") else self.servers.send
+        try:
+            response = await send(f"{self.path}/keepalive", {"session": self.secret})
+        except (TransientError, RequestError) as error:
+            self._last_failure = str(error)
+            if isinstance(error, RequestError):
+                self.check_end(error)
+            return None
+        # Rule 8: what has expired before this response stays lost.
+        self._expire()
+        self._last_failure = ""
+        # Rule 5.
+        start = now() if has_bug("counts_from_response") else sent
+        self._valid_until = max(self._valid_until, start + response["valid_for"])
+        if not has_bug("ignores_news_of_keep_alives"):
+            self.report(response)
+        return sent
+
+    async def _watch_clock(self) -> None:
+        """Rule 6."""
+        while not (self.has_ended.is_set() or has_bug("no_timer")):
+            self._expire()
+            await asyncio.sleep(TIMER_INTERVAL)
+            self._counted_time += TIMER_INTERVAL
+
+    def _expire(self) -> None:
+        if self.is_valid():
+            return
+        for work in self.running:
+            if has_bug("releases_at_loss") and not work.is_lost:
+                spawn(self.release(work.name, work.request_id))
+            work.lose("unreachable", self._last_failure or "no response")

@@ -1,0 +1,130 @@
+"""Rules 12 and 23: the session's wait, and the requests that depend on it."""
+
+import asyncio
+import contextlib
+import itertools
+
+from reference.batches import Batches, Waiter
+from reference.bugs import has_bug
+from reference.responses import Fields, RequestError, TransientError
+from reference.runtime import TIMER_INTERVAL, back_off, now, run_until, spawn
+from reference.servers import HOLD, lock_path
+from reference.session import Session, log
+
+NO_SUCH_ROUTE = ("not_found", "method_not_allowed")
+
+
+class Waiters:
+    """The acquires in progress of one session."""
+
+    def __init__(self, session: Session, cursor: str | None) -> None:
+        self.session = session
+        self._batches = Batches(session)
+        self._by_owner: dict[str, Waiter] = {}
+        self._numbers = itertools.count(1)
+        self._is_server_older = cursor is None and not has_bug("ignores_missing_cursor")
+        spawn(self._follow_news(cursor))
+
+    async def acquire(self, waiter: Waiter) -> int:
+        """Returns the token. Rule 13: cancels the request after any other outcome."""
+        self._by_owner[waiter.owner] = waiter
+        self._assign_id(waiter)
+        try:
+            return await run_until(self.session.has_ended, self._wait_for_grant(waiter), RequestError("session_ended"))
+        except (RequestError, asyncio.CancelledError):
+            if not has_bug("no_cancellation"):
+                spawn(self.session.release(waiter.name, waiter.request_id))
+            raise
+        finally:
+            del self._by_owner[waiter.owner]
+
+    def _assign_id(self, waiter: Waiter) -> None:
+        """Rule 10."""
+        waiter.request_id = f"seq-{1 if has_bug('one_request_id') else next(self._numbers):08}"
+        waiter.grant, waiter.is_queued = None, False
+
+    async def _wait_for_grant(self, waiter: Waiter) -> int:
+        while not waiter.grant:
+            waiter.has_news.clear()
+            is_held = self._is_server_older
+            try:
+                waiter.grant = await (self._send_held(waiter) if is_held else self._batches.send(waiter))
+            except RequestError as error:
+                if error.code == "waiting":
+                    waiter.is_queued = True
+                    await self._wait_for_news(waiter)
+                elif error.code in ("timed_out", "request_finished"):
+                    if now() >= waiter.until or has_bug("gives_up_with_the_server"):
+                        raise RequestError("held") from error
+                    self._assign_id(waiter)
+                elif is_held or not self._fall_back(error):
+                    raise
+        # Rule 8: a grant needs a session that is valid now.
+        while not self.session.is_valid():
+            await asyncio.sleep(TIMER_INTERVAL)
+        return int(waiter.grant["token"])
+
+    async def _wait_for_news(self, waiter: Waiter) -> None:
+        if has_bug("drops_news_before_waiting"):
+            waiter.has_news.clear()
+        if has_bug("polls"):
+            await asyncio.sleep(HOLD)
+        elif not self._is_server_older:
+            await waiter.has_news.wait()
+        if has_bug("new_request_after_news"):
+            await self.session.release(waiter.name, waiter.request_id)
+            self._assign_id(waiter)
+
+    async def _send_held(self, waiter: Waiter) -> Fields:
+        servers = self.session.servers
+        body = {**waiter.body(), "session": self.session.secret, "hold": 0 if has_bug("polls") else HOLD}
+        async with servers.pool if has_bug("held_requests_in_pool") else contextlib.nullcontext():
+            return await servers.call(lock_path(waiter.name, "acquire"), body)
+
+    def _fall_back(self, error: RequestError) -> bool:
+        """Rule 23. False if the error does not show an older server."""
+        if error.code not in NO_SUCH_ROUTE or has_bug("no_fallback"):
+            return False
+        self._is_server_older = True
+        self._send_all_again()
+        return True
+
+    def _send_all_again(self) -> None:
+        for waiter in self._by_owner.values():
+            waiter.has_news.set()
+
+    async def _follow_news(self, cursor: str | None) -> None:
+        session, failures = self.session, 0
+        hold = 25 if has_bug("long_hold") else 0.5 if has_bug("short_hold") else HOLD
+        while session.is_renewed and not (session.has_ended.is_set() or self._is_server_older):
+            log("waiting", is_guarded=not has_bug("error_ends_wait"))
+            body = {"session": session.secret, "after": cursor, "hold": hold}
+            try:
+                news = await session.servers.send_until_move(f"{session.path}/wait", body)
+            except (TransientError, RequestError) as error:
+                if isinstance(error, RequestError):
+                    session.check_end(error)
+                    self._fall_back(error)
+                if has_bug("wait_ends_at_failure"):
+                    return
+                await back_off(failures)
+                failures += 1
+            else:
+                cursor, failures = news["cursor"], 0
+                self._deliver(news)
+
+    def _deliver(self, news: Fields) -> None:
+        if not has_bug("ignores_notices_of_wait"):
+            self.session.report(news)
+        for grant in news["granted"]:
+            waiter = self._by_owner.get(grant["owner"])
+            if waiter and waiter.request_id == grant["request_id"] and not self._is_server_older:
+                waiter.grant = grant
+                waiter.has_news.set()
+            elif has_bug("releases_unknown_grants"):
+                spawn(self.session.release(grant["name"], grant["request_id"]))
+        for change in news["changed"]:
+            if (waiter := self._by_owner.get(change["owner"])) and not has_bug("ignores_changed"):
+                waiter.has_news.set()
+        if news["resync"] and not has_bug("ignores_resync"):
+            self._send_all_again()

@@ -1,0 +1,161 @@
+"""Nodes that fail, and proxies that break a WebSocket."""
+
+import asyncio
+from collections.abc import Callable
+
+from driver import Driver
+from faults import NOT_EXECUTED, Gate, delay, once, respond, when
+from fixture import Fixture
+from scenarios.registry import LOST, NO_REPLY, rule
+from scenarios.steps import (
+    LONG_TTL,
+    MOVE_MAX,
+    NOTICE_MAX,
+    OUTAGE,
+    SHORT_TTL,
+    TTL,
+    expect_held,
+    expect_one_grant_and_release,
+    expect_served_in_order,
+    queue,
+    queue_before_a_rival,
+    queue_several,
+)
+from waiting import wait_until
+
+
+@rule(16, finds={"stays_at_first_address": LOST}, nodes=3)
+async def holder_and_queue_stay_when_the_leader_is_killed(fixture: Fixture) -> None:
+    leader_first = fixture.cluster.nodes[::-1]
+    driver = await fixture.start_driver(TTL, await fixture.list_of_addresses(leader_first))
+    token = await driver.acquire("a")
+    blocker = await queue_before_a_rival(fixture, driver)
+    leader_first[0].kill()
+    await expect_held(fixture, driver, "a", token)
+    await fixture.cluster.release(blocker)
+    await driver.expect_grant("waiter")
+
+
+@rule(17, finds={"keeps_connections": LOST})
+async def one_address_with_a_node_that_responds_with_503(fixture: Fixture) -> None:
+    driver, token = await hold_behind_one_address(fixture)
+    # A client can keep a connection for its keep-alives, which the first one opens.
+    await wait_until("a keep-alive succeeds", lambda: fixture.proxy.answered("keepalive"))
+    last_bad = len(fixture.proxy.connections)
+    fixture.proxy.request_faults["keepalive"] = when(lambda each: each.connection <= last_bad, respond(NOT_EXECUTED))
+    await expect_held(fixture, driver, "a", token)
+
+
+@rule(17, nodes=3, is_relayed=True)
+async def one_address_with_a_cut_off_node(fixture: Fixture) -> None:
+    driver, token = await hold_behind_one_address(fixture)
+    fixture.cluster.nodes[0].cut_off()
+    await expect_held(fixture, driver, "a", token)
+
+
+@rule(17, finds={"keeps_connections": LOST}, nodes=3)
+async def one_address_with_a_silent_node(fixture: Fixture) -> None:
+    driver, token = await hold_behind_one_address(fixture)
+    fixture.cluster.nodes[0].silence()
+    await expect_held(fixture, driver, "a", token)
+
+
+@rule(18, finds={"waits_for_each_keep_alive": LOST}, nodes=5)
+async def two_silent_nodes_of_five(fixture: Fixture) -> None:
+    driver = await fixture.start_driver(TTL)
+    token = await driver.acquire("a")
+    for node in fixture.cluster.nodes[:2]:
+        node.silence()
+    await expect_held(fixture, driver, "a", token)
+
+
+@rule(18, finds={"abandons_late_keep_alive": LOST})
+async def slow_keep_alives_count(fixture: Fixture) -> None:
+    driver = await fixture.start_driver(TTL)
+    token = await driver.acquire("a")
+    # Longer than a client waits before it sends another keep-alive.
+    fixture.proxy.response_faults["keepalive"] = delay(2)
+    await expect_held(fixture, driver, "a", token)
+
+
+@rule(19, nodes=3, is_relayed=True)
+async def waiter_leaves_a_cut_off_node(fixture: Fixture) -> None:
+    await expect_move(fixture, TTL, await fixture.list_of_addresses(), fixture.cluster.nodes[0].cut_off)
+
+
+@rule(19, finds={"wait_ends_at_failure": NO_REPLY}, nodes=3)
+async def waiter_leaves_a_silent_node(fixture: Fixture) -> None:
+    await expect_move(fixture, TTL, await fixture.list_of_addresses(), fixture.cluster.nodes[0].silence)
+
+
+@rule(19, finds={"long_hold": NO_REPLY}, nodes=3)
+async def waiter_leaves_a_silent_node_behind_one_address(fixture: Fixture) -> None:
+    await expect_move(fixture, LONG_TTL, await fixture.one_address(), fixture.cluster.nodes[0].silence)
+
+
+@rule(19, finds={"wait_stays": "the wait moves"})
+async def wait_moves_with_the_keep_alives(fixture: Fixture) -> None:
+    proxy, driver = fixture.proxy, await fixture.start_driver(SHORT_TTL)
+    proxy.response_faults["wait"] = Gate()
+    await queue(fixture, driver)
+    proxy.request_faults["keepalive"] = once(respond(NOT_EXECUTED))
+    failed = await wait_until("a keep-alive fails", lambda: [each for each in proxy.exchanges if each.replacement])
+    await wait_until("the wait moves", lambda: proxy.received("wait")[-1].arrived > failed[0].arrived, 1 + NOTICE_MAX)
+
+
+@rule(20, finds={"keep_alives_give_up": LOST, "wait_ends_at_failure": NO_REPLY}, nodes=3)
+async def holder_and_queue_stay_when_all_nodes_restart(fixture: Fixture) -> None:
+    ttl = 2.5 * OUTAGE
+    driver = await fixture.start_driver(ttl, fixture.addresses_without_proxy())
+    token = await driver.acquire("a")
+    blocker = await queue_before_a_rival(fixture, driver)
+    await fixture.cluster.restart(OUTAGE)
+    await expect_held(fixture, driver, "a", token, ttl - OUTAGE)
+    await fixture.cluster.release(blocker)
+    await driver.expect_grant("waiter")
+
+
+@rule(20, finds={"acquires_give_up": "has 4 waiters"})
+async def waiters_keep_their_order_across_a_restart(fixture: Fixture) -> None:
+    cluster, driver = fixture.cluster, await fixture.start_driver(LONG_TTL)
+    blocker = await cluster.acquire("busy")
+    ids = await queue_several(fixture, driver, 3)
+    cluster.nodes[0].kill()
+    driver.send("acquire late busy forever")
+    await driver.expect_no_loss(OUTAGE)
+    cluster.start_again(cluster.nodes[0])
+    await cluster.wait_for_queue("busy", 4)
+    fixture.start_task(cluster.acquire("busy"))
+    # Real time: after a restart, waiters are present for 10 s without their client.
+    await asyncio.sleep(OUTAGE)
+    await cluster.release(blocker)
+    await expect_served_in_order(driver, [*ids, "late"])
+
+
+@rule(21, finds={"trusts_101": "got `error unavailable`"})
+async def proxy_passes_on_101_and_then_nothing(fixture: Fixture) -> None:
+    fixture.proxy.after_upgrade = "discard"
+    await expect_one_grant_and_release(fixture, await fixture.one_address())
+
+
+@rule(21, finds={"trusts_101": "got `error unavailable`"})
+async def proxy_passes_on_101_and_closes(fixture: Fixture) -> None:
+    fixture.proxy.after_upgrade = "close"
+    await expect_one_grant_and_release(fixture, await fixture.one_address())
+
+
+async def expect_move(fixture: Fixture, ttl: float, url: str, fault: Callable[[], None]) -> None:
+    driver = await fixture.start_driver(ttl, url)
+    blocker = await queue(fixture, driver)
+    fault()
+    await fixture.cluster.release(blocker)
+    await driver.expect_grant("waiter", MOVE_MAX)
+    await driver.ask("check", "waiter", "valid")
+
+
+async def hold_behind_one_address(fixture: Fixture) -> tuple[Driver, int]:
+    """Acquires the lock `a`, and others at the same time, so that a pool has many connections to the first node."""
+    driver = await fixture.start_driver(TTL, await fixture.one_address())
+    others = [f"other{number}" for number in range(20)]
+    token, *_ = await asyncio.gather(*(driver.acquire(name) for name in ["a", *others]))
+    return driver, token

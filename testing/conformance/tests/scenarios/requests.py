@@ -1,0 +1,136 @@
+"""Requests that fail, are repeated, or are cancelled."""
+
+from faults import NOT_EXECUTED, OUTCOME_UNKNOWN, Gate, delay, disconnect, fail_entries, once, problem, respond
+from fixture import Fixture
+from scenarios.registry import LOST, NOT_FREE, rule
+from scenarios.steps import CONNECTIONS_MAX, LONG_TTL, TTL, expect_held, expect_one_grant_and_release, queue
+from waiting import wait_until
+
+
+@rule(10, finds={"one_owner": "got `error already_held`", "one_request_id": "got `error request_id_reused`"})
+async def callers_of_one_client_exclude_each_other(fixture: Fixture) -> None:
+    driver = await fixture.start_driver(LONG_TTL)
+    first = await driver.acquire("a")
+    driver.send("acquire attempt a 0")
+    await driver.expect("attempt", "held")
+    driver.send("acquire waiter a forever")
+    await fixture.cluster.wait_for_queue("a", 1)
+    await driver.ask("release", "a", "released")
+    assert await driver.expect_grant("waiter") > first
+
+
+@rule(11, finds={"new_id_after_failure": "got `error already_held`"})
+async def dropped_responses_cause_one_grant_and_one_release(fixture: Fixture) -> None:
+    fixture.proxy.response_faults = {"acquire": once(disconnect), "release": once(disconnect)}
+    await expect_one_grant_and_release(fixture)
+
+
+@rule(11, finds={"504_is_final": "got `error unknown`"})
+async def unknown_outcomes_cause_one_grant_and_one_release(fixture: Fixture) -> None:
+    fixture.proxy.response_faults = {verb: once(respond(OUTCOME_UNKNOWN)) for verb in ("acquire", "release")}
+    await expect_one_grant_and_release(fixture)
+
+
+@rule(11, finds={"errors_of_entries_are_final": "got `error unavailable`"})
+async def failed_entry_of_a_successful_response_is_repeated(fixture: Fixture) -> None:
+    fixture.proxy.request_faults["acquire"] = once(fail_entries(NOT_EXECUTED))
+    fixture.proxy.response_faults["acquire"] = once(fail_entries(OUTCOME_UNKNOWN))
+    await expect_one_grant_and_release(fixture)
+
+
+@rule(13, finds={"releases_once": NOT_FREE})
+async def dropped_release_is_repeated(fixture: Fixture) -> None:
+    driver = await fixture.start_driver(LONG_TTL)
+    await driver.acquire("a")
+    fixture.proxy.request_faults["release"] = once(disconnect)
+    await driver.ask("release", "a", "released")
+    await fixture.cluster.wait_until_free("a")
+
+
+@rule(13, finds={"no_cancellation": "the queue has 0 waiters"})
+async def cancelled_waiter_leaves_the_queue(fixture: Fixture) -> None:
+    driver = await fixture.start_driver(LONG_TTL)
+    await queue(fixture, driver)
+    await driver.ask("cancel", "waiter", "cancelled")
+    await fixture.cluster.wait_for_queue("busy", 0)
+
+
+@rule(13, finds={"no_cancellation": NOT_FREE})
+async def grant_that_crosses_its_cancellation_is_released(fixture: Fixture) -> None:
+    driver = await fixture.start_driver(LONG_TTL)
+    fixture.proxy.response_faults["acquire"] = grants = Gate()
+    fixture.proxy.response_faults["wait"] = Gate()
+    driver.send("acquire a a forever")
+    await grants.first()
+    await driver.ask("cancel", "a", "cancelled")
+    await fixture.cluster.wait_until_free("a")
+
+
+@rule(13, finds={"cancels_without_session": "the lock is held"})
+async def request_that_arrives_after_its_cancellation_has_no_effect(fixture: Fixture) -> None:
+    driver = await fixture.start_driver(LONG_TTL)
+    fixture.proxy.request_faults["acquire"] = requests = Gate()
+    driver.send("acquire a a forever")
+    delayed = await requests.first()
+    await driver.ask("cancel", "a", "cancelled")
+    await wait_until("the client cancels the request", lambda: fixture.proxy.answered("release"))
+    await delayed.replay()
+    assert not await fixture.cluster.tokens("a"), "the lock is held"
+
+
+@rule(13, finds={"cancels_without_session": "the lock is held"})
+async def request_that_arrives_after_its_refused_repetition_has_no_effect(fixture: Fixture) -> None:
+    cluster, driver = fixture.cluster, await fixture.start_driver(LONG_TTL)
+    grant = await cluster.acquire("a")
+    fixture.proxy.request_faults["acquire"] = once(disconnect)
+    driver.send("acquire a a 0")
+    await driver.expect("a", "held")
+    await wait_until("the client cancels the request", lambda: fixture.proxy.answered("release"))
+    await cluster.release(grant)
+    await fixture.proxy.received("acquire")[0].replay()
+    assert not await cluster.tokens("a"), "the lock is held"
+
+
+@rule(14, finds={"keep_alives_in_pool": LOST, "unlimited_pool": "too many connections"})
+async def slow_acquires_share_a_pool_and_do_not_delay_keep_alives(fixture: Fixture) -> None:
+    proxy, driver = fixture.proxy, await fixture.start_driver(TTL)
+    token = await driver.acquire("a")
+    proxy.response_faults["acquire"] = delay(2)
+    names = [f"other{number}" for number in range(200)]
+    for name in names:
+        driver.send(f"acquire {name} {name} forever")
+    await expect_held(fixture, driver, "a", token)
+    assert proxy.count_open_connections() <= CONNECTIONS_MAX, "too many connections"
+    proxy.response_faults.clear()
+    for name in names:
+        await driver.expect_grant(name)
+
+
+@rule(15, finds={"repeats_401": "repeated a rejected request"})
+async def wrong_key_is_an_error_without_retries(fixture: Fixture) -> None:
+    driver = await fixture.start_driver(LONG_TTL, TENURE_API_KEY="not-a-key-of-this-cluster")
+    driver.send("acquire a a 0")
+    reply = await driver.reply("a")
+    # A client may try a WebSocket, plain HTTP, and the key that it has read again.
+    assert len(fixture.proxy.exchanges) <= 4, "the client has repeated a rejected request"
+    assert reply == "error unauthenticated"
+
+
+@rule(
+    15,
+    finds={
+        "rate_limit_is_final": "got `error limit`",
+        "ignores_retry_after": "too early",
+        "repeats_quota": "got `granted",
+    },
+)
+async def rate_limit_is_repeated_and_a_quota_is_final(fixture: Fixture) -> None:
+    proxy, driver = fixture.proxy, await fixture.start_driver(LONG_TTL)
+    rate_limit = problem(429, "limit", limit="requests_per_second", max=1, retry_after=2)
+    proxy.request_faults["acquire"] = once(respond(rate_limit))
+    await driver.acquire("a")
+    refused, repeated, *_ = proxy.received("acquire")
+    assert repeated.arrived - refused.arrived > 1.5, "the request was repeated too early"
+    proxy.request_faults["acquire"] = once(fail_entries(problem(429, "limit", limit="held", max=1, retry_after=1)))
+    driver.send("acquire b b forever")
+    await driver.expect("b", "error limit")
