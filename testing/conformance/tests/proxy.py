@@ -74,8 +74,11 @@ class Proxy:
 
     async def _listen(self, choose_nodes: Callable[[], list[Node]]) -> str:
         async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            if self.tls:
-                await writer.start_tls(self.tls)
+            if tls := self.tls:
+                await writer.start_tls(tls)
+                # The scenario has replaced the certificates during the handshake.
+                if tls is not self.tls:
+                    return
             connection = Connection(self, choose_nodes(), reader, writer)
             self.connections.append(connection)
             await connection.run()

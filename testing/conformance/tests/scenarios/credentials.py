@@ -72,7 +72,7 @@ async def loss_names_a_rejected_key(fixture: Fixture) -> None:
 
 @rule(26, finds={"loss_without_cause": "does not name its cause"})
 async def loss_names_an_unknown_certificate(fixture: Fixture) -> None:
-    driver, known, unknown = await hold_over_tls(fixture, SHORT_TTL)
+    driver, known, unknown = await hold_over_tls(fixture, TTL)
     fixture.proxy.tls = unknown.server_context(clients=known)
     fixture.proxy.close_connections()
     await expect_cause(driver, "a", "TLS|SSL|certificat")

@@ -98,6 +98,7 @@ async def wait_moves_with_the_keep_alives(fixture: Fixture) -> None:
     proxy, driver = fixture.proxy, await fixture.start_driver(SHORT_TTL)
     proxy.response_faults["wait"] = Gate()
     await queue(fixture, driver)
+    await wait_until("the session waits", lambda: proxy.received("wait"))
     proxy.request_faults["keepalive"] = once(respond(NOT_EXECUTED))
     failed = await wait_until("a keep-alive fails", lambda: [each for each in proxy.exchanges if each.replacement])
     await wait_until("the wait moves", lambda: proxy.received("wait")[-1].arrived > failed[0].arrived, 1 + NOTICE_MAX)
@@ -105,7 +106,8 @@ async def wait_moves_with_the_keep_alives(fixture: Fixture) -> None:
 
 @rule(20, finds={"keep_alives_give_up": LOST, "wait_ends_at_failure": NO_REPLY}, nodes=3)
 async def holder_and_queue_stay_when_all_nodes_restart(fixture: Fixture) -> None:
-    ttl = 2.5 * OUTAGE
+    # The longest for which the first keep-alive falls into the outage.
+    ttl = 3 * (OUTAGE - 0.5)
     driver = await fixture.start_driver(ttl, fixture.addresses_without_proxy())
     token = await driver.acquire("a")
     blocker = await queue_before_a_rival(fixture, driver)
