@@ -1,33 +1,49 @@
 /** The driver for the conformance suite: see `docs/design/clients.md`. */
 
 import { createInterface } from "node:readline";
-import { type Grant, LockHeldError, LockLostError, Tenure, TenureError } from "../src/index.js";
+import { type Grant, LockHeldError, OutcomeUnknownError, Tenure, TenureError } from "../src/index.js";
 
-const locks = new Tenure({ sessionTtl: Number(process.env.TENURE_TTL) * 1000 });
+const locks = new Tenure({ sessionTtl: Number(process.env.TENURE_TTL) * 1000, logger: { warn } });
 const acquires = new Map<string, AbortController>();
 const grants = new Map<string, Grant>();
+/** The IDs of forgotten grants, by the names of their locks. */
+const forgotten = new Map<string | undefined, string>();
 
-async function acquire(id: string, name: string, wait: string): Promise<void> {
+function warn(message: string): void {
+  console.error(message);
+  const id = forgotten.get(/the grant of (\S+) was dropped/.exec(message)?.[1]);
+  if (id) console.log(`leaked ${id}`);
+}
+
+async function acquire(id: string, [name = "", wait, ...words]: string[]): Promise<void> {
+  const { under, at_most = Infinity } = Object.fromEntries(words.map((word) => word.split("=")));
   const controller = new AbortController();
   acquires.set(id, controller);
   const grant = await locks.lock(name, {
     wait: wait === "forever" ? Infinity : Number(wait) * 1000,
     signal: controller.signal,
+    under: grants.get(under),
+    atMost: Number(at_most) * 1000,
   });
   grants.set(id, grant);
   console.log(`granted ${id} ${grant.token}`);
-  const { signal } = grant;
-  signal.addEventListener("abort", () => {
-    if (signal.reason instanceof LockLostError) console.log(`lost ${id} ${signal.reason.reason}`);
-  });
+  if (words.includes("plain")) return;
+  if (grant.stopSignal.aborted) reportStop(id, grant);
+  else grant.stopSignal.addEventListener("abort", () => reportStop(id, grant));
+}
+
+function reportStop(id: string, { stopSignal, loss }: Grant): void {
+  console.log(`stop ${id} ${stopSignal.reason.reason}`);
+  if (loss) console.log(`lost ${id} ${loss.reason} ${loss.message.replaceAll("\n", " ")}`);
 }
 
 async function execute(line: string): Promise<void> {
-  const [command, id = "", name = "", wait = ""] = line.split(" ");
+  const [command, id = "", ...words] = line.split(" ");
+  const durationMs = words[0] === undefined ? undefined : Number(words[0]) * 1000;
   try {
     switch (command) {
       case "acquire":
-        return await acquire(id, name, wait);
+        return await acquire(id, words);
       case "cancel":
         acquires.get(id)?.abort();
         return console.log(`cancelled ${id}`);
@@ -37,17 +53,25 @@ async function execute(line: string): Promise<void> {
         await grants.get(id)?.release();
         return console.log(`released ${id}`);
       case "close":
-        await locks.close();
+        await locks.close({ timeout: durationMs });
         return console.log(`closed ${id}`);
+      case "forget":
+        forgotten.set(grants.get(id)?.name, id);
+        grants.delete(id);
+        return void setImmediate(() => globalThis.gc?.());
+      case "disturb":
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, durationMs);
+        return console.log(`disturbed ${id}`);
       default:
         throw new Error(`unknown command: ${line}`);
     }
   } catch (error) {
     if (error instanceof LockHeldError) console.log(`held ${id}`);
+    else if (error instanceof OutcomeUnknownError) console.log(`error ${id} unavailable`);
     else if (error instanceof TenureError) console.log(`error ${id} ${error.code}`);
     else if (error !== acquires.get(id)?.signal.reason) throw error;
   }
 }
 
 for await (const line of createInterface({ input: process.stdin })) void execute(line);
-await locks.close();
+process.exit();

@@ -1,4 +1,10 @@
+import type { Grant } from "./grant.js";
+
 export const NOTE_BYTES_MAX = 1024;
+const NAMES_MAX = 256;
+
+/** One lock, or several that are acquired together. */
+export type Names = string | readonly string[];
 
 /** Durations are milliseconds. */
 export interface LockOptions {
@@ -6,6 +12,14 @@ export interface LockOptions {
   wait?: number;
   /** Ends the wait with the signal's reason. In a block, it also aborts the signal of the grant. */
   signal?: AbortSignal;
+  /** Like `signal`, but has no effect once the lock is granted. */
+  waitSignal?: AbortSignal;
+  /** The grant whose work waits for this lock, or `null` for none. Default: that of the enclosing block. */
+  under?: Grant | null;
+  /** The lock is lost after this time, and freed a `grace` later, even if the work goes on. */
+  atMost?: number;
+  /** How long the lock stays unavailable if its session expires; at most 60,000. */
+  lockDelay?: number;
   /** Hold the lock together with other shared holders. */
   shared?: boolean;
   /** Makes the lock a semaphore of this size. */
@@ -18,27 +32,53 @@ export interface LockOptions {
   note?: string;
 }
 
-export type Claim = ReturnType<typeof toClaim>;
+/** The start of an owner's name, which tells the server what the lock is for. */
+export type OwnerPrefix = "o-" | "once-" | "candidate-";
 
-/**
- * Checks the arguments of an acquire, and throws a `TypeError` that names a wrong one. `under` is the lease of the
- * grant whose holder waits for this acquire.
- */
-export function toClaim(name: string, options: LockOptions, ownerPrefix: string, under: string | undefined) {
-  demand(isText(name, 512) && !/^\.{0,2}$/.test(name), "name must be 1 to 512 bytes of text, and not . or ..");
+/** The checked arguments of an acquire. */
+export interface Claim extends Pick<LockOptions, "permits" | "lockDelay" | "note"> {
+  names: [string, ...string[]];
+  ownerPrefix: OwnerPrefix;
+  wait: number;
+  shared: boolean;
+  weight: number;
+  atLeast: number;
+  atMost: number;
+}
+
+/** Throws a `TypeError` that names a wrong argument. */
+export function toClaim(name: Names, options: LockOptions, ownerPrefix: OwnerPrefix): Claim {
+  const names = [...new Set([name].flat())] as Claim["names"];
+  demand(names.length >= 1 && names.length <= NAMES_MAX, `name must list 1 to ${NAMES_MAX} locks`);
+  names.forEach(demandName);
   demand(typeof options === "object" && options, "options must be an object");
-  const { wait = Infinity, signal, shared = false, permits, weight = 1, atLeast = 0, note, ...others } = options;
+  const { wait = Infinity, atLeast = 0, atMost = Infinity, lockDelay, ...untimed } = options;
+  const { signal, waitSignal, under: _, shared = false, permits, weight = 1, note, ...others } = untimed;
   for (const option in others) throw new TypeError(`${option} is not an option`);
   demand(wait === Infinity || isAtLeast(wait, 0), "wait must be a number of milliseconds");
   demand(isAtLeast(atLeast, 0), "atLeast must be a number of milliseconds");
-  demand(signal === undefined || signal instanceof AbortSignal, "signal must be an AbortSignal");
+  demand(atMost === Infinity || isAtLeast(atMost, 1), "atMost must be a positive number of milliseconds");
+  demandLockDelay(lockDelay ?? 0);
+  demandSignal(signal, "signal");
+  demandSignal(waitSignal, "waitSignal");
   demand(typeof shared === "boolean" && !(shared && permits), "shared must be a boolean, and excludes permits");
   demand(permits === undefined || (Number.isInteger(permits) && permits >= 1), "permits must be a positive integer");
   demand(Number.isInteger(weight) && weight >= 1 && weight <= (permits ?? 1), "weight must be from 1 to permits");
   demand(note === undefined || isText(note, NOTE_BYTES_MAX), "note must be at most 1024 bytes of text");
-  // The name is sent in the body, because proxies change paths such as `a/../b`.
-  const locks = [permits ? { name, permits, weight } : { name, mode: shared ? "shared" : undefined }];
-  return { name, waitMs: wait, locks, at_least: atLeast / 1000 || undefined, note, ownerPrefix, under };
+  return { names, ownerPrefix, wait, shared, permits, weight, atLeast, atMost, lockDelay, note };
+}
+
+export function demandName(name: string): void {
+  demand(isText(name, 512) && !/^\.{0,2}$/.test(name), "name must be 1 to 512 bytes of text, and not . or ..");
+}
+
+export function demandLockDelay(lockDelay: number): void {
+  demand(isAtLeast(lockDelay, 0) && lockDelay <= 60_000, "lockDelay must be from 0 to 60000 milliseconds");
+}
+
+/** Without `instanceof`, because test runners have signals of another class. */
+export function demandSignal(signal: AbortSignal | undefined, option: string): void {
+  demand(signal === undefined || typeof signal?.addEventListener === "function", `${option} must be an AbortSignal`);
 }
 
 /** Throws a `TypeError` unless the condition holds. */

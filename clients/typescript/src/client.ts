@@ -1,167 +1,159 @@
-import { AsyncLocalStorage } from "node:async_hooks";
-import { Acquire, Service } from "./acquire.js";
-import { demand, isAtLeast, type LockOptions, toClaim } from "./arguments.js";
-import { backoffMs } from "./clock.js";
-import { ClientClosedError, DeadlockError, LockHeldError } from "./errors.js";
-import type { Grant } from "./grant.js";
+import { demand, demandName, demandSignal, isAtLeast, type LockOptions, type Names, toClaim } from "./arguments.js";
+import type { Backend } from "./backend.js";
+import { type Block, demandBlock, runBlock } from "./blocks.js";
+import { campaign, followLeaders } from "./election.js";
+import type { Holder } from "./errors.js";
+import { type Grant, parseHandle, toWatchedGrant } from "./grant.js";
+import { type Run, runOnce } from "./once.js";
+import { RemoteBackend } from "./remote.js";
 import { type ClientOptions, readSettings } from "./settings.js";
-import { onAbort, within } from "./task.js";
+import { Work } from "./work.js";
 
-const CLOSE_MAX_MS = 5000;
-
-/** Work under a lock. It must stop when the signal of the grant is aborted. */
-export type Block<T> = (grant: Grant) => T | PromiseLike<T>;
 /** The options of `once` and `lead`. */
-export type JobOptions = Pick<LockOptions, "signal" | "note">;
-/** The result of `once`. */
-export type Run<T> = { ran: true; value: T } | { ran: false };
+export type JobOptions = Pick<LockOptions, "signal" | "note" | "atMost" | "lockDelay" | "under">;
+export type TryOptions = Omit<LockOptions, "wait">;
+export type ReadOptions = Pick<LockOptions, "signal">;
+
+export interface CloseOptions {
+  /** The limit of the whole call, in milliseconds. Default: 10,000. */
+  timeout?: number;
+  /** Ends the call as `timeout` does. */
+  signal?: AbortSignal;
+}
+
+/** The methods of a client, as a type that a stub can have. */
+export type Locks = Pick<Tenure, keyof Tenure>;
+
+type BlockOrOptions<T> = Block<T> | LockOptions | undefined;
+
+const droppedClients = new FinalizationRegistry<RemoteBackend>(({ opener }) => opener.session?.endIfUnused());
 
 /**
  * A client of Tenure. All its locks share one session. Create one for each process.
  *
- * Pending calls keep the process alive; held locks do not. When the event loop is empty, the client frees its locks.
+ * Pending calls and blocks keep the process alive; held grants do not.
  */
 export class Tenure implements AsyncDisposable {
-  readonly #service: Service;
-  /** The grants of the enclosing blocks, the innermost last. */
-  readonly #blocks = new AsyncLocalStorage<Grant[]>();
-  readonly #acquires = new Set<Acquire>();
-  #isClosed = false;
-  #closing: Promise<void> | undefined;
+  readonly #work: Work;
 
   /** Connects at the first lock. Throws a `TypeError` if a setting is wrong. */
-  constructor(options: ClientOptions = {}) {
-    this.#service = new Service(readSettings(options, process.env));
+  constructor(options?: ClientOptions);
+  /** @internal */
+  constructor(options: ClientOptions, backend: Backend);
+  constructor(options: ClientOptions = {}, backend: Backend = new RemoteBackend(readSettings(options, process.env))) {
+    this.#work = new Work(backend);
+    if (backend instanceof RemoteBackend) droppedClients.register(this, backend);
   }
 
   /**
-   * Runs a block under a lock, and returns its result. Rejects as `lock` does.
+   * Runs a block under a lock, or under several, and returns its result. Rejects as `lock` does.
    * @throws {LockLostError} if the lock was lost, unless the block has thrown an error of its own.
    */
-  async withLock<T>(name: string, ...rest: [block: Block<T>] | [options: LockOptions, block: Block<T>]): Promise<T> {
-    const [options, block] = rest.length === 1 ? [{}, ...rest] : rest;
-    demand(typeof block === "function", "block must be a function");
-    return this.#runBlock(await this.lock(name, options), block, options);
+  withLock<T>(name: Names, block: Block<T>, options?: LockOptions): Promise<T>;
+  withLock<T>(name: Names, options: LockOptions | undefined, block: Block<T>): Promise<T>;
+  async withLock<T>(name: Names, first: BlockOrOptions<T>, second?: BlockOrOptions<T>): Promise<T> {
+    const [block, options] = sortArguments(first, second);
+    return await runBlock(await this.#work.acquire(name, options, "o-"), block, options.signal);
+  }
+
+  /** Like `withLock`, but does not run the block if others hold the lock. */
+  tryWithLock<T>(name: Names, block: Block<T>, options?: TryOptions): Promise<Run<T>>;
+  tryWithLock<T>(name: Names, options: TryOptions | undefined, block: Block<T>): Promise<Run<T>>;
+  async tryWithLock<T>(name: Names, first: BlockOrOptions<T>, second?: BlockOrOptions<T>): Promise<Run<T>> {
+    const [block, options] = sortArguments(first, second);
+    const holding = await this.#work.tryAcquire(name, options, "o-");
+    return holding ? { ran: true, value: await runBlock(holding, block, options.signal) } : { ran: false };
   }
 
   /**
-   * Waits for a lock. Callers of one client get it in the order of their calls.
+   * Waits for a lock, or for all of several. Callers of one client get it in the order of their calls.
    * @throws {LockHeldError} if others still hold it after `wait`.
    * @throws {DeadlockError} if nested locks would wait for each other.
-   * @throws {UnavailableError | OutcomeUnknownError} if no server responds until `connectTimeout` after the wait.
+   * @throws {UnavailableError | OutcomeUnknownError} if no server responds until a second after the wait.
    */
-  lock(name: string, options: LockOptions = {}): Promise<Grant> {
-    return this.#acquire(name, options, "o-");
+  async lock(name: Names, options: LockOptions = {}): Promise<Grant> {
+    return toWatchedGrant(await this.#work.acquire(name, options, "o-"));
   }
 
   /** Like `lock`, but returns `null` at once if others hold the lock. */
-  tryLock(name: string, options: Omit<LockOptions, "wait"> = {}): Promise<Grant | null> {
-    return this.lock(name, { ...options, wait: 0 }).catch(nullIfHeld);
+  async tryLock(name: Names, options: TryOptions = {}): Promise<Grant | null> {
+    const holding = await this.#work.tryAcquire(name, options, "o-");
+    return holding && toWatchedGrant(holding);
+  }
+
+  /**
+   * Takes over the result of `handOver`, with new tokens.
+   * @throws {LockLostError} if the handle has expired or was used.
+   */
+  async resume(handle: string, options: Pick<LockOptions, "signal" | "atMost"> = {}): Promise<Grant> {
+    const { names, lease } = parseHandle(handle);
+    const claim = toClaim(names, options, "o-");
+    const holding = await this.#work.call([options.signal], (controller) =>
+      this.#work.backend.resume(claim, lease, controller),
+    );
+    return toWatchedGrant(this.#work.track(holding));
   }
 
   /**
    * Runs a block unless any program has begun it in the last 90 % of `every` milliseconds. A run that throws counts. It
-   * is recorded as failed, or as stopped if the signal of its grant is aborted. A run that is in progress at
-   * `close` is recorded as stopped.
+   * is recorded as failed, or as stopped if the signal of its grant is aborted.
    */
-  async once<T>(name: string, every: number, block: Block<T>, options: JobOptions = {}): Promise<Run<T>> {
-    demand(isAtLeast(every, 1), "every must be a positive number of milliseconds");
-    demand(typeof block === "function", "block must be a function");
-    // Schedulers can start a job a little early.
-    const grant = await this.#acquire(name, { ...options, wait: 0, atLeast: 0.9 * every }, "once-").catch(nullIfHeld);
-    if (!grant) return { ran: false };
-    const note = options.note ?? this.#service.settings.note;
-    const run = async () => {
-      grant.setClosingNote(`stopped, client closed: ${note}`);
-      try {
-        return await block(grant);
-      } catch (error) {
-        const outcome = options.signal?.aborted || grant.loss ? "stopped, cancelled" : "failed";
-        grant.setClosingNote(`${outcome}: ${note}`);
-        await grant.tryToSetNote(`${outcome}: ${note}`);
-        throw error;
-      }
-    };
-    return { ran: true, value: await this.#runBlock(grant, run, options) };
+  once<T>(name: string, every: number, options: JobOptions | undefined, block: Block<T>): Promise<Run<T>>;
+  once<T>(name: string, every: number, block: Block<T>, options?: JobOptions): Promise<Run<T>>;
+  async once<T>(name: string, every: number, first: BlockOrOptions<T>, second?: BlockOrOptions<T>): Promise<Run<T>> {
+    return await runOnce(this.#work, name, every, ...sortArguments(first, second));
   }
 
   /**
-   * Runs a block each time this client is elected, and campaigns again after a loss or an outage. `note` is the value
+   * Runs a block each time this client is elected, and campaigns again after a loss or a recall. `note` is the value
    * that the leader announces. Resolves when the block returns while it still leads, when `signal` is aborted, and when
    * the client is closed. Rejects with a final error, or with what the block throws while it leads.
    */
-  async lead(name: string, block: Block<unknown>, options: JobOptions = {}): Promise<void> {
-    demand(typeof block === "function", "block must be a function");
-    // A wait without limit outlasts each outage, so only a loss ends a round.
-    for (let losses = 0; ; losses++) {
-      let grant: Grant | undefined;
-      try {
-        grant = await this.#acquire(name, options, "candidate-");
-        return void (await this.#runBlock(grant, block, options));
-      } catch (error) {
-        if (options.signal?.aborted || this.#isClosed) return;
-        if (!grant?.loss) throw error;
-        if (error !== grant.loss) this.#service.settings.warn(`after the loss of ${name}, its leader threw ${error}`);
-      }
-      await new Promise((resolve) => setTimeout(resolve, backoffMs(losses)));
-    }
+  lead(name: string, options: JobOptions | undefined, block: Block<unknown>): Promise<void>;
+  lead(name: string, block: Block<unknown>, options?: JobOptions): Promise<void>;
+  async lead(name: string, first: BlockOrOptions<unknown>, second?: BlockOrOptions<unknown>): Promise<void> {
+    await campaign(this.#work, name, ...sortArguments(first, second));
   }
 
-  /** Rejects waiting calls, aborts the signals of all grants, and frees all locks. Takes 5 s at most. */
-  async close(): Promise<void> {
-    this.#isClosed = true;
-    for (const acquire of this.#acquires) acquire.stop(new ClientClosedError("closed", "the client is closed"));
-    this.#blocks.disable();
-    this.#closing ??= this.#service.session?.close(CLOSE_MAX_MS);
-    await this.#closing;
-    this.#service.leave();
+  /** The present holders of a lock; none if it is free. */
+  async holders(name: string, { signal }: ReadOptions = {}): Promise<Holder[]> {
+    demandName(name);
+    demandSignal(signal, "signal");
+    return (await this.#work.call([signal], (controller) => this.#work.backend.view(name, controller))).holders;
+  }
+
+  /** The present leader, whose `note` is the value that it announces. */
+  async leader(name: string, options?: ReadOptions): Promise<Holder | null> {
+    return (await this.holders(name, options))[0] ?? null;
+  }
+
+  /** The leader now and after each change, until `signal` is aborted or the client is closed. It can skip short terms. */
+  leaders(name: string, { signal }: ReadOptions = {}): AsyncGenerator<Holder | null, void> {
+    demandName(name);
+    demandSignal(signal, "signal");
+    return followLeaders(this.#work, name, signal);
+  }
+
+  /**
+   * Rejects waiting calls, aborts the signals of all grants, and renews the grants until they are released. At its
+   * limit it logs a warning, and leaves the rest to expire. Inside a block, it does not wait for that block.
+   */
+  async close(options?: CloseOptions): Promise<void> {
+    const { timeout = 10_000, signal } = options ?? {};
+    demand(timeout === Infinity || isAtLeast(timeout, 0), "timeout must be a number of milliseconds");
+    demandSignal(signal, "signal");
+    await this.#work.close(timeout, signal);
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
-
-  /** Work that has outlived its block is no longer inside it. */
-  get #outerGrants(): Grant[] {
-    return this.#blocks.getStore()?.filter((grant) => grant.isValid) ?? [];
-  }
-
-  async #acquire(name: string, options: LockOptions, ownerPrefix: string): Promise<Grant> {
-    const outer = this.#outerGrants;
-    // With the owner of the outer grant instead of `under`, concurrent tasks of one block would not exclude each other.
-    const acquire = new Acquire(this.#service, toClaim(name, options, ownerPrefix, outer.at(-1)?.lease));
-    if (this.#isClosed) throw new ClientClosedError("closed", "the client is closed");
-    if (outer.some((grant) => grant.name === name)) {
-      throw new DeadlockError([{ name, waits_for: name, note: this.#service.settings.note }]);
-    }
-    const unsubscribe = options.signal && onAbort(options.signal, () => acquire.stop(options.signal?.reason));
-    this.#acquires.add(acquire);
-    try {
-      return await acquire.run();
-    } finally {
-      this.#acquires.delete(acquire);
-      unsubscribe?.();
-    }
-  }
-
-  async #runBlock<T>(grant: Grant, block: Block<T>, { signal }: JobOptions): Promise<T> {
-    const unsubscribe = signal && onAbort(signal, () => grant.signal.aborted || grant.abort(signal.reason));
-    const work = async () => (grant.isValid ? block(grant) : Promise.reject(grant.loss));
-    try {
-      const value = await within(Infinity, this.#blocks.run([...this.#outerGrants, grant], work));
-      await grant[Symbol.asyncDispose]();
-      return value;
-    } catch (error) {
-      await grant[Symbol.asyncDispose]().catch(() => {});
-      // Functions of Node wrap the reason of their signal in an `AbortError`.
-      throw grant.loss && error instanceof Error && error.cause === grant.loss ? grant.loss : error;
-    } finally {
-      unsubscribe?.();
-    }
-  }
 }
 
-function nullIfHeld(error: unknown): null {
-  if (error instanceof LockHeldError) return null;
-  throw error;
+/** Options can come before or after a block. */
+function sortArguments<T>(first: BlockOrOptions<T>, second: BlockOrOptions<T>): [Block<T>, LockOptions] {
+  const [block, options = {}] = typeof first === "function" ? [first, second] : [second, first];
+  demandBlock(block);
+  demand(typeof options === "object" && options, "options must be an object");
+  return [block as Block<T>, options];
 }

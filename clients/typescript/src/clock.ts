@@ -1,7 +1,11 @@
+import { performance } from "node:perf_hooks";
+
+/** The fake timers of a caller's tests replace the global. */
+const RealDate = Date;
 /** A smaller lead of the wall clock comes from rounding, and from the time between the two readings. */
 const CLOCK_NOISE_MS = 20;
 
-let wallOffsetMs = Date.now() - performance.now();
+let wallOffsetMs = wallNow() - performance.now();
 let suspendedMs = 0;
 
 /**
@@ -10,10 +14,14 @@ let suspendedMs = 0;
  */
 export function now(): number {
   const monotonicMs = performance.now();
-  const stepMs = Date.now() - monotonicMs - wallOffsetMs;
+  const stepMs = wallNow() - monotonicMs - wallOffsetMs;
   wallOffsetMs += stepMs;
   if (stepMs > CLOCK_NOISE_MS) suspendedMs += stepMs;
   return monotonicMs + suspendedMs;
+}
+
+export function wallNow(): number {
+  return RealDate.now();
 }
 
 /** The pause after a failure that follows so many others: 50 ms, doubling up to 1 s. `random` is from 0 to 1. */

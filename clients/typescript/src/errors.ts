@@ -1,4 +1,4 @@
-/** A grant that keeps a request from its lock. */
+/** A grant, as other programs see it. */
 export type Holder = Readonly<{ token: number; session: string | null; note: string | null }>;
 /** One step of a deadlock, as the server reports it: the holder of `name` waits for `waits_for`. */
 export type CycleMember = Readonly<{
@@ -13,7 +13,7 @@ export type Problem = Partial<Record<"code" | "detail" | "reason" | "by" | "why"
 
 /** The base of this package's errors. Wrong arguments and settings are a `TypeError` instead. */
 export class TenureError extends Error {
-  override readonly name = this.constructor.name;
+  override readonly name: string = "TenureError";
   /** The server's `code`, or else `lost`, `released`, `unavailable`, `unknown` or `closed`. */
   readonly code: string;
 
@@ -25,12 +25,15 @@ export class TenureError extends Error {
 
 /** Others still held the lock at the end of the wait. `code` is `held` or `timed_out`. */
 export class LockHeldError extends TenureError {
+  override readonly name: string = "LockHeldError";
   /** Empty if only `atLeast` or a queue keeps the lock unavailable. */
   holders: readonly Holder[] = [];
 }
 
 /** Nested locks would wait for each other. Release the outer ones, and begin again. */
 export class DeadlockError extends TenureError {
+  override readonly name: string = "DeadlockError";
+
   constructor(readonly cycle: readonly CycleMember[]) {
     super("deadlock", `deadlock: ${cycle.map(describeMember).join(", ")}`);
   }
@@ -42,27 +45,57 @@ function describeMember({ name, waits_for, note, owner = "a holder" }: CycleMemb
 
 /** Others can have the lock: stop the work. */
 export class LockLostError extends TenureError {
-  /** `unreachable` if the validity has ended, `closed` after `close()`, or the server's reason, such as `broken`. */
+  override readonly name: string = "LockLostError";
+  /** `unreachable` if the validity has ended, `at_most`, `closed`, or the server's reason, such as `broken`. */
   declare readonly reason: string;
   /** The name of the key of an operator who ended the grant. */
   declare readonly by: string | undefined;
   /** The reason that this operator gave. */
   declare readonly why: string | undefined;
 
-  constructor(name: string, { reason = "unknown", by, why }: Problem) {
-    super("lost", `the lock ${name} is lost: ${reason}${by ? ` (${by}: ${why})` : ""}`);
+  constructor(name: string, { reason = "unknown", by, why }: Problem = {}, cause?: Error) {
+    const message = `the lock ${name} is lost: ${describeReason({ reason, by, why })}`;
+    super("lost", cause ? `${message}: ${cause.message}` : message, cause && { cause });
     Object.assign(this, { reason, by, why });
   }
 }
 
+/**
+ * The work should stop, but keeps its lock until the release. `reason` is `closed` or `recalled`. It extends
+ * `LockLostError`, so that one handler serves all reasons to stop.
+ */
+export class StopRequestedError extends LockLostError {
+  override readonly name: string = "StopRequestedError";
+  /** After a recall: the milliseconds that were left for the release. */
+  readonly within: number | undefined;
+
+  constructor(name: string, request: Problem & { within?: number }) {
+    super(name, request);
+    this.message = `the work under ${name} must stop: ${describeReason(request)}`;
+    this.within = request.within;
+  }
+}
+
+function describeReason({ reason, by, why }: Problem): string {
+  return by ? `${reason} (${by}: ${why})` : `${reason}`;
+}
+
 /** No server has executed the request. `cause` is the last failure. */
-export class UnavailableError extends TenureError {}
+export class UnavailableError extends TenureError {
+  override readonly name: string = "UnavailableError";
+}
 
 /** A server may have executed the request. The client goes on to free the lock in the background. */
-export class OutcomeUnknownError extends TenureError {}
+export class OutcomeUnknownError extends TenureError {
+  override readonly name: string = "OutcomeUnknownError";
+}
 
 /** The client was closed before or during the call. */
-export class ClientClosedError extends TenureError {}
+export class ClientClosedError extends TenureError {
+  override readonly name: string = "ClientClosedError";
+}
 
 /** Any other rejection, such as `unauthenticated`. The message is the server's `detail`. */
-export class RequestError extends TenureError {}
+export class RequestError extends TenureError {
+  override readonly name: string = "RequestError";
+}

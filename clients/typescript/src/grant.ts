@@ -1,129 +1,131 @@
-import { NOTE_BYTES_MAX } from "./arguments.js";
-import { LockLostError, OutcomeUnknownError, type Problem, TenureError } from "./errors.js";
-import { toError } from "./reply.js";
-import type { Session } from "./session.js";
-import { Task, within } from "./task.js";
+import { demand, demandSignal, isAtLeast } from "./arguments.js";
+import { LockLostError } from "./errors.js";
+import type { Holding } from "./holding.js";
+import { type LockToken, tokensOf } from "./wire.js";
 
-/** Short, because the release waits for it. */
-const SET_NOTE_MAX_MS = 2000;
-
-/** A lock that was acquired. Release it in any case, also after a loss. */
-export class Grant implements AsyncDisposable {
+/** A lock that was acquired, or several. Release it in any case, also after a loss. */
+export interface Grant extends AsyncDisposable {
+  /** Of several locks, the first. */
   readonly name: string;
-  /** The fencing token: each later grant of the lock has a higher one. */
+  /** The fencing token of `name`: each later grant of the lock has a higher one. */
   readonly token: number;
-  readonly #lease: string;
-  readonly #session: Session;
-  #controller: AbortController | undefined;
-  #loss: LockLostError | undefined;
-  #release: Promise<void> | undefined;
-
-  /** @internal */
-  constructor(name: string, token: number, lease: string, session: Session) {
-    this.name = name;
-    this.token = token;
-    this.#lease = lease;
-    this.#session = session;
-    session.grants.add(this);
-  }
-
+  /** The token of each lock, by its name. */
+  readonly tokens: Readonly<Record<string, number>>;
+  /** Milliseconds from the call to the grant. */
+  readonly waited: number;
   /** False once the lock is lost or released. It reads the clock, and sends no request. */
-  get isValid(): boolean {
-    return this.#session.grants.has(this) && this.#session.check();
-  }
-
+  readonly isValid: boolean;
   /** The loss, if the lock was lost. It reads the clock. */
-  get loss(): LockLostError | undefined {
-    return this.isValid ? undefined : this.#loss;
-  }
-
+  readonly loss: LockLostError | undefined;
   /**
-   * Aborted when the lock is lost, with a `LockLostError`, or released. `aborted`, `reason` and `throwIfAborted()` read
-   * the clock, so they are right after a blocked event loop, too.
+   * Aborted when the work must stop, with a `LockLostError`, and at the release. `aborted`, `reason` and
+   * `throwIfAborted()` read the clock, so they are right in a blocked event loop, too.
    */
-  get signal(): AbortSignal {
-    this.#controller ??= createController(() => this.isValid);
-    if (!this.isValid) this.abort();
-    return this.#controller.signal;
-  }
-
-  /** @internal A getter, so that logs of a grant do not show it. */
-  get lease(): string {
-    return this.#lease;
-  }
-
+  readonly signal: AbortSignal;
+  /** Like `signal`, but a release does not abort it. */
+  readonly stopSignal: AbortSignal;
   /**
-   * Frees the lock. A second call does nothing but wait for the first.
+   * Frees the lock. A second call does nothing but wait for the first. `signal` ends only the wait for the response.
    * @throws {LockLostError} if the lock was lost before.
    * @throws {OutcomeUnknownError} after `connectTimeout` without a response. The release continues in the background.
    */
-  release(): Promise<void> {
-    if (this.#release) return this.#release.catch(() => {});
-    this.#release = this.#free();
-    this.abort();
-    return this.#release;
-  }
-
+  release(options?: { signal?: AbortSignal }): Promise<void>;
+  /**
+   * Ends this grant without freeing the lock. Another process passes the result to `resume` within `goodFor`
+   * milliseconds (60,000). The result is as secret as a key.
+   */
+  handOver(options?: { goodFor?: number }): Promise<string>;
   /** Like `release`, but only logs that a release is unconfirmed: the work before it was done under the lock. */
+  [Symbol.asyncDispose](): Promise<void>;
+}
+
+const dropped = new FinalizationRegistry<Holding>(({ isReleased, name, issuer }) => {
+  if (!isReleased) issuer.settings.warn(`the grant of ${name} was dropped without a release; only atMost can free it`);
+});
+
+/** @internal What a caller gets of a holding. Its logs show no lease. */
+export class PublicGrant implements Grant {
+  readonly name: string;
+  readonly token: number;
+  readonly tokens: Readonly<Record<string, number>>;
+  readonly waited: number;
+  readonly #holding: Holding;
+
+  constructor(holding: Holding) {
+    this.name = holding.name;
+    this.tokens = byName(holding.locks);
+    this.token = this.tokens[this.name] as number;
+    this.waited = holding.waitedMs;
+    this.#holding = holding;
+  }
+
+  static holdingOf(grant: Grant): Holding {
+    demand(grant instanceof PublicGrant, "under must be a grant or null");
+    return grant.#holding;
+  }
+
+  get isValid(): boolean {
+    return this.#holding.isValid;
+  }
+
+  get loss(): LockLostError | undefined {
+    return this.#holding.loss;
+  }
+
+  get signal(): AbortSignal {
+    return this.#holding.signal;
+  }
+
+  get stopSignal(): AbortSignal {
+    return this.#holding.stopSignal;
+  }
+
+  async release(options?: { signal?: AbortSignal }): Promise<void> {
+    demandSignal(options?.signal, "signal");
+    await this.#holding.release(options?.signal);
+  }
+
+  async handOver({ goodFor = 60_000 } = {}): Promise<string> {
+    demand(isAtLeast(goodFor, 100), "goodFor must be at least 100 milliseconds");
+    const granted = await this.#holding.handOver(goodFor);
+    // The clients for Python and Rust read and write the same text.
+    return JSON.stringify({ name: this.name, tokens: byName(tokensOf(granted)), lease: granted.lease });
+  }
+
   [Symbol.asyncDispose](): Promise<void> {
-    return this.release().catch((error) => {
-      if (error instanceof LockLostError) throw error;
-      this.#session.servers.settings.warn(error.message);
-    });
-  }
-
-  /** @internal Shortens a long note. Also tries after a loss, as the server may still have the grant. Never rejects. */
-  async tryToSetNote(note: string, limitMs = SET_NOTE_MAX_MS): Promise<void> {
-    if (this.#session.ending) return;
-    const { read } = new TextEncoder().encodeInto(note, new Uint8Array(NOTE_BYTES_MAX));
-    const [task, { servers, noteGate }] = [new Task(), this.#session];
-    const body = { lease: this.#lease, note: note.slice(0, read) };
-    const renewed = noteGate.enter(task).then(() => servers.call(task, "renew", body));
-    await within<unknown>(limitMs, renewed, async () => task.stop(undefined)).catch(() => {});
-    noteGate.leave(task);
-  }
-
-  /** @internal The note that it gets if the client is closed before the release. */
-  setClosingNote(note: string): void {
-    if (!this.#release) this.#session.closingNotes.set(this, note);
-  }
-
-  /** @internal The first loss counts, and none after the release. */
-  lose(loss: Problem): void {
-    if (!this.#session.grants.delete(this)) return;
-    this.#loss = new LockLostError(this.name, loss);
-    this.abort();
-    if (loss.reason !== "closed") this.#session.servers.settings.warn(this.#loss.message);
-  }
-
-  /** @internal Aborts the signal, if there is one. That alone does not end the grant. */
-  abort(reason?: unknown): void {
-    this.#controller?.abort(reason ?? this.#loss ?? new TenureError("released", `the lock ${this.name} was released`));
-  }
-
-  async #free(): Promise<void> {
-    const { loss } = this;
-    this.#session.grants.delete(this);
-    this.#session.closingNotes.delete(this);
-    // By lease, because the server then reports a loss. It may also still have a grant that counts as lost here.
-    const released = this.#session.release("release", { lease: this.#lease });
-    if (loss) throw loss;
-    const giveUp = () => Promise.reject(new OutcomeUnknownError("unknown", `${this.name} may not be released`));
-    const reply = await within(this.#session.servers.settings.connectTimeout, released, giveUp);
-    if (reply?.status === 410) this.#loss = new LockLostError(this.name, reply);
-    if (reply && reply.status >= 300) throw this.#loss ?? toError(reply);
+    return releaseAfterWork(this.#holding);
   }
 }
 
-/** A controller whose signal calls `update` before it tells its state. */
-function createController(update: () => void): AbortController {
-  const controller = new AbortController();
-  for (const property of ["aborted", "reason", "throwIfAborted"]) {
-    const get = () => {
-      update();
-      return Reflect.get(AbortSignal.prototype, property, controller.signal);
-    };
-    Object.defineProperty(controller.signal, property, { get });
+/** @internal Rejects only with a loss. */
+export async function releaseAfterWork(holding: Holding, signal?: AbortSignal): Promise<void> {
+  try {
+    await holding.release(signal);
+  } catch (error) {
+    if (holding.loss && error instanceof LockLostError) throw error;
+    if (!signal?.aborted) holding.issuer.settings.warn((error as Error).message);
   }
-  return controller;
+}
+
+/** @internal */
+export function parseHandle(handle: string): { names: string[]; lease: string } {
+  try {
+    const { name, tokens, lease } = JSON.parse(handle);
+    if (typeof lease === "string") return { names: [name, ...Object.keys(tokens)], lease };
+  } catch {
+    // The error of the parser could show the lease.
+  }
+  throw new TypeError("handle must be the result of handOver");
+}
+
+/** @internal A grant without a block, which is reported if its caller drops it. */
+export function toWatchedGrant(holding: Holding): Grant {
+  const grant = new PublicGrant(holding);
+  dropped.register(grant, holding, holding);
+  void holding.finished.then(() => dropped.unregister(holding));
+  return grant;
+}
+
+function byName(locks: LockToken[]): Record<string, number> {
+  return Object.fromEntries(locks.map(({ name, token }) => [name, token]));
 }

@@ -1,140 +1,272 @@
-import { setImmediate } from "node:timers/promises";
-import type { Acquire } from "./acquire.js";
-import { backoffMs, now } from "./clock.js";
+import { randomUUID } from "node:crypto";
+import { type Claim, NOTE_BYTES_MAX } from "./arguments.js";
+import { now } from "./clock.js";
+import { Dispatcher } from "./dispatcher.js";
 import type { Problem } from "./errors.js";
-import type { Grant } from "./grant.js";
-import { isFinalForRelease, type Opened, type Reply } from "./reply.js";
-import type { Servers } from "./servers.js";
-import { Gate, Task, within } from "./task.js";
+import { Holding, type Issuer } from "./holding.js";
+import { KeepAlives, type Renewal, TICK_MAX_MS } from "./keep-alives.js";
+import { NewsReader } from "./news.js";
+import { NoticeRouter } from "./notices.js";
+import { Pool, type RequestKind } from "./pool.js";
+import type { LockRequest } from "./request.js";
+import { retryDelayMs, type Servers } from "./servers.js";
+import type { Settings } from "./settings.js";
+import { receiveReports, ThreadTask } from "./thread.js";
+import { after, type Cancel, detach, hasForegroundWork, inForeground, pause, within } from "./waiting.js";
+import {
+  type Call,
+  calls,
+  type Granted,
+  type Notices,
+  type Opened,
+  type Rejection,
+  type Reply,
+  toCause,
+} from "./wire.js";
 
-/** Subtracted from the validity, for stopping the work. */
-const STOPPING_MS = 100;
-/** Timers stop while the machine is suspended, so a longer one would report a loss late. */
-const TICK_MAX_MS = 1000;
-const KEEP_ALIVE_LATE_MS = 1000;
-const EXIT_MAX_MS = 1000;
-const CLOSING_NOTES_MAX_MS = 1000;
+/** How late the event loop may be before the thread acts for it. */
+const THREAD_DELAY_MAX_MS = 500;
+/** Short, because the release waits for it. */
+const SET_NOTE_MAX_MS = 2000;
+const UNUSED_END_MAX_MS = 1000;
+/** A session without grants and requests ends after so many ticks, because its client may never be closed. */
+const UNUSED_TICKS_MAX = 60;
+/** In Bun and Deno, an open request can keep the process alive. */
+const CAN_UNREF_REQUESTS = !process.versions.bun && !process.versions.deno;
 
-/** The sessions that have not ended. A client stays open at exit, because other listeners may still take locks. */
-const sessions = new Set<Session>();
-process.on("beforeExit", () => {
-  for (const session of sessions) if (session.acquires.size === 0) void session.close(EXIT_MAX_MS);
-});
+const openSessions = new Set<Session>();
 
-/** A session at the server: its keep-alives, its validity and its releases. */
-export class Session {
-  readonly grants = new Set<Grant>();
-  readonly acquires = new Set<Acquire>();
-  /** The outcomes of the open runs. Without them, the server would show the runs of a closed client as finished. */
-  readonly closingNotes = new Map<Grant, string>();
-  readonly noteGate = new Gate(16);
+/** Grants stay: other listeners, timers without a reference and child processes can still work under them. */
+function endUnusedSessions(): void {
+  for (const session of openSessions) void inForeground(session.endIfUnused());
+}
+
+/** A session at the server: its validity, and the grants and requests that depend on it. */
+export class Session implements Issuer {
   readonly servers: Servers;
+  readonly settings: Settings;
   readonly opened: Opened;
-  /** Why the session has ended. */
+  /** By their owners. */
+  readonly requests = new Map<string, LockRequest>();
+  readonly pool = new Pool();
+  readonly dispatcher = new Dispatcher(this);
+  readonly news: NewsReader;
+  /** Why this client no longer renews it. */
   ending: Problem | undefined;
-  /** Apart, so that a release does not wait behind many cancellations. */
-  readonly #gates = { release: new Gate(16), cancel: new Gate(8) };
+  readonly #holdings = new Map<Holding, ThreadTask | undefined>();
+  readonly #notices = new NoticeRouter();
+  readonly #keepAlives: KeepAlives;
+  readonly #thread: ThreadTask | undefined;
+  #isAbandoned = false;
   #validUntil = 0;
-  #keepAliveAt = 0;
-  /** The latest keep-alive, until it has failed or any has succeeded. */
-  #awaited: { moves: number } | undefined;
-  #failures = 0;
-  #timer: NodeJS.Timeout | undefined;
+  /** Why keep-alives have failed since the last success. */
+  #failure: Error | undefined;
+  #lastNumber = 0;
+  #unusedTicks = 0;
+  #cancelTick: Cancel | undefined;
 
-  constructor(servers: Servers, opened: Opened, sentAt: number) {
+  constructor(servers: Servers, settings: Settings, opened: Opened, sentAt: number) {
     this.servers = servers;
+    this.settings = settings;
     this.opened = opened;
-    sessions.add(this);
-    this.#renew(opened, sentAt);
+    this.news = new NewsReader(this);
+    const onRenewal = (renewal: Renewal) => this.#applyRenewal(renewal);
+    if (settings.renewInThread) this.#thread = new ThreadTask(settings.warn, onRenewal);
+    this.#keepAlives = new KeepAlives(servers, opened, {
+      onRenewal,
+      onScheduled: (dueAt) =>
+        this.#thread?.assign({ startAt: dueAt + this.#threadDelayMs, opened, access: servers.transferable }),
+      // A socket that is connecting keeps the process alive, so the attempts of an idle client must not overlap for ever.
+      isUrgent: () => this.check() || this.requests.size > 0,
+    });
+    if (openSessions.add(this).size === 1) process.on("beforeExit", endUnusedSessions);
+    this.#extend(sentAt, opened.valid_for);
+    this.#keepAlives.schedule(sentAt + (opened.ttl * 1000) / 3);
     this.#tick();
   }
 
   /** Reads the clock, and returns whether the session is valid. If not, its grants are lost. */
   check(): boolean {
-    if (!this.ending && now() < this.#validUntil) return true;
-    for (const grant of this.grants) grant.lose(this.ending ?? { reason: "unreachable" });
-    return false;
+    // While reports are being received, a later one may still extend the validity.
+    return receiveReports() ? this.#checkAt(now()) : !this.ending;
   }
 
-  /** Ends the session in this client only. */
-  end(ending: Problem): void {
-    this.ending ??= ending;
-    sessions.delete(this);
-    this.#tick();
-    for (const acquire of this.acquires) acquire.wake();
+  nextNumber(): number {
+    this.#unusedTicks = 0;
+    return ++this.#lastNumber;
   }
 
-  /** Ends the grants, and then the session at the server. After the limit, that is left to the TTL. */
-  async close(limitMs: number): Promise<void> {
-    const deadline = now() + limitMs;
-    // A block may have returned whose promise has not settled yet.
-    if (this.closingNotes.size > 0) await setImmediate();
-    if (this.ending) return;
-    const notes = [...this.closingNotes].map(([grant, note]) => grant.tryToSetNote(note, CLOSING_NOTES_MAX_MS));
-    this.end({ reason: "closed" });
-    if (notes.length > 0) await Promise.all(notes);
-    const task = new Task();
-    const ended = this.servers.call(task, `sessions/${this.opened.id}/end`, { session: this.opened.session });
-    await within<unknown>(Math.max(deadline - now(), 1), ended, async () => task.stop(this.ending)).catch(() => {});
+  register(request: LockRequest): void {
+    this.requests.set(request.owner, request);
+    if (!this.ending) this.news.start();
   }
 
-  /** Repeats a release until the server has responded. Has no reply if the session ends first. Never rejects. */
-  async release(kind: "release" | "cancel", body: object): Promise<Reply | undefined> {
-    const task = new Task();
-    const gate = this.#gates[kind];
-    if (!gate.tryEnter(task)) await gate.enter(task);
-    try {
-      for (let failures = 0; !this.ending; failures++) {
-        const reply = await this.servers.send(task, "release", body);
-        if (typeof reply === "object" && isFinalForRelease(reply) && !this.ending) return reply;
-        if (reply !== "interrupted") await task.until(() => false, backoffMs(failures));
-      }
-    } finally {
-      gate.leave(task);
+  unregister(request: LockRequest): void {
+    this.requests.delete(request.owner);
+    this.dispatcher.withdraw(request);
+  }
+
+  /** Makes all waiting requests ask the server again. */
+  wakeRequests(): void {
+    for (const request of this.requests.values()) request.news.put("changed");
+  }
+
+  /** Returns nothing for a grant that is over when it arrives. */
+  admit(granted: Granted, claim: Claim): Holding | undefined {
+    if (!this.check() || this.#notices.isLost(granted)) return undefined;
+    const holding = new Holding(granted, claim, this);
+    let release: ThreadTask | undefined;
+    if (this.#thread && holding.releaseAt < Infinity) {
+      release = new ThreadTask(this.settings.warn);
+      release.assign({
+        startAt: holding.releaseAt + this.#threadDelayMs,
+        lease: holding.lease,
+        sessionTask: this.#thread.id,
+      });
     }
+    this.#holdings.set(holding, release);
+    this.#notices.subscribe(holding);
+    return holding;
+  }
+
+  applyNotices(notices: Notices): void {
+    this.#notices.publish(notices);
+  }
+
+  noteRejection(rejection: Rejection): void {
+    if (rejection.code === "session_ended") this.#stop({ ...rejection, reason: rejection.code });
+  }
+
+  async release(holding: Holding): Promise<Rejection | undefined> {
+    const threadTask = this.#holdings.get(holding);
+    this.#holdings.delete(holding);
+    this.#notices.unsubscribe(holding);
+    const giveUpAt = now() + this.settings.connectTimeout;
+    const isWanted = () => !this.ending || (this.#isAbandoned && now() < giveUpAt);
+    // By lease, because the server then reports a loss. It may also still have a grant that counts as lost here.
+    const reply = await this.#repeat("release", calls.release({ lease: holding.lease }), isWanted);
+    threadTask?.withdraw();
+    if (this.#isAbandoned) this.servers.disconnect();
+    return reply?.kind === "rejected" && this.ending?.reason !== "closed" ? reply.rejection : undefined;
+  }
+
+  cancel(request_id: string, names: string[]): void {
+    void this.#repeat("cancel", calls.release({ session: this.opened.session, request_id, names }), () => !this.ending);
+  }
+
+  async setNote({ lease }: Holding, note: string): Promise<void> {
+    const { read } = new TextEncoder().encodeInto(note, new Uint8Array(NOTE_BYTES_MAX));
+    if (!this.ending || this.#isAbandoned)
+      await this.#repeatFor(SET_NOTE_MAX_MS, calls.setNote(lease, note.slice(0, read)));
+  }
+
+  handOver({ name, lease }: Holding, ttlMs: number): Promise<Reply<Granted> | undefined> {
+    const call = calls.handOver(name, { lease, ttl: ttlMs / 1000, request_id: randomUUID() });
+    return this.#repeatFor(this.settings.connectTimeout, call);
+  }
+
+  /** Ends the session at the server. After the limit, that is left to the TTL. */
+  async end(limitMs: number): Promise<void> {
+    if (this.ending) return;
+    this.#stop({ reason: "closed" });
+    await this.#repeatFor(limitMs, calls.end(this.opened));
+    this.servers.disconnect();
+  }
+
+  async endIfUnused(): Promise<void> {
+    if (this.#isUnused) await this.end(UNUSED_END_MAX_MS);
+  }
+
+  /** Stops renewing, and leaves the grants to their release or the TTL. */
+  abandon(): void {
+    if (this.ending) return;
+    this.#isAbandoned = true;
+    this.#stop({ reason: "closed" });
+  }
+
+  get #isUnused(): boolean {
+    return this.#holdings.size === 0 && this.requests.size === 0;
+  }
+
+  get #threadDelayMs(): number {
+    return Math.min(THREAD_DELAY_MAX_MS, (this.opened.ttl * 1000) / 16);
+  }
+
+  #stop(ending: Problem): void {
+    if (this.ending) return;
+    this.ending = ending;
+    openSessions.delete(this);
+    if (openSessions.size === 0) process.off("beforeExit", endUnusedSessions);
+    this.#cancelTick?.();
+    this.#keepAlives.stop();
+    this.#thread?.withdraw();
+    this.news.stop();
+    for (const holding of this.#holdings.keys()) holding.lose(ending);
+    this.wakeRequests();
+    for (const request of this.requests.values()) request.replies.put("changed");
   }
 
   #tick(): void {
     const isValid = this.check();
-    clearTimeout(this.#timer);
+    this.#unusedTicks = this.#isUnused ? this.#unusedTicks + 1 : 0;
+    if (this.#unusedTicks > UNUSED_TICKS_MAX) void this.endIfUnused();
     if (this.ending) return;
-    // A socket that is connecting keeps the process alive, so the attempts of an idle client must not overlap for ever.
-    const maySend = isValid || this.acquires.size > 0 || !this.#awaited;
-    if (maySend && now() >= this.#keepAliveAt) void this.#keepAlive();
-    const wakeAt = Math.min(maySend ? this.#keepAliveAt : Infinity, isValid ? this.#validUntil : Infinity);
-    this.#timer = setTimeout(() => this.#tick(), Math.min(Math.max(wakeAt - now(), 1), TICK_MAX_MS)).unref();
+    if (hasForegroundWork() || (isValid && CAN_UNREF_REQUESTS)) this.news.start();
+    else this.news.stop();
+    this.#cancelTick?.();
+    this.#cancelTick = after(Math.min(isValid ? this.#validUntil - now() : Infinity, TICK_MAX_MS), () => this.#tick());
   }
 
-  async #keepAlive(): Promise<void> {
-    if (this.#awaited) this.servers.move(this.#awaited.moves, "a keep-alive is late");
-    const attempt = { moves: this.servers.moves, sentAt: now() };
-    const { id, session, ttl } = this.opened;
-    this.#awaited = attempt;
-    this.#keepAliveAt = attempt.sentAt + Math.min(KEEP_ALIVE_LATE_MS, (ttl * 1000) / 6);
-    const outcome = await this.servers.send(new Task(), `sessions/${id}/keepalive`, { session });
-    const reply = typeof outcome === "object" ? outcome : undefined;
-    if (reply?.code === "session_ended") this.end({ ...reply, reason: reply.code });
-    else if (reply?.valid_for) this.#renew(reply, attempt.sentAt);
-    else if (this.#awaited === attempt) {
-      this.#awaited = undefined;
-      this.#keepAliveAt = now() + (outcome === "interrupted" ? 0 : backoffMs(this.#failures++));
-    }
-    this.#tick();
+  #checkAt(time: number): boolean {
+    if (this.ending) return false;
+    if (time < this.#validUntil) return true;
+    const cause =
+      this.#failure ??
+      this.servers.outage ??
+      new Error("no keep-alive in time; the process may have been paused or blocked");
+    for (const holding of this.#holdings.keys()) holding.lose({ reason: "unreachable" }, cause);
+    return false;
   }
 
-  #renew({ valid_for = 0, lost = [] }: Partial<Reply>, sentAt: number): void {
-    for (const loss of lost) {
-      for (const grant of this.grants) if (grant.name === loss.name && grant.token === loss.token) grant.lose(loss);
-      for (const { claim, lostTokens } of this.acquires) if (claim.name === loss.name) lostTokens.push(loss.token);
+  #applyRenewal({ outcome, sentAt, receivedAt }: Renewal): void {
+    receiveReports();
+    if (outcome.kind === "failed") {
+      this.#failure = outcome.error;
+    } else if (outcome.kind === "rejected") {
+      this.#failure = toCause(outcome.rejection);
+      this.noteRejection(outcome.rejection);
+    } else {
+      this.applyNotices(outcome.body);
+      // Before the validity grows: what has expired in the meantime stays lost.
+      const wasValid = this.#checkAt(receivedAt);
+      this.#failure = undefined;
+      this.#extend(sentAt, outcome.body.valid_for);
+      if (wasValid) return;
+      this.wakeRequests();
+      detach(() => this.#tick());
     }
-    // Before the validity grows: what has expired in the meantime stays lost.
-    const wasValid = this.check();
-    const validUntil = sentAt + valid_for * 1000 - STOPPING_MS;
-    if (validUntil <= this.#validUntil) return;
-    this.#validUntil = validUntil;
-    this.#keepAliveAt = sentAt + (this.opened.ttl * 1000) / 3;
-    this.#awaited = undefined;
-    this.#failures = 0;
-    if (!wasValid) for (const acquire of this.acquires) acquire.wake();
+  }
+
+  #extend(sentAt: number, validForSeconds: number): void {
+    const graceMs = Math.min(this.settings.grace, (this.opened.ttl * 1000) / 2);
+    this.#validUntil = Math.max(this.#validUntil, sentAt + validForSeconds * 1000 - graceMs);
+  }
+
+  #repeatFor<T>(limitMs: number, call: Call<T>): Promise<Reply<T> | undefined> {
+    const giveUpAt = now() + limitMs;
+    return within(
+      limitMs,
+      this.#repeat("release", call, () => now() < giveUpAt),
+    );
+  }
+
+  /** Also repeats after 401 and 429. */
+  async #repeat<T>(kind: RequestKind, call: Call<T>, isWanted: () => boolean): Promise<Reply<T> | undefined> {
+    for (let failures = 0; ; failures++) {
+      const outcome = await this.pool.run(kind, async () => (isWanted() ? this.servers.send(call) : undefined));
+      if (!outcome || outcome.kind === "done") return outcome;
+      if (outcome.kind === "rejected" && ![401, 429].includes(outcome.rejection.status)) return outcome;
+      await pause(retryDelayMs(outcome.kind === "failed" ? outcome : {}, failures));
+    }
   }
 }

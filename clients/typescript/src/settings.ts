@@ -1,8 +1,12 @@
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync } from "node:fs";
+import type { Agent } from "node:http";
 import { homedir, hostname } from "node:os";
 import { basename } from "node:path";
-import { type ConnectionOptions, createSecureContext } from "node:tls";
-import { demand, isAtLeast } from "./arguments.js";
+import type { ConnectionOptions } from "node:tls";
+import { demand, demandLockDelay, isAtLeast } from "./arguments.js";
+import { readKey, readTls, type Secrets } from "./credentials.js";
+import { checkHeaders, type HeaderFunction, type HeaderValues, parseHeaders } from "./headers.js";
+import { chooseProxy } from "./proxy.js";
 
 /** Options override the variables of the environment. Durations are milliseconds. */
 export interface ClientOptions {
@@ -12,10 +16,23 @@ export interface ClientOptions {
   apiKey?: string;
   /** Options of `tls.connect`. `ca`, `cert` and `key` replace `TENURE_CA`, `TENURE_CERT` and `TENURE_KEY`. */
   tls?: ConnectionOptions;
-  /** Extra headers of each request. Default: `TENURE_HEADERS`. */
-  headers?: Readonly<Record<string, string>>;
+  /** Extra headers of each request. A function is called for each request. Default: `TENURE_HEADERS`. */
+  headers?: HeaderValues | HeaderFunction;
+  /** A forward proxy, `http://user:password@host:port`. Default: `TENURE_PROXY`. */
+  proxy?: string;
+  /** Makes all connections, in place of `proxy`. It must allow 32 sockets. */
+  agent?: Agent;
   /**
-   * How long failed requests are repeated after the end of a wait. 0 counts as 1,000, because the first attempt needs
+   * Whether a worker thread renews the locks while the event loop is blocked. A thread cannot use `agent`, nor functions
+   * or a `secureContext` in `tls`. With those the default is false, and true makes the thread connect without them.
+   */
+  renewInThread?: boolean;
+  /** How long before the end of its validity a lock counts as lost. Default: a quarter of the TTL, at most 5,000. */
+  grace?: number;
+  /** The default of the option `lockDelay` of each lock. */
+  lockDelay?: number;
+  /**
+   * How long a call that does not wait repeats failed requests. 0 counts as 1,000, because the first attempt needs
    * time, too. Default: `TENURE_CONNECT_TIMEOUT`, or 10,000.
    */
   connectTimeout?: number;
@@ -25,30 +42,73 @@ export interface ClientOptions {
   logger?: { warn(message: string): void };
 }
 
-export type Settings = ReturnType<typeof readSettings>;
+export type Address = { url: string; proxy: string | undefined };
+export type Warn = (message: string) => void;
+
+/** What is needed to send requests. */
+export interface Access {
+  addresses: Address[];
+  secrets: Secrets;
+  headers: HeaderValues | HeaderFunction;
+  agent?: Agent;
+}
+
+export interface Settings {
+  access: Access;
+  connectTimeout: number;
+  sessionTtl: number;
+  grace: number;
+  lockDelay: number;
+  renewInThread: boolean;
+  note: string;
+  warn: Warn;
+}
+
 /** Returns the value of `TENURE_<name>`, unless that is empty. */
 type Variables = (name: string) => string | undefined;
 
 const UNIT_MS: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000 };
-const OWN_HEADER = /^(host|authorization|connection|content-length|content-type|transfer-encoding):/i;
+/** With fewer, keep-alives could wait behind other requests. */
+const AGENT_SOCKETS_MIN = 32;
 
 /** Reads the files that the settings name. Throws a `TypeError` that names the setting and shows no secret. */
-export function readSettings(options: ClientOptions, environment: NodeJS.ProcessEnv) {
+export function readSettings(options: ClientOptions, environment: NodeJS.ProcessEnv): Settings {
   const variable: Variables = (name) => environment[`TENURE_${name}`]?.trim() || undefined;
   demand(typeof options === "object" && options, "options must be an object such as { url }");
-  demand(!variable("PROXY"), "TENURE_PROXY is not supported: this client connects directly");
   const { sessionTtl = 15_000, connectTimeout = parseMs(variable("CONNECT_TIMEOUT") ?? "10") } = options;
+  const { agent, tls = {}, grace = Math.min(sessionTtl / 4, 5000), lockDelay = 0 } = options;
+  const { renewInThread = !agent && Object.entries(tls).every(isTransferable) } = options;
   demand(isAtLeast(sessionTtl, 1000), "sessionTtl must be at least 1000 milliseconds");
   demand(isAtLeast(connectTimeout, 0), "connectTimeout must be milliseconds; TENURE_CONNECT_TIMEOUT is like 10 or 30s");
+  demand(isAtLeast(grace, 0) && grace <= sessionTtl / 2, "grace must be from 0 to half of sessionTtl");
+  demand(typeof renewInThread === "boolean", "renewInThread must be a boolean");
+  demandLockDelay(lockDelay);
+  const sockets = Math.min(agent?.maxSockets ?? Infinity, agent?.maxTotalSockets ?? Infinity);
+  demand(
+    !agent || (typeof agent === "object" && sockets >= AGENT_SOCKETS_MIN),
+    `agent must be an http.Agent that allows ${AGENT_SOCKETS_MIN} sockets`,
+  );
+
   const urls = `${options.url || (variable("URL") ?? "http://127.0.0.1:7420")}`.split(",").map(parseUrl);
-  const headers = encodeHeaders(options, variable, options.apiKey || variable("API_KEY") || readKey(variable, urls));
-  const tls = urls.some((url) => url.protocol === "https:") ? readTls(options.tls, variable) : {};
+  const proxy = options.proxy ?? variable("PROXY");
+  const headers = options.headers ?? parseHeaders(variable("HEADERS") ?? "");
+  const access = {
+    addresses: urls.map((url) => ({ url: url.href, proxy: chooseProxy(url, proxy, environment) })),
+    secrets: readSecrets(options, variable, urls),
+    headers: typeof headers === "function" ? headers : checkHeaders(headers),
+    agent,
+  };
   const log = async (message: string) => (options.logger ?? console).warn(`tenure: ${message}`);
   // A logger that fails, at once or later, must not stop keep-alives.
   const warn = (message: string) => void log(message).catch(() => {});
   const user = environment.USER ?? environment.LOGNAME ?? environment.USERNAME ?? process.getuid?.();
   const note = `${user}@${hostname()}:${process.pid} ${basename(process.argv[1] ?? "node")}`;
-  return { urls, headers, tls, connectTimeout: connectTimeout || 1000, sessionTtl, note, warn };
+  return { access, connectTimeout: connectTimeout || 1000, sessionTtl, grace, lockDelay, renewInThread, note, warn };
+}
+
+/** Whether an option of TLS can be passed to another thread. */
+export function isTransferable([name, value]: [string, unknown]): boolean {
+  return name !== "secureContext" && typeof value !== "function";
 }
 
 function parseUrl(text: string): URL {
@@ -67,49 +127,19 @@ function parseMs(text: string): number {
   return parts.reduce((sum, [, number, unit]) => sum + Number(number) * Number(UNIT_MS[unit || "s"]), 0);
 }
 
-function encodeHeaders({ headers }: ClientOptions, variable: Variables, key: string | undefined): string {
-  const given = headers ? Object.entries(headers).map((pair) => pair.join(": ")) : variable("HEADERS")?.split("\n");
-  const lines = (given ?? []).map((line) => line.trim()).filter(Boolean);
-  for (const line of lines) {
-    demand(/^[\w!#$%&'*+.^`|~-]+:[\t -~]*$/.test(line), "headers (TENURE_HEADERS) must be `Name: value` in ASCII");
-    demand(!OWN_HEADER.test(line), `headers (TENURE_HEADERS): the client sets ${line.split(":")[0]} itself`);
-  }
-  demand(/^[ -~]*$/.test(`${key}`.trim()), "apiKey (TENURE_API_KEY) must be printable ASCII");
-  if (key) lines.push(`Authorization: Bearer ${key}`.trim());
-  return [...lines, "Content-Type: application/json"].join("\r\n");
-}
-
-function readKey(variable: Variables, urls: URL[]): string | undefined {
+function readSecrets(options: ClientOptions, variable: Variables, urls: URL[]): Secrets {
+  const path = (name: string) => variable(name)?.replace(/^~(?=\/|$)/, homedir);
   const isLoopback = urls.every((url) => /^(localhost|127(\.\d+){3}|\[::1\])$/.test(url.hostname));
-  const local = expandHome(`${variable("DATA") ?? "tenure-data"}/api-key`);
-  const path = variable("API_KEY_FILE") ?? (isLoopback && existsSync(local) ? local : undefined);
-  // `trim` also removes a byte order mark.
-  const key = readFile("TENURE_API_KEY_FILE", path)?.trim();
-  demand(key !== "", "TENURE_API_KEY_FILE: the file is empty");
-  return key?.split(/[\r\n]/)[0];
-}
+  const localFile = `${path("DATA") ?? "tenure-data"}/api-key`;
+  const givenKey = options.apiKey ? `${options.apiKey}`.trim() : variable("API_KEY");
+  demand(/^[ -~]*$/.test(givenKey ?? ""), "apiKey (TENURE_API_KEY) must be printable ASCII");
+  const defaultFile = isLoopback && existsSync(localFile) ? localFile : undefined;
+  const keyFile = givenKey ? undefined : (path("API_KEY_FILE") ?? defaultFile);
+  const key = keyFile ? readKey(keyFile) : givenKey;
+  if (urls.every((url) => url.protocol === "http:")) return { key, keyFile, tls: {}, tlsFiles: {} };
 
-function readTls(options: ConnectionOptions | undefined, variable: Variables): ConnectionOptions {
-  const read = (name: string) => readFile(`TENURE_${name}`, variable(name));
-  const { ca = read("CA"), cert = read("CERT"), key = read("KEY") } = options ?? {};
-  demand(typeof ca !== "string" || ca.includes("CERTIFICATE-----"), "tls.ca (TENURE_CA) has no certificate in PEM");
-  demand(!cert === !key, "tls.cert and tls.key (TENURE_CERT, TENURE_KEY) must be set together");
-  try {
-    return { secureContext: createSecureContext({ ...options, ca, cert, key }), ...options };
-  } catch (cause) {
-    throw new TypeError(`tls (TENURE_CERT, TENURE_KEY) is invalid: ${cause}`, { cause });
-  }
-}
-
-function readFile(variable: string, path: string | undefined): string | undefined {
-  try {
-    return path && readFileSync(expandHome(path), "utf8");
-  } catch (error) {
-    // Without the path, which can be a key in the wrong variable.
-    throw new TypeError(`${variable}: cannot read the file: ${(error as NodeJS.ErrnoException).code}`);
-  }
-}
-
-function expandHome(path: string): string {
-  return path.replace(/^~(?=\/|$)/, homedir);
+  const { tls = {} } = options;
+  const file = (option: "ca" | "cert" | "key") => (tls[option] ? undefined : path(option.toUpperCase()));
+  const tlsFiles = { ca: file("ca"), cert: file("cert"), key: file("key") };
+  return { key, keyFile, tls: readTls(tls, tlsFiles), tlsFiles };
 }

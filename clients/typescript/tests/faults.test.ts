@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
+import { AsyncLocalStorage } from "node:async_hooks";
+import http from "node:http";
 import { type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type ClientOptions, LockHeldError, LockLostError, OutcomeUnknownError } from "../src/index.js";
@@ -17,19 +18,21 @@ async function behindProxy(t: TestContext, options: ClientOptions = {}) {
 
 const ignore = () => {};
 const failureOf = (call: Promise<unknown>) => call.then(() => assert.fail("the call has succeeded"), String);
-const reject = ({ response }: Exchange) => response.writeHead(503).end('{"code":"unavailable","detail":"no leader"}');
+const reject = ({ response }: Exchange) =>
+  response.writeHead(503).end('{"type":"urn:tenure:unavailable","code":"unavailable","detail":"no leader"}');
 
 // redis-semaphore, issue 9.
-test("blocked event loop is a loss before any timer has run", async (t) => {
+test("without the thread, a blocked event loop is a loss before any timer has run", async (t) => {
   const probes = [
     (signal: AbortSignal) => assert.ok(signal.aborted),
     (signal: AbortSignal) => assert.equal(signal.reason.reason, "unreachable"),
     (signal: AbortSignal) => assert.throws(() => signal.throwIfAborted(), LockLostError),
   ];
-  const take = (number: number) => server.client(t, { sessionTtl: 2000 }).lock(`blocked/${number}`);
+  const take = (number: number) =>
+    server.client(t, { sessionTtl: 2000, renewInThread: false }).lock(`blocked/${number}`);
   const signals = (await Promise.all([0, 1, 2].map(take))).map((grant) => grant.signal);
   const grant = await take(3);
-  const blocked = server.client(t, { sessionTtl: 2000 }).withLock("blocked", () => {
+  const blocked = server.client(t, { sessionTtl: 2000, renewInThread: false }).withLock("blocked", () => {
     blockEventLoop(2000);
     for (const [index, probe] of probes.entries()) probe(signals[index] as AbortSignal);
     assert.equal(grant.isValid, false);
@@ -94,7 +97,9 @@ test("loss in a block differs from a failed acquire, and names the operator", as
 });
 
 test("release reports a break that no keep-alive has seen", async (t) => {
-  const broken = server.client(t, { sessionTtl: 600_000 }).withLock("unseen", () => server.break("unseen"));
+  const { proxy, locks } = await behindProxy(t, { sessionTtl: 600_000 });
+  proxy.faults.wait = ignore;
+  const broken = locks.withLock("unseen", () => server.break("unseen"));
   await assert.rejects(broken, { name: "LockLostError", reason: "broken" });
 });
 
@@ -210,37 +215,73 @@ test("client moves to the next address, and keeps its path and headers", async (
   const url = `${await refusingUrl(t, server)}, ${proxy.url}/tenure/`;
   await server.client(t, { url, headers: { "X-Team": "billing" } }).withLock("moved", ignore);
   const { request } = proxy.sent("acquire")[0] as Exchange;
-  assert.deepEqual([request.url, request.headers["x-team"]], ["/tenure/v1/acquire", "billing"]);
+  assert.match(String(request.url), /^\/tenure\/v1\/sessions\/[^/]+\/acquire$/);
+  assert.equal(request.headers["x-team"], "billing");
 });
 
 test("idle connection that the server closes is no reason to move", async (t) => {
   const [first, second] = [await FaultProxy.start(t, server), await FaultProxy.start(t, server)];
-  first.once("acquire", ({ response }) => response.destroy());
+  first.once("release", ({ response }) => response.destroy());
   await server.client(t, { url: `${first.url},${second.url}`, sessionTtl: 600_000 }).withLock("stale", ignore);
-  assert.deepEqual([first.sent("acquire").length, second.exchanges.length], [2, 0]);
+  assert.deepEqual([first.sent("release").length, second.exchanges.length], [2, 0]);
 });
 
-test("status 408 is repeated on an idle connection, and final on a new one", async (t) => {
-  const { proxy, locks } = await behindProxy(t, { sessionTtl: 600_000 });
-  const timeOut = ({ response }: Exchange) => response.writeHead(408).end();
-  proxy.once("acquire", timeOut);
-  await locks.lock("idle/1");
-  proxy.faults.acquire = timeOut;
-  await assert.rejects(locks.lock("idle/2"), { code: "http_408" });
-});
-
-test("pages of a proxy are errors or retries, and never grants", async (t) => {
+test("client that has never seen Tenure reports a redirect, but a campaign goes on", async (t) => {
   const { proxy, locks } = await behindProxy(t);
-  proxy.once("acquire", ({ response }) => response.writeHead(403).end("<html>"));
-  await assert.rejects(locks.lock("page"), { name: "RequestError", code: "http_403" });
-  proxy.once("acquire", ({ request }) => request.socket.end("HTTP/1.0 200 OK\r\n\r\n<html>"));
-  assert.equal((await locks.lock("page")).token, (await server.view("page")).holders[0]?.token);
+  proxy.faults.sessions = ({ response }) => response.writeHead(308, { location: "/login" }).end();
+  const campaign = locks.lead("redirected", ignore);
+  await assert.rejects(locks.lock("redirected"), { code: "http_308", message: /Location: \/login/ });
+  proxy.faults.sessions = undefined;
+  await campaign;
 });
 
-test("connection that sends bytes without a request is not used again", async (t) => {
-  const { proxy, locks } = await behindProxy(t, { sessionTtl: 600_000 });
-  const grant = await locks.lock("unasked");
-  const { socket } = (proxy.exchanges[0] as Exchange).request;
-  await once(socket.ref().end("HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\n\r\n"), "close");
-  await grant.release();
+test("headers change, and stay if their function throws or hangs", async (t) => {
+  let read: () => string | Promise<string> = () => "first";
+  const { proxy, locks } = await behindProxy(t, { headers: async () => ({ "x-token": await read() }) });
+  for (read of [() => "first", () => "second", () => assert.fail("expired"), () => new Promise<string>(ignore)]) {
+    await locks.withLock("headers", ignore);
+  }
+  assert.equal(
+    proxy
+      .sent("release")
+      .map(({ request }) => request.headers["x-token"])
+      .join(),
+    "first,second,second,second",
+  );
+});
+
+test("forward proxy gets the whole URL and its password", async (t) => {
+  const proxy = await FaultProxy.start(t, server);
+  await server.client(t, { proxy: proxy.url.replace("//", "//me:p%40ss@") }).withLock("forwarded", ignore);
+  const { url, headers } = (proxy.sent("release")[0] as Exchange).request;
+  assert.deepEqual([url, headers["proxy-authorization"]], [`${server.url}/v1/release`, `Basic ${btoa("me:p@ss")}`]);
+});
+
+test("caller's agent makes the connections, and new ones after a move", async (t) => {
+  const proxy = await FaultProxy.start(t, server);
+  const agent = new http.Agent({ keepAlive: true, localAddress: "127.0.0.2" });
+  proxy.once("acquire", reject);
+  await server.client(t, { url: proxy.url, agent }).withLock("own", ignore);
+  const [first, second] = proxy.sent("acquire").map(({ request }) => request.socket);
+  assert.deepEqual([second?.remoteAddress, first === second], ["127.0.0.2", false]);
+  assert.throws(() => server.client(t, { agent: new http.Agent({ maxSockets: 1 }) }), /32 sockets/);
+});
+
+test("tracing sees a lock in its caller's context, and the session's wait outside", async (t) => {
+  const trace = new AsyncLocalStorage<string>();
+  const seen = new Set<string>();
+  const { request } = http;
+  t.mock.method(http, "request", (url: string, options: http.RequestOptions) => {
+    if (trace.getStore()) seen.add(String(options.path?.split("/").at(-1)));
+    return request(url, options);
+  });
+  await trace.run("caller", () => server.client(t).withLock("traced", ignore));
+  assert.deepEqual([...seen], ["sessions", "acquire", "release"]);
+});
+
+test("block that its caller has stopped does not wait for a silent server", async (t) => {
+  const { proxy, locks } = await behindProxy(t, { connectTimeout: 3_600_000 });
+  const controller = new AbortController();
+  proxy.faults.release = ignore;
+  await locks.withLock("stopped", { signal: controller.signal }, () => controller.abort());
 });

@@ -58,7 +58,7 @@ export class Server {
     const warnings: string[] = [];
     const logger = { warn: (message: string) => warnings.push(message) };
     const locks = new Tenure({ url: this.url, apiKey: KEY, logger, ...options });
-    t.after(() => locks.close());
+    t.after(() => locks.close({ timeout: 0 }));
     return Object.assign(locks, { warnings });
   }
 
@@ -92,7 +92,11 @@ export class Server {
   spawn(t: TestContext, source: string, options: ClientOptions = {}) {
     const library = new URL("../src/index.js", import.meta.url);
     const module = `import { Tenure } from "${library}"; const locks = new Tenure(${JSON.stringify(options)}); ${source}`;
-    const child = spawn(process.execPath, ["--input-type=module", "--eval", module], { env: this.variables });
+    return this.spawnNode(t, ["--input-type=module", "--eval", module]);
+  }
+
+  spawnNode(t: TestContext, flags: string[], variables: NodeJS.ProcessEnv = {}) {
+    const child = spawn(process.execPath, flags, { env: { ...this.variables, ...variables } });
     t.after(() => child.kill("SIGKILL"));
     const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
     const exit = Promise.all([once(child, "exit"), text(child.stderr)]).then(([[code], errors]) => ({ code, errors }));
@@ -134,6 +138,11 @@ export class FaultProxy {
 
   sent(verb: string): Exchange[] {
     return this.exchanges.filter((exchange) => exchange.verb === verb);
+  }
+
+  /** The entries of all acquires. */
+  get acquires(): Record<string, unknown>[] {
+    return this.sent("acquire").flatMap(({ body }) => body.requests as Record<string, unknown>[]);
   }
 
   /** A fault for the next request only. */
@@ -201,7 +210,7 @@ export function makeDirectory(): string {
 async function forward(url: string, path: string, body: string | undefined) {
   const headers = { authorization: `Bearer ${KEY}`, "content-type": "application/json" };
   const request = http.request(url, { path, headers, method: body ? "POST" : "GET" });
-  request.on("socket", (socket) => path.endsWith("/acquire") && socket.unref());
+  request.on("socket", (socket) => /\/(acquire|wait)$/.test(path) && socket.unref());
   const [response] = (await once(request.end(body), "response")) as [http.IncomingMessage];
   return { status: Number(response.statusCode), content: await text(response) };
 }

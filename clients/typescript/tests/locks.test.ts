@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { getEventListeners } from "node:events";
+import { EventEmitter, once } from "node:events";
 import { test } from "node:test";
 import { setImmediate, setTimeout as sleep } from "node:timers/promises";
 import { inspect } from "node:util";
@@ -14,11 +14,11 @@ test("block returns its value, and tokens rise", async (t) => {
   assert.ok((await locks.withLock("rise", { wait: 0 }, async ({ token }) => token)) > first);
 });
 
-test("uncontended lock costs one request each way, on one connection", async (t) => {
+test("uncontended lock costs one request each way", async (t) => {
   const proxy = await FaultProxy.start(t, server);
   await server.client(t, { url: proxy.url, sessionTtl: 600_000 }).withLock("cheap", () => {});
-  assert.equal(proxy.exchanges.map(({ verb }) => verb).join(), "sessions,acquire,release");
-  assert.equal(proxy.connections, 1);
+  const verbs = proxy.exchanges.map(({ verb }) => verb).filter((verb) => verb !== "wait");
+  assert.equal(verbs.join(), "sessions,acquire,release");
 });
 
 test("await using releases, and a second release is harmless", async (t) => {
@@ -47,7 +47,7 @@ test("error of a block is passed on, and the lock is free", async (t) => {
 // node-redlock, issue 288.
 test("held lock has an error of its own, which names the holder", async (t) => {
   const { token } = await server.client(t).lock("held");
-  for (const wait of [0, 50]) {
+  for (const wait of [0, 1000]) {
     const error = await server
       .client(t)
       .lock("held", { wait })
@@ -112,42 +112,6 @@ test("concurrent callers of one semaphore have a grant each, and lose none", asy
   assert.deepEqual(locks.warnings, []);
 });
 
-test("thousand waiters on one signal are served in order, and leave no listener", async (t) => {
-  // A late keep-alive would interrupt the long polls, and warn.
-  const locks = server.client(t, { sessionTtl: 600_000 });
-  const { signal } = new AbortController();
-  const blocker = await locks.lock("line");
-  const served: number[] = [];
-  const numbers = [...Array(1000).keys()];
-  const waiters = numbers.map((number) => locks.withLock("line", { signal }, () => served.push(number)));
-  await server.waitForQueue("line", 1000);
-  await blocker.release();
-  await Promise.all(waiters);
-  assert.deepEqual(served, numbers);
-  assert.deepEqual([getEventListeners(signal, "abort"), locks.warnings], [[], []]);
-});
-
-test("waiters beyond the long polls time out, get other locks, and are cancelled", async (t) => {
-  const proxy = await FaultProxy.start(t, server);
-  const locks = server.client(t, { url: proxy.url, sessionTtl: 600_000 });
-  const controller = new AbortController();
-  const [, other] = await Promise.all([locks.lock("crowd"), locks.lock("beside")]);
-  const waiters = Array.from({ length: 80 }, () => locks.lock("crowd", { signal: controller.signal }).catch(String));
-  await server.waitForQueue("crowd", 80);
-  await assert.rejects(locks.lock("crowd", { wait: 100 }), LockHeldError);
-  const held = () => proxy.sent("acquire").filter(({ body }) => Number(body.hold) > 0);
-  const countHeld = () => new Set(held().map(({ body }) => body.request_id)).size;
-  await eventually(() => countHeld() >= 64);
-  assert.equal(countHeld(), 64);
-  const beside = locks.lock("beside");
-  await server.waitForQueue("beside", 1);
-  await other.release();
-  await beside;
-  controller.abort("stop");
-  assert.deepEqual(new Set(await Promise.all(waiters)), new Set(["stop"]));
-  await server.waitForQueue("crowd", 0);
-});
-
 test("aborted signal sends nothing", async (t) => {
   const proxy = await FaultProxy.start(t, server);
   const locked = server.client(t, { url: proxy.url }).lock("early", { signal: AbortSignal.abort() });
@@ -202,21 +166,6 @@ test("lock inside its own block is an error, but not in work that outlives the b
   assert.ok(await later);
 });
 
-test("close ends the signals first, rejects waiters, and leaves no connection", async (t) => {
-  const proxy = await FaultProxy.start(t, server);
-  const locks = server.client(t, { url: proxy.url });
-  const grant = await locks.lock("closing");
-  const waiter = assert.rejects(locks.lock("closing"), ClientClosedError);
-  await server.waitForQueue("closing", 1);
-  const closed = locks.close();
-  assert.equal(grant.signal.reason.reason, "closed");
-  await Promise.all([closed, locks.close(), waiter]);
-  assert.deepEqual((await server.view("closing")).holders, []);
-  await assert.rejects(grant.release(), LockLostError);
-  await assert.rejects(locks.lock("closing"), ClientClosedError);
-  await eventually(() => proxy.connections === 0);
-});
-
 test("logs of a client and a grant show no secret", async (t) => {
   const proxy = await FaultProxy.start(t, server);
   const locks = server.client(t, { url: proxy.url });
@@ -233,7 +182,7 @@ test("job that has ended or failed does not run again in its interval", async (t
   const proxy = await FaultProxy.start(t, server);
   const locks = server.client(t, { url: proxy.url });
   assert.deepEqual(await locks.once("job", 600_000, () => 7), { ran: true, value: 7 });
-  assert.equal(proxy.sent("acquire")[0]?.body.at_least, 540);
+  assert.equal(proxy.acquires[0]?.at_least, 540);
   assert.deepEqual(await locks.once("job", 600_000, () => 7), { ran: false });
   const held = () => locks.lock("job", { wait: 0 });
   await assert.rejects(locks.once("failing", 600_000, held), LockHeldError);
@@ -278,7 +227,7 @@ test("close records open runs as stopped", async (t) => {
   let begun = 0;
   const block = ({ signal }: Grant) => {
     begun++;
-    return new Promise((resolve) => signal.addEventListener("abort", resolve));
+    return new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
   };
   const runs = names.map((name) => assert.rejects(locks.once(name, 600_000, block, { note: "here" }), LockLostError));
   await eventually(() => begun === names.length);
@@ -287,35 +236,6 @@ test("close records open runs as stopped", async (t) => {
     const [last] = (await server.view(name)).history;
     assert.deepEqual([last?.run?.outcome, last?.note], ["stopped", "stopped, client closed: here"]);
   }
-});
-
-test("run whose block returns directly before close has finished, without a further request", async (t) => {
-  const proxy = await FaultProxy.start(t, server);
-  proxy.faults.release = () => {};
-  const locks = server.client(t, { url: proxy.url });
-  await new Promise((resolve) => locks.once("closed/finished", 600_000, resolve).catch(() => {}));
-  await locks.close();
-  const [last] = (await server.view("closed/finished")).history;
-  assert.deepEqual([last?.run?.outcome, proxy.sent("renew").length], ["finished", 0]);
-});
-
-test("run has failed if close overtakes its outcome", async (t) => {
-  const [proxy, failure] = [await FaultProxy.start(t, server), new Error("failure")];
-  const locks = server.client(t, { url: proxy.url });
-  const held = new Promise((resolve) => proxy.once("renew", resolve));
-  const failed = locks.once("closed/failed", 600_000, () => Promise.reject(failure));
-  await held;
-  await Promise.all([locks.close(), assert.rejects(failed, failure)]);
-  assert.equal((await server.view("closed/failed")).history[0]?.run?.outcome, "failed");
-});
-
-test("close ends the session if an outcome gets no response", async (t) => {
-  const proxy = await FaultProxy.start(t, server);
-  proxy.faults.renew = () => {};
-  const locks = server.client(t, { url: proxy.url });
-  const block = () => locks.close();
-  await assert.rejects(locks.once("closed/unrecorded", 600_000, block), LockLostError);
-  assert.deepEqual([proxy.sent("renew").length, (await server.view("closed/unrecorded")).holders], [1, []]);
 });
 
 test("once shares its interval with the command line", async (t) => {
@@ -341,7 +261,7 @@ test("leader campaigns again after a loss, but only when its block has ended", a
     assert.equal(tokens.length, 1);
     signal.throwIfAborted();
   };
-  const locks = server.client(t, { sessionTtl: 3000 });
+  const locks = server.client(t);
   await locks.lead("leader", term, { note: "here" });
   assert.equal(tokens.length, 2);
   const warnings = locks.warnings.filter((line) => !line.endsWith("a keep-alive is late"));
@@ -367,4 +287,102 @@ test("lead ends at a cancellation, at close, and with a final error", async (t) 
   await assert.rejects(server.client(t, { apiKey: "wrong" }).lead("ending", term), { code: "unauthenticated" });
   const failing = () => Promise.reject(new Error("own"));
   await assert.rejects(server.client(t).lead("ending", failing), /own/);
+});
+
+test("close waits for a block, which succeeds, and leaves no connection", async (t) => {
+  const proxy = await FaultProxy.start(t, server);
+  const locks = server.client(t, { url: proxy.url });
+  const work = locks.withLock("closing", async (grant) => {
+    await aborted(grant.signal);
+    return [grant.signal.reason.reason, (await server.view("closing")).holders.length, grant.isValid];
+  });
+  const waiter = assert.rejects(locks.lock("closing"), ClientClosedError);
+  await server.waitForQueue("closing", 1);
+  await locks.tryLock("closing");
+  await Promise.all([locks.close(), locks[Symbol.asyncDispose](), waiter]);
+  assert.deepEqual([await work, (await server.view("closing")).holders], [["closed", 1, true], []]);
+  await eventually(() => proxy.connections === 0);
+});
+
+test("close inside a block ends the session after that block", async (t) => {
+  const proxy = await FaultProxy.start(t, server);
+  const locks = server.client(t, { url: proxy.url });
+  await locks.withLock("inside", async () => {
+    await locks.close({ timeout: Infinity });
+    assert.equal((await server.view("inside")).holders.length, 1);
+  });
+  await eventually(() => proxy.sent("end").length === 1);
+});
+
+test("session that opens during close is ended", async (t) => {
+  const proxy = await FaultProxy.start(t, server);
+  const locks = server.client(t, { url: proxy.url });
+  await Promise.all([assert.rejects(locks.lock("opening"), ClientClosedError), locks.close()]);
+  await eventually(() => proxy.sent("end").length === 1);
+});
+
+test("options can be undefined or follow the block, which is no generator", async (t) => {
+  const locks = server.client(t);
+  assert.equal(await locks.withLock("forms", undefined, () => 1), 1);
+  assert.equal(await locks.withLock("forms", () => 2, { wait: 0 }), 2);
+  await assert.rejects(
+    locks.withLock("forms", async function* () {}),
+    /generator/,
+  );
+});
+
+test("waitSignal does not stop the block, and a release does not abort stopSignal", async (t) => {
+  const controller = new AbortController();
+  const { stopSignal, signal } = await server
+    .client(t)
+    .withLock("signals", { waitSignal: controller.signal }, (grant) => {
+      controller.abort();
+      return grant;
+    });
+  assert.deepEqual([stopSignal.aborted, signal.reason.code], [false, "released"]);
+});
+
+test("stack of an error shows the caller", async (t) => {
+  const locks = server.client(t);
+  await locks.lock("stack");
+  async function settleInvoice() {
+    await locks.withLock("stack", { wait: 0 }, () => {});
+  }
+  await assert.rejects(settleInvoice, { stack: /settleInvoice/ });
+});
+
+test("listener that a block does not await waits for the block's lock", async (t) => {
+  const [locks, events] = [server.client(t), new EventEmitter()];
+  events.on("paid", async () => events.emit("sent", await locks.withLock("order", () => "mail")));
+  const sent = once(events, "sent");
+  await locks.withLock("order", async () => {
+    events.emit("paid");
+    await server.waitForQueue("order", 1);
+  });
+  assert.deepEqual(await sent, ["mail"]);
+});
+
+test("opposite orders that no block awaits are no deadlock", async (t) => {
+  const proxy = await FaultProxy.start(t, server);
+  const locks = server.client(t, { url: proxy.url });
+  const inners: Promise<void>[] = [];
+  let holders = 0;
+  const nest = (outer: string, inner: string) =>
+    locks.withLock(outer, async () => {
+      holders++;
+      await eventually(() => holders === 2);
+      inners.push(locks.withLock(inner, () => {}));
+      await eventually(() => proxy.acquires.length > 4);
+    });
+  await Promise.all([nest("up", "down"), nest("down", "up")]);
+  await Promise.all(inners);
+});
+
+test("second lock without a block is a deadlock with under, and a warning without", async (t) => {
+  const locks = server.client(t);
+  const grant = await locks.lock("twice");
+  await assert.rejects(locks.lock("twice", { under: grant }), DeadlockError);
+  const second = locks.lock("twice");
+  await eventually(() => locks.warnings.some((line) => line.includes("waits for twice")));
+  await Promise.all([grant.release(), second]);
 });

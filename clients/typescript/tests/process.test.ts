@@ -1,17 +1,25 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Server } from "./fixture.js";
+import { eventually, Server } from "./fixture.js";
 
 const server = await Server.start();
 const LONG = { sessionTtl: 600_000 };
 const CLEAN_EXIT = { code: 0, errors: "" };
 
 // redis-semaphore, issue 12.
-test("held lock does not keep the process alive, and is free after its exit", async (t) => {
-  const source = `for (let i = 0; i < 20; i++) await new Tenure({ sessionTtl: 600000 }).lock("exit/" + i);`;
-  assert.deepEqual(await server.spawn(t, source).exit, CLEAN_EXIT);
-  // The process waits only a second for the end of its sessions.
-  for (const name of ["exit/0", "exit/19"]) await server.waitUntilFree(name);
+test("held lock does not keep the process alive, and its exit ends only sessions without locks", async (t) => {
+  const source = `for (let i = 0; i < 20; i++) await new Tenure({ sessionTtl: 600000 }).lock("exit/" + i);
+    await locks.withLock("exit/done", async () => console.log((await locks.leader("exit/done")).session));`;
+  const { readLine, exit } = server.spawn(t, source, LONG);
+  const session = await readLine();
+  assert.deepEqual(await exit, CLEAN_EXIT);
+  await eventually(() =>
+    server.call(`sessions/${session}`).then(
+      () => false,
+      () => true,
+    ),
+  );
+  assert.equal((await server.view("exit/19")).holders.length, 1);
 });
 
 test("after process.exit a lock is held until the session expires", async (t) => {
@@ -29,7 +37,7 @@ test("pending acquire, block and release keep the process alive", async (t) => {
       signal.onabort = resolve;
       console.log("listening");
     })).catch((error) => console.log(error.reason));`;
-  const { readLine, exit } = server.spawn(t, source, { sessionTtl: 3000 });
+  const { readLine, exit } = server.spawn(t, source, LONG);
   await server.waitForQueue("pending", 1);
   await blocker.release();
   assert.equal(await readLine(), "listening");
@@ -39,7 +47,7 @@ test("pending acquire, block and release keep the process alive", async (t) => {
 });
 
 test("listener of beforeExit can take a lock", async (t) => {
-  const source = `await locks.lock("before");
+  const source = `await locks.withLock("before", () => {});
     process.once("beforeExit", () => locks.withLock("before", () => console.log("flushed")));`;
   const { readLine, exit } = server.spawn(t, source, LONG);
   assert.deepEqual([await readLine(), await exit], ["flushed", CLEAN_EXIT]);
@@ -52,11 +60,12 @@ test("silent server does not keep an idle process alive", async (t) => {
   assert.equal((await silent.spawn(t, source, LONG).exit).code, 0);
 });
 
-test("listener that throws does not hide the loss of another lock", async (t) => {
+test("listener that throws does not hide the notice of another lock", async (t) => {
   const source = `process.on("uncaughtException", () => {});
-    (await locks.lock("listener/1")).signal.onabort = () => { throw new Error("listener"); };
-    (await locks.lock("listener/2")).signal.onabort = () => console.log("told");
-    await locks.close();`;
+    const grants = [await locks.lock("listener/1"), await locks.lock("listener/2")];
+    grants[0].signal.onabort = () => { throw new Error("listener"); };
+    grants[1].signal.onabort = () => console.log("told");
+    await Promise.all([locks.close(), ...grants.map((grant) => grant.release())]);`;
   const { readLine, exit } = server.spawn(t, source, LONG);
   assert.deepEqual([await readLine(), await exit], ["told", CLEAN_EXIT]);
   assert.deepEqual((await server.view("listener/2")).holders, []);
@@ -74,4 +83,15 @@ test("grant that has expired during a pause is not returned", async (t) => {
   child.kill("SIGCONT");
   await third.release();
   assert.ok(Number(await readLine()) > third.token);
+});
+
+test("loop that never returns loses only its lock with atMost", async (t) => {
+  const source = `await locks.lock("stuck/kept");
+    await locks.withLock("stuck/limited", { atMost: 500 }, () => {
+      console.log("stuck");
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);
+    });`;
+  await server.spawn(t, source, { ...LONG, grace: 100 }).readLine();
+  await server.waitUntilFree("stuck/limited");
+  assert.equal((await server.view("stuck/kept")).holders.length, 1);
 });

@@ -1,21 +1,24 @@
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
+import http from "node:http";
+import { connect, type Socket } from "node:net";
 import { join } from "node:path";
+import { pipeline } from "node:stream";
 import { test } from "node:test";
 import { inspect } from "node:util";
 import { type ClientOptions, readSettings } from "../src/settings.js";
-import { makeDirectory, run, Server } from "./fixture.js";
+import { listen, makeDirectory, run, Server } from "./fixture.js";
 
 const directory = makeDirectory();
 const file = (name: string) => join(directory, name);
 const keyOf = (options: ClientOptions, variables: NodeJS.ProcessEnv) =>
-  /Bearer (.*)/.exec(readSettings(options, variables).headers)?.[1];
+  readSettings(options, variables).access.secrets.key;
 
 test("empty variables are unset, and URLs are normalised", () => {
   const defaults = readSettings({}, { TENURE_URL: " ", TENURE_PROXY: "", TENURE_CONNECT_TIMEOUT: "" });
-  assert.deepEqual([defaults.urls.join(), defaults.connectTimeout], ["http://127.0.0.1:7420/", 10_000]);
-  const { urls } = readSettings({}, { TENURE_URL: " HTTP://A.invalid:1/ , http://[::1]:2/tenure" });
-  assert.equal(urls.join(), "http://a.invalid:1/,http://[::1]:2/tenure");
+  assert.deepEqual([defaults.access.addresses[0]?.url, defaults.connectTimeout], ["http://127.0.0.1:7420/", 10_000]);
+  const { access } = readSettings({}, { TENURE_URL: " HTTP://A.invalid:1/ , http://[::1]:2/tenure" });
+  assert.equal(access.addresses.map(({ url }) => url).join(), "http://a.invalid:1/,http://[::1]:2/tenure");
 });
 
 test("timeout has units, and headers have lines", () => {
@@ -23,7 +26,7 @@ test("timeout has units, and headers have lines", () => {
   assert.deepEqual(["2", "0.5", "500ms", "30s", "1m"].map(parse), [2000, 500, 500, 30_000, 60_000]);
   assert.deepEqual(["1m30s", "1h 1m", "0"].map(parse), [90_000, 3_660_000, 1000]);
   for (const text of ["1x", "s", "-1", "1m30s!", "1.2.3"]) assert.throws(() => parse(text), /TENURE_CONNECT_TIMEOUT/);
-  assert.match(readSettings({}, { TENURE_HEADERS: "A: 1\r\n\n B: x:y\n" }).headers, /^A: 1\r\nB: x:y\r\n/);
+  assert.deepEqual(readSettings({}, { TENURE_HEADERS: "A: 1\r\n\n B: x:y\n" }).access.headers, { A: "1", B: "x:y" });
 });
 
 test("key comes from the option, the variable, the file, or a local server", () => {
@@ -49,7 +52,7 @@ test("wrong setting is named, without its secret", () => {
     [{ TENURE_URL: "http://a.invalid?prefix=a/" }, /prefix/],
     [{ TENURE_URL: "http://user:hunter2@a.invalid" }, /password/],
     [{ TENURE_URL: "http://user:hunter2@" }, /TENURE_URL/],
-    [{ TENURE_PROXY: "http://user:hunter2@a.invalid" }, /TENURE_PROXY/],
+    [{ TENURE_PROXY: "socks5://user:hunter2@a.invalid" }, /TENURE_PROXY/],
     [{ TENURE_API_KEY: "hunter2\r\nA: 1" }, /TENURE_API_KEY/],
     [{ TENURE_API_KEY_FILE: "hunter2" }, /TENURE_API_KEY_FILE.*ENOENT/],
     [{ TENURE_API_KEY_FILE: file("empty") }, /empty/],
@@ -69,7 +72,7 @@ test("wrong setting is named, without its secret", () => {
   assert.throws(() => readSettings("http://a.invalid" as never, {}), /options/);
 });
 
-test("TLS verifies the authority and the host name, and presents a certificate", async (t) => {
+test("TLS verifies the authority and the host name, presents a certificate, and passes a proxy", async (t) => {
   const create = (name: string, ...flags: string[]) => {
     const key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", file(`${name}.key`)];
     return run("openssl", ["req", "-x509", ...key, "-subj", `/CN=${name}`, "-out", file(name), ...flags]);
@@ -84,6 +87,35 @@ test("TLS verifies the authority and the host name, and presents a certificate",
   const tls = { ca: readFileSync(file("ca")), cert: readFileSync(file("leaf")), key: readFileSync(file("leaf.key")) };
   await assert.rejects(server.client(t, { tls }).lock("a"), /does not match/);
   await server.client(t, { url, tls }).withLock("a", () => {});
+  const tunnels = new Set<unknown>();
+  const proxy = http.createServer().on("connect", (request, socket: Socket) => {
+    tunnels.add(request.url);
+    socket.unref().write("HTTP/1.1 200 OK\r\n\r\n");
+    pipeline(socket, connect(Number(new URL(url).port), "127.0.0.1").unref(), socket, () => {});
+  });
+  const proxyUrl = await listen(proxy.unref());
+  await server.client(t, { url, tls, proxy: proxyUrl }).withLock("a", () => {});
+  assert.deepEqual([...tunnels], [new URL(url).host]);
+  await assert.rejects(server.client(t, { tls, proxy: proxyUrl }).lock("a"), /does not match/);
   Object.assign(process.env, { TENURE_CA: file("ca"), TENURE_CERT: file("leaf"), TENURE_KEY: file("leaf.key") });
   await server.client(t, { url }).withLock("a", () => {});
+});
+
+test("usual variables choose a proxy only with NODE_USE_ENV_PROXY", () => {
+  const HTTP_PROXY = "http://proxy.invalid";
+  const proxies = (variables: NodeJS.ProcessEnv) =>
+    readSettings({ url: "http://x.a.invalid,http://ba.invalid" }, { HTTP_PROXY, ...variables }).access.addresses.map(
+      ({ proxy }) => proxy,
+    );
+  assert.deepEqual(proxies({}), [undefined, undefined]);
+  assert.deepEqual(proxies({ NODE_USE_ENV_PROXY: "1", no_proxy: "b, .a.invalid" }), [undefined, HTTP_PROXY]);
+});
+
+test("thread does not connect without the caller's agent or check, unless it is asked to", () => {
+  const agent = new http.Agent();
+  const cases = [{}, { agent }, { tls: { checkServerIdentity: () => undefined } }, { agent, renewInThread: true }];
+  assert.deepEqual(
+    cases.map((options) => readSettings(options, {}).renewInThread),
+    [true, false, false, true],
+  );
 });

@@ -1,0 +1,143 @@
+import type { Claim } from "./arguments.js";
+import type { Backend } from "./backend.js";
+import { type Holder, LockLostError } from "./errors.js";
+import { Holding, type Issuer, type Nesting } from "./holding.js";
+import type { Settings } from "./settings.js";
+import { after, Mailbox } from "./waiting.js";
+import { type Granted, type Reply, toError, tokensOf, type View } from "./wire.js";
+
+/** Without a holding, it is handed over. */
+type Entry = { claim: Claim; granted: Granted; holding?: Holding };
+
+/** The locks of one `FakeTenure`. `atLeast` goes by `Date.now()`, which a test can set. */
+export class MemoryBackend implements Backend, Issuer {
+  readonly settings: Settings;
+  /** By their leases. */
+  readonly #entries = new Map<string, Entry>();
+  readonly #waiters = new Map<Claim, Mailbox<Holding>>();
+  readonly #watchers = new Set<Mailbox<true>>();
+  readonly #opensAt = new Map<string, number>();
+  #lastToken = 0;
+  #revision = 0;
+
+  constructor(settings: Settings) {
+    this.settings = settings;
+  }
+
+  holdingsOf(name: string): Holding[] {
+    return this.#entriesOf(name).flatMap(({ holding }) => holding ?? []);
+  }
+
+  async acquire(claim: Claim, _: Nesting, { signal }: AbortController): Promise<Holding> {
+    const mailbox = new Mailbox<Holding>();
+    this.#waiters.set(claim, mailbox);
+    this.#serve();
+    try {
+      const holding = await mailbox.take(claim.wait, signal);
+      if (holding) return holding;
+      const holders = claim.names.flatMap((name) => this.#holdersOf(name));
+      throw toError({
+        status: 409,
+        code: claim.wait > 0 ? "timed_out" : "held",
+        detail: `${claim.names} is held`,
+        holders,
+      });
+    } catch (error) {
+      this.#waiters.delete(claim);
+      for (const [lease, entry] of this.#entries) if (entry.claim === claim) this.#entries.delete(lease);
+      this.#serve();
+      throw error;
+    }
+  }
+
+  async resume({ names, atMost }: Claim, lease: string): Promise<Holding> {
+    const entry = this.#entries.get(lease);
+    if (!entry) throw new LockLostError(names[0], { reason: "handed_over" });
+    this.#entries.delete(lease);
+    return this.#grant({ ...entry.claim, atMost });
+  }
+
+  async view(name: string): Promise<View> {
+    return { holders: this.#holdersOf(name), cursor: String(this.#revision) };
+  }
+
+  async waitForChange(_: string, cursor: string, { signal }: AbortController): Promise<void> {
+    if (cursor !== String(this.#revision)) return;
+    const mailbox = new Mailbox<true>();
+    this.#watchers.add(mailbox);
+    await mailbox.take(Infinity, signal).finally(() => this.#watchers.delete(mailbox));
+  }
+
+  async end(): Promise<void> {}
+
+  abandon(): void {
+    for (const { holding } of this.#entries.values()) holding?.lose({ reason: "closed" });
+  }
+
+  check(): void {}
+
+  async release({ lease }: Holding): Promise<undefined> {
+    this.#entries.delete(lease);
+    this.#serve();
+  }
+
+  async setNote(): Promise<void> {}
+
+  async handOver({ lease }: Holding): Promise<Reply<Granted>> {
+    return { kind: "done", body: this.#add((this.#entries.get(lease) as Entry).claim).granted };
+  }
+
+  /** Grants what is free, and lets no waiter pass an earlier one. */
+  #serve(): void {
+    const awaited = new Set<string>();
+    for (const [claim, mailbox] of this.#waiters) {
+      if (claim.names.every((name) => !awaited.has(name) && this.#hasRoom(name, claim))) {
+        this.#waiters.delete(claim);
+        mailbox.put(this.#grant(claim));
+      } else if (claim.wait === 0) {
+        this.#waiters.delete(claim);
+      } else {
+        for (const name of claim.names) awaited.add(name);
+      }
+    }
+    this.#revision++;
+    for (const watcher of this.#watchers) watcher.put(true);
+  }
+
+  #hasRoom(name: string, { shared, weight, permits = 1 }: Claim): boolean {
+    const entries = this.#entriesOf(name);
+    if (Date.now() < (this.#opensAt.get(name) ?? 0)) return false;
+    if (shared) return entries.every(({ claim }) => claim.shared);
+    return entries.reduce((sum, { claim }) => sum + claim.weight, weight) <= permits;
+  }
+
+  #grant(claim: Claim): Holding {
+    if (claim.atLeast > 0) {
+      for (const name of claim.names) this.#opensAt.set(name, Date.now() + claim.atLeast);
+      // A timer can run a millisecond early.
+      after(claim.atLeast + 2, () => this.#serve());
+    }
+    const entry = this.#add(claim);
+    entry.holding = new Holding(entry.granted, claim, this);
+    return entry.holding;
+  }
+
+  #add(claim: Claim): Entry {
+    const locks = claim.names.map((name) => ({ name, token: ++this.#lastToken }));
+    const entry = { claim, granted: { lease: `lease-${this.#lastToken}`, owner: claim.ownerPrefix, locks } };
+    this.#entries.set(entry.granted.lease, entry);
+    return entry;
+  }
+
+  #entriesOf(name: string): Entry[] {
+    return [...this.#entries.values()].filter(({ claim }) => claim.names.includes(name));
+  }
+
+  #holdersOf(name: string): Holder[] {
+    return this.#entriesOf(name).flatMap(({ claim, granted }) =>
+      tokensOf(granted)
+        .filter((lock) => lock.name === name)
+        .map(({ token }) => ({ token, session: null, note: claim.note ?? this.settings.note })),
+    );
+  }
+}

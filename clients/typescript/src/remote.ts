@@ -1,0 +1,108 @@
+import { Acquisition } from "./acquisition.js";
+import type { Claim } from "./arguments.js";
+import type { Backend } from "./backend.js";
+import { LockLostError, OutcomeUnknownError, UnavailableError } from "./errors.js";
+import type { Holding, Nesting } from "./holding.js";
+import { SessionOpener } from "./opener.js";
+import { Pool } from "./pool.js";
+import { toRequestId } from "./request.js";
+import { retryDelayMs, Servers } from "./servers.js";
+import type { Settings } from "./settings.js";
+import { after, pause, within } from "./waiting.js";
+import { type Call, calls, type Reply, toError, type View } from "./wire.js";
+
+/** The locks of real servers. */
+export class RemoteBackend implements Backend {
+  readonly settings: Settings;
+  readonly servers: Servers;
+  readonly opener: SessionOpener;
+  readonly #pool = new Pool();
+
+  constructor(settings: Settings) {
+    this.settings = settings;
+    this.servers = new Servers(settings.access, settings.warn);
+    this.opener = new SessionOpener(this.servers, settings);
+  }
+
+  acquire(claim: Claim, nesting: Nesting, controller: AbortController): Promise<Holding> {
+    return new Acquisition(this, claim, nesting, controller).run();
+  }
+
+  resume(claim: Claim, lease: string, controller: AbortController): Promise<Holding> {
+    const [name] = claim.names;
+    const giveUp = (cause: Error) =>
+      new OutcomeUnknownError("unknown", `${name} may be lost: ${cause.message}`, { cause });
+    return this.#limit(controller, giveUp, async (signal) => {
+      const session = await this.opener.open({ signal, isCampaign: false });
+      const request_id = toRequestId(session.nextNumber());
+      try {
+        const reply = await this.#repeat(
+          calls.handOver(name, { lease, session: session.opened.session, request_id }),
+          signal,
+        );
+        if (reply.kind === "rejected") {
+          session.noteRejection(reply.rejection);
+          throw reply.rejection.status === 410 ? new LockLostError(name, reply.rejection) : toError(reply.rejection);
+        }
+        const holding = session.admit(reply.body, claim);
+        if (!holding) throw new LockLostError(name, session.ending);
+        return holding;
+      } catch (error) {
+        session.cancel(request_id, claim.names);
+        throw error;
+      }
+    });
+  }
+
+  async view(name: string, controller: AbortController): Promise<View> {
+    const giveUp = (cause: Error) =>
+      new UnavailableError("unavailable", `no server is available: ${cause.message}`, { cause });
+    const reply = await this.#limit(controller, giveUp, (signal) => this.#repeat(calls.view(name), signal));
+    if (reply.kind === "rejected") throw toError(reply.rejection);
+    return reply.body;
+  }
+
+  async waitForChange(name: string, cursor: string, { signal }: AbortController): Promise<void> {
+    const outcome = await this.servers.send(calls.changes(name, cursor), signal);
+    // The next view reports a lasting error. The short pause bounds the requests for a busy prefix.
+    await pause(outcome.kind === "done" ? 20 : 1000, signal);
+  }
+
+  async end(limitMs: number): Promise<void> {
+    const end = async () => {
+      if (this.opener.running) await this.opener.running;
+      await this.opener.session?.end(limitMs);
+      this.servers.disconnect();
+    };
+    await within(limitMs, end());
+  }
+
+  abandon(): void {
+    this.opener.session?.abandon();
+    void this.opener.running?.then(() => this.opener.session?.endIfUnused());
+    this.servers.disconnect();
+  }
+
+  async #limit<T>(
+    controller: AbortController,
+    giveUp: (cause: Error) => Error,
+    work: (signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    const expire = () => controller.abort(giveUp(this.servers.outage ?? new Error("no response in time")));
+    const cancel = after(this.settings.connectTimeout, expire);
+    try {
+      return await work(controller.signal);
+    } finally {
+      cancel();
+    }
+  }
+
+  async #repeat<T>(call: Call<T>, signal: AbortSignal): Promise<Reply<T>> {
+    const send = async () => (signal.aborted ? undefined : this.servers.send(call, signal));
+    for (let failures = 0; ; failures++) {
+      const outcome = await within(Infinity, this.#pool.run("acquire", send), signal);
+      if (outcome && outcome.kind !== "failed") return outcome;
+      await pause(retryDelayMs(outcome ?? {}, failures), signal);
+    }
+  }
+}

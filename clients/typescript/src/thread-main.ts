@@ -1,0 +1,71 @@
+/** The program of the renewal thread. The build bundles it into `generated/thread-source.ts`. */
+
+import { writeSync } from "node:fs";
+import { type MessagePort, workerData } from "node:worker_threads";
+import { backoffMs, now, wallNow } from "./clock.js";
+import { KeepAlives } from "./keep-alives.js";
+import { Servers } from "./servers.js";
+import type { Order, Report } from "./thread.js";
+import { after, type Cancel, inForeground } from "./waiting.js";
+import { calls, type Opened } from "./wire.js";
+
+const BLOCKED_WARNING_MS = 60_000;
+
+const port: MessagePort = workerData.port;
+const tasks = new Map<number, Cancel>();
+const sessions = new Map<number, Servers>();
+
+port.on("message", ({ id, task, sentAt, wallSentAt }: Order) => {
+  tasks.get(id)?.();
+  tasks.delete(id);
+  sessions.delete(id);
+  if (!task) return;
+  // By how much the clock of the event loop is ahead of this thread's.
+  const leadMs = sentAt + Math.max(wallNow() - wallSentAt, 0) - now();
+  const startAt = task.startAt - leadMs;
+  if ("lease" in task) {
+    tasks.set(
+      id,
+      after(startAt - now(), () => release(task.sessionTask, task.lease, 0)),
+    );
+  } else {
+    const servers = new Servers(task.access, () => {});
+    sessions.set(id, servers);
+    tasks.set(id, renew(id, servers, task.opened, startAt, leadMs));
+  }
+});
+// In Bun, a port does not keep its thread alive.
+void inForeground(new Promise(() => {}));
+
+function renew(id: number, servers: Servers, opened: Opened, startAt: number, leadMs: number): Cancel {
+  const keepAlives = new KeepAlives(servers, opened, {
+    onRenewal({ outcome, sentAt, receivedAt }) {
+      const renewal = { outcome, sentAt: sentAt + leadMs, receivedAt: receivedAt + leadMs };
+      port.postMessage({ id, renewal } satisfies Report);
+    },
+  });
+  keepAlives.schedule(startAt);
+  let cancelWarning = after(startAt - now(), () => {
+    cancelWarning = after(BLOCKED_WARNING_MS, warnOfBlockedLoop);
+  });
+  return () => {
+    cancelWarning();
+    keepAlives.stop();
+    servers.disconnect();
+  };
+}
+
+async function release(sessionTask: number, lease: string, failures: number): Promise<void> {
+  const outcome = await sessions.get(sessionTask)?.send(calls.release({ lease }));
+  if (!outcome || outcome.kind === "done" || outcome.rejection?.status === 410) return;
+  after(backoffMs(failures), () => release(sessionTask, lease, failures + 1));
+}
+
+function warnOfBlockedLoop(): void {
+  try {
+    // The logger and `console` need the event loop.
+    writeSync(2, "tenure: the event loop has been blocked for a minute, and its locks are still renewed\n");
+  } catch {
+    // Standard error is closed or full.
+  }
+}

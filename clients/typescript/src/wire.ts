@@ -1,0 +1,161 @@
+/** The bodies of the HTTP API, and how to tell them from the responses of a proxy. Durations are seconds. */
+
+import { type CycleMember, DeadlockError, type Holder, LockHeldError, type Problem, RequestError } from "./errors.js";
+
+export type LockToken = { name: string; token: number };
+export type Notices = { lost?: (LockToken & Problem)[]; recalled?: (LockToken & Problem & { within: number })[] };
+export type Renewed = Notices & { valid_for: number };
+/** An older server returns no `cursor`. */
+export type Opened = Renewed & { id: string; session: string; ttl: number; cursor?: string };
+export type Granted = { lease: string; owner: string } & (LockToken | { locks: LockToken[] });
+export type News = Notices & { cursor: string; granted: Granted[]; changed?: { owner: string }[]; resync?: boolean };
+export type View = { holders: Holder[]; cursor: string };
+export type Result = { grant: Granted } | { error: Rejection };
+
+export interface Rejection extends Problem {
+  status: number;
+  code: string;
+  holders?: Holder[];
+  cycle?: CycleMember[];
+  limit?: string;
+  retry_after?: number;
+}
+
+/** An attempt that should be repeated. */
+export interface Failure {
+  kind: "failed";
+  error: Error;
+  mayBeExecuted: boolean;
+  /** The pause before the next attempt, if the server is not at fault. Otherwise the client moves. */
+  pauseMs?: number;
+  /** The status of a response that is not Tenure's. */
+  foreignStatus?: number;
+  isUntrusted?: boolean;
+  /** Tenure's own 429. */
+  rejection?: Rejection;
+}
+
+export type Reply<T> = { kind: "done"; body: T } | { kind: "rejected"; rejection: Rejection };
+export type Outcome<T> = Reply<T> | Failure;
+export type HttpResponse = { kind: "response"; status: number; location: string | undefined; text: string };
+
+/** A request below `/v1/`; without a body, a GET. */
+export interface Call<T> {
+  path: string;
+  body?: object;
+  /** How long the server may hold the response back. */
+  holdMs?: number;
+  isSuccess(body: Partial<T>): boolean;
+}
+
+export const HOLD_MS = 5000;
+const hold = HOLD_MS / 1000;
+
+export const calls = {
+  open: (ttl: number, note: string): Call<Opened> => ({
+    path: "sessions",
+    body: { ttl, note },
+    isSuccess: (body) => typeof body.session === "string" && typeof body.valid_for === "number",
+  }),
+  keepAlive: ({ id, session }: Opened): Call<Renewed> => ({
+    path: `sessions/${id}/keepalive`,
+    body: { session },
+    isSuccess: (body) => typeof body.valid_for === "number",
+  }),
+  end: ({ id, session }: Opened): Call<{ released: number }> => ({
+    path: `sessions/${id}/end`,
+    body: { session },
+    isSuccess: (body) => typeof body.released === "number",
+  }),
+  wait: ({ id, session }: Opened, after: string): Call<News> => ({
+    path: `sessions/${id}/wait`,
+    body: { session, after, hold },
+    holdMs: HOLD_MS,
+    isSuccess: (body) => typeof body.cursor === "string" && Array.isArray(body.granted),
+  }),
+  acquireMany: ({ id, session }: Opened, requests: object[]): Call<{ results: Result[] }> => ({
+    path: `sessions/${id}/acquire`,
+    body: { session, requests },
+    isSuccess: ({ results }) =>
+      results?.length === requests.length &&
+      results.every((result) => ("grant" in result ? isGranted(result.grant) : result.error.code)),
+  }),
+  acquire: ({ session }: Opened, request: object, holdMs: number): Call<Granted> => ({
+    path: "acquire",
+    body: { ...request, session, hold: holdMs / 1000 },
+    holdMs,
+    isSuccess: isGranted,
+  }),
+  release: (body: object): Call<{ released: boolean }> => ({
+    path: "release",
+    body,
+    isSuccess: ({ released }) => typeof released === "boolean",
+  }),
+  setNote: (lease: string, note: string): Call<Renewed> => ({
+    path: "renew",
+    body: { lease, note },
+    isSuccess: (body) => typeof body.valid_for === "number",
+  }),
+  handOver: (name: string, body: object): Call<Granted> => ({
+    path: `locks/${encodeURIComponent(name)}/hand_over`,
+    body,
+    isSuccess: isGranted,
+  }),
+  view: (name: string): Call<View> => ({
+    path: `locks/${encodeURIComponent(name)}`,
+    isSuccess: (body) => Array.isArray(body.holders),
+  }),
+  changes: (name: string, after: string): Call<{ changes: unknown[] }> => ({
+    path: `changes?kind=lock&prefix=${encodeURIComponent(name)}&after=${encodeURIComponent(after)}&hold=${hold}`,
+    holdMs: HOLD_MS,
+    isSuccess: (body) => Array.isArray(body.changes),
+  }),
+};
+
+function isGranted(body: Partial<Granted>): boolean {
+  return typeof body.lease === "string" && tokensOf(body as Granted).every(({ token }) => typeof token === "number");
+}
+
+export function tokensOf(granted: Granted): LockToken[] {
+  return "locks" in granted ? granted.locks : [granted];
+}
+
+export function interpret<T>({ status, location, text }: HttpResponse, call: Call<T>): Outcome<T> {
+  try {
+    const body = JSON.parse(text);
+    if (status < 300 && call.isSuccess(body)) return { kind: "done", body };
+    if (status >= 400 && body.type.startsWith("urn:tenure:")) return interpretRejection({ ...body, status });
+  } catch {
+    // It is no JSON, or has another shape.
+  }
+  const error = new Error(`status ${status} without a response of Tenure${location ? ` (Location: ${location})` : ""}`);
+  return { kind: "failed", error, mayBeExecuted: true, foreignStatus: status };
+}
+
+export function interpretResult(result: Result): Outcome<Granted> {
+  return "grant" in result ? { kind: "done", body: result.grant } : interpretRejection(result.error);
+}
+
+function interpretRejection(rejection: Rejection): Outcome<never> {
+  const { status, limit, retry_after = 1 } = rejection;
+  if (status === 429 && limit === "requests_per_second") {
+    return { kind: "failed", error: toCause(rejection), mayBeExecuted: false, pauseMs: retry_after * 1000, rejection };
+  }
+  if (status >= 502) return { kind: "failed", error: toCause(rejection), mayBeExecuted: status !== 503 };
+  return { kind: "rejected", rejection };
+}
+
+/** Whether the server is too old for the routes of a session's wait. */
+export function lacksRoute(outcome: Outcome<unknown>): boolean {
+  return outcome.kind === "rejected" && [404, 405].includes(outcome.rejection.status);
+}
+
+/** A rejection as the cause of another error. */
+export function toCause({ status, code, detail = code }: Rejection): Error {
+  return new RequestError(code, `status ${status}: ${detail}`);
+}
+
+export function toError({ code, detail = code, holders = [], cycle = [] }: Rejection): Error {
+  if (code === "held" || code === "timed_out") return Object.assign(new LockHeldError(code, detail), { holders });
+  return code === "deadlock" ? new DeadlockError(cycle) : new RequestError(code, detail);
+}

@@ -1,0 +1,82 @@
+/** Each case runs with the fake and with a real server, which must agree. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { FakeTenure, LockHeldError, LockLostError, type Locks } from "../src/index.js";
+import { aborted, Server } from "./fixture.js";
+
+const server = await Server.start();
+
+type Operator = Record<"lose" | "recall", (name: string) => unknown>;
+
+function testBoth(title: string, check: (locks: Locks, operator: Operator) => Promise<void>): void {
+  const fake = new FakeTenure();
+  const recall = (name: string) => server.call(`locks/${name}/recall`, { within: 600, reason: "test" });
+  test(`fake: ${title}`, () => check(fake, fake));
+  test(`server: ${title}`, (t) => check(server.client(t), { lose: (name) => server.break(name), recall }));
+}
+
+testBoth("several locks are taken together or not at all", async (locks) => {
+  const blocker = await locks.lock("from");
+  assert.deepEqual(await locks.tryWithLock(["to", "from"], () => 1), { ran: false });
+  assert.deepEqual(await locks.tryWithLock("to", () => 1), { ran: true, value: 1 });
+  const transfers = [
+    ["to", "from"],
+    ["from", "to", "to"],
+  ].map((names) => locks.withLock(names, (grant) => grant));
+  await assert.rejects(locks.lock("from", { wait: 0 }), LockHeldError);
+  await blocker.release();
+  for (const { name, token, tokens, waited } of await Promise.all(transfers)) {
+    assert.deepEqual([Object.keys(tokens).sort(), tokens[name], waited > 0], [["from", "to"], token, true]);
+  }
+});
+
+testBoth("loss of one of several locks stops nested work, and frees the others", async (locks, operator) => {
+  const work = locks.withLock(["outer/1", "outer/2"], async () => {
+    await using independent = await locks.lock("independent", { under: null });
+    await locks.withLock("inner", async ({ signal }) => {
+      await operator.lose("outer/2");
+      await aborted(signal);
+    });
+    assert.equal(independent.signal.aborted, false);
+  });
+  await assert.rejects(work, { name: "LockLostError", reason: "broken" });
+  await locks.lock("outer/1", { wait: 30_000 });
+});
+
+testBoth("recalled leader campaigns again, and others follow", async (locks, operator) => {
+  const leaders = locks.leaders("chief");
+  assert.equal((await leaders.next()).value, null);
+  let next = leaders.next();
+  let terms = 0;
+  await locks.lead("chief", { note: "here" }, async (grant) => {
+    while ((await next).value?.token !== grant.token) next = leaders.next();
+    assert.equal((await locks.leader("chief"))?.note, "here");
+    if (++terms === 2) return;
+    await operator.recall("chief");
+    await aborted(grant.signal);
+  });
+  assert.deepEqual([terms, await locks.leader("chief")], [2, null]);
+  await locks.close();
+  assert.ok((await leaders.next()).done);
+});
+
+testBoth("lock is never free while it is handed over, and is resumed once", async (locks) => {
+  const grant = await locks.lock(["moved/1", "moved/2"]);
+  const handle = await grant.handOver();
+  await grant.release();
+  assert.deepEqual([grant.isValid, await locks.tryLock("moved/2")], [false, null]);
+  const resumed = await locks.resume(handle);
+  assert.ok(resumed.token > grant.token);
+  await assert.rejects(locks.resume(handle), LockLostError);
+  await resumed.release();
+  assert.deepEqual(await locks.holders("moved/2"), []);
+});
+
+testBoth("readers, permits and intervals limit the holders", async (locks) => {
+  const take = async (name: string, options: object) => Boolean(await locks.tryLock(name, options));
+  const readers = [{ shared: true }, { shared: true }, {}].map((options) => take("read", options));
+  const weights = [2, 2, 1].map((weight) => take("pool", { permits: 3, weight }));
+  assert.deepEqual(await Promise.all([...readers, ...weights]), [true, true, false, true, false, true]);
+  for (const ran of [true, false]) assert.equal((await locks.once("job", 600_000, () => {})).ran, ran);
+});

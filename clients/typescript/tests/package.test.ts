@@ -1,0 +1,134 @@
+/** The packed client in a project of its own, with the examples of its page and the packages in `recipes`. */
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { cpSync, existsSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import http from "node:http";
+import { join } from "node:path";
+import { describe, test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { buildSync } from "esbuild";
+import { eventually, makeDirectory, refusingUrl, run, Server } from "./fixture.js";
+
+const root = fileURLToPath(new URL("../..", import.meta.url));
+const packages = join(root, "recipes/node_modules");
+const server = await Server.start();
+const cwd = makeDirectory();
+
+async function execute(program: string, flags: string[], variables: NodeJS.ProcessEnv = {}): Promise<string> {
+  const running = run(program, flags, { cwd, env: { ...server.variables, ...variables }, timeout: 180_000 });
+  return (await running.catch((error) => assert.fail(error.message + error.stdout))).stdout;
+}
+
+const node = (...flags: string[]) => execute(process.execPath, flags);
+const tsc = (flags: string, files: string[]) =>
+  node(
+    join(root, "node_modules/.bin/tsc"),
+    ...`--strict --target es2022 --lib es2022 --types node ${flags}`.split(" "),
+    ...files,
+  );
+
+async function install(): Promise<void> {
+  // From a copy without scripts, because `prepare` would write the files that other tests are running.
+  const copy = makeDirectory();
+  const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
+  writeFileSync(join(copy, "package.json"), JSON.stringify({ ...manifest, scripts: {} }));
+  cpSync(join(root, "build"), join(copy, "build"), { recursive: true });
+  cpSync(join(root, "recipes/project"), cwd, { recursive: true });
+  writeFileSync(join(cwd, "package.json"), "{}");
+  await execute("npm", ["pack", copy]);
+  await execute("npm", ["install", "--offline", "--no-audit", "./tenure-0.1.0.tgz"]);
+  assert.deepEqual(readdirSync(join(cwd, "node_modules")), [".package-lock.json", "tenure"]);
+  for (const name of ["@types", "@nestjs", "express"])
+    symlinkSync(join(packages, name), join(cwd, "node_modules", name));
+}
+
+/** An example is named by its first line, or by its position. */
+async function compileExamples(): Promise<void> {
+  const page = readFileSync(join(root, "../../docs/typescript.md"), "utf8");
+  const prelude = 'import { Tenure } from "tenure";\nconst locks = new Tenure();\n';
+  const files = [...page.matchAll(/^```ts\n(?:\/\/ (\S+)\n)?(.*?)^```/gms)].map(([, name, code = ""], index) => {
+    const file = name ?? `${index}.mts`;
+    writeFileSync(join(cwd, file), code.includes('from "tenure"') ? code : prelude + code);
+    return file;
+  });
+  await tsc("--module node16 --skipLibCheck --experimentalDecorators --emitDecoratorMetadata", files);
+}
+
+await install();
+await compileExamples();
+
+test("examples of the page run", async (t) => {
+  assert.equal(await node("0.mjs"), "settling with token 1\n");
+  assert.equal(await node("3.mjs"), "done\n");
+  await node("5.mjs");
+  const { child, readLine, exit } = server.spawnNode(t, [join(cwd, "4.mjs")]);
+  assert.equal(await readLine(), "scheduling");
+  child.kill("SIGTERM");
+  assert.deepEqual([(await exit).code, (await server.view("scheduler")).holders], [0, []]);
+});
+
+test("types are complete, resolve in node10, and allow stubs", async () => {
+  await tsc("--module commonjs --moduleResolution node10 --noEmit --skipDefaultLibCheck", ["stub.ts"]);
+});
+
+for (const recipe of ["express.mjs", "nest.js"]) {
+  test(`${recipe} keeps the lock of a running payment after SIGTERM`, async (t) => {
+    const [socketPath, name] = [join(cwd, `${recipe}.socket`), `account/${recipe}`];
+    const post = async () => {
+      const request = http.request({ socketPath, method: "POST", path: `/accounts/${recipe}/payments`, agent: false });
+      const [response] = await once(request.end(), "response");
+      return response.resume().statusCode;
+    };
+    const { child, readLine, exit } = server.spawnNode(t, [join(cwd, recipe)], { PORT: socketPath });
+    await eventually(() => existsSync(socketPath));
+    const running = post();
+    await eventually(async () => (await readLine()) === "paying");
+    const waiting = post();
+    await server.waitForQueue(name, 1);
+
+    child.kill("SIGTERM");
+    assert.equal(await waiting, 503);
+    await server.waitForQueue(name, 0);
+    assert.equal(await server.client(t).tryLock(name), null);
+
+    child.stdin.end();
+    assert.ok((await running) < 300);
+    await exit;
+    assert.deepEqual((await server.view(name)).holders, []);
+  });
+}
+
+describe("package loads once, outlasts a blocked loop, and lets the process exit", { concurrency: true }, () => {
+  test("in Node", async () => assert.equal(await node("main.mjs"), "kept\n"));
+
+  for (const [format, file] of [
+    ["esm", "bundle.mjs"],
+    ["cjs", "bundle.cjs"],
+  ] as const) {
+    test(`in a minified bundle, as ${format}`, async () => {
+      const outfile = join(makeDirectory(), file);
+      buildSync({
+        entryPoints: [join(cwd, "main.mjs")],
+        bundle: true,
+        minify: true,
+        platform: "node",
+        format,
+        outfile,
+      });
+      assert.equal(await node(outfile), "kept\n");
+    });
+  }
+
+  test("in Bun", async () => {
+    const bun = join(packages, `@oven/bun-linux-${process.arch === "x64" ? "x64-baseline" : "aarch64"}/bin/bun`);
+    assert.equal(await execute(bun, ["--no-install", "main.mjs"], { DO_NOT_TRACK: "1" }), "kept\n");
+  });
+
+  test("in Jest, with fake timers and a refused connection", async (t) => {
+    const TENURE_URL = `${await refusingUrl(t, server)},${server.url}`;
+    await execute(join(packages, ".bin/jest"), ["--no-watchman", `--cacheDirectory=${makeDirectory()}`], {
+      TENURE_URL,
+    });
+  });
+});
