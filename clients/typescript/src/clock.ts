@@ -5,7 +5,7 @@ const RealDate = Date;
 /** A smaller lead of the wall clock comes from rounding, and from the time between the two readings. */
 const CLOCK_NOISE_MS = 20;
 
-let wallOffsetMs = wallNow() - performance.now();
+let wallOffsetMs = RealDate.now() - performance.now();
 let suspendedMs = 0;
 
 /**
@@ -14,14 +14,10 @@ let suspendedMs = 0;
  */
 export function now(): number {
   const monotonicMs = performance.now();
-  const stepMs = wallNow() - monotonicMs - wallOffsetMs;
+  const stepMs = RealDate.now() - monotonicMs - wallOffsetMs;
   wallOffsetMs += stepMs;
   if (stepMs > CLOCK_NOISE_MS) suspendedMs += stepMs;
   return monotonicMs + suspendedMs;
-}
-
-export function wallNow(): number {
-  return RealDate.now();
 }
 
 /** The pause after a failure that follows so many others: 50 ms, doubling up to 1 s. `random` is from 0 to 1. */

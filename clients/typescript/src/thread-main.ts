@@ -2,7 +2,7 @@
 
 import { writeSync } from "node:fs";
 import { type MessagePort, workerData } from "node:worker_threads";
-import { backoffMs, now, wallNow } from "./clock.js";
+import { backoffMs, now } from "./clock.js";
 import { KeepAlives } from "./keep-alives.js";
 import { Servers } from "./servers.js";
 import type { Order, Report } from "./thread.js";
@@ -21,7 +21,7 @@ port.on("message", ({ id, task, sentAt, wallSentAt }: Order) => {
   sessions.delete(id);
   if (!task) return;
   // By how much the clock of the event loop is ahead of this thread's.
-  const leadMs = sentAt + Math.max(wallNow() - wallSentAt, 0) - now();
+  const leadMs = sentAt + Math.max(Date.now() - wallSentAt, 0) - now();
   const startAt = task.startAt - leadMs;
   if ("lease" in task) {
     tasks.set(

@@ -3,8 +3,9 @@
  * it will do them itself, and withdraws or postpones them when it does. So the thread acts only if the loop is blocked.
  */
 
+import { runInNewContext } from "node:vm";
 import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker } from "node:worker_threads";
-import { now, wallNow } from "./clock.js";
+import { now } from "./clock.js";
 import { THREAD_SOURCE } from "./generated/thread-source.js";
 import type { Renewal } from "./keep-alives.js";
 import type { Access, Warn } from "./settings.js";
@@ -12,6 +13,8 @@ import { detach } from "./waiting.js";
 import type { Opened } from "./wire.js";
 
 const RESTART_DELAY_MS = 60_000;
+/** Both threads must read the same wall clock, also if the tests of a caller replace `Date.now`. */
+const SystemDate: DateConstructor = runInNewContext("Date");
 
 /** Renew a session, or release a lease of it. All times in messages are by the clock of the event loop. */
 export type Task = { startAt: number } & ({ opened: Opened; access: Access } | { lease: string; sessionTask: number });
@@ -51,7 +54,7 @@ export class ThreadTask {
   }
 
   #post(task: Task | undefined): void {
-    port?.postMessage({ id: this.id, task, sentAt: now(), wallSentAt: wallNow() } satisfies Order);
+    port?.postMessage({ id: this.id, task, sentAt: now(), wallSentAt: SystemDate.now() } satisfies Order);
   }
 }
 
