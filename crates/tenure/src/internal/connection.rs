@@ -41,8 +41,14 @@ impl Connection {
                     is_download: call.is_download(),
                     request: &|hold| with_hold(call, hold),
                 };
-                let answer = http.send(sending).await?.and_then(C::from_http);
-                answer.map_err(|failure| super::http::of_foreign_body(failure, call.kind()))
+                match http.send(sending).await.and_then(|answer| answer.and_then(C::from_http)) {
+                    Ok(answer) => Ok(answer),
+                    Err(failure) => {
+                        let failure = super::http::of_foreign_body(failure, call.kind());
+                        http.reconnect_after(&failure).await;
+                        Err(failure)
+                    }
+                }
             }
             #[cfg(feature = "simulation")]
             Connection::Simulated(simulated) => {

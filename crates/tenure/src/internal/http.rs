@@ -31,6 +31,7 @@ pub(crate) use tls::{Credentials, route};
 use super::Failure;
 use super::arrival::Arrival;
 use super::call_kind::CallKind;
+use super::retry::Backoff;
 use super::thread::Running;
 use super::timeouts::ANSWER_MAX;
 use crate::error::Refusal;
@@ -54,6 +55,8 @@ pub(crate) struct HttpConnection {
     pools: Mutex<Arc<Pools>>,
     /// The end of [`PLAIN_DOWNLOADS_PERIOD`]. `None`: this is the client's first connection.
     plain_downloads_until: Option<Moment>,
+    /// When [`HttpConnection::reconnect_after`] may act again. New pools are expensive, and calls fail together.
+    next_reconnect: Mutex<(Moment, Backoff)>,
 }
 
 /// A call of any type.
@@ -91,6 +94,7 @@ impl HttpConnection {
     pub(crate) fn new(settings: &Arc<HttpSettings>, server: usize, number: u64) -> Self {
         HttpConnection {
             pools: Mutex::new(Pools::new(settings, server, number)),
+            next_reconnect: Mutex::default(),
             plain_downloads_until: (number > 0)
                 .then(|| settings.runtime.now() + PLAIN_DOWNLOADS_PERIOD),
         }
@@ -116,6 +120,28 @@ impl HttpConnection {
             }
             answer.map_err(|failure| pools.naming_the_key(failure))
         })
+    }
+
+    /// Lets later plain requests use new TCP connections, if that may help. The credentials are read again for them: a
+    /// proxy can reject a certificate by closing the connection, or with any status.
+    pub(crate) async fn reconnect_after(&self, failure: &Failure) {
+        let pools = self.pools();
+        if failure::may_be_of_connection(failure)
+            && self.begin_reconnect(pools.settings.runtime.now())
+        {
+            pools.drop_plain_connections();
+            self.renewed(&pools).await;
+        }
+    }
+
+    /// Returns `false` if it is too early.
+    fn begin_reconnect(&self, now: Moment) -> bool {
+        let (due, backoff) = &mut *self.next_reconnect.lock();
+        let is_due = now >= *due;
+        if is_due {
+            *due = now + backoff.next(Duration::ZERO, 0);
+        }
+        is_due
     }
 
     async fn send_once(
@@ -179,6 +205,11 @@ impl HttpConnection {
         used: &Arc<Pools>,
     ) -> Option<Arc<Pools>> {
         failure.filter(|failure| failure::may_be_of_credentials(failure))?;
+        self.renewed(used).await
+    }
+
+    /// New pools, if the credentials have been replaced in their files.
+    async fn renewed(&self, used: &Arc<Pools>) -> Option<Arc<Pools>> {
         let renewed = Box::pin(used.with_new_credentials()).await?;
         let mut current = self.pools.lock();
         if Arc::ptr_eq(&current, used) {

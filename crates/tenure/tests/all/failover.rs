@@ -99,11 +99,17 @@ async fn a_renewal_passes_each_silent_node_within_a_second() {
             *nodes.faults.lock() = vec![Some(Fault::Silent); 2];
             assert!(matches!(grant.renewed().await, State::Held { .. }));
             assert_eq!(began.elapsed().as_secs_f64().round(), 5.0 + 2.0, "{is_balanced} {ttl:?}");
+            // The late wait of a session has caused a probe, which makes connections, too.
+            sleep(SECOND * 5).await;
+            let connections =
+                if ttl.is_some() { 3 } else { nodes.connections.load(Ordering::Relaxed) };
             sleep(SECOND * 30).await;
             grant.release().await.unwrap();
-            // The late wait of a session causes a probe, which can need a connection, too.
-            let connections = nodes.connections.load(Ordering::Relaxed);
-            assert!(connections <= 3 + usize::from(ttl.is_none()), "it stays at the third node");
+            assert_eq!(
+                nodes.connections.load(Ordering::Relaxed),
+                connections,
+                "it stays at the third node"
+            );
         }
     }
 }

@@ -3,14 +3,25 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use tenure::{AcquireError, Tenure};
+use tenure::{AcquireError, Grant, Permits, Request, Tenure, Weight};
 use tokio::task::JoinHandle;
 
 use crate::world::{KEY, SOON, Server, soon, wait_until};
 
+/// Many hand-overs at once keep the tests short. The tokens still show their order.
+const PERMITS: u32 = 100;
+
+fn permit(tenure: &Tenure) -> Request<'_> {
+    tenure.semaphore("a", Permits::new(PERMITS).unwrap())
+}
+
+async fn hold_all_permits(tenure: &Tenure) -> Grant {
+    permit(tenure).weight(Weight::new(PERMITS).unwrap()).acquire().await.unwrap()
+}
+
 /// Each task returns its token.
 fn start_waiters(tenure: &Tenure, count: usize) -> Vec<JoinHandle<tenure::Token>> {
-    let wait = async |tenure: Tenure| tenure.lock("a").acquire().await.unwrap().token();
+    let wait = async |tenure: Tenure| permit(&tenure).acquire().await.unwrap().token();
     (0..count).map(|_| tokio::spawn(wait(tenure.clone()))).collect()
 }
 
@@ -24,11 +35,11 @@ async fn ten_thousand_waiters_are_silent_and_served_in_order_on_few_connections(
     let server = Server::start("memory");
     server.proxy.refuse_websockets();
     let (tenure, other) = (server.client().await, server.direct_client().await);
-    let holder = other.lock("a").acquire().await.unwrap();
+    let holder = hold_all_permits(&other).await;
     let waiters = start_waiters(&tenure, WAITERS);
     wait_for_queue(&other, "a", WAITERS).await;
     // It is sent when all callers before it have their responses.
-    tenure.lock("a").wait(Duration::from_nanos(1)).acquire().await.unwrap_err();
+    permit(&tenure).wait(Duration::from_nanos(1)).acquire().await.unwrap_err();
     let acquires = server.proxy.acquires();
     // Real time: longer than the server holds a plain request.
     tokio::time::sleep(Duration::from_secs(6)).await;
@@ -46,7 +57,7 @@ async fn ten_thousand_waiters_are_silent_and_served_in_order_on_few_connections(
 async fn waiters_keep_their_order_when_responses_are_lost() {
     for server in [Server::start("memory"), Server::start_over("memory:")] {
         let (tenure, other) = (server.client().await, server.direct_client().await);
-        let holder = other.lock("a").acquire().await.unwrap();
+        let holder = hold_all_permits(&other).await;
         server.proxy.lose_answers_to("/acquire", 2);
         let waiters = start_waiters(&tenure, 20);
         wait_for_queue(&other, "a", 20).await;

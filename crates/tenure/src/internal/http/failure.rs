@@ -43,10 +43,15 @@ pub(crate) fn of_foreign_body(failure: Failure, kind: CallKind) -> Failure {
     }
 }
 
-/// Whether a new key or certificate may help. A proxy rejects a certificate with a response of its own.
+/// Whether a new key or certificate may help.
 pub(super) fn may_be_of_credentials(failure: &Failure) -> bool {
     let is_forbidden = matches!(failure, Failure::Refused(it) if it.code == Code::Forbidden);
-    is_forbidden || failure.rejects_client() || failure.is_of(Obstacle::Proxy)
+    is_forbidden || failure.rejects_client()
+}
+
+/// Whether a new connection may help: it can reach another node or proxy, and has the latest certificate.
+pub(super) fn may_be_of_connection(failure: &Failure) -> bool {
+    failure.may_have_happened() || failure.is_of(Obstacle::Proxy) || failure.is_of(Obstacle::Outage)
 }
 
 fn of_proxy(why: String, retry_after: Duration) -> Failure {

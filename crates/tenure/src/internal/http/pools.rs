@@ -1,7 +1,7 @@
 //! The TCP connections to one server, and the credentials that they use. Keys and certificates are replaced while a
-//! program runs, so their files are read again when a server rejects them.
+//! program runs, so their files are read again when a server rejects them or a connection fails.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -59,7 +59,7 @@ pub(super) struct Pools {
     server: usize,
     number: u64,
     credentials: Arc<Credentials>,
-    clients: [OnceLock<Result<Client, String>>; 6],
+    clients: Mutex<[Option<Result<Client, String>>; 6]>,
     permits: [Arc<Semaphore>; 5],
     websocket: WebSocketSlot,
 }
@@ -176,7 +176,12 @@ impl Pools {
         (pool, permit.expect("the semaphore is never closed"))
     }
 
-    pub(super) fn client(&self, pool: Pool) -> Result<&Client, String> {
+    /// Requests in flight and the WebSocket keep theirs.
+    pub(super) fn drop_plain_connections(&self) {
+        *self.clients.lock() = Default::default();
+    }
+
+    pub(super) fn client(&self, pool: Pool) -> Result<Client, String> {
         let pool = match pool {
             // Without TLS, all connections begin with HTTP/1.1.
             Pool::Upgrades if !self.settings.is_encrypted() => Pool::Calls,
@@ -186,7 +191,7 @@ impl Pools {
             pool => pool,
         };
         let make = || self.settings.client(&self.credentials, pool, self.number);
-        self.clients[pool as usize].get_or_init(make).as_ref().map_err(String::clone)
+        self.clients.lock()[pool as usize].get_or_insert_with(make).clone()
     }
 
     /// The plain request for a call, with the key.
