@@ -22,7 +22,6 @@ const DRAIN_MAX: Duration = Duration::from_secs(3600);
 const FEATURES: &[&str] = &[
     "locks",
     "semaphores",
-    "session_wait",
     "many",
     "sessions",
     "deadlocks",
