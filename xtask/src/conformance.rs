@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use crate::pytest::Pytest;
-use crate::tools::{self, PYTHON, Tool};
+use crate::tools::{self, OPENSSL, PYTHON, Tool};
 use crate::{Outcome, clients, rust_tests};
 
-pub(crate) const TOOLS: &[Tool] = &[PYTHON, Tool::PythonVenv];
+pub(crate) const TOOLS: &[Tool] = &[OPENSSL, PYTHON, Tool::PythonVenv];
 const SUITE: &str = "conformance";
 
 /// Arguments: none for the clients of this repository, `--all` to test the suite itself too, or the command of a driver.
