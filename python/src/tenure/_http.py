@@ -73,6 +73,8 @@ class Request:
     """A field without which a successful response is not Tenure's."""
     deadline: float = math.inf
     """When all attempts end."""
+    check_interval_min: float = 0.0
+    """Above `CHECK_INTERVAL`, it saves processor time, and a move or `abort` is noticed later."""
 
     def abort(self) -> None:
         """Ends its attempts soon. Any thread can call it."""

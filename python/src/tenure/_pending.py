@@ -21,6 +21,8 @@ from tenure.errors import LockHeldError, OutcomeUnknownError, RequestError, Tenu
 HOLD_MAX = 3.0
 # The delay after an answer "still waiting" that should have been held back, and after a limit without `retry_after`.
 REPEAT_DELAY = 1.0
+# How often all waiters with requests of their own together check for a move. More would keep an event loop busy.
+CHECKS_PER_SECOND_MAX = 500
 
 
 class Pending:
@@ -57,6 +59,8 @@ class Pending:
             request = Request(
                 "POST", path, data, None, HEDGE_DELAY, hold, expects="lease", deadline=self._waiting.deadline
             )
+            if hold:
+                request.check_interval_min = self._waiters.count() / CHECKS_PER_SECOND_MAX
             sent, self._mailbox.request, self._mailbox.signal = now(), request, Latch()
             self._check()
             try:

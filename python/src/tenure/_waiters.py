@@ -40,17 +40,24 @@ class Waiters:
         self.answered_at = 0.0
         """When a server has last responded to the wait or to an acquire."""
         self._mailboxes: dict[object, Mailbox] = {}
+        self._distinct: dict[Mailbox, None] = {}
 
     def __contains__(self, request_id: str) -> bool:
         return request_id in self._mailboxes
 
+    def count(self) -> int:
+        """The number of requests."""
+        return len(self._distinct)
+
     def add(self, mailbox: Mailbox) -> None:
         """Must be called before the request is sent."""
+        self._distinct[mailbox] = None
         for key in mailbox.keys:
             self._mailboxes[key] = mailbox
 
     def remove(self, mailbox: Mailbox) -> None:
         """Can be repeated."""
+        self._distinct.pop(mailbox, None)
         for key in mailbox.keys:
             if self._mailboxes.get(key) is mailbox:
                 self._mailboxes.pop(key, None)
@@ -88,4 +95,4 @@ class Waiters:
             self.repeat_all()
 
     def _all(self) -> dict[Mailbox, None]:
-        return dict.fromkeys(self._mailboxes.copy().values())
+        return self._distinct.copy()
