@@ -96,6 +96,19 @@ def test_lost_grant_that_the_server_still_has_is_released_by_the_next_acquire(ur
             assert not grant.valid_for
 
 
+def test_lost_grant_is_not_released_by_a_later_thread_with_the_same_id(locks: tenure.Tenure) -> None:
+    with ThreadPoolExecutor(1) as pool:
+        grant = pool.submit(locks.lock("a").acquire).result()
+    eventually(grant._entry.scope.has_ended)
+    # As if this thread had got the ID of that one.
+    grant._entry.scope.runner = (threading.get_ident(), None)
+    grant._entry.ticket.session.validity.until = 0.0
+    assert grant.wait_lost()
+    assert locks.lock("a").try_acquire() is None
+    assert holders(locks, "a") == [grant.token]
+    grant.release()
+
+
 def test_leader_campaigns_again_after_a_loss_and_an_outage(start: Callable[..., Server]) -> None:
     server = start("--durability", "memory")
     terms: Queue[int] = Queue()

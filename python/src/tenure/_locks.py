@@ -111,7 +111,11 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
 def _release_lost(new: Ticket) -> None:
     """A caller that requests a lock again after losing it has ended its work, and would wait for itself."""
     for old in list(new.session.lost):
-        is_own = all(not entry.block and entry.scope.runner == new.scope.runner for entry in list(old.entries))
+        # A thread that has passed its grant on and ended can have had the same ID.
+        is_own = all(
+            not entry.block and entry.scope.runner == new.scope.runner and not entry.scope.has_ended()
+            for entry in list(old.entries)
+        )
         if is_own and not set(old.names).isdisjoint(new.names):
             new.session.release_later(old)
 
