@@ -1,12 +1,14 @@
 import { Acquisition } from "./acquisition.js";
 import type { Claim } from "./arguments.js";
 import type { Backend } from "./backend.js";
+import { backoffMs } from "./clock.js";
 import { LockLostError, OutcomeUnknownError, UnavailableError } from "./errors.js";
 import type { Holding, Nesting } from "./holding.js";
 import { SessionOpener } from "./opener.js";
 import { Pool } from "./pool.js";
 import { toRequestId } from "./request.js";
 import { retryDelayMs, Servers } from "./servers.js";
+import type { Session } from "./session.js";
 import type { Settings } from "./settings.js";
 import { after, pause, within } from "./waiting.js";
 import { type Call, calls, type Reply, toError, type View } from "./wire.js";
@@ -33,23 +35,11 @@ export class RemoteBackend implements Backend {
     const giveUp = (cause: Error) =>
       new OutcomeUnknownError("unknown", `${name} may be lost: ${cause.message}`, { cause });
     return this.#limit(controller, giveUp, async (signal) => {
-      const session = await this.opener.open({ signal, isCampaign: false });
-      const request_id = toRequestId(session.nextNumber());
-      try {
-        const reply = await this.#repeat(
-          calls.handOver(name, { lease, session: session.opened.session, request_id }),
-          signal,
-        );
-        if (reply.kind === "rejected") {
-          session.noteRejection(reply.rejection);
-          throw reply.rejection.status === 410 ? new LockLostError(name, reply.rejection) : toError(reply.rejection);
-        }
-        const holding = session.admit(reply.body, claim);
-        if (!holding) throw new LockLostError(name, session.ending);
-        return holding;
-      } catch (error) {
-        session.cancel(request_id, claim.names);
-        throw error;
+      for (let round = 0; ; round++) {
+        const session = await this.opener.open({ signal, isCampaign: false });
+        const holding = await this.#resumeIn(session, claim, lease, signal);
+        if (holding) return holding;
+        await pause(backoffMs(round), signal);
       }
     });
   }
@@ -81,6 +71,29 @@ export class RemoteBackend implements Backend {
     this.opener.session?.abandon();
     void this.opener.running?.then(() => this.opener.session?.endIfUnused());
     this.servers.disconnect();
+  }
+
+  /** Returns nothing if the session had ended, which does not use up the handle. */
+  async #resumeIn(session: Session, claim: Claim, lease: string, signal: AbortSignal): Promise<Holding | undefined> {
+    const [name] = claim.names;
+    const request_id = toRequestId(session.nextNumber());
+    try {
+      const call = calls.handOver(name, { lease, session: session.opened.session, request_id });
+      const reply = await this.#repeat(call, signal);
+      if (reply.kind === "rejected") {
+        session.noteRejection(reply.rejection);
+        if (reply.rejection.code === "session_ended") return undefined;
+        throw reply.rejection.status === 410 ? new LockLostError(name, reply.rejection) : toError(reply.rejection);
+      }
+      // After an outage, this reply can come before that of the first keep-alive.
+      for (let round = 0; !session.check() && !session.ending; round++) await pause(backoffMs(round), signal);
+      const holding = session.admit(reply.body, claim);
+      if (!holding) throw new LockLostError(name, session.ending);
+      return holding;
+    } catch (error) {
+      session.cancel(request_id, claim.names);
+      throw error;
+    }
   }
 
   async #limit<T>(

@@ -285,3 +285,26 @@ test("block that its caller has stopped does not wait for a silent server", asyn
   proxy.faults.release = ignore;
   await locks.withLock("stopped", { signal: controller.signal }, () => controller.abort());
 });
+
+test("resume waits for the renewal of a session whose validity has ended", async (t) => {
+  const handle = await (await server.client(t).lock("resumed/late")).handOver();
+  const { proxy, locks } = await behindProxy(t, { sessionTtl: 600_000 });
+  await locks.withLock("resumed/first", ignore);
+  let hasResponded = false;
+  proxy.faults.keepalive = async (exchange) => (hasResponded ? (await exchange.execute())() : reject(exchange));
+  proxy.once("hand_over", async ({ execute }) => {
+    (await execute())();
+    hasResponded = true;
+  });
+  suspendedMs += 600_000;
+  assert.ok((await locks.resume(handle)).isValid);
+});
+
+test("resume continues in a new session when its session is ended", async (t) => {
+  const handle = await (await server.client(t).lock("resumed/again")).handOver();
+  const { proxy, locks } = await behindProxy(t, { sessionTtl: 600_000 });
+  proxy.faults.wait = ignore;
+  const { holders } = await locks.withLock("resumed/before", () => server.view("resumed/before"));
+  await server.call(`sessions/${holders[0]?.session}/end`, { reason: "test" });
+  assert.ok((await locks.resume(handle)).isValid);
+});
