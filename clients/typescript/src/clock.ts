@@ -13,8 +13,13 @@ let suspendedMs = 0;
  * machine is suspended, so each forward step of the wall clock is added to it.
  */
 export function now(): number {
-  const monotonicMs = performance.now();
-  const stepMs = RealDate.now() - monotonicMs - wallOffsetMs;
+  let monotonicMs = performance.now();
+  let stepMs = RealDate.now() - monotonicMs - wallOffsetMs;
+  if (stepMs > CLOCK_NOISE_MS) {
+    // A pause of the process between the two readings looks like a step, and would count twice.
+    monotonicMs = performance.now();
+    stepMs = RealDate.now() - monotonicMs - wallOffsetMs;
+  }
   wallOffsetMs += stepMs;
   if (stepMs > CLOCK_NOISE_MS) suspendedMs += stepMs;
   return monotonicMs + suspendedMs;
