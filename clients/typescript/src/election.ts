@@ -23,8 +23,10 @@ async function serveTerm(work: Work, name: string, block: Block<unknown>, option
     await runBlock(holding, block, options.signal);
   } catch (error) {
     const { notice, loss } = holding;
-    if (!notice && !loss) throw error;
-    if (error !== notice && error !== loss)
+    const { signal } = options;
+    if (!notice && !loss && !signal?.aborted) throw error;
+    const isCancellation = signal?.aborted && [error, (error as Error | null)?.cause].includes(signal.reason);
+    if (error !== notice && error !== loss && !isCancellation)
       work.backend.settings.warn(`after its term, the leader of ${name} threw ${error}`);
   }
   // Each further term would be stopped at once.

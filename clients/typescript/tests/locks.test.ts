@@ -386,3 +386,16 @@ test("second lock without a block is a deadlock with under, and a warning withou
   await eventually(() => locks.warnings.some((line) => line.includes("waits for twice")));
   await Promise.all([grant.release(), second]);
 });
+
+test("cancelled leader logs an error of its own, but not the cancellation", async (t) => {
+  const locks = server.client(t);
+  const failures = [(cause: unknown) => cause, (cause: unknown) => new Error("aborted", { cause }), () => "unsaved"];
+  for (const toFailure of failures) {
+    const controller = new AbortController();
+    await locks.lead("cancelled/leader", { signal: controller.signal }, ({ signal }) => {
+      controller.abort();
+      throw toFailure(signal.reason);
+    });
+  }
+  assert.deepEqual(locks.warnings, ["tenure: after its term, the leader of cancelled/leader threw unsaved"]);
+});
