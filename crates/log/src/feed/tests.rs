@@ -3,7 +3,7 @@
 use futures::FutureExt;
 use tenure_core::{
     Action, LockChange, LockName, RowAction, RowChange, RowKey, RowName, RowValue, SessionEnd,
-    TableName, limits,
+    SessionId, TableName, limits,
 };
 
 use super::ring::{BLOCK_BYTES, KEPT_BYTES_MAX, SESSION_CHANGES_MAX};
