@@ -44,7 +44,7 @@ func (c *Client) Leader(ctx context.Context, name string) (*Holder, error) {
 	defer cancel()
 	view, err := c.readLock(limited, name)
 	if err != nil {
-		return nil, fmt.Errorf("tenure: leader of %q: %w", name, withCause(ctx.Err(), err))
+		return nil, fmt.Errorf("tenure: leader of %q: %w", name, withCause(contextError(ctx), err))
 	}
 	return leaderOf(name, view), nil
 }
@@ -58,7 +58,7 @@ func (c *Client) Leaders(ctx context.Context, name string) iter.Seq2[*Holder, er
 			return
 		}
 		if ctx.Err() != nil {
-			err = ctx.Err()
+			err = contextError(ctx)
 		}
 		yield(nil, fmt.Errorf("tenure: leader of %q: %w", name, err))
 	}

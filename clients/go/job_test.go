@@ -159,3 +159,14 @@ func TestLeadersAreFollowedAcrossARestartUntilClose(t *testing.T) {
 	go observer.Close()
 	expectError(t, errorOf(next()), ErrClosed)
 }
+
+func TestReadingTheLeaderReportsTheCauseOfItsContext(t *testing.T) {
+	c := newServer(t).client()
+	ctx, cancel := context.WithCancelCause(background)
+	cancel(ErrLost)
+	expectError(t, errorOf(c.Leader(ctx, "a")), ErrLost)
+	for _, err := range c.Leaders(ctx, "a") {
+		expectError(t, err, context.Canceled)
+		expectError(t, err, ErrLost)
+	}
+}
