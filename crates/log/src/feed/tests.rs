@@ -285,10 +285,11 @@ fn slow_session_reader_is_disconnected() {
     for revision in 1..=last {
         feed.push(0, Revision(revision), &[broken(revision, 7)], Instant::now());
     }
-    for revision in 1..last {
-        assert_eq!(received(&mut subscription), [revision]);
+    for revisions in Vec::from_iter(1..last).chunks(EVENT_CHANGES_MAX) {
+        assert_eq!(received(&mut subscription), revisions);
     }
     assert_eq!(subscription.next().now_or_never(), Some(Event::Slow));
+    assert_eq!(subscription.resume_cursor().revision, last - 1);
 }
 
 #[test]
