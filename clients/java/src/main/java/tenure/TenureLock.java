@@ -112,6 +112,12 @@ public final class TenureLock implements Lock {
     }
 
     private void enter(Grant grant) {
+        try {
+            grant.check();
+        } catch (LockLostException e) {
+            grant.discard();
+            throw e;
+        }
         holds.put(key(), new Hold(grant, options, 1));
         client.blocks().enter(grant);
     }
@@ -131,7 +137,7 @@ public final class TenureLock implements Lock {
 
     private Hold hold() {
         Hold hold = holds.get(key());
-        if (hold == null) {
+        if (hold == null || !hold.options().covers(options)) {
             throw new IllegalMonitorStateException("this thread has not locked " + name);
         }
         return hold;

@@ -100,5 +100,16 @@ final class WaitersTest extends Fixture {
         lock.readLock().lock();
         assertTrue(rival.asReadWriteLock("a").readLock().tryLock());
         assertThrows(RejectedException.class, lock.writeLock()::lock);
+        assertThrows(IllegalMonitorStateException.class, lock.writeLock()::unlock);
+    }
+
+    @Test
+    void lockInsideALostLockIsNotEntered() {
+        TenureLock outer = locks.asLock("outer");
+        outer.lock();
+        server.breakLock("outer");
+        outer.grant().lost().join();
+        assertThrows(LockLostException.class, locks.asLock("inner")::lock);
+        assertThrows(LockLostException.class, outer::unlock);
     }
 }
