@@ -73,7 +73,8 @@ class Driver:
         steps = Steps()
 
         async def work() -> None:
-            while step := await steps.get():
+            while True:
+                step = await steps.get()
                 await step()
 
         return self._start(work()), steps
