@@ -20,6 +20,22 @@ groups:
         labels: { severity: warn }
         annotations:
           summary: "A request has waited for {{ $value | humanizeDuration }}: tenure ls --waited --sort waiters"
+      - alert: TenureJobFailed
+        # The range keeps the alert of a frequent job firing during its next run.
+        expr: max by (job, name) (max_over_time(tenure_job_state{state="failed"}[5m])) == 1
+        labels: { severity: warn }
+        annotations:
+          summary: "The last run of {{ $labels.name }} did not finish: tenure jobs"
+      - alert: TenureJobOverdue
+        expr: max by (job, name) (tenure_job_state{state="overdue"}) == 1
+        labels: { severity: warn }
+        annotations:
+          summary: "{{ $labels.name }} is due, but no machine runs it: tenure jobs"
+      - alert: TenureJobHung
+        expr: max by (job, name) (tenure_job_state{state="hung"}) == 1
+        labels: { severity: warn }
+        annotations:
+          summary: "A run of {{ $labels.name }} takes too long, and blocks the next one: tenure jobs"
       - alert: TenureReleaseAfterLoss
         expr: increase(tenure_releases_lost_total[10m]) > 0
         labels: { severity: warn }

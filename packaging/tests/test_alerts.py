@@ -116,6 +116,28 @@ def test_stuck_waiter(servers: Servers) -> None:
     assert_firing(servers, record(servers), "TenureWaiterStuck")
 
 
+def test_jobs_that_fail_are_not_started_or_hang(servers: Servers) -> None:
+    server = servers.start_one()
+    session = server.call("POST", "/v1/sessions", {"ttl": 3600})["session"]
+
+    def enter(state: str, outcome: str | None, **options: float) -> None:
+        start = {"session": session, "request_id": f"request-{state}"}
+        server.call("POST", f"/v1/jobs/{state}/start", start | options)
+        if outcome:
+            server.call("POST", f"/v1/jobs/{state}/finish", start | {"outcome": outcome})
+        wait_until(f"the job is {state}", lambda: server.call("GET", f"/v1/jobs/{state}")["state"] == state)
+
+    enter("ok", "finished", every=3600)
+    enter("running", None, every=3600)
+    assert_firing(servers, record(servers))
+    enter("failed", "failed", every=3600)
+    assert_firing(servers, record(servers), "TenureJobFailed")
+    enter("overdue", "finished", every=0.1)
+    assert_firing(servers, record(servers), "TenureJobFailed", "TenureJobOverdue")
+    enter("hung", None, every=3600, hung_after=0.1)
+    assert_firing(servers, record(servers), "TenureJobFailed", "TenureJobOverdue", "TenureJobHung")
+
+
 def test_release_after_a_loss(servers: Servers) -> None:
     server = servers.start_one()
     before = record(servers)

@@ -32,6 +32,8 @@ mod change_filter;
 mod code;
 mod consumer;
 mod folder;
+mod incident;
+mod job;
 mod lock;
 mod message;
 mod problem;
@@ -59,6 +61,12 @@ pub use consumer::{
     ConsumerLag, ConsumerRequest, ConsumerSeen, ConsumerState, Consumers, ConsumersQuery,
 };
 pub use folder::{Folder, FolderEntry, Folders, FoldersQuery};
+pub use incident::{Incident, IncidentKind, IncidentRoot, Incidents, IncidentsQuery};
+pub use job::{
+    FinishJobRequest, JobConflict, JobFinish, JobOutcome, JobPlan, JobRemoval, JobRerun, JobRun,
+    JobSkip, JobStart, JobStateName, JobView, Jobs, JobsQuery, PlanJobRequest, RerunJobRequest,
+    RunKindName, SkipName, StartJobRequest,
+};
 pub use lock::{
     AcquireRequest, BreakAnswer, BreakRequest, CheckAnswer, CheckRequest, ConvertRequest,
     EndedName, Grant, GrantedName, HandOverRequest, HistoryView, Holder, KindName, LockHolder,

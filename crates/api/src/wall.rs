@@ -1,4 +1,4 @@
-//! Dates for people. They are shown in changes and in the history of locks; no rule reads them.
+//! Dates on the wire: of changes, of the history of locks, and of jobs.
 
 use std::fmt;
 use std::str::FromStr;

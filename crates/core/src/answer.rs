@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::command::Claim;
 use crate::id::{Lease, Permits, Revision, SessionHandle, SessionId, TicketId, Token};
+use crate::job::StartAnswer;
 use crate::row::{Ids, RowWritten};
 use crate::text::{KeyName, LockName, Note, Owner, Reason, RequestId};
 use crate::time::Time;
@@ -63,6 +64,13 @@ pub enum Answer {
     },
     /// The ids that the caller took.
     Ids(Ids),
+    /// A job was started, or the start was skipped.
+    Start(Box<StartAnswer>),
+    /// The answer to a [`JobCommand`](crate::job::JobCommand).
+    JobChanged {
+        /// Whether the outcome is recorded, the rerun is allowed, or the job was removed.
+        is_accepted: bool,
+    },
     /// The command was refused and changed nothing.
     Refused(Box<Refusal>),
 }
@@ -377,7 +385,7 @@ pub struct CycleMember {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeniedBy {
     /// The name of the limit: `queue`, `held`, `waiting`, `sessions`, `request_ids`, `depth`, `keys`,
-    /// `tokens`, `rows`, `row_bytes`, `tables` or `ids`.
+    /// `tokens`, `rows`, `row_bytes`, `tables`, `ids` or `jobs`.
     pub limit: &'static str,
     /// Its value.
     pub max: u64,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::command::Command;
+use crate::job::Start;
 use crate::purpose::{Purpose, RunEnd};
 use crate::sections::{Sections, sections};
 use crate::text::{Note, Owner};
@@ -21,6 +22,10 @@ sections! {
         4 => redis_value: Option<Arc<[u8]>>,
         /// Whether Redis clients see no TTL. A new TTL ends that.
         5 => has_no_ttl: bool,
+        /// Makes an acquire of one exclusive lock the start of a job. It is not stored.
+        6 => start: Option<Box<Start>>,
+        /// Whether the grant was for a run that its client never began.
+        7 => has_not_begun: bool,
     }
 }
 
@@ -34,7 +39,8 @@ impl Attributes {
     /// How an ended grant ended, if it was a run of a scheduled job.
     pub fn run(&self, is_released: bool) -> Option<RunEnd> {
         let unreported = if is_released { RunEnd::Finished } else { RunEnd::Stopped };
-        (self.purpose == Some(Purpose::Job)).then(|| self.outcome.unwrap_or(unreported))
+        (self.purpose == Some(Purpose::Job) && !self.has_not_begun)
+            .then(|| self.outcome.unwrap_or(unreported))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

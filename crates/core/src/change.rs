@@ -7,6 +7,7 @@ use crate::attributes::Attributes;
 use crate::command::Claim;
 use crate::id::{Revision, SessionId, TicketId, Token};
 use crate::limits;
+use crate::purpose::RunEnd;
 use crate::row::{Row, RowName, RowValue};
 use crate::text::{KeyName, LockName, Note, Owner, Reason, Topic};
 use crate::time::WallTime;
@@ -247,6 +248,18 @@ impl LockChange {
             at: None,
             under: None,
             attributes: None,
+        }
+    }
+
+    /// How the run ended, if this is the end of a job's grant.
+    pub fn run_end(&self) -> Option<RunEnd> {
+        let attributes = self.attributes.as_deref()?;
+        match self.action {
+            Action::Released => attributes.run(true),
+            Action::Expired | Action::SessionEnded | Action::Broken | Action::HandedOver => {
+                attributes.run(false)
+            }
+            _ => None,
         }
     }
 

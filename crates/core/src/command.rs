@@ -9,6 +9,7 @@ use crate::attributes::{Attributes, inner_command};
 use crate::id::{
     Lease, LeaseRecord, Permits, SessionHandle, SessionId, SessionSecret, TicketId, Token, Weight,
 };
+use crate::job::JobCommand;
 use crate::row::{TakeIds, WriteRow};
 use crate::text::{KeyName, LockName, Note, Owner, Prefix, Reason, RequestId, TableName};
 use crate::time::{Time, WallTime};
@@ -19,7 +20,7 @@ use crate::version::FormatVersion;
 pub struct Batch {
     /// Machine time of all commands in the batch. If the machine's time is later already, that counts.
     pub now: Time,
-    /// Wall-clock time, for history only.
+    /// Wall-clock time, for history and jobs.
     pub wall: WallTime,
     /// Executed in order, after everything that is due at `now` has ended.
     pub commands: Vec<Command>,
@@ -147,6 +148,8 @@ pub enum Command {
         /// The attributes.
         attributes: Box<Attributes>,
     },
+    /// Finishes a run, allows a rerun or removes a job. A start is an acquire with [`Attributes::start`].
+    Job(Box<JobCommand>),
 }
 
 impl Command {

@@ -43,6 +43,7 @@
 //! Commands and state are stored, so their encoding must not change: `tests/written` has samples of it. New data goes
 //! into [`Sections`], such as the [`Attributes`] of a grant.
 
+pub mod job;
 pub mod limits;
 pub mod resource;
 
@@ -51,6 +52,7 @@ mod attributes;
 mod backend;
 mod change;
 mod command;
+mod confusable;
 mod id;
 mod machine;
 mod message;
@@ -83,6 +85,7 @@ pub use command::{
     EndedBy, HandOver, KeyRecord, Life, NameScope, OldSecret, OpenSession, Quota, RecallHolders,
     Release, Renew, RequestName, Resize, Role, Shorten, Target, Want,
 };
+pub use confusable::confusable_hint;
 pub use id::{
     Lease, LeaseKey, LeaseRecord, Permits, RequestKey, Revision, SessionHandle, SessionId,
     SessionSecret, TicketId, Token, Weight, lease_key,

@@ -69,6 +69,16 @@ pub const ENDED_LEASES_MAX: usize = 100_000;
 pub const LOST_GRANTS_MAX: usize = 256;
 /// Most ended sessions whose reason is remembered.
 pub const ENDED_SESSIONS_MAX: usize = 10_000;
+/// Most jobs. Acquires with `at_least` create jobs up to half of it, and are plain requests beyond that.
+pub const JOBS_MAX: usize = 200_000;
+/// Runs kept for each job.
+pub const JOB_RUNS_MAX: usize = 16;
+/// Most retries of a job in one period.
+pub const JOB_RETRIES_MAX: u32 = 10;
+/// Bytes that are stored of the host of a run.
+pub const JOB_HOST_BYTES_MAX: usize = 64;
+/// Bytes that are stored of the error of a run.
+pub const JOB_DETAIL_BYTES_MAX: usize = 120;
 /// Most open sessions.
 pub const SESSIONS_MAX: usize = 1_000_000;
 /// Most API keys created at run time.

@@ -14,6 +14,7 @@ mod end;
 mod expiry;
 mod hand_over;
 mod inspection;
+mod jobs;
 mod listeners;
 mod lists;
 mod nested;
@@ -134,6 +135,7 @@ impl Machine {
             }
             Command::Shorten(shorten) => self.shorten(shorten, attributes),
             Command::EndDelay(end) => self.end_only_delay(end),
+            Command::Job(command) => self.change_job(command),
             Command::With { command, attributes } => self.execute(command, Some(attributes)),
         }
     }
@@ -165,7 +167,8 @@ impl Machine {
 
     /// The time of the next deadline.
     pub fn next_deadline(&self) -> Option<Time> {
-        self.index.deadlines.next()
+        let periods_end = Some(self.extensions.periods_end).filter(|end| *end > self.state.now);
+        self.index.deadlines.next().into_iter().chain(periods_end).min()
     }
 
     fn raise_epoch(&mut self, epoch: u64) -> RuleResult<Answer> {

@@ -1,4 +1,4 @@
-//! Elections and scheduled jobs. The rules treat them as any other lock; views show them as what they are. Their clients
+//! Elections and scheduled jobs. Views show their locks as what they are. Their clients
 //! write the marks below into owners and notes, and `tenure-service` reads them.
 
 use serde::{Deserialize, Serialize};

@@ -208,6 +208,11 @@ impl TableName {
         TableName(ArcStr::from(format!("{RESERVED}consumer")))
     }
 
+    /// The internal table for incidents. No client writes its rows, so statistics leave them out.
+    pub fn of_incidents() -> Self {
+        TableName(ArcStr::from(format!("{RESERVED}incident")))
+    }
+
     /// The name of a stored table, internal or not.
     pub fn stored(name: impl AsRef<str>) -> Result<Self, BadText> {
         let name = name.as_ref();
@@ -262,6 +267,11 @@ impl Owner {
 impl Note {
     /// A note from any text: one line, without forbidden characters, cut at the limit.
     pub fn cleaned(text: &str) -> Self {
+        Self::cleaned_to(text, limits::NOTE_BYTES_MAX)
+    }
+
+    /// Like [`Self::cleaned`], with a lower limit.
+    pub fn cleaned_to(text: &str, bytes_max: usize) -> Self {
         let mut line = String::new();
         for c in text.trim().chars() {
             let is_break = c.is_whitespace() && is_forbidden(c);
@@ -269,7 +279,7 @@ impl Note {
                 continue;
             }
             let kept = if is_break { ' ' } else { c };
-            if line.len() + kept.len_utf8() > limits::NOTE_BYTES_MAX {
+            if line.len() + kept.len_utf8() > bytes_max.min(limits::NOTE_BYTES_MAX) {
                 break;
             }
             line.push(kept);

@@ -41,7 +41,7 @@ impl std::ops::Add<Duration> for Time {
     }
 }
 
-/// Wall-clock time in milliseconds since 1970. It is shown to people and no rule reads it.
+/// Wall-clock time in milliseconds since 1970. Only the rules of jobs read it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WallTime(pub u64);
 
@@ -56,6 +56,12 @@ impl WallTime {
     #[must_use]
     pub fn before(self, span: Duration) -> Self {
         WallTime(self.0.saturating_sub(u64::try_from(span.as_millis()).unwrap_or(u64::MAX)))
+    }
+
+    /// The date that is later by `span`, in whole milliseconds.
+    #[must_use]
+    pub fn after(self, span: Duration) -> Self {
+        WallTime(self.0.saturating_add(u64::try_from(span.as_millis()).unwrap_or(u64::MAX)))
     }
 
     /// Time from `earlier` until this date; zero if `earlier` is not earlier.

@@ -25,8 +25,10 @@ impl FormatVersion {
     pub const END_DELAY: Self = FormatVersion(4);
     /// Adds [`Command::RaiseFormat`], [`Command::With`] and tagged sections.
     pub const SECTIONS: Self = FormatVersion(5);
+    /// Adds jobs: [`Command::Job`] and [`Attributes::start`](crate::Attributes::start).
+    pub const JOBS: Self = FormatVersion(6);
     /// The highest version that this program knows.
-    pub const LATEST: Self = Self::SECTIONS;
+    pub const LATEST: Self = Self::JOBS;
 
     /// The version with this number, which may be that of a later program.
     pub const fn new(number: u64) -> Self {
@@ -82,6 +84,8 @@ impl Command {
             Command::Shorten(_) => FormatVersion::SHORTEN,
             Command::EndDelay(_) => FormatVersion::END_DELAY,
             Command::RaiseFormat { to } => FormatVersion::SECTIONS.max(*to),
+            Command::Job(_) => FormatVersion::JOBS,
+            Command::With { attributes, .. } if attributes.start.is_some() => FormatVersion::JOBS,
             Command::With { command, .. } => FormatVersion::SECTIONS.max(command.version()),
         }
     }
@@ -91,6 +95,7 @@ impl Command {
         match self {
             known if known.version() <= version => known,
             Command::AcquireUnder { acquire, .. } => Command::Acquire(acquire),
+            Command::With { attributes, .. } if attributes.start.is_some() => Command::Tick,
             Command::With { command, attributes } if version >= FormatVersion::SECTIONS => {
                 command.for_version(version).with(*attributes)
             }

@@ -52,6 +52,8 @@ pub struct LockView {
     pub longest_hold: Option<Duration>,
     /// The last grant, if it was a run of a scheduled job.
     pub last_run: Option<HistoryEntry>,
+    /// The date from which a start of its job runs.
+    pub job_due_from: Option<WallTime>,
 }
 
 impl LockView {

@@ -1,10 +1,12 @@
 //! The handle of a running database backend.
 
 use std::fmt;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
     Command, FormatVersion, FoundLock, GrantView, Holder, HolderWait, KeyName, KeyRecord, LockName,
     LockView, Occupancy, Page, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd,
@@ -123,6 +125,25 @@ impl Database {
         page: &'a Page<'a>,
     ) -> BoxFuture<'a, Result<Vec<LockView>, SubmitError>> {
         Box::pin(self.coordinator.lock_views(page))
+    }
+
+    /// One job, read from the database.
+    pub fn job<'a>(
+        &'a self,
+        name: &'a LockName,
+    ) -> BoxFuture<'a, Result<Option<Arc<Job>>, SubmitError>> {
+        Box::pin(self.coordinator.locks.job(name))
+    }
+
+    /// The next page of jobs, as far as they were observed.
+    pub fn jobs<'a>(
+        &'a self,
+        from: Bound<&'a str>,
+    ) -> BoxFuture<'a, Result<Vec<NamedJob>, SubmitError>> {
+        Box::pin(async move {
+            self.coordinator.ensure_observed().await?;
+            Ok(self.coordinator.locks.jobs(from))
+        })
     }
 
     /// The `max` locks with the longest queues.

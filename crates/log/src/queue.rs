@@ -484,13 +484,18 @@ pub(crate) fn send_replies(responders: Vec<Responder>, replies: Vec<Reply>) {
 pub(crate) fn approximate_bytes(command: &Command) -> usize {
     const BASE_BYTES: usize = 160;
     const TICKET_BYTES: usize = 4;
+    /// With the longest schedule and host, or the longest reason.
+    const JOB_BYTES: usize = 1_280;
     match command {
         Command::Acquire(acquire) | Command::AcquireUnder { acquire, .. } => {
             BASE_BYTES + acquire_bytes(acquire)
         }
         Command::With { command, attributes } => {
-            approximate_bytes(command) + attributes.redis_value.as_deref().map_or(0, <[u8]>::len)
+            approximate_bytes(command)
+                + attributes.redis_value.as_deref().map_or(0, <[u8]>::len)
+                + attributes.start.as_ref().map_or(0, |_| JOB_BYTES)
         }
+        Command::Job(job) => JOB_BYTES + job.name.as_str().len(),
         Command::PutKey(key) => {
             BASE_BYTES + key.prefixes.iter().map(|prefix| prefix.as_str().len() + 2).sum::<usize>()
         }

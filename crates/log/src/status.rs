@@ -129,6 +129,7 @@ fn grows_state(command: &Command) -> bool {
         | Command::Recall(_)
         | Command::Break(_)
         | Command::EndDelay(_)
+        | Command::Job(_)
         | Command::Resize(_)
         | Command::KeepAlive { .. }
         | Command::EndSession(_)

@@ -16,7 +16,7 @@ use crate::routes::Handlers;
 #[openapi(
     info(title = "Tenure", description = "Distributed locks with fencing tokens, queues and the answer to who holds it."),
     security(("key" = [])),
-    tags((name = "locks"), (name = "sessions"), (name = "tables"), (name = "resources"), (name = "changes"), (name = "messages"), (name = "operator"), (name = "keys"),
+    tags((name = "locks"), (name = "sessions"), (name = "jobs"), (name = "tables"), (name = "resources"), (name = "changes"), (name = "messages"), (name = "operator"), (name = "keys"),
         (name = "cluster"), (name = "service")),
     components(schemas(
         tenure_api::ChangeEvent, tenure_api::EndedEvent, tenure_api::RecalledEvent, tenure_api::ResyncEvent,
@@ -47,6 +47,7 @@ const REPEATABLE: &[&str] = &[
     "locks_release_many",
     "locks_hand_over",
     "sessions_open",
+    "jobs_start",
     "tables_ids",
     "tables_put",
     "tables_delete",

@@ -7,6 +7,7 @@ mod cluster;
 mod consumers;
 mod dashboard;
 mod inspection;
+mod jobs;
 mod keys;
 mod locks;
 mod messages;
@@ -48,7 +49,8 @@ macro_rules! routes {
 }
 
 /// The names that may contain `/`: everything up to the rest of the path belongs to them.
-const NAMES_WITH_SLASHES: [&str; 6] = [
+const NAMES_WITH_SLASHES: [&str; 7] = [
+    "/v1/jobs/{name}",
     "/v1/locks/{name}",
     "/v1/wait_chains/{name}",
     "/v1/tables/{table}/rows/{key}",
@@ -83,6 +85,7 @@ routes! {
     "/v1/wait_chains/{name}" { GET inspection::wait_chain }
     "/v1/folders" { GET inspection::folders }
     "/v1/timeline" { GET inspection::timeline }
+    "/v1/incidents" { GET inspection::incidents }
 
     "/v1/sessions/{id}/acquire" { POST sessions::acquire_in_session }
     "/v1/sessions/{id}/wait" { POST sessions::wait_in_session }
@@ -91,6 +94,13 @@ routes! {
     "/v1/sessions/{id}/end" { POST sessions::end }
     "/v1/sessions/{id}" { GET sessions::one }
     "/v1/sessions" { GET sessions::list, POST sessions::open }
+
+    "/v1/jobs/{name}/plan" { POST jobs::plan }
+    "/v1/jobs/{name}/start" { POST jobs::start }
+    "/v1/jobs/{name}/finish" { POST jobs::finish }
+    "/v1/jobs/{name}/rerun" { POST jobs::rerun }
+    "/v1/jobs/{name}" { GET jobs::one, DELETE jobs::remove }
+    "/v1/jobs" { GET jobs::list }
 
     "/v1/tables/{table}/rows/{key}" { GET tables::get, PUT tables::put, DELETE tables::delete }
     "/v1/tables/{table}/rows" { GET tables::rows }

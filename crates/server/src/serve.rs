@@ -1,6 +1,7 @@
 //! The life of a server: start, signals, drain and stop.
 
 mod audit_log;
+mod job_monitor;
 mod secret;
 mod standard_input;
 mod start;

@@ -7,10 +7,12 @@ mod log;
 
 use std::any::Any;
 use std::fmt::Debug;
-use std::ops::Range;
+use std::ops::{Bound, Range};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tenure_api::Timestamp;
+use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
     Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder, HolderWait,
     KeyName, KeyRecord, LockName, LockView, Occupancy, Page, RowName, RowView, RowsPage, RowsView,
@@ -92,6 +94,16 @@ pub trait Backend: Any + Debug + Send + Sync {
 
     /// The locks that the lease with this hash holds or waits for.
     fn names_of_lease<'a>(&'a self, hash: &'a [u8; 32]) -> BackendFuture<'a, Vec<LockName>>;
+
+    /// One job; `None`: there is none.
+    fn job<'a>(&'a self, name: &'a LockName) -> BackendFuture<'a, Option<Arc<Job>>>;
+
+    /// The next page of jobs in order of name. A database returns what this process has observed.
+    fn jobs<'a>(
+        &'a self,
+        from: Bound<&'a str>,
+        wanted: Freshness,
+    ) -> BackendFuture<'a, Vec<NamedJob>>;
 
     /// All grants in order of their tokens.
     fn grants(&self) -> BackendFuture<'_, Vec<GrantView>>;

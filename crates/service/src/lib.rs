@@ -40,9 +40,11 @@ mod error;
 mod feed;
 mod host;
 mod identity;
+mod incidents;
 #[cfg(feature = "injected-bugs")]
 mod injected_bug;
 mod inspection;
+mod jobs;
 mod messages;
 mod outage;
 mod page;
@@ -61,6 +63,8 @@ pub use host::{CountedEvent, Host};
 pub use identity::{
     Forbidden, Identity, Limited, Needs, NotIdentified, Unauthenticated, role_name, role_named,
 };
+pub use incidents::{IncidentRecorder, has_given_up};
+pub use jobs::JobStatus;
 pub use messages::{Listener, Messages};
 pub use reply::{Outcome, Reply};
 pub use requests::{

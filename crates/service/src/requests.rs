@@ -9,6 +9,7 @@ mod consumers;
 mod fields;
 mod folders;
 mod grants;
+mod jobs;
 mod locks;
 mod operator;
 mod queue;
@@ -22,6 +23,7 @@ mod tests;
 mod wait_chain;
 
 pub use by_name::NamedGrant;
+pub(crate) use fields::page_limit;
 pub use fields::{HOLD_MAX, duration_within, visible_prefixes};
 pub(crate) use folders::folder_of;
 pub use queue::{AcquireOutcome, ReleaseOnDrop};

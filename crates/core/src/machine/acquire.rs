@@ -10,7 +10,7 @@ use super::state::ticket::{
 };
 use super::state::ticket_set::TicketSet;
 use super::{Attribution, Machine, Mode};
-use crate::answer::{Answer, Refusal};
+use crate::answer::{Answer, Granted, Refusal};
 use crate::attributes::Attributes;
 use crate::change::Action;
 use crate::command::{Acquire, Caller, Claim, Life, RequestName, Want};
@@ -35,6 +35,9 @@ impl Machine {
             self.check_session(handle)?;
         }
         let identity = match self.find_request(request)? {
+            Ok(answer) if attributes.is_some_and(|given| given.start.is_some()) => {
+                return self.repeat_start(answer);
+            }
             Ok(answer) => return Ok(answer),
             Err(identity) => identity,
         };
@@ -49,8 +52,14 @@ impl Machine {
             request.wants.iter().map(|want| (&want.name, want.claim)).collect();
         let free = wants.iter().all(|(name, claim)| self.is_available(name, *claim, None));
         self.check_bounds(request, free)?;
+        if let Some(attributes) = attributes
+            && let Some(start) = self.start_of(request, attributes)
+        {
+            return self.start_job((request, owner, identity), attributes, &start);
+        }
         if free {
-            return Ok(self.grant_new(request, owner, identity, attributes));
+            let granted = self.grant_new(request, owner, identity, attributes);
+            return Ok(Answer::Granted(Box::new(granted)));
         }
         if request.wait.is_zero() {
             return refuse(Refusal::Held(self.blocked_by(&wants, None)));
@@ -78,17 +87,17 @@ impl Machine {
         adapted
     }
 
-    fn grant_new(
+    pub(super) fn grant_new(
         &mut self,
         request: &Acquire,
         owner: OwnerName,
         identity: RequestIdentity,
         attributes: Option<&Attributes>,
-    ) -> Answer {
+    ) -> Granted {
         let id = self.create_ticket(request, owner, identity, None);
         self.store_attributes(id, attributes);
         self.grant(id);
-        Answer::Granted(Box::new(self.granted(id)))
+        self.granted(id)
     }
 
     fn enqueue_new(

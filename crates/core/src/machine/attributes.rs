@@ -100,7 +100,10 @@ impl Machine {
 
     /// The last grant of a lock, if it was a run of a scheduled job.
     pub(super) fn last_run<'a>(&self, lock: &'a Lock) -> Option<&'a PastGrant> {
-        let last = lock.history().next_back()?;
+        let has_begun = |past: &&PastGrant| {
+            self.extensions.history_attributes.get(&past.token).is_none_or(|it| !it.has_not_begun)
+        };
+        let last = lock.history().rfind(has_begun)?;
         (self.past_attributes(last)?.purpose == Some(Purpose::Job)).then_some(last)
     }
 

@@ -87,6 +87,7 @@ impl Machine {
     ) {
         if self.ticket(id).is_granted() {
             self.end_upgrade(id, name, ended, attribution);
+            self.end_run(id, name, ended, attribution);
             self.record_change(id, name, ended.action(), attribution);
             self.free_lock(id, name, ended, attribution);
         } else {

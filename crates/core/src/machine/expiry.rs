@@ -67,7 +67,8 @@ impl Machine {
         for _ in 0..IDLE_LOCKS_CHECKED_MAX {
             let Some((since, _)) = self.state.idle.front() else { return };
             let old = self.state.now.since(*since) >= limits::IDLE_LOCK_RETENTION;
-            if !old && self.index.idle_locks <= limits::IDLE_LOCKS_MAX {
+            if !old && self.index.idle_locks <= limits::IDLE_LOCKS_MAX + self.extensions.jobs.len()
+            {
                 return;
             }
             let (since, name) = self.state.idle.pop_front().expect("the list is not empty");
@@ -77,8 +78,9 @@ impl Machine {
 
     fn remove_idle_lock(&mut self, since: Time, name: LockName) {
         let now = self.state.now;
+        let has_job = self.job(&name).is_some();
         let lock = self.lock_mut(&name);
-        match lock.idle_since() {
+        match lock.idle_since().filter(|_| !has_job) {
             // The lock has been idle since it was listed. It is kept while a delay is running.
             Some(idle_since) if idle_since == since && lock.opens_at() <= now => {
                 let removed = self.state.locks.remove(&name);

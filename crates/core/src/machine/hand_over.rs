@@ -49,6 +49,7 @@ impl Machine {
         let attribution = Attribution { by: Some(&hand_over.caller.key), reason: None };
         for name in &names {
             self.end_upgrade(old, name, Ended::HandedOver, attribution);
+            self.end_run(old, name, Ended::HandedOver, attribution);
             let past = self.past_grant(old, name, Ended::HandedOver, attribution);
             self.add_to_history(old, name, past);
         }

@@ -22,6 +22,7 @@ impl Machine {
         let answer = self.acquire(request, parent, attributes)?;
         let id = match &answer {
             Answer::Granted(granted) => Some(granted.ticket),
+            Answer::Start(start) => start.result.as_ref().ok().map(|(granted, _)| granted.ticket),
             Answer::Queued(queued) => Some(queued.ticket),
             _ => None,
         };

@@ -58,7 +58,7 @@ impl Machine {
         }
         let mut opened = false;
         if breaking.token.is_none() {
-            opened = self.end_delay(&breaking.name, attribution);
+            opened = self.open_lock(&breaking.name, attribution);
             names.push(breaking.name.clone());
         }
         self.grant_waiters(names);
@@ -70,6 +70,9 @@ impl Machine {
         let EndDelay { caller, scope, name, reason } = end.clone();
         if scope.covers(&name) && !self.holders_of(&name, None).is_empty() {
             return refuse(Refusal::Held(self.held_by(&name)));
+        }
+        if scope.covers(&name) && !self.note_rerun_request(end) {
+            return Ok(Answer::Broken { broken: 0, next_granted: false, opened: false });
         }
         self.break_grants(&Break { caller, scope, name, reason, token: None })
     }

@@ -45,7 +45,7 @@ impl Machine {
         if *format == FormatVersion::FIRST { encode(&content) } else { encode(&(content, format)) }
     }
 
-    /// Number of records in a snapshot that have no low limit: locks, tickets, sessions, request ids, attributes and rows.
+    /// Number of records in a snapshot that have no low limit: locks, tickets, sessions, request ids, attributes, rows, jobs.
     /// The time to make a snapshot is proportional to it.
     pub fn records(&self) -> usize {
         let State { locks, tickets, sessions, requests, .. } = &self.state;
@@ -56,6 +56,7 @@ impl Machine {
             + sessions.len()
             + requests.len()
             + self.row_count()
+            + self.extensions.jobs.len()
     }
 
     /// The machine as it was when the snapshot was made.

@@ -82,6 +82,8 @@ pub(super) struct Index {
     pub(super) waited_locks: BTreeSet<LockName>,
     /// Locks that a scheduled job has held. Another client may have held some of them since.
     pub(super) job_locks: BTreeSet<LockName>,
+    /// Of a single record: the jobs in all other records.
+    pub(super) other_jobs: usize,
     pub(super) rows: RowIndex,
 }
 

@@ -95,6 +95,7 @@ impl Machine {
             standby,
             longest_wait,
             longest_hold: lock.history().map(|past| past.held).max(),
+            job_due_from: self.job(name).map(|job| job.due_from()),
             last_run: self.last_run(lock).map(|past| self.history_entry(past)),
         }
     }
@@ -248,7 +249,7 @@ impl Machine {
             waiters: self.index.waiting.len() + self.state.upgrades.len(),
             sessions: self.state.sessions.len(),
             grants,
-            rows: self.row_count(),
+            rows: self.rows_of_clients(),
             oldest_wait: self.oldest_wait().unwrap_or_default(),
             oldest_hold: oldest_grant.unwrap_or_default(),
         }

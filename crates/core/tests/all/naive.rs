@@ -201,6 +201,7 @@ impl Naive {
             | Command::AcquireUnder { .. }
             | Command::EndDelay(_)
             | Command::With { .. }
+            | Command::Job(_)
             | Command::RaiseFormat { .. }
             | Command::TakeIds(_) => Err("is not in the model".into()),
         }

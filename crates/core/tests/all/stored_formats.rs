@@ -4,7 +4,8 @@
 //!
 //! - The files at the top are of commit 4413e90 and of format version 2: 400 random batches of `commands.rs`, and a
 //!   record with a holder and a waiter in a session.
-//! - Each folder is named by the commit or format that wrote it, and has these locks:
+//! - `format-6` has one job: runs of each kind and outcome, a changed schedule, a skipped start and a waiting one.
+//! - Each other folder is named by the commit or format that wrote it, and has these locks:
 //!
 //! | lock | state |
 //! | --- | --- |
@@ -17,7 +18,7 @@
 
 use tenure_core::{BadSnapshot, Batch, FormatVersion, LockName, Machine, Sections, Time};
 
-const WRITERS: [&str; 4] = [".", "2237261f", "fff79699", "format-5"];
+const WRITERS: [&str; 5] = [".", "2237261f", "fff79699", "format-5", "format-6"];
 
 fn sample(writer: &str, file: &str) -> Vec<u8> {
     let path = format!("{}/tests/written/{writer}/{file}", env!("CARGO_MANIFEST_DIR"));

@@ -38,6 +38,7 @@ impl Coordinator {
             | Command::Recall(_)
             | Command::Break(_)
             | Command::EndDelay(_)
+            | Command::Job(_)
             | Command::Resize(_) => {
                 let name = lock_of_command(&command).clone();
                 return self.locks.submit_to_lock(&name, command).await;
@@ -76,6 +77,7 @@ fn lock_of_command(command: &Command) -> &LockName {
         Command::Recall(recall) => &recall.name,
         Command::Break(breaking) => &breaking.name,
         Command::EndDelay(end) => &end.name,
+        Command::Job(job) => &job.name,
         Command::Resize(resize) => &resize.name,
         _ => unreachable!("the caller passes commands for one lock only"),
     }

@@ -232,6 +232,15 @@ pub(crate) fn age_answer(answer: Answer, by: Duration) -> Option<Answer> {
             granted.now = granted.now + by;
             (!granted.expires_in().is_zero()).then_some(Answer::Granted(granted))
         }
+        Answer::Start(mut start) => {
+            if let Ok((granted, _)) = &mut start.result {
+                granted.now = granted.now + by;
+                if granted.expires_in().is_zero() {
+                    return None;
+                }
+            }
+            Some(Answer::Start(start))
+        }
         Answer::Renewed(mut renewed) => {
             renewed.expires_in = renewed.expires_in.saturating_sub(by);
             (!renewed.expires_in.is_zero()).then_some(Answer::Renewed(renewed))

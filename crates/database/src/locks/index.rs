@@ -1,7 +1,9 @@
 //! Finds locks by lease, session, owner and API key.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
+use tenure_core::job::Job;
 use tenure_core::{KeyName, LeaseKey, LockName, RequestKey, SessionId, Usage, lease_key};
 
 use crate::locks::counts::Counts;
@@ -15,6 +17,7 @@ pub(crate) struct LockIndex {
     owners: HashMap<RequestKey, BTreeSet<LockName>>,
     usages: HashMap<KeyName, Usage>,
     pub(crate) counts: Counts,
+    pub(super) jobs: BTreeMap<LockName, Arc<Job>>,
 }
 
 impl LockIndex {
@@ -33,6 +36,11 @@ impl LockIndex {
             &after.absent_sessions,
         );
         update_keys(&mut self.owners, name, &before.owners, &after.owners);
+        if let Some(job) = &after.job {
+            self.jobs.insert(name.clone(), job.clone());
+        } else if before.job.is_some() {
+            self.jobs.remove(name);
+        }
         self.counts.update(name, &before.counts, &after.counts);
         self.counts.idle =
             self.counts.idle + usize::from(after.unused) - usize::from(before.unused);

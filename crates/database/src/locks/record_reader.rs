@@ -119,12 +119,14 @@ impl Locks {
         true
     }
 
-    /// When an idle record may be deleted: there is no holder, waiter or delay, and a new record would start with
+    /// When an idle record may be deleted: there is no holder, waiter, delay or job, and a new record would start with
     /// higher tokens.
     fn delete_at(&self, state: &EntryState) -> Option<Moment> {
         let snapshot = state.snapshot.as_ref().filter(|snapshot| snapshot.record.is_some())?;
         let token_floor = self.context.token_floor(snapshot.order());
-        let is_disposable = state.summary.unused && token_floor >= state.summary.tokens_used;
+        let is_disposable = state.summary.unused
+            && state.summary.job.is_none()
+            && token_floor >= state.summary.tokens_used;
         let may_delete = is_disposable && self.context.scope == Scope::All;
         may_delete
             .then(|| snapshot.seen_at + IDLE_RETENTION + self.context.jitter(IDLE_DELETION_JITTER))

@@ -1,9 +1,11 @@
 //! The last known state of a lock's record.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_core::job::Job;
 use tenure_core::{
     Deadline, FormatVersion, KeyName, LeaseKey, LockName, Machine, MarkReader, Participant,
     RequestKey, SessionId, TicketId, Time, Usage,
@@ -118,6 +120,7 @@ pub(crate) struct RecordSummary {
     /// Grants and waits of each API key.
     pub(crate) usages: BTreeMap<KeyName, Usage>,
     pub(crate) counts: RecordCounts,
+    pub(crate) job: Option<Arc<Job>>,
     pub(crate) has_recalls: bool,
     /// Whether there is no holder, no waiter and no delay.
     pub(crate) unused: bool,
@@ -139,6 +142,7 @@ impl RecordSummary {
             parties,
             usages: machine.usages().map(|(key, usage)| (key.clone(), *usage)).collect(),
             counts: RecordCounts::of(machine),
+            job: machine.jobs(Bound::Unbounded).pop().map(|(_, job)| job),
             has_recalls: machine.has_recalls(),
             unused: machine.is_unused(),
             tokens_used: machine.tokens_used(),

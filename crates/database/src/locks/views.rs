@@ -3,10 +3,11 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
     FoundLock, GrantView, HolderWait, LockName, LockView, Machine, Occupancy, Page, Participant,
     Queued, RecalledGrant, Search, SessionId, SessionView, Sort, SubmitError, TicketId, Token,
-    WaitLink,
+    WaitLink, limits,
 };
 
 use crate::context::{read_error, unreadable_record};
@@ -96,6 +97,21 @@ impl Locks {
             waiter.under = nesting.outer_lock(waiter.session, &waiter.owner);
         }
         Ok(view)
+    }
+
+    pub(crate) async fn job(
+        self: &Arc<Self>,
+        name: &LockName,
+    ) -> Result<Option<Arc<Job>>, SubmitError> {
+        let machine = self.read_machine(name, Self::machine_of).await?;
+        Ok(machine.and_then(|machine| machine.job(name).cloned()))
+    }
+
+    /// The next page of the observed jobs. Decodes no record.
+    pub(crate) fn jobs(&self, from: Bound<&str>) -> Vec<NamedJob> {
+        let index = self.index.lock();
+        let jobs = index.jobs.range::<str, _>((from, Bound::Unbounded)).take(limits::PAGE_MAX);
+        jobs.map(|(name, job)| (name.clone(), job.clone())).collect()
     }
 
     /// What a holder waits for, by the observed records: the closest links first.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tenure_core::job::JobAction;
 use tenure_core::{
     Answer, Command, DeniedBy, Life, Machine, Refusal, SessionHandle, SessionId, Settled,
     SubmitError, Target, Unready, limits,
@@ -254,12 +255,15 @@ impl Locks {
     fn decide(
         self: &Arc<Self>,
         entry: &LockEntry,
-        (snapshot, machine): (&RecordSnapshot, Machine),
+        (snapshot, mut machine): (&RecordSnapshot, Machine),
         input: &BatchInput,
         batch: &CommandBatch,
         at: Moment,
     ) -> BatchResult {
         let wall = self.context.wall();
+        if input.commands.iter().any(|command| matches!(command, Command::With { .. })) {
+            machine.set_other_jobs(self.index.lock().jobs.len());
+        }
         if !batch.may_deadlock() {
             return decide(machine, snapshot, input, at, wall);
         }
@@ -319,6 +323,10 @@ pub(crate) fn session_of_command(command: &Command) -> Option<SessionHandle> {
         Command::Acquire(acquire) => Some(acquire.life),
         Command::HandOver(hand_over) => hand_over.life,
         Command::Cancel(cancel) => return cancel.session,
+        Command::Job(job) => match &job.action {
+            JobAction::Finish(finish) => return Some(finish.session),
+            JobAction::Rerun(..) | JobAction::Remove(_) => None,
+        },
         Command::Renew(renew) => return session_of_target(&renew.target),
         Command::Release(release) => return session_of_target(&release.target),
         _ => None,

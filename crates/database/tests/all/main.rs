@@ -9,6 +9,7 @@ mod faulty_store;
 mod fixture;
 mod foreign_records;
 mod format_versions;
+mod jobs;
 mod locks;
 mod multi_lock;
 mod outages;

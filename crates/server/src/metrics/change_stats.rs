@@ -75,6 +75,9 @@ pub(super) fn record(meters: &Meters, pending: &HandOvers, changes: &[Change], n
             }
             freed.insert(&change.name);
         }
+        if let Some(run) = change.run_end().map(tenure_api::Run::from) {
+            meters.job_runs.get_or_create(&[("outcome", run.outcome.as_str())]).inc();
+        }
         if change.action == Action::Recalled {
             meters.recalls.inc();
         }

@@ -30,6 +30,7 @@ pub(super) struct Meters {
     pub(super) hold: [Histogram; Mode::ALL.len()],
     pub(super) handover: Histogram,
     pub(super) ended: Family<Label, Counter>,
+    pub(super) job_runs: Family<Label, Counter>,
     pub(super) recalls: Counter,
     /// Renewed, lost.
     pub(super) renewals: [Counter; 2],
@@ -60,12 +61,13 @@ pub(super) struct Meters {
 /// The labels of the ends of grants.
 const GRANT_ENDS: [&str; 5] = ["released", "expired", "session_ended", "broken", "handed_over"];
 /// The labels of limits.
-const LIMITS: [&str; 13] = [
+const LIMITS: [&str; 14] = [
     "auth_failures",
     "connections",
     "connections_per_address",
     "depth",
     "held",
+    "jobs",
     "queue",
     "request_ids",
     "requests_per_second",
@@ -126,6 +128,7 @@ impl Meters {
             hold: by_mode(r, "hold_seconds", "Time from a grant to its end"),
             handover: named(r, "handover_seconds", until_answered, seconds()),
             ended: at_zero(ended, "reason", &GRANT_ENDS),
+            job_runs: job_runs(r),
             recalls: counter(r, "recalls", "Times a lock was recalled"),
             renewals: renewals(r),
             releases_lost: counter(r, "releases_lost", "Releases of lost grants"),
@@ -177,6 +180,14 @@ fn by_mode(r: &mut Registry, name: &str, help: &str) -> [Histogram; Mode::ALL.le
     let family = SecondsFamily::<Label>::new_with_constructor(seconds as fn() -> Histogram);
     let family = named(r, name, help, family);
     Mode::ALL.map(|mode| family.get_or_create_owned(&[("mode", mode.as_str())]))
+}
+
+fn job_runs(r: &mut Registry) -> Family<Label, Counter> {
+    at_zero(
+        counters(r, "job_runs", "Runs of jobs that ended, by outcome"),
+        "outcome",
+        &["finished", "failed", "stopped"],
+    )
 }
 
 fn renewals(r: &mut Registry) -> [Counter; 2] {

@@ -1,6 +1,7 @@
 //! The text of `/metrics`: the counters, and values that are read at each scrape.
 
 mod database;
+mod jobs;
 mod log;
 
 use std::fmt;
@@ -12,7 +13,7 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Metric, Registry};
 use tenure_core::{KeyName, KeyRecord, Stats, Usage};
-use tenure_service::BackendStatus;
+use tenure_service::{BackendStatus, JobStatus};
 
 use super::Metrics;
 use crate::app::App;
@@ -25,6 +26,7 @@ const KEY_SERIES_MAX: usize = 1_000;
 /// The values that are read at each scrape.
 struct ScrapedState {
     stats: Option<Stats>,
+    jobs: Option<Vec<JobStatus>>,
     usages: Vec<(KeyName, Usage)>,
     /// The keys made at run time.
     made: Vec<KeyRecord>,
@@ -54,6 +56,7 @@ async fn now(app: &App) -> ScrapedState {
     let (stats, usages) = app.backend.local_counts(&names).await.ok().unzip();
     ScrapedState {
         stats,
+        jobs: app.service.job_statuses().await.ok(),
         usages: names.into_iter().zip(usages.unwrap_or_default()).collect(),
         made,
         status: app.backend.status(),
@@ -70,6 +73,9 @@ fn registry(now: &ScrapedState, app: &App, feed_lag: Duration) -> Registry {
     gauge(&mut r, "feed_lag_seconds", help, feed_lag.as_secs_f64());
     if let Some(stats) = &now.stats {
         machine(&mut r, stats);
+    }
+    if let Some(statuses) = &now.jobs {
+        jobs::register(&mut r, statuses);
     }
     keys(&mut r, now);
     if let Some(backend) = app.backend.downcast_ref() {

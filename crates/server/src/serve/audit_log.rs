@@ -4,8 +4,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use tenure_api::SessionEndName;
-use tenure_core::{Action, Change, LockChange, LockName, SessionEnd, SessionId};
+use tenure_api::{Run, SessionEndName};
+use tenure_core::{Action, Change, LockChange, LockName, RunEnd, SessionEnd, SessionId};
 use tokio::sync::mpsc;
 
 /// Events that wait to be logged; further ones are dropped.
@@ -18,6 +18,10 @@ pub(super) enum AuditEvent {
     Lock(&'static str, Box<LockChange>),
     /// A grant after a long wait, and the end of the lock's previous grant.
     SlowWait(Box<LockChange>, Option<Box<LockChange>>),
+    /// A request waited, and left without the lock.
+    GaveUp(Box<LockChange>),
+    /// A run of a job ended without success.
+    JobFailed(Box<LockChange>, Run),
     /// A session ended, but not by its client.
     Session(SessionId, SessionEnd),
 }
@@ -41,6 +45,9 @@ pub(super) fn events_of(changes: &[Change], slow: Duration) -> Vec<AuditEvent> {
         if let Some(event) = event(change.action) {
             events.push(AuditEvent::Lock(event, Box::new(change.clone())));
         }
+        if let Some(end) = change.run_end().filter(|end| *end != RunEnd::Finished) {
+            events.push(AuditEvent::JobFailed(Box::new(change.clone()), end.into()));
+        }
         match change.action {
             Action::Released | Action::Expired | Action::SessionEnded | Action::Broken => {
                 freed.insert(&change.name, change);
@@ -50,6 +57,9 @@ pub(super) fn events_of(changes: &[Change], slow: Duration) -> Vec<AuditEvent> {
             {
                 let before = freed.get(&change.name).map(|before| Box::new((*before).clone()));
                 events.push(AuditEvent::SlowWait(Box::new(change.clone()), before));
+            }
+            _ if tenure_service::has_given_up(change) => {
+                events.push(AuditEvent::GaveUp(Box::new(change.clone())));
             }
             _ => {}
         }
@@ -103,6 +113,14 @@ fn log_event(entry: &AuditEvent) {
             holder = before.as_ref().and_then(|b| b.note.as_ref()).map(AsRef::<str>::as_ref),
             held = before.as_deref().map(seconds),
         ),
+        AuditEvent::GaveUp(change) => tracing::warn!(
+            event = "wait_given_up",
+            lock = change.name.as_str(),
+            owner = change.owner.as_ref().map(AsRef::<str>::as_ref),
+            note = change.note.as_ref().map(AsRef::<str>::as_ref),
+            waited = seconds(change),
+        ),
+        AuditEvent::JobFailed(change, run) => log_failed_job(change, *run),
         AuditEvent::Session(id, reason) => {
             let (by, why) = reason.force().map(|force| (&force.by, &force.reason)).unzip();
             tracing::info!(
@@ -114,6 +132,17 @@ fn log_event(entry: &AuditEvent) {
             );
         }
     }
+}
+
+fn log_failed_job(change: &LockChange, run: Run) {
+    tracing::warn!(
+        event = "job_failed",
+        job = change.name.as_str(),
+        outcome = run.outcome.as_str(),
+        exit_status = run.exit_status,
+        note = change.note.as_ref().map(AsRef::<str>::as_ref),
+        held = seconds(change),
+    );
 }
 
 fn seconds(change: &LockChange) -> f64 {
@@ -155,6 +184,12 @@ mod tests {
             events_of(&[change], Duration::ZERO).len()
         };
         assert_eq!((logged(false), logged(true)), (0, 1));
+    }
+
+    #[test]
+    fn a_request_that_gave_up_is_logged() {
+        let events = events_of(&[change(Action::Left, "a", 8_000_000)], Duration::MAX);
+        assert!(matches!(events[..], [AuditEvent::GaveUp(_)]), "{events:?}");
     }
 
     #[test]

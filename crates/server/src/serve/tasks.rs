@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_service::IncidentRecorder;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::audit_log::{self, AuditEvent};
+use super::job_monitor;
 use crate::app::App;
 use crate::listen::ConnectionTracker;
 use crate::tls::Tls;
@@ -17,17 +19,26 @@ const KEYS_INTERVAL: Duration = Duration::from_secs(1);
 /// How often certificate files are checked for changes.
 const CERTIFICATES_INTERVAL: Duration = Duration::from_secs(2);
 
+/// What the observer of the backend passes to background tasks.
+pub(super) struct ObservedChanges {
+    pub(super) audit_events: mpsc::Receiver<AuditEvent>,
+    pub(super) incidents: Arc<IncidentRecorder>,
+}
+
 /// Starts all background tasks. They end when the set is dropped.
 pub(super) fn spawn(
     app: &App,
     connections: &Arc<ConnectionTracker>,
     tls: Option<Arc<Tls>>,
-    audit_events: mpsc::Receiver<AuditEvent>,
+    ObservedChanges { audit_events, incidents }: ObservedChanges,
 ) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     tasks.spawn(sweep(app.clone(), connections.clone()));
     tasks.spawn(refresh_keys(app.clone()));
+    tasks.spawn(job_monitor::run(app.service.clone()));
     tasks.spawn(audit_log::log_events(audit_events));
+    let service = app.service.clone();
+    tasks.spawn(async move { incidents.run(&service).await });
     if let Some(tls) = tls {
         tasks.spawn(watch_certificates(tls));
     }

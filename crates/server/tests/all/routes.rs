@@ -28,6 +28,7 @@ mod consumers;
 mod dashboard;
 mod hostile;
 mod inspection;
+mod jobs;
 mod keys;
 mod locks;
 mod many;

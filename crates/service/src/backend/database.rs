@@ -1,10 +1,12 @@
 //! A database as a backend.
 
 use std::future::pending;
-use std::ops::Range;
+use std::ops::{Bound, Range};
+use std::sync::Arc;
 
 use futures::TryFutureExt;
 use futures::future::{BoxFuture, join_all, try_join_all};
+use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
     Change, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
     HolderWait, KeyName, KeyRecord, LockName, LockView, Occupancy, Page, RowName, RowView,
@@ -99,6 +101,14 @@ impl Backend for Database {
 
     fn names_of_lease<'a>(&'a self, hash: &'a [u8; 32]) -> BackendFuture<'a, Vec<LockName>> {
         self.names_of_lease(hash)
+    }
+
+    fn job<'a>(&'a self, name: &'a LockName) -> BackendFuture<'a, Option<Arc<Job>>> {
+        self.job(name)
+    }
+
+    fn jobs<'a>(&'a self, from: Bound<&'a str>, _: Freshness) -> BackendFuture<'a, Vec<NamedJob>> {
+        self.jobs(from)
     }
 
     fn grants(&self) -> BackendFuture<'_, Vec<GrantView>> {

@@ -1,9 +1,11 @@
 //! The log as a backend.
 
-use std::ops::Range;
+use std::ops::{Bound, Range};
+use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
     Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder, HolderWait,
     KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, RowName, RowView, RowsPage,
@@ -102,6 +104,23 @@ impl Backend for Log {
 
     fn names_of_lease<'a>(&'a self, hash: &'a [u8; 32]) -> BackendFuture<'a, Vec<LockName>> {
         Box::pin(self.read(|machine| machine.names_of_lease(hash)))
+    }
+
+    fn job<'a>(&'a self, name: &'a LockName) -> BackendFuture<'a, Option<Arc<Job>>> {
+        Box::pin(self.read(|machine| machine.job(name).cloned()))
+    }
+
+    fn jobs<'a>(
+        &'a self,
+        from: Bound<&'a str>,
+        wanted: Freshness,
+    ) -> BackendFuture<'a, Vec<NamedJob>> {
+        Box::pin(async move {
+            match wanted {
+                Freshness::Local => self.read_local(|machine| machine.jobs(from)),
+                _ => self.read(|machine| machine.jobs(from)).await,
+            }
+        })
     }
 
     fn grants(&self) -> BackendFuture<'_, Vec<GrantView>> {

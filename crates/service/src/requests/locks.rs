@@ -24,6 +24,12 @@ impl Service {
             // The clock of a log stands still while nothing has a deadline.
             past.ended_ago = past.ended_ago.max(now.since(past.at));
         }
+        if let Some(due_from) =
+            lock.job_due_from.filter(|_| lock.holders.is_empty() && lock.last_run.is_some())
+        {
+            // Earlier clients read from this when the job is due.
+            lock.opens_in = due_from.since(now);
+        }
         lock.into()
     }
 

@@ -1,11 +1,15 @@
 //! The sections in which a snapshot and the record of a lock end.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::nested::Nested;
 use crate::attributes::Attributes;
 use crate::id::{TicketId, Token};
+use crate::job::Job;
 use crate::sections::sections;
+use crate::text::LockName;
+use crate::time::Time;
 
 sections! {
     /// The part of the state that can gain fields.
@@ -16,5 +20,8 @@ sections! {
         /// Beside the tickets, so that those without attributes take no more memory.
         3 => ticket_attributes: BTreeMap<TicketId, Attributes>,
         4 => history_attributes: BTreeMap<Token, Attributes>,
+        5 => jobs: BTreeMap<LockName, Arc<Job>>,
+        /// The latest end of a job's period. As a deadline it keeps machine time running, which reveals a date that was set back.
+        6 => periods_end: Time,
     }
 }

@@ -110,6 +110,7 @@ pub(crate) fn answer_text(answer: &Answer) -> String {
         | Answer::TableMade { .. }
         | Answer::TableDropped { .. }
         | Answer::Ids(_) => panic!("the model has no tables"),
+        Answer::Start(_) | Answer::JobChanged { .. } => panic!("the model has no jobs"),
         Answer::Refused(refusal) => format!("refused: {}", refusal_text(refusal)),
     }
 }

@@ -53,6 +53,9 @@ impl World {
             Answer::TableMade { created: true } => "made".into(),
             Answer::TableMade { created: false } => "was there".into(),
             Answer::TableDropped { deleted } => format!("dropped with {deleted} rows"),
+            Answer::Start(_) | Answer::JobChanged { .. } => {
+                panic!("scripts have no dates, and so no jobs")
+            }
             Answer::Ids(ids) => format!("ids {} to {}", ids.first, ids.first + ids.count - 1),
             Answer::Refused(refusal) => self.format_refusal(refusal),
         }

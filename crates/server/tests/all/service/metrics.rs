@@ -62,7 +62,7 @@ tenure_auth_failures_total{reason}                   tenure_limit_hits_total{lim
 tenure_log_sync_seconds  tenure_log_batch_commands  tenure_log_bytes  tenure_snapshot_seconds  tenure_disk_free_bytes  tenure_log_errors_total{op}
 tenure_raft_leader  tenure_raft_term  tenure_raft_commit_lag{peer}  tenure_elections_total  tenure_clock_stall_seconds
 tenure_store_requests_total{op,outcome="ok|conflict|unavailable|unknown"}  tenure_store_seconds{op}  tenure_heartbeat_margin_seconds  tenure_verdicts_total
-tenure_doubledutch_requests_total{route}
+tenure_doubledutch_requests_total{route}             tenure_jobs{state}                 tenure_job_runs_total{outcome}
 "#;
 /// Beginnings of the names that only servers over a database or with a certificate export.
 const ABSENT: &[&str] =

@@ -1,0 +1,346 @@
+//! Scheduled jobs: what is stored of them, their commands and their answers. These are the only rules that read the
+//! date. They contain no calendar: a start brings its [`Period`]. All types are encoded by position.
+
+mod period;
+pub(crate) mod rule;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::answer::{Granted, Holder, OperatorAction};
+use crate::command::Caller;
+use crate::id::{SessionHandle, SessionId, TicketId, Token};
+use crate::purpose::RunEnd;
+use crate::sections::Sections;
+use crate::text::{LockName, Note, RequestId};
+use crate::time::WallTime;
+pub(crate) use period::UsedPeriod;
+pub use period::{Period, due_after};
+
+/// A job with its name. Readers share it with the state, so a list copies no runs.
+pub type NamedJob = (LockName, Arc<Job>);
+
+/// When a job runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Schedule {
+    /// At this interval; see [`due_after`].
+    Every(Duration),
+    /// Once in each period of a calendar.
+    Calendar {
+        /// A cron expression.
+        expression: Note,
+        /// The name of its time zone.
+        time_zone: Note,
+    },
+}
+
+/// The stored state of a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    /// The schedule of the latest start.
+    pub declared: Declaration,
+    /// The schedule before it.
+    replaced: Option<Declaration>,
+    /// Whether starts have alternated between the two.
+    has_conflict: bool,
+    progress: Progress,
+    /// Newest first.
+    pub runs: Vec<Run>,
+    pub(crate) active: Option<Box<ActiveRun>>,
+    /// The end of the last run that finished.
+    pub last_success: Option<WallTime>,
+    /// Number of skipped starts.
+    pub skipped: u64,
+    /// The last of them.
+    pub last_skip: Option<Skip>,
+    /// The session whose client was asked to start again, and until when it is expected.
+    waiter: Option<(SessionId, WallTime)>,
+    /// The last ended grant that this job accounts for.
+    pub(crate) last_token: Token,
+    /// The fields of later programs.
+    unknown: Sections,
+}
+
+/// The schedule that a start has sent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Declaration {
+    /// The schedule.
+    pub schedule: Schedule,
+    /// The machine.
+    pub host: Option<Note>,
+    /// A machine that still has this schedule starts again before then.
+    expires: WallTime,
+}
+
+/// What decides whether a job is due.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Progress {
+    /// The periods of the last two scheduled runs, latest first. The earlier one matters when a wrong clock is corrected.
+    used: [Option<UsedPeriod>; 2],
+    /// The period after which the next run is expected.
+    done: Period,
+    retries: u32,
+    is_rerun_allowed: bool,
+    /// Hash and date of the last request for a rerun that had no token.
+    rerun_request: Option<(u64, WallTime)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ActiveRun {
+    pub(crate) ticket: TicketId,
+    hung_at: Option<WallTime>,
+    /// Restored if the run does not begin.
+    before: Progress,
+}
+
+/// One run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Run {
+    /// The token of its grant.
+    pub token: Token,
+    /// Hash of the request id of its start.
+    pub(crate) request: Option<u64>,
+    /// Why it ran.
+    pub kind: RunKind,
+    /// Its machine.
+    pub host: Option<Note>,
+    /// The time in the calendar to which it belongs.
+    pub scheduled_at: Option<WallTime>,
+    /// When it began.
+    pub started_at: WallTime,
+    /// Since when the job had been due, if that was before the period of this run.
+    pub due_since: Option<WallTime>,
+    /// How it ended, and after how long; `None` while it is in progress.
+    pub end: Option<(Outcome, Duration)>,
+    /// The error, or why it was stopped.
+    pub detail: Option<Note>,
+}
+
+/// Why a job runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RunKind {
+    /// It is due.
+    Scheduled,
+    /// A client or an operator has requested it.
+    Rerun,
+    /// The run before it did not finish.
+    Retry,
+}
+
+/// How a run ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    /// As its client has reported.
+    Reported(RunEnd),
+    /// An operator ended its grant.
+    Broken,
+    /// Its grant ended without a report.
+    Lost,
+}
+
+impl Outcome {
+    const SUCCESS: Self = Outcome::Reported(RunEnd::Finished);
+}
+
+/// A start that did not run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Skip {
+    /// When.
+    pub at: WallTime,
+    /// Its machine.
+    pub host: Option<Note>,
+    /// Why.
+    pub reason: SkipReason,
+    request: Option<u64>,
+}
+
+/// Why a start does not run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SkipReason {
+    /// The period has had its run.
+    Done,
+    /// A run is in progress.
+    Running,
+    /// A client that is not a run has the lock.
+    Held,
+}
+
+/// The state of a job, from good to bad.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum JobState {
+    /// None of the others.
+    Ok,
+    /// A run is in progress.
+    Running,
+    /// The last run did not finish.
+    Failed,
+    /// The next run is late.
+    Overdue,
+    /// The run in progress takes too long.
+    Hung,
+}
+
+impl Job {
+    /// Its state at a date.
+    pub fn state(&self, now: WallTime) -> JobState {
+        let end = self.runs.first().and_then(|run| run.end);
+        match &self.active {
+            Some(active) if active.hung_at.is_some_and(|at| at <= now) => JobState::Hung,
+            Some(_) => JobState::Running,
+            None if self.is_overdue(now) => JobState::Overdue,
+            None if end.is_some_and(|(outcome, _)| outcome != Outcome::SUCCESS) => JobState::Failed,
+            None => JobState::Ok,
+        }
+    }
+
+    /// The period after which the next scheduled run is expected.
+    pub fn done_period(&self) -> &Period {
+        &self.progress.done
+    }
+
+    /// The date from which a start runs.
+    pub fn due_from(&self) -> WallTime {
+        if self.is_rerun_allowed() { WallTime::default() } else { self.progress.done.ends }
+    }
+
+    /// Whether an operator has allowed a rerun that has not begun.
+    pub fn is_rerun_allowed(&self) -> bool {
+        self.progress.is_rerun_allowed
+    }
+
+    /// The other schedule, while machines disagree.
+    pub fn conflict(&self, now: WallTime) -> Option<&Declaration> {
+        self.replaced.as_ref().filter(|other| self.has_conflict && now < other.expires)
+    }
+
+    fn is_overdue(&self, now: WallTime) -> bool {
+        let done = &self.progress.done;
+        let is_made_up = |run: &Run| {
+            run.kind == RunKind::Rerun
+                && (done.ends..=now).contains(&run.started_at)
+                && now.since(run.started_at) < done.length()
+        };
+        // After a run under a date far ahead, nothing else would report a job that is not started any more.
+        let is_far_ahead = done.begins.since(now) > done.length() + period::CLOCK_SKEW_MAX;
+        !done.length().is_zero()
+            && (done.overdue_at() <= now || is_far_ahead)
+            && !self.runs.first().is_some_and(is_made_up)
+    }
+}
+
+/// Makes an acquire the start of a job, as its [attribute](crate::Attributes::start).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Start {
+    /// The schedule as this client has it.
+    pub schedule: Schedule,
+    /// The current period of a calendar.
+    pub period: Option<Period>,
+    /// The machine.
+    pub host: Option<Note>,
+    /// Most retries in one period.
+    pub retries: u32,
+    /// When the run counts as hung; `None`: after the length of its period.
+    pub hung_after: Option<Duration>,
+    /// Whether to run even if the job is not due.
+    pub is_rerun: bool,
+    /// [`Wait::until`] of the previous answer.
+    pub waits_until: Option<WallTime>,
+}
+
+impl Start {
+    /// A start without options.
+    pub fn new(schedule: Schedule, period: Option<Period>) -> Self {
+        Start {
+            schedule,
+            period,
+            host: None,
+            retries: 0,
+            hung_after: None,
+            is_rerun: false,
+            waits_until: None,
+        }
+    }
+}
+
+/// The answer to a start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StartAnswer {
+    /// The grant and its run, or why there is none.
+    pub result: Result<(Granted, Run), Skipped>,
+    /// What the client must show.
+    pub warning: Option<Warning>,
+}
+
+/// Why a start does not run, and what its client does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Skipped {
+    /// Why.
+    pub reason: SkipReason,
+    /// The holders of the lock.
+    pub holders: Vec<Holder>,
+    /// The time since the last run began.
+    pub ran_ago: Option<Duration>,
+    /// The time until the next run is due.
+    pub due_in: Duration,
+    /// Set if the client is asked to start again.
+    pub wait: Option<Wait>,
+}
+
+/// A request to start again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Wait {
+    /// When.
+    pub retry_after: Duration,
+    /// The end of the period for which the client waits.
+    pub until: WallTime,
+}
+
+/// Something that can cost a run, or cause one too many.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Warning {
+    /// Another start had this schedule.
+    OtherSchedule(Declaration),
+    /// The start would be due, but the last run had a longer interval.
+    LongerInterval,
+    /// The date is earlier than the last runs allow.
+    ClockWentBack,
+    /// The lock was held until the end of the period.
+    PeriodMissed,
+}
+
+/// A command about a job that has been started before.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobCommand {
+    /// The job.
+    pub name: LockName,
+    /// What to do.
+    pub action: JobAction,
+}
+
+/// What a [`JobCommand`] does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JobAction {
+    /// Records the end of a run and releases its lock.
+    Finish(Finish),
+    /// Allows one more run, if the latest run has this token.
+    Rerun(Token, OperatorAction),
+    /// Removes the job, unless it is running.
+    Remove(OperatorAction),
+}
+
+/// The report of a run's end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finish {
+    /// The client.
+    pub caller: Caller,
+    /// The session of the start.
+    pub session: SessionHandle,
+    /// The request id of the start.
+    pub request: RequestId,
+    /// `None`: the run has not begun, and does not count.
+    pub end: Option<RunEnd>,
+    /// The error, or why the run was stopped.
+    pub detail: Option<Note>,
+}

@@ -1,0 +1,337 @@
+//! Decides whether a start runs, and records runs. The lock is the machine's part.
+
+use std::time::Duration;
+
+use super::period::CLOCK_SKEW_MAX;
+use super::{
+    ActiveRun, Declaration, Job, Outcome, Period, Progress, Run, RunKind, Schedule, Skip,
+    SkipReason, Skipped, Start, UsedPeriod, Wait, Warning,
+};
+use crate::answer::{Granted, Holder};
+use crate::id::{SessionId, Token};
+use crate::limits;
+use crate::sections::Sections;
+use crate::text::Note;
+use crate::time::{Time, WallTime};
+
+/// Bounds of the time after which a waiting client starts again.
+const RETRY_AFTER_MIN: Duration = Duration::from_millis(100);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
+/// After this time without a start of the waiting client, another one may wait.
+const WAITER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Within this time, equal requests for a rerun without a token are one request.
+const REPETITION_WINDOW: Duration = Duration::from_secs(300);
+
+/// A start at the moment of its execution.
+pub(crate) struct Attempt<'a> {
+    start: &'a Start,
+    /// The period that its run would use.
+    pub(crate) now: UsedPeriod,
+    /// Hash of its request id.
+    pub(crate) request: Option<u64>,
+    /// Set if its client can be asked to start again.
+    pub(crate) session: Option<SessionId>,
+}
+
+impl<'a> Attempt<'a> {
+    /// `None` for a calendar without a period.
+    pub(crate) fn new(start: &'a Start, date: WallTime, time: Time) -> Option<Self> {
+        let period = match start.schedule {
+            Schedule::Every(every) => Period::of_interval(date, every),
+            Schedule::Calendar { .. } => start.period?,
+        };
+        // The period may come from another node, a moment earlier.
+        let date = date.min(period.ends.before(Duration::from_millis(1))).max(period.begins);
+        Some(Attempt {
+            start,
+            now: UsedPeriod { period, date, time },
+            request: None,
+            session: None,
+        })
+    }
+
+    fn has_calendar(&self) -> bool {
+        self.start.period.is_some()
+    }
+
+    fn is_in_period(&self, used: &UsedPeriod) -> bool {
+        let UsedPeriod { period, date, time } = self.now;
+        if self.has_calendar() {
+            (period.begins..period.ends).contains(&used.date)
+        } else {
+            used.is_current(date, time)
+        }
+    }
+
+    /// Whether a server with a slightly later date has already run a later period.
+    fn is_behind(&self, used: &UsedPeriod) -> bool {
+        self.has_calendar()
+            && (self.now.period.ends..=self.now.date.after(CLOCK_SKEW_MAX)).contains(&used.date)
+    }
+
+    fn declaration(&self) -> Declaration {
+        let Start { schedule, host, .. } = self.start.clone();
+        Declaration { schedule, host, expires: self.now.period.overdue_at() }
+    }
+}
+
+impl Job {
+    pub(crate) fn new(first: &Attempt<'_>) -> Self {
+        Job {
+            declared: first.declaration(),
+            replaced: None,
+            has_conflict: false,
+            progress: Progress {
+                done: first.now.period.preceding(first.now.date),
+                ..Progress::default()
+            },
+            runs: Vec::new(),
+            active: None,
+            last_success: None,
+            skipped: 0,
+            last_skip: None,
+            waiter: None,
+            last_token: Token::default(),
+            unknown: Sections::default(),
+        }
+    }
+
+    /// Stores the schedule of a start. A change causes one warning; machines that disagree get one with each start.
+    pub(crate) fn declare(&mut self, attempt: &Attempt<'_>) -> Option<Warning> {
+        let before = std::mem::replace(&mut self.declared, attempt.declaration());
+        if before.schedule == self.declared.schedule {
+            return self.conflict(attempt.now.date).cloned().map(Warning::OtherSchedule);
+        }
+        let earlier = self.replaced.replace(before.clone());
+        self.has_conflict = earlier.is_some_and(|earlier| {
+            earlier.schedule == self.declared.schedule && attempt.now.date < earlier.expires
+        });
+        // Readers count missed periods by the current schedule.
+        self.runs.iter_mut().for_each(|run| run.due_since = None);
+        Some(Warning::OtherSchedule(before))
+    }
+
+    /// Why the start runs if the lock is free; `None`: it does not.
+    pub(crate) fn kind_of(&self, attempt: &Attempt<'_>) -> Option<RunKind> {
+        let Some(used) = self.used_period(attempt) else {
+            // An interval counts from the last scheduled run, so a rerun must never be one.
+            let is_rerun = attempt.start.is_rerun && !attempt.has_calendar();
+            return Some(if is_rerun { RunKind::Rerun } else { RunKind::Scheduled });
+        };
+        if attempt.start.is_rerun || self.progress.is_rerun_allowed {
+            return Some(RunKind::Rerun);
+        }
+        let (outcome, _) = self.runs.first()?.end?;
+        let has_failed = !matches!(outcome, Outcome::SUCCESS | Outcome::Broken);
+        (has_failed && self.may_retry(attempt, used)).then_some(RunKind::Retry)
+    }
+
+    /// What is suspicious about the date of a start.
+    pub(crate) fn check_date(&self, attempt: &Attempt<'_>) -> Option<Warning> {
+        let (latest, now) = (self.progress.used[0]?, attempt.now);
+        let used = self.used_period(attempt);
+        let is_out_of_order =
+            |used: UsedPeriod| used.date > latest.date || used.date >= now.period.next_ends;
+        if latest.has_clock_gone_back(now.date, now.time) || used.is_some_and(is_out_of_order) {
+            return Some(Warning::ClockWentBack);
+        }
+        let is_due = !attempt.has_calendar() && now.date.since(used?.date) >= now.period.length();
+        (is_due && self.kind_of(attempt).is_none()).then_some(Warning::LongerInterval)
+    }
+
+    /// Records the beginning of a run.
+    pub(crate) fn begin(&mut self, attempt: &Attempt<'_>, kind: RunKind, grant: &Granted) -> Run {
+        let (before, UsedPeriod { period, date, .. }) = (self.progress.clone(), attempt.now);
+        match kind {
+            RunKind::Scheduled => self.use_period(attempt.now),
+            RunKind::Rerun => self.progress.is_rerun_allowed = false,
+            RunKind::Retry => self.progress.retries += 1,
+        }
+        if attempt.has_calendar() {
+            // The run that a wrong clock has put into the next period must not cost that period its own.
+            let next = period.ends..period.next_ends;
+            self.progress.used[1]
+                .take_if(|earlier| kind == RunKind::Scheduled && next.contains(&earlier.date));
+        } else {
+            self.progress.used[1].take_if(|earlier| earlier.date > date);
+        }
+        let run = Run {
+            token: grant.token(),
+            request: attempt.request,
+            kind,
+            host: attempt.start.host.clone(),
+            scheduled_at: attempt.start.period.map(|period| period.scheduled_at),
+            started_at: date,
+            due_since: before.due_since(&period).filter(|_| kind == RunKind::Scheduled),
+            end: None,
+            detail: None,
+        };
+        self.runs.truncate(limits::JOB_RUNS_MAX - 1);
+        self.runs.insert(0, run.clone());
+        let hung_after = attempt.start.hung_after.unwrap_or(period.length());
+        let hung_at = (!hung_after.is_zero()).then(|| date.after(hung_after));
+        self.active = Some(Box::new(ActiveRun { ticket: grant.ticket, hung_at, before }));
+        self.waiter = None;
+        run
+    }
+
+    pub(crate) fn use_period(&mut self, used: UsedPeriod) {
+        self.progress = Progress {
+            used: [Some(used), self.progress.used[0]],
+            done: used.period,
+            ..Progress::default()
+        };
+    }
+
+    /// Records a start that does not run now.
+    pub(crate) fn skip(
+        &mut self,
+        attempt: &Attempt<'_>,
+        holders: Vec<Holder>,
+    ) -> (Skipped, Option<Warning>) {
+        let (used, date) = (self.used_period(attempt), attempt.now.date);
+        if let Some(used) = used {
+            // The schedule or the clock may have changed since the run.
+            let own = attempt.start.period.filter(|_| attempt.is_in_period(&used));
+            self.progress.done = own.unwrap_or(used.period);
+        }
+        let reason = match self.kind_of(attempt) {
+            _ if self.active.is_some() => SkipReason::Running,
+            Some(_) => SkipReason::Held,
+            None => SkipReason::Done,
+        };
+        self.waiter.take_if(|(session, until)| {
+            Some(*session) == attempt.session
+                || *until <= date
+                || until.since(date) > WAITER_TIMEOUT + CLOCK_SKEW_MAX
+        });
+        let until = self.wait_limit(attempt, used).filter(|_| self.waiter.is_none());
+        let held_for = holders.first().map_or(Duration::ZERO, |holder| holder.held_for);
+        let wait = until.and_then(|until| next_wait(date, until, held_for));
+        match wait.zip(attempt.session) {
+            Some((wait, session)) => {
+                self.waiter = Some((session, wait.until.min(date.after(WAITER_TIMEOUT))))
+            }
+            None => self.count_skip(attempt, reason),
+        }
+        let is_missed = used.is_none() && until.is_some() && wait.is_none();
+        let ran_ago = self
+            .runs
+            .first()
+            .map(|run| run.started_at)
+            .or(used.map(|used| used.date))
+            .map(|at| date.since(at));
+        let due_in = used.map_or(Duration::ZERO, |_| self.due_from().since(date));
+        (
+            Skipped { reason, holders, ran_ago, due_in, wait },
+            is_missed.then_some(Warning::PeriodMissed),
+        )
+    }
+
+    /// Records the end of the active run. `held` is its duration in machine time.
+    pub(crate) fn end(
+        &mut self,
+        outcome: Outcome,
+        detail: Option<&str>,
+        date: WallTime,
+        held: Duration,
+    ) {
+        self.active = None;
+        let run = self.runs.first_mut().expect("an active run is listed");
+        run.end = Some((outcome, date.since(run.started_at).max(held)));
+        run.detail = detail.map(|text| Note::cleaned_to(text, limits::JOB_DETAIL_BYTES_MAX));
+        if outcome == Outcome::SUCCESS {
+            self.last_success = Some(date);
+        }
+    }
+
+    /// Forgets the active run, which has not begun.
+    pub(crate) fn undo(&mut self) {
+        if let Some(active) = self.active.take() {
+            self.progress = active.before;
+            self.runs.remove(0);
+        }
+    }
+
+    /// Lets the next start run. Returns whether it would have been skipped.
+    pub(crate) fn allow_rerun(&mut self, date: WallTime) -> bool {
+        let was_done = date < self.due_from();
+        self.progress.is_rerun_allowed = true;
+        was_done
+    }
+
+    /// Remembers a request for a rerun by its hash. Returns false for a repetition.
+    pub(crate) fn note_rerun_request(&mut self, hash: u64, date: WallTime) -> bool {
+        let last = &mut self.progress.rerun_request;
+        let is_new =
+            last.is_none_or(|(last, at)| last != hash || date.since(at) >= REPETITION_WINDOW);
+        if is_new {
+            *last = Some((hash, date));
+        }
+        is_new
+    }
+
+    /// The scheduled run because of which a start is not due.
+    fn used_period(&self, attempt: &Attempt<'_>) -> Option<UsedPeriod> {
+        let ([latest, earlier], now) = (self.progress.used, attempt.now);
+        // Machines that disagree would each run in their own periods.
+        let has_conflict = self.conflict(now.date).is_some();
+        let latest = latest.filter(|used| {
+            attempt.is_in_period(used)
+                || attempt.is_behind(used)
+                || has_conflict && used.is_current(now.date, now.time)
+        });
+        latest.or(earlier.filter(|used| attempt.is_in_period(used)))
+    }
+
+    fn may_retry(&self, attempt: &Attempt<'_>, used: UsedPeriod) -> bool {
+        self.progress.used[0] == Some(used)
+            && self.progress.retries < attempt.start.retries
+            && self.runs.first().is_some_and(|run| run.kind != RunKind::Rerun)
+    }
+
+    /// Until when it is worth starting again; `None`: not at all.
+    fn wait_limit(&self, attempt: &Attempt<'_>, used: Option<UsedPeriod>) -> Option<WallTime> {
+        let start = attempt.start;
+        let active = self.active.as_ref().and(self.runs.first());
+        let is_worthwhile = match used {
+            None => attempt.has_calendar() || active?.kind != RunKind::Scheduled,
+            Some(used) => active?.host != start.host && self.may_retry(attempt, used),
+        };
+        let ends = used.unwrap_or(attempt.now).period.ends;
+        let can_wait = attempt.session.is_some() && !start.is_rerun;
+        (can_wait && is_worthwhile).then(|| start.waits_until.map_or(ends, |until| until.min(ends)))
+    }
+
+    fn count_skip(&mut self, attempt: &Attempt<'_>, reason: SkipReason) {
+        let request = attempt.request;
+        if request.is_none() || self.last_skip.as_ref().is_none_or(|last| last.request != request) {
+            self.skipped += 1;
+            self.last_skip = Some(Skip {
+                at: attempt.now.date,
+                host: attempt.start.host.clone(),
+                reason,
+                request,
+            });
+        }
+    }
+}
+
+impl Progress {
+    /// The end of the last period with a run, if there is a gap between that and `period`.
+    fn due_since(&self, period: &Period) -> Option<WallTime> {
+        let known = self.used.iter().flatten().map(|used| used.period).chain([self.done]);
+        let ends = known.filter(|known| known.begins < period.begins).map(|known| known.ends);
+        ends.max().filter(|ends| *ends < period.begins)
+    }
+}
+
+/// Starts become rarer the longer the lock is held, and more frequent towards `until`.
+fn next_wait(date: WallTime, until: WallTime, held_for: Duration) -> Option<Wait> {
+    let left = until.since(date);
+    let retry_after = (held_for / 4)
+        .max(5 * RETRY_AFTER_MIN)
+        .min(left / 4)
+        .clamp(RETRY_AFTER_MIN, RETRY_AFTER_MAX);
+    (2 * retry_after < left).then_some(Wait { retry_after, until })
+}

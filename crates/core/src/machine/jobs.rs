@@ -1,0 +1,345 @@
+//! Jobs and their locks: a run begins with its grant and ends with it.
+
+use std::borrow::Cow;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::checks::{RuleResult, invalid, limit, refuse};
+use super::state::lock::PastGrant;
+use super::state::requests::{RequestIdentity, request_key};
+use super::state::ticket::OwnerName;
+use super::{Attribution, Machine};
+use crate::answer::{Answer, Ended, OperatorAction, Refusal};
+use crate::attributes::Attributes;
+use crate::change::Action;
+use crate::command::{Acquire, Cancel, Claim, EndDelay, Want};
+use crate::id::{RequestKey, TicketId, Token};
+use crate::job::rule::Attempt;
+use crate::job::{
+    Finish, Job, JobAction, JobCommand, NamedJob, Outcome, Period, RunKind, Schedule, Start,
+    StartAnswer, UsedPeriod, Warning,
+};
+use crate::limits;
+use crate::purpose::{JOB, Purpose, RunEnd};
+use crate::text::{LockName, Note, Reason};
+use crate::time::Time;
+use crate::version::FormatVersion;
+
+/// A client that cancels an acquire with `at_least` within this time has not received its grant.
+const UNDELIVERED_MAX: Duration = Duration::from_secs(15);
+
+impl Machine {
+    /// One job.
+    pub fn job(&self, name: &LockName) -> Option<&Arc<Job>> {
+        self.extensions.jobs.get(name)
+    }
+
+    /// The jobs from a name on, at most [`limits::PAGE_MAX`].
+    pub fn jobs(&self, from: Bound<&str>) -> Vec<NamedJob> {
+        let jobs = self.extensions.jobs.range::<str, _>((from, Bound::Unbounded));
+        jobs.take(limits::PAGE_MAX).map(|(name, job)| (name.clone(), job.clone())).collect()
+    }
+
+    /// Tells a single record how many jobs the other records have, for the limit.
+    pub fn set_other_jobs(&mut self, count: usize) {
+        self.index.other_jobs = count;
+    }
+
+    /// The start that an acquire stands for. Earlier clients send only the purpose and `at_least`.
+    pub(super) fn start_of<'a>(
+        &self,
+        request: &Acquire,
+        attributes: &'a Attributes,
+    ) -> Option<Cow<'a, Start>> {
+        let [Want { name, claim: Claim::Exclusive }] = &request.wants[..] else { return None };
+        if let Some(start) = &attributes.start {
+            return Some(Cow::Borrowed(start));
+        }
+        let is_start = self.format >= FormatVersion::JOBS
+            && attributes.purpose == Some(Purpose::Job)
+            && !request.at_least.is_zero()
+            && request.wait.is_zero()
+            && request.lock_delay.is_zero()
+            && self.has_room_for(name, limits::JOBS_MAX / 2);
+        is_start
+            .then(|| Cow::Owned(Start::new(Schedule::Every(interval_of(request.at_least)), None)))
+    }
+
+    pub(super) fn start_job(
+        &mut self,
+        (request, owner, identity): (&Acquire, OwnerName, RequestIdentity),
+        attributes: &Attributes,
+        start: &Start,
+    ) -> RuleResult<Answer> {
+        let (name, is_explicit) = (&request.wants[0].name, attributes.start.is_some());
+        if !self.has_room_for(name, limits::JOBS_MAX) {
+            return refuse(limit("jobs", limits::JOBS_MAX as u64));
+        }
+        let mut attempt = Attempt::new(start, self.state.wall, self.state.now)
+            .ok_or_else(|| invalid("schedule", "has no period"))?;
+        attempt.request = identity.key().map(|key| key.short());
+        attempt.session = request.life.session().filter(|_| is_explicit);
+        let mut job = self
+            .extensions
+            .jobs
+            .remove(name)
+            .map_or_else(|| Job::new(&attempt), Arc::unwrap_or_clone);
+        self.adopt_delay(name, &mut job);
+        // An earlier client cannot send a calendar, so its interval does not contradict one.
+        let declares = is_explicit || matches!(job.declared.schedule, Schedule::Every(_));
+        let changed = if declares { job.declare(&attempt) } else { None };
+        let warning = job.check_date(&attempt).or(changed);
+        let is_free =
+            self.is_available(name, Claim::Exclusive, None) || self.has_delay_of(name, &job);
+        let answer = match job.kind_of(&attempt).filter(|_| is_free) {
+            Some(kind) => {
+                let stored =
+                    Attributes { purpose: Some(Purpose::Job), start: None, ..attributes.clone() };
+                let grant = self.grant_new(request, owner, identity, Some(&stored));
+                if kind == RunKind::Scheduled {
+                    self.extensions.periods_end =
+                        self.extensions.periods_end.max(attempt.now.end_time());
+                }
+                let run = job.begin(&attempt, kind, &grant);
+                StartAnswer { result: Ok((grant, run)), warning }
+            }
+            None => {
+                let (skipped, missed) = job.skip(&attempt, self.held_by(name).holders);
+                StartAnswer { result: Err(skipped), warning: missed.or(warning) }
+            }
+        };
+        self.extensions.jobs.insert(name.clone(), Arc::new(job));
+        if is_explicit {
+            Ok(Answer::Start(Box::new(answer)))
+        } else {
+            self.answer_as_acquire(name, answer)
+        }
+    }
+
+    /// Adds the run to the answer of a repeated start.
+    pub(super) fn repeat_start(&self, answer: Answer) -> RuleResult<Answer> {
+        if let Answer::Granted(grant) = answer
+            && let Some(job) = self.job(&grant.locks[0].name)
+            && job.active.as_ref().is_some_and(|active| active.ticket == grant.ticket)
+        {
+            let warning = job.conflict(self.state.wall).cloned().map(Warning::OtherSchedule);
+            return Ok(Answer::Start(Box::new(StartAnswer {
+                result: Ok((*grant, job.runs[0].clone())),
+                warning,
+            })));
+        }
+        refuse(Refusal::RequestIdReused)
+    }
+
+    pub(super) fn change_job(&mut self, command: &JobCommand) -> RuleResult<Answer> {
+        let name = &command.name;
+        let is_accepted = match &command.action {
+            JobAction::Finish(finish) => self.finish_run(name, finish)?,
+            JobAction::Rerun(token, operator) => self.rerun_job(name, *token, operator)?,
+            JobAction::Remove(operator) => self.remove_job(name, operator)?,
+        };
+        Ok(Answer::JobChanged { is_accepted })
+    }
+
+    /// Ends the run, if there is one, of a grant that ends without a [`Finish`].
+    pub(super) fn end_run(
+        &mut self,
+        id: TicketId,
+        name: &LockName,
+        ended: Ended,
+        attribution: Attribution<'_>,
+    ) {
+        if self.active_ticket(name) != Some(id) {
+            return;
+        }
+        let ticket = self.ticket(id);
+        // Earlier clients report a failure in a renewal, and success by the release.
+        let is_earlier_client = ticket.cold.as_ref().is_some_and(|cold| !cold.at_least.is_zero());
+        let reported = self.extensions.ticket_attributes.get(&id).and_then(|stored| stored.outcome);
+        let outcome = match (reported, ended) {
+            (Some(end), _) => Some(Outcome::Reported(end)),
+            (None, Ended::Released) if is_earlier_client => {
+                Some(Outcome::Reported(RunEnd::Finished))
+            }
+            (None, Ended::Cancelled)
+                if is_earlier_client && ticket.held_for(self.state.now) < UNDELIVERED_MAX =>
+            {
+                None
+            }
+            _ if attribution.reason.is_some() => Some(Outcome::Broken),
+            _ => Some(Outcome::Lost),
+        };
+        self.record_outcome(id, name, outcome, attribution.reason.map(Reason::as_str));
+    }
+
+    /// Ends the delay of a lock, and lets the next start of its job run. Returns whether either was in the way.
+    pub(super) fn open_lock(&mut self, name: &LockName, attribution: Attribution<'_>) -> bool {
+        let date = self.state.wall;
+        let had_delay = self.end_delay(name, attribution);
+        let was_done = self.job_mut(name).is_some_and(|job| job.allow_rerun(date));
+        if was_done && !had_delay {
+            self.record_lock_change(name, Action::Opened, attribution);
+        }
+        had_delay || was_done
+    }
+
+    /// Remembers a request for a rerun. Returns false for a repetition.
+    pub(super) fn note_rerun_request(&mut self, end: &EndDelay) -> bool {
+        let hash =
+            RequestKey::of(&[end.caller.key.as_str().as_bytes(), end.reason.as_str().as_bytes()]);
+        let date = self.state.wall;
+        self.job_mut(&end.name).is_none_or(|job| job.note_rerun_request(hash.short(), date))
+    }
+
+    fn finish_run(&mut self, name: &LockName, finish: &Finish) -> RuleResult<bool> {
+        let Finish { caller, session, request, end, detail } = finish.clone();
+        self.check_session(&session)?;
+        let key = request_key(&caller.key, Some(session.id), [name].into_iter(), &request).short();
+        let run =
+            self.job(name).and_then(|job| job.runs.iter().find(|run| run.request == Some(key)));
+        match (run.map(|run| run.end), end) {
+            (Some(None), _) => {}
+            (Some(Some((outcome, _))), _) => return Ok(Some(outcome) == end.map(Outcome::Reported)),
+            (None, Some(_)) => return Ok(false),
+            (None, None) => {
+                let cancel =
+                    Cancel { caller, names: vec![name.clone()], session: Some(session), request };
+                return self.cancel(&cancel).map(|_| true);
+            }
+        }
+        let id = self.active_ticket(name).expect("a run without an end is active");
+        let detail = detail.as_ref().map(Note::as_str);
+        self.record_outcome(id, name, end.map(Outcome::Reported), detail);
+        if let Some(note) = &mut self.ticket_mut(id).note {
+            match end {
+                Some(RunEnd::Failed(exit_status)) => *note = note.failed(exit_status),
+                Some(RunEnd::Stopped) => *note = note.stopped(detail.unwrap_or("by its client")),
+                Some(RunEnd::Finished) | None => {}
+            }
+        }
+        let ended = if end.is_some() { Ended::Released } else { Ended::Cancelled };
+        self.end_and_grant_next(id, ended, Attribution::default());
+        Ok(true)
+    }
+
+    /// Stores the end of the active run in the job, and in the grant for its change and history. `None`: it has not begun.
+    fn record_outcome(
+        &mut self,
+        id: TicketId,
+        name: &LockName,
+        outcome: Option<Outcome>,
+        detail: Option<&str>,
+    ) {
+        let (date, ticket) = (self.state.wall, self.ticket(id));
+        let (held, token) = (ticket.held_for(self.state.now), ticket.parts.as_slice()[0].token);
+        let job = self.job_mut(name).expect("an active run has a job");
+        job.last_token = token;
+        match outcome {
+            Some(outcome) => job.end(outcome, detail, date, held),
+            None => job.undo(),
+        }
+        self.update_attributes(id, None, |stored| match outcome {
+            Some(Outcome::Reported(end)) => stored.outcome = Some(end),
+            Some(Outcome::Broken | Outcome::Lost) => stored.outcome = Some(RunEnd::Stopped),
+            None => stored.has_not_begun = true,
+        });
+    }
+
+    fn rerun_job(
+        &mut self,
+        name: &LockName,
+        token: Token,
+        operator: &OperatorAction,
+    ) -> RuleResult<bool> {
+        let Some(job) = self.job(name) else { return refuse(Refusal::NotFound { what: "job" }) };
+        if job.runs.first().is_some_and(|run| run.token != token) {
+            return Ok(false);
+        }
+        self.refuse_while_running(name)?;
+        self.open_lock(name, Attribution::of(operator));
+        self.grant_waiters([name.clone()]);
+        Ok(true)
+    }
+
+    fn remove_job(&mut self, name: &LockName, operator: &OperatorAction) -> RuleResult<bool> {
+        self.refuse_while_running(name)?;
+        let Some(job) = self.extensions.jobs.remove(name) else { return Ok(false) };
+        if self.has_delay_of(name, &job) {
+            self.end_delay(name, Attribution::of(operator));
+            self.grant_waiters([name.clone()]);
+        }
+        if self.extensions.jobs.is_empty() {
+            self.extensions.periods_end = Time::ZERO;
+        }
+        // The lock of a job leaves the list of idle locks.
+        if let Some(lock) = self.state.locks.get_mut(name)
+            && lock.idle_since().is_some()
+            && lock.mark_idle(self.state.now)
+        {
+            self.state.idle.push_back((self.state.now, name.clone()));
+        }
+        Ok(true)
+    }
+
+    fn refuse_while_running(&self, name: &LockName) -> RuleResult<()> {
+        self.active_ticket(name).map_or(Ok(()), |_| refuse(Refusal::Held(self.held_by(name))))
+    }
+
+    fn answer_as_acquire(&self, name: &LockName, answer: StartAnswer) -> RuleResult<Answer> {
+        let skipped = match answer.result {
+            Ok((grant, _)) => return Ok(Answer::Granted(Box::new(grant))),
+            Err(skipped) => skipped,
+        };
+        let mut held = self.held_by(name);
+        if held.holders.is_empty() && !skipped.due_in.is_zero() {
+            (held.opens_in, held.retry_after) = (skipped.due_in, skipped.due_in);
+        }
+        refuse(Refusal::Held(held))
+    }
+
+    /// Turns the delay of a run that the job does not know, such as one from before the format was raised, into a period.
+    fn adopt_delay(&self, name: &LockName, job: &mut Job) {
+        let Some((past, opens_at)) = self.delaying_grant(name) else { return };
+        if past.token > job.last_token && past.owner.as_str().split('-').next() == Some(JOB) {
+            let date = past.wall.before(past.held);
+            let period =
+                Period::of_interval(date, interval_of(past.held + opens_at.since(past.at)));
+            let time = Time::ZERO + past.at.since(Time::ZERO).saturating_sub(past.held);
+            job.use_period(UsedPeriod { period, date, time });
+            job.last_token = past.token;
+        }
+    }
+
+    /// Whether only the `at_least` of a run keeps the lock unavailable. That applies to plain requests, and not to starts.
+    fn has_delay_of(&self, name: &LockName, job: &Job) -> bool {
+        self.delaying_grant(name).is_some_and(|(past, _)| past.token == job.last_token)
+    }
+
+    /// The last grant of a lock that has no holder but a delay, and the end of that delay.
+    fn delaying_grant(&self, name: &LockName) -> Option<(&PastGrant, Time)> {
+        let lock = self
+            .state
+            .locks
+            .get(name)
+            .filter(|lock| !lock.is_held() && lock.opens_at() > self.state.now)?;
+        Some((lock.history().next_back()?, lock.opens_at()))
+    }
+
+    fn has_room_for(&self, name: &LockName, max: usize) -> bool {
+        self.extensions.jobs.len() + self.index.other_jobs < max || self.job(name).is_some()
+    }
+
+    fn active_ticket(&self, name: &LockName) -> Option<TicketId> {
+        Some(self.job(name)?.active.as_ref()?.ticket)
+    }
+
+    fn job_mut(&mut self, name: &LockName) -> Option<&mut Job> {
+        self.extensions.jobs.get_mut(name).map(Arc::make_mut)
+    }
+}
+
+/// The reverse of [`due_after`](crate::job::due_after), to the nearest millisecond.
+fn interval_of(at_least: Duration) -> Duration {
+    Duration::from_millis(u64::try_from((at_least.as_micros() + 450) / 900).unwrap_or(u64::MAX))
+}

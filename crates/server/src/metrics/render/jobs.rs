@@ -1,0 +1,67 @@
+//! The metrics of scheduled jobs.
+
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use tenure_api::JobStateName;
+use tenure_service::JobStatus;
+
+use super::{labelled, registered};
+
+/// Jobs with series of their own.
+const JOB_SERIES_MAX: usize = 1_000;
+const HEALTHY: [JobStateName; 2] = [JobStateName::Ok, JobStateName::Running];
+const UNHEALTHY: [JobStateName; 3] =
+    [JobStateName::Hung, JobStateName::Failed, JobStateName::Overdue];
+
+// The label of a job is `name`, because Prometheus sets `job` itself.
+pub(super) fn register(r: &mut Registry, jobs: &[JobStatus]) {
+    let count = |state: JobStateName| {
+        (state.as_str(), jobs.iter().filter(|job| job.state == state).count() as f64)
+    };
+    labelled(
+        r,
+        "jobs",
+        "Scheduled jobs by state",
+        "state",
+        HEALTHY.into_iter().chain(UNHEALTHY).map(count),
+    );
+    let states = Family::<[(&str, String); 2], Gauge>::default();
+    let mut successes = Vec::new();
+    for job in with_series(jobs) {
+        states
+            .get_or_create(&[("name", job.name.to_string()), ("state", job.state.to_string())])
+            .set(1);
+        successes.push((job.name.as_str(), job.last_success.unwrap_or_default().0 as f64 / 1000.0));
+    }
+    registered(r, "job_state", "1 for the state that a job is in", states);
+    let help = "The end of a job's last successful run; 0 without one";
+    labelled(r, "job_last_success_timestamp_seconds", help, "name", successes);
+}
+
+/// Those that need attention come first, so that their alerts fire at any number of jobs.
+fn with_series(jobs: &[JobStatus]) -> impl Iterator<Item = &JobStatus> {
+    let unhealthy =
+        UNHEALTHY.into_iter().flat_map(|state| jobs.iter().filter(move |job| job.state == state));
+    unhealthy.chain(jobs.iter().filter(|job| HEALTHY.contains(&job.state))).take(JOB_SERIES_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_core::LockName;
+
+    use super::*;
+
+    #[test]
+    fn failed_job_has_series_beyond_the_limit() {
+        let name = LockName::new("a").unwrap();
+        let mut jobs =
+            vec![
+                JobStatus { name, state: JobStateName::Ok, last_success: None, host: None };
+                JOB_SERIES_MAX + 1
+            ];
+        jobs[JOB_SERIES_MAX].state = JobStateName::Failed;
+        assert_eq!(with_series(&jobs).count(), JOB_SERIES_MAX);
+        assert_eq!(with_series(&jobs).next(), jobs.last());
+    }
+}

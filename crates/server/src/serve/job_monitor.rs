@@ -1,0 +1,70 @@
+//! Logs jobs that become overdue or hung. No command causes these states, so no change reports them.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use tenure_api::{JobStateName, Timestamp};
+use tenure_core::{LockName, Note};
+use tenure_service::{JobStatus, Service};
+
+/// The time between two checks, and what each job adds to it.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL_PER_JOB: Duration = Duration::from_micros(100);
+/// Lines of one check. Further jobs are logged by the next ones.
+const LINES_MAX: usize = 100;
+
+type Logged = HashSet<(LockName, JobStateName)>;
+
+pub(super) async fn run(service: Service) {
+    let (mut logged, mut interval) = (Logged::new(), CHECK_INTERVAL);
+    loop {
+        tokio::time::sleep(interval).await;
+        let Ok(jobs) = service.job_statuses().await else { continue };
+        interval = CHECK_INTERVAL + CHECK_INTERVAL_PER_JOB * jobs.len() as u32;
+        for job in newly_late(jobs, &mut logged) {
+            let (name, host) = (job.name.as_str(), job.host.as_ref().map(Note::as_str));
+            let last_success = job.last_success.map(|at| Timestamp(at).to_string());
+            match job.state {
+                JobStateName::Hung => {
+                    tracing::warn!(event = "job_hung", job = name, host, last_success)
+                }
+                _ => tracing::warn!(event = "job_overdue", job = name, host, last_success),
+            }
+        }
+    }
+}
+
+/// The jobs to log now. Forgets those that have recovered.
+fn newly_late(jobs: Vec<JobStatus>, logged: &mut Logged) -> Vec<JobStatus> {
+    let (before, mut new) = (std::mem::take(logged), Vec::new());
+    for job in jobs
+        .into_iter()
+        .filter(|job| matches!(job.state, JobStateName::Overdue | JobStateName::Hung))
+    {
+        let key = (job.name.clone(), job.state);
+        if before.contains(&key) {
+            logged.insert(key);
+        } else if new.len() < LINES_MAX {
+            logged.insert(key);
+            new.push(job);
+        }
+    }
+    new
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_job_is_logged_once_until_it_recovers() {
+        use JobStateName::{Hung, Overdue, Running};
+        let mut logged = Logged::new();
+        let lines = [Overdue, Overdue, Overdue, Running, Overdue, Hung].map(|state| {
+            let names = (0..=LINES_MAX).map(|number| LockName::new(number.to_string()).unwrap());
+            let jobs = names.map(|name| JobStatus { name, state, last_success: None, host: None });
+            newly_late(jobs.collect(), &mut logged).len()
+        });
+        assert_eq!(lines, [LINES_MAX, 1, 0, 0, LINES_MAX, LINES_MAX]);
+    }
+}

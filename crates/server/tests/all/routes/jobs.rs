@@ -1,0 +1,127 @@
+//! Scheduled jobs. Their rules are tested in `tenure-service`, under a controlled clock.
+
+use http::Method;
+use serde_json::{Value, json};
+use tenure_core::FormatVersion;
+
+use super::tables::{over_a_database, send};
+use super::{Api, Reply};
+
+everywhere! {
+    failed_run_is_shown_rerun_and_removed
+    lists_have_pages_states_and_only_covered_names
+    wrong_requests_name_their_field
+}
+
+async fn start(api: &Api, name: &str, session: &str) -> Reply {
+    let body = json!({"session": session, "request_id": "request-1", "every": "1d", "host": "a", "note": "report"});
+    api.post(&format!("/v1/jobs/{name}/start"), body).await
+}
+
+/// Starts a job, and reports the outcome if it runs. Each request is sent twice.
+async fn run(api: &Api, name: &str, outcome: &str) -> Value {
+    let (_, session) = api.session().await;
+    let started = start(api, name, &session).await.json;
+    assert_eq!(start(api, name, &session).await.json["grant"]["lease"], started["grant"]["lease"]);
+    for _ in 0..2 {
+        let body = json!({"session": session, "request_id": "request-1", "outcome": outcome, "exit_status": 3, "detail": "no\nspace"});
+        let finished = api.post(&format!("/v1/jobs/{name}/finish"), body).await;
+        assert_eq!((finished.status, &finished.json["recorded"]), (200, &started["started"]));
+    }
+    started
+}
+
+async fn failed_run_is_shown_rerun_and_removed(api: Api) {
+    assert_eq!(run(&api, "a/b", "failed").await["kind"], "scheduled");
+    assert_eq!(run(&api, "a/b", "finished").await["reason"], "done");
+    let job = api.get("/v1/jobs/a/b").await.json;
+    let last = &job["runs"][0];
+    assert_eq!(
+        json!([job["state"], job["skipped"], last["host"], last["exit_status"], last["detail"]]),
+        json!(["failed", 1, "a", 3, "no space"])
+    );
+    let lock = api.get("/v1/locks/a/b").await.json;
+    assert_eq!(lock["last_run"]["note"], "failed, exit status 3: report");
+    assert!(lock["opens_in"].as_f64() > Some(70_000.0), "{lock}");
+
+    for is_first in [true, false] {
+        let rerun = api
+            .post("/v1/jobs/a/b/rerun", json!({"token": last["token"], "reason": "fixed"}))
+            .await;
+        assert_eq!(rerun.json["allowed"], is_first);
+        assert_eq!(run(&api, "a/b", "finished").await["started"], is_first);
+    }
+    assert_eq!(api.get("/v1/jobs/a/b").await.json["due_at"], job["due_at"]);
+    api.take("a/b").await;
+    for is_first in [true, false] {
+        assert_eq!(
+            send(&api, Method::DELETE, "/v1/jobs/a/b", &[], "").await.json["removed"],
+            is_first
+        );
+    }
+    assert_eq!(api.get("/v1/jobs/a/b").await.code(), (404, "not_found"));
+    assert_eq!(api.get("/v1/jobs").await.json, json!({"jobs": []}));
+}
+
+async fn lists_have_pages_states_and_only_covered_names(api: Api) {
+    for (name, outcome) in
+        [("a/1", "finished"), ("a/2", "stopped"), ("b/1", "failed"), ("c/1", "failed")]
+    {
+        run(&api, name, outcome).await;
+    }
+    let key = api.key("team", &["lock"], &["a/", "c/"]).await;
+    for (query, expected) in [
+        ("limit=2", json!([["a/1", "a/2"], "a/2"])),
+        ("after=a/2", json!([["c/1"], null])),
+        ("prefix=c", json!([["c/1"], null])),
+        ("state=failed,hung&limit=2", json!([["a/2", "c/1"], null])),
+    ] {
+        let page = api.get_as(&key, &format!("/v1/jobs?{query}")).await.json;
+        let names: Vec<_> =
+            page["jobs"].as_array().expect("a list").iter().map(|job| &job["name"]).collect();
+        assert_eq!(json!([names, page["next"]]), expected, "{query}");
+    }
+    assert_eq!(api.get_as(&key, "/v1/jobs/b/1").await.status, 403);
+    for path in ["b/1/plan", "b/1/start", "b/1/finish", "a/1/rerun"] {
+        assert_eq!(api.post_as(&key, &format!("/v1/jobs/{path}"), json!({})).await.status, 403);
+    }
+}
+
+async fn wrong_requests_name_their_field(api: Api) {
+    let key =
+        api.post("/v1/keys", json!({"name": "short", "roles": ["lock"], "max_ttl": 60})).await.json;
+    let key = key["key"].as_str().expect("a secret");
+    for (action, body, field) in [
+        ("plan", json!({}), "schedule"),
+        ("plan", json!({"every": "1h"}), "every"),
+        ("plan", json!({"every": 1, "schedule": "@daily"}), "every"),
+        ("plan", json!({"every": 1, "time_zone": "UTC"}), "time_zone"),
+        ("start", json!({"every": 1}), "session"),
+        ("start", json!({"every": 1, "retries": 11}), "retries"),
+        ("start", json!({"every": 1, "continuation": "x"}), "continuation"),
+        ("finish", json!({"outcome": "lost"}), "outcome"),
+    ] {
+        let refused = api.post_as(key, &format!("/v1/jobs/a/{action}"), body).await;
+        assert_eq!((refused.status, &refused.json["field"]), (400, &json!(field)));
+    }
+    assert_eq!(api.get("/v1/jobs?state=late").await.json["field"], "state");
+    let daily = json!({"schedule": "@daily"});
+    assert_eq!(api.post_as(key, "/v1/jobs/a/plan", daily.clone()).await.json["ttl"], 60);
+    assert_eq!(api.post("/v1/jobs/a/plan", daily).await.json["ttl"], 600);
+}
+
+#[tokio::test]
+async fn lower_format_version_has_no_jobs() {
+    for store in [None, Some("memory:")] {
+        let api = Api::start_with("", |config| {
+            config.store = store.map(|url| url.parse().unwrap());
+            config.format_version = Some(FormatVersion::SECTIONS);
+        })
+        .await;
+        let (_, session) = api.session().await;
+        assert_eq!(start(&api, "a", &session).await.status, 501);
+        assert_eq!(api.post("/v1/jobs/a/plan", json!({"every": 1})).await.status, 501);
+        assert_eq!(api.get("/v1/jobs").await.status, 501);
+        api.take("a").await;
+    }
+}

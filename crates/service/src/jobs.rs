@@ -1,0 +1,9 @@
+//! The parts of jobs that need a calendar or words. The rules are in `tenure_core::job`, the requests in `requests/jobs.rs`.
+
+pub(crate) mod calendar;
+pub(crate) mod start;
+#[cfg(test)]
+mod tests;
+pub(crate) mod view;
+
+pub use view::JobStatus;

@@ -1,0 +1,330 @@
+//! One rule at a time, on a complete machine and on a single record.
+
+use tenure_api::{JobOutcome, JobStateName, RunKindName, SkipName};
+
+use super::*;
+
+fn servers() -> [Server; 2] {
+    [Storage::Log, Storage::Record].map(|storage| Server::new(storage, FormatVersion::JOBS))
+}
+
+/// Each storage with each kind of daily job.
+fn daily_jobs() -> impl Iterator<Item = (Server, StartJobRequest)> {
+    [cron("@daily"), every(DAY)]
+        .into_iter()
+        .flat_map(|job| servers().map(|server| (server, job.clone())))
+}
+
+/// The daily start of a client that knows only `at_least`. Returns its request if it is granted.
+fn start_as_earlier_client(server: &mut Server) -> Option<Acquire> {
+    let (owner, at_least) = (Owner::new("once-1").ok(), Duration::from_millis(DAY / 10 * 9));
+    let acquire = Acquire { owner, at_least, ..server.acquire() };
+    let command = Command::Acquire(Box::new(acquire.clone()))
+        .with(crate::marks::of_acquire(acquire.owner.as_ref()));
+    let answer = server.apply(None, command.for_version(server.machine.format()));
+    matches!(answer, Answer::Granted(_)).then_some(acquire)
+}
+
+fn release(server: &mut Server, acquire: &Acquire) {
+    let target = Target::Lease(acquire.lease.hash());
+    server.apply(
+        None,
+        Command::Release(Box::new(Release {
+            caller: caller(),
+            name: None,
+            target,
+            names: vec![],
+            request: None,
+        })),
+    );
+}
+
+fn run_as_earlier_client(server: &mut Server) -> bool {
+    start_as_earlier_client(server).inspect(|acquire| release(server, acquire)).is_some()
+}
+
+fn lock(server: &mut Server) -> bool {
+    let acquire = Box::new(server.acquire());
+    matches!(server.apply(None, Command::Acquire(acquire)), Answer::Granted(_))
+}
+
+#[test]
+fn time_without_a_server_counts() {
+    for (mut server, job) in daily_jobs() {
+        assert!(server.run(&job).started);
+        server.date += 21 * HOUR;
+        assert_eq!(server.run(&job).reason, Some(SkipName::Done));
+        server.date += 3 * HOUR - MINUTE;
+        server.restart();
+        assert!(server.run(&job).started);
+    }
+}
+
+#[test]
+fn repeated_request_gives_one_rerun_that_does_not_move_the_next_run() {
+    for (mut server, job) in daily_jobs() {
+        server.run(&job);
+        server.pass(9 * HOUR);
+        let action = JobAction::Rerun(server.view().runs[0].token, operator());
+        let delay = EndDelay {
+            caller: caller(),
+            scope: NameScope::All,
+            name: name(),
+            reason: operator().reason,
+        };
+        for command in [
+            Command::Job(Box::new(JobCommand { name: name(), action })),
+            Command::EndDelay(Box::new(delay)),
+        ] {
+            for expected in [Some(RunKindName::Rerun), None] {
+                server.apply(None, command.clone());
+                assert_eq!(server.run(&job).kind, expected);
+            }
+        }
+        server.apply(None, break_any());
+        server.apply(None, break_any());
+        assert_eq!(
+            [server.run(&job).kind, server.run(&job).kind],
+            [Some(RunKindName::Rerun), None]
+        );
+        server.pass(15 * HOUR);
+        assert_eq!(server.run(&job).kind, Some(RunKindName::Scheduled));
+    }
+}
+
+#[test]
+fn run_without_a_report_is_never_finished() {
+    for (mut server, job) in daily_jobs() {
+        let client = server.start(&job);
+        server.disconnect(&client);
+        assert_eq!(server.machine.lock(&name()).history[0].run(), Some(RunEnd::Stopped));
+        server.pass(DAY);
+        let client = server.start(&job);
+        server.apply(None, break_any());
+        assert!(!server.finish(&client, FINISHED));
+        let view = server.view();
+        assert_eq!(
+            [view.runs[0].outcome, view.runs[1].outcome],
+            [JobOutcome::Stopped, JobOutcome::Lost]
+        );
+        assert_eq!((view.state, view.last_success), (JobStateName::Failed, None));
+    }
+}
+
+#[test]
+fn run_that_has_not_begun_does_not_count_in_any_order() {
+    for (mut server, job) in daily_jobs() {
+        for mut client in [server.start(&job), server.connect(&job)] {
+            assert!(server.finish(&client, None) && server.finish(&client, None));
+            assert!(server.send(&mut client).is_err());
+        }
+        let request = RequestId::new(format!("request-{}", server.requests + 1)).unwrap();
+        start_as_earlier_client(&mut server).unwrap();
+        server.apply(
+            None,
+            Command::Cancel(Box::new(Cancel {
+                caller: caller(),
+                names: vec![name()],
+                session: None,
+                request,
+            })),
+        );
+        assert_eq!((server.view().runs.len(), server.machine.lock(&name()).last_run), (0, None));
+        assert_eq!(server.run(&job).kind, Some(RunKindName::Scheduled));
+    }
+}
+
+#[test]
+fn one_other_machine_waits_for_a_bounded_retry() {
+    for (mut server, mut job) in daily_jobs() {
+        job.retries = Some(1);
+        let [first, mut second, third] = ["a", "b", "c"].map(|host| {
+            job.host = Note::new(host).ok();
+            server.start(&job)
+        });
+        assert!(second.response.retry_after.is_some() && third.response.retry_after.is_none());
+        server.finish(&first, FAILED);
+        server.start_again(&mut second);
+        assert_eq!(second.response.kind, Some(RunKindName::Retry));
+        server.finish(&second, FAILED);
+        assert!(!server.run(&job).started);
+        assert_eq!(server.view().skipped, 2);
+    }
+}
+
+#[test]
+fn start_waits_for_a_plain_holder_until_its_period_ends() {
+    for mut server in servers() {
+        assert!(lock(&mut server));
+        let mut client = server.start(&cron("* * * * *"));
+        while let Some(delay) = client.response.retry_after {
+            server.pass(delay.get().as_millis() as u64);
+            server.start_again(&mut client);
+        }
+        assert!((53_000..54_000).contains(&(server.date - NEW_YEAR)));
+        assert!(client.response.warning.unwrap().contains("missed a run"));
+        assert_eq!(
+            (client.response.reason, server.view().state),
+            (Some(SkipName::Held), JobStateName::Overdue)
+        );
+    }
+}
+
+#[test]
+fn job_and_its_lock_stay_and_are_reported_until_the_job_is_removed() {
+    for (mut server, job) in daily_jobs() {
+        let client = server.start(&job);
+        assert_eq!(server.view().state, JobStateName::Running);
+        server.pass(DAY);
+        assert_eq!(server.view().state, JobStateName::Hung);
+        assert!(!server.change(None, JobAction::Remove(operator())));
+        server.finish(&client, FINISHED);
+        for (days, missed) in [(36, 36), (200, 236)] {
+            server.pass(days * DAY);
+            server.apply(None, Command::Tick);
+            assert_eq!(
+                (server.view().state, server.view().missed),
+                (JobStateName::Overdue, missed)
+            );
+        }
+        assert!(server.machine.lock(&name()).last_run.is_some());
+        assert!(server.change(None, JobAction::Remove(operator())));
+        server.pass(DAY);
+        server.apply(None, Command::Tick);
+        assert!(server.storage == Storage::Record || server.machine.stats().idle == 0);
+    }
+}
+
+#[test]
+fn changed_schedule_warns_once_and_loses_no_night() {
+    for mut server in servers() {
+        server.pass(3 * HOUR);
+        server.run(&cron("0 3 * * *"));
+        server.pass(23 * HOUR);
+        let changed = server.run(&cron("0 2 * * *"));
+        assert!(changed.started && changed.warning.unwrap().contains("'0 3 * * *' (UTC)"));
+        assert_eq!(
+            (server.run(&cron("0  2 * * *\n")).warning, server.view().conflict),
+            (None, None)
+        );
+        assert_eq!(server.view().runs[0].missed_before, 0);
+    }
+}
+
+#[test]
+fn machines_that_disagree_are_warned_and_run_once_a_day() {
+    for mut server in servers() {
+        for day in 0..4 {
+            let first = server.run(&cron("0 0 * * *"));
+            server.pass(HOUR);
+            let second = server.run(&cron("0 1 * * *"));
+            let is_reported = first.warning.is_some()
+                && second.warning.is_some()
+                && server.view().conflict.is_some();
+            assert!(day == 0 || is_reported && first.started != second.started, "day {day}");
+            server.pass(23 * HOUR);
+        }
+        server.pass(2 * HOUR);
+        assert_eq!(server.view().conflict, None);
+    }
+}
+
+#[test]
+fn corrected_clock_costs_no_later_run() {
+    for days in [-400, -3, 2, 3, 400] {
+        for (mut server, job) in daily_jobs() {
+            server.run(&job);
+            server.date = NEW_YEAR.strict_add_signed(days * DAY as i64);
+            server.run(&job);
+            server.date = NEW_YEAR;
+            assert_eq!(server.view().state, JobStateName::Overdue);
+            for day in 1..6 {
+                server.pass(DAY);
+                assert!(server.run(&job).started && !server.run(&job).started, "{days} {day}");
+            }
+        }
+    }
+}
+
+#[test]
+fn clock_that_was_set_back_skips_nothing_in_silence() {
+    for (mut server, job) in daily_jobs() {
+        server.run(&job);
+        server.pass(DAY);
+        server.date -= 3 * HOUR;
+        let response = server.run(&job);
+        assert_eq!(response.started, job.every.is_some());
+        assert!(response.warning.unwrap().contains("clock"));
+    }
+}
+
+#[test]
+fn server_with_a_slow_clock_repeats_no_period() {
+    for mut server in servers() {
+        for second in 0..20 {
+            server.date = NEW_YEAR + second * 1000;
+            assert!(server.run(&cron("* * * * * *")).started);
+            server.date -= 7000;
+            assert!(!server.run(&cron("* * * * * *")).started);
+        }
+    }
+}
+
+#[test]
+fn earlier_and_present_clients_exclude_each_other() {
+    for (mut server, job) in daily_jobs() {
+        assert!(server.run(&job).started && !run_as_earlier_client(&mut server));
+        for _ in 0..2 {
+            server.date += DAY;
+            assert!(run_as_earlier_client(&mut server) && !lock(&mut server));
+            let skipped = server.run(&job);
+            assert_eq!((skipped.reason, skipped.warning), (Some(SkipName::Done), None));
+        }
+        server.pass(9 * HOUR);
+        server.apply(None, break_any());
+        assert!(run_as_earlier_client(&mut server));
+        server.pass(15 * HOUR);
+        assert!(server.run(&job).started);
+        assert_eq!(
+            server.view().runs.iter().filter(|run| run.outcome == JobOutcome::Finished).count(),
+            5
+        );
+    }
+}
+
+#[test]
+fn delay_from_before_the_format_rose_counts_by_date() {
+    for format in [FormatVersion::END_DELAY, FormatVersion::SECTIONS] {
+        for (server, job) in daily_jobs() {
+            let mut server = Server::new(server.storage, format);
+            assert!(run_as_earlier_client(&mut server) && server.machine.job(&name()).is_none());
+            server.date += HOUR;
+            assert_eq!(server.run(&job).reason, Some(SkipName::Done));
+            server.date += 23 * HOUR;
+            assert!(server.run(&job).started);
+        }
+    }
+}
+
+#[test]
+fn limit_refuses_only_new_jobs() {
+    let [mut server, _] = servers();
+    server.machine.set_other_jobs(limits::JOBS_MAX);
+    let mut client = server.connect(&every(0));
+    let limit = Refusal::Limit(DeniedBy { limit: "jobs", max: 200_000 });
+    assert_eq!(server.send(&mut client), Err(Answer::Refused(Box::new(limit))));
+    server.machine.set_other_jobs(limits::JOBS_MAX - 1);
+    assert!(server.run(&every(0)).started && server.run(&every(0)).started);
+}
+
+#[test]
+fn record_stays_small() {
+    let ([_, mut server], mut job) = (servers(), cron("@daily"));
+    job.host = Note::new("h".repeat(1000)).ok();
+    for _ in 0..40 {
+        server.run(&job);
+        server.pass(DAY);
+    }
+    assert_eq!(server.view().runs.len(), limits::JOB_RUNS_MAX);
+    assert!(server.machine.close().len() < 4096);
+}
