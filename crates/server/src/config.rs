@@ -58,6 +58,10 @@ pub struct Config {
     pub connections: ConnectionLimits,
     /// How long changes are kept for readers that reconnect.
     pub changes_kept: Duration,
+    /// How long incidents are kept; zero: none is recorded.
+    pub incidents_kept: Duration,
+    /// A longer wait is an incident even if it gets the lock.
+    pub long_wait: Duration,
     /// The level and format of the log.
     pub log: LogConfig,
     /// The Redis port.

@@ -351,7 +351,11 @@ fn from_file(path: &Path, text: &str) -> Result<FoundSettings, ConfigError> {
 /// The parser's message with the number of the line. The line itself may contain the key.
 fn with_line(text: &str, error: &toml::de::Error) -> String {
     match error.span().and_then(|span| text.get(..span.start)) {
-        Some(before) => format!("line {}: {}", before.matches('\n').count() + 1, error.message()),
+        Some(before) => {
+            let index = before.matches('\n').count();
+            let hint = text.lines().nth(index).and_then(tenure_core::confusable_hint);
+            format!("line {}: {}{}", index + 1, error.message(), hint.unwrap_or_default())
+        }
         None => error.message().to_owned(),
     }
 }

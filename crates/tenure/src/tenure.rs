@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_api::{LockView, Locks, LocksQuery, WaitChain};
+use tenure_api::{Incidents, IncidentsQuery, LockView, Locks, LocksQuery, WaitChain};
 use tenure_core::{LockName, Permits, RequestId};
 
 use crate::admin::Admin;
@@ -16,7 +16,7 @@ use crate::grant::{Grant, GrantOptions};
 use crate::internal::ClientHandle;
 use crate::internal::Denied;
 use crate::internal::acquire::{self, Lifetime};
-use crate::internal::calls::{GetLock, GetWaitChain, ListLocks};
+use crate::internal::calls::{GetLock, GetWaitChain, ListIncidents, ListLocks};
 use crate::once::Once;
 use crate::owner::Owner;
 use crate::raw::Raw;
@@ -132,6 +132,15 @@ impl Tenure {
     pub async fn wait_chain(&self, name: impl IntoText<LockName>) -> Result<WaitChain, Error> {
         let name = name.into_text().map_err(|why| Refusal::text("name", &why))?;
         self.client.call(GetWaitChain(name)).await
+    }
+
+    /// A page of past breaks, losses, requests that gave up and long waits, newest first. Only servers record them.
+    pub async fn incidents(&self, mut query: IncidentsQuery) -> Result<Incidents, Error> {
+        if query.name.is_none() {
+            let prefix = query.prefix.unwrap_or_default();
+            query.prefix = Some(self.client.namespace.full_prefix(prefix.as_str())?);
+        }
+        self.client.call(ListIncidents(query)).await
     }
 
     /// A page of the locks whose names begin with `prefix`, which replaces the prefix of the query.

@@ -341,6 +341,8 @@ fn used(config: &Config, span: fn(Duration) -> String) -> Vec<(&'static str, Val
         ("limits.waiters", json!(settings.waiters_max)),
         ("limits.sessions", json!(settings.sessions_max)),
         ("limits.changes_kept", seconds(config.changes_kept)),
+        ("limits.incidents_kept", seconds(config.incidents_kept)),
+        ("limits.long_wait", seconds(config.long_wait)),
         ("keys", json!(keys)),
         ("api-key", api_key_source(config)),
         ("doubledutch.enabled", json!(settings.doubledutch.enabled)),

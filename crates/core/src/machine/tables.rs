@@ -167,6 +167,10 @@ impl Machine {
         self.index.rows.rows
     }
 
+    pub(super) fn rows_of_clients(&self) -> usize {
+        self.row_count() - self.table(&TableName::of_incidents()).map_or(0, |table| table.rows)
+    }
+
     /// Number of rows that end with a session.
     pub(super) fn rows_of(&self, id: SessionId) -> usize {
         self.index.rows.bound.get(&id).map_or(0, BTreeSet::len)

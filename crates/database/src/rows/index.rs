@@ -118,8 +118,10 @@ impl RowIndex {
         }
     }
 
+    /// The number of rows that clients have written.
     pub(crate) fn count(&self) -> usize {
-        self.known.lock().counts.tables.values().sum()
+        let tables = &self.known.lock().counts.tables;
+        tables.values().sum::<usize>() - tables.get(&TableName::of_incidents()).unwrap_or(&0)
     }
 
     /// The tables with rows that clients cannot reach directly.

@@ -113,6 +113,8 @@ pub(super) struct LimitsSection {
     pub(super) waiters: Option<usize>,
     pub(super) sessions: Option<usize>,
     pub(super) changes_kept: Option<Span>,
+    pub(super) incidents_kept: Option<Span>,
+    pub(super) long_wait: Option<Span>,
 }
 
 #[derive(Debug, Deserialize)]

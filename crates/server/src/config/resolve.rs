@@ -3,6 +3,7 @@
 mod cluster;
 mod paths;
 mod redis;
+mod syntax_error;
 mod zmq;
 
 use std::collections::HashSet;
@@ -22,6 +23,7 @@ use super::{
 };
 use crate::files::{is_absent, read_text};
 use crate::keys::is_path_segment;
+use syntax_error::in_one_line;
 
 /// How long holders may renew at a server that shuts down, by default: long enough for load balancers to notice.
 const DRAIN_DEFAULT: Duration = Duration::from_secs(30);
@@ -205,20 +207,6 @@ fn is_off(value: &toml::Value) -> bool {
     }
 }
 
-/// The error and its position in one line, as a log needs it. The library's message has several lines.
-fn in_one_line(text: &str, error: &toml::de::Error) -> String {
-    let why: Vec<&str> = error.message().lines().map(str::trim).collect();
-    let why = why.join("; ");
-    let Some(before) = error.span().and_then(|span| text.get(..span.start)) else { return why };
-    let line = before.matches('\n').count() + 1;
-    let written = text.lines().nth(line - 1).unwrap_or_default();
-    // Only the key is shown: the value may be a misplaced secret.
-    match written.split_once('=') {
-        Some((key, _)) => format!("line {line}, `{}`: {why}", key.trim()),
-        None => format!("line {line}: {why}"),
-    }
-}
-
 fn resolve(
     flags: &Overrides,
     file: file::File,
@@ -254,6 +242,8 @@ fn resolve(
         weak_keys: flags.weak_keys,
         connections: connections(&file)?,
         changes_kept: span(file.limits.changes_kept, 3600),
+        incidents_kept: span(file.limits.incidents_kept, 7 * 24 * 3600),
+        long_wait: span(file.limits.long_wait, 10),
         log: log(flags, &file.log)?,
         redis: redis::resolve(flags, &file.redis)?,
         zmq: zmq::resolve(&file.zmq, insecure)?,

@@ -1,7 +1,9 @@
-//! Reads for operators: the timeline, wait chains, and the search for locks.
+//! Reads for operators: the timeline, incidents, wait chains, and the search for locks.
 
 use axum::response::Response;
-use tenure_api::{Folders, FoldersQuery, Problem, Timeline, TimelineQuery, WaitChain};
+use tenure_api::{
+    Folders, FoldersQuery, Incidents, IncidentsQuery, Problem, Timeline, TimelineQuery, WaitChain,
+};
 use tenure_core::Role;
 
 use super::call::Call;
@@ -15,6 +17,16 @@ use crate::error::Error;
 pub(super) async fn timeline(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Read)?;
     call.ok(&call.app.service.timeline(&caller, call.query()?).await?)
+}
+
+/// Past breaks, losses, requests that gave up and long waits, newest first.
+#[utoipa::path(
+    get, path = "/v1/incidents", tag = "locks", params(IncidentsQuery),
+    responses((status = 200, body = Incidents), (status = "default", body = Problem))
+)]
+pub(super) async fn incidents(call: Call) -> Result<Response, Error> {
+    let caller = call.caller(Role::Read)?;
+    call.ok(&call.app.service.incidents(&caller, call.query()?).await?)
 }
 
 /// What the holders of a lock wait for, up to the holders that wait for nothing.

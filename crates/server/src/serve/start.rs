@@ -11,7 +11,7 @@ use tenure_core::{Answer, Command, KeyRecord, SubmitError, Unready};
 use tenure_database::{Database, Scope};
 use tenure_log::{Cluster, Durability, Log, Observer};
 use tenure_runtime::SystemRuntime;
-use tenure_service::Backend;
+use tenure_service::{Backend, IncidentRecorder};
 use tenure_store::StoreUrl;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -75,11 +75,11 @@ impl Service {
             let peers = config.cluster.as_ref().map(bind_peers).transpose()?;
             let metrics = Metrics::new();
             let opening = async {
-                let (backend, audit_events) = open(&config, peers.clone(), &metrics).await?;
+                let (backend, observed) = open(&config, peers.clone(), &metrics).await?;
                 let run_time_keys = prepare(&*backend, &config).await?;
-                Ok::<_, StartError>((backend, audit_events, run_time_keys))
+                Ok::<_, StartError>((backend, observed, run_time_keys))
             };
-            let (backend, audit_events, run_time_keys) =
+            let (backend, observed, run_time_keys) =
                 respond_while_starting(&listeners, tls.as_ref(), opening).await?;
             let (fixed, secret) = secret::keys(&config, !run_time_keys.is_empty())?;
             let keys = Keys::new(fixed, metrics.clone());
@@ -100,7 +100,7 @@ impl Service {
                 tls: tls.clone(),
                 has_admin_listener: config.admin_listen.is_some(),
             };
-            let mut running = tasks::spawn(&app, &connections, tls.clone(), audit_events);
+            let mut running = tasks::spawn(&app, &connections, tls.clone(), observed);
             running.spawn(context.stalls.clone().run());
             if config.exit_with_stdin {
                 tasks::track_sessions(&app, &mut running);
@@ -321,16 +321,19 @@ fn listener_info(listener: &Listener) -> ListenerInfo {
     }
 }
 
-/// Opens the backend. Its changes are counted, and some are sent to the audit log.
+/// Opens the backend. Its changes are counted, and some are sent to the audit log or recorded as incidents.
 async fn open(
     config: &Config,
     peers: Option<Arc<PeerTransport>>,
     metrics: &Metrics,
-) -> Result<(Arc<dyn Backend>, mpsc::Receiver<audit_log::AuditEvent>), StartError> {
+) -> Result<(Arc<dyn Backend>, tasks::ObservedChanges), StartError> {
     let (audit_queue, audit_events) = mpsc::channel(QUEUE_MAX);
     let (counters, slow) = (metrics.clone(), config.settings.slow);
+    let incidents = Arc::new(IncidentRecorder::new(config.incidents_kept, config.long_wait));
+    let recorder = incidents.clone();
     let observer: Observer = Arc::new(move |changes| {
         counters.changed(changes);
+        recorder.observe(changes);
         for event in audit_log::events_of(changes, slow) {
             // The backend does not wait for a slow log: events that do not fit are dropped.
             let _ = audit_queue.try_send(event);
@@ -340,7 +343,7 @@ async fn open(
         Some(url) => Arc::new(open_database(url, config, metrics, observer).await?),
         None => Arc::new(open_log(config, peers, observer).await?),
     };
-    Ok((backend, audit_events))
+    Ok((backend, tasks::ObservedChanges { audit_events, incidents }))
 }
 
 /// Begins the configured epoch, and returns the stored keys.

@@ -158,7 +158,12 @@ pub(crate) fn config(dir: &TempDir, file: &str) -> Config {
         api_key: Some(tenure_server::ApiKey::Given(KEY.to_owned())),
         ..Overrides::default()
     };
-    Config::load(&overrides).expect("the test configuration is right")
+    let mut config = Config::load(&overrides).expect("the test configuration is right");
+    // Incidents are written in the background, which would move the cursors that tests compare.
+    if !file.contains("incidents_kept") {
+        config.incidents_kept = std::time::Duration::ZERO;
+    }
+    config
 }
 
 /// Sends a request and reads the whole answer.

@@ -68,7 +68,7 @@ pub(super) fn permits(field: &str, number: u32) -> Result<Permits, Error> {
 }
 
 /// Entries of a page, within the bounds.
-pub(super) fn page_limit(given: Option<usize>) -> Result<usize, Error> {
+pub(crate) fn page_limit(given: Option<usize>) -> Result<usize, Error> {
     let limit = given.unwrap_or(PAGE_LIMIT_DEFAULT);
     if limit == 0 || limit > limits::PAGE_MAX {
         let detail = format!("`limit` is a number from 1 to {}", limits::PAGE_MAX);

@@ -154,6 +154,20 @@ calls! {
         }
     };
 
+    /// The query's prefix includes that of the URL.
+    ListIncidents(IncidentsQuery) -> Incidents, |c, b| Read,
+    HttpCall::get(paths::query("/v1/incidents", &c.0)), b.service.incidents(&b.identity, c.0), {
+        fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
+            self.0.name.iter_mut().try_for_each(rename)
+        }
+        fn shorten(page: &mut Incidents, shorten: Shorten<'_>) {
+            let names = page.incidents.iter_mut().flat_map(|Incident { name, root, .. }| {
+                root.iter_mut().flat_map(|root| root.through.iter_mut().chain([&mut root.lock])).chain([name])
+            });
+            names.for_each(shorten);
+        }
+    };
+
     GetWaitChain(LockName) -> WaitChain, |c, b| Read,
     HttpCall::get(paths::wait_chain(&c.0)), b.service.wait_chain(&b.identity, &c.0), {
         names_one_lock!(0);

@@ -10,6 +10,12 @@ fn complaint(text: &str) -> String {
 }
 
 #[test]
+fn a_character_that_looks_like_another_is_named() {
+    assert!(complaint("[server]\nname =\u{a0}\"a\"").contains("a no-break space, U+00A0"));
+    assert!(complaint("[server]\nname = “a”").contains("a typographic quote, U+201C"));
+}
+
+#[test]
 fn the_default_is_a_server_on_loopback() {
     let config = load("").unwrap();
     assert_eq!(config.listen, [Listen::Tcp("127.0.0.1:7420".parse().unwrap())]);

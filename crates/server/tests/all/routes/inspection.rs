@@ -144,6 +144,51 @@ async fn key_sees_no_name_outside_its_prefixes(api: Api) {
 }
 
 #[tokio::test]
+async fn incidents_are_stored_with_their_root() {
+    tokio::join!(record_incidents(None), record_incidents(Some("memory:")));
+}
+
+async fn record_incidents(store: Option<&str>) {
+    let file = "[limits]\nincidents_kept = '1d'\nlong_wait = 1";
+    let api =
+        Api::start_with(file, |config| config.store = store.map(|it| it.parse().unwrap())).await;
+    let list = async |query: &str, count: usize| {
+        let is_complete = |page: &Value| page["incidents"].as_array().unwrap().len() == count;
+        read(&api, &format!("/v1/incidents?{query}"), is_complete).await
+    };
+    nested_wait(&api).await;
+    // On a busy machine, a wait can pass without a sample.
+    let mut gave_up = Value::Null;
+    for count in 1..=15 {
+        api.post("/v1/locks/ci/ledger/acquire", json!({"wait": 1.4, "note": "refunds"})).await;
+        gave_up = list("kind=gave_up", count).await["incidents"][0].take();
+        if !gave_up["root"].is_null() {
+            break;
+        }
+    }
+    assert_eq!([&gave_up["note"], &gave_up["root"]["note"]], ["refunds", "deploy"]);
+    api.post("/v1/locks/db/schema/break", json!({"any": true, "reason": "hangs"})).await;
+    let both = list("name=db/schema", 2).await;
+    assert_eq!(list("kind=broken", 1).await["incidents"][0]["reason"], "hangs");
+    let first = list("prefix=db/&limit=1", 1).await;
+    let rest = list(&format!("prefix=db/&after={}", first["next"].as_str().unwrap()), 1).await;
+    assert_eq!(rest, json!({"incidents": [both["incidents"][1]], "next": null}));
+    let at = gave_up["at"].as_str().unwrap();
+    list(&format!("prefix=ci/&from={at}&to={at}"), 1).await;
+
+    let key = api.key("ci", &["read"], &["ci/"]).await;
+    let seen = api.get_as(&key, "/v1/incidents").await.text;
+    assert!(
+        seen.contains("refunds") && !seen.contains("db/") && !seen.contains("deploy"),
+        "{seen}"
+    );
+    assert_eq!(api.get_as(&key, "/v1/incidents?name=db/schema").await.status, 403);
+    assert_eq!(api.get("/v1/incidents?kind=odd").await.status, 400);
+    assert_eq!(api.get("/v1/stats").await.json["rows"], 0);
+    assert_eq!(api.get("/v1/tables").await.json["tables"], json!([]));
+}
+
+#[tokio::test]
 async fn timeline_finds_a_break_whose_change_was_dropped() {
     let api = Api::start_with("", |config| config.changes_kept = std::time::Duration::ZERO).await;
     api.take("zz").await;

@@ -1,0 +1,169 @@
+//! Incidents: breaks, losses, requests that gave up, and long waits. They are stored in this form, so a new field needs
+//! a default.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tenure_core::{KeyName, LockChange, LockName, Note, Owner, Prefix, Reason, RowKey, Token};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::change::ActionName;
+use crate::code::names;
+use crate::lock::LockHolder;
+use crate::seconds::Seconds;
+use crate::wall::Timestamp;
+use crate::wire;
+
+/// `GET /v1/incidents`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+#[non_exhaustive]
+pub struct IncidentsQuery {
+    /// Only names that begin with this.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
+    #[param(value_type = Option<String>)]
+    pub prefix: Option<Prefix>,
+    /// Only this lock.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
+    #[param(value_type = Option<String>)]
+    pub name: Option<LockName>,
+    /// Only this kind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(inline)]
+    pub kind: Option<IncidentKind>,
+    /// Only those at this time or later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<Timestamp>,
+    /// Only those at this time or earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<Timestamp>,
+    /// The `next` of the previous page.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
+    #[param(value_type = Option<String>)]
+    pub after: Option<RowKey>,
+    /// The length of the page, 1 to 1,000.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<usize>,
+}
+
+/// A page of incidents.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Incidents {
+    /// The newest first.
+    pub incidents: Vec<Incident>,
+    /// The `after` of the next page; null on the last one.
+    #[schema(value_type = Option<String>)]
+    pub next: Option<RowKey>,
+}
+
+/// A grant or a wait that ended badly.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Incident {
+    /// When it ended.
+    pub at: Timestamp,
+    /// What happened.
+    pub kind: IncidentKind,
+    /// The lock.
+    #[schema(value_type = String)]
+    pub name: LockName,
+    /// The change that ended it.
+    pub ended: ActionName,
+    /// How long the client had held the lock, or waited for it. Time without a server does not count.
+    pub duration: Seconds,
+    /// The token of the grant.
+    #[schema(value_type = Option<u64>)]
+    pub token: Option<Token>,
+    /// The owner of the grant or request.
+    #[schema(value_type = String)]
+    pub owner: Owner,
+    /// Its note.
+    #[schema(value_type = Option<String>)]
+    pub note: Option<Note>,
+    /// The key that ended it, if it was not the client itself.
+    #[schema(value_type = Option<String>)]
+    pub by: Option<KeyName>,
+    /// The operator's reason.
+    #[schema(value_type = Option<String>)]
+    pub reason: Option<Reason>,
+    /// The root of the lock's wait chain; null if it is unknown, or the key does not cover the chain.
+    pub root: Option<IncidentRoot>,
+    /// The number of requests that were seen to wait for this grant, also through other locks.
+    pub blocked: Option<usize>,
+    /// Whether further incidents of this kind in the next minute may not have been stored.
+    pub limit_reached: bool,
+}
+
+impl Incident {
+    /// The incident of a change, without a root. `None`: the change has no time or no client.
+    pub fn of(kind: IncidentKind, change: &LockChange) -> Option<Self> {
+        Some(Incident {
+            at: change.at?.into(),
+            kind,
+            name: change.name.clone(),
+            ended: change.action.into(),
+            duration: Seconds(Duration::from_micros(change.micros)),
+            token: change.token,
+            owner: change.owner.clone()?,
+            note: change.note.clone(),
+            by: change.by.clone(),
+            reason: change.reason.clone(),
+            root: None,
+            blocked: None,
+            limit_reached: false,
+        })
+    }
+
+    /// Whether it is about a request, and not a grant.
+    pub fn is_wait(&self) -> bool {
+        matches!(self.kind, IncidentKind::GaveUp | IncidentKind::LongWait)
+    }
+}
+
+/// The holder at the end of a wait chain: it waited for no lock.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct IncidentRoot {
+    /// The lock that it held.
+    #[schema(value_type = String)]
+    pub lock: LockName,
+    /// The token of its grant.
+    #[schema(value_type = u64)]
+    pub token: Token,
+    /// Its owner.
+    #[schema(value_type = String)]
+    pub owner: Owner,
+    /// Its note.
+    #[schema(value_type = Option<String>)]
+    pub note: Option<Note>,
+    /// The locks of the chain before its own, from that of the incident on.
+    #[schema(value_type = Vec<String>)]
+    pub through: Vec<LockName>,
+    /// False if the chain had other ends, too, or led through another task of a holder's session.
+    pub certain: bool,
+}
+
+impl IncidentRoot {
+    /// The root that a holder of `lock` is.
+    pub fn new(lock: LockName, held: &LockHolder, through: Vec<LockName>, certain: bool) -> Self {
+        let (owner, note) = (held.holder.owner.clone(), held.holder.note.clone());
+        IncidentRoot { lock, token: held.holder.token, owner, note, through, certain }
+    }
+}
+
+names! {
+    /// The kinds of incident.
+    #[non_exhaustive]
+    IncidentKind {
+        /// An operator ended a grant, or its session.
+        Broken = "broken",
+        /// A grant expired, or its session did.
+        Lost = "lost",
+        /// A request left the queue without the lock.
+        GaveUp = "gave_up",
+        /// A request got the lock after a long wait.
+        LongWait = "long_wait",
+    }
+}

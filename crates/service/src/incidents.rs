@@ -1,0 +1,104 @@
+//! Incidents. Each server picks them from its changes (`intake`), adds the root that it has seen while the wait lasted
+//! (`roots`), and stores them as rows of an internal table (`keys`, `recorder`). A lock without waiters costs nothing.
+
+mod intake;
+mod keys;
+mod recorder;
+mod roots;
+#[cfg(test)]
+mod tests;
+
+use futures::future::BoxFuture;
+use tenure_api::{BadReason, Incident, IncidentKind, Incidents, IncidentsQuery};
+use tenure_core::{RowView, RowsPage, TableName, Topic};
+
+use crate::requests::page_limit;
+use crate::{Error, Identity, Service, visible_prefixes};
+pub use intake::has_given_up;
+pub use recorder::IncidentRecorder;
+
+/// Rows that are read at once, while writes wait.
+const READ_ROWS_MAX: usize = 250;
+
+impl Service {
+    /// A page of the stored incidents of locks that the key covers, newest first.
+    pub fn incidents<'a>(
+        &'a self,
+        identity: &'a Identity,
+        query: IncidentsQuery,
+    ) -> BoxFuture<'a, Result<Incidents, Error>> {
+        Box::pin(async move {
+            let (prefixes, limit) = (checked_prefixes(identity, &query)?, page_limit(query.limit)?);
+            let is_wanted = |name: &Topic| {
+                prefixes.iter().any(|prefix| name.as_str().starts_with(prefix))
+                    && query.name.as_ref().is_none_or(|wanted| wanted.as_str() == name.as_str())
+            };
+            let after = query.after.as_ref().map(ToString::to_string);
+            let after = after.max(query.to.map(|to| keys::start_of(to.0))).unwrap_or_default();
+            let (mut page, mut last) = (Incidents::default(), None);
+            let add = |row: RowView| {
+                let Some((at, kind)) = keys::parse(&row.key) else { return true };
+                if query.from.is_some_and(|from| at < from.0) {
+                    return false;
+                }
+                if row.topic.as_ref().is_some_and(is_wanted) && query.kind.unwrap_or(kind) == kind {
+                    if page.incidents.len() == limit {
+                        page.next = last.take();
+                        return false;
+                    }
+                    page.incidents.extend(incident_in(&row).map(|it| visible_part(identity, it)));
+                    last = Some(row.key);
+                }
+                true
+            };
+            self.visit_incident_rows(after, add).await?;
+            Ok(page)
+        })
+    }
+
+    /// Visits the rows after a key, until `visit` returns false.
+    async fn visit_incident_rows(
+        &self,
+        after: String,
+        mut visit: impl FnMut(RowView) -> bool,
+    ) -> Result<(), Error> {
+        let (table, limit, mut next) = (&TableName::of_incidents(), READ_ROWS_MAX, Some(after));
+        while let Some(after) = next {
+            let page = RowsPage { table, prefix: "", topic: None, after: &after, limit };
+            let found = self.backend.rows_under(&page).await?;
+            if !found.rows.into_iter().all(&mut visit) {
+                break;
+            }
+            next = found.next.map(|key| key.to_string());
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+}
+
+fn checked_prefixes(identity: &Identity, query: &IncidentsQuery) -> Result<Vec<String>, Error> {
+    if query.kind == Some(IncidentKind::Other) {
+        let detail = "`kind` is `broken`, `lost`, `gave_up` or `long_wait`";
+        return Err(Error::field("kind", BadReason::Syntax, detail));
+    }
+    let prefix = match (&query.name, &query.prefix) {
+        (Some(_), Some(_)) => return Err(Error::exclusive("name", "prefix")),
+        (Some(name), None) => identity.must_cover(name).map(|()| name.as_str())?,
+        (None, prefix) => prefix.as_ref().map_or("", |prefix| prefix.as_str()),
+    };
+    visible_prefixes(identity, prefix)
+}
+
+/// `None`: a later version has written a form that this one cannot read.
+fn incident_in(row: &RowView) -> Option<Incident> {
+    serde_json::from_str(row.value.as_str()).ok()
+}
+
+/// Leaves out what concerns names that the key does not cover.
+fn visible_part(identity: &Identity, mut incident: Incident) -> Incident {
+    incident.root.take_if(|root| {
+        !root.through.iter().chain([&root.lock]).all(|lock| identity.covers(lock.as_str()))
+    });
+    incident.blocked.take_if(|_| !identity.prefixes.is_empty());
+    incident
+}
