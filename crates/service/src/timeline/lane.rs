@@ -1,9 +1,12 @@
 //! Collects the spans of one lock from its changes, its present state and its history.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use tenure_api::{Lane, LaneAction, Span, SpanKind};
-use tenure_core::{Action, LockChange, LockName, LockView, Token, WallTime, limits};
+use tenure_core::{
+    Action, LockChange, LockName, LockView, Owner, SessionId, Token, WallTime, limits,
+};
 
 use super::span::{self, Range};
 
@@ -11,7 +14,7 @@ use super::span::{self, Range};
 const UNMERGED_SPANS_MAX: usize = 100;
 /// A span or a gap is short if this many fit into the range.
 const SHORT_SPANS_IN_RANGE: u32 = 300;
-/// Spans of one lane. Incidents and spans that have not ended have as much room again.
+/// Spans of one lane. Spans that have not ended have as much room again.
 const SPANS_MAX: usize = 700;
 const ACTIONS_MAX: usize = 100;
 
@@ -24,15 +27,27 @@ pub(super) struct LaneBuilder {
     /// The start and the outer lock of grants that have not ended. The length of a grant leaves out the time in which no
     /// node led, and the outer lock can end first.
     begun: BTreeMap<Token, (WallTime, Option<LockName>)>,
+    /// The starts of each client's waits that have not ended. The length of a wait leaves out the same time.
+    queued: BTreeMap<(Option<SessionId>, Option<Owner>), QueuedWaits>,
+    /// Shorter spans and gaps are merged. It grows when the lane is full.
+    short: Duration,
     /// The index of the last short grant, and of the last short wait.
     last_short: [Option<usize>; 2],
+}
+
+/// Changes do not tell the requests of one client apart, so its start is known only while it has had a single one.
+struct QueuedWaits {
+    count: usize,
+    start: Option<WallTime>,
 }
 
 impl LaneBuilder {
     pub(super) fn new(lock: LockView, read_at: WallTime, range: Range) -> Self {
         let (name, purpose) = (lock.name.clone(), lock.purpose.map(Into::into));
         let lane = Lane { name, purpose, spans: Vec::new(), actions: Vec::new(), truncated: false };
-        LaneBuilder { lane, lock, read_at, range, begun: BTreeMap::new(), last_short: [None; 2] }
+        let (begun, queued) = Default::default();
+        let short = range.length() / SHORT_SPANS_IN_RANGE;
+        LaneBuilder { lane, lock, read_at, range, begun, queued, short, last_short: [None; 2] }
     }
 
     pub(super) fn add_change(&mut self, change: LockChange) {
@@ -44,11 +59,15 @@ impl LaneBuilder {
         };
         match (change.action, change.token) {
             (Action::Recalled | Action::Opened | Action::Resized, _) => self.add_action(at, change),
+            (Action::Queued, None) => self.begin_wait(at, change),
             (action, token) => {
                 if let Some(token) = token.filter(|_| action == Action::Granted) {
                     self.begin_grant(token, at, change.under.clone());
                 }
-                if let Some(span) = span::ended_by(change) {
+                let ends_wait = matches!(action, Action::Granted | Action::Left);
+                let queued_at = ends_wait.then(|| self.end_wait(change.session, &change.owner));
+                if let Some(mut span) = span::ended_by(change) {
+                    span.start = queued_at.flatten().map_or(span.start, Into::into).min(span.start);
                     self.end_span(span);
                 }
             }
@@ -59,8 +78,10 @@ impl LaneBuilder {
         if !self.range.reaches(at) {
             return;
         }
-        self.lane.truncated |= self.lane.actions.len() == ACTIONS_MAX;
-        self.lane.actions.truncate(ACTIONS_MAX - 1);
+        if self.lane.actions.len() == ACTIONS_MAX {
+            self.lane.actions.remove(0);
+            self.lane.truncated = true;
+        }
         let LockChange { action, by, reason, .. } = change;
         self.lane.actions.push(LaneAction { at: at.into(), action: action.into(), by, reason });
     }
@@ -70,6 +91,24 @@ impl LaneBuilder {
         if self.begun.len() > limits::PAGE_MAX {
             self.begun.pop_first();
         }
+    }
+
+    fn begin_wait(&mut self, at: WallTime, change: LockChange) {
+        self.queued
+            .entry((change.session, change.owner))
+            .and_modify(|waits| *waits = QueuedWaits { count: waits.count + 1, start: None })
+            .or_insert(QueuedWaits { count: 1, start: Some(at) });
+        if self.queued.len() > limits::PAGE_MAX {
+            self.queued.pop_first();
+        }
+    }
+
+    /// Returns the time at which the client has joined the queue.
+    fn end_wait(&mut self, session: Option<SessionId>, owner: &Option<Owner>) -> Option<WallTime> {
+        let client = (session, owner.clone());
+        let waits = self.queued.get_mut(&client)?;
+        waits.count -= 1;
+        if waits.count == 0 { self.queued.remove(&client)?.start } else { None }
     }
 
     fn end_span(&mut self, mut span: Span) {
@@ -91,15 +130,34 @@ impl LaneBuilder {
         if !self.range.overlaps(&span) {
             return;
         }
-        let is_incident = span::is_incident(&span);
-        let is_short =
-            !is_incident && span::length(&span) < self.range.length() / SHORT_SPANS_IN_RANGE;
-        if is_short && self.merge(&span) {
-            return;
+        if span.end.is_some() && self.lane.spans.len() >= SPANS_MAX {
+            self.make_room();
         }
-        let room = if is_incident || span.end.is_none() { 2 * SPANS_MAX } else { SPANS_MAX };
-        if self.lane.spans.len() >= room {
+        if self.lane.spans.len() < 2 * SPANS_MAX {
+            self.push_span(span);
+        } else {
             self.lane.truncated = true;
+        }
+    }
+
+    /// Merges more coarsely. Incidents are never merged, so the oldest spans may have to go.
+    fn make_room(&mut self) {
+        const KEPT_MAX: usize = SPANS_MAX * 3 / 4;
+        while self.lane.spans.len() > KEPT_MAX && self.short < self.range.length() {
+            (self.short, self.last_short) = (self.short * 2, [None; 2]);
+            std::mem::take(&mut self.lane.spans).into_iter().for_each(|span| self.push_span(span));
+        }
+        if self.lane.spans.len() > KEPT_MAX {
+            self.lane.spans.sort_by_key(|span| (span::is_incident(span), span.end));
+            self.lane.spans.drain(..self.lane.spans.len() - KEPT_MAX);
+            (self.lane.truncated, self.last_short) = (true, [None; 2]);
+        }
+    }
+
+    fn push_span(&mut self, span: Span) {
+        let is_short =
+            span.count.is_some() || !span::is_incident(&span) && span::length(&span) < self.short;
+        if is_short && self.merge(&span) {
             return;
         }
         if is_short {
@@ -115,11 +173,11 @@ impl LaneBuilder {
         let Some(last) = last.map(|index| &mut self.lane.spans[index]) else { return false };
         let (Some(last_end), Some(end)) = (last.end, span.end) else { return false };
         let gap = span.start.0.since(last_end.0).max(last.start.0.since(end.0));
-        if gap >= self.range.length() / SHORT_SPANS_IN_RANGE {
+        if gap >= self.short {
             return false;
         }
         let merged = span::bare(span.kind, last.start.min(span.start).0, Some(last_end.max(end).0));
-        *last = Span { count: Some(last.count.unwrap_or(1) + 1), ..merged };
+        *last = Span { count: Some(last.count.unwrap_or(1) + span.count.unwrap_or(1)), ..merged };
         true
     }
 
@@ -132,7 +190,11 @@ impl LaneBuilder {
             |span: &Span| span.token.is_some_and(|token| self.begun.contains_key(&token));
         spans.retain(|span| span.kind == SpanKind::Grant || !is_begun(span));
         spans.extend(span::grants(&self.lock, self.read_at));
-        spans.extend(span::waits(&self.lock, self.read_at));
+        for mut wait in Vec::from_iter(span::waits(&self.lock, self.read_at)) {
+            let queued_at = self.end_wait(wait.session, &wait.owner);
+            wait.start = queued_at.map_or(wait.start, Into::into).min(wait.start);
+            spans.push(wait);
+        }
         for mut span in spans {
             self.correct_start(&mut span);
             self.add_span(span);
@@ -145,8 +207,6 @@ impl LaneBuilder {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tenure_api::ActionName;
     use tenure_core::{Acquire, Batch, Change, Command, Machine, Revision, Time};
 
@@ -209,6 +269,35 @@ mod tests {
             builder.finish().is_some()
         };
         assert_eq!([true, false].map(has_lane), [true, false]);
+    }
+
+    fn lane_of(changes: impl IntoIterator<Item = (Action, u64, u64)>) -> Lane {
+        let mut builder = LaneBuilder::new(Machine::new().lock(&name()), HOUR.to, HOUR);
+        for (action, at, seconds) in changes {
+            let (at, micros) = (Some(WallTime(at)), seconds * 1_000_000);
+            let change = LockChange::new(Revision(1), name(), action);
+            builder.add_change(LockChange { at, micros, ..change });
+        }
+        builder.finish().unwrap()
+    }
+
+    #[test]
+    fn wait_includes_the_time_without_a_server() {
+        for end in [Action::Granted, Action::Left] {
+            let lane = lane_of([(Action::Queued, 24_900, 0), (end, 41_000, 3)]);
+            assert_eq!(lane.spans[0].start.0, WallTime(24_900));
+        }
+    }
+
+    #[test]
+    fn full_lane_keeps_its_newest_part() {
+        let busy = |action| lane_of((1..=7_200).map(|number| (action, number * 500, 20)));
+        let end = |lane: &Lane| lane.spans.iter().filter_map(|span| span.end).max().unwrap().0;
+        let (waits, losses) = (busy(Action::Granted), busy(Action::Expired));
+        assert_eq!((end(&waits), waits.truncated), (HOUR.to, false));
+        assert_eq!(waits.spans.iter().map(|span| span.count.unwrap_or(1)).sum::<u64>(), 7_200);
+        assert_eq!((end(&losses), losses.truncated), (HOUR.to, true));
+        assert!(losses.spans.len() <= SPANS_MAX);
     }
 
     #[test]
