@@ -13,6 +13,7 @@ mod elect;
 mod guard;
 mod hand_over;
 pub(crate) mod health;
+mod incidents;
 mod keys;
 mod lock;
 mod ls;
@@ -72,6 +73,7 @@ enum Command {
     Check(check::CheckArgs),
     Who(who::WhoArgs),
     Why(why::WhyArgs),
+    Incidents(incidents::IncidentsArgs),
     Ls(ls::LsArgs),
     Watch(watch::WatchArgs),
     Changes(changes::ChangesArgs),
@@ -152,6 +154,7 @@ fn run_command(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Check(arguments) => check::run(arguments, global),
         Command::Who(arguments) => who::run(arguments, global),
         Command::Why(arguments) => why::run(arguments, global),
+        Command::Incidents(arguments) => incidents::run(arguments, global),
         Command::Ls(arguments) => ls::run(arguments, global),
         Command::Watch(arguments) => watch::run(arguments, global),
         Command::Changes(arguments) => changes::run(arguments, global),

@@ -5,11 +5,25 @@ use std::time::SystemTime;
 use chrono::{DateTime, Days, Local, NaiveDateTime, NaiveTime, TimeZone};
 use tenure_api::{Seconds, Timestamp};
 
+use crate::failure::Failure;
+
 const FORMS: &str = "give a duration before now (10m), a time of day (03:12), or a date and time (2026-12-26T03:12)";
 
 /// A time in the past, for a flag.
 pub(crate) fn parse(text: &str) -> Result<SystemTime, String> {
     parse_at(text.trim(), &Local::now()).ok_or_else(|| FORMS.to_owned())
+}
+
+/// Rejects an empty range. A time of day that has not come yet is that of yesterday.
+pub(crate) fn check_order(
+    since: Option<SystemTime>,
+    until: Option<SystemTime>,
+) -> Result<(), Failure> {
+    let Some(range) = since.zip(until).filter(|(since, until)| until < since) else {
+        return Ok(());
+    };
+    let (since, until) = (format(range.0), format(range.1));
+    Err(Failure::usage(format!("--until ({until}) is before --since ({since})")))
 }
 
 /// The time of day, with the date if that is not today.
@@ -26,15 +40,19 @@ fn parse_at<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Option<SystemTi
     if let Ok(time) = text.parse::<Timestamp>() {
         return Some(time.into());
     }
+    let with_t = text.replacen(' ', "T", 1);
+    let with_offset = |form: &&str| DateTime::parse_from_str(&with_t, form).ok();
+    if let Some(time) = ["%FT%R%#z", "%FT%T%#z"].iter().find_map(with_offset) {
+        return Some(time.into());
+    }
     let local = match text.parse::<NaiveTime>() {
         Ok(time) => {
             let days = Days::new(u64::from(time > now.time()));
             now.date_naive().checked_sub_days(days)?.and_time(time)
         }
         Err(_) => {
-            let text = text.replacen(' ', "T", 1);
             let rests = ["", ":00", "T00:00:00"];
-            rests.iter().find_map(|rest| format!("{text}{rest}").parse::<NaiveDateTime>().ok())?
+            rests.iter().find_map(|rest| format!("{with_t}{rest}").parse::<NaiveDateTime>().ok())?
         }
     };
     Some(now.timezone().from_local_datetime(&local).earliest()?.into())
@@ -52,6 +70,9 @@ mod tests {
             ("03:12", "2026-12-26T02:12:00Z"),
             ("23:59:30", "2026-12-25T22:59:30Z"),
             ("2026-12-24 03:12", "2026-12-24T02:12:00Z"),
+            ("2026-12-24T03:12+02:00", "2026-12-24T01:12:00Z"),
+            ("2026-12-24T03:12Z", "2026-12-24T03:12:00Z"),
+            ("2026-12-24 03:12:05 -0100", "2026-12-24T04:12:05Z"),
             ("2026-12-24", "2026-12-23T23:00:00Z"),
             ("2026-12-24T03:12:00Z", "2026-12-24T03:12:00Z"),
         ];

@@ -64,6 +64,17 @@ impl Cell {
         }
         Cell { text, style: self.style }
     }
+
+    /// Like [`Self::truncate`], but keeps the end, too, in which names often differ.
+    fn shorten_middle(&self, chars: usize) -> Self {
+        let length = self.text.chars().count();
+        if length <= chars {
+            return self.clone();
+        }
+        let mut cell = self.truncate(chars - chars / 2);
+        cell.text.extend(self.text.chars().skip(length - chars / 2));
+        cell
+    }
 }
 
 impl<T: AsRef<str>> From<T> for Cell {
@@ -87,7 +98,7 @@ pub(crate) struct Columns<'a> {
     pub(crate) piped: &'a [&'a str],
     /// For a terminal.
     pub(crate) shown: &'a [&'a str],
-    /// How many of the last terminal columns may be narrowed. `--json` has the full text.
+    /// How many of the last terminal columns are narrowed first. `--json` has the full text.
     pub(crate) flexible: usize,
 }
 
@@ -140,6 +151,13 @@ impl Output {
         self.line(&shown.join(" "))
     }
 
+    /// Like [`Self::cells`], but shortens the widest until the line fits a terminal.
+    pub(crate) fn fitted_cells(&self, cells: &[Cell]) -> Result<(), Failure> {
+        let widths = cells.iter().map(|cell| cell.text.chars().count()).collect();
+        let widths = shrink_widths(widths, cells.len(), self.width.unwrap_or(usize::MAX));
+        self.cells(&Vec::from_iter(cells.iter().zip(widths).map(|(cell, to)| cell.truncate(to))))
+    }
+
     /// Prints a value as one line of JSON.
     pub(crate) fn json(&self, value: &impl Serialize) -> Result<(), Failure> {
         self.line(&one_line(value))
@@ -168,6 +186,8 @@ impl Output {
         let mut widths = widths(heading, rows);
         if let Some(room) = self.width {
             widths = shrink_widths(widths, flexible, room);
+            // Names are shortened only if that was not enough.
+            widths = shrink_widths(widths, heading.len(), room);
         }
         let heading: Vec<_> = heading.iter().map(|name| Cell::new(name, Style::Faint)).collect();
         for row in std::iter::once(&heading).chain(rows) {
@@ -176,7 +196,9 @@ impl Output {
             // The last column is not padded, so that lines have no trailing spaces.
             let shown: Vec<_> = padded
                 .map(|(at, (cell, width))| {
-                    self.paint(&cell.truncate(*width), if at == last { 0 } else { *width })
+                    let is_flexible = at + flexible >= widths.len();
+                    let shorten = if is_flexible { Cell::truncate } else { Cell::shorten_middle };
+                    self.paint(&shorten(cell, *width), if at == last { 0 } else { *width })
                 })
                 .collect();
             self.line(shown.join("  ").trim_end())?;

@@ -1,6 +1,6 @@
 //! `tenure changes`: prints changes of locks, rows and resources. Other commands use its output, too.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use clap::{Args, ValueEnum};
 use tenure::{ChangeStream, Changes, Cursor, Event, Tenure};
@@ -13,6 +13,9 @@ use crate::local_time;
 use crate::output::{
     self, Cell, Output, Style, clean, format_duration, json_line, messages, reader,
 };
+
+/// The stream does not mark the end of the stored changes, so `--until` also ends after this long without one.
+const QUIET_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Print changes of locks, rows and resources in order
 #[derive(Args, Debug)]
@@ -39,7 +42,7 @@ pub(crate) struct ChangesArgs {
     #[command(flatten)]
     start: Start,
     /// Continue where this consumer stopped; its position is stored. For a new consumer --after or --since sets the start
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", conflicts_with = "until")]
     consumer: Option<String>,
 }
 
@@ -52,6 +55,9 @@ pub(super) struct Start {
     /// Begin in the past: 10m, 03:12 or 2026-12-26T03:12, in local time unless it has an offset. Implies --times
     #[arg(long, value_name = "TIME", value_parser = local_time::parse, conflicts_with = "after")]
     since: Option<SystemTime>,
+    /// End at this time. For breaks, losses and bad waits only, see: tenure incidents
+    #[arg(long, value_name = "TIME", value_parser = local_time::parse, requires = "since")]
+    until: Option<SystemTime>,
     /// Begin each piped line with its time in UTC. A terminal always shows the local time
     #[arg(long)]
     times: bool,
@@ -68,6 +74,7 @@ impl Start {
         changes: Changes,
         tenure: &Tenure,
     ) -> Result<Changes, Failure> {
+        local_time::check_order(self.since, self.until)?;
         let Some(since) = self.since else {
             return Ok(match &self.after {
                 Some(cursor) => changes.from(Cursor::from(cursor.clone())),
@@ -89,6 +96,17 @@ impl Start {
             Some(_) => {}
         }
         Ok(changes.from(Cursor::before(since)))
+    }
+
+    /// The next event, unless `--until` is reached.
+    async fn next(&self, changes: &mut ChangeStream) -> Result<Option<Event>, Failure> {
+        let Some(until) = self.until else { return Ok(changes.next().await.transpose()?) };
+        let left = until.duration_since(SystemTime::now()).unwrap_or_default();
+        let event = tokio::time::timeout(left + QUIET_TIME_MAX, changes.next()).await;
+        Ok(event.ok().flatten().transpose()?.filter(|event| match event {
+            Event::Change { change, .. } => change.at().map(SystemTime::from) <= Some(until),
+            _ => true,
+        }))
     }
 
     /// The time before the line of a change. Programs may read piped lines, so those get it only on request.
@@ -152,8 +170,8 @@ pub(super) async fn follow(
     out: &Output,
 ) -> Result<(), Failure> {
     let showing = async {
-        while let Some(event) = changes.next().await {
-            show(event?, start, out)?;
+        while let Some(event) = start.next(&mut changes).await? {
+            show(event, start, out)?;
         }
         Ok(())
     };

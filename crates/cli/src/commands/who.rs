@@ -45,7 +45,13 @@ pub(super) fn show_holders(view: &LockView, out: &Output) -> Result<(), Failure>
         ));
     }
     let mut shown = vec!["HELD", "EXPIRES", "MODE", "TOKEN", "SESSION"];
-    if messages::have_different_values(view.holders.iter().map(|held| &held.key)) {
+    // A note of the user's own replaces `user@host`: then only the key tells who it is.
+    let names_user = |held: &LockHolder| {
+        held.holder.note.as_ref().is_some_and(|note| note.as_str().contains('@'))
+    };
+    if !view.holders.iter().all(names_user)
+        || messages::have_different_values(view.holders.iter().map(|held| &held.key))
+    {
         shown.push("KEY");
     }
     if view.holders.iter().any(|held| held.recall.is_some()) {

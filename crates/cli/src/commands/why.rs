@@ -6,13 +6,16 @@ mod chain;
 use clap::Args;
 use serde::Serialize;
 use tenure::{Error, Refusal, Tenure};
-use tenure_api::{Code, HistoryView, KindName, LockView, WaitChain, Waiter};
+use tenure_api::{
+    Code, HistoryView, Incident, IncidentsQuery, KindName, LockView, Timestamp, WaitChain, Waiter,
+};
 use tenure_core::LockName;
 
-use super::who;
+use super::{incidents, who};
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
+use crate::local_time;
 use crate::output::{Cell, Columns, Output, Row, Style, format_duration, messages};
 
 const QUEUE: Columns<'_> = Columns {
@@ -23,7 +26,7 @@ const QUEUE: Columns<'_> = Columns {
 
 const HISTORY: Columns<'_> = Columns {
     piped: &["PAST", "TOKEN", "WAITED", "HELD", "ENDED", "AGO"],
-    shown: &["AGO", "WAITED", "HELD", "TOKEN", "PAST", "ENDED"],
+    shown: &["AT", "WAITED", "HELD", "TOKEN", "PAST", "ENDED"],
     flexible: 2,
 };
 
@@ -34,7 +37,7 @@ pub(crate) struct WhyArgs {
     /// The lock
     #[arg(value_name = "NAME", value_parser = arguments::lock_name, value_hint = arguments::LOCK_NAMES)]
     name: LockName,
-    /// Number of past grants to show
+    /// Number of past grants, and of incidents, to show
     #[arg(long, value_name = "N", default_value_t = 5)]
     history: usize,
 }
@@ -45,6 +48,7 @@ struct Explanation {
     #[serde(flatten)]
     view: LockView,
     chain: Option<WaitChain>,
+    incidents: Vec<Incident>,
 }
 
 /// Shows it.
@@ -54,12 +58,22 @@ pub(crate) fn run(arguments: WhyArgs, global: &Global) -> Result<(), Failure> {
         let mut view = tenure.why(arguments.name.clone()).await?;
         view.history.truncate(arguments.history);
         let (chain, out) = (read_chain(&tenure, arguments.name).await?, connection.out());
+        let mut query = IncidentsQuery::default();
+        query.name = Some(view.name.clone());
+        // Programs may parse piped text, so that has no incidents.
+        let limit = if out.json || out.is_interactive() { arguments.history } else { 0 };
+        let incidents = incidents::read(&tenure, query, limit).await?.unwrap_or_default().incidents;
         if out.json {
-            return out.json(&Explanation { view, chain });
+            return out.json(&Explanation { view, chain, incidents });
         }
         show(&view, out)?;
         if out.is_interactive() {
             bars::show(&view, out)?;
+        }
+        if !incidents.is_empty() {
+            out.line("")?;
+            out.cells(&[Cell::new("INCIDENTS", Style::Faint)])?;
+            incidents.iter().try_for_each(|incident| incidents::show(incident, out))?;
         }
         chain.map_or(Ok(()), |chain| chain::show(&chain, out))
     })
@@ -149,12 +163,14 @@ fn past(past: &HistoryView, out: &Output) -> Row {
         true => messages::describe_end(past),
         false => past.ended.as_str().replace('_', " "),
     };
+    let at = past.at.parse().map_or(String::new(), |at: Timestamp| local_time::format(at.into()));
     vec![
         ("PAST", messages::holder_name(past.note.as_ref(), &past.owner).into()),
         ("TOKEN", past.token.map_or("-".to_owned(), |token| token.to_string()).into()),
         ("WAITED", format_duration(past.waited.get()).into()),
         ("HELD", past.token.map_or("-".to_owned(), |_| format_duration(past.held.get())).into()),
         ("ENDED", Cell::new(format!("{ended}{by}{why}"), style)),
+        ("AT", at.into()),
         ("AGO", format_duration(past.ended_ago.get()).into()),
     ]
 }

@@ -3,6 +3,7 @@
 
 use std::fmt::Write;
 
+use clap::error::ContextKind;
 use clap::{Arg, Args, Command};
 
 use crate::arguments::Global;
@@ -11,7 +12,7 @@ use crate::output;
 /// Commands by purpose, in the order in which they are shown.
 const GROUPS: [(&str, &[&str]); 4] = [
     ("Locks", &["lock", "once", "elect", "acquire", "renew", "release", "hand-over", "check"]),
-    ("Inspect", &["who", "why", "ls", "watch", "changes", "status", "health"]),
+    ("Inspect", &["who", "why", "ls", "incidents", "watch", "changes", "status", "health"]),
     ("Data", &["table", "resource", "rowlock", "publish", "subscribe"]),
     (
         "Operate",
@@ -90,6 +91,14 @@ pub(crate) fn summary(about: &str) -> &str {
 
 /// The text of a usage error, with clap's suggestion.
 pub(crate) fn format_error(error: &clap::Error) -> String {
+    // By spelling alone, clap would suggest the opposite: `lock`.
+    if let Some(word) = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string)
+        && ["unlock", "force-unlock"].contains(&word.as_str())
+    {
+        return format!(
+            "unrecognized subcommand '{word}'\n  tip: 'release' ends your own grant, 'break' that of another client"
+        );
+    }
     let text = error.render().to_string();
     let text = text.strip_prefix("error: ").unwrap_or(&text);
     let lines = text.lines().filter(|line| !line.trim().is_empty()).map(output::clean);
@@ -118,6 +127,12 @@ mod tests {
         }
         assert!(!help.contains("--url"), "{help}");
         assert!(line.render_long_help().to_string().contains("--url"));
+    }
+
+    #[test]
+    fn unlock_leads_to_release_and_break() {
+        let error = CommandLine::command().try_get_matches_from(["tenure", "unlock"]).unwrap_err();
+        assert!(format_error(&error).contains("'release' ends your own grant, 'break'"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
-use crate::server::{Process, Server, run};
+use crate::server::{Process, Server, eventually, run};
 use crate::terminal::on_terminal;
 
 fn shown(server: &Server, line: &str) -> String {
@@ -33,6 +33,23 @@ fn why_names_the_root_of_nested_commands() {
     assert_eq!(jobs.map(|job| job.end().code), [0, 0]);
     let why = shown(&server, "tenure why db/schema");
     assert!(why.lines().any(|line| line.contains("█x") && line.contains("deploy")), "{why}");
+}
+
+#[test]
+fn incidents_and_long_names_fit_the_terminal() {
+    let (server, name) = (Server::start(), format!("{}/end", "long".repeat(15)));
+    server.stdout_of(&["acquire", &name, "--ttl", "10m", "--note", "freeze until Monday"]);
+    assert!(shown(&server, &format!("tenure why {name}")).contains("KEY"));
+    let list = shown(&server, "tenure ls");
+    server.stdout_of(&["break", &name, "--any", "--reason", "hangs"]);
+    eventually("it is stored", || server.json(&["incidents"])[0]["kind"] == "broken");
+    let both = list + &shown(&server, "tenure incidents --since 1h");
+    assert!(both.lines().all(|line| line.chars().count() <= 80), "{both}");
+    assert!(both.contains("/end") && both.contains("root    unknown"), "{both}");
+    assert!(shown(&server, &format!("tenure why {name}")).contains("broken after holding"));
+    assert_eq!(server.stdout_of(&["incidents"]).split('\t').nth(2), Some(name.as_str()));
+    assert_eq!(server.stdout_of(&["incidents", "--until", "1h"]), "");
+    assert_eq!(server.stdout_of(&["watch", "--since", "2h", "--until", "1h"]), "");
 }
 
 #[test]
