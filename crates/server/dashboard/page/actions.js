@@ -1,12 +1,12 @@
 // What an operator can do. An action keeps the token that was shown when its dialog opened.
 
-import { ignore, lockPath, post } from "./api.js";
+import { ignore, lockPath, pathSegment, post } from "./api.js";
 import { actionButton } from "./dialog.js";
 import { element } from "./dom.js";
 import { formatClient, formatCount } from "./format.js";
 
 /** @import { Action, ActionResult } from "./dialog.js" */
-/** @import { Content, Holder, Info, Lock, Session } from "./types.js" */
+/** @import { Content, Holder, Info, Job, Lock, Session } from "./types.js" */
 
 /** Locks that the dialog for a session names. */
 const NAMES_SHOWN_MAX = 3;
@@ -40,6 +40,24 @@ export function allowRunAction({ name, holders, opens_in }) {
       if (!answer) return ["warning", `Nothing was changed: ${name} is running.`];
       if (!answer.opened) return ["warning", `Nothing was changed: ${name} was already allowed to run.`];
       return ["good", `${name} can run again.`];
+    },
+  });
+}
+
+/** Nothing while the job runs, or may run. @param {Job} job */
+export function rerunAction({ name, runs: [last], due_in, rerun_allowed }) {
+  if (!last || last.outcome === "running" || due_in === 0 || rerun_allowed) return undefined;
+  return actionButton({
+    verb: "Allow a rerun",
+    title: `Allow a rerun of ${name}?`,
+    subject: name,
+    effect: "This does not start the job. The next client that tries runs it. The next scheduled run does not move.",
+    isDestructive: false,
+    async run({ reason }) {
+      /** @type {{ allowed: boolean } | undefined} */
+      const answer = await post(`v1/jobs/${pathSegment(name)}/rerun`, { token: last.token, reason }).catch(ignore(409));
+      if (!answer?.allowed) return ["warning", `Nothing was changed: another run of ${name} has begun since.`];
+      return ["good", `The next start of ${name} runs it.`];
     },
   });
 }

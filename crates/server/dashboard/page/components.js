@@ -7,7 +7,7 @@ import { formatClient, formatDuration, formatNumber } from "./format.js";
 /** @import { Query } from "./api.js" */
 /** @import { Client, Content, Holder, Lock, PastGrant } from "./types.js" */
 /** @typedef {"plain" | "good" | "warning" | "bad"} Tone */
-/** @template Row @typedef {[title: string, cell: (row: Row) => Content, style?: "number" | "narrow" | "wide" | "value" | "actions"]} Column */
+/** @template Row @typedef {[title: string, cell: (row: Row) => Content, style?: "number" | "narrow" | "date" | "wide" | "value" | "actions"]} Column */
 
 /** Rows on one page of a list. */
 export const ROWS_MAX = 50;

@@ -25,12 +25,14 @@ import {
 } from "./components.js";
 import { element } from "./dom.js";
 import { formatCount, formatDuration, formatMoment, formatNumber } from "./format.js";
+import { loadIncidents } from "./incidents-view.js";
+import { jobBadge, jobSections, readJob } from "./job-records.js";
 import { lastRun, nextRun, runClient, runOutcome } from "./runs.js";
 import { readPreview } from "./timeline-source.js";
 import { lockTimeline } from "./timeline-view.js";
 import { chainList, holderWaits, readChain, waitWarning } from "./wait-chain.js";
 
-/** @import { Claim, Content, Holder, Info, Lock, PastGrant, View, Waiter } from "./types.js" */
+/** @import { Claim, Content, Holder, Info, Job, Lock, PastGrant, View, Waiter } from "./types.js" */
 /** @import { Link } from "./wait-chain.js" */
 
 /** @type {View} */
@@ -39,27 +41,52 @@ export const lockView = {
   title: (query) => query.get("name") || "Lock",
   async load({ info, query }) {
     const name = query.get("name") ?? "";
-    const [lock, chain] = await Promise.all([readLock(name), readChain(name)]);
-    if (lock.latest_token === null && lock.queue_length === 0 && lock.kind === "plain") return unknownLock(name);
+    const [lock, chain, job, incidents] = await Promise.all([
+      readLock(name),
+      readChain(name),
+      readJob(name),
+      loadIncidents("Incidents", { name }),
+    ]);
+    if (job)
+      return [jobPage(job, lock, chain, info), incidents, details(link("#timeline", { name }, "Open the timeline"))];
+    if (lock.latest_token === null && lock.queue_length === 0 && lock.kind === "plain")
+      return [unknownLock(name), incidents];
     const recent = await readPreview({ name }, 1);
     const [timeline, charts] = [lockTimeline(recent, name), activityCharts(recent, { name })];
-    const hasChain = waiterCount(lock) > 0 || chain.some(({ state }) => state === "waits" || state === "unknown");
     const hasHolders = lock.holders.length > 0;
     return [
       summary(lock),
       lock.purpose === "job" && schedule(lock, info),
-      hasChain && section("Wait chain", chainList(chain)),
+      chainSection(lock, chain),
       (hasHolders || lock.purpose !== "job") &&
         section(lock.purpose === "election" ? "Leader" : "Holders", holderTable(lock, chain, info)),
       (waiterCount(lock) > 0 || !lock.purpose) && section("Queue", queueTable(lock)),
       lock.purpose === "election" && section("Standby", standbyTable(lock)),
       lock.purpose === "job" && section("Last runs", historyTable("Last runs", lock)),
+      incidents,
       timeline && section("Timeline", timeline),
       lock.purpose !== "job" && section("History", historyTable("History", lock)),
       charts && section("Activity", charts),
     ];
   },
 };
+
+/** @param {Job} job @param {Lock} lock @param {Link[]} chain @param {Info} info */
+function jobPage(job, lock, chain, info) {
+  return [
+    element("p", { role: "status", class: "summary" }, badge("plain", "job"), " ", jobBadge(job)),
+    chainSection(lock, chain),
+    lock.holders.length > 0 && section("Holders", holderTable(lock, chain, info)),
+    waiterCount(lock) > 0 && section("Queue", queueTable(lock)),
+    jobSections(job, info),
+  ];
+}
+
+/** @param {Lock} lock @param {Link[]} chain */
+function chainSection(lock, chain) {
+  const hasChain = waiterCount(lock) > 0 || chain.some(({ state }) => state === "waits" || state === "unknown");
+  return hasChain && section("Wait chain", chainList(chain));
+}
 
 /** A misspelled name must not look like a lock that is free. @param {string} name */
 function unknownLock(name) {

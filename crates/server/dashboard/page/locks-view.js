@@ -17,9 +17,10 @@ import {
 } from "./components.js";
 import { element } from "./dom.js";
 import { formatDuration, formatNumber } from "./format.js";
+import { loadIncidents } from "./incidents-view.js";
+import { readJobs, recordTable } from "./job-records.js";
 import { readPage, readPages } from "./lists.js";
 import { lockTable } from "./lock-table.js";
-import { recentIncidents } from "./recent-incidents.js";
 import { hasUnfinishedRun, jobTable } from "./runs.js";
 import { readPreview } from "./timeline-source.js";
 import { chainRoots, readChain } from "./wait-chain.js";
@@ -28,7 +29,6 @@ import { chainRoots, readChain } from "./wait-chain.js";
 
 /** Rows of each list of what needs attention. */
 const ATTENTION_ROWS_MAX = 5;
-const RECENT_LANES_MAX = 10;
 const TABS = { "": "Overview", waits: "Longest waits", oldest: "Longest held" };
 
 /** @type {View} */
@@ -60,18 +60,19 @@ async function loadList(info, query) {
   if (query.has("search") || query.has("after")) return loadNames(query);
   if (query.get("show") === "waits") return loadLongestWaits(prefix);
   if (query.get("show") === "oldest") return loadLongestHeld(prefix);
-  const [stats, waited, jobs, recent, names] = await Promise.all([
+  const [stats, waited, jobs, incidents, recent, names] = await Promise.all([
     prefix ? undefined : readStats(info),
     readWaited(prefix),
-    loadUnfinishedJobs(info, prefix),
-    readPreview({ prefix }, RECENT_LANES_MAX),
+    loadJobs(info, prefix),
+    loadIncidents("Latest incidents", { prefix }),
+    readPreview({ prefix }, 0),
     loadNames(query),
   ]);
   return [
     totals(stats, waited),
     await loadTopWaits(waited, prefix),
     jobs,
-    recentIncidents(recent),
+    incidents,
     section("Activity", activityCharts(recent, { prefix })),
     section("By name", names),
   ];
@@ -142,6 +143,16 @@ async function loadLongestHeld(prefix) {
     lockTable("Longest held", toEntries(items.slice(0, ROWS_MAX))),
     details(items.length > ROWS_MAX && `These are the first ${ROWS_MAX}`),
   ];
+}
+
+/** @param {Info} info @param {string | null} prefix */
+async function loadJobs(info, prefix) {
+  const state = "failed,overdue,hung";
+  const jobs = await readJobs({ prefix, state, limit: ATTENTION_ROWS_MAX });
+  if (!jobs) return loadUnfinishedJobs(info, prefix);
+  const title = "Jobs that need attention";
+  const more = jobs.next && link("#jobs", { prefix, show: state }, "All that need attention");
+  return jobs.items.length > 0 && section(title, recordTable(title, jobs.items, info), details(more));
 }
 
 /** @param {Info} info @param {string | null} prefix */

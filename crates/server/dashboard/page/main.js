@@ -7,6 +7,7 @@ import { consumersView } from "./consumers-view.js";
 import { ACTION_DONE } from "./dialog.js";
 import { byId, update } from "./dom.js";
 import { formatError, formatTime } from "./format.js";
+import { incidentsView } from "./incidents-view.js";
 import { jobsView } from "./jobs-view.js";
 import { lockView } from "./lock-view.js";
 import { locksView } from "./locks-view.js";
@@ -23,6 +24,7 @@ const VIEWS = new Map([
   ["#locks", locksView],
   ["#lock", lockView],
   ["#timeline", timelineView],
+  ["#incidents", incidentsView],
   ["#jobs", jobsView],
   ["#sessions", sessionsView],
   ["#session", sessionView],

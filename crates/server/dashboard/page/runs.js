@@ -1,4 +1,4 @@
-// The runs of scheduled jobs.
+// The runs of jobs that are only a lock with a delay, as all are below format version 6.
 
 import { allowRunAction, isOperator } from "./actions.js";
 import { attribution, badge, clientName, details, lockLink, table, timeAgo } from "./components.js";

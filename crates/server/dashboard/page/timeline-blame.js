@@ -13,11 +13,13 @@ export class Blame {
   #visits = 0;
   #grants;
   #waits;
+  #completeSince;
   /** @type {Map<Span, Map<Span, Link>>} */
   #dependents = new Map();
 
-  /** @param {Span[]} spans */
-  constructor(spans) {
+  /** @param {Span[]} spans @param {number} completeSince earlier links between locks are not known */
+  constructor(spans, completeSince = 0) {
+    this.#completeSince = completeSince;
     this.#grants = new SpanIndex(spans.filter((span) => span.kind === "grant" && !span.count));
     this.#waits = new SpanIndex(spans.filter(isBlocked));
   }
@@ -27,10 +29,18 @@ export class Blame {
     return this.#visits > VISITS_MAX;
   }
 
+  /** Whether waits during a span can be missing. @param {Span} span */
+  isBeforeChanges(span) {
+    return span.from < this.#completeSince;
+  }
+
   /** The holders that blocked a wait and waited for nothing themselves, longest first. @param {Span} wait */
   rootsOf(wait) {
     this.#visits = 0;
-    const chains = groupBy(this.#chains(wait, wait, [wait.lock]), ({ root }) => root);
+    const known = { from: Math.max(wait.from, this.#completeSince), to: wait.to };
+    // The holder at the end of a wait is often only a victim.
+    if (!wait.isOpen && lengthOf(known) < lengthOf(wait) / 2) return [];
+    const chains = groupBy(this.#chains(wait, known, [wait.lock]), ({ root }) => root);
     /** @type {Root[]} */
     const roots = [...chains].map(([grant, parts]) => ({
       grant,
@@ -38,6 +48,8 @@ export class Blame {
       isCertain: stepsOf(longest(parts).step).every(({ next }) => !next || isCertain(next.link)),
       blockedMs: coveredMs(parts),
     }));
+    // Nor is a holder blamed for a wait of which most is unexplained.
+    if (coveredMs([...chains.values()].flat()) < lengthOf(known) / 2 && !this.isCutOff) return [];
     return roots.sort((a, b) => b.blockedMs - a.blockedMs);
   }
 
@@ -67,13 +79,19 @@ export class Blame {
       .filter((grant) => !isUpgrade(wait, grant))
       .flatMap((grant) => {
         const held = intersect(grant, during);
+        /** A holder that waits is no root, even if its own blocker is unknown. @type {Interval[]} */
+        const waiting = [];
         const further = this.#visit(() => this.#waits.ofAllLocks(held)).flatMap((next) => {
           const link = !locks.includes(next.lock) && this.#dependentsOf(next).get(grant);
           if (!link) return [];
+          if (isCertain(link)) waiting.push(intersect(next, held));
           const chains = this.#chains(next, intersect(next, held), [...locks, next.lock]);
           return chains.map((chain) => ({ ...chain, step: { grant, next: { link, wait: next, step: chain.step } } }));
         });
-        return [...further, ...gaps(held, further).map((gap) => ({ ...gap, root: grant, step: { grant } }))];
+        return [
+          ...further,
+          ...gaps(held, [...further, ...waiting]).map((gap) => ({ ...gap, root: grant, step: { grant } })),
+        ];
       });
   }
 

@@ -6,6 +6,7 @@ import {
   clientName,
   definitions,
   details,
+  link,
   lockLink,
   remainder,
   sessionLink,
@@ -91,8 +92,12 @@ function facts(span, wait, commands) {
 function blockers(wait, { roots }, commands) {
   const title = element("h3", {}, "Blocked by");
   if (roots.length === 0) {
-    const why = "The lock had a delay, the request also needed another lock, or the grants were too short to be shown.";
-    return [title, element("p", {}, `No holder is known. ${why}`)];
+    const why =
+      "The changes are no longer stored, a lock had a delay, the request also needed another lock, or the grants were too short to be shown.";
+    return [
+      title,
+      element("p", {}, `Root unknown. ${why} `, link("#incidents", { name: wait.lock }, "Stored incidents")),
+    ];
   }
   const [main, ...others] = roots.filter((root) => root.blockedMs >= roots[0].blockedMs * ROOT_PART_MIN);
   const share = (/** @type {Root} */ root) =>
@@ -124,7 +129,7 @@ function blockers(wait, { roots }, commands) {
 }
 
 /** @param {Span} grant @param {Explanation} explanation @param {Commands} commands */
-function blockedWaits(grant, { blocked }, commands) {
+function blockedWaits(grant, { blocked, limits }, commands) {
   if (blocked.length === 0) return element("p", {}, "No client is known to have waited for this grant.");
   const items = blocked.slice(0, BLOCKED_SHOWN_MAX).map(({ wait, through, isCertain, blockedMs }) => {
     const path = [...through, grant].slice(1).map(({ lock }) => ` → ${lock}`);
@@ -141,7 +146,7 @@ function blockedWaits(grant, { blocked }, commands) {
     );
   });
   return [
-    element("h3", {}, `Blocked ${formatCount(blocked.length, "waiter")}`),
+    element("h3", {}, `Blocked ${limits.length > 0 ? "at least " : ""}${formatCount(blocked.length, "waiter")}`),
     element("ul", { class: "blocked", "aria-label": "Blocked waiters" }, items),
     remainder(blocked.length, BLOCKED_SHOWN_MAX),
   ];

@@ -6,6 +6,7 @@ import {
   clientName,
   details,
   emptyState,
+  link,
   lockLink,
   remainder,
   section,
@@ -15,7 +16,7 @@ import { element } from "./dom.js";
 import { formatCount } from "./format.js";
 import { outcomeBadge } from "./timeline-details.js";
 import { enclosing } from "./timeline-range.js";
-import { allSpans, formatMilliseconds, isBlocked, isIncident, lengthOf } from "./timeline-spans.js";
+import { allSpans, describeWait, formatMilliseconds, isBlocked, isIncident, lengthOf } from "./timeline-spans.js";
 import { formatDateTime } from "./timeline-time.js";
 import { button } from "./timeline-toolbar.js";
 
@@ -34,15 +35,17 @@ const WAIT_MS_MIN = 100;
 /** On each side of an action that is opened. */
 const ACTION_MARGIN_MS = 30_000;
 
-/** The latest incidents and actions of operators, and the longest waits. @param {Timeline} timeline */
+/** The latest incidents and actions of operators, and the longest waits with and without success. @param {Timeline} timeline */
 export function notableEvents(timeline) {
   const spans = allSpans(timeline);
   const incidents = spans.filter(isIncident).sort((a, b) => b.to - a.to);
   const actions = timeline.lanes.flatMap((lane) => lane.actions).sort((a, b) => b.at - a.at);
-  const waits = spans
+  const longest = spans
     .filter((span) => isBlocked(span) && !isIncident(span) && lengthOf(span) >= WAIT_MS_MIN)
-    .sort((a, b) => lengthOf(b) - lengthOf(a))
-    .slice(0, WAITS_MAX);
+    .sort((a, b) => lengthOf(b) - lengthOf(a));
+  const waits = [true, false].flatMap((hasLeft) =>
+    longest.filter(({ ended }) => (ended === "left") === hasLeft).slice(0, WAITS_MAX),
+  );
   return {
     spans: [...incidents.slice(0, INCIDENTS_MAX), ...waits],
     actions: actions.slice(0, ACTIONS_MAX),
@@ -82,18 +85,18 @@ function spanRow(span, blame, commands) {
           share,
           blame.isCutOff && details("not all chains were followed"),
         ]
-      : "no holder is known";
+      : ["root unknown", details(link("#incidents", { name: span.lock }, "Stored incidents"))];
     return {
       ...row,
       at: span.from,
-      event: badge("warning", `${span.isOpen ? "waiting" : "waited"} ${duration}`),
+      event: badge(span.ended === "left" ? "bad" : "warning", describeWait(span)),
       cause,
     };
   }
   const blocked = blame.blockedBy(span);
   const effect =
     blocked.length > 0 &&
-    `blocked ${formatCount(blocked.length, "waiter")} for up to ${formatMilliseconds(blocked[0].blockedMs)}`;
+    `blocked ${blame.isBeforeChanges(span) ? "at least " : ""}${formatCount(blocked.length, "waiter")} for up to ${formatMilliseconds(blocked[0].blockedMs)}`;
   const cause = [
     attribution(span.by, span.reason) ?? (span.reason && element("bdi", {}, span.reason)),
     details(`held for ${duration}`, effect),

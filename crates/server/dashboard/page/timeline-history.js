@@ -82,7 +82,7 @@ export class History {
     this.#explainedIds = new Set(explained.map(({ id }) => id));
     const spans = [...explained, ...(context ? allSpans(context) : []), ...allSpans(timeline)];
     this.#spans = reconciled(spans, Math.max(timeline.now, context?.now ?? 0));
-    this.blame = new Blame(this.#spans);
+    this.blame = new Blame(this.#spans, timeline.changesSince);
   }
 
   /** @param {string | undefined} id */
@@ -97,7 +97,7 @@ export class History {
     const roots = span.kind === "wait" ? this.blame.rootsOf(span) : [];
     const blocked = span.kind === "grant" ? this.blame.blockedBy(span) : [];
     const limits = [
-      span.from < this.timeline.changesSince && "It began before the stored changes, so waits can be missing.",
+      this.blame.isBeforeChanges(span) && "It began before the stored changes, so waits can be missing.",
       source && mayLackWaits(source, span) && "Too many locks had waiters to compare all, so a chain can go further.",
       this.blame.isCutOff && "There are too many chains to follow all of them.",
     ];

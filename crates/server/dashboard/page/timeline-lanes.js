@@ -4,7 +4,15 @@ import { element, svgElement } from "./dom.js";
 import { formatCount } from "./format.js";
 import { joined, within } from "./timeline-layout.js";
 import { positionOf } from "./timeline-range.js";
-import { clientOf, formatMilliseconds, isIncident, lengthOf, outcomeOf, roleOf } from "./timeline-spans.js";
+import {
+  clientOf,
+  describeWait,
+  formatMilliseconds,
+  isIncident,
+  lengthOf,
+  outcomeOf,
+  roleOf,
+} from "./timeline-spans.js";
 import { formatClock, formatDateTime, ticksOf } from "./timeline-time.js";
 
 /** @import { Layout, Row } from "./timeline-layout.js" */
@@ -218,7 +226,7 @@ function labelsOf(span) {
   if (span.count) return [client, client];
   if (isIncident(span)) return [`${client} · ${duration} · ${outcomeWithKey(span)}`, `${outcomeOf(span)} · ${client}`];
   if (span.purpose === "election") return [`${client} · ${roleOf(span).toLowerCase()}`, client];
-  if (span.kind === "wait") return [`${client} · ${span.isOpen ? "waiting" : "waited"} ${duration}`, client];
+  if (span.kind === "wait") return [`${client} · ${describeWait(span)}`, client];
   return [`${client} · ${duration}${span.run ? ` · ${outcomeOf(span)}` : ""}`, client];
 }
 

@@ -11,7 +11,7 @@ const OUTCOMES = {
   broken: "broken",
   handed_over: "handed over",
   granted: "granted",
-  left: "not granted",
+  left: "gave up",
 };
 /** The server prefers locks with such a wait to all that were only held. */
 export const LONG_WAIT_MS_MIN = 1000;
@@ -92,6 +92,12 @@ export function outcomeOf(span) {
     return run.exit_status ? `${run.outcome}, exit status ${run.exit_status}` : run.outcome;
   }
   return ended ? OUTCOMES[ended] : "ended";
+}
+
+/** @param {Span} wait */
+export function describeWait(wait) {
+  const verb = wait.isOpen ? "waiting" : wait.ended === "left" ? "gave up after" : "waited";
+  return `${verb} ${formatMilliseconds(lengthOf(wait))}`;
 }
 
 /** @param {number} milliseconds */

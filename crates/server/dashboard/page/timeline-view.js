@@ -4,10 +4,11 @@ import { withQuery } from "./api.js";
 import { emptyState, prefixFilter, searchFilter } from "./components.js";
 import { byId, element } from "./dom.js";
 import { formatError } from "./format.js";
+import { loadIncidents } from "./incidents-view.js";
 import { currentQuery, TimelineElement } from "./timeline-element.js";
 import { axis, backdrop, track } from "./timeline-lanes.js";
 import { layOut } from "./timeline-layout.js";
-import { DEFAULT_DURATION_MS, fittedRange, intervalOf, rangeToQuery } from "./timeline-range.js";
+import { DEFAULT_DURATION_MS, fittedRange, intervalOf, rangeFromQuery, rangeToQuery } from "./timeline-range.js";
 import { formatMilliseconds } from "./timeline-spans.js";
 import { formatInterval, formatZone } from "./timeline-time.js";
 
@@ -22,9 +23,19 @@ export const timelineView = {
     const shown = byId("content").firstElementChild;
     const timeline = shown instanceof TimelineElement ? shown : new TimelineElement(query);
     await timeline.refresh({ prefix: query.get("prefix"), name: query.get("name"), search: query.get("search") }, info);
-    return timeline;
+    return [timeline, await loadEarlierIncidents(query, Date.parse(info.changes_since))];
   },
 };
+
+/** Those of the chosen range, or else the latest. @param {URLSearchParams} query @param {number} changesSince */
+function loadEarlierIncidents(query, changesSince) {
+  const range = rangeFromQuery(query);
+  const { from, to } = range ? intervalOf(range, Date.now()) : { from: 0, to: changesSince };
+  if (from >= changesSince || query.has("search")) return undefined;
+  const names = query.get("name") ? { name: query.get("name") } : { prefix: query.get("prefix") };
+  const [first, last] = [from, Math.min(to, changesSince)].map((time) => new Date(time).toISOString());
+  return loadIncidents("Incidents before the history", { ...names, from: first, to: last });
+}
 
 /**
  * The recent past of one lock, with a link to its timeline.

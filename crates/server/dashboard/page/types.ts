@@ -131,6 +131,8 @@ export interface Listed {
   kinds: { kind: string; resources?: number };
   resources: Resource;
   consumers: Consumer;
+  incidents: Incident;
+  jobs: Job;
 }
 
 export interface LockChange extends Partial<Client> {
@@ -222,4 +224,51 @@ export interface View {
   /** Form fields, named like parameters of the query. */
   filters?(query: URLSearchParams): Content;
   load(context: ViewContext): Promise<Content>;
+}
+
+export interface Incident extends Client {
+  at: string;
+  kind: string;
+  name: string;
+  ended: string;
+  duration: number;
+  token: number | null;
+  by: string | null;
+  reason: string | null;
+  root: (Client & { lock: string; through: string[]; certain: boolean }) | null;
+  blocked: number | null;
+  limit_reached: boolean;
+}
+
+export interface Schedule {
+  every?: number;
+  schedule?: string;
+  time_zone?: string;
+}
+
+export interface Job extends Schedule {
+  name: string;
+  state: string;
+  runs: JobRun[];
+  last_success?: string;
+  missed: number;
+  skipped: number;
+  last_skip?: { at: string; host?: string };
+  due_at: string;
+  due_in: number;
+  rerun_allowed: boolean;
+  conflict?: Schedule & { host?: string };
+}
+
+export interface JobRun {
+  token: number;
+  kind: string;
+  host?: string;
+  scheduled_at?: string;
+  started_at: string;
+  duration: number;
+  outcome: string;
+  exit_status?: number;
+  detail?: string;
+  missed_before: number;
 }

@@ -148,6 +148,7 @@ test("text from clients stays text", async (t) => {
   const text = encodeURIComponent(markup);
   for (const view of [
     "jobs",
+    "incidents",
     "table?name=t",
     `row?table=t&key=${text}`,
     "kind?name=k",

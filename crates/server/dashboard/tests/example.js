@@ -33,6 +33,20 @@ export async function runJob(server, name, mark) {
   await server.release({ lease });
 }
 
+/**
+ * One run of a job with a record, by default a daily one.
+ * @param {Server} server
+ * @param {string} name
+ * @param {object} end fields of the finish
+ * @param {object} fields of the start
+ */
+export async function recordRun(server, name, end, fields = { every: "1d" }) {
+  const run = { session: (await server.openSession("cron")).session, request_id: "the-only-run" };
+  const path = `/v1/jobs/${encodeURIComponent(name)}`;
+  await server.request("POST", `${path}/start`, { ...run, host: "app1", ...fields });
+  await server.request("POST", `${path}/finish`, { ...run, ...end });
+}
+
 /** Of the kind `vm`: one that is orphaned in BUILD, then a failed, an active and an updating one. @param {Server} server */
 export async function createResources(server) {
   const [dead, live] = [await server.openSession("compute@host4"), await server.openSession("compute@host5")];
@@ -63,7 +77,8 @@ async function createLocks(server) {
   await createChain(server);
   await server.enqueue("payments/42", { note: "app@web1:91 refunds" });
   for (const note of ["train-a", "train-b", "evaluate"]) await server.acquire("gpu", { note, permits: 4 });
-  await runJob(server, "nightly/backup", "failed, exit status 3: ");
+  const schedule = { schedule: "15 2 * * *", time_zone: "Europe/Berlin" };
+  await recordRun(server, "nightly/backup", { outcome: "failed", exit_status: 3 }, schedule);
   await runJob(server, "nightly/report", "");
   await createElection(server, "scheduler");
   for (const name of ["1", "2", "3", "4"]) await server.acquire(`import/eu/${name}`, { note: "etl@app2:77 import" });
@@ -97,6 +112,7 @@ export async function* visitViews(page, server) {
     ["resources", "Resources", "Kinds"],
     ["kind", "vm", "In progress"],
     ["resource", "db-1"],
+    ["incidents", "Incidents", "Incidents"],
     ["jobs", "Jobs", "Jobs"],
     ["job", "nightly/backup", "Last runs"],
     ["locks", "Locks", "Locks"],

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { chain, confirm, expectAll, expectText, follow, openDashboard, press, rows, tiles } from "./browser.js";
-import { createElection, runJob } from "./example.js";
+import { createElection, recordRun, runJob } from "./example.js";
 import { startServer } from "./server.js";
 
 const UNFINISHED = "Jobs whose last run did not finish";
@@ -24,8 +24,8 @@ test("standbys of an election are no waiters, but other clients in its queue are
   await expectAll(rows(page, "Locks"), /^cron\/ folder 4 locks, 4 held 1 waiting$/);
 });
 
-test("jobs show how their runs ended, and an operator allows one to run again", async (t) => {
-  const server = await startServer(t, "--durability", "memory");
+test("in format 5, jobs show how their runs ended, and an operator allows one to run again", async (t) => {
+  const server = await startServer(t, "--durability", "memory", "--format-version", "5");
   await runJob(server, "backup", "failed, exit status 3: ");
   await runJob(server, "cleanup", "");
   await runJob(server, "export", "stopped, signal 15: ");
@@ -48,8 +48,30 @@ test("jobs show how their runs ended, and an operator allows one to run again", 
   await expectAll(rows(page, UNFINISHED), /^export/);
 });
 
-test("allowing a run changes nothing if another operator was faster, and stops no run", async (t) => {
+test("a job shows its state, runs and missed periods, and a late click allows no second rerun", async (t) => {
   const server = await startServer(t, "--durability", "memory");
+  await recordRun(server, "backup", { outcome: "failed", exit_status: 3, detail: "<b>disk</b>" });
+  await recordRun(server, "often", { outcome: "finished" }, { schedule: "* * * * * *" });
+  const page = await openDashboard(t, server.url);
+  await expectAll(rows(page, "Jobs that need attention"), /^backup failed every 1 d ×/, /^often overdue .* \d+ missed/);
+  await follow(page, "Jobs");
+  await page.getByLabel("Show").selectOption("Failed");
+  await expectAll(rows(page, "Jobs"), /^backup/);
+  await follow(page, "backup");
+  await expectAll(rows(page, "Last runs"), /failed, exit status 3 <b>disk<\/b> app1/);
+  await press(page, "Allow a rerun");
+  await confirm(page, "disk replaced");
+  await expectText(page, "rerun allowed");
+  await recordRun(server, "backup", { outcome: "stopped" });
+  await press(page, "Allow a rerun");
+  await recordRun(server, "backup", { outcome: "finished" }, { every: "1d", rerun: true });
+  await confirm(page, "too late");
+  await expectText(page, "Nothing was changed: another run of backup has begun");
+  await expectAll(page.getByRole("group", { name: "Past runs" }).getByRole("img"), /×/, /×/, /✓/);
+});
+
+test("allowing a run changes nothing if another operator was faster, and stops no run", async (t) => {
+  const server = await startServer(t, "--durability", "memory", "--format-version", "5");
   for (const name of ["a", "b"]) await runJob(server, name, "failed: ");
   const page = await openDashboard(t, `${server.url}/#jobs`);
   await press(page, "Allow it to run again: a");

@@ -172,3 +172,10 @@ test("a read is repeated after ten times its duration, and only the last of the 
   await get("c");
   assert.deepEqual(reads, ["a", "c", "c"]);
 });
+
+test("no victim is blamed if the rest of the chain is not known", () => {
+  const spans = [wait("a", "refunds", 0, 1000), grant("a", "settle", 0, 1000)];
+  assert.equal(new Blame(spans).rootsOf(spans[0]).length, 1);
+  assert.deepEqual(new Blame(spans, 900).rootsOf(spans[0]), []);
+  assert.deepEqual(new Blame([...spans, wait("b", "settle", 0, 900)]).rootsOf(spans[0]), []);
+});

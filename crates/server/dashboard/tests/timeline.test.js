@@ -98,15 +98,16 @@ test("the timeline of an incident", async (t) => {
     );
   });
 
-  await t.test("is reached from the first page, and Back returns to the last selection", async () => {
+  await t.test("is reached from an incident, and Back returns to the last selection", async () => {
     await follow(page, "Locks");
-    const recent = rows(page, "Lost locks and long waits in the last 30 min");
-    await expectAll(
-      recent,
-      /db\/schema deploy@ci2:310 migrate broken by alice: migration hangs$/,
-      ...Array(3).fill(/waited \d+ s$/),
+    await rows(page, "Latest incidents").first().waitFor();
+    await follow(page, "Incidents");
+    await page.getByLabel("Show").selectOption("Breaks");
+    await expectAll(rows(page, "Incidents"), /db\/schema deploy@ci2:310 migrate broken by alice: migration hangs/);
+    await rows(page, "Incidents").getByRole("link").first().click();
+    await changed(page, "selected", () =>
+      items(page, "Blocked waiters").getByRole("button", { name: "refunds" }).click(),
     );
-    await recent.filter({ hasText: "refunds" }).getByRole("link").first().click();
     await changed(page, "selected", () => items(page, "Blocked by").getByRole("button", { name: "settle" }).click());
     await expectAll(details(page), /^Grant: pay@db3/);
     await page.goBack();

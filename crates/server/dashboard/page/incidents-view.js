@@ -1,0 +1,107 @@
+// The stored incidents: their own view, and a section for other views.
+
+import {
+  attribution,
+  badge,
+  clientName,
+  details,
+  emptyState,
+  link,
+  lockLink,
+  noMatch,
+  pageLinks,
+  prefixFilter,
+  ROWS_MAX,
+  section,
+  showFilter,
+  table,
+} from "./components.js";
+import { element } from "./dom.js";
+import { formatCount, formatDuration, formatMoment } from "./format.js";
+import { readPage } from "./lists.js";
+import { rangeOf, rangeToQuery, withMargin } from "./timeline-range.js";
+import { formatZone } from "./timeline-time.js";
+
+/** @import { Query } from "./api.js" */
+/** @import { Content, Incident, View } from "./types.js" */
+
+const SECTION_ROWS_MAX = 5;
+const KINDS = {
+  "": "All",
+  broken: "Breaks",
+  lost: "Losses",
+  gave_up: "Requests that gave up",
+  long_wait: "Long waits",
+};
+
+/** @type {View} */
+export const incidentsView = {
+  section: "incidents",
+  title: (query) => (query.get("name") ? `Incidents of ${query.get("name")}` : "Incidents"),
+  filters: (query) => [!query.get("name") && prefixFilter(query), showFilter(query, KINDS)],
+  async load({ query }) {
+    const [name, prefix, kind, after] = ["name", "prefix", "show", "after"].map((field) => query.get(field));
+    const { items, next } = await readPage("v1/incidents", "incidents", { name, prefix, kind, after, limit: ROWS_MAX });
+    const none =
+      noMatch(query, next, "incident") ?? emptyState("No break, loss, long wait or request that gave up is stored.");
+    return [
+      items.length > 0 ? [incidentTable("Incidents", items), details(`Times are in ${formatZone(Date.now())}`)] : none,
+      pageLinks("#incidents", query, next),
+    ];
+  },
+};
+
+/** The latest incidents; nothing if there is none. @param {string} title @param {Query} filter */
+export async function loadIncidents(title, filter) {
+  const { items, next } = await readPage("v1/incidents", "incidents", { ...filter, limit: SECTION_ROWS_MAX });
+  const more = next && link("#incidents", { name: filter.name, prefix: filter.prefix }, "More incidents");
+  return items.length > 0 && section(title, incidentTable(title, items), details(more));
+}
+
+/** @param {string} label @param {Incident[]} incidents */
+function incidentTable(label, incidents) {
+  return table(label, incidents, ({ at, name, owner }) => `${at} ${name} ${owner}`, [
+    ["Time", timelineLink, "date"],
+    ["Lock", (incident) => [lockLink(incident.name), details(clientName(incident))]],
+    ["Event", describeEvent],
+    ["Root", describeRoot],
+  ]);
+}
+
+/** @param {Incident} incident */
+function isWait({ kind }) {
+  return kind === "gave_up" || kind === "long_wait";
+}
+
+/** @param {Incident} incident */
+function timelineLink(incident) {
+  const { at, duration, token, owner, name } = incident;
+  const to = Date.parse(at);
+  const range = rangeOf(withMargin({ from: to - duration * 1000, to }), Number.POSITIVE_INFINITY);
+  const selected = `${isWait(incident) ? "wait" : "grant"}.${token ?? `${to}.${owner}`}.${name}`;
+  return link("#timeline", { ...rangeToQuery(range), selected }, formatMoment(new Date(to)));
+}
+
+/** @param {Incident} incident @returns {Content} */
+function describeEvent({ kind, ended, duration, by, reason, blocked, limit_reached }) {
+  const length = formatDuration(duration);
+  const limit = details(limit_reached && "More of this kind in the next minute were not stored");
+  if (kind === "long_wait") return [badge("warning", `waited ${length}`), limit];
+  if (kind === "gave_up") return [badge("bad", `gave up after ${length}`), " ", attribution(by, reason ?? ""), limit];
+  return [
+    [badge("bad", ended.replaceAll("_", " ")), " ", attribution(by, reason ?? "")],
+    details(`held for ${length}`, blocked !== null && `blocked ${formatCount(blocked, "waiter")}`),
+    limit,
+  ];
+}
+
+/** @param {Incident} incident @returns {Content} */
+function describeRoot({ root }) {
+  if (!root) return element("span", { class: "muted" }, "root unknown");
+  const chain = root.through.map((lock) => [element("bdi", {}, lock), " → "]);
+  return [
+    !root.certain && "possibly ",
+    clientName(root),
+    details([chain.length > 0 ? chain : "holder of ", lockLink(root.lock)]),
+  ];
+}
