@@ -152,10 +152,10 @@ mod tests {
     use serde::de::DeserializeOwned;
     use serde_json::Value;
     use tenure_api::{
-        ActionName, BadReason, Code, ConsumerState, EndReason, EndedName, KindName, LinkName,
-        LockState, LostName, MessageKind, Mode, OperationName, PurposeName, RoleName,
-        RowActionName, RunOutcome, SessionEndName, SortName, SpanKind, StateFilter, StatusName,
-        StepState,
+        ActionName, BadReason, Code, ConsumerState, EndReason, EndedName, IncidentKind, JobOutcome,
+        JobStateName, KindName, LinkName, LockState, LostName, MessageKind, Mode, OperationName,
+        PurposeName, RoleName, RowActionName, RunKindName, RunOutcome, SessionEndName, SkipName,
+        SortName, SpanKind, StateFilter, StatusName, StepState,
     };
     use utoipa::ToSchema;
 
@@ -206,7 +206,7 @@ mod tests {
             }
         }
         let known = |listed: &&&str| ids.contains(**listed);
-        assert_eq!(REPEATABLE.iter().chain(TAGGED).filter(known).count(), 17);
+        assert_eq!(REPEATABLE.iter().chain(TAGGED).filter(known).count(), 18);
     }
 
     #[test]
@@ -265,7 +265,7 @@ mod tests {
             let is_sent = is_sent!(
                 ActionName BadReason Code ConsumerState EndReason EndedName KindName LinkName LockState LostName
                 MessageKind Mode OperationName PurposeName RoleName RowActionName RunOutcome SessionEndName
-                SortName SpanKind StateFilter StatusName StepState
+                SortName SpanKind StateFilter StatusName StepState JobOutcome JobStateName RunKindName SkipName IncidentKind
             );
             assert!(is_sent, "{schema} is unknown here, or the server has other names: {names}");
         }

@@ -141,6 +141,7 @@ impl Job {
 
     /// Records the beginning of a run.
     pub(crate) fn begin(&mut self, attempt: &Attempt<'_>, kind: RunKind, grant: &Granted) -> Run {
+        self.update_done_period(attempt);
         let (before, UsedPeriod { period, date, .. }) = (self.progress.clone(), attempt.now);
         match kind {
             RunKind::Scheduled => self.use_period(attempt.now),
@@ -190,11 +191,7 @@ impl Job {
         holders: Vec<Holder>,
     ) -> (Skipped, Option<Warning>) {
         let (used, date) = (self.used_period(attempt), attempt.now.date);
-        if let Some(used) = used {
-            // The schedule or the clock may have changed since the run.
-            let own = attempt.start.period.filter(|_| attempt.is_in_period(&used));
-            self.progress.done = own.unwrap_or(used.period);
-        }
+        self.update_done_period(attempt);
         let reason = match self.kind_of(attempt) {
             _ if self.active.is_some() => SkipReason::Running,
             Some(_) => SkipReason::Held,
@@ -282,6 +279,14 @@ impl Job {
                 || has_conflict && used.is_current(now.date, now.time)
         });
         latest.or(earlier.filter(|used| attempt.is_in_period(used)))
+    }
+
+    /// The schedule or the clock may have changed since the last scheduled run.
+    fn update_done_period(&mut self, attempt: &Attempt<'_>) {
+        if let Some(used) = self.used_period(attempt) {
+            let own = attempt.start.period.filter(|_| attempt.is_in_period(&used));
+            self.progress.done = own.unwrap_or(used.period);
+        }
     }
 
     fn may_retry(&self, attempt: &Attempt<'_>, used: UsedPeriod) -> bool {

@@ -19,6 +19,10 @@ const EARLY_START_MAX: Duration = Duration::from_secs(120);
 /// Periods that are counted one by one. A higher number is estimated from these.
 const COUNTED_PERIODS_MAX: u64 = 100;
 
+/// 40 years before the last year that the cron library searches. Every existing date comes within them.
+const NEAR_END_OF_SEARCH: WallTime =
+    WallTime((croner::YEAR_UPPER_LIMIT as u64 - 40 - 1970) * 31_556_952_000);
+
 pub(crate) struct Calendar {
     cron: Cron,
     zone: TimeZone,
@@ -49,6 +53,8 @@ impl Calendar {
 
     /// The period that contains a date. `None` if the expression names no date that exists.
     pub(crate) fn period_at(&self, date: WallTime) -> Option<Period> {
+        // From `date`, the search for February 30 would visit 3,000 years.
+        self.next_after(NEAR_END_OF_SEARCH)?;
         let (next, last) = (self.next_after(date)?, self.last_until(date)?);
         let (previous, scheduled_at, next_at) = if date < boundary(last, next) {
             (self.last_until(last.before(Duration::from_secs(1)))?, last, next)

@@ -247,6 +247,20 @@ fn corrected_clock_costs_no_later_run() {
 }
 
 #[test]
+fn rerun_after_a_corrected_clock_does_not_hide_the_next_missed_run() {
+    for mut server in servers() {
+        let mut job = cron("@daily");
+        server.run(&job);
+        server.date -= 30 * DAY;
+        server.run(&job);
+        (server.date, job.rerun) = (NEW_YEAR + 20 * HOUR, Some(true));
+        server.run(&job);
+        server.pass(6 * HOUR);
+        assert_eq!((server.view().state, server.view().missed), (JobStateName::Overdue, 0));
+    }
+}
+
+#[test]
 fn clock_that_was_set_back_skips_nothing_in_silence() {
     for (mut server, job) in daily_jobs() {
         server.run(&job);

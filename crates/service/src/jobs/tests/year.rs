@@ -15,7 +15,7 @@ const AUTUMN: u64 = 303;
 const STEP_INTERVAL: usize = 9;
 
 enum Event {
-    Start(StartJobRequest),
+    Start(Box<StartJobRequest>),
     StartAgain(Box<Client>),
     End(Box<Client>),
     AllowRerun,
@@ -132,7 +132,7 @@ impl Year {
             let (mut job, at) = (self.job.clone(), time - error + self.below(2 * error));
             job.host = Note::new(host).ok();
             if self.below(4) > 0 {
-                self.add(at, Event::Start(job));
+                self.add(at, Event::Start(Box::new(job)));
             }
         }
         let (mut job, sometime) = (self.job.clone(), time + self.below(length));
@@ -143,16 +143,16 @@ impl Year {
             2 => self.add(time - 2 * MINUTE, Event::Step(error)),
             3 | 4 => {
                 self.add(sometime, Event::AllowRerun);
-                self.add(sometime, Event::Start(job));
+                self.add(sometime, Event::Start(Box::new(job)));
             }
             5 => {
                 // Often still running when the next period begins.
                 job.rerun = Some(true);
-                self.add(time - 3 * MINUTE, Event::Start(job));
+                self.add(time - 3 * MINUTE, Event::Start(Box::new(job)));
             }
             6 | 7 => {
                 job.retries = Some(2);
-                self.add(sometime, Event::Start(job));
+                self.add(sometime, Event::Start(Box::new(job)));
             }
             _ => {}
         }
