@@ -45,7 +45,7 @@ pub struct Job {
     replaced: Option<Declaration>,
     /// Whether starts have alternated between the two.
     has_conflict: bool,
-    progress: Progress,
+    progress: JobProgress,
     /// Newest first.
     pub runs: Vec<Run>,
     pub(crate) active: Option<Box<ActiveRun>>,
@@ -76,7 +76,7 @@ pub struct Declaration {
 
 /// What decides whether a job is due.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Progress {
+struct JobProgress {
     /// The periods of the last two scheduled runs, latest first. The earlier one matters when a wrong clock is corrected.
     used: [Option<UsedPeriod>; 2],
     /// The period after which the next run is expected.
@@ -92,7 +92,7 @@ pub(crate) struct ActiveRun {
     pub(crate) ticket: TicketId,
     hung_at: Option<WallTime>,
     /// Restored if the run does not begin.
-    before: Progress,
+    before: JobProgress,
 }
 
 /// One run.
@@ -113,7 +113,7 @@ pub struct Run {
     /// Since when the job had been due, if that was before the period of this run.
     pub due_since: Option<WallTime>,
     /// How it ended, and after how long; `None` while it is in progress.
-    pub end: Option<(Outcome, Duration)>,
+    pub end: Option<(RunResult, Duration)>,
     /// The error, or why it was stopped.
     pub detail: Option<Note>,
 }
@@ -131,7 +131,7 @@ pub enum RunKind {
 
 /// How a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Outcome {
+pub enum RunResult {
     /// As its client has reported.
     Reported(RunEnd),
     /// An operator ended its grant.
@@ -140,8 +140,8 @@ pub enum Outcome {
     Lost,
 }
 
-impl Outcome {
-    const SUCCESS: Self = Outcome::Reported(RunEnd::Finished);
+impl RunResult {
+    const SUCCESS: Self = RunResult::Reported(RunEnd::Finished);
 }
 
 /// A start that did not run.
@@ -190,7 +190,9 @@ impl Job {
             Some(active) if active.hung_at.is_some_and(|at| at <= now) => JobState::Hung,
             Some(_) => JobState::Running,
             None if self.is_overdue(now) => JobState::Overdue,
-            None if end.is_some_and(|(outcome, _)| outcome != Outcome::SUCCESS) => JobState::Failed,
+            None if end.is_some_and(|(outcome, _)| outcome != RunResult::SUCCESS) => {
+                JobState::Failed
+            }
             None => JobState::Ok,
         }
     }

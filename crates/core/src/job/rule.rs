@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::period::CLOCK_SKEW_MAX;
 use super::{
-    ActiveRun, Declaration, Job, Outcome, Period, Progress, Run, RunKind, Schedule, Skip,
+    ActiveRun, Declaration, Job, JobProgress, Period, Run, RunKind, RunResult, Schedule, Skip,
     SkipReason, Skipped, Start, UsedPeriod, Wait, Warning,
 };
 use crate::answer::{Granted, Holder};
@@ -81,9 +81,9 @@ impl Job {
             declared: first.declaration(),
             replaced: None,
             has_conflict: false,
-            progress: Progress {
+            progress: JobProgress {
                 done: first.now.period.preceding(first.now.date),
-                ..Progress::default()
+                ..JobProgress::default()
             },
             runs: Vec::new(),
             active: None,
@@ -122,7 +122,7 @@ impl Job {
             return Some(RunKind::Rerun);
         }
         let (outcome, _) = self.runs.first()?.end?;
-        let has_failed = !matches!(outcome, Outcome::SUCCESS | Outcome::Broken);
+        let has_failed = !matches!(outcome, RunResult::SUCCESS | RunResult::Broken);
         (has_failed && self.may_retry(attempt, used)).then_some(RunKind::Retry)
     }
 
@@ -177,10 +177,10 @@ impl Job {
     }
 
     pub(crate) fn use_period(&mut self, used: UsedPeriod) {
-        self.progress = Progress {
+        self.progress = JobProgress {
             used: [Some(used), self.progress.used[0]],
             done: used.period,
-            ..Progress::default()
+            ..JobProgress::default()
         };
     }
 
@@ -228,7 +228,7 @@ impl Job {
     /// Records the end of the active run. `held` is its duration in machine time.
     pub(crate) fn end(
         &mut self,
-        outcome: Outcome,
+        outcome: RunResult,
         detail: Option<&str>,
         date: WallTime,
         held: Duration,
@@ -237,7 +237,7 @@ impl Job {
         let run = self.runs.first_mut().expect("an active run is listed");
         run.end = Some((outcome, date.since(run.started_at).max(held)));
         run.detail = detail.map(|text| Note::cleaned_to(text, limits::JOB_DETAIL_BYTES_MAX));
-        if outcome == Outcome::SUCCESS {
+        if outcome == RunResult::SUCCESS {
             self.last_success = Some(date);
         }
     }
@@ -322,7 +322,7 @@ impl Job {
     }
 }
 
-impl Progress {
+impl JobProgress {
     /// The end of the last period with a run, if there is a gap between that and `period`.
     fn due_since(&self, period: &Period) -> Option<WallTime> {
         let known = self.used.iter().flatten().map(|used| used.period).chain([self.done]);

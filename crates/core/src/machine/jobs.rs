@@ -17,7 +17,7 @@ use crate::command::{Acquire, Cancel, Claim, EndDelay, Want};
 use crate::id::{RequestKey, TicketId, Token};
 use crate::job::rule::Attempt;
 use crate::job::{
-    Finish, Job, JobAction, JobCommand, NamedJob, Outcome, Period, RunKind, Schedule, Start,
+    Finish, Job, JobAction, JobCommand, NamedJob, Period, RunKind, RunResult, Schedule, Start,
     StartAnswer, UsedPeriod, Warning,
 };
 use crate::limits;
@@ -158,17 +158,17 @@ impl Machine {
         let is_earlier_client = ticket.cold.as_ref().is_some_and(|cold| !cold.at_least.is_zero());
         let reported = self.extensions.ticket_attributes.get(&id).and_then(|stored| stored.outcome);
         let outcome = match (reported, ended) {
-            (Some(end), _) => Some(Outcome::Reported(end)),
+            (Some(end), _) => Some(RunResult::Reported(end)),
             (None, Ended::Released) if is_earlier_client => {
-                Some(Outcome::Reported(RunEnd::Finished))
+                Some(RunResult::Reported(RunEnd::Finished))
             }
             (None, Ended::Cancelled)
                 if is_earlier_client && ticket.held_for(self.state.now) < UNDELIVERED_MAX =>
             {
                 None
             }
-            _ if attribution.reason.is_some() => Some(Outcome::Broken),
-            _ => Some(Outcome::Lost),
+            _ if attribution.reason.is_some() => Some(RunResult::Broken),
+            _ => Some(RunResult::Lost),
         };
         self.record_outcome(id, name, outcome, attribution.reason.map(Reason::as_str));
     }
@@ -200,7 +200,9 @@ impl Machine {
             self.job(name).and_then(|job| job.runs.iter().find(|run| run.request == Some(key)));
         match (run.map(|run| run.end), end) {
             (Some(None), _) => {}
-            (Some(Some((outcome, _))), _) => return Ok(Some(outcome) == end.map(Outcome::Reported)),
+            (Some(Some((outcome, _))), _) => {
+                return Ok(Some(outcome) == end.map(RunResult::Reported));
+            }
             (None, Some(_)) => return Ok(false),
             (None, None) => {
                 let cancel =
@@ -210,7 +212,7 @@ impl Machine {
         }
         let id = self.active_ticket(name).expect("a run without an end is active");
         let detail = detail.as_ref().map(Note::as_str);
-        self.record_outcome(id, name, end.map(Outcome::Reported), detail);
+        self.record_outcome(id, name, end.map(RunResult::Reported), detail);
         if let Some(note) = &mut self.ticket_mut(id).note {
             match end {
                 Some(RunEnd::Failed(exit_status)) => *note = note.failed(exit_status),
@@ -228,7 +230,7 @@ impl Machine {
         &mut self,
         id: TicketId,
         name: &LockName,
-        outcome: Option<Outcome>,
+        outcome: Option<RunResult>,
         detail: Option<&str>,
     ) {
         let (date, ticket) = (self.state.wall, self.ticket(id));
@@ -240,8 +242,8 @@ impl Machine {
             None => job.undo(),
         }
         self.update_attributes(id, None, |stored| match outcome {
-            Some(Outcome::Reported(end)) => stored.outcome = Some(end),
-            Some(Outcome::Broken | Outcome::Lost) => stored.outcome = Some(RunEnd::Stopped),
+            Some(RunResult::Reported(end)) => stored.outcome = Some(end),
+            Some(RunResult::Broken | RunResult::Lost) => stored.outcome = Some(RunEnd::Stopped),
             None => stored.has_not_begun = true,
         });
     }

@@ -6,7 +6,7 @@ use tenure_api::{
     JobConflict, JobOutcome, JobRun, JobSkip, JobStateName, JobView, RunKindName, Seconds,
     SkipName, Timestamp,
 };
-use tenure_core::job::{Job, JobState, Outcome, Run, RunKind, Schedule, SkipReason};
+use tenure_core::job::{Job, JobState, Run, RunKind, RunResult, Schedule, SkipReason};
 use tenure_core::{LockName, Note, RunEnd, WallTime};
 
 use super::calendar::Calendar;
@@ -111,10 +111,12 @@ fn run_view(run: &Run, now: WallTime, count_missed: &impl Fn(WallTime, WallTime)
     view.duration = Seconds(duration.unwrap_or(now.since(run.started_at)));
     (view.outcome, view.exit_status) = match outcome {
         None => (JobOutcome::Running, None),
-        Some(Outcome::Reported(RunEnd::Finished)) => (JobOutcome::Finished, None),
-        Some(Outcome::Reported(RunEnd::Failed(exit_status))) => (JobOutcome::Failed, exit_status),
-        Some(Outcome::Reported(RunEnd::Stopped) | Outcome::Broken) => (JobOutcome::Stopped, None),
-        Some(Outcome::Lost) => (JobOutcome::Lost, None),
+        Some(RunResult::Reported(RunEnd::Finished)) => (JobOutcome::Finished, None),
+        Some(RunResult::Reported(RunEnd::Failed(exit_status))) => (JobOutcome::Failed, exit_status),
+        Some(RunResult::Reported(RunEnd::Stopped) | RunResult::Broken) => {
+            (JobOutcome::Stopped, None)
+        }
+        Some(RunResult::Lost) => (JobOutcome::Lost, None),
     };
     view.detail = text(&run.detail);
     view.missed_before = run.due_since.map_or(0, |since| count_missed(since, run.started_at));
