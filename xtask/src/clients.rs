@@ -9,7 +9,7 @@ use crate::tools::{self, GO, JDK, MAVEN, MICROMAMBA, NODE, NPM, OPENSSL, SHELLCH
 use crate::{Outcome, rust_tests};
 
 pub(crate) const TOOLS: &[Tool] = &[GO, JDK, MAVEN, MICROMAMBA, NODE, NPM, OPENSSL, SHELLCHECK];
-const LANGUAGES: [&str; 3] = ["go", "typescript", "java"];
+pub(crate) const LANGUAGES: [&str; 3] = ["go", "typescript", "java"];
 
 /// Checks format, linter, types, tests and installation of these clients, or of all.
 ///

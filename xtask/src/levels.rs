@@ -123,8 +123,8 @@ impl Plan {
         in_pairs.push(Job::xtask(&["dashboard"]));
         // Each of these needs all processors to keep its time limits. `clients` builds the drivers for `conformance`.
         let mut alone =
-            vec![Job::xtask(&["clients"]), with_all("conformance"), with_all("redis-port")];
-        alone.push(with_all("linearizability"));
+            Vec::from(clients::LANGUAGES.map(|language| Job::xtask(&["clients", language])));
+        alone.extend(["conformance", "redis-port", "linearizability"].map(with_all));
         if level == Level::All {
             simulation.push(Job::cargo(root, "simulation", ALL_SEEDS));
             in_pairs.extend([Job::xtask(&["openstack"]), Job::xtask(&["newest"])]);
