@@ -24,6 +24,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     Tool::Database("postgres"),
     Tool::Database("redis"),
     Tool::Database("zookeeper"),
+    Tool::Library("libfaketime"),
     Tool::Program("curl", "curl"),
     Tool::Program("etcdctl", "etcd-client"),
     Tool::Program("jq", "jq"),

@@ -31,8 +31,7 @@ pub(crate) struct AcquireOptions {
     /// Shown to other clients.
     pub(crate) note: Note,
     pub(crate) lock_delay: Option<Duration>,
-    pub(crate) at_least: Option<Duration>,
-    /// The first word of the owner, which marks elections and jobs.
+    /// The first word of the owner, which marks elections.
     pub(crate) owner_label: Option<&'static str>,
     /// The exit status if the lock is not acquired.
     pub(crate) conflict: Exit,
@@ -46,7 +45,6 @@ impl Default for AcquireOptions {
             wait: WaitLimit::Unlimited,
             note: Note::new("").expect("no text is a note"),
             lock_delay: None,
-            at_least: None,
             owner_label: None,
             conflict: Exit::No,
         }
@@ -110,11 +108,16 @@ pub(crate) async fn acquire_for_command(
         never = report_position(tenure, &names[0], &options.note, out) => match never {},
         signal = signals.next_fatal() => return Err(Failure::silent(Exit::signalled(signal))),
     };
+    report_grant(&grant, out);
+    Ok(grant)
+}
+
+/// Prints the tokens, with `--verbose`.
+pub(crate) fn report_grant(grant: &Grant, out: &Output) {
     if out.verbose {
         let tokens = grant.tokens().iter().map(|(name, token)| format!("{name}, token {token}"));
         output::print_message(&format!("acquired {}", messages::join_names(tokens)));
     }
-    Ok(grant)
 }
 
 /// Waits for the locks, and queues again if the server has lost the request.
@@ -192,7 +195,6 @@ fn body(names: &[LockName], ttl: Duration, options: &AcquireOptions) -> AcquireR
     let mut body = AcquireRequest {
         ttl: Some(Seconds(ttl)),
         lock_delay: options.lock_delay.map(Seconds),
-        at_least: options.at_least.map(Seconds),
         note: Some(options.note.clone()),
         under: grant_variables::outer_lease(),
         ..AcquireRequest::default()
@@ -216,9 +218,6 @@ fn request<'a>(
     }
     if let Some(delay) = options.lock_delay {
         request = request.lock_delay(delay);
-    }
-    if let Some(at_least) = options.at_least {
-        request = request.at_least(at_least);
     }
     if let Some(label) = options.owner_label {
         request = request.owner(&tenure.owner(label));

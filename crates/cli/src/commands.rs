@@ -14,6 +14,7 @@ mod guard;
 mod hand_over;
 pub(crate) mod health;
 mod incidents;
+mod jobs;
 mod keys;
 mod lock;
 mod ls;
@@ -74,6 +75,7 @@ enum Command {
     Who(who::WhoArgs),
     Why(why::WhyArgs),
     Incidents(incidents::IncidentsArgs),
+    Jobs(jobs::JobsArgs),
     Ls(ls::LsArgs),
     Watch(watch::WatchArgs),
     Changes(changes::ChangesArgs),
@@ -155,6 +157,7 @@ fn run_command(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Who(arguments) => who::run(arguments, global),
         Command::Why(arguments) => why::run(arguments, global),
         Command::Incidents(arguments) => incidents::run(arguments, global),
+        Command::Jobs(arguments) => jobs::run(arguments, global),
         Command::Ls(arguments) => ls::run(arguments, global),
         Command::Watch(arguments) => watch::run(arguments, global),
         Command::Changes(arguments) => changes::run(arguments, global),

@@ -5,7 +5,7 @@
 //! client command gets its settings and its `Tenure` from a [`connection`], and prints through [`output`]. It never
 //! exits by itself: it returns a [`failure`], which is a message and an exit status.
 //!
-//! `lock`, `once` and `elect` differ only in their options, and take the same steps:
+//! `lock`, `once` and `elect` take the same steps:
 //!
 //! 1. [`acquire`] waits for the grant, and reports the position in the queue.
 //! 2. [`supervised_command`] starts the [`sentinel`], a second process, which starts the user's command.

@@ -10,7 +10,9 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
-use tenure::{Grant, GrantError, Loss, LossReason, Recall, ReleaseError, State, Tenure};
+use tenure::{
+    Grant, GrantError, Loss, LossReason, Recall, ReleaseError, RunOutcome, State, Tenure,
+};
 use tenure_core::Note;
 use tokio::time::{MissedTickBehavior, timeout};
 
@@ -45,7 +47,7 @@ pub(crate) struct SupervisedCommand {
     pub(crate) command: Vec<OsString>,
     /// The note of the grant, if it may be changed to show in the history that the command was stopped.
     pub(crate) note: Option<Note>,
-    /// Whether the note also shows that the command failed.
+    /// Whether the grant is that of a scheduled job, which records the outcome.
     pub(crate) is_job: bool,
     /// Session TTL of the grant.
     pub(crate) ttl: Duration,
@@ -64,20 +66,17 @@ impl SupervisedCommand {
         self.kill || self.at_most.is_some()
     }
 
-    fn note_after_loss(&self) -> Option<Note> {
-        self.note.as_ref().map(|note| note.stopped("lock lost"))
-    }
-
-    /// The note that tells the history of a job that its command did not finish.
-    fn note_after(&self, ended: CommandEnd, is_late: bool) -> Option<Note> {
-        let note = self.note.as_ref().filter(|_| self.is_job)?;
-        Some(match ended {
-            _ if is_late => note.stopped("time limit"),
-            CommandEnd::Exited(0) => return None,
-            CommandEnd::Exited(status) => note.failed(u8::try_from(status).ok()),
-            CommandEnd::Signalled(signal) => note.stopped(&format!("signal {signal}")),
-            CommandEnd::SentinelKilled => note.stopped("killed"),
-        })
+    /// Releases a grant that could not be renewed in time, and that the server may still have. The history must not look
+    /// as if the command had finished. Returns the loss if the server reports one.
+    async fn give_up(&self, tenure: &Tenure, grant: Grant) -> Option<Loss> {
+        const WHY: &str = "lock lost";
+        if self.is_job {
+            return match grant.finish(RunOutcome::Stopped(WHY.to_owned())).await {
+                Err(ReleaseError::Lost(loss)) => Some(loss),
+                _ => None,
+            };
+        }
+        release_with_note(tenure, grant, self.note.as_ref().map(|note| note.stopped(WHY))).await
     }
 }
 
@@ -113,9 +112,8 @@ pub(crate) async fn run(
     let sentinel = match Sentinel::start(launch) {
         Ok(sentinel) => sentinel,
         Err(error) => {
-            let note = task.note_after(CommandEnd::Exited(126), false);
             // The error of the start matters more than one of the release.
-            drop(release(grant, note, signals).await);
+            drop(release(grant, CommandEnd::Exited(126).outcome(), signals).await);
             return Err(cannot(error));
         }
     };
@@ -181,6 +179,19 @@ enum CommandEnd {
     Signalled(i32),
     /// The sentinel was killed, and the command with it.
     SentinelKilled,
+}
+
+impl CommandEnd {
+    fn outcome(self) -> RunOutcome {
+        match self {
+            CommandEnd::Exited(0) => RunOutcome::Finished,
+            CommandEnd::Exited(status) => {
+                RunOutcome::Failed { exit_status: u8::try_from(status).ok(), detail: None }
+            }
+            CommandEnd::Signalled(signal) => RunOutcome::Stopped(format!("signal {signal}")),
+            CommandEnd::SentinelKilled => RunOutcome::Stopped("killed".to_owned()),
+        }
+    }
 }
 
 /// A running command.
@@ -379,25 +390,28 @@ impl Supervisor<'_> {
             // The sentinel would have stopped the command in time, so it had ended before; only this process, which was
             // stopped itself, learned of it late.
             if is_late && !self.is_terminated && matches!(ended, CommandEnd::Exited(_)) {
-                if let Some(failed) = self.task.note_after(ended, false) {
-                    give_up(tenure, self.grant, Some(failed)).await;
-                }
+                // The grant is lost, so this reports the outcome in the background.
+                drop(self.grant.finish(ended.outcome()).await);
                 return exit_status(ended);
             }
             let then = describe_stop(group).await;
-            if loss.reason == LossReason::Unreachable {
-                give_up(tenure, self.grant, self.task.note_after_loss()).await;
+            if self.task.is_job || loss.reason == LossReason::Unreachable {
+                self.task.give_up(tenure, self.grant).await;
             }
             return Err(lost(messages::describe_loss(&loss.reason), then));
         }
         if self.is_terminated && self.ends_at.is_none_or(|at| Boottime::now() < at) {
             let then = describe_stop(group).await;
-            let loss = give_up(tenure, self.grant, self.task.note_after_loss()).await;
+            let loss = self.task.give_up(tenure, self.grant).await;
             let why = loss.map(|loss| messages::describe_loss(&loss.reason));
             return Err(lost(why.unwrap_or("it could not be renewed in time".into()), then));
         }
-        let note = self.task.note_after(ended, self.is_terminated);
-        let released = release(self.grant, note, signals).await;
+        let outcome = if self.is_terminated {
+            RunOutcome::Stopped("time limit".to_owned())
+        } else {
+            ended.outcome()
+        };
+        let released = release(self.grant, outcome, signals).await;
         match &released {
             Err(ReleaseError::Lost(loss)) => {
                 let by_itself = "the command ended by itself";
@@ -418,29 +432,21 @@ impl Supervisor<'_> {
     }
 }
 
-/// Releases a grant, with a last note. Without a server that lasts as long as the grant, so a signal ends the wait.
+/// Releases a grant. Without a server that lasts as long as the grant, so a signal ends the wait.
 async fn release(
     grant: Grant,
-    note: Option<Note>,
+    outcome: RunOutcome,
     signals: &mut Signals,
 ) -> Result<(), ReleaseError> {
-    let calls = async {
-        if let Some(note) = note {
-            // It fails only if the grant is lost, which the release reports.
-            drop(grant.set_note(note).await);
-        }
-        grant.release().await
-    };
     tokio::select! {
         biased;
-        released = calls => released,
+        released = grant.finish(outcome) => released,
         _ = signals.next_fatal() => Ok(()),
     }
 }
 
-/// Releases a grant that could not be renewed in time, and that the server may still have. The note is changed first,
-/// so that the history does not look as if the command had finished. Returns the loss if the server reports one.
-async fn give_up(tenure: &Tenure, grant: Grant, note: Option<Note>) -> Option<Loss> {
+/// Changes the note and then releases, even if the grant is lost here. Returns the loss if the server reports one.
+async fn release_with_note(tenure: &Tenure, grant: Grant, note: Option<Note>) -> Option<Loss> {
     let limit = validity(&grant) + GIVE_UP_TIMEOUT;
     // A dropped grant is released in the background, which could overtake the note.
     let (raw, lease) = (tenure.raw(), grant.into_lease());

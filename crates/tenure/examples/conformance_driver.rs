@@ -10,9 +10,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure::{
     AcquireError, CLOSE_LIMIT_DEFAULT, ConnectError, Error, Grant, Lease, LossReason, ReleaseError,
-    SessionEnd, State, Stop, Tenure,
+    RunError, SessionEnd, State, Stop, Tenure, Turn,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 type Fallible<T> = Result<T, Box<dyn StdError>>;
@@ -43,6 +43,7 @@ async fn main() -> Fallible<()> {
         grants: Mutex::default(),
     });
     let mut tasks: HashMap<String, JoinHandle<()>> = HashMap::new();
+    let mut runs = HashMap::new();
     let mut lines = read_lines();
     while let Some(line) = lines.recv().await {
         match *line.split_whitespace().collect::<Vec<_>>() {
@@ -50,6 +51,20 @@ async fn main() -> Fallible<()> {
                 let hold =
                     driver.clone().hold(id.to_owned(), driver.parse_acquire(name, wait, options)?);
                 tasks.insert(id.to_owned(), tokio::spawn(hold));
+            }
+            ["once", id, name, every] => {
+                let (sender, result) = oneshot::channel();
+                runs.insert(id.to_owned(), sender);
+                tokio::spawn(driver.clone().once(
+                    id.to_owned(),
+                    name.to_owned(),
+                    seconds(every)?,
+                    result,
+                ));
+            }
+            ["finish", id, outcome] => {
+                let _was_stopped =
+                    runs.remove(id).ok_or("no such run")?.send(outcome == "finished");
             }
             ["cancel", id] => {
                 tasks[id].abort();
@@ -121,6 +136,26 @@ impl Driver {
             Err(AcquireError::TimedOut(_)) => println!("held {id}"),
             Err(AcquireError::Other(error)) => report_error(&id, &error),
             Err(error) => println!("error {id} {error}"),
+        }
+    }
+
+    async fn once(
+        self: Arc<Self>,
+        id: String,
+        name: String,
+        every: Duration,
+        succeeds: oneshot::Receiver<bool>,
+    ) {
+        let Ok(tenure) = self.connect().await else { return println!("error {id} unavailable") };
+        let running = format!("running {id}");
+        let work = async move |_: &Grant| {
+            println!("{running}");
+            if succeeds.await == Ok(true) { Ok(()) } else { Err(()) }
+        };
+        match tenure.once(name, every).try_run(work).await {
+            Ok(Turn::Skipped(_)) => println!("skipped {id}"),
+            Err(RunError::NotAcquired(AcquireError::Other(error))) => report_error(&id, &error),
+            _ => println!("ended {id}"),
         }
     }
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tenure_api::{
     AddMemberRequest, BreakAnswer, BreakRequest, Cluster, ClusterStatus, DrainAnswer, DrainRequest,
-    EndSessionRequest, Info, KeyList, KeyRequest, KeySecret, RecallRequest, ResizeRequest,
-    RotateRequest, Seconds, SessionEnded, SessionView, Sessions, SessionsQuery, Stats,
-    TransferRequest,
+    EndSessionRequest, Info, JobView, Jobs, JobsQuery, KeyList, KeyRequest, KeySecret,
+    RecallRequest, RerunJobRequest, ResizeRequest, RotateRequest, Seconds, SessionEnded,
+    SessionView, Sessions, SessionsQuery, Stats, TransferRequest,
 };
 use tenure_core::{KeyName, LockName, Permits, Reason, SessionId, Token};
 
@@ -15,9 +15,9 @@ use crate::backup::Backup;
 use crate::error::{Error, Refusal};
 use crate::internal::ClientHandle;
 use crate::internal::calls::{
-    AddKey, AddMember, Break, Drain, EndSession, GetCluster, GetInfo, GetReady, GetSession,
-    GetStats, ListKeys, ListSessions, RecallHolders, RemoveKey, RemoveMember, Resize, RotateKey,
-    Transfer,
+    AddKey, AddMember, Break, Drain, EndSession, GetCluster, GetInfo, GetJob, GetReady, GetSession,
+    GetStats, ListJobs, ListKeys, ListSessions, RecallHolders, RemoveJob, RemoveKey, RemoveMember,
+    RerunJob, Resize, RotateKey, Transfer,
 };
 use crate::text::{IntoText, lock_name};
 
@@ -84,6 +84,36 @@ impl<'a> Admin<'a> {
         let body = ResizeRequest { permits: permits.get() };
         let name = lock_name(name)?;
         Ok(self.client.call(Resize { name, body }).await?.granted)
+    }
+
+    /// A page of scheduled jobs.
+    pub async fn jobs(&self, mut query: JobsQuery) -> Result<Jobs, Error> {
+        let prefix = query.prefix.unwrap_or_default();
+        query.prefix = Some(self.client.namespace.full_prefix(prefix.as_str())?);
+        self.client.call(ListJobs(query)).await
+    }
+
+    /// One job, with its last runs.
+    pub async fn job(&self, name: impl IntoText<LockName>) -> Result<JobView, Error> {
+        self.client.call(GetJob(lock_name(name)?)).await
+    }
+
+    /// Lets the next start of a job run, without moving its next scheduled run. Returns false if `latest_run` is not the
+    /// token of its latest run, so a repeated call gives one rerun.
+    pub async fn allow_rerun(
+        &self,
+        name: impl IntoText<LockName>,
+        latest_run: Token,
+        why: &str,
+    ) -> Result<bool, Error> {
+        let mut body = RerunJobRequest::default();
+        (body.token, body.reason) = (Some(latest_run), Some(reason(why)?));
+        Ok(self.client.call(RerunJob { name: lock_name(name)?, body }).await?.allowed)
+    }
+
+    /// Removes a job that is not running. Returns whether it existed.
+    pub async fn remove_job(&self, name: impl IntoText<LockName>) -> Result<bool, Error> {
+        Ok(self.client.call(RemoveJob(lock_name(name)?)).await?.removed)
     }
 
     /// A page of sessions.

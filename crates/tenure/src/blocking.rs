@@ -20,6 +20,7 @@
 //! # }
 //! ```
 
+mod once;
 mod table;
 
 use std::collections::BTreeMap;
@@ -41,6 +42,7 @@ use crate::{
     Owner, State, Stop, Turn, UpgradeError, Wanted, election,
 };
 
+pub use once::Once;
 pub use table::Table;
 
 /// Blocks the thread until the future is ready. Needs no executor, because sockets and timers belong to the
@@ -99,6 +101,11 @@ impl Tenure {
     /// A new owner of locks; see [`crate::Tenure::owner`].
     pub fn owner(&self, label: &str) -> Owner {
         self.inner.owner(label)
+    }
+
+    /// A job with a cron expression; see [`crate::Tenure::scheduled`].
+    pub fn scheduled(&self, name: impl IntoText<LockName>, schedule: &str) -> Once<'_> {
+        Once { inner: self.inner.scheduled(name, schedule) }
     }
 
     /// Runs `work` at most once per `every`, in whichever program tries first; see [`crate::Tenure::once`].

@@ -14,6 +14,8 @@
 
 mod process;
 
+pub(crate) use process::host_name;
+
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
@@ -298,7 +300,7 @@ pub fn default_note() -> String {
 
 /// The default note of another process of the same user.
 pub fn note_of(process: u32, program: &str) -> String {
-    let (user, host) = (process::user_name(), process::host_name());
+    let (user, host) = (process::user_name(), host_name());
     let note = format!("{user}@{host}:{process} {program}");
     note.chars().filter(|c| !c.is_control()).take(200).collect()
 }

@@ -12,6 +12,7 @@ use crate::error::{Error, GrantError, Loss, LossReason, Refusal, ReleaseError};
 use crate::internal::acquire::Granted;
 use crate::internal::call::Call;
 use crate::internal::calls::{Release, Renew};
+use crate::internal::cleanup::run::RunSession;
 use crate::internal::lease::{
     GrantId, HeldGrant, LeaseKind, LeaseMachine, Phase, SharedLease, Validity, keeper,
 };
@@ -19,6 +20,7 @@ use crate::internal::open_work::{Holding, Registration};
 use crate::internal::thread::Running;
 use crate::internal::{ClientHandle, Denied, Failure, random};
 use crate::recall::Recall;
+use crate::run_outcome::RunOutcome;
 use crate::session::Session;
 use crate::stop::Stop;
 use crate::text::IntoText;
@@ -63,6 +65,8 @@ pub struct Grant {
     client: Arc<ClientHandle>,
     /// Whether the server may still have it.
     needs_release: bool,
+    /// If it is the lock of a scheduled job. The report of the outcome then takes the place of the release.
+    run: Option<Box<RunSession>>,
     _guards: Box<Guards>,
 }
 
@@ -82,6 +86,7 @@ pub(crate) struct GrantOptions {
     pub(crate) session: Option<Session>,
     /// The grants in whose work it is acquired.
     pub(crate) outer: Vec<Arc<HeldGrant>>,
+    pub(crate) run: Option<Box<RunSession>>,
 }
 
 impl Guards {
@@ -146,8 +151,18 @@ impl Grant {
         if held.session.is_none() {
             keeper::keep_grant(&client, &held);
         }
-        let (owner, request) = (answer.owner, answer.request_id);
-        Ok(Grant { name, tokens, owner, request, held, client, needs_release: true, _guards })
+        let (owner, request, run) = (answer.owner, answer.request_id, options.run);
+        Ok(Grant {
+            name,
+            tokens,
+            owner,
+            request,
+            held,
+            client,
+            needs_release: run.is_none(),
+            run,
+            _guards,
+        })
     }
 
     /// The lock; of several the one named first.
@@ -179,6 +194,11 @@ impl Grant {
     /// program that has it can act for the session.
     pub fn session(&self) -> Option<SessionHandle> {
         self.held.session.as_ref().map(|session| session.handle)
+    }
+
+    /// The TTL of its session, or its own.
+    pub fn ttl(&self) -> Duration {
+        self.held.entry.lease.ttl
     }
 
     /// Whether it is valid now, and for how long at least. The library counts the time from when it sent the last
@@ -359,6 +379,9 @@ impl Grant {
     /// is free at the latest when its session ends or its own TTL is over; `close` does not wait for it.
     pub fn into_lease(mut self) -> Lease {
         self.needs_release = false;
+        if let Some(run) = self.run.take() {
+            run.detach();
+        }
         self.held.secret
     }
 
@@ -369,10 +392,8 @@ impl Grant {
         if let Phase::Lost(reason) = self.held.entry.phase() {
             return Err(ReleaseError::Lost(self.held.loss(reason)));
         }
-        let (lease, request_id) = (Some(self.held.secret), self.held.release_id.clone());
-        let body = ReleaseRequest { lease, request_id, ..ReleaseRequest::default() };
-        let result = match self.call(Release(body)).await {
-            Ok(_) => Ok(()),
+        let result = match self.send_release().await {
+            Ok(()) => Ok(()),
             Err(GrantError::Lost(loss)) if loss.reason != LossReason::Unreachable => {
                 Err(ReleaseError::Lost(loss))
             }
@@ -382,7 +403,39 @@ impl Grant {
             Err(_) => return Err(ReleaseError::Unknown(self.request.clone())),
         };
         self.needs_release = false;
+        if let Some(run) = &mut self.run {
+            run.report = None;
+        }
         result
+    }
+
+    /// Like [`release`](Grant::release), but records the outcome if this is the lock of a [scheduled job](crate::Once).
+    pub fn finish(
+        mut self,
+        outcome: RunOutcome,
+    ) -> impl Future<Output = Result<(), ReleaseError>> + Send {
+        self.set_outcome(outcome);
+        self.release()
+    }
+
+    /// What a release reports, if this is the lock of a scheduled job.
+    pub(crate) fn set_outcome(&mut self, outcome: RunOutcome) {
+        if let Some(report) = self.run.as_mut().and_then(|run| run.report.as_mut()) {
+            report.outcome = outcome;
+        }
+    }
+
+    async fn send_release(&self) -> Result<(), GrantError> {
+        if let Some(report) = self.run.as_ref().and_then(|run| run.report.as_ref()) {
+            let delivered = self
+                .client
+                .start(|client| calls::report(client, self.held.clone(), report.clone()));
+            return delivered.await?.map_err(|failure| self.error(failure));
+        }
+        let (lease, request_id) = (Some(self.held.secret), self.held.release_id.clone());
+        self.call(Release(ReleaseRequest { lease, request_id, ..ReleaseRequest::default() }))
+            .await
+            .map(drop)
     }
 }
 
@@ -390,6 +443,9 @@ impl Drop for Grant {
     fn drop(&mut self) {
         self.update(LeaseMachine::finish);
         self.held.outer.lock().clear();
+        if std::thread::panicking() {
+            self.set_outcome(RunOutcome::Stopped("panic".to_owned()));
+        }
         if self.needs_release {
             self.client.release_later(&self.held);
         }

@@ -27,7 +27,7 @@
 //! | --- | --- |
 //! | acquire and hold locks | [`Tenure::lock`], [`Request`], [`Grant`] |
 //! | stop work at a loss, a recall or a shutdown | [`Grant::stopped`], [`Tenure::close`] |
-//! | run a task once per hour, in one of many programs | [`Tenure::once`] |
+//! | run a task once per hour, in one of many programs | [`Tenure::scheduled`], [`Tenure::once`] |
 //! | elect a leader | [`Tenure::election`] |
 //! | store rows with conditional writes | [`Tenure::table`] |
 //! | work on objects in another system, one program at a time | [`Tenure::resources`] |
@@ -68,6 +68,7 @@ mod reachability;
 mod recall;
 mod request;
 mod resources;
+mod run_outcome;
 mod session;
 mod stop;
 mod table;
@@ -99,6 +100,7 @@ pub use resources::{
     Backend, BackendError, BeginError, Busy, ControlError, Controller, Found, Op, Orphans, Policy,
     Resources, Work, WorkError,
 };
+pub use run_outcome::RunOutcome;
 pub use session::Session;
 pub use stop::Stop;
 pub use table::{Entry, Expected, Row, Rows, Sync, Table, TableCopy, Tables, WriteError};

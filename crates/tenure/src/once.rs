@@ -1,39 +1,43 @@
-//! Tasks that run at most once per interval, whichever program tries.
+//! Scheduled jobs: one run in each period, whichever program starts it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_api::RenewRequest;
-use tenure_core::{BadText, JOB, LockName, Note};
+use futures::future::{BoxFuture, join};
+use tenure_api::{JobStart, Seconds, StartJobRequest};
+use tenure_core::{BadText, JOB, Lease, LockName, Note};
+use tokio::sync::mpsc;
 
+use crate::config::host_name;
 use crate::error::{AcquireError, Error, Held, Refusal, RunError};
-use crate::grant::Grant;
-use crate::internal::ClientHandle;
-use crate::internal::calls::Renew;
-use crate::owner::Owner;
-use crate::request::{Attempt, Request, Wanted};
+use crate::grant::{Grant, GrantOptions};
+use crate::internal::job_start::Start;
+use crate::internal::{ClientHandle, Failure, logging, nesting};
+use crate::request::Attempt;
+use crate::run_outcome::RunOutcome;
 use crate::text::IntoText;
 
-/// How long the library tries to mark a run as stopped, even if its grant is lost.
-const STOP_NOTE_TIME_MIN: Duration = Duration::from_secs(1);
-
-/// A task that runs at most once per interval, in one of all programs; see [`Tenure::once`](crate::Tenure::once). The
-/// next run is possible after nine tenths of the interval, so that the jitter of a timer does not skip one.
+/// A start of a scheduled job; see [`Tenure::once`](crate::Tenure::once) and
+/// [`Tenure::scheduled`](crate::Tenure::scheduled). Of all starts in a period, in all programs, the first one runs.
+///
+/// A start waits, at most until its period ends, if it is due while the job's lock is held, or if it could become a
+/// [retry](Once::retries). Dropping its future gives it up.
 #[must_use = "nothing runs before `run`"]
 #[derive(Debug, Clone)]
 pub struct Once<'a> {
     client: &'a Arc<ClientHandle>,
     name: Result<LockName, Refusal>,
-    every: Duration,
+    body: StartJobRequest,
+    ttl: Option<Duration>,
     note: Option<Result<Note, Refusal>>,
 }
 
 /// The result of [`Once::run`].
 #[derive(Debug)]
 pub enum Turn<T> {
-    /// The task has run, with this result.
+    /// The job has run, with this result.
     Ran(T),
-    /// Another program runs the task, or has run it within the interval.
+    /// Another program runs the job, or has run it in this period.
     Skipped(Held),
 }
 
@@ -41,10 +45,10 @@ impl<'a> Once<'a> {
     pub(crate) fn new(
         client: &'a Arc<ClientHandle>,
         name: Result<LockName, BadText>,
-        every: Duration,
+        body: StartJobRequest,
     ) -> Self {
         let name = name.map_err(|why| Refusal::text("name", &why));
-        Once { client, name, every, note: None }
+        Once { client, name, body, ttl: None, note: None }
     }
 
     /// A note for people who look at the lock, 1,024 bytes at most.
@@ -53,79 +57,136 @@ impl<'a> Once<'a> {
         self
     }
 
-    /// Acquires the lock of the task if no program has run it within the interval. The interval begins now, whatever
-    /// happens to the task.
+    /// The time zone of the cron expression, such as `Europe/Berlin`. The default is UTC.
+    pub fn time_zone(mut self, name: &str) -> Self {
+        self.body.time_zone = Some(name.to_owned());
+        self
+    }
+
+    /// Repeats the run of this period if it has not succeeded, and was repeated less than `count` times. 10 at most.
+    pub fn retries(mut self, count: u32) -> Self {
+        self.body.retries = Some(count);
+        self
+    }
+
+    /// When the run is reported as hung. The default is the length of its period. This does not stop it.
+    pub fn hung_after(mut self, span: Duration) -> Self {
+        self.body.hung_after = Some(Seconds(span));
+        self
+    }
+
+    /// Runs the job even if it is not due, unless it is running. The next scheduled run does not move.
+    pub fn rerun(mut self) -> Self {
+        self.body.rerun = Some(true);
+        self
+    }
+
+    /// The TTL of the run's session. The default is 90 % of the period, from 15 s to 10 minutes, and at least the
+    /// [TTL of the connection](crate::Connect::session_ttl).
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.ttl = Some(ttl);
+        self
+    }
+
+    /// The lease of locks whose holder waits for this run; see [`Request::under`](crate::Request::under).
+    pub fn under(mut self, lease: Lease) -> Self {
+        self.body.under = Some(lease);
+        self
+    }
+
+    /// Begins a run if the job is due. End it with [`Grant::finish`]. Releasing or dropping the grant reports a
+    /// success, except during a panic.
     pub async fn try_acquire(self) -> Result<Attempt, Error> {
-        self.request()?.try_acquire().await
+        self.try_acquire_observed(log_warning).await
     }
 
-    /// Runs `work` if no program has done so within the interval. If the lock is lost, `work` is dropped as by
-    /// [`Grant::protect`]. The history shows a run as stopped if `work` panics or is dropped, and otherwise as
-    /// finished.
+    /// Like [`try_acquire`](Once::try_acquire), but passes each response of the server to `observe`, which has to show
+    /// its `warning`.
+    pub async fn try_acquire_observed(
+        self,
+        mut observe: impl FnMut(JobStart),
+    ) -> Result<Attempt, Error> {
+        let (client, (sender, mut responses)) = (self.client, mpsc::unbounded_channel());
+        let start = self.start(sender)?;
+        let observed = async {
+            while let Some(response) = responses.recv().await {
+                observe(response);
+            }
+        };
+        let mut attempt = Attempt::of(join(client.start(|_| start), observed).await.0?)?;
+        if let Attempt::Granted(grant) = &mut attempt {
+            grant.set_outcome(RunOutcome::Finished);
+        }
+        Ok(attempt)
+    }
+
+    /// Runs `work` if the job is due. If the lock is lost, `work` is dropped as by [`Grant::protect`]. The run is
+    /// recorded as stopped if `work` panics or is dropped, and otherwise as finished.
     pub async fn run<T>(self, work: impl AsyncFnOnce(&Grant) -> T) -> Result<Turn<T>, RunError> {
-        self.run_and_report(work, |_| false).await
+        self.run_and_report(work, |_| RunOutcome::Finished).await
     }
 
-    /// Like [`run`](Once::run), but the history shows the run as failed if `work` returns an error.
+    /// Like [`run`](Once::run), but the run is recorded as failed if `work` returns an error.
     pub async fn try_run<T, E>(
         self,
         work: impl AsyncFnOnce(&Grant) -> Result<T, E>,
     ) -> Result<Turn<Result<T, E>>, RunError> {
-        self.run_and_report(work, Result::is_err).await
+        let outcome_of = |result: &Result<T, E>| match result {
+            Ok(_) => RunOutcome::Finished,
+            Err(_) => RunOutcome::Failed { exit_status: None, detail: None },
+        };
+        self.run_and_report(work, outcome_of).await
     }
 
     async fn run_and_report<T>(
         self,
         work: impl AsyncFnOnce(&Grant) -> T,
-        has_failed: fn(&T) -> bool,
+        outcome_of: fn(&T) -> RunOutcome,
     ) -> Result<Turn<T>, RunError> {
-        let client = self.client;
-        let note = self.note.clone().and_then(Result::ok).or_else(|| client.options.note.clone());
-        let note = note.unwrap_or_else(|| Note::cleaned(""));
-        let grant = match self.try_acquire().await.map_err(AcquireError::from)? {
+        let mut grant = match self.try_acquire().await.map_err(AcquireError::from)? {
             Attempt::Granted(grant) => grant,
             Attempt::Held(held) => return Ok(Turn::Skipped(held)),
         };
-        let mut run = OpenRun { client, grant: Some(grant), note };
-        let grant = run.grant.as_ref().expect("it was just set");
-        let done = grant.protect(work(grant)).await?;
-        if has_failed(&done) {
-            // It fails only if the lock is lost; the history then shows the run as stopped.
-            drop(grant.set_note(run.note.failed(None)).await);
+        grant.held.check().inspect_err(|_| grant.set_outcome(RunOutcome::NotBegun))?;
+        grant.set_outcome(RunOutcome::Stopped("cancelled".to_owned()));
+        let protected = grant.protect(async { work(&grant).await }).await;
+        let done = protected
+            .inspect_err(|_| grant.set_outcome(RunOutcome::Stopped("lock lost".to_owned())))?;
+        let (job, outcome) = (grant.name().clone(), outcome_of(&done));
+        if let Err(error) = grant.finish(outcome).await {
+            logging::log(move || tracing::warn!(event = "outcome_not_recorded", %job, %error));
         }
-        run.grant = None;
         Ok(Turn::Ran(done))
     }
 
-    fn request(&self) -> Result<Request<'a>, Error> {
-        let wanted = Wanted::exclusive(self.name.clone()?);
-        let request = Request::new(self.client, [wanted]).at_least(self.every.mul_f64(0.9));
-        let request = request.owner(&Owner::new(&self.client.names, JOB));
-        match &self.note {
-            Some(note) => Ok(request.note(note.clone()?)),
-            None => Ok(request),
-        }
+    /// The task for the library's thread. Its grant reports a run that has not begun.
+    fn start(
+        self,
+        responses: mpsc::UnboundedSender<JobStart>,
+    ) -> Result<BoxFuture<'static, Result<Grant, Failure>>, Refusal> {
+        let (client, name, mut body) = (self.client.clone(), self.name?, self.body);
+        body.note = self.note.transpose()?.or_else(|| client.options.note.clone());
+        body.owner = Some(client.names.owner(JOB));
+        body.host = Some(Note::cleaned(&host_name()));
+        let outer = nesting::outer_grants(body.under.and_then(|lease| client.work.find(lease)));
+        let start = Start {
+            client: Arc::clone(&**client),
+            name: name.clone(),
+            body,
+            ttl: self.ttl,
+            responses,
+        };
+        Ok(Box::pin(client.work.clone().run_request(async move {
+            let (granted, run) = start.run().await?;
+            let options =
+                GrantOptions { outer, run: Some(Box::new(run)), ..GrantOptions::default() };
+            Grant::keep(client, granted, name, options)
+        })))
     }
 }
 
-/// Marks a run as stopped if it is dropped while it has its grant.
-struct OpenRun<'a> {
-    client: &'a ClientHandle,
-    grant: Option<Grant>,
-    note: Note,
-}
-
-impl Drop for OpenRun<'_> {
-    fn drop(&mut self) {
-        let Some(grant) = self.grant.take() else { return };
-        let (lease, note) = (Some(grant.lease()), Some(self.note.stopped("cancelled")));
-        let call = Renew(RenewRequest { lease, note, ..RenewRequest::default() });
-        let client = Arc::clone(self.client);
-        self.client.runtime.spawn(Box::pin(async move {
-            // The server may still have a lost grant, and a release without the note counts as finished.
-            let pointless =
-                futures::future::join(grant.lost(), client.runtime.sleep(STOP_NOTE_TIME_MIN));
-            drop(client.retry_until(&call, pointless).await);
-        }));
+fn log_warning(response: JobStart) {
+    if let Some(warning) = response.warning {
+        logging::log(move || tracing::warn!(event = "job_warning", warning));
     }
 }

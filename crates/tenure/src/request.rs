@@ -120,6 +120,13 @@ impl Attempt {
             Attempt::Held(_) => None,
         }
     }
+
+    pub(crate) fn of(result: Result<Grant, Failure>) -> Result<Self, Error> {
+        result.map(Attempt::Granted).or_else(|failure| match failure.denial() {
+            Some(Denied::Held(held)) => Ok(Attempt::Held(held.clone())),
+            _ => Err(failure.into()),
+        })
+    }
 }
 
 impl<'a> Request<'a> {
@@ -233,13 +240,7 @@ impl<'a> Request<'a> {
 
     /// Acquires the locks if they are free, without waiting.
     pub async fn try_acquire(self) -> Result<Attempt, Error> {
-        match self.wait(Duration::ZERO).start()?.await? {
-            Ok(grant) => Ok(Attempt::Granted(grant)),
-            Err(failure) => match failure.denial() {
-                Some(Denied::Held(held)) => Ok(Attempt::Held(held.clone())),
-                _ => Err(failure.into()),
-            },
-        }
+        Attempt::of(self.wait(Duration::ZERO).start()?.await?)
     }
 
     /// Waits until the locks are acquired. Dropping the future gives the request up, whatever state it is in.
@@ -280,14 +281,8 @@ impl<'a> Request<'a> {
             body.name = Some(first.name.clone());
             (body.mode, body.permits, body.weight) = (first.mode, first.permits, first.weight);
         }
-        let mut outer = nesting::enclosing_blocks();
-        outer.extend(body.under.and_then(|lease| client.work.find(lease)));
-        let options = GrantOptions {
-            is_reentrant,
-            at_most,
-            session,
-            outer: nesting::with_outer_grants(&outer),
-        };
+        let outer = nesting::outer_grants(body.under.and_then(|lease| client.work.find(lease)));
+        let options = GrantOptions { is_reentrant, at_most, session, outer, run: None };
         Ok(self.client.start_inline(|inner| {
             let mut granted = acquire(inner, body, lifetime, wait);
             if let Some(session) = &options.session {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_api::{Incidents, IncidentsQuery, LockView, Locks, LocksQuery, WaitChain};
+use tenure_api::{
+    Incidents, IncidentsQuery, LockView, Locks, LocksQuery, Seconds, StartJobRequest, WaitChain,
+};
 use tenure_core::{LockName, Permits, RequestId};
 
 use crate::admin::Admin;
@@ -87,9 +89,19 @@ impl Tenure {
         Owner::new(&self.client.names, label)
     }
 
-    /// A task that runs at most once per `every`, in whichever program tries first; see [`Once`].
+    /// A job that runs once for each time of a cron expression, such as `15 2 * * *`; see [`Once`]. The program still
+    /// needs a timer that calls this.
+    pub fn scheduled(&self, name: impl IntoText<LockName>, schedule: &str) -> Once<'_> {
+        let mut body = StartJobRequest::default();
+        body.schedule = Some(schedule.to_owned());
+        Once::new(&self.client, name.into_text(), body)
+    }
+
+    /// A job that runs once per `every`; see [`Once`]. It is due after 90 % of that, because timers can be early.
     pub fn once(&self, name: impl IntoText<LockName>, every: Duration) -> Once<'_> {
-        Once::new(&self.client, name.into_text(), every)
+        let mut body = StartJobRequest::default();
+        body.every = Some(Seconds(every));
+        Once::new(&self.client, name.into_text(), body)
     }
 
     /// A leader election. The holder of the lock is the leader, and its note is the value that it announces.

@@ -26,7 +26,7 @@ pub(crate) struct BreakArgs {
     /// The token of the holder, as shown by tenure who
     #[arg(long, value_name = "N", value_parser = arguments::token)]
     token: Option<Token>,
-    /// End all current grants, and any delay that keeps the lock unavailable (tenure once, lock delay)
+    /// End all current grants, and any delay that keeps the lock unavailable; allows a rerun of a scheduled job
     #[arg(long, conflicts_with = "token")]
     any: bool,
     /// Why; kept in the history of the lock

@@ -34,7 +34,7 @@ pub(crate) struct LsArgs {
     /// Only locks with waiting clients
     #[arg(long)]
     waited: bool,
-    /// Only scheduled jobs (tenure once). A terminal and --json show the result of their last run
+    /// Only the locks of scheduled jobs (for their runs: tenure jobs)
     #[arg(long, conflicts_with_all = ["held", "waited", "sort"])]
     jobs: bool,
     /// Include free locks

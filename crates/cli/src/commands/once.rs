@@ -1,59 +1,73 @@
-//! `tenure once`: runs a periodic task once, for cron jobs on many machines.
+//! `tenure once`: starts a scheduled job, for cron on many machines.
 
 use std::ffi::OsString;
-use std::io::IsTerminal;
 use std::time::Duration;
 
-use clap::Args;
-use tenure::Tenure;
-use tenure_api::LockView;
-use tenure_core::{LockName, Note};
-use tokio::time::timeout;
+use clap::{ArgGroup, Args};
+use tenure::{Attempt, Error, Grant, Once, Tenure};
+use tenure_api::{JobStart, SkipName};
+use tenure_core::{LockName, Note, limits};
 
-use crate::acquire::{self, AcquireOptions};
-use crate::arguments::{self, Global, Name, WaitLimit};
+use crate::arguments::{self, Global, Name};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::output::{self, Output, clean, format_duration, messages, shell_word};
+use crate::output::{self, Output, messages};
 use crate::supervised_command::{self, Signals, SupervisedCommand};
+use crate::{acquire, grant_variables};
 
-/// The next run is due after this part of the interval, because a cron job may start slightly early.
-const MIN_INTERVAL_FACTOR: f64 = 0.9;
-/// Bounds of the default session TTL. With the longest, a command outlasts an outage of six minutes, such as a reboot.
-const DEFAULT_TTL_MIN: Duration = Duration::from_secs(15);
-const DEFAULT_TTL_MAX: Duration = Duration::from_secs(600);
-/// Time limit for finding out why a run is skipped.
-const REASON_TIMEOUT: Duration = Duration::from_secs(2);
+/// Fields of the HTTP API in the server's errors, and the flags that set them.
+const FLAGS: [(&str, &str); 5] = [
+    ("`schedule`", "--schedule"),
+    ("`time_zone`", "--time-zone"),
+    ("`every`", "--every"),
+    ("`hung_after`", "--hung-after"),
+    ("`ttl`", "--ttl or TENURE_TTL"),
+];
 
-/// Run a command once per interval, on any number of machines
+/// Run a command once per period, on any number of machines
 ///
-/// A start is skipped if the last run began less than 90 % of --every ago, or if the command is still running (exit
-/// status 0, or -E). The 90 % allow for cron jobs that start slightly early. The reason is printed on a terminal only.
-/// A shorter --every applies from the next run on; until then each start that would be due by it prints a message.
+/// Start this from cron on each machine. The first start in a period runs the command and returns its exit status. The
+/// others are skipped (exit status 0, or -E), and print why on a terminal only.
 ///
-/// A failed run counts: its exit status is returned, and there is no retry before the next interval. To run it again
-/// now: tenure break NAME --any --reason "run it again". The results of all jobs: tenure ls --jobs.
+/// A failed run counts, unless you give --retries. The results of all jobs: tenure jobs.
 ///
-/// Needs a server, which measures the time between two runs.
+/// Needs a server, whose clock decides when a job is due.
 #[derive(Args, Debug)]
 #[command(
-    override_usage = "tenure once NAME --every DUR [FLAGS] -- CMD [ARGS…]",
-    after_help = "Example, in the crontab of every machine:\n  0 3 * * *  tenure once nightly --every 1d -- ./nightly-report"
+    override_usage = "tenure once NAME <--schedule CRON|--every DUR> [FLAGS] -- CMD [ARGS…]",
+    after_help = "Example, in the crontab of every machine:\n  0 3 * * *  tenure once nightly --schedule '0 3 * * *' -- ./nightly-report",
+    group = ArgGroup::new("period").required(true).args(["schedule", "every"])
 )]
 pub(crate) struct OnceArgs {
     #[command(flatten)]
     name: Name,
-    /// The interval
+    /// One run for each time of this cron expression: five fields, or six with seconds first
+    #[arg(long, value_name = "CRON")]
+    schedule: Option<String>,
+    /// Time zone of --schedule, such as Europe/Berlin [default: UTC]
+    #[arg(long, value_name = "ZONE", conflicts_with = "every")]
+    time_zone: Option<String>,
+    /// Run if the last scheduled run began at least 90 % of this ago
     #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
-    every: Duration,
+    every: Option<Duration>,
+    /// Let other starts repeat a failed run within its period, this often at most
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    #[arg(value_parser = clap::value_parser!(u32).range(..=i64::from(limits::JOB_RETRIES_MAX)))]
+    retries: u32,
+    /// Run now, even if the job is not due; the next scheduled run does not move
+    #[arg(long)]
+    rerun: bool,
+    /// Report the run as hung after this long [default: the length of its period]
+    #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
+    hung_after: Option<Duration>,
     /// Stop the command after this long
     #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
     at_most: Option<Duration>,
-    /// Session TTL: the command outlasts a server outage of about half of it, and after a crash of this program
-    /// starts are skipped for this long [default: 90 % of --every, at least 15s, at most 10m]
+    /// Session TTL: the command outlasts a server outage of about half of it, and after a crash of this program the
+    /// job counts as running for this long [default: 90 % of the period, at least 15s, at most 10m]
     #[arg(long, value_name = "DUR", value_parser = arguments::duration, env = "TENURE_TTL", hide_env = true)]
     ttl: Option<Duration>,
-    /// Exit status of a skipped run
+    /// Exit status of a skipped start
     #[arg(short = 'E', long = "conflict-exit-code", value_name = "CODE", default_value_t = 0)]
     conflict: u8,
     /// Shown to other clients as the holder (default: user@host:pid program)
@@ -66,153 +80,115 @@ pub(crate) struct OnceArgs {
 
 /// Runs the command; this process exits with its status.
 pub(crate) fn run(arguments: OnceArgs, global: &Global) -> Result<(), Failure> {
-    let process = acquire::note_for(&arguments.command);
-    let due_after = arguments.every.mul_f64(MIN_INTERVAL_FACTOR);
-    let ttl = arguments.ttl.unwrap_or_else(|| default_ttl(due_after));
-    let options = AcquireOptions {
-        wait: WaitLimit::None,
-        note: arguments.note.unwrap_or_else(|| process.clone()),
-        at_least: Some(due_after),
-        owner_label: Some(tenure_core::JOB),
-        conflict: Exit::Given(arguments.conflict),
-        ..AcquireOptions::default()
-    };
-    let task = SupervisedCommand {
-        command: arguments.command,
-        note: Some(options.note.clone()),
-        is_job: true,
-        ttl,
-        grace: supervised_command::default_grace(ttl),
-        kill: true,
-        on_recall: None,
-        at_most: arguments.at_most,
-    };
-    let connection = Connection::new(global)?.session_ttl(ttl).session_note(process);
+    let connection = Connection::new(global)?.session_note(acquire::note_for(&arguments.command));
     if !connection.uses_server() {
-        // Without a server nothing measures the time between two runs, and the second one would never be due.
         return Err(Failure::usage(
-            "`once` needs a server, which measures the time between two runs: set TENURE_URL",
+            "`once` needs a server, whose clock decides when a job is due: set TENURE_URL",
         ));
     }
-    let (name, every) = (arguments.name.get(), arguments.every);
-    connection.run(async |connection| {
-        let (names, out) = (std::slice::from_ref(&name), connection.out());
-        let act = async |tenure: &Tenure, signals: &mut Signals| {
-            match acquire::acquire_for_command(tenure, names, &options, signals, out).await {
-                Ok(grant) => supervised_command::run(tenure, grant, task, signals, out).await,
-                // Skipping is the normal case, and cron sends mail for every output.
-                Err(skipped) if skipped.exit() == options.conflict && !out.verbose => {
-                    report_skipped(tenure, &name, every, out).await;
-                    Err(Failure::silent(options.conflict))
-                }
-                Err(other) => Err(other),
+    let act = async |tenure: &Tenure, signals: &mut Signals| {
+        let grant = tokio::select! {
+            // A signal that has arrived before the command begins gives the turn back.
+            biased;
+            signal = signals.next_fatal() => return Err(Failure::silent(Exit::signalled(signal))),
+            started = arguments.start(tenure, connection.out()) => started?,
+        };
+        let task = SupervisedCommand {
+            command: arguments.command,
+            note: None,
+            is_job: true,
+            ttl: grant.ttl(),
+            grace: supervised_command::default_grace(grant.ttl()),
+            kill: true,
+            on_recall: None,
+            at_most: arguments.at_most,
+        };
+        supervised_command::run(tenure, grant, task, signals, connection.out()).await
+    };
+    connection.run(async |connection| connection.hold(act).await)
+}
+
+impl OnceArgs {
+    async fn start(&self, tenure: &Tenure, out: &Output) -> Result<Grant, Failure> {
+        let name = self.name.clone().get();
+        // Skipping is the normal case, and cron sends mail for every output.
+        let explains = !out.quiet && (out.verbose || self.rerun || output::is_stderr_terminal());
+        let mut reason = None;
+        let observe = |response: JobStart| {
+            let waits = describe_wait(&response).filter(|_| explains && reason.is_none());
+            waits
+                .iter()
+                .chain(&response.warning)
+                .for_each(|text| output::print_message(&output::clean(text)));
+            reason = response.message;
+        };
+        let attempt = self.request(tenure, &name).try_acquire_observed(observe).await;
+        let held = match attempt.map_err(with_flag_names)? {
+            Attempt::Granted(grant) => {
+                acquire::report_grant(&grant, out);
+                return Ok(grant);
+            }
+            Attempt::Held(held) => held,
+        };
+        // A server without jobs gives no reason, and no warning if the last run had a longer interval.
+        let is_unexpected = reason.is_none() && !out.quiet && Some(held.opens_in) > self.every;
+        let reason = reason.unwrap_or_else(|| {
+            format!("{name} is skipped: {}", messages::describe_conflict(&held))
+        });
+        let exit = Exit::Given(self.conflict);
+        Err(if explains || is_unexpected {
+            Failure::new(exit, reason)
+        } else {
+            Failure::silent(exit)
+        })
+    }
+
+    fn request<'a>(&self, tenure: &'a Tenure, name: &LockName) -> Once<'a> {
+        let mut once = match &self.schedule {
+            Some(schedule) => tenure.scheduled(name.clone(), schedule),
+            None => {
+                tenure.once(name.clone(), self.every.expect("one of the two flags is required"))
             }
         };
-        connection.hold(act).await
-    })
-}
-
-/// The lock is unavailable for `due_after` in any case. So a TTL of that length is within the `max_ttl` of the API key,
-/// and a crash costs at most one more run.
-fn default_ttl(due_after: Duration) -> Duration {
-    due_after.clamp(DEFAULT_TTL_MIN, DEFAULT_TTL_MAX)
-}
-
-/// Prints why a run was skipped, unless the server is slow to respond.
-async fn report_skipped(tenure: &Tenure, name: &LockName, every: Duration, out: &Output) {
-    if out.quiet {
-        return;
-    }
-    if let Ok(Ok(view)) = timeout(REASON_TIMEOUT, tenure.why(name.clone())).await
-        && let Some(message) = skip_reason(&view, every, std::io::stderr().is_terminal())
-    {
-        output::print_message(&message);
-    }
-}
-
-/// Why a run is skipped, if that should be printed.
-fn skip_reason(view: &LockView, every: Duration, to_a_terminal: bool) -> Option<String> {
-    let name = clean(view.name.as_str());
-    if !view.holders.is_empty() {
-        return to_a_terminal
-            .then(|| format!("{name} is already running: {}", messages::describe_holders(view)));
-    }
-    let last = view.history.iter().find(|past| past.token.is_some())?;
-    let (began_ago, due_in) = (last.held.get() + last.ended_ago.get(), view.opens_in.get());
-    if due_in.is_zero() {
-        // It has become due in the meantime.
-        return None;
-    }
-    let (ago, due_in) = (format_duration(began_ago), format_duration(due_in));
-    if began_ago >= every {
-        return Some(format!(
-            "{name} skipped: its last run began {ago} ago with a longer --every, which ends in \
-             {due_in} (to run it now: tenure break {} --any --reason \"another period\")",
-            shell_word(view.name.as_str())
-        ));
-    }
-    to_a_terminal.then(|| format!("{name} ran {ago} ago, due again in {due_in}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use tenure_api::{EndedName, HistoryView, KindName, LockState, Seconds};
-    use tenure_core::{Owner, Permits, Token};
-
-    /// A lock whose last run took a minute and ended this many seconds ago.
-    fn shut(ended_ago: u64, opens_in: u64) -> LockView {
-        let ran = HistoryView {
-            token: Some(Token::new(1)),
-            owner: Owner::new("o").unwrap(),
-            note: None,
-            waited: Seconds::ZERO,
-            held: Seconds::from_secs(60),
-            ended: EndedName::Released,
-            ended_ago: Seconds::from_secs(ended_ago),
-            at: String::new(),
-            by: None,
-            why: None,
-            run: None,
-        };
-        LockView {
-            name: LockName::new("nightly").unwrap(),
-            state: LockState::Free,
-            kind: KindName::Plain,
-            permits: Permits::new(1).unwrap(),
-            latest_token: Some(Token::new(1)),
-            opens_in: Seconds::from_secs(opens_in),
-            holders: Vec::new(),
-            queue_length: 0,
-            queue: Vec::new(),
-            history: vec![ran],
-            cursor: None,
-            purpose: None,
-            standby: None,
-            longest_wait: None,
-            overdue: false,
-            last_run: None,
+        if let Some(zone) = &self.time_zone {
+            once = once.time_zone(zone);
         }
+        if self.rerun {
+            once = once.rerun();
+        }
+        if let Some(span) = self.hung_after {
+            once = once.hung_after(span);
+        }
+        if let Some(ttl) = self.ttl {
+            once = once.ttl(ttl);
+        }
+        if let Some(note) = &self.note {
+            once = once.note(note.clone());
+        }
+        if let Some(lease) = grant_variables::outer_lease() {
+            once = once.under(lease);
+        }
+        once.retries(self.retries)
     }
+}
 
-    #[test]
-    fn next_run_is_shown_on_a_terminal_only() {
-        let (hour, view) = (Duration::from_secs(3600), shut(60, 3120));
-        assert_eq!(
-            skip_reason(&view, hour, true).as_deref(),
-            Some("nightly ran 2m00s ago, due again in 52m00s")
-        );
-        assert_eq!(skip_reason(&view, hour, false), None, "cron would mail it");
-    }
+fn describe_wait(response: &JobStart) -> Option<String> {
+    let (_, message) = response.retry_after.zip(response.message.as_ref())?;
+    let awaited =
+        if response.reason == Some(SkipName::Running) { "that run to end" } else { "the lock" };
+    Some(format!("{message}; waiting for {awaited}"))
+}
 
-    #[test]
-    fn longer_earlier_period_is_always_reported() {
-        let message = skip_reason(&shut(7200, 86_400), Duration::from_secs(3600), false).unwrap();
-        assert!(
-            message.contains("longer --every, which ends in 1d0h")
-                && message.contains("tenure break"),
-            "{message}"
-        );
-        assert_eq!(skip_reason(&shut(7200, 0), Duration::from_secs(3600), true), None, "it is due");
+fn with_flag_names(error: Error) -> Failure {
+    match error {
+        Error::Refused(mut refusal) => {
+            let sentence = refusal.sentence();
+            refusal.detail =
+                FLAGS.iter().fold(sentence, |text, (field, flag)| text.replace(field, flag));
+            refusal.field = None;
+            refusal.into()
+        }
+        Error::NotSupported { .. } => Failure::usage(error.to_string()),
+        other => other.into(),
     }
 }

@@ -228,7 +228,7 @@ fn once_reports_a_longer_earlier_period() {
     server.stdout_of(&["once", "t", "--every", "31d", "--", "true"]);
     let done = run(&mut server.tenure(["once", "t", "--every", "0.01", "--", "echo", "ran"]));
     assert_eq!((done.code, done.stdout.as_str()), (0, ""));
-    assert!(done.stderr.contains("with a longer --every, which ends in 27d"), "{}", done.stderr);
+    assert!(done.stderr.contains("a longer interval"), "{}", done.stderr);
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod examples;
 mod exits;
 mod guard;
 mod inspection;
+mod jobs;
 mod messages;
 mod operator;
 mod outages;

@@ -292,7 +292,7 @@ impl Walkthrough {
     fn cron(&mut self, line: &str) {
         let command: Vec<_> = line.splitn(6, ' ').collect();
         let around = "env -i HOME=\"$HOME\" TENURE_URL=\"$TENURE_URL\"";
-        self.command(&format!("{around} sh -c '{}'", command[5]), "");
+        self.command(&format!("{around} sh -c '{}'", command[5].replace('\'', r"'\''")), "");
     }
 
     /// Adds to the configuration file and checks it.
@@ -589,10 +589,16 @@ fn the_configuration_is_accepted_as_printed() {
 }
 
 #[test]
+fn scheduled_jobs_work_as_printed() {
+    let mut page = Walkthrough::new();
+    page.command("tenure serve", "");
+    page.follow("jobs.md", &[]);
+}
+
+#[test]
 fn the_command_line_works_as_printed() {
     let mut page = Walkthrough::new();
     page.command("tenure serve", "");
-    page.command("tenure once nightly/report --every 1d -- ./report.sh", "");
     page.follow("cli.md", &[("url = ", "settings of clients, which are tried below")]);
     let examples = examples::of_page("cli.md");
     let settings = examples.iter().find(|example| example.language == "toml").unwrap();

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tenure_test_databases::free_port;
@@ -22,6 +22,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The data directory of a server.
 const DATA: [&str; 2] = ["--data", "data"];
+
+/// In the directory of a server: by how many seconds its clock is ahead.
+const CLOCK_OFFSET: &str = "clock-offset";
+/// The dynamic linker replaces `$LIB`.
+const LIBFAKETIME: &str = "/usr/$LIB/faketime/libfaketimeMT.so.1";
 
 thread_local! {
     /// `TENURE_SUPERVISOR` for the programs that this thread starts.
@@ -167,6 +172,15 @@ impl Server {
         value.clone_into(&mut self.flags[place + 1]);
     }
 
+    /// Steps the server's clock. The first call takes effect with the next start.
+    pub(crate) fn set_date(&self, date: SystemTime) {
+        let seconds =
+            |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs_f64();
+        let offset = seconds(date) - seconds(SystemTime::now());
+        std::fs::write(self.file("next-offset"), format!("{offset:+.0}")).unwrap();
+        std::fs::rename(self.file("next-offset"), self.file(CLOCK_OFFSET)).unwrap();
+    }
+
     /// Waits for the exit of the server and returns its status.
     pub(crate) fn wait(&mut self) -> Option<i32> {
         eventually("the server ends", || self.process.try_wait().unwrap().is_some());
@@ -226,7 +240,14 @@ impl Server {
 
 /// Starts a server and waits until it prints its URL.
 fn launch(home: &Path, listen: &str, flags: &[&str]) -> (Child, String) {
-    let mut process = clean(TENURE, home)
+    let mut command = clean(TENURE, home);
+    if home.join(CLOCK_OFFSET).exists() {
+        command
+            .env("LD_PRELOAD", LIBFAKETIME)
+            .env("FAKETIME_TIMESTAMP_FILE", home.join(CLOCK_OFFSET));
+        command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("FAKETIME_NO_CACHE", "1");
+    }
+    let mut process = command
         .args(["serve", "--listen", listen])
         .args(flags)
         .env("TENURE_CONFIG", empty_config(home))

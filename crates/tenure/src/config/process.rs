@@ -2,13 +2,13 @@
 
 /// The name of the machine.
 #[cfg(unix)]
-pub(super) fn host_name() -> String {
+pub(crate) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 /// The name of the machine.
 #[cfg(not(unix))]
-pub(super) fn host_name() -> String {
+pub(crate) fn host_name() -> String {
     variable("COMPUTERNAME").unwrap_or_else(|| "unknown".to_owned())
 }
 

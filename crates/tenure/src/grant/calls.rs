@@ -10,6 +10,7 @@ use tenure_core::{LockName, Token, limits};
 use crate::error::LossReason;
 use crate::internal::call::Call;
 use crate::internal::calls::{Convert, HandOver};
+use crate::internal::cleanup::run::Report;
 use crate::internal::cleanup::{AbandonedRequest, GiveUpAt, PendingRequests};
 use crate::internal::lease::{HeldGrant, Validity};
 use crate::internal::retry::waiting::{NextStep, next_poll};
@@ -26,6 +27,21 @@ pub(super) async fn while_held<C: Call>(
         Some(answer) => answer,
         None => Err(Denied::Lost(grant.entry.lost().await).into()),
     }
+}
+
+/// Sends the outcome of a run until it is answered or the grant is lost.
+pub(super) fn report(
+    client: Arc<Client>,
+    grant: Arc<HeldGrant>,
+    report: Report,
+) -> BoxFuture<'static, Result<(), Failure>> {
+    Box::pin(async move {
+        tokio::select! {
+            biased;
+            delivered = report.deliver(&client) => delivered,
+            reason = grant.entry.lost() => Err(Denied::Lost(reason).into()),
+        }
+    })
 }
 
 /// Gives a grant in a session a new lease that lasts for `good_for`. The pending requests release it unless they are

@@ -23,7 +23,7 @@ use attempts::Outcome;
 use batches::Position;
 
 /// How often a request is repeated under a new ID because the old one, or its session, has ended.
-const NEW_IDS_MAX: u32 = 3;
+pub(super) const NEW_IDS_MAX: u32 = 3;
 /// A shorter rest of a wait is not worth a new request: the clocks of client and server differ.
 const WAIT_LEFT_MIN: Duration = Duration::from_millis(250);
 

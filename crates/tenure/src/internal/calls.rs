@@ -202,6 +202,66 @@ calls! {
     };
 }
 
+fn shorten_job(job: &mut JobView, shorten: Shorten<'_>) {
+    if let Ok(mut name) = LockName::new(&job.name) {
+        shorten(&mut name);
+        job.name = name.to_string();
+    }
+}
+
+// Scheduled jobs.
+calls! {
+    PlanJob { name: LockName, body: PlanJobRequest } -> JobPlan, |c, b| Read,
+    HttpCall::post(paths::job(&c.name, "/plan"), &c.body), async { b.service.plan_job(&b.identity, &c.name, c.body) }, {
+        names_one_lock!(name);
+        fn is_download(&self) -> bool { false }
+    };
+
+    StartJob { name: LockName, body: StartJobRequest } -> JobStart, |c, b| Repeatable,
+    HttpCall::post(paths::job(&c.name, "/start"), &c.body), b.service.start_job(&b.identity, c.name, c.body), {
+        names_one_lock!(name);
+        fn shorten(start: &mut JobStart, shorten: Shorten<'_>) {
+            start.grant.iter_mut().for_each(|grant| Acquire::shorten(grant, shorten));
+        }
+    };
+
+    FinishJob { name: LockName, body: FinishJobRequest } -> JobFinish, |c, b| Repeatable,
+    HttpCall::post(paths::job(&c.name, "/finish"), &c.body), b.service.finish_job(&b.identity, c.name, c.body), {
+        names_one_lock!(name);
+    };
+
+    RerunJob { name: LockName, body: RerunJobRequest } -> JobRerun, |c, b| Repeatable,
+    HttpCall::post(paths::job(&c.name, "/rerun"), &c.body), b.service.rerun_job(&b.identity, c.name, c.body), {
+        names_one_lock!(name);
+    };
+
+    /// A repetition could remove the record of a newer run.
+    RemoveJob(LockName) -> JobRemoval, |c, b| AtMostOnce,
+    HttpCall::delete(paths::job(&c.0, "")), b.service.remove_job(&b.identity, c.0), {
+        names_one_lock!(0);
+    };
+
+    GetJob(LockName) -> JobView, |c, b| Read,
+    HttpCall::get(paths::job(&c.0, "")), b.service.job(&c.0), {
+        names_one_lock!(0);
+        fn shorten(job: &mut JobView, shorten: Shorten<'_>) {
+            shorten_job(job, shorten);
+        }
+    };
+
+    /// The query's prefix includes that of the URL.
+    ListJobs(JobsQuery) -> Jobs, |c, b| Read,
+    HttpCall::get(paths::query("/v1/jobs", &c.0)), b.service.jobs(&b.identity, c.0), {
+        fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
+            self.0.after.iter_mut().try_for_each(rename)
+        }
+        fn shorten(page: &mut Jobs, shorten: Shorten<'_>) {
+            page.jobs.iter_mut().for_each(|job| shorten_job(job, shorten));
+            page.next.iter_mut().for_each(shorten);
+        }
+    };
+}
+
 // Tables, consumers and messages. Their names include the prefix of the URL.
 calls! {
     PutRow {

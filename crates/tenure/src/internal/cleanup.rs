@@ -6,21 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_api::{Code, ReleaseRequest};
+use tenure_api::{Code, EndSessionRequest, ReleaseRequest};
 use tenure_core::{Lease, LockName, RequestId, SessionHandle};
 use tenure_runtime::Moment;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Client;
-use super::calls::Release;
+use super::calls::{EndSession, Release};
 use super::lease::{HeldGrant, SessionState};
 use crate::error::{Error, Refusal};
 
 pub(crate) mod row;
+pub(crate) mod run;
 pub(crate) mod work;
 mod worker;
 
 use row::UncertainRow;
+use run::PendingRunEnd;
 use work::AbandonedWork;
 pub(crate) use worker::run;
 
@@ -44,6 +46,8 @@ pub(crate) enum CleanupTask {
     FailWork(AbandonedWork),
     /// Deletes a row if it was created.
     DeleteRow(UncertainRow),
+    /// Reports the outcome of a run, and ends its session.
+    EndRun(Box<PendingRunEnd>),
     EndSession(PendingSessionEnd),
     /// Notifies the sender when all tasks before this one are done.
     Flush(oneshot::Sender<()>),
@@ -96,8 +100,18 @@ impl GiveUpAt {
     }
 }
 
+impl PendingSessionEnd {
+    /// Makes one attempt, and returns what has to be repeated.
+    async fn end(self, client: &Client) -> Option<CleanupTask> {
+        let body = EndSessionRequest { session: Some(self.session), reason: None };
+        let failure = client.send(&EndSession { id: self.session.id, body }).await.err();
+        worker::must_repeat(&self.give_up_at, failure.as_ref(), client.now())
+            .then_some(CleanupTask::EndSession(self))
+    }
+}
+
 impl Cleanup {
-    /// An empty queue, and its other end for [`run`].
+    /// An empty queue, and its other end for [`run()`].
     pub(crate) fn new() -> (Self, mpsc::UnboundedReceiver<CleanupTask>) {
         let (tasks, received) = mpsc::unbounded_channel();
         (Cleanup { tasks, unresolved: Mutex::default() }, received)

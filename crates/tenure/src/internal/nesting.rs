@@ -18,11 +18,11 @@ pub(crate) fn enclosing_blocks() -> Vec<Arc<HeldGrant>> {
     BLOCKS.try_with(Vec::clone).unwrap_or_default()
 }
 
-/// These grants and their outer ones, each once. Released grants are left out, so that the list does not grow in a
-/// program that always takes the next lock under the last one.
-pub(crate) fn with_outer_grants(grants: &[Arc<HeldGrant>]) -> Vec<Arc<HeldGrant>> {
+/// The grants of the enclosing blocks, `under`, and their outer ones, each once. Released grants are left out, so that
+/// the list does not grow in a program that always takes the next lock under the last one.
+pub(crate) fn outer_grants(under: Option<Arc<HeldGrant>>) -> Vec<Arc<HeldGrant>> {
     let mut all: Vec<Arc<HeldGrant>> = Vec::new();
-    for grant in grants.iter().flat_map(HeldGrant::and_outer) {
+    for grant in enclosing_blocks().iter().chain(&under).flat_map(HeldGrant::and_outer) {
         let is_known = all.iter().any(|known| Arc::ptr_eq(known, &grant));
         if !is_known && grant.entry.phase() != Phase::Released {
             all.push(grant);

@@ -62,6 +62,7 @@ behaviors!(everywhere on embedded, server, server_over_a_store, sqlite, etcd, re
     views::the_next_page_of_locks_continues_the_first,
     views::followers_see_each_new_leader,
     views::a_task_runs_once_per_interval,
+    views::a_run_that_has_not_begun_gives_its_turn_back,
     views::the_history_shows_how_a_task_ended,
     views::raw_leases_are_not_renewed_or_released,
     views::operators_see_and_end_sessions,

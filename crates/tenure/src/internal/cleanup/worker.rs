@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use tenure_api::{Code, EndSessionRequest, ManyResult, ReleaseRequest};
+use tenure_api::{Code, ManyResult, ReleaseRequest};
 use tenure_core::Lease;
 use tenure_runtime::Moment;
 use tokio::sync::mpsc;
 
 use super::work::AbandonedWork;
-use super::{CleanupTask, GiveUpAt, PendingRelease, PendingSessionEnd};
-use crate::internal::calls::{EndSession, Release, ReleaseMany};
+use super::{CleanupTask, GiveUpAt, PendingRelease};
+use crate::internal::calls::{Release, ReleaseMany};
 use crate::internal::retry::Backoff;
 use crate::internal::{Client, Failure};
 
@@ -135,28 +135,25 @@ fn is_temporary(results: &[ManyResult], lease: Lease) -> bool {
 
 /// Returns the task if it has to be repeated.
 async fn run_single(client: &Client, task: CleanupTask) -> Option<CleanupTask> {
-    let (body, give_up_at) = match &task {
-        CleanupTask::Release(release) => {
+    let (body, give_up_at) = match task {
+        CleanupTask::Release(ref release) => {
             let (lease, request_id) = (Some(release.lease), release.request.clone());
             let body = ReleaseRequest { lease, request_id, ..ReleaseRequest::default() };
             (body, &release.give_up_at)
         }
-        CleanupTask::GiveUp(request)
+        CleanupTask::GiveUp(ref request)
             if request.give_up_at.session().is_some_and(|it| client.is_ending(it)) =>
         {
             return None;
         }
-        CleanupTask::GiveUp(request) => (request.release_request(), &request.give_up_at),
-        CleanupTask::EndSession(PendingSessionEnd { session, give_up_at }) => {
-            let body = EndSessionRequest { session: Some(*session), reason: None };
-            let failure = client.send(&EndSession { id: session.id, body }).await.err();
-            return must_repeat(give_up_at, failure.as_ref(), client.now()).then_some(task);
-        }
+        CleanupTask::GiveUp(ref request) => (request.release_request(), &request.give_up_at),
+        CleanupTask::EndSession(session) => return session.end(client).await,
+        CleanupTask::EndRun(run) => return run.end(client).await,
         CleanupTask::DeleteRow(row) => {
-            return row.clone().delete(client).await.map(CleanupTask::DeleteRow);
+            return row.delete(client).await.map(CleanupTask::DeleteRow);
         }
         CleanupTask::FailWork(work) => {
-            return work.clone().end(client).await.map(CleanupTask::FailWork);
+            return work.end(client).await.map(CleanupTask::FailWork);
         }
         CleanupTask::Flush(_) => return None,
     };

@@ -25,6 +25,10 @@ pub(crate) fn lock(name: &LockName, verb: &str) -> String {
     format!("/v1/locks/{}{verb}", encode(name.as_str()))
 }
 
+pub(crate) fn job(name: &LockName, verb: &str) -> String {
+    format!("/v1/jobs/{}{verb}", encode(name.as_str()))
+}
+
 pub(crate) fn wait_chain(name: &LockName) -> String {
     format!("/v1/wait_chains/{}", encode(name.as_str()))
 }

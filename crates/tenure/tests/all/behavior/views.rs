@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure::api::{AcquireRequest, ActionName, ChangeEvent, SessionsQuery};
-use tenure::{Attempt, Error, Event, GrantError, LockName, LocksQuery, Seconds, Turn};
+use tenure::{Attempt, Error, Event, GrantError, LockName, LocksQuery, RunOutcome, Seconds, Turn};
 
 use crate::world::{World, soon, until, wait_until, watch};
 
@@ -108,6 +108,21 @@ pub(crate) async fn a_task_runs_once_per_interval(world: World) {
     let Turn::Skipped(held) = second else { panic!("{second:?}") };
     assert!(held.opens_in > Duration::from_secs(3000), "{:?}", held.opens_in);
     assert!(held.opens_in <= hour.mul_f64(0.9), "{:?}", held.opens_in);
+}
+
+pub(crate) async fn a_run_that_has_not_begun_gives_its_turn_back(world: World) {
+    let job = || world.tenure.scheduled("leap", "0 0 29 2 *").time_zone("Asia/Tokyo");
+    let grant = job().try_acquire().await.unwrap().granted().unwrap();
+    assert_eq!(grant.ttl(), Duration::from_secs(600));
+    grant.finish(RunOutcome::NotBegun).await.unwrap();
+    assert!(matches!(job().run(async |_| ()).await, Ok(Turn::Ran(()))));
+    assert!(matches!(job().run(async |_| ()).await, Ok(Turn::Skipped(_))));
+    let admin = world.tenure.admin();
+    assert_eq!(admin.job("leap").await.unwrap().runs.len(), 1);
+    wait_until(async || {
+        admin.sessions(SessionsQuery::default()).await.unwrap().sessions.is_empty()
+    })
+    .await;
 }
 
 pub(crate) async fn the_history_shows_how_a_task_ended(world: World) {

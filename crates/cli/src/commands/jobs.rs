@@ -1,0 +1,172 @@
+//! `tenure jobs`: scheduled jobs, their runs, and what operators do about them.
+
+mod display;
+
+use clap::builder::PossibleValuesParser;
+use clap::{Args, Subcommand};
+use tenure::{Admin, Error, Refusal};
+use tenure_api::{Code, JobView, JobsQuery};
+use tenure_core::{LockName, Prefix, Reason, Token, limits};
+
+use crate::arguments::{self, Global};
+use crate::connection::Connection;
+use crate::failure::{Exit, Failure};
+use crate::output::{Cell, Output};
+
+const STATES: [&str; 5] = ["ok", "running", "failed", "overdue", "hung"];
+
+/// List scheduled jobs, show their runs, allow a rerun, or remove one
+///
+/// The exit status is 1 if a listed job is failed, overdue or hung, or if no job has the PREFIX.
+///
+/// A pipe gets one line for each job, with tabs between: name, state, last success, next run, missed periods, then
+/// start, seconds, outcome and host of the last run, and the schedule. Times are in UTC.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Examples:\n  tenure jobs nightly/\n  tenure jobs --state failed,overdue,hung\n  tenure jobs show nightly/report"
+)]
+pub(crate) struct JobsArgs {
+    #[command(subcommand)]
+    action: Option<JobsAction>,
+    #[command(flatten)]
+    filter: JobFilter,
+}
+
+#[derive(Subcommand, Debug)]
+enum JobsAction {
+    /// List jobs (the default)
+    Ls(JobFilter),
+    /// Show a job and its last runs
+    Show(JobName),
+    /// Let the next start run, without moving the next scheduled run
+    Rerun(RerunArgs),
+    /// Remove a job that is no longer started
+    #[command(alias = "rm")]
+    Remove(JobName),
+}
+
+#[derive(Args, Debug)]
+struct JobFilter {
+    /// Only names with this prefix
+    #[arg(value_name = "PREFIX", value_parser = arguments::prefix, value_hint = arguments::LOCK_NAMES)]
+    prefix: Option<Prefix>,
+    /// Only jobs in these states
+    #[arg(long, value_delimiter = ',', ignore_case = true, value_parser = PossibleValuesParser::new(STATES))]
+    state: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+struct JobName {
+    /// The job
+    #[arg(value_name = "NAME", value_parser = arguments::lock_name, value_hint = arguments::LOCK_NAMES)]
+    name: LockName,
+}
+
+#[derive(Args, Debug)]
+struct RerunArgs {
+    #[command(flatten)]
+    job: JobName,
+    /// Why; kept in the server's log
+    #[arg(long, value_name = "TEXT", value_parser = arguments::reason)]
+    reason: Reason,
+    /// Only if the latest run has this token, so that a repeated command cannot allow a second rerun
+    #[arg(long, value_name = "N", value_parser = arguments::token)]
+    token: Option<Token>,
+}
+
+/// Runs the subcommand.
+pub(crate) fn run(arguments: JobsArgs, global: &Global) -> Result<(), Failure> {
+    Connection::new(global)?.run(async |connection| {
+        let (tenure, out) = (connection.connect().await?, connection.out());
+        let admin = tenure.admin();
+        match arguments.action.unwrap_or(JobsAction::Ls(arguments.filter)) {
+            JobsAction::Ls(filter) => list(admin, filter, out).await,
+            JobsAction::Show(JobName { name }) => {
+                let job = read_one(admin, &name).await?;
+                display::print_job(&job, out)?;
+                check_states(&[job])
+            }
+            JobsAction::Rerun(arguments) => allow_rerun(admin, arguments, out).await,
+            JobsAction::Remove(JobName { name }) => {
+                if !admin.remove_job(name.clone()).await.map_err(explain)? {
+                    return Err(no_such_job(&name));
+                }
+                confirm("removed", &format!("{name} was removed"), out)
+            }
+        }
+    })
+}
+
+async fn list(admin: Admin<'_>, filter: JobFilter, out: &Output) -> Result<(), Failure> {
+    let mut query = JobsQuery::default();
+    (query.prefix, query.limit) = (filter.prefix.clone(), Some(1));
+    // A monitor with a mistyped name must not report success.
+    if let Some(prefix) = &filter.prefix
+        && admin.jobs(query.clone()).await.map_err(explain)?.jobs.is_empty()
+    {
+        return Err(Failure::new(Exit::No, format!("no job begins with {}", prefix.as_str())));
+    }
+    query.limit = Some(limits::PAGE_MAX);
+    query.state = (!filter.state.is_empty()).then(|| filter.state.join(",").to_lowercase());
+    let mut jobs = Vec::new();
+    loop {
+        let page = admin.jobs(query.clone()).await.map_err(explain)?;
+        jobs.extend(page.jobs);
+        query.after = page.next;
+        if query.after.is_none() {
+            display::print_list(&jobs, out)?;
+            return check_states(&jobs);
+        }
+    }
+}
+
+async fn allow_rerun(admin: Admin<'_>, arguments: RerunArgs, out: &Output) -> Result<(), Failure> {
+    let name = arguments.job.name;
+    let latest = read_one(admin, &name).await?.runs.first().map(|run| run.token);
+    let token = arguments.token.or(latest).unwrap_or_default();
+    if !admin.allow_rerun(name.clone(), token, arguments.reason.as_str()).await.map_err(explain)? {
+        return Err(Failure::new(
+            Exit::No,
+            format!(
+                "{name}: nothing changed, because its latest run does not have the token {token}"
+            ),
+        ));
+    }
+    confirm("allowed", &format!("{name}: its next start will run"), out)?;
+    out.print_hint("Tenure starts nothing: run its `tenure once` command on one of its machines")
+}
+
+async fn read_one(admin: Admin<'_>, name: &LockName) -> Result<JobView, Failure> {
+    admin.job(name.clone()).await.map_err(|error| match error {
+        Error::Refused(Refusal { code: Code::NotFound, .. }) => no_such_job(name),
+        other => explain(other),
+    })
+}
+
+fn check_states(jobs: &[JobView]) -> Result<(), Failure> {
+    if jobs.iter().any(display::needs_attention) { Err(Failure::silent(Exit::No)) } else { Ok(()) }
+}
+
+fn confirm(field: &str, sentence: &str, out: &Output) -> Result<(), Failure> {
+    if out.json {
+        return out.json(&serde_json::json!({ field: true }));
+    }
+    if out.quiet { Ok(()) } else { out.cells(&[Cell::from(sentence)]) }
+}
+
+fn no_such_job(name: &LockName) -> Failure {
+    Failure::new(Exit::No, format!("there is no job {name} (see: tenure jobs)"))
+}
+
+fn explain(error: Error) -> Failure {
+    match error {
+        Error::NotSupported { .. } | Error::Refused(Refusal { code: Code::NotFound, .. }) => {
+            Failure::usage("jobs need servers with format version 6 (until then: tenure ls --jobs)")
+        }
+        Error::Refused(Refusal { code: Code::Held, detail, .. }) => Failure::new(
+            Exit::No,
+            format!("the job is running: {detail} (to stop it: tenure break)"),
+        ),
+        other => other.into(),
+    }
+}

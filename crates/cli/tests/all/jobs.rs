@@ -1,0 +1,131 @@
+//! `tenure once` and `tenure jobs`.
+
+mod nights;
+
+use std::process::Command;
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::server::{Process, Server, eventually, run};
+
+/// Its periods end only every four years.
+const RARELY: [&str; 2] = ["--schedule", "0 0 29 2 *"];
+
+fn once(server: &Server, flags: &[&str], script: &str) -> Command {
+    server.tenure([&["once", "report"], flags, &["--", "sh", "-c", script]].concat())
+}
+
+/// The exit status of `show` depends on the state.
+fn job(server: &Server) -> Value {
+    let done = run(&mut server.tenure(["--json", "jobs", "show", "report"]));
+    serde_json::from_str(&done.stdout).unwrap_or_else(|_| panic!("{}", done.stderr))
+}
+
+/// Kind and outcome of each run, oldest first.
+fn runs(server: &Server) -> Vec<String> {
+    let describe = |run: &Value| {
+        format!("{} {}", run["kind"].as_str().unwrap(), run["outcome"].as_str().unwrap())
+    };
+    job(server)["runs"].as_array().unwrap().iter().rev().map(describe).collect()
+}
+
+#[test]
+fn wrong_schedule_is_rejected_by_the_name_of_its_flag() {
+    let server = Server::start();
+    for (flags, words) in [
+        (&["--schedule", "61 2 * * *"][..], ["--schedule", "61 2 * * *"]),
+        (
+            &["--schedule", "0 2 * * *", "--time-zone", "Europe/Berln"],
+            ["--time-zone", "Europe/Berln"],
+        ),
+        (&["--schedule", "0 2 * * *", "--every", "1d"], ["--schedule", "--every"]),
+        (&["--every", "1d", "--ttl", "1ms"], ["--ttl", "TENURE_TTL"]),
+    ] {
+        let done = run(&mut once(&server, flags, "echo ran"));
+        assert_eq!((done.code, done.stdout.as_str()), (64, ""), "{}", done.stderr);
+        assert!(words.iter().all(|word| done.stderr.contains(word)), "{}", done.stderr);
+    }
+    assert_eq!(server.stdout_of(&["jobs"]), "");
+}
+
+#[test]
+fn another_schedule_is_reported_without_a_terminal() {
+    let server = Server::start();
+    run(&mut once(&server, &RARELY, "true"));
+    let other = run(&mut once(&server, &["-q", "--schedule", "1 0 29 2 *"], "true"));
+    assert!(other.stderr.contains("'1 0 29 2 *' (UTC) here, but '0 0 29 2 *'"), "{}", other.stderr);
+}
+
+#[test]
+fn monitor_sees_a_failed_job_until_it_is_removed() {
+    let server = Server::start();
+    assert_eq!(run(&mut once(&server, &RARELY, "exit 3")).code, 3);
+    let listed = run(&mut server.tenure(["jobs"]));
+    let fields = Vec::from_iter(listed.stdout.trim_end().split('\t'));
+    assert_eq!((listed.code, &fields[..3]), (1, &["report", "failed", "-"][..]));
+    assert_eq!((fields[7], fields[9]), ("failed", "0 0 29 2 * (UTC)"));
+    assert_eq!(server.stdout_of(&["jobs", "report", "--state", "HUNG,overdue"]), "");
+    assert_eq!(run(&mut server.tenure(["jobs", "raport", "--state", "failed"])).code, 1);
+    server.stdout_of(&["jobs", "remove", "report"]);
+    assert_eq!(server.stdout_of(&["jobs"]), "");
+}
+
+#[test]
+fn repeated_request_gives_one_rerun() {
+    let server = Server::start();
+    run(&mut once(&server, &RARELY, "exit 3"));
+    let token = job(&server)["runs"][0]["token"].to_string();
+    let request = ["jobs", "rerun", "report", "--reason", "fixed", "--token", &token];
+    server.stdout_of(&request);
+    server.stdout_of(&request);
+    run(&mut once(&server, &RARELY, "true"));
+    assert_eq!(run(&mut server.tenure(request)).code, 1);
+    run(&mut once(&server, &RARELY, "true"));
+    assert_eq!(runs(&server), ["scheduled failed", "rerun finished"]);
+}
+
+#[test]
+fn retries_are_bounded() {
+    let server = Server::start();
+    let start = |()| run(&mut once(&server, &["--every", "1d", "--retries", "1"], "exit 3")).code;
+    assert_eq!([(); 3].map(start), [3, 3, 0]);
+    assert_eq!(runs(&server), ["scheduled failed", "retry failed"]);
+}
+
+#[test]
+fn hung_run_is_reported_and_a_killed_one_is_not_finished() {
+    let server = Server::start();
+    let flags = ["--every", "1d", "--hung-after", "1ms", "--ttl", "8s"];
+    let mut running = Process::start(&mut once(&server, &flags, "echo on; read line"));
+    assert_eq!(running.line(), "on");
+    eventually("it is hung", || job(&server)["state"] == "hung");
+    running.signal(Signal::KILL);
+    eventually("it is lost", || runs(&server) == ["scheduled lost"]);
+}
+
+#[test]
+fn due_start_waits_for_the_lock_across_a_restart() {
+    let mut server = Server::start();
+    let lease = server.json(&["acquire", "report", "--ttl", "1h"])["lease"].take();
+    let mut waiting =
+        Process::start(&mut once(&server, &[&RARELY[..], &["-v"]].concat(), "echo ran"));
+    waiting.wait_for_error("waiting for the lock");
+    server.kill_and_start_again();
+    let released =
+        run(server.tenure(["release", "report"]).env("TENURE_LEASE", lease.as_str().unwrap()));
+    assert_eq!(released.code, 0, "{}", released.stderr);
+    assert_eq!(waiting.end().stdout, "ran\n");
+}
+
+#[test]
+fn server_without_jobs_serves_only_an_interval() {
+    let server = Server::start_over_with("memory:", &["--format-version", "5"]);
+    let start = |()| run(&mut once(&server, &["--every", "1d"], "exit 3")).code;
+    assert_eq!([(); 2].map(start), [3, 0]);
+    assert_eq!(server.json(&["why", "report"])["last_run"]["run"]["exit_status"], 3);
+    for mut command in [once(&server, &RARELY, "true"), server.tenure(["jobs"])] {
+        let done = run(&mut command);
+        assert!(done.code == 64 && done.stderr.contains("format version 6"), "{}", done.stderr);
+    }
+}

@@ -1,0 +1,56 @@
+//! Scheduled jobs for programs without async.
+
+use std::time::Duration;
+
+use tenure_core::Note;
+
+use super::wait_for;
+use crate::{Grant, IntoText, RunError, Turn};
+
+/// A start of a scheduled job; see [`crate::Once`].
+#[must_use = "nothing runs before `try_run`"]
+#[derive(Debug, Clone)]
+pub struct Once<'a> {
+    pub(super) inner: crate::Once<'a>,
+}
+
+impl Once<'_> {
+    /// See [`crate::Once::note`].
+    pub fn note(self, text: impl IntoText<Note>) -> Self {
+        Once { inner: self.inner.note(text) }
+    }
+
+    /// See [`crate::Once::time_zone`].
+    pub fn time_zone(self, name: &str) -> Self {
+        Once { inner: self.inner.time_zone(name) }
+    }
+
+    /// See [`crate::Once::retries`].
+    pub fn retries(self, count: u32) -> Self {
+        Once { inner: self.inner.retries(count) }
+    }
+
+    /// See [`crate::Once::hung_after`].
+    pub fn hung_after(self, span: Duration) -> Self {
+        Once { inner: self.inner.hung_after(span) }
+    }
+
+    /// See [`crate::Once::rerun`].
+    pub fn rerun(self) -> Self {
+        Once { inner: self.inner.rerun() }
+    }
+
+    /// See [`crate::Once::ttl`].
+    pub fn ttl(self, ttl: Duration) -> Self {
+        Once { inner: self.inner.ttl(ttl) }
+    }
+
+    /// Runs `work` if the job is due, and records an error as a failure. Long work should call [`Grant::stop_notice`]
+    /// now and then.
+    pub fn try_run<T, E>(
+        self,
+        work: impl FnOnce(&Grant) -> Result<T, E>,
+    ) -> Result<Turn<Result<T, E>>, RunError> {
+        wait_for(self.inner.try_run(async |grant| work(grant)))
+    }
+}

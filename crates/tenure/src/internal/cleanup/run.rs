@@ -1,0 +1,158 @@
+//! The end of a run of a scheduled job: its outcome is reported, and only then is its session ended.
+
+use std::sync::Arc;
+
+use tenure_api::{FinishJobRequest, JobOutcome, ReleaseRequest, RenewRequest};
+use tenure_core::{Lease, LockName, Note, RequestId, SessionHandle};
+
+use super::worker::must_repeat;
+use super::{CleanupTask, GiveUpAt, PendingSessionEnd};
+use crate::error::{LossReason, SessionEnd};
+use crate::internal::calls::{FinishJob, Release, Renew};
+use crate::internal::lease::SessionState;
+use crate::internal::retry::Backoff;
+use crate::internal::{Client, Denied, Failure};
+use crate::run_outcome::RunOutcome;
+
+/// The session of one run. Dropping it sends the report and ends the session, in the background.
+pub(crate) struct RunSession {
+    client: Arc<Client>,
+    pub(crate) state: Arc<SessionState>,
+    /// `None`: the server has no run of this session.
+    pub(crate) report: Option<Report>,
+    is_detached: bool,
+}
+
+/// The outcome of a run, for the server.
+#[derive(Clone)]
+pub(crate) struct Report {
+    pub(crate) run: RunId,
+    pub(crate) outcome: RunOutcome,
+}
+
+/// How the server knows a run.
+#[derive(Clone)]
+pub(crate) enum RunId {
+    Start {
+        name: LockName,
+        session: SessionHandle,
+        request: RequestId,
+    },
+    /// A server without jobs reads the outcome from the note of the grant.
+    Grant {
+        lease: Lease,
+        note: Note,
+    },
+}
+
+/// A [`RunSession`] that was dropped.
+pub(crate) struct PendingRunEnd {
+    session: Arc<SessionState>,
+    report: Option<Report>,
+    give_up_at: GiveUpAt,
+}
+
+impl RunSession {
+    pub(crate) fn new(client: Arc<Client>, state: Arc<SessionState>) -> Self {
+        RunSession { client, state, report: None, is_detached: false }
+    }
+
+    /// Reports nothing, and leaves the session open until the client is closed.
+    pub(crate) fn detach(mut self) {
+        self.is_detached = true;
+    }
+}
+
+impl Drop for RunSession {
+    fn drop(&mut self) {
+        if self.is_detached {
+            return;
+        }
+        let give_up_at = GiveUpAt::after(self.client.now(), self.state.lease.ttl);
+        let end =
+            PendingRunEnd { session: self.state.clone(), report: self.report.take(), give_up_at };
+        self.client.cleanup.add(CleanupTask::EndRun(Box::new(end)));
+    }
+}
+
+impl PendingRunEnd {
+    /// Makes one attempt, and returns what has to be repeated.
+    pub(super) async fn end(self: Box<Self>, client: &Client) -> Option<CleanupTask> {
+        if let Some(report) = &self.report {
+            let failure = report.send(client).await.err();
+            if must_repeat(&self.give_up_at, failure.as_ref(), client.now()) {
+                return Some(CleanupTask::EndRun(self));
+            }
+        }
+        self.session.end(SessionEnd::Closed);
+        PendingSessionEnd { session: self.session.handle, give_up_at: self.give_up_at }
+            .end(client)
+            .await
+    }
+}
+
+impl Report {
+    /// Sends it until the server answers.
+    pub(crate) async fn deliver(&self, client: &Client) -> Result<(), Failure> {
+        let mut backoff = Backoff::default();
+        loop {
+            match self.send(client).await {
+                Err(failure) if !failure.is_definitive() => {
+                    client.back_off(&mut backoff, failure.retry_after()).await;
+                }
+                answer => return answer,
+            }
+        }
+    }
+
+    async fn send(&self, client: &Client) -> Result<(), Failure> {
+        match &self.run {
+            RunId::Start { name, session, request } => {
+                let mut body = finish_request(&self.outcome);
+                (body.session, body.request_id) = (Some(*session), Some(request.clone()));
+                let answer = client.send(&FinishJob { name: name.clone(), body }).await?;
+                if answer.recorded { Ok(()) } else { Err(Denied::Lost(LossReason::Unknown).into()) }
+            }
+            RunId::Grant { lease, note } => {
+                let (lease, note) = (Some(*lease), marked_note(note, &self.outcome));
+                // After an earlier attempt has released the grant, only the release is answered as before.
+                if note.is_some()
+                    && let Err(failure) = client
+                        .send(&Renew(RenewRequest { lease, note, ..RenewRequest::default() }))
+                        .await
+                    && !failure.is_definitive()
+                {
+                    return Err(failure);
+                }
+                client
+                    .send(&Release(ReleaseRequest { lease, ..ReleaseRequest::default() }))
+                    .await
+                    .map(drop)
+            }
+        }
+    }
+}
+
+fn finish_request(outcome: &RunOutcome) -> FinishJobRequest {
+    let (outcome, exit_status, detail) = match outcome {
+        RunOutcome::Finished => (JobOutcome::Finished, None, None),
+        RunOutcome::Failed { exit_status, detail } => {
+            (JobOutcome::Failed, *exit_status, detail.as_ref())
+        }
+        RunOutcome::Stopped(why) => (JobOutcome::Stopped, None, Some(why)),
+        RunOutcome::NotBegun => (JobOutcome::NotBegun, None, None),
+    };
+    let mut request = FinishJobRequest::default();
+    (request.outcome, request.exit_status) = (Some(outcome), exit_status);
+    request.detail = detail.map(|text| Note::cleaned(text).to_string());
+    request
+}
+
+fn marked_note(note: &Note, outcome: &RunOutcome) -> Option<Note> {
+    match outcome {
+        RunOutcome::Finished => None,
+        RunOutcome::Failed { exit_status, .. } => Some(note.failed(*exit_status)),
+        RunOutcome::Stopped(why) => Some(note.stopped(why)),
+        RunOutcome::NotBegun => Some(note.stopped("not begun")),
+    }
+}
