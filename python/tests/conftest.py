@@ -28,6 +28,8 @@ KEY = "a-key-for-tests-only"
 SOON = 60.0
 _PROBLEM = b'{"type":"urn:tenure:unavailable","code":"unavailable","reason":"no_quorum","detail":"no majority"}'
 NO_QUORUM = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: %d\r\n\r\n%s" % (len(_PROBLEM), _PROBLEM)
+_NO_ROUTE = b'{"type":"urn:tenure:not_found","code":"not_found","status":404,"detail":"no such route"}'
+_NOT_FOUND = b"HTTP/1.1 404 Not Found\r\nContent-Length: %d\r\n\r\n%s" % (len(_NO_ROUTE), _NO_ROUTE)
 
 AsyncTest = Callable[[aio.Tenure], Coroutine[object, object, None]]
 
@@ -163,6 +165,8 @@ class Proxy:
         self.url = "http://{}:{}".format(*self._listener.getsockname())
         self._lost: bytes | None = None
         self._lost_requests: list[bytes] = []
+        self.missing_route: bytes | None = None
+        """A pattern for the requests that get the response of an older server."""
         self.losses = 0
         """How many answers were lost."""
         self.received = bytearray()
@@ -210,6 +214,9 @@ class Proxy:
                     continue
                 if number < self._cut_off_below:
                     client.sendall(NO_QUORUM)
+                    continue
+                if self.missing_route and re.match(self.missing_route, data):
+                    client.sendall(_NOT_FOUND)
                     continue
                 if self._lost_requests and data.startswith(self._lost_requests[0]):
                     self._lost_requests.pop()

@@ -32,7 +32,7 @@ def test_job_runs_once_per_interval(locks: tenure.Tenure, caplog: pytest.LogCapt
 
     with caplog.at_level(logging.INFO, "tenure"):
         assert [report(), report()] == ["done", None]
-    assert "the call is skipped: report cannot be acquired now" in caplog.text
+    assert "the call is skipped: report ran " in caplog.text
     # An operator permits another run.
     break_lock(locks, "report")
     assert report() == "done"

@@ -2,15 +2,21 @@
 
 import asyncio
 import contextlib
+import socket
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import pytest
 from conftest import KEY, SOON, AsyncTest, Proxy, Script, Server, await_waiters, break_lock, eventually, holders
 
 import tenure
 from tenure import aio
+
+# Its periods do not end during a test.
+LEAP_DAYS = "0 12 29 2 *"
 
 
 def throw(error: BaseException) -> None:
@@ -19,6 +25,14 @@ def throw(error: BaseException) -> None:
 
 def last_grant(locks: tenure.Tenure, name: str) -> Any:
     return locks.why(name)["history"][0]
+
+
+def job_view(locks: tenure.Tenure, name: str) -> Any:
+    return locks.call("GET", f"/v1/jobs/{locks.why(name)['name']}")
+
+
+def outcomes(locks: tenure.Tenure, name: str) -> list[str]:
+    return [run["outcome"] for run in job_view(locks, name)["runs"]]
 
 
 @pytest.mark.parametrize(
@@ -32,8 +46,12 @@ def last_grant(locks: tenure.Tenure, name: str) -> Any:
     ],
     ids=["exception", "status", "text", "success", "interrupt"],
 )
-def test_run_records_its_outcome(url: str, error: BaseException, note: str, run: dict[str, object]) -> None:
-    with tenure.Tenure(url, api_key=KEY, note="here") as locks:
+@pytest.mark.parametrize("missing", [None, b"POST /v1/jobs"], ids=["jobs", "older"])
+def test_run_records_its_outcome(
+    url: str, proxy: Proxy, missing: bytes | None, error: BaseException, note: str, run: dict[str, object]
+) -> None:
+    proxy.missing_route = missing
+    with tenure.Tenure(f"{proxy.url}?{url.partition('?')[2]}", api_key=KEY, note="here") as locks:
         with pytest.raises(type(error)) as caught:
             locks.once("job", every="1h")(throw)(error)
         assert caught.value is error
@@ -68,13 +86,93 @@ def test_long_note_is_shortened(url: str) -> None:
         assert last_grant(locks, "job")["note"] == "failed: x" + "é" * 507
 
 
-def test_failed_run_is_released_if_its_outcome_gets_no_response(proxy: Proxy) -> None:
-    proxy.lose_requests("POST /v1/renew", 100)
-    with tenure.Tenure(proxy.url, api_key=KEY) as locks:
+def test_scheduled_job_is_retried_skipped_and_rerun(start: Callable[..., Server]) -> None:
+    threads = set(threading.enumerate())
+    with tenure.Tenure(start("--durability", "memory").url, api_key=KEY) as locks:
+
+        def ttls() -> list[float]:
+            return [session["ttl"] for session in locks.call("GET", "/v1/sessions")["sessions"]]
+
+        once = locks.once("job", schedule=LEAP_DAYS, time_zone=ZoneInfo("Asia/Tokyo"), retries=2, hung_after="1h")
         with pytest.raises(KeyError):
-            locks.once("unrecorded", every="1h")(throw)(KeyError())
-        assert b"POST /v1/renew" in proxy.received
-        assert holders(locks, "unrecorded") == []
+            once(throw)(KeyError())
+        assert 600 in (once(ttls)() or [])
+        assert once(ttls)() is None
+        assert 99 in (locks.once("job", schedule=LEAP_DAYS, time_zone="Asia/Tokyo", rerun=True, ttl=99)(ttls)() or [])
+        runs = job_view(locks, "job")["runs"]
+        assert [run["kind"] for run in runs] == ["rerun", "retry", "scheduled"]
+        assert (runs[2]["detail"], runs[2]["host"]) == ("KeyError", socket.gethostname())
+        eventually(lambda: not ttls())
+        eventually(lambda: not [each for each in set(threading.enumerate()) - threads if "tenure" in each.name])
+
+
+def test_wrong_or_changed_schedule_is_reported(locks: tenure.Tenure, caplog: pytest.LogCaptureFixture) -> None:
+    with pytest.raises(ValueError, match="Europe/Bern"):
+        locks.once("job", schedule=LEAP_DAYS, time_zone="Europe/Bern")(int)()
+    with pytest.raises(TypeError, match="either every or schedule"):
+        locks.once("job", schedule=LEAP_DAYS, every="1h")
+    locks.once("job", every="1h")(int)()
+    locks.once("job", schedule=LEAP_DAYS)(int)()
+    eventually(lambda: "give all machines the same one" in caplog.text)
+
+
+def test_due_job_waits_for_its_lock_until_close(proxy: Proxy, server: Server) -> None:
+    with tenure.Tenure(server.url, api_key=KEY) as rival, rival.lock("never-free"), ThreadPoolExecutor() as pool:
+        with tenure.Tenure(proxy.url, api_key=KEY) as locks:
+            with rival.lock("soon-free"):
+                served = pool.submit(locks.once("soon-free", schedule=LEAP_DAYS)(lambda: "done"))
+                closed = pool.submit(locks.once("never-free", schedule=LEAP_DAYS)(lambda: "done"))
+                eventually(lambda: proxy.received.count(b'"continuation"') > 1)
+            assert served.result(SOON) == "done"
+        with pytest.raises(tenure.UnavailableError, match="closed"):
+            closed.result(SOON)
+
+
+def test_start_outlasts_its_session(start: Callable[..., Server]) -> None:
+    proxy = Proxy(start("--durability", "memory").url)
+    proxy.lose_requests("POST /v1/jobs/job/start", 1000)
+    with (
+        contextlib.closing(proxy),
+        ThreadPoolExecutor() as pool,
+        tenure.Tenure(proxy.url, api_key=KEY, retry=SOON) as locks,
+    ):
+        call = pool.submit(locks.once("job", every="1h")(lambda: "done"))
+        eventually(lambda: b"/start" in proxy.received)
+        locks.call("POST", "/v1/sessions/s-1/end", {"reason": "test"})
+        proxy.lose_requests("POST /v1/jobs/job/start", 1)
+        assert call.result(SOON) == "done"
+
+
+def test_cancelled_start_leaves_the_job_due(
+    work: Callable[[AsyncTest], None], locks: tenure.Tenure, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tenure._pending.Pending._accept", lambda *_: throw(asyncio.CancelledError()))
+
+    async def test(client: aio.Tenure) -> None:
+        with pytest.raises(asyncio.CancelledError):
+            await client.once("job", every="1h")(asyncio.Event().wait)()
+        eventually(lambda: outcomes(locks, "job") == [])
+
+    work(test)
+
+
+def test_broken_run_reports_its_loss(locks: tenure.Tenure, caplog: pytest.LogCaptureFixture) -> None:
+    with pytest.raises(tenure.LockLostError) as caught:
+        locks.once("job", every="1h")(break_lock)(locks, "job")
+    assert (caught.value.reason, caught.value.why) == ("broken", "test")
+    eventually(lambda: "the outcome of job is not recorded" in caplog.text)
+
+
+@pytest.mark.parametrize("verb", ["plan", "start"])
+def test_failure_is_repeated_at_a_server_without_jobs(proxy: Proxy, verb: str) -> None:
+    proxy.missing_route = rf"POST /v1/jobs/\S+/{verb}".encode()
+    proxy.lose_requests("POST /v1/renew", 4)
+    with tenure.Tenure(f"{proxy.url}?prefix=without-{verb}.", api_key=KEY, retry=SOON) as locks:
+        with pytest.raises(tenure.RequestError, match="format version 6"):
+            locks.once("job", every="1h", retries=1)(int)()
+        with pytest.raises(KeyError):
+            locks.once("job", every="1h")(throw)(KeyError())
+        assert outcomes(locks, "job") == ["failed"]
 
 
 def test_close_records_an_open_run_as_stopped(url: str, locks: tenure.Tenure) -> None:
@@ -146,8 +244,8 @@ def test_run_is_stopped_at_the_exit(run: Callable[..., Script], locks: tenure.Te
     )
     assert script.end()[0] == 0
     eventually(lambda: not holders(locks, "job"))
-    assert last_grant(locks, "job")["run"]["outcome"] == "stopped"
-    assert locks.lock("job").try_acquire() is None
+    assert outcomes(locks, "job") == ["stopped"]
+    assert locks.once("job", every="1h")(int)() is None
 
 
 def test_overdue_run_of_a_daemon_thread_keeps_its_lock_at_the_exit(
@@ -173,34 +271,19 @@ def test_overdue_run_of_a_daemon_thread_keeps_its_lock_at_the_exit(
     assert (first["ended"], first["run"]["outcome"]) == ("handed_over", "stopped")
 
 
-def test_run_has_finished_if_close_overtakes_its_release(proxy: Proxy, server: Server) -> None:
-    proxy.lose_requests("POST /v1/release", 1000)
-    with tenure.Tenure(proxy.url, api_key=KEY) as closing:
-        closing.once("unreleased", every="1h")(lambda: None)()
-    assert b"POST /v1/renew" not in proxy.received
+def test_close_waits_for_an_outcome_that_the_call_has_left(
+    proxy: Proxy, server: Server, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("tenure._jobs.ANSWER_MAX", 0.0)
+    proxy.lose_requests("POST /v1/jobs/overtaken/finish", 1000)
+    closing = tenure.Tenure(proxy.url, api_key=KEY, retry=0)
+    with pytest.raises(KeyError):
+        closing.once("overtaken", every="1h")(throw)(KeyError())
+    assert "the outcome of overtaken is not recorded yet" in caplog.text
+    proxy.lose_requests("POST /v1/jobs/overtaken/finish", 3)
+    closing.close(SOON)
     with tenure.Tenure(server.url, api_key=KEY) as locks:
-        assert last_grant(locks, "unreleased")["run"]["outcome"] == "finished"
-
-
-def test_run_has_failed_if_close_overtakes_its_outcome(proxy: Proxy, server: Server) -> None:
-    # Both `renew` and `release`.
-    proxy.lose_requests("POST /v1/re", 1000)
-    with tenure.Tenure(proxy.url, api_key=KEY) as closing:
-        with pytest.raises(KeyError):
-            closing.once("overtaken", every="1h")(throw)(KeyError())
-        proxy.lose_requests("POST /v1/release", 1000)
-    with tenure.Tenure(server.url, api_key=KEY) as locks:
-        assert last_grant(locks, "overtaken")["run"]["outcome"] == "failed"
-
-
-def test_close_ends_the_session_if_an_outcome_gets_no_response(proxy: Proxy, server: Server) -> None:
-    proxy.lose_requests("POST /v1/renew", 1000)
-    closing = tenure.Tenure(proxy.url, api_key=KEY, session_ttl="1h")
-    with closing, pytest.raises(KeyError):
-        closing.once("unmarked", every="1h")(throw)(KeyError())
-    assert b"POST /v1/renew" in proxy.received
-    with tenure.Tenure(server.url, api_key=KEY) as locks:
-        eventually(lambda: not holders(locks, "unmarked"))
+        assert outcomes(locks, "overtaken") == ["failed"]
 
 
 def test_only_the_lock_of_a_job_or_an_election_has_its_prefix(locks: tenure.Tenure) -> None:
@@ -249,8 +332,6 @@ def test_deadlock_in_a_job_is_reported(locks: tenure.Tenure, wanted_by_rival: st
 
     with pytest.raises(tenure.DeadlockError), locks.lock("outer"):
         job()
-    # The rival may wait for the next run.
-    break_lock(locks, "job")
     rival.join(SOON)
 
 

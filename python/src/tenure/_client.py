@@ -23,7 +23,7 @@ from tenure._exit import CLOSE_MAX
 from tenure._http import Request, Response
 from tenure._io import BlockingIo, result, run
 from tenure._keeper import Keeper
-from tenure._lease import Cause
+from tenure._lease import Cause, grace_for
 from tenure._program import Program
 from tenure._session import Session
 from tenure._settings import Settings
@@ -108,10 +108,28 @@ class ProcessState:
         self.keeper = Keeper(
             self.transport.over(BlockingIo()), url, options.session_ttl, self.note, options.grace, self.lock_delay > 0
         )
+        self._url, self._grace = url, options.grace
+        self._keepers = {self.keeper: None}
+        """Also those of runs, until they are closed and their sessions have ended."""
         self.owner_prefix, self.owners = secrets.token_hex(4), itertools.count(1)
         self.before_close: dict[object, Callable[[], Coroutine[None, None, None]]] = {}
         """What has to be stored before the client closes."""
         _exit.register(self)
+
+    def keeper_for_run(self, planned_ttl: float, chosen_ttl: float | None) -> Keeper:
+        """A keeper that closes with the client, unless the caller closes it before."""
+        # A start has no lock delay, so the work gets that time to stop as part of its grace.
+        grace = grace_for(chosen_ttl or planned_ttl, None) if self._grace is None else self._grace
+        grace += self.lock_delay
+        ttl = chosen_ttl or max(planned_ttl, 2 * grace)
+        keeper = Keeper(self.transport.over(BlockingIo()), self._url, ttl, self.note, grace, False)
+        self._keepers[keeper] = None
+        keeper.has_closed.listen(partial(self._keepers.pop, keeper, None))
+        return keeper
+
+    def live_sessions(self) -> list[Session]:
+        """That of the locks, and those of runs."""
+        return [session for keeper in list(self._keepers) if (session := keeper.live_session())]
 
     def store(self) -> None:
         """Stores the positions of consumers."""
@@ -120,10 +138,15 @@ class ProcessState:
                 run(store())
 
     def close(self) -> Latch[None]:
-        """Ends the session after its work, without blocking. The latch is done when the server has answered."""
+        """Ends the sessions after their work, without blocking. The latch is done when the server has answered."""
         is_closed: Latch[None] = Latch()
+        # First, so that no further run begins.
+        self.keeper.is_closed = True
+        ends = [keeper.close() for keeper in list(self._keepers)]
 
         def close_connections() -> None:
+            if not all(end.is_done() for end in ends):
+                return
             self.transport.close()
             if self.loops:
                 self.loops.close()
@@ -132,7 +155,8 @@ class ProcessState:
             else:
                 is_closed.set(None)
 
-        self.keeper.close().listen(close_connections)
+        for end in ends:
+            end.listen(close_connections)
         return is_closed
 
     def close_at_exit(self) -> Callable[[float], object]:
@@ -145,7 +169,8 @@ class ProcessState:
 
         self.close_deadline = math.inf
         self.store()
-        self.keeper.end_at_exit(is_in_use)
+        for keeper in list(self._keepers):
+            keeper.end_at_exit(is_in_use)
         return self.close().wait
 
 
@@ -255,8 +280,8 @@ class Client:
         if state := self._states.existing():
             state.close_deadline = until = math.inf if seconds is None else now() + seconds
             state.store()
-            is_closed, session = state.close(), state.keeper.live_session()
-            if session is None or _closing.drain(session, closer, until):
+            is_closed = state.close()
+            if _closing.drain(state.live_sessions(), closer, until):
                 is_closed.wait(min(CLOSE_MAX, until - now()))
 
 

@@ -1,4 +1,4 @@
-"""Tells the work of a session to stop, and waits for it. No lock is released under work that can still run."""
+"""Tells the work of a client to stop, and waits for it. No lock is released under work that can still run."""
 
 import logging
 from collections.abc import Callable
@@ -48,8 +48,15 @@ class Closer:
         return scope.id in self.scope.lineage and any(entry.block for entry in entries)
 
 
-def drain(session: Session, closer: Closer, until: float) -> bool:
-    """Waits for the work. False: some still runs, and the keeper ends the session after it."""
+def drain(sessions: list[Session], closer: Closer, until: float) -> bool:
+    """Waits for the work. False: some still runs, and the keeper ends its session after it."""
+    for session in sessions:
+        _stop_work(session, closer, until)
+    busy = [session for session in sessions if not _wait_for_work(session, closer, until)]
+    return not busy
+
+
+def _stop_work(session: Session, closer: Closer, until: float) -> None:
     own = [ticket for ticket in session.work() if _has_only(ticket, closer.releases)]
     for ticket in own:
         ticket.lose(Cause("closed"))
@@ -60,8 +67,14 @@ def drain(session: Session, closer: Closer, until: float) -> bool:
     for ticket in own:
         session.release_later(ticket)
 
+
+def _wait_for_work(session: Session, closer: Closer, until: float) -> bool:
     suspended = set(filter(closer.suspends, session.work()))
-    if not _wait(session, lambda: suspended.issuperset(session.work()) or not session.is_renewed, until):
+
+    def is_done() -> bool:
+        return (suspended.issuperset(session.work()) and not session.unreported()) or not session.is_renewed
+
+    if not _wait(session, is_done, until):
         _give_up(session)
     elif session.work():
         _wait(session, lambda: not session.releases, min(until, now() + CLOSE_MAX))
@@ -99,5 +112,7 @@ def _give_up(session: Session) -> None:
     for ticket in work:
         ticket.lose(Cause("closed"))
     session.keeper_wakeup.set()
-    names = ", ".join(ticket.name for ticket in work)
-    log.warning("the client is closed while work still runs, so these locks are left to expire: %s", names)
+    if names := ", ".join(ticket.name for ticket in work):
+        log.warning("the client is closed while work still runs, so these locks are left to expire: %s", names)
+    if names := ", ".join(ticket.name for ticket in session.unreported()):
+        log.warning("the client is closed before the outcome of these jobs is recorded: %s", names)

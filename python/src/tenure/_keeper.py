@@ -67,6 +67,8 @@ class Keeper:
         self._opening = _Opening()
         self._last: Session | None = None
         self.is_closed = False
+        self.has_closed: Latch[None] = Latch()
+        """Done when `close` has ended the session."""
 
     def open_session(self) -> Session | None:
         """The session, if there is no need to wait for it."""
@@ -107,7 +109,8 @@ class Keeper:
         elif not (opening.has_thread or opening.claims):
             opening.is_over.set(None)
         opening.is_over.listen(self._transport.close)
-        return opening.is_over
+        opening.is_over.listen(partial(self.has_closed.set, None))
+        return self.has_closed
 
     def end_at_exit(self, is_in_use: Callable[[Ticket], bool]) -> None:
         """The program ends, so it loses no lock. What other threads still use stays held until they have stopped."""
@@ -116,6 +119,8 @@ class Keeper:
             for ticket in list(session.tickets):
                 for entry in list(ticket.entries):
                     entry.silence()
+                if ticket.run and ticket.run.entry:
+                    ticket.run.outcome = _runs.CLOSED
                 if ticket.lease and ticket not in session.releases and is_in_use(ticket):
                     ticket.is_handed_over = ticket.outlasts_session = True
             session.begin_closing()
@@ -216,6 +221,11 @@ class Keeper:
         if session.end.result().reason == "closed":
             self._end(session)
         for ticket in list(session.tickets):
+            if ticket.run:
+                fields = session.end.result()._asdict()
+                _runs.give_up(
+                    ticket, ticket.run, RequestError("its session has ended", code="session_ended", fields=fields)
+                )
             session.forget(ticket)
         is_written: Latch[None] = Latch()
         session.reporter.call(partial(is_written.set, None))
@@ -229,55 +239,60 @@ class Keeper:
         """
         while (ticket := session.next_release()) and not (session.is_drained() or session.is_over()) and now() < until:
             try:
-                if session.is_closing:
-                    self._record_open_run(ticket, until)
                 self._release(ticket, min(_timeout(session), max(until - now(), session.ttl / 10)))
-            except TenureError as error:
-                if not isinstance(error, RequestError) or error.code in _TEMPORARY:
-                    return False
+            except TenureError:
+                return False
             session.forget(ticket)
         return True
 
     def _end(self, session: Session) -> None:
-        until = now() + CLOSE_MAX / 2
-        for ticket in list(session.tickets):
-            self._record_open_run(ticket, until)
-        session.wait_for_callbacks(until)
+        session.wait_for_callbacks(now() + CLOSE_MAX / 2)
         # If a step fails, the locks expire with the session.
         with contextlib.suppress(TenureError):
             for ticket in list(session.tickets):
-                # After a hand-over, the server would no longer show the lock as that of a job.
+                # After a hand-over, a server without jobs would no longer show the lock as that of a job.
                 if ticket.outlasts_session and ticket.reserved_until < now() + 2 * CLOSE_MAX:
                     self._outlast(ticket)
-                elif self._has_lock_delay and ticket.lease and not ticket.outlasts_session:
+                elif ticket.run:
+                    self._release(ticket, CLOSE_MAX)
+                elif self._has_lock_delay and ticket.lease:
                     # The end of the session would start the delay.
                     with contextlib.suppress(RequestError):
                         self._release(ticket, CLOSE_MAX)
-            self._post(f"/v1/sessions/{session.id}/end", {"session": session.secret}, CLOSE_MAX)
+            self._post(CLOSE_MAX, f"/v1/sessions/{session.id}/end", {"session": session.secret})
 
     def _release(self, ticket: Ticket, timeout: float) -> None:
-        self._post(*ticket.release_request(), timeout, "revision" if ticket.undo else "released")
-
-    def _record_open_run(self, ticket: Ticket, until: float) -> None:
-        """After a release or the end of the session, the server would show it as finished."""
-        if (outcome := ticket.outcome) and ticket.lease and (left := until - now()) > 0:
-            with contextlib.suppress(TenureError):
-                self._post("/v1/renew", _runs.renewal(ticket, outcome), min(left, CLOSE_MAX))
+        """Raises an error only if another attempt can succeed."""
+        try:
+            if ticket.run:
+                _runs.report(ticket, ticket.run, partial(self._post, timeout))
+                ticket.run.answer.set(None)
+            else:
+                self._post(timeout, *ticket.release_request(), "revision" if ticket.undo else "released")
+        except RequestError as error:
+            if error.code in _TEMPORARY:
+                raise
+            if ticket.run:
+                _runs.give_up(ticket, ticket.run, error)
 
     def _outlast(self, ticket: Ticket) -> None:
         """Moves a grant out of the session, for as long as the program waits for the end of that."""
         body = {"lease": ticket.lease, "ttl": CLOSE_MAX, "request_id": secrets.token_hex(16)}
         try:
-            self._post(f"/v1/locks/{quote(ticket.names[0], safe='')}/hand_over", body, CLOSE_MAX, "lease")
+            if ticket.run:
+                _runs.mark(ticket, ticket.run, partial(self._post, CLOSE_MAX))
+                ticket.run.answer.set(None)
+            self._post(CLOSE_MAX, f"/v1/locks/{quote(ticket.names[0], safe='')}/hand_over", body, "lease")
         except RequestError as error:
             # Its thread has released it meanwhile.
             if error.code != "lost":
                 raise
 
-    def _post(self, path: str, body: Mapping[str, Any], timeout: float, expects: str | None = None) -> None:
+    def _post(self, timeout: float, path: str, body: Mapping[str, Any], expects: str | None = None) -> Any:
         # In time for two silent servers.
         delay = min(timeout / 4, HEDGE_DELAY)
-        run(self._transport.send_now(Request("POST", path, encode(body), hedge_delay=delay, expects=expects), timeout))
+        request = Request("POST", path, encode(body), hedge_delay=delay, expects=expects)
+        return run(self._transport.send_now(request, timeout)).json()
 
     def _watch_clock(self, session: Session) -> None:
         sessions = _sessions.get()

@@ -3,9 +3,10 @@
 Each request has one ID. It is repeated under it until it is answered, and cancelled by it if the caller stops waiting.
 """
 
+from dataclasses import replace
 from typing import Any
 
-from tenure import _arguments, _owners, _problems, _runs
+from tenure import _arguments, _jobs, _owners, _problems
 from tenure._client import NEW_SESSIONS_MAX, Client, new_request_id
 from tenure._clock import now
 from tenure._http import Request
@@ -13,6 +14,7 @@ from tenure._lease import Cause
 from tenure._pending import Pending, delay_after, tokens_of, unavailable
 from tenure._retry import HELD_MIN, Waiting
 from tenure._route import HEDGE_DELAY
+from tenure._runs import Run
 from tenure._session import Session
 from tenure._signals import raise_if_from_handler
 from tenure._ticket import Entry, Ticket, read_handle, write_handle
@@ -41,7 +43,12 @@ async def acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
 
     After any exception the caller abandons the entry.
     """
-    if not (wanted.reentrant and _reenter(client, wanted, entry)):
+    if wanted.job:
+        if not await _jobs.start(client, wanted, wanted.job, entry):
+            await _acquire(client, replace(wanted, job=None), entry)
+        if run := entry.ticket.run:
+            run.begin(entry)
+    elif not (wanted.reentrant and _reenter(client, wanted, entry)):
         await _acquire(client, wanted, entry)
     outer = entry.scope.innermost() if entry.scope.entries else None
     if outer and outer.ticket.session.process is entry.ticket.session.process:
@@ -67,7 +74,7 @@ def _reenter(client: Client, wanted: Wanted, entry: Entry) -> bool:
         # The outer one can end on another thread.
         if outer.is_open():
             return True
-        _detach(entry)
+        entry.detach()
     return False
 
 
@@ -89,7 +96,7 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
         ticket = Ticket(client, state.keeper.open_session() or await _session(client, waiting), names, entry)
         ticket.wanted, ticket.owner, began = ownership.wanted, ownership.owner, ticket.since
         if ownership.wanted.owner_prefix == "once-":
-            ticket.outcome, ticket.reserved_until = "stopped, client closed", began + 0.99 * wanted.at_least
+            ticket.run, ticket.reserved_until = Run(), began + 0.99 * wanted.at_least
         try:
             await _request(ticket, fields, waiting)
             if ticket.session.is_closing:
@@ -102,7 +109,7 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
             if not _begins_anew(ticket.session, error, waiting):
                 raise _explained(ticket, wanted, error, waiting) from None
             failure = error
-        _detach(entry)
+        entry.detach()
         restarts = restarts + 1 if now() - began < HELD_MIN or waiting.left(now()) == 0 else 0
         if restarts > NEW_SESSIONS_MAX:
             raise failure
@@ -118,14 +125,6 @@ def _release_lost(new: Ticket) -> None:
         )
         if is_own and not set(old.names).isdisjoint(new.names):
             new.session.release_later(old)
-
-
-def _detach(entry: Entry) -> None:
-    """Gives up the ticket of an entry that gets another one."""
-    ticket = entry.ticket
-    ticket.entries.pop(entry, None)
-    if not ticket.is_needed():
-        ticket.session.release_later(ticket)
 
 
 async def _session(client: Client, waiting: Waiting) -> Session:
@@ -213,13 +212,13 @@ async def give_back(entry: Entry, raised: BaseException | None = None) -> LockLo
 
     `raised`: the exception that has ended its block.
     """
+    if run := entry.ticket.run:
+        return await _jobs.finish(entry, run, raised)
     ticket, loss = entry.ticket, entry.loss_before_end()
     if ticket.entries:
         return loss
     request = Request("POST", "/v1/release", f'{{"lease":{quoted(ticket.lease)}}}'.encode(), None, HEDGE_DELAY)
     try:
-        if ticket.outcome:
-            await _runs.record_end(ticket, raised, loss)
         if not loss:
             transport = ticket.client.transport()
             request.expects, request.deadline = "released", now() + ANSWER_MAX

@@ -2,16 +2,19 @@
 
 Nested blocks have one owner, so that the server sees who waits for whom. Others exclude each other. But the prefix of a
 candidate or a job applies to one lock only. Where it makes two owners differ, `under` links their requests instead.
+So it does for a run that has its own session.
 """
 
 from dataclasses import replace
 from typing import NamedTuple
 
+from tenure import _problems
 from tenure._client import Client
 from tenure._scope import Scope
 from tenure._ticket import Entry
 from tenure._transport import quoted
 from tenure._wanted import Wanted
+from tenure.errors import RequestError
 
 
 class Ownership(NamedTuple):
@@ -45,15 +48,21 @@ def choose(client: Client, entry: Entry, wanted: Wanted) -> Ownership:
 
 
 def _linked(client: Client, scope: Scope, wanted: Wanted, owner: str) -> Ownership:
-    """A nested request is under the innermost grant with another prefix."""
+    """A nested request is under the innermost grant with another prefix or session."""
     under = None
     # A copy, because an entry can end on another thread.
     for outer in reversed(list(scope.entries if wanted.owner_prefix else scope.prefixed)):
         held = outer.ticket.wanted
-        is_other = held and held.owner_prefix != wanted.owner_prefix and outer.ticket.client is client
-        if not (held and is_other and scope.encloses(outer) and outer.valid_for()):
+        if not (held and outer.ticket.client is client and scope.encloses(outer)):
             continue
-        if not set(held.names).isdisjoint(wanted.names):
+        has_other_session, common = held.job or wanted.job, set(held.names).intersection(wanted.names)
+        if has_other_session and common:
+            # The server would let the caller wait for itself.
+            rejection = RequestError("", code="already_held")
+            raise _problems.already_held(min(common), client.is_async, wanted.reentrant, rejection)
+        if not ((has_other_session or held.owner_prefix != wanted.owner_prefix) and outer.valid_for()):
+            continue
+        if common:
             # Only the same owner gets `already_held`.
             return Ownership(replace(wanted, owner_prefix=held.owner_prefix), outer.ticket.owner)
         under = under or outer.ticket.lease

@@ -1,5 +1,6 @@
 """Repeats a request for locks under one ID, until it is granted or rejected."""
 
+import logging
 import math
 from collections.abc import Mapping
 from typing import Any
@@ -52,12 +53,29 @@ class Pending:
 
     async def send_alone(self, path: str, wait: float) -> None:
         """Uses requests of its own, which the server holds back while it waits."""
+        await self._accept(*await self._repeat_alone(path, wait, "lease"))
+
+    async def start_job(self, path: str) -> Mapping[str, Any]:
+        """Returns the response to a start. The ticket gets its grant, if it has one."""
+        try:
+            self._waiters.add(self._mailbox)
+            answer, sent = await self._repeat_alone(path, 0.0, "started")
+            if warning := answer.get("warning"):
+                self._ticket.session.reporter.log(logging.WARNING, "%s", warning)
+            if answer["started"]:
+                await self._accept(answer["grant"], sent)
+            return answer
+        finally:
+            self._waiters.remove(self._mailbox)
+
+    async def _repeat_alone(self, path: str, wait: float, expects: str) -> tuple[Mapping[str, Any], float]:
+        """Returns the successful response, and when its request was sent."""
         ticket, transport, hold = self._ticket, self._transport, min(wait, HOLD_MAX)
         times = f',"wait":{wait},"hold":{hold}' if wait else ""
         data = f'{{{self._fields},"session":{quoted(ticket.session.secret)}{times}}}'.encode()
-        while not ticket.tokens:
+        while True:
             request = Request(
-                "POST", path, data, None, HEDGE_DELAY, hold, expects="lease", deadline=self._waiting.deadline
+                "POST", path, data, None, HEDGE_DELAY, hold, expects=expects, deadline=self._waiting.deadline
             )
             if hold:
                 request.check_interval_min = self._waiters.count() / CHECKS_PER_SECOND_MAX
@@ -74,7 +92,8 @@ class Pending:
                     pause = self._delay_after(error)
                 await self._sleep_until(now() + pause)
             else:
-                await self._accept(response.json(), sent)
+                ticket.may_exist |= request.is_duplicated
+                return response.json(), sent
 
     async def _wait_in_session(self) -> None:
         """Returns without a grant if a server turns out to be an older one."""

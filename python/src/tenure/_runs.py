@@ -1,48 +1,111 @@
-"""Records how the run of a scheduled job has ended. A release alone means that it has finished."""
+"""How the run of a scheduled job has ended. The keeper of its session reports that until a server responds."""
 
 import logging
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from tenure._arguments import NOTE_BYTES_MAX
-from tenure._http import Request
-from tenure._route import HEDGE_DELAY
-from tenure._signals import raise_if_from_handler
-from tenure._ticket import Ticket
-from tenure._transport import encode
-from tenure.errors import LockLostError, TenureError
+from tenure._lease import Cause
+from tenure._sync import Latch
+from tenure.errors import LockLostError, RequestError
 
-log = logging.getLogger("tenure")
+if TYPE_CHECKING:
+    from tenure._ticket import Entry, Ticket
+
+# The limits of the server.
+DETAIL_BYTES_MAX = 120
+EXIT_STATUS_MAX = 255
+
+Post = Callable[[str, Mapping[str, Any], str], Any]
+"""Sends a body to a path once, and returns the JSON of a response that has the named field."""
 
 
-async def record_end(ticket: Ticket, error: BaseException | None, loss: LockLostError | None) -> None:
-    """Records the outcome of a run whose function has ended. Makes one attempt."""
+class Outcome(NamedTuple):
+    """The fields of a `finish`."""
+
+    outcome: Literal["finished", "failed", "stopped", "not_begun"]
+    detail: str | None = None
+    exit_status: int | None = None
+
+    def before(self, note: str) -> str:
+        """The note by which a renewal reports that the run has not finished."""
+        if self.outcome == "failed":
+            mark = f"failed, exit status {self.exit_status}" if self.exit_status else "failed"
+        else:
+            mark = f"stopped, {self.detail or 'cancelled'}"
+        return _shortened(f"{mark}: {note}", NOTE_BYTES_MAX)
+
+
+FINISHED, NOT_BEGUN = Outcome("finished"), Outcome("not_begun")
+CANCELLED, CLOSED = Outcome("stopped", "cancelled"), Outcome("stopped", "client closed")
+
+
+class Run:
+    """The part of a ticket that belongs to a job."""
+
+    def __init__(self, path: str | None = None) -> None:
+        self.path = path
+        """That of the job. `None` at a server without jobs, where a run is a lock with a delay."""
+        self.entry: Entry | None = None
+        """That of the function, while it runs."""
+        self.outcome = NOT_BEGUN
+        """What is reported if the ticket ends now."""
+        self.answer: Latch[Cause | None] = Latch()
+        """Done when the report is over, with the loss that has prevented it."""
+        self.session_end: Latch[None] | None = None
+        """Of a session that it has to itself."""
+
+    def begin(self, entry: "Entry") -> None:
+        """From now on the run counts."""
+        self.entry, self.outcome = entry, CANCELLED
+
+
+def outcome_of(error: BaseException | None, loss: LockLostError | None) -> Outcome:
+    """The outcome of a function that has ended. The text of an exception is left out, because it can hold secrets."""
     if loss and loss.reason == "closed":
-        # The keeper records it.
+        return CLOSED
+    if error is None or (isinstance(error, SystemExit) and error.code in (None, 0)):
+        return FINISHED
+    if isinstance(error, SystemExit) and isinstance(error.code, int) and 0 < error.code <= EXIT_STATUS_MAX:
+        return Outcome("failed", exit_status=int(error.code))
+    if isinstance(error, SystemExit) or (isinstance(error, Exception) and not loss):
+        return Outcome("failed", _shortened(type(error).__name__, DETAIL_BYTES_MAX))
+    return CANCELLED
+
+
+def report(ticket: "Ticket", run: Run, post: Post) -> None:
+    """Makes one attempt to record the outcome and free the lock."""
+    if not run.path:
+        # A release alone means that the run has finished.
+        mark(ticket, run, post)
+        post(*ticket.release_request(), "released")
         return
-    # After any other loss the server has recorded the end, or the grant belongs to another process.
-    may_be_held = not loss or loss.reason == "unreachable"
-    outcome = _outcome(error, is_lost=loss is not None) if error is not None and may_be_held else None
-    ticket.outcome = outcome
-    if not outcome:
-        return
-    request = Request("POST", "/v1/renew", encode(renewal(ticket, outcome)), None, HEDGE_DELAY)
-    try:
-        await ticket.client.transport().send(request)
-        ticket.outcome = None
-    except TenureError as failure:
-        raise_if_from_handler(failure)
-        log.warning("the run of %s may not be recorded as %s: %s", ticket.name, outcome, failure)
+    fields = {name: value for name, value in run.outcome._asdict().items() if value is not None}
+    body = {"session": ticket.session.secret, "request_id": ticket.request_id, **fields}
+    if not post(f"{run.path}/finish", body, "recorded")["recorded"] and ticket.lease:
+        # Its rejection has the reason for the loss.
+        post("/v1/renew", {"lease": ticket.lease}, "valid_for")
+        raise RequestError("the run had lost its lock", code="lost")
 
 
-def renewal(ticket: Ticket, outcome: str) -> dict[str, str]:
-    """The body of the request that puts the outcome before the note."""
-    note = f"{outcome}: {ticket.client.state().note}".encode()[:NOTE_BYTES_MAX].decode(errors="ignore")
-    return {"lease": ticket.lease, "note": note}
+def mark(ticket: "Ticket", run: Run, post: Post) -> None:
+    """Records the outcome of a run that has not finished, and keeps its lock."""
+    if ticket.lease and run.outcome != FINISHED:
+        post("/v1/renew", {"lease": ticket.lease, "note": run.outcome.before(ticket.client.state().note)}, "valid_for")
 
 
-def _outcome(error: BaseException, is_lost: bool) -> str | None:
-    """`None`: the run has finished."""
-    if isinstance(error, SystemExit):
-        if error.code in (None, 0):
-            return None
-        return f"failed, exit status {error.code:d}" if isinstance(error.code, int) and error.code > 0 else "failed"
-    return "failed" if isinstance(error, Exception) and not is_lost else "stopped, cancelled"
+def give_up(ticket: "Ticket", run: Run, error: RequestError) -> None:
+    """Ends a report that cannot succeed."""
+    loss = Cause.of(error.fields) if error.code in ("lost", "session_ended") else None
+    if loss and error.code == "session_ended":
+        loss = loss._replace(reason="session_ended")
+    if loss and loss.reason in ("released", "unknown") and not run.path:
+        # An earlier attempt may have released it.
+        loss = None
+    elif ticket.lease and not run.answer.is_done():
+        ticket.session.reporter.log(logging.WARNING, "the outcome of %s is not recorded: %s", ticket.name, str(error))
+    run.answer.set(loss)
+
+
+def _shortened(text: str, bytes_max: int) -> str:
+    return text.encode()[:bytes_max].decode(errors="ignore")

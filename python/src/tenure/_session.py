@@ -73,6 +73,10 @@ class Session(Lease):
     def begin_closing(self) -> None:
         """Ends the waiting calls, and lets the keeper end the session after its work."""
         self.is_closing = True
+        for ticket in list(self.tickets):
+            # Its caller will not begin, and may be the one that waits for `close`.
+            if ticket.run and not ticket.tokens:
+                self.release_later(ticket)
         self.waiters.interrupt_all()
         self.keeper_wakeup.set()
 
@@ -81,9 +85,13 @@ class Session(Lease):
         grants = dict.fromkeys(self._granted.copy().values())
         return [grant for grant in grants if isinstance(grant, Ticket) and grant not in self.releases]
 
+    def unreported(self) -> list[Ticket]:
+        """The runs that have ended, and whose outcome the end of the session would lose."""
+        return [ticket for ticket in first_keys(self.releases) if ticket.run]
+
     def is_drained(self) -> bool:
-        """Whether it is closing, and no work is left."""
-        return self.is_closing and not self.work()
+        """Whether it is closing, and no work or run is left."""
+        return self.is_closing and not self.work() and not any(ticket.run for ticket in list(self.tickets))
 
     def wait_for_callbacks(self, until: float) -> None:
         """Waits for the `closing_callbacks`."""

@@ -21,6 +21,7 @@ from tenure._callbacks import Callback, call_in_background
 from tenure._clock import now
 from tenure._lease import STOPPING_MAX, Cause, GrantState, Recall
 from tenure._problems import lost
+from tenure._runs import Run
 from tenure._scope import Scope, runner
 from tenure._stop import Stop
 from tenure._sync import Latch
@@ -51,8 +52,7 @@ class Ticket(GrantState):
         self.may_exist = False
         """Whether the server may have the request, although the last attempt was rejected."""
         self.lease = ""
-        self.outcome: str | None = None
-        """That of a run if the client is closed now. `None` if there is nothing to record."""
+        self.run: Run | None = None
         self.reserved_until = 0.0
         """Before this time no other client gets the lock of a run, even if it is released."""
         self.undo: tuple[str, Mapping[str, Any]] | None = None
@@ -213,6 +213,13 @@ class Entry:
             ticket.session.release_later(ticket)
         if self.block:
             self.block.end()
+
+    def detach(self) -> None:
+        """Gives up its ticket, before it gets another one."""
+        ticket = self.ticket
+        ticket.entries.pop(self, None)
+        if not ticket.is_needed():
+            ticket.session.release_later(ticket)
 
     def silence(self) -> None:
         """Removes its callbacks."""

@@ -12,6 +12,29 @@ NAMES_MAX = 256
 
 
 @dataclass(frozen=True, slots=True)
+class Job:
+    """The arguments of `once`. Durations are seconds."""
+
+    every: float | None
+    schedule: str | None
+    time_zone: str | None
+    retries: int
+    hung_after: float | None
+    rerun: bool
+    ttl: float | None
+
+    def timing(self) -> dict[str, object]:
+        """The fields of a plan."""
+        fields = {"every": self.every, "schedule": self.schedule, "time_zone": self.time_zone}
+        return {name: value for name, value in fields.items() if value is not None}
+
+    def options(self) -> dict[str, object]:
+        """The further fields of a start."""
+        fields = {"retries": self.retries, "hung_after": self.hung_after, "rerun": self.rerun}
+        return {name: value for name, value in fields.items() if value}
+
+
+@dataclass(frozen=True, slots=True)
 class Wanted:
     """What is asked for. Durations are seconds."""
 
@@ -30,6 +53,8 @@ class Wanted:
     """Tells the server that it stands in an election, so that a long wait is normal, or is a run of a job."""
     is_template: bool = True
     """Whether a decorator replaces fields in the names by arguments."""
+    job: Job | None = None
+    """Set if it is sent as the start of a job."""
 
     def label(self) -> str:
         """The locks, for messages."""
@@ -102,8 +127,34 @@ def checked_names(names: tuple[object, ...]) -> tuple[str, ...]:
     return converted
 
 
-def once(name: object, every: object, template: object) -> Wanted:
-    """The lock of a job that runs once per interval. The next run is possible after nine tenths of it, so that the
-    jitter of a timer does not skip one."""
-    wanted = checked((name,), wait=0.0, at_least=0.9 * _arguments.seconds(every, "every"), template=template)
-    return replace(wanted, owner_prefix="once-")
+def once(
+    name: object,
+    *,
+    every: object,
+    schedule: object,
+    time_zone: object,
+    retries: object,
+    hung_after: object,
+    rerun: object,
+    ttl: object,
+    template: object,
+) -> Wanted:
+    """A job. At a server without jobs it is a lock with a delay of nine tenths of the interval, so that the jitter of
+    a timer does not skip a run."""
+    if (every is None) == (schedule is None):
+        raise TypeError("once() needs either every or schedule")
+    if schedule is None and time_zone is not None:
+        raise _arguments.invalid("time_zone needs a schedule")
+    # A `ZoneInfo` has its name in `key`.
+    zone = getattr(time_zone, "key", None) or time_zone
+    job = Job(
+        None if every is None else _arguments.seconds(every, "every"),
+        None if schedule is None else _arguments.string(schedule, "schedule"),
+        None if zone is None else _arguments.string(zone, "time_zone"),
+        _arguments.count(retries, "retries", least=0),
+        None if hung_after is None else _arguments.seconds(hung_after, "hung_after", least=0.001),
+        bool(rerun),
+        None if ttl is None else _arguments.ttl(ttl, "ttl"),
+    )
+    wanted = checked((name,), wait=0.0, at_least=0.9 * (job.every or 0.0), template=template)
+    return replace(wanted, owner_prefix="once-", job=job)

@@ -31,6 +31,7 @@ from tenure.errors import LockLostError, TenureError
 
 if TYPE_CHECKING:
     from types import CoroutineType
+    from zoneinfo import ZoneInfo
 
     from typing_extensions import Self
 
@@ -453,13 +454,29 @@ class Tenure:
         """The same lock for code that calls `acquire` and `release` on one object. The arguments are as for `lock`."""
         return Mutex(self._client, _wanted.checked((name,), wait=wait, at_most=at_most, reentrant=reentrant, note=note))
 
-    def once(self, name: Name, *, every: Duration, template: bool = True) -> _Skipping:
-        """A decorator: of all programs, one runs the function once per `every`. The others get `None`.
+    def once(
+        self,
+        name: Name,
+        *,
+        every: Duration | None = None,
+        schedule: str | None = None,
+        time_zone: str | ZoneInfo | None = None,
+        retries: int = 0,
+        hung_after: Duration | None = None,
+        rerun: bool = False,
+        ttl: Duration | None = None,
+        template: bool = True,
+    ) -> _Skipping:
+        """A decorator: of all programs, one runs the function in each period. The others get `None`.
 
-        The next run can begin after 90 % of `every`, because cron may start early. A run that fails or dies counts:
-        `tenure break NAME --any --reason TEXT` permits another one. `template` is as for `lock`.
+        `schedule`: a cron expression, in `time_zone` or UTC. Or `every`: the next run can begin after 90 % of it.
+        `retries`: how often later calls repeat a run without success in its period. `hung_after`: when a run is
+        reported as hung. `rerun`: it runs even if it is not due. `ttl`: how long the lock outlasts a crash, by default
+        up to 10 minutes. `template` is as for `lock`.
         """
-        return Lock(self._client, _wanted.once(name, every, template)).skip_if_held
+        options = {"retries": retries, "hung_after": hung_after, "rerun": rerun, "ttl": ttl, "template": template}
+        wanted = _wanted.once(name, every=every, schedule=schedule, time_zone=time_zone, **options)
+        return Lock(self._client, wanted).skip_if_held
 
     def election(self, name: Name) -> Election:
         """An election: one program at a time is the leader."""
