@@ -19,14 +19,19 @@ const (
 	keyRetriesMax = 5
 )
 
+// A claim is what a caller asks for, and inside which grants.
+type claim struct {
+	terms
+	client *Client
+	caller context.Context
+	outers []*holding
+	under  string // the lease of the innermost outer grant, for the detection of deadlocks
+}
+
 // An acquisition is one call of [Client.Lock]. Its caller only waits: the sender of its name and the news of the
 // session pass results to settleLocked, which decides what follows.
 type acquisition struct {
-	terms
-	client         *Client
-	caller         context.Context
-	outers         []*holding
-	under          string // the lease of the innermost outer grant, for the detection of deadlocks
+	claim
 	number         uint64 // in the order of the calls
 	start, waitEnd time.Time
 
@@ -62,12 +67,12 @@ type result struct {
 
 func (c *Client) acquire(ctx context.Context, names []string, options []LockOption) (*holding, error) {
 	a := &acquisition{
-		terms:  newTerms(names, c.note, options),
-		client: c,
-		caller: ctx,
-		outers: holdingsOf(ctx),
-		start:  time.Now(),
-		done:   make(chan struct{}),
+		claim: claim{terms: newTerms(names, c.note, options), client: c, caller: ctx, outers: holdingsOf(ctx)},
+		start: time.Now(),
+		done:  make(chan struct{}),
+	}
+	if a.job != (jobTerms{}) {
+		return nil, errors.New("only Once accepts the options of a scheduled job")
 	}
 	if err := a.validate(); err != nil {
 		return nil, err
@@ -90,22 +95,31 @@ func (a *acquisition) begin() error {
 	c := a.client
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closing.Err() != nil {
-		return ErrClosed
-	}
-	for _, outer := range a.outers {
-		if outer.client != c || !outer.isValidLocked() {
-			continue
-		}
-		if slices.ContainsFunc(a.names, outer.has) {
-			return &Error{Code: "already_held", Detail: "the context is that of a grant of the same lock"}
-		}
-		a.under = outer.lease
+	if err := a.checkLocked(); err != nil {
+		return err
 	}
 	c.callCount++
 	a.number = c.callCount
 	c.acquisitions[a] = struct{}{}
 	a.submitLocked()
+	return nil
+}
+
+// checkLocked refuses a caller that comes after Close or would wait for itself, and sets under.
+func (c *claim) checkLocked() error {
+	if c.client.closing.Err() != nil {
+		return ErrClosed
+	}
+	for _, outer := range c.outers {
+		if outer.client != c.client || !outer.mayBlockLocked() {
+			continue
+		}
+		if slices.ContainsFunc(c.names, outer.has) {
+			rejection := &Error{Code: "already_held", Detail: "the context is that of a grant of the same lock"}
+			return withCause(rejection, outer.loss)
+		}
+		c.under = outer.lease
+	}
 	return nil
 }
 
@@ -189,7 +203,7 @@ func (r *request) admitLocked(grant *wire.Grant) {
 		s.unconfirmed[r] = struct{}{}
 	default:
 		r.forgetLocked()
-		a.holding = newHoldingLocked(a, s, grant)
+		a.holding = newHoldingLocked(&a.claim, s, grant)
 		if recall != nil {
 			a.holding.recallLocked(recall)
 		}
@@ -233,13 +247,8 @@ func (a *acquisition) retryOrFailLocked(err error) {
 // isMisconfiguredLocked is true if the failures of a client that has never reached Tenure suggest a wrong setting.
 func (a *acquisition) isMisconfiguredLocked() bool {
 	t := a.client.transport
-	if t.hasSeenTenure() {
-		return false
-	}
-	if isUntrusted(a.failure) {
-		return int(t.untrustedMoves.Load()) >= len(t.addresses)
-	}
-	return isOtherService(a.failure) && time.Since(a.start) > a.client.connectTimeout
+	return t.trustsNoServer(a.failure) ||
+		!t.hasSeenTenure() && isOtherService(a.failure) && time.Since(a.start) > a.client.connectTimeout
 }
 
 // restartLocked continues with a new ID.

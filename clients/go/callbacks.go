@@ -6,10 +6,14 @@ import (
 	"fmt"
 	"log/slog"
 	"sync/atomic"
+	"time"
 )
 
 // pendingWarningsMax bounds the warnings that wait for a blocked logger. Further ones are dropped.
 const pendingWarningsMax = 1024
+
+// lastWarningDelayMax is how long a call waits for the logger if the program may exit next.
+const lastWarningDelayMax = 20 * time.Millisecond
 
 // logger keeps a handler that blocks or panics away from renewals and notices.
 type logger struct {
@@ -36,6 +40,13 @@ func (l *logger) warn(ctx context.Context, message string, attributes ...any) <-
 		}
 	}()
 	return done
+}
+
+func (l *logger) warnAndWait(ctx context.Context, message string, attributes ...any) {
+	select {
+	case <-l.warn(ctx, message, attributes...):
+	case <-time.After(lastWarningDelayMax):
+	}
 }
 
 // isolate runs a function that calls code of the program. It returns when ctx ends even if that code blocks, and

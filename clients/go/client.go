@@ -46,6 +46,7 @@ type Client struct {
 	acquisitions set[*acquisition]
 	outbox       map[string][]*acquisition // by first name, in the order of the calls; each entry has a sender
 	holdings     set[*holding]             // until the server has confirmed their release
+	runs         set[*run]                 // until their sessions have ended
 }
 
 type set[T comparable] map[T]struct{}
@@ -73,6 +74,7 @@ func New(options ...Option) (*Client, error) {
 		acquisitions:   set[*acquisition]{},
 		outbox:         map[string][]*acquisition{},
 		holdings:       set[*holding]{},
+		runs:           set[*run]{},
 	}
 	c.closing, c.beginClose = context.WithCancel(context.Background())
 	c.closed, c.endClose = context.WithCancelCause(context.Background())
@@ -85,7 +87,7 @@ func New(options ...Option) (*Client, error) {
 // The context bounds only the wait: the lock is held until [Grant.Unlock] or a loss. If the context ends first, the
 // request is cancelled and the error wraps that of the context. After a deadline it also wraps [ErrHeld],
 // [ErrUnavailable] or [ErrUnknown]. If the context derives from a grant of the same lock, the error has the code
-// "already_held".
+// "already_held", also after a loss while the server may still have that grant.
 //
 // Other errors are those three, [ErrDeadlock], [ErrClosed], or another [*Error]. A request is repeated through any
 // outage, for as long as its caller waits. Only a client that has never reached Tenure gives up sooner: at once if no

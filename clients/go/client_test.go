@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -284,105 +283,6 @@ func TestBlockedLoggerHarmsNoLock(t *testing.T) {
 	s.breakLock("a")
 	receive(t, w.entered)
 	expect(t, receive(t, startLock(background, c, "b")).err, nil)
-}
-
-func TestFailedRunOfOnceCountsAlsoForTheCommandLine(t *testing.T) {
-	s := newServer(t)
-	c, failure := s.client(), errors.New("failure")
-	job := func(context.Context, *Grant) error { return failure }
-	hasRun, err := c.Once(background, "a", time.Hour, job)
-	expect(t, hasRun && errors.Is(err, failure), true)
-	expect(t, must(c.Once(background, "a", time.Hour, job)), false)
-
-	once := func(name string) string {
-		command := exec.Command(program, "once", name, "--every=1h", "--", "echo", "ran")
-		command.Env = append(os.Environ(), "TENURE_URL="+s.url)
-		return string(must(command.Output()))
-	}
-	expect(t, once("a")+once("b"), "ran\n")
-	expect(t, must(c.Once(background, "b", time.Hour, job)), false)
-}
-
-func TestRunOfOnceRecordsItsOutcome(t *testing.T) {
-	s := newServer(t)
-	c, failure, longNote := s.client(), errors.New("failure"), "x"+strings.Repeat("é", 511)
-	ctx, cancel := context.WithCancel(background)
-	defer cancel()
-	fail := func(context.Context, *Grant) error { return failure }
-	c.Once(ctx, "finished", time.Hour, func(context.Context, *Grant) error { return nil })
-	c.Once(ctx, "failed", time.Hour, fail)
-	c.Once(ctx, "long", time.Hour, fail, WithNote(longNote))
-	func() {
-		defer func() { expect(t, recover(), "bug") }()
-		c.Once(ctx, "panicked", time.Hour, func(context.Context, *Grant) error { panic("bug") })
-	}()
-	c.Once(ctx, "stopped", time.Hour, func(context.Context, *Grant) error { cancel(); return ctx.Err() })
-	for name, note := range map[string]string{
-		"finished": defaultNote(),
-		"failed":   "failed: " + defaultNote(),
-		"long":     "failed: " + longNote[:1015],
-		"panicked": "failed: " + defaultNote(),
-		"stopped":  "stopped, cancelled: " + defaultNote(),
-	} {
-		s.awaitFree(name)
-		run := s.view(name).History[0]
-		expect(t, run.Note, note)
-		expect(t, strings.HasPrefix(run.Owner, "once-"), true)
-	}
-}
-
-func TestFailedRunIsReleasedIfItsOutcomeGetsNoResponse(t *testing.T) {
-	s, failure, finished := newServer(t), errors.New("failure"), make(chan struct{})
-	defer close(finished)
-	address := s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-		if isVerb(r, "renew") {
-			<-finished
-		} else {
-			next.ServeHTTP(w, r)
-		}
-	})
-	job := func(context.Context, *Grant) error { return failure }
-	expectError(t, errorOf(s.client(WithURL(address)).Once(background, "a", time.Hour, job)), failure)
-	expect(t, len(s.view("a").Holders), 0)
-}
-
-// startRun returns when a job has begun that ends with its context.
-func startRun(t *testing.T, c *Client, name string) {
-	begun := make(chan struct{})
-	go c.Once(background, name, time.Hour, func(ctx context.Context, _ *Grant) error {
-		close(begun)
-		<-ctx.Done()
-		return ctx.Err()
-	})
-	receive(t, begun)
-}
-
-func TestCloseRecordsOpenRunsAsStopped(t *testing.T) {
-	s := newServer(t)
-	c := s.client()
-	startRun(t, c, "a")
-	startRun(t, c, "b")
-	expect(t, c.Close(), nil)
-	for _, name := range []string{"a", "b"} {
-		run := s.view(name).History[0]
-		expect(t, run.Run.Outcome, "stopped")
-		expect(t, run.Note, "stopped, client closed: "+defaultNote())
-	}
-}
-
-func TestCloseEndsTheSessionIfAnOutcomeGetsNoResponse(t *testing.T) {
-	s, finished := newServer(t), make(chan struct{})
-	defer close(finished)
-	c := s.client(WithURL(s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-		if isVerb(r, "renew") {
-			<-finished
-		} else {
-			next.ServeHTTP(w, r)
-		}
-	})))
-	startRun(t, c, "a")
-	expect(t, c.Close(), nil)
-	expect(t, len(s.view("a").Holders), 0)
 }
 
 func TestJobThatPanicsReleasesItsLock(t *testing.T) {

@@ -94,6 +94,7 @@ type Error struct {
 	// Reason, By and Why are those of [LostError].
 	Reason, By, Why string
 
+	status       int
 	ended, limit string
 	retryAfter   time.Duration
 }
@@ -126,6 +127,7 @@ func newRejection(p *wire.Problem) *Error {
 		Reason:     p.Reason,
 		By:         p.By,
 		Why:        p.Why,
+		status:     p.Status,
 		ended:      p.Ended,
 		limit:      p.Limit,
 		retryAfter: p.RetryAfter.Duration(),

@@ -58,7 +58,7 @@ func (g *Grant) Err() error {
 
 // IsValid reports whether the lock is neither lost nor unlocked, by the clock. It stays true after a recall and during
 // [Client.Close], when the work can still finish safely.
-func (g *Grant) IsValid() bool { return g.holding.isValid() }
+func (g *Grant) IsValid() bool { return !g.isUnlocked.Load() && g.holding.isValid() }
 
 // Recalled returns an operator's request to release the lock, or nil if there is none.
 func (g *Grant) Recalled() *RecallError {

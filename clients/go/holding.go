@@ -18,6 +18,8 @@ type holding struct {
 	tokens            map[string]uint64
 	outers            []*holding // at any depth and of any client, the innermost last
 	ctx               context.Context
+	isRun             bool          // of Once
+	run               *run          // nil also for a run that is a lock with a delay
 	heldUntil         time.Time     // by WithAtMost
 	unlocked          chan struct{} // closed when the work has ended
 	released          chan struct{} // closed when the release has ended
@@ -26,8 +28,8 @@ type holding struct {
 	watches    []func() bool             // stop the timers, and the watches of the outer grants
 	loss       error
 	recall     *RecallError
-	outcome    string // of a run of Once that has not finished
-	releaseErr error  // the result of the release, or the first timeout while it goes on
+	runEnd     wire.RunEnd // set when the job of a run has returned
+	releaseErr error       // the result of the release, or the first timeout while it goes on
 }
 
 // holdingKey is the context key of the innermost holding.
@@ -42,7 +44,7 @@ func holdingsOf(ctx context.Context) []*holding {
 	return slices.DeleteFunc(append(slices.Clone(h.outers), h), (*holding).isUnlocked)
 }
 
-func newHoldingLocked(a *acquisition, s *session, grant *wire.Grant) *holding {
+func newHoldingLocked(a *claim, s *session, grant *wire.Grant) *holding {
 	c := a.client
 	h := &holding{
 		client:    c,
@@ -52,6 +54,7 @@ func newHoldingLocked(a *acquisition, s *session, grant *wire.Grant) *holding {
 		lease:     grant.Lease,
 		tokens:    map[string]uint64{},
 		outers:    a.outers,
+		isRun:     a.ownerPrefix == oncePrefix,
 		heldUntil: c.now().Add(a.atMost),
 		unlocked:  make(chan struct{}),
 		released:  make(chan struct{}),
@@ -110,6 +113,12 @@ func (h *holding) isValidLocked() bool {
 		h.loseLocked(newLoss(LostError{Reason: "at_most"}))
 	}
 	return h.loss == nil && !h.isUnlocked()
+}
+
+// mayBlockLocked is true if the server may keep the grant until its work ends, as it does after an outage that the
+// session has survived.
+func (h *holding) mayBlockLocked() bool {
+	return h.isValidLocked() || !h.isUnlocked() && h.session.ctx.Err() == nil && detailsOf(h.loss).Reason == "unreachable"
 }
 
 func (h *holding) isLostOrRecalled() bool {
@@ -184,6 +193,9 @@ func (h *holding) leaveSessionLocked() {
 
 func (h *holding) unlock(ctx context.Context) error {
 	c := h.client
+	if isPostponed, loss := h.postponeRelease(); isPostponed {
+		return loss
+	}
 	if slices.Contains(holdingsOf(ctx), h) { // The release itself cancels such a context.
 		var cancel context.CancelFunc
 		ctx, cancel = withDeadlineOnly(ctx, forever)
@@ -220,17 +232,19 @@ func (h *holding) beginRelease(caller context.Context) error {
 	for _, stop := range h.watches {
 		stop()
 	}
-	go h.release(caller, h.outcome)
+	go h.release(caller, h.runEnd)
 	return h.releaseErr
 }
 
-func (h *holding) release(caller context.Context, outcome string) {
+func (h *holding) release(caller context.Context, end wire.RunEnd) {
 	ctx, cancel := h.session.releaseContext(caller)
 	defer cancel()
-	if outcome != "" {
-		h.recordOutcome(ctx, outcome)
+	var err error
+	if h.isRun {
+		err = h.releaseRun(ctx, end)
+	} else {
+		err = h.session.release(ctx, wire.Release{Lease: h.lease})
 	}
-	err := h.session.release(ctx, wire.Release{Lease: h.lease})
 
 	h.client.mu.Lock()
 	defer h.client.mu.Unlock()
@@ -239,6 +253,9 @@ func (h *holding) release(caller context.Context, outcome string) {
 	}
 	delete(h.client.holdings, h)
 	close(h.released)
+	if h.run != nil {
+		go h.run.end()
+	}
 }
 
 // explainReleaseLocked returns the error of Unlock for a release that was rejected or has ended with the session.

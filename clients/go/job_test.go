@@ -40,6 +40,24 @@ func TestJobIsToldOfTheLossOfAnOuterLockOfAnotherClient(t *testing.T) {
 	expect(t, errors.As(err, &loss) && loss.Why == "maintenance", true)
 }
 
+func TestLostOuterLockThatTheServerStillHasIsNotAwaited(t *testing.T) {
+	s := newServer(t)
+	c := s.client(WithSessionTTL(time.Hour))
+	outer := must(c.Lock(background, "a"))
+	c.mu.Lock()
+	c.session.validUntil = time.Now()
+	c.session.extendLocked(time.Now(), time.Hour) // A keep-alive succeeds too late.
+	c.mu.Unlock()
+	ctx := context.WithoutCancel(outer.Context())
+	expect(t, expectError(t, receive(t, startLock(ctx, c, "a")).err, ErrLost).Code, "already_held")
+
+	expectError(t, outer.Unlock(), ErrLost)
+	broken := must(c.Lock(ctx, "a"))
+	s.breakLock("a")
+	receive(t, broken.Context().Done())
+	must(c.Lock(context.WithoutCancel(broken.Context()), "a"))
+}
+
 func TestFinishedJobSucceedsWithoutAConfirmedRelease(t *testing.T) {
 	s := newServer(t)
 	ctx, cancel := context.WithCancel(background)

@@ -3,77 +3,110 @@ package tenure
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
-	"strings"
 	"time"
-
-	"tenure.invalid/tenure/internal/wire"
 )
 
 // oncePrefix begins the owner of a run of a scheduled job.
 const oncePrefix = "once-"
 
-// outcomeDelayMax bounds the request that records the outcome of a run, which delays the release.
-const outcomeDelayMax = 2 * time.Second
-
-// Once runs the job, unless any program has begun a run of this name within 90 % of every, or is still in one. It
-// reports whether the job ran. The errors are those of [Client.Do].
+// Once runs the job if it is due and no other run is in progress, and reports whether it ran. A job is due when 90 %
+// of every have passed since any program began its last scheduled run. With [WithSchedule], every must be 0. The call
+// waits if the server asks it to, such as for the end of the previous period's run. The errors are those of
+// [Client.Do]; an invalid schedule is an [*Error] with the code "bad_request".
 //
-// A run counts even if the job panics or returns an error. It is then recorded as failed, or as stopped if the
-// context of the job has ended.
+// A run counts even if the job panics or returns an error. It is then recorded as failed, with the beginning of the
+// error's text, or as stopped if the context of the job has ended. That record releases the lock, so an earlier
+// [Grant.Unlock] only ends the context. If no server confirms the record in time, the client logs a warning and
+// continues in the background, for which [Client.Close] waits.
 func (c *Client) Once(
 	ctx context.Context, name string, every time.Duration, job Job, options ...LockOption,
 ) (bool, error) {
-	if every <= 0 {
-		return false, errors.New("tenure: every must be positive")
-	}
-	options = append(slices.Clip(options), withOwnerPrefix(oncePrefix), WithAtLeast(every-every/10))
-	grant, err := c.TryLock(ctx, name, options...)
+	h, err := c.startRun(ctx, name, every, options)
 	if errors.Is(err, ErrHeld) {
 		c.log.target.InfoContext(ctx, "tenure: run skipped", "name", name, "reason", err)
 		return false, nil
 	}
 	if err != nil {
-		return false, err
+		return false, fmt.Errorf("tenure: job %q: %w", name, err)
 	}
-	return true, job.recordingFailure().run(ctx, grant)
+	defer h.concludeRun(ctx)
+	return true, job.recordingOutcome(ctx).run(ctx, newGrant(h))
 }
 
-// recordingFailure returns a job that records why it has not finished. A release alone means that it has.
-func (job Job) recordingFailure() Job {
-	return func(ctx context.Context, grant *Grant) error {
-		outcome := "failed" // also after a panic
-		defer func() { grant.holding.setOutcome(outcome) }()
-		err := job(ctx, grant)
-		outcome = describeOutcome(err, context.Cause(ctx))
-		return err
-	}
+// WithSchedule gives [Client.Once] one run for each period of a cron expression: five fields, or six with seconds
+// first.
+func WithSchedule(expression string) LockOption {
+	return func(t *terms) { t.job.schedule = expression }
 }
 
-func describeOutcome(err, stopCause error) string {
+// WithTimeZone sets the zone of [WithSchedule], such as "Europe/Berlin". The default is UTC.
+func WithTimeZone(name string) LockOption { return func(t *terms) { t.job.timeZone = name } }
+
+// WithRetries lets [Client.Once] repeat an earlier call's run that had no success, up to n times in its period.
+// The limit is 10.
+func WithRetries(n int) LockOption { return func(t *terms) { t.job.retries = n } }
+
+// WithHungAfter sets when the server reports a run of [Client.Once] as hung. The default is the length of its period.
+func WithHungAfter(d time.Duration) LockOption {
+	return func(t *terms) { t.job.hungAfter = min(d, forever) }
+}
+
+// WithRerun makes [Client.Once] run the job even if it is not due. That does not move the next run.
+func WithRerun() LockOption { return func(t *terms) { t.job.isRerun = true } }
+
+// WithRunTTL sets how long the lock of [Client.Once] outlasts a crash: at least 100 ms. By default the server chooses
+// up to 10 minutes, so that a run outlasts an outage.
+func WithRunTTL(ttl time.Duration) LockOption {
+	return func(t *terms) { t.job.ttl = min(ttl, forever) }
+}
+
+// jobTerms are the options that only Once accepts.
+type jobTerms struct {
+	schedule, timeZone string
+	hungAfter, ttl     time.Duration
+	retries            int
+	isRerun            bool
+}
+
+func (j jobTerms) validate(every time.Duration) error {
 	switch {
-	case err == nil:
-		return ""
-	case stopCause == nil:
-		return "failed"
-	case errors.Is(stopCause, ErrClosed):
-		return "stopped, client closed"
-	default:
-		return "stopped, cancelled"
+	case every < 0 || (every == 0) == (j.schedule == ""):
+		return errors.New("every must be positive, or 0 together with WithSchedule")
+	case j.timeZone != "" && j.schedule == "":
+		return errors.New("WithTimeZone needs WithSchedule")
+	case j.retries < 0 || j.hungAfter < 0:
+		return errors.New("WithRetries and WithHungAfter need a value that is not negative")
+	case j.ttl != 0 && j.ttl < ttlMin:
+		return errors.New("WithRunTTL needs at least 100 ms")
 	}
+	return nil
 }
 
-func (h *holding) setOutcome(outcome string) {
-	h.client.mu.Lock()
-	defer h.client.mu.Unlock()
-	h.outcome = outcome
-}
-
-// recordOutcome puts the outcome of a run before the note. The release follows even if that fails.
-func (h *holding) recordOutcome(ctx context.Context, outcome string) {
-	ctx, cancel := context.WithTimeout(ctx, outcomeDelayMax)
-	defer cancel()
-	note := outcome + ": " + h.note
-	body := wire.Renew{Lease: h.lease, Note: strings.ToValidUTF8(note[:min(len(note), noteBytesMax)], "")}
-	_ = h.client.transport.repeat(ctx, call{path: "renew", body: body}, &wire.KeptAlive{}, isTemporary)
+// startRun returns the grant of a run, or [ErrHeld] if it is skipped. Where the server cannot store the job, a lock
+// with a delay takes its place.
+func (c *Client) startRun(
+	ctx context.Context, name string, every time.Duration, options []LockOption,
+) (*holding, error) {
+	options = append(slices.Clip(options), withOwnerPrefix(oncePrefix), WithWait(0), WithAtLeast(every-every/10))
+	t := newTerms([]string{name}, c.note, options)
+	if err := t.job.validate(every); err != nil {
+		return nil, err
+	}
+	if err := t.validate(); err != nil {
+		return nil, err
+	}
+	obstacle := errors.New("exclude WithShared and WithPermits")
+	if !t.isShared && !t.isSemaphore {
+		h, err := newRun(ctx, c, t, every).start()
+		if !lacksJobs(err) {
+			return h, err
+		}
+		obstacle = fmt.Errorf("need format version 6, so upgrade the servers: %w", err)
+	}
+	if t.job != (jobTerms{ttl: t.job.ttl}) {
+		return nil, fmt.Errorf("WithSchedule, WithRetries, WithHungAfter and WithRerun %w", obstacle)
+	}
+	return c.acquire(ctx, t.names, append(options, func(t *terms) { t.job = jobTerms{} }))
 }

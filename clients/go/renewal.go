@@ -29,14 +29,14 @@ func (s *session) keepAlive() {
 func (s *session) timeUntilRenewal() time.Duration {
 	s.client.mu.Lock()
 	defer s.client.mu.Unlock()
-	return timeLeft(s.client.now(), s.renewedAt.Add(s.client.ttl/3))
+	return timeLeft(s.client.now(), s.renewedAt.Add(s.ttl/3))
 }
 
 // renew sends keep-alives until one succeeds or the session ends. A late one continues beside the next.
 func (s *session) renew() {
 	ctx, finish := context.WithCancel(s.ctx)
 	defer finish()
-	t, interval := s.client.transport, min(keepAliveDelayMax, s.client.ttl/8)
+	t, interval := s.client.transport, min(keepAliveDelayMax, s.ttl/8)
 	for failures := 0; ctx.Err() == nil; failures++ {
 		route, failed := t.route.Load(), make(chan struct{})
 		go func() {
@@ -83,7 +83,7 @@ func (s *session) sendKeepAlive(ctx context.Context) error {
 func (s *session) extendLocked(sent time.Time, validFor time.Duration) {
 	s.checkValidityLocked() // A late response does not undo a loss.
 	s.failure = nil
-	if end := sent.Add(validFor - s.client.grace); isLater(end, s.validUntil) {
+	if end := sent.Add(validFor - s.grace); isLater(end, s.validUntil) {
 		s.validUntil = end
 	}
 	if isLater(sent, s.renewedAt) {

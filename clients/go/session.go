@@ -22,6 +22,7 @@ type session struct {
 	ctx           context.Context
 	cancel        context.CancelCauseFunc
 	cancellations semaphore
+	ttl, grace    time.Duration
 
 	hasOlderServer bool
 	isEndRequested bool      // by Close
@@ -72,17 +73,19 @@ func (c *Client) open(ctx context.Context, o *opening) {
 		o.err = ErrClosed // The session has no locks, and expires.
 	}
 	if o.err == nil {
-		o.session = c.startSessionLocked(sent, opened)
+		o.session = c.startSessionLocked(sent, opened, c.ttl, c.grace)
 	}
 	c.session, c.opening = o.session, nil
 }
 
-func (c *Client) startSessionLocked(sent time.Time, opened wire.SessionOpened) *session {
+func (c *Client) startSessionLocked(sent time.Time, opened wire.SessionOpened, ttl, grace time.Duration) *session {
 	s := &session{
 		client:         c,
 		path:           "sessions/" + url.PathEscape(opened.ID),
 		secret:         opened.Session,
 		cancellations:  make(semaphore, cancellationsMax),
+		ttl:            ttl,
+		grace:          grace,
 		hasOlderServer: opened.Cursor == "",
 		holdings:       map[wire.GrantedLock]*holding{},
 		requests:       map[string]*request{},
@@ -106,7 +109,9 @@ func (s *session) endLocked(cause error) {
 	}
 	s.cancel(cause)
 	s.timer.Stop()
-	s.client.session = nil
+	if s.client.session == s {
+		s.client.session = nil
+	}
 	for _, h := range s.holdings {
 		h.loseLocked(cause)
 	}

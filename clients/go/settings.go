@@ -172,7 +172,11 @@ func defaultNote() string {
 	account = cmp.Or(account, &user.User{Username: fmt.Sprint(os.Getuid())})
 	host, _ := os.Hostname()
 	note := fmt.Sprintf("%s@%s:%d %s", account.Username, host, os.Getpid(), filepath.Base(os.Args[0]))
-	return control.ReplaceAllString(strings.ToValidUTF8(note, "?"), "?")
+	return cleanText(note)
+}
+
+func cleanText(text string) string {
+	return control.ReplaceAllString(strings.ToValidUTF8(text, "?"), "?")
 }
 
 func isRemote(address *url.URL) bool {

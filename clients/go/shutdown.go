@@ -13,10 +13,8 @@ import (
 const (
 	defaultCloseLimit = 10 * time.Second
 	// lastReleasesDelayMax is how long releases in flight delay the end of the session. That end frees their locks
-	// too, but with their lock delay, and without the outcome of a run.
-	lastReleasesDelayMax = outcomeDelayMax + time.Second
-	// lastWarningDelayMax is how long Close waits for the logger, because the program may exit next.
-	lastWarningDelayMax = 20 * time.Millisecond
+	// too, but with their lock delay.
+	lastReleasesDelayMax = 3 * time.Second
 )
 
 // Close is [Client.CloseContext] with a limit of 10 s.
@@ -31,7 +29,7 @@ func (c *Client) Close() error {
 //
 // If ctx ends first, the remaining grants are lost, and the error names them. Their work may still run, so their locks
 // are only free after [Grant.Unlock] or the TTL. [ErrUnknown] means that no server has confirmed the end of the
-// session. Calls after either outcome return nil.
+// session, or the outcome of a run. Calls after either outcome return nil.
 //
 // With the context of a job or grant, it waits only for the other grants, until the deadline or else for 10 s. The
 // session then ends after the last release.
@@ -68,7 +66,7 @@ func (c *Client) stopAllWork(caller context.Context) []*holding {
 	for _, h := range holdings {
 		h.stopLocked(&Error{Code: "closed", Detail: ErrClosed.Error(), Reason: "closed"})
 	}
-	go c.endSessionAfter(context.WithoutCancel(caller), slices.Clone(holdings))
+	go c.endSessionAfter(context.WithoutCancel(caller), slices.Clone(holdings), slices.Collect(maps.Keys(c.runs)))
 	return holdings
 }
 
@@ -95,7 +93,7 @@ func awaitUnlocks(ctx context.Context, holdings []*holding) bool {
 	return true
 }
 
-func (c *Client) endSessionAfter(ctx context.Context, holdings []*holding) {
+func (c *Client) endSessionAfter(ctx context.Context, holdings []*holding, runs []*run) {
 	ctx, cancel := endingWith(ctx, c.closed)
 	defer cancel()
 	if !awaitUnlocks(ctx, holdings) {
@@ -104,9 +102,17 @@ func (c *Client) endSessionAfter(ctx context.Context, holdings []*holding) {
 	releases, cancelReleases := context.WithTimeout(ctx, lastReleasesDelayMax)
 	defer cancelReleases()
 	for _, h := range holdings {
+		if h.isRun && h.run == nil { // The end of the session would lose its outcome.
+			await(ctx, h.released)
+		}
 		await(releases, h.released)
 	}
 	err := c.endSession(ctx)
+	for _, r := range runs {
+		if !await(ctx, r.ended) {
+			return
+		}
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.finishCloseLocked(err)
@@ -122,6 +128,11 @@ func (c *Client) endSession(ctx context.Context) error {
 	if s == nil {
 		return nil
 	}
+	return s.requestEnd(ctx)
+}
+
+func (s *session) requestEnd(ctx context.Context) error {
+	c := s.client
 	ctx, cancel := context.WithTimeout(ctx, c.connectTimeout)
 	defer cancel()
 	end := call{path: s.path + "/end", body: wire.InSession{Session: s.secret}}
@@ -146,17 +157,14 @@ func (c *Client) abandon(ctx context.Context) {
 	var err error
 	if len(names) > 0 {
 		err = fmt.Errorf("%w: %q not unlocked, and left to the TTL", ctx.Err(), slices.Compact(slices.Clone(names)))
-	} else if c.session != nil {
+	} else if c.session != nil || len(c.runs) > 0 {
 		err = withCause(ctx.Err(), withCause(ErrUnknown, c.transport.explain(nil)))
 	}
 	c.finishCloseLocked(err)
 	c.mu.Unlock()
 
 	if len(names) > 0 {
-		select {
-		case <-c.log.warn(ctx, "tenure: closed before all grants were unlocked", "names", names):
-		case <-time.After(lastWarningDelayMax):
-		}
+		c.log.warnAndWait(ctx, "tenure: closed before all grants were unlocked", "names", names)
 	}
 }
 
@@ -167,6 +175,11 @@ func (c *Client) finishCloseLocked(err error) {
 	}
 	if c.session != nil {
 		c.session.endLocked(cause)
+	}
+	for r := range c.runs {
+		if r.session != nil {
+			r.session.endLocked(cause)
+		}
 	}
 	c.transport.close()
 	c.endClose(err)

@@ -60,6 +60,7 @@ type terms struct {
 	wait, atLeast, atMost, lockDelay time.Duration
 	permits, weight                  int
 	isShared, isSemaphore            bool
+	job                              jobTerms
 }
 
 func newTerms(names []string, note string, options []LockOption) terms {

@@ -255,6 +255,11 @@ func (t *transport) hasRespondedSince(start time.Time) bool {
 
 func (t *transport) hasNeverTrusted(err error) bool { return isUntrusted(err) && !t.hasSeenTenure() }
 
+// trustsNoServer is true if each address has had an error like this one.
+func (t *transport) trustsNoServer(err error) bool {
+	return t.hasNeverTrusted(err) && int(t.untrustedMoves.Load()) >= len(t.addresses)
+}
+
 // mayGetNewKey is true if a key that has worked is refused, and its file may not have been replaced yet.
 func (t *transport) mayGetNewKey(err error) bool {
 	return codeOf(err) == "unauthenticated" && t.credentials.hasIdentityFiles() && t.hasSeenTenure()

@@ -130,8 +130,8 @@ func TestBatchIsBoundedInRequestsAndBytes(t *testing.T) {
 	var small, large []*acquisition
 	names := strings.Fields(strings.Repeat(strings.Repeat("<", nameBytesMax)+" ", namesMax))
 	for range 1000 {
-		small = append(small, &acquisition{terms: terms{names: []string{"a"}}})
-		large = append(large, &acquisition{terms: terms{names: names}})
+		small = append(small, &acquisition{claim: claim{terms: terms{names: []string{"a"}}}})
+		large = append(large, &acquisition{claim: claim{terms: terms{names: names}}})
 	}
 	expect(t, fmt.Sprint(batchLength(small), batchLength(large)), "256 1")
 }

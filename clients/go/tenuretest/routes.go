@@ -26,6 +26,12 @@ type body struct {
 	TTL      wire.Seconds   `json:"ttl"`
 	Requests []wire.Acquire `json:"requests"`
 	After    int            `json:"after,string"`
+	Every    wire.Seconds   `json:"every"`
+	Owner    string         `json:"owner"`
+	Note     string         `json:"note"`
+	Retries  int            `json:"retries"`
+	Rerun    bool           `json:"rerun"`
+	Outcome  string         `json:"outcome"`
 }
 
 func (t transport) RoundTrip(request *http.Request) (*http.Response, error) {
@@ -61,17 +67,19 @@ func (s *Server) respond(request *http.Request, fields body) any {
 		id := fmt.Sprint("s-", len(s.sessions)+1)
 		s.sessions[id] = &session{id: id, ttl: fields.TTL, tickets: map[string]*ticket{}}
 		return wire.SessionOpened{ID: id, Session: id, ValidFor: fields.TTL, Cursor: "0"}
+	case "plan":
+		return wire.Plan{TTL: runTTL}
 	case "changes":
 		after, _ := strconv.Atoi(request.URL.Query().Get("after")) // The cursor is one of this server.
 		s.await(request.Context(), hold, func() bool { return len(s.changes) > after })
 		changes := append([]wire.Change{}, s.changes[after:]...)
 		return wire.Changes{Changes: changes, Cursor: strconv.Itoa(len(s.changes))}
 	default:
-		return s.respondInSession(request.Context(), verb, fields)
+		return s.respondInSession(request, verb, fields)
 	}
 }
 
-func (s *Server) respondInSession(ctx context.Context, verb string, fields body) any {
+func (s *Server) respondInSession(request *http.Request, verb string, fields body) any {
 	if fields.Lease != "" {
 		fields.Session, fields.RequestID, _ = strings.Cut(fields.Lease, "/")
 	}
@@ -79,7 +87,12 @@ func (s *Server) respondInSession(ctx context.Context, verb string, fields body)
 	if session.hasEnded {
 		return newProblem(http.StatusGone, "session_ended")
 	}
+	job := strings.TrimSuffix(strings.TrimPrefix(request.URL.Path, "/v1/jobs/"), "/"+verb)
 	switch verb {
+	case "start":
+		return s.start(session, job, fields)
+	case "finish":
+		return s.finish(session, job, fields)
 	case "keepalive", "renew":
 		return wire.KeptAlive{ValidFor: session.ttl}
 	case "acquire":
@@ -89,7 +102,7 @@ func (s *Server) respondInSession(ctx context.Context, verb string, fields body)
 		}
 		return response
 	case "wait":
-		return s.awaitNews(ctx, session, fields.After)
+		return s.awaitNews(request.Context(), session, fields.After)
 	case "release":
 		return s.release(session, fields.RequestID)
 	case "end":

@@ -6,7 +6,7 @@
 //
 // Clients and grants are the real ones. The server is a substitute in memory, with queues, shared locks, semaphores,
 // several locks at once, Once and elections. It has no keys, limits, lock delays or detection of deadlocks, and its
-// sessions never expire.
+// sessions never expire. It never asks Once to wait, and has no calendar: see [Server.EndPeriod].
 package tenuretest
 
 import (
@@ -39,6 +39,7 @@ type Server struct {
 	sessions  map[string]*session
 	tickets   []*ticket // holders and waiters, in the order of their arrival
 	opensAt   map[string]time.Time
+	runs      map[string][]*run // by job, oldest first
 	changes   []wire.Change
 	lastToken uint64
 	isDown    bool
@@ -46,7 +47,7 @@ type Server struct {
 
 // NewServer returns a server on which all locks are free.
 func NewServer(test testing.TB) *Server {
-	s := &Server{test: test, sessions: map[string]*session{}, opensAt: map[string]time.Time{}}
+	s := &Server{test: test, sessions: map[string]*session{}, opensAt: map[string]time.Time{}, runs: map[string][]*run{}}
 	s.changed = sync.NewCond(&s.mu)
 	return s
 }
@@ -94,7 +95,8 @@ func (s *Server) Recall(name string, within time.Duration) {
 }
 
 // SetDown begins or ends an outage, in which all requests fail and no notice arrives. Holders lose their locks within
-// the time of [tenure.WithSessionTTL].
+// the time of [tenure.WithSessionTTL], and runs within 15 s or that of [tenure.WithRunTTL].
+// A call can end with [tenure.ErrUnknown] instead of [tenure.ErrUnavailable] if its client has several requests open.
 func (s *Server) SetDown(isDown bool) { s.update(func() { s.isDown = isDown }) }
 
 // IsHeld reports whether a lock has a holder.

@@ -3,6 +3,7 @@ package tenuretest_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -61,6 +62,25 @@ func TestHoldersAreLimitedByTheKindOfLock(t *testing.T) {
 		if hasRun, err := c.Once(background, "job", time.Hour, doNothing); hasRun != want || err != nil {
 			t.Fatal(hasRun, err)
 		}
+	}
+}
+
+func TestScheduledJobHasRetriesRerunsAndPeriods(t *testing.T) {
+	server := tenuretest.NewServer(t)
+	c, daily := server.Client(), tenure.WithSchedule("@daily")
+	fail := func(context.Context, *tenure.Grant) error { return errors.New("failure") }
+	for range 3 {
+		c.Once(background, "a/b", 0, fail, daily, tenure.WithRetries(1))
+	}
+	c.Once(background, "a/b", 0, doNothing, daily, tenure.WithRerun())
+	server.EndPeriod("a/b")
+	_, err := c.Once(background, "a/b", 0, func(context.Context, *tenure.Grant) error {
+		server.Break("a/b")
+		return nil
+	}, daily)
+	expectError(t, err, tenure.ErrLost)
+	if outcomes := strings.Join(server.Outcomes("a/b"), " "); outcomes != "failed failed finished stopped" {
+		t.Fatal(outcomes)
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 type driver struct {
 	locks       *tenure.Client
 	cancels     map[string]context.CancelFunc
+	outcomes    map[string]chan string
 	grants      sync.Map
 	isDisturbed atomic.Bool
 }
@@ -29,7 +30,7 @@ type driver struct {
 type idKey struct{}
 
 func main() {
-	d := &driver{cancels: map[string]context.CancelFunc{}}
+	d := &driver{cancels: map[string]context.CancelFunc{}, outcomes: map[string]chan string{}}
 	logger := slog.New(logHandler{slog.NewTextHandler(os.Stderr, nil), d})
 	var err error
 	d.locks, err = tenure.New(tenure.WithSessionTTL(parseSeconds(os.Getenv("TENURE_TTL"))), tenure.WithLogger(logger))
@@ -46,6 +47,11 @@ func (d *driver) execute(command, id string, arguments []string) {
 	switch command {
 	case "acquire":
 		d.beginAcquire(id, arguments[0], arguments[1], arguments[2:])
+	case "once":
+		d.outcomes[id] = make(chan string, 1)
+		go d.runOnce(id, arguments[0], parseSeconds(arguments[1]), d.outcomes[id])
+	case "finish":
+		d.outcomes[id] <- arguments[0]
 	case "cancel":
 		d.cancels[id]()
 		fmt.Println("cancelled", id)
@@ -110,6 +116,21 @@ func (d *driver) beginAcquire(id, name, wait string, words []string) {
 			}
 		}
 	})
+}
+
+func (d *driver) runOnce(id, name string, every time.Duration, outcome <-chan string) {
+	hasRun, err := d.locks.Once(context.Background(), name, every, func(context.Context, *tenure.Grant) error {
+		fmt.Println("running", id)
+		if <-outcome == "failed" {
+			return errors.New("the job has failed")
+		}
+		return nil
+	})
+	if hasRun {
+		fmt.Println("ended", id)
+	} else {
+		reply("skipped", id, err)
+	}
 }
 
 func (d *driver) beginClose(id string, arguments []string) {

@@ -1,0 +1,112 @@
+package tenure
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"tenure.invalid/tenure/internal/wire"
+)
+
+// detailBytesMax is how much of an error's text the server stores.
+const detailBytesMax = 120
+
+// recordingOutcome returns a job that leaves its outcome for the release.
+func (job Job) recordingOutcome(caller context.Context) Job {
+	return func(ctx context.Context, grant *Grant) error {
+		h, end := grant.holding, wire.RunEnd{Outcome: "failed", Detail: "panic"}
+		defer func() { h.setRunEnd(end) }()
+		err := job(ctx, grant)
+		h.checkOuters()
+		isLost := !h.isValid()
+		end = describeEnd(err, cmp.Or(h.notice(), context.Cause(caller)), isLost)
+		return err
+	}
+}
+
+func describeEnd(err, stopCause error, isLost bool) wire.RunEnd {
+	switch {
+	case err == nil && !isLost:
+		return wire.RunEnd{Outcome: "finished"}
+	case err != nil && stopCause == nil:
+		return wire.RunEnd{Outcome: "failed", Detail: shorten(fmt.Sprint(err), detailBytesMax)}
+	case errors.Is(stopCause, ErrClosed):
+		return wire.RunEnd{Outcome: "stopped", Detail: "client closed"}
+	case isLost:
+		return wire.RunEnd{Outcome: "stopped", Detail: "lock lost"}
+	default:
+		return wire.RunEnd{Outcome: "stopped", Detail: "cancelled"}
+	}
+}
+
+func (h *holding) setRunEnd(end wire.RunEnd) {
+	h.client.mu.Lock()
+	defer h.client.mu.Unlock()
+	h.runEnd = end
+}
+
+// postponeRelease is true for a run whose job has not returned, because its release needs the outcome.
+func (h *holding) postponeRelease() (isPostponed bool, loss error) {
+	if !h.isRun {
+		return false, nil
+	}
+	h.client.mu.Lock()
+	defer h.client.mu.Unlock()
+	if h.runEnd.Outcome != "" {
+		return false, nil
+	}
+	if h.isValidLocked() {
+		h.stopLocked(context.Canceled)
+	}
+	return true, h.loss
+}
+
+// releaseRun records the outcome and frees the lock. Only WithAtMost releases a run that has no outcome yet.
+func (h *holding) releaseRun(ctx context.Context, end wire.RunEnd) (err error) {
+	end = cmp.Or(end, describeEnd(nil, nil, true))
+	if h.run == nil {
+		err = h.releaseWithNote(ctx, end)
+	} else if err = h.run.finish(ctx, end); codeOf(err) == "lost" {
+		if rejection := h.renew(ctx, h.note); codeOf(rejection) == "lost" { // It has the reason.
+			err = rejection
+		}
+	}
+	if err != nil {
+		h.client.log.warnAndWait(ctx, "tenure: outcome not recorded", "name", h.name, "outcome", end.Outcome, "error", err)
+	}
+	return err
+}
+
+// releaseWithNote is for a lock with a delay, whose release alone means that the run has finished.
+func (h *holding) releaseWithNote(ctx context.Context, end wire.RunEnd) (err error) {
+	switch end.Outcome {
+	case "failed":
+		err = h.renew(ctx, "failed: "+h.note)
+	case "stopped":
+		err = h.renew(ctx, "stopped, "+end.Detail+": "+h.note)
+	}
+	return cmp.Or(h.session.release(ctx, wire.Release{Lease: h.lease}), err)
+}
+
+func (h *holding) renew(ctx context.Context, note string) error {
+	renewal := call{path: "renew", body: wire.Renew{Lease: h.lease, Note: shorten(note, noteBytesMax)}}
+	return h.client.transport.repeat(ctx, renewal, &wire.KeptAlive{}, isTemporaryForRelease)
+}
+
+// concludeRun is the last step of Once, after which the program may exit.
+func (h *holding) concludeRun(caller context.Context) {
+	if h.isLostOrRecalled() { // After a loss, Unlock has not waited.
+		awaitBriefly(caller, h.released)
+	}
+	if !hasHappened(h.released) {
+		h.client.log.warnAndWait(caller, "tenure: outcome not recorded yet", "name", h.name)
+	} else if h.run != nil {
+		awaitBriefly(caller, h.run.ended)
+	}
+}
+
+func shorten(text string, bytesMax int) string {
+	return strings.ToValidUTF8(text[:min(len(text), bytesMax)], "")
+}

@@ -1,0 +1,266 @@
+package tenure
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"time"
+
+	"tenure.invalid/tenure/internal/wire"
+)
+
+// errStartOver means that the session, the ID or the grant of a start has ended before its job could begin.
+var errStartOver = errors.New("the grant was over when it arrived")
+
+// A run is one call of [Client.Once] at a server that stores jobs. It has a session of its own. The caller's goroutine
+// starts it, and then another one ends it.
+type run struct {
+	claim
+	path     string // the beginning of its routes
+	body     wire.Start
+	deadline time.Time // of the requests up to the next decision of the server
+	starts   int
+	isOpen   bool     // the server may have executed the last start, which then needs a finish
+	session  *session // changes under the client's mutex
+	ended    chan struct{}
+}
+
+func newRun(ctx context.Context, c *Client, t terms, every time.Duration) *run {
+	host, _ := os.Hostname() // It is optional.
+	return &run{
+		claim: claim{terms: t, client: c, caller: ctx, outers: holdingsOf(ctx)},
+		path:  "jobs/" + url.PathEscape(t.names[0]),
+		body: wire.Start{
+			Timing:    wire.Timing{Every: wire.SecondsOf(min(every, forever)), Schedule: t.job.schedule, TimeZone: t.job.timeZone},
+			Host:      cleanText(host),
+			Note:      t.note,
+			Retries:   t.job.retries,
+			HungAfter: wire.SecondsOf(t.job.hungAfter),
+			Rerun:     t.job.isRerun,
+		},
+		deadline: time.Now().Add(c.connectTimeout),
+		ended:    make(chan struct{}),
+	}
+}
+
+// start returns the grant, whose release ends the run, or [ErrHeld] if the run is skipped.
+func (r *run) start() (*holding, error) {
+	if r.caller.Err() != nil {
+		return nil, contextError(r.caller)
+	}
+	if err := r.register(); err != nil {
+		return nil, err
+	}
+	ctx, cancel := endingWith(r.caller, r.client.closing)
+	defer cancel()
+	h, err := r.awaitDecision(ctx)
+	if err == nil {
+		return h, nil
+	}
+	switch {
+	case r.client.closing.Err() != nil:
+		err = ErrClosed
+	case errors.Is(r.caller.Err(), context.Canceled):
+		err = contextError(r.caller)
+	case !errors.Is(err, ErrHeld):
+		err = withCause(contextError(r.caller), err)
+	}
+	go r.end()
+	awaitBriefly(r.caller, r.ended)
+	return nil, err
+}
+
+func (r *run) register() error {
+	r.client.mu.Lock()
+	defer r.client.mu.Unlock()
+	if err := r.checkLocked(); err != nil {
+		return err
+	}
+	r.body.Under = r.under
+	r.client.runs[r] = struct{}{}
+	return nil
+}
+
+func (r *run) awaitDecision(ctx context.Context) (*holding, error) {
+	var plan wire.Plan
+	if _, err := r.send(ctx, call{path: r.path + "/plan", body: r.body.Timing}, &plan); err != nil {
+		return nil, err
+	}
+	for failures := 0; ; {
+		h, err := r.startOnce(ctx, plan.TTL.Duration())
+		switch skip := detailsOf(err); {
+		case err == errStartOver:
+			backOff(ctx, failures, nil)
+			failures++
+		case skip.Code == "held" && skip.retryAfter > 0:
+			sleep(ctx, skip.retryAfter)
+			if ctx.Err() != nil {
+				return nil, errors.New(skip.Detail)
+			}
+			r.deadline = time.Now().Add(r.client.connectTimeout)
+		default:
+			return h, err
+		}
+	}
+}
+
+// startOnce sends a start with a new ID.
+func (r *run) startOnce(ctx context.Context, plannedTTL time.Duration) (*holding, error) {
+	if r.isOpen { // Until the last start is undone, the next would be skipped.
+		_, err := r.send(ctx, r.finishCall(wire.RunEnd{Outcome: "not_begun"}), &wire.Finished{})
+		if err != nil && codeOf(err) != "session_ended" {
+			return nil, err
+		}
+		r.isOpen = false
+	}
+	if r.session == nil || r.session.ctx.Err() != nil {
+		if err := r.openSession(ctx, plannedTTL); err != nil {
+			return nil, err
+		}
+	}
+	r.starts++
+	id := fmt.Sprintf("seq-%08d", r.starts)
+	r.body.Session, r.body.RequestID, r.body.Owner = r.session.secret, id, oncePrefix+id
+	var response wire.Started
+	isUncertain, err := r.send(ctx, call{path: r.path + "/start", body: r.body}, &response)
+	r.isOpen = isUncertain || err == nil && *response.Started
+	if err != nil {
+		return nil, r.explainStart(err)
+	}
+	if response.Warning != "" {
+		r.client.log.warnAndWait(r.caller, "tenure: "+response.Warning, "name", r.names[0])
+	}
+	if *response.Started {
+		return r.admit(response.Grant)
+	}
+	r.body.Continuation = response.Continuation
+	return nil, &Error{
+		Code: "held", Detail: response.Message, Holders: holdersOf(response.Holders), retryAfter: response.RetryAfter.Duration(),
+	}
+}
+
+func (r *run) explainStart(err error) error {
+	var f *failure
+	switch {
+	case codeOf(err) == "session_ended":
+		r.client.mu.Lock()
+		defer r.client.mu.Unlock()
+		r.session.endLocked(err)
+		return errStartOver
+	case codeOf(err) == "request_finished":
+		return errStartOver
+	case r.isOpen && errors.As(err, &f):
+		return withCause(ErrUnknown, f)
+	default:
+		return err
+	}
+}
+
+func (r *run) openSession(ctx context.Context, plannedTTL time.Duration) error {
+	c := r.client
+	grace := c.grace + r.lockDelay // A start has no lock delay, so the work gets that time to stop in this way.
+	ttl := cmp.Or(r.job.ttl, max(plannedTTL, 2*grace))
+	var opened wire.SessionOpened
+	body, sent := wire.OpenSession{TTL: wire.SecondsOf(ttl), Note: c.note}, c.now()
+	if _, err := r.send(ctx, call{path: "sessions", body: body}, &opened); err != nil {
+		return err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r.session = c.startSessionLocked(sent, opened, ttl, min(grace, ttl/2))
+	return nil
+}
+
+// admit returns the holding of a grant, if the client can be sure of it and the caller still wants it.
+func (r *run) admit(grant *wire.Grant) (*holding, error) {
+	r.client.mu.Lock()
+	defer r.client.mu.Unlock()
+	if err := cmp.Or(r.client.closing.Err(), r.caller.Err()); err != nil {
+		return nil, err
+	}
+	isLost, recall := r.session.earlyNoticesLocked(grant)
+	if isLost || !r.session.checkValidityLocked() {
+		return nil, errStartOver
+	}
+	h := newHoldingLocked(&r.claim, r.session, grant)
+	h.run = r
+	if recall != nil {
+		h.recallLocked(recall)
+	}
+	return h, nil
+}
+
+// send repeats a request until the deadline, and reports whether an attempt had an unknown outcome. After an error, a
+// late attempt may still write to the response.
+func (r *run) send(ctx context.Context, c call, response wire.Response) (isUncertain bool, last error) {
+	t := r.client.transport
+	ctx, cancel := context.WithDeadline(ctx, r.deadline)
+	defer cancel()
+	for failures := 0; ctx.Err() == nil && !t.trustsNoServer(last) && t.slots.take(ctx); failures++ {
+		// An attempt outlasts its caller. Otherwise short deadlines would never cause a move from a silent server.
+		_, err := isolate(ctx, func() (any, error) {
+			defer t.slots.give()
+			attempt, cancel := endingWith(context.WithoutCancel(ctx), r.client.closing)
+			defer cancel()
+			return nil, t.send(attempt, c, response)
+		})
+		if err == errNoResponse {
+			isUncertain = true
+			break
+		}
+		isUncertain, last = isUncertain || mayHaveEffect(err), err
+		if !isTemporary(err) && (!t.mayGetNewKey(err) || failures >= keyRetriesMax) {
+			return isUncertain, err
+		}
+		backOff(ctx, failures, err)
+	}
+	return isUncertain, withCause(ErrUnavailable, &failure{cause: t.explain(last)})
+}
+
+// finish reports the end of the last start until the server has responded.
+func (r *run) finish(ctx context.Context, end wire.RunEnd) error {
+	r.isOpen = false
+	var response wire.Finished
+	err := r.client.transport.repeat(ctx, r.finishCall(end), &response, isTemporaryForRelease)
+	if err == nil && !*response.Recorded {
+		return newLoss(LostError{Reason: "unknown"})
+	}
+	return err
+}
+
+func (r *run) finishCall(end wire.RunEnd) call {
+	body := wire.Finish{Session: r.body.Session, RequestID: r.body.RequestID, RunEnd: end}
+	return call{path: r.path + "/finish", body: body}
+}
+
+// end undoes a start whose job has not begun, and then ends the session.
+func (r *run) end() {
+	c, s := r.client, r.session
+	if s != nil {
+		ctx, cancel := s.releaseContext(r.caller)
+		defer cancel()
+		if r.isOpen {
+			if err := r.finish(ctx, wire.RunEnd{Outcome: "not_begun"}); err != nil && !lacksJobs(err) {
+				c.log.warn(ctx, "tenure: start of the job not undone", "name", r.names[0], "error", err)
+			}
+		}
+		_ = s.requestEnd(ctx) // Otherwise it expires.
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s != nil {
+		s.endLocked(ErrClosed)
+	}
+	delete(c.runs, r)
+	close(r.ended)
+}
+
+// awaitBriefly outlasts the caller's cancellation, because the program may exit next.
+func awaitBriefly(caller context.Context, event <-chan struct{}) {
+	ctx, cancel := withDeadlineOnly(caller, inFlightAllowance)
+	defer cancel()
+	await(ctx, event)
+}
