@@ -10,7 +10,7 @@ import warnings
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 
-from tenure import LockHeldError, RequestError, Stop, UnavailableError
+from tenure import LockHeldError, LockLostError, RequestError, Stop, UnavailableError
 from tenure.aio import Grant, Tenure
 
 Steps = asyncio.Queue[Callable[[], Awaitable[None]]]
@@ -37,14 +37,19 @@ class Driver:
         self._tasks: list[asyncio.Task[None]] = []
         self._workers: dict[str, tuple[asyncio.Task[None], Steps]] = {}
         self._grants: dict[str, Grant] = {}
+        self._outcomes: dict[str, asyncio.Future[str]] = {}
 
     async def execute(self, line: str) -> None:
-        """`acquire` and `close` continue in the background."""
+        """`acquire`, `once` and `close` continue in the background."""
         match line.split():
             case ["acquire", id, name, wait, *words]:
                 options = dict(word.partition("=")[::2] for word in words)
                 _, steps = self._workers[id] = self._workers.get(options.get("under", "")) or self._start_worker()
                 steps.put_nowait(partial(self._acquire, id, name, wait, options.get("at_most")))
+            case ["once", id, name, every]:
+                self._start(self._once(id, name, float(every)))
+            case ["finish", id, outcome]:
+                self._outcomes[id].set_result(outcome)
             case ["cancel", id]:
                 self._workers[id][0].cancel()
                 say("cancelled", id)
@@ -86,13 +91,27 @@ class Driver:
             grant = self._grants[id] = await lock.acquire()
         except LockHeldError:
             say("held", id)
-        except RequestError as error:
-            say("error", id, error.code)
-        except UnavailableError as error:
-            say("error", id, "closed" if str(error) == "the client was closed" else "unavailable")
+        except (RequestError, UnavailableError) as error:
+            say("error", id, code_of(error))
         else:
             say("granted", id, grant.token)
             grant.on_stop(partial(report, id, name))
+
+    async def _once(self, id: str, name: str, every: float) -> None:
+        @self._locks.once(name, every=every)
+        async def job() -> bool:
+            self._outcomes[id] = asyncio.Future()
+            say("running", id)
+            if await self._outcomes[id] == "failed":
+                raise RuntimeError("the job has failed")
+            return True
+
+        try:
+            say("ended" if await job() else "skipped", id)
+        except (RuntimeError, LockLostError):
+            say("ended", id)
+        except (RequestError, UnavailableError) as error:
+            say("error", id, code_of(error))
 
     async def _close(self, id: str, limit: list[str]) -> None:
         await self._locks.close(*limit)
@@ -105,6 +124,13 @@ class Driver:
             gc.collect()
         if any("stays held" in str(warning.message) for warning in caught):
             say("leaked", id)
+
+
+def code_of(error: RequestError | UnavailableError) -> str:
+    """The `CODE` of a reply."""
+    if isinstance(error, RequestError):
+        return error.code
+    return "closed" if str(error) == "the client was closed" else "unavailable"
 
 
 async def report(id: str, name: str, stop: Stop) -> None:

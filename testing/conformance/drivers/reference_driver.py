@@ -27,6 +27,7 @@ class Driver(logging.Handler):
         self._client = Client(os.environ)
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._grants: dict[str, Grant] = {}
+        self._outcomes: dict[str, asyncio.Future[str]] = {}
         self._forgotten: list[str] = []
         self._is_disturbed = False
 
@@ -36,6 +37,10 @@ class Driver(logging.Handler):
             case ["acquire", id, name, wait, *words]:
                 options = {key: value for key, _, value in (word.partition("=") for word in words)}
                 self._tasks[id] = spawn(self._acquire(id, name, float(wait.replace("forever", "inf")), options))
+            case ["once", id, name, every]:
+                spawn(self._once(id, name, float(every)))
+            case ["finish", id, outcome]:
+                self._outcomes[id].set_result(outcome)
             case ["cancel", id]:
                 self._tasks[id].cancel()
                 say("cancelled", id)
@@ -71,6 +76,17 @@ class Driver(logging.Handler):
         else:
             say("granted", id, grant.work.token)
             grant.work.listen(lambda notice: say(notice[0], id, notice[1]))
+
+    async def _once(self, id: str, name: str, every: float) -> None:
+        async def job() -> str:
+            self._outcomes[id] = asyncio.Future()
+            say("running", id)
+            return await self._outcomes[id]
+
+        try:
+            say("ended" if await self._client.once(name, every, job) else "skipped", id)
+        except RequestError as error:
+            say("error", id, error.code)
 
     async def _release(self, id: str) -> None:
         say(f"released {id}" if await self._grants.pop(id).release() else f"error {id} lost")

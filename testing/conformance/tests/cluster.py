@@ -219,6 +219,10 @@ class Cluster:
         """Those of the holders."""
         return [holder["token"] for holder in (await self.view(name))["holders"]]
 
+    async def outcomes(self, name: str) -> list[str]:
+        """Those of the runs of a job, newest first."""
+        return [run["outcome"] for run in (await self.call("GET", f"/v1/jobs/{name}"))["runs"]]
+
     async def wait_for_queue(self, name: str, length: int, limit: float = LIMIT) -> None:
         async def has_length() -> bool:
             return bool((await self.view(name))["queue_length"] == length)

@@ -63,6 +63,22 @@ def test_once_outlasts_a_restart_of_a_single_node(flags: list[str]) -> None:
     run(test, [PROGRAM], nodes=1)
 
 
+def test_once_records_a_failure_during_a_restart() -> None:
+    async def test(fixture: Fixture) -> None:
+        arguments = ["once", "report", "--every", "1d", "--", "sh", "-c", "echo started; cat; echo ending; exit 3"]
+        job = await fixture.start_program(arguments, {"TENURE_URL": fixture.addresses_without_proxy()})
+        await expect_start(job)
+        [node] = fixture.cluster.nodes
+        node.kill()
+        job.input.close()
+        await asyncio.wait_for(job.output.readline(), LIMIT)
+        fixture.cluster.start_again(node)
+        assert await asyncio.wait_for(job.process.wait(), LIMIT) == 3
+        assert await fixture.cluster.outcomes("report") == ["failed"]
+
+    run(test, [PROGRAM], nodes=1)
+
+
 def test_command_runs_behind_a_proxy_that_passes_on_101_and_then_nothing() -> None:
     async def test(fixture: Fixture) -> None:
         fixture.proxy.after_upgrade = "discard"

@@ -11,6 +11,7 @@ from reference.batches import Waiter
 from reference.bugs import has_bug
 from reference.credentials import Credentials
 from reference.grant import Grant
+from reference.jobs import Job, Run
 from reference.responses import RequestError
 from reference.runtime import TIMER_INTERVAL, now, run_until, spawn
 from reference.servers import Servers
@@ -32,6 +33,7 @@ class Client:
         self._sessions: list[Session] = []
         """Work can outlast its session. The last one is the current one."""
         self._waiters: Waiters | None = None
+        self._runs: set[Run] = set()
         self._opening = asyncio.Lock()
         self._is_closed = asyncio.Event()
         self._owners = itertools.count(1)
@@ -59,27 +61,37 @@ class Client:
             under.work.nest(work)
         return Grant(session, work, at_most)
 
+    async def once(self, name: str, every: float, job: Job) -> bool:
+        """Rule 29. Returns whether the job has run."""
+        self._runs.add(run := Run(self._servers, name, every))
+        try:
+            return await run.execute(job, self._is_closed)
+        finally:
+            self._runs.remove(run)
+
     async def close(self, limit: float = CLOSE_LIMIT) -> None:
         """Rule 4."""
         self._is_closed.set()
-        if not self._sessions:
-            return
-        session, deadline = self._sessions[-1], now() + (CLOSE_LIMIT if has_bug("close_ignores_limit") else limit)
+        deadline = now() + (CLOSE_LIMIT if has_bug("close_ignores_limit") else limit)
         if has_bug("close_stops_renewal"):
-            session.is_renewed = False
+            self._sessions[-1].is_renewed = False
         if not has_bug("close_is_silent"):
             for work in self._running():
                 work.stop("closed")
-        while self._running() and now() < deadline and not has_bug("close_does_not_wait"):
+        while (self._running() or self._runs) and now() < deadline and not has_bug("close_does_not_wait"):
             await asyncio.sleep(TIMER_INTERVAL)
         if self._running():
-            self._leave_to_ttl(session)
-        elif not has_bug("leaves_session_open"):
+            for session in self._all_sessions():
+                self._leave_to_ttl(session)
+        elif self._sessions and not has_bug("leaves_session_open"):
             left = None if has_bug("end_ignores_limit") else deadline - now()
-            await asyncio.wait([spawn(session.end())], timeout=left)
+            await asyncio.wait([spawn(self._sessions[-1].end())], timeout=left)
+
+    def _all_sessions(self) -> list[Session]:
+        return self._sessions + [run.session for run in self._runs if run.session]
 
     def _running(self) -> list[Work]:
-        unreleased = (work for session in self._sessions for work in session.running)
+        unreleased = (work for session in self._all_sessions() for work in session.running)
         return [work for work in unreleased if not (work.is_lost and has_bug("close_skips_lost_grants"))]
 
     def _leave_to_ttl(self, session: Session) -> None:

@@ -15,6 +15,9 @@ MARKS = {
     "acquire": {"results", "token"},
     "release": {"released"},
     "end": {"released"},
+    "plan": {"ttl"},
+    "start": {"started"},
+    "finish": {"recorded"},
 }
 
 
