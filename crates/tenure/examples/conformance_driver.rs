@@ -76,11 +76,7 @@ async fn main() -> Fallible<()> {
             },
             ["release", id] => {
                 let grant = driver.grants.lock().remove(id).ok_or("no such grant")?;
-                match grant.release().await {
-                    Ok(()) => println!("released {id}"),
-                    Err(ReleaseError::Lost(_)) => println!("error {id} lost"),
-                    Err(_) => println!("error {id} unknown"),
-                }
+                release(id, grant).await;
             }
             ["forget", id] => {
                 driver.grants.lock().remove(id);
@@ -192,6 +188,14 @@ impl Acquire {
             request = request.at_most(span);
         }
         request.acquire().await
+    }
+}
+
+async fn release(id: &str, grant: Grant) {
+    match grant.release().await {
+        Ok(()) => println!("released {id}"),
+        Err(ReleaseError::Lost(_)) => println!("error {id} lost"),
+        Err(_) => println!("error {id} unknown"),
     }
 }
 
