@@ -27,7 +27,7 @@ mod portable;
 mod protocol;
 mod runner;
 
-pub(crate) use exec_error::explain_spawn_error;
+pub(crate) use exec_error::{explain_spawn_error, is_executable};
 pub(crate) use group::{FORWARDED_SIGNALS, end_group};
 pub(crate) use handle::{Launch, NAME as SENTINEL, Sentinel};
 pub(crate) use kill_schedule::Deadline;

@@ -39,6 +39,8 @@ const EXIT_CHECKS_MAX: u32 = 25;
 const SENTINEL_DELAYS_MAX: u32 = 2;
 /// How long after the validity of a grant the wrapper tries to give it up.
 const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Signals that interrupt the run of a job. Many programs take SIGHUP as the order to reload, and continue.
+const INTERRUPTING_SIGNALS: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QUIT];
 
 /// A command and how it is supervised.
 #[derive(Clone, Debug)]
@@ -64,6 +66,15 @@ pub(crate) struct SupervisedCommand {
 impl SupervisedCommand {
     fn may_kill(&self) -> bool {
         self.kill || self.at_most.is_some()
+    }
+
+    /// Printed even with `--quiet`, because a run that has succeeded may be repeated.
+    fn warn_of_unconfirmed_outcome(&self, name: &str) {
+        if self.is_job {
+            output::print_message(&format!(
+                "{name}: the command has ended, but the server did not confirm its outcome; the run may count as lost"
+            ));
+        }
     }
 
     /// Releases a grant that could not be renewed in time, and that the server may still have. The history must not look
@@ -130,6 +141,7 @@ pub(crate) async fn run(
         out,
         lost: None,
         is_terminated: false,
+        interruption: None,
         in_jeopardy: false,
         recalled: false,
         delays: 0,
@@ -208,6 +220,8 @@ struct Supervisor<'a> {
     lost: Option<Loss>,
     /// Whether the sentinel has stopped the command.
     is_terminated: bool,
+    /// The first of the [`INTERRUPTING_SIGNALS`] that was forwarded.
+    interruption: Option<i32>,
     /// Whether the outage of the server was reported.
     in_jeopardy: bool,
     /// Whether the lock was recalled.
@@ -324,6 +338,9 @@ impl Supervisor<'_> {
             self.foreground.resume(group);
         }
         let number = signal.as_raw();
+        if INTERRUPTING_SIGNALS.contains(&signal) {
+            self.interruption.get_or_insert(number);
+        }
         self.sentinel.send(if self.foreground.has_sent(signal) {
             ToSentinel::GroupSignal(number)
         } else {
@@ -368,13 +385,22 @@ impl Supervisor<'_> {
         CommandEnd::SentinelKilled
     }
 
+    fn outcome(&self, ended: CommandEnd) -> RunOutcome {
+        match (ended, self.interruption) {
+            _ if self.is_terminated => RunOutcome::Stopped("time limit".to_owned()),
+            // A program that shuts down gracefully exits with status 0, although its work is not done.
+            (CommandEnd::Exited(0), Some(signal)) => CommandEnd::Signalled(signal).outcome(),
+            _ => ended.outcome(),
+        }
+    }
+
     async fn finish(
         self,
         ended: CommandEnd,
         tenure: &Tenure,
         signals: &mut Signals,
     ) -> Result<u8, Failure> {
-        let group = self.sentinel.group();
+        let (group, outcome) = (self.sentinel.group(), self.outcome(ended));
         if let Some(group) = group {
             self.foreground.take_back(group);
         }
@@ -391,7 +417,8 @@ impl Supervisor<'_> {
             // stopped itself, learned of it late.
             if is_late && !self.is_terminated && matches!(ended, CommandEnd::Exited(_)) {
                 // The grant is lost, so this reports the outcome in the background.
-                drop(self.grant.finish(ended.outcome()).await);
+                drop(self.grant.finish(outcome).await);
+                self.task.warn_of_unconfirmed_outcome(name);
                 return exit_status(ended);
             }
             let then = describe_stop(group).await;
@@ -406,24 +433,19 @@ impl Supervisor<'_> {
             let why = loss.map(|loss| messages::describe_loss(&loss.reason));
             return Err(lost(why.unwrap_or("it could not be renewed in time".into()), then));
         }
-        let outcome = if self.is_terminated {
-            RunOutcome::Stopped("time limit".to_owned())
-        } else {
-            ended.outcome()
-        };
-        let released = release(self.grant, outcome, signals).await;
-        match &released {
-            Err(ReleaseError::Lost(loss)) => {
+        match release(self.grant, outcome, signals).await {
+            Some(Ok(())) => {}
+            Some(Err(ReleaseError::Lost(loss))) => {
                 let by_itself = "the command ended by itself";
                 let then = if self.is_terminated { describe_stop(group).await } else { by_itself };
                 return Err(lost(messages::describe_loss(&loss.reason), then));
             }
-            Err(_) if !self.out.quiet => {
+            Some(Err(_)) if !self.task.is_job && !self.out.quiet => {
                 output::print_message(&format!(
                     "{name} may still be held: the server did not confirm the release; the lock expires by itself"
                 ));
             }
-            _ => {}
+            _ => self.task.warn_of_unconfirmed_outcome(name),
         }
         if self.is_terminated && !self.out.quiet {
             output::print_message(&format!("{name}: command stopped after its time (--at-most)"));
@@ -432,16 +454,16 @@ impl Supervisor<'_> {
     }
 }
 
-/// Releases a grant. Without a server that lasts as long as the grant, so a signal ends the wait.
+/// Releases a grant. Without a server that lasts as long as the grant, so a signal ends the wait, with `None`.
 async fn release(
     grant: Grant,
     outcome: RunOutcome,
     signals: &mut Signals,
-) -> Result<(), ReleaseError> {
+) -> Option<Result<(), ReleaseError>> {
     tokio::select! {
         biased;
-        released = grant.finish(outcome) => released,
-        _ = signals.next_fatal() => Ok(()),
+        released = grant.finish(outcome) => Some(released),
+        _ = signals.next_fatal() => None,
     }
 }
 

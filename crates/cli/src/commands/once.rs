@@ -13,8 +13,10 @@ use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Output, messages};
 use crate::supervised_command::{self, Signals, SupervisedCommand};
-use crate::{acquire, grant_variables};
+use crate::{acquire, grant_variables, sentinel};
 
+/// How much later a machine that lacks the program starts. Less than the 6 s by which `--every 1m` may be late.
+const MISSING_PROGRAM_DELAY: Duration = Duration::from_secs(5);
 /// Fields of the HTTP API in the server's errors, and the flags that set them.
 const FLAGS: [(&str, &str); 5] = [
     ("`schedule`", "--schedule"),
@@ -111,6 +113,7 @@ pub(crate) fn run(arguments: OnceArgs, global: &Global) -> Result<(), Failure> {
 impl OnceArgs {
     async fn start(&self, tenure: &Tenure, out: &Output) -> Result<Grant, Failure> {
         let name = self.name.clone().get();
+        self.delay_if_program_is_missing(out).await;
         // Skipping is the normal case, and cron sends mail for every output.
         let explains = !out.quiet && (out.verbose || self.rerun || output::is_stderr_terminal());
         let mut reason = None;
@@ -141,6 +144,23 @@ impl OnceArgs {
         } else {
             Failure::silent(exit)
         })
+    }
+
+    /// Lets a machine that has the program take the run. The start still follows, so that the job is reported as failed
+    /// if no machine has it.
+    async fn delay_if_program_is_missing(&self, out: &Output) {
+        let program = &self.command[0];
+        if self.rerun || sentinel::is_executable(program) {
+            return;
+        }
+        if !out.quiet {
+            output::print_message(&format!(
+                "{} is missing or not executable; waiting {} so that another machine can run the job",
+                output::clean(&program.to_string_lossy()),
+                output::format_duration(MISSING_PROGRAM_DELAY)
+            ));
+        }
+        tokio::time::sleep(MISSING_PROGRAM_DELAY).await;
     }
 
     fn request<'a>(&self, tenure: &'a Tenure, name: &LockName) -> Once<'a> {

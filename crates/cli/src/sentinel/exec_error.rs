@@ -6,6 +6,8 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{Access, access};
+
 /// Bytes read of a file. The kernel reads no more of the first line of a script.
 const HEAD_BYTES: u64 = 256;
 /// The beginning of a compiled program.
@@ -31,6 +33,15 @@ pub(crate) fn explain_spawn_error(error: &io::Error) -> String {
         return "cannot run commands without /proc, which is not mounted (mount -t proc proc /proc)".to_owned();
     }
     format!("cannot start a process: {error}")
+}
+
+/// Whether the program exists and may be executed. Without `PATH`, one that the system would search for counts as such.
+pub(crate) fn is_executable(program: &OsStr) -> bool {
+    let path = std::env::var_os("PATH");
+    match find(program, path.as_deref()) {
+        Some(file) => file.is_file() && access(&file, Access::EXEC_OK).is_ok(),
+        None => path.is_none() && !program.to_string_lossy().contains('/'),
+    }
 }
 
 /// The file that is meant: what has no slash is looked for as the system does.

@@ -229,6 +229,9 @@ fn once_reports_a_longer_earlier_period() {
     let done = run(&mut server.tenure(["once", "t", "--every", "0.01", "--", "echo", "ran"]));
     assert_eq!((done.code, done.stdout.as_str()), (0, ""));
     assert!(done.stderr.contains("a longer interval"), "{}", done.stderr);
+    assert!(done.stderr.contains("tenure jobs remove"), "{}", done.stderr);
+    server.stdout_of(&["jobs", "remove", "t"]);
+    assert_eq!(server.stdout_of(&["once", "t", "--every", "0.01", "--", "echo", "ran"]), "ran\n");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod nights;
 
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -40,6 +41,7 @@ fn wrong_schedule_is_rejected_by_the_name_of_its_flag() {
             ["--time-zone", "Europe/Berln"],
         ),
         (&["--schedule", "0 2 * * *", "--every", "1d"], ["--schedule", "--every"]),
+        (&["--schedule", "CRON_TZ=Asia/Tokyo 0 2 * * *"], ["--schedule", "--time-zone"]),
         (&["--every", "1d", "--ttl", "1ms"], ["--ttl", "TENURE_TTL"]),
     ] {
         let done = run(&mut once(&server, flags, "echo ran"));
@@ -102,6 +104,30 @@ fn hung_run_is_reported_and_a_killed_one_is_not_finished() {
     eventually("it is hung", || job(&server)["state"] == "hung");
     running.signal(Signal::KILL);
     eventually("it is lost", || runs(&server) == ["scheduled lost"]);
+}
+
+#[test]
+fn interrupted_run_is_not_finished_although_it_exits_with_0() {
+    let server = Server::start();
+    let script = "trap 'exit 0' TERM HUP; echo on; while :; do sleep 0.02; done";
+    for signal in [Signal::TERM, Signal::HUP] {
+        let mut running =
+            Process::start(&mut once(&server, &["--every", "1d", "--retries", "1"], script));
+        assert_eq!(running.line(), "on");
+        running.signal(signal);
+        assert_eq!(running.end().code, 0);
+    }
+    assert_eq!(runs(&server), ["scheduled stopped", "retry finished"]);
+}
+
+#[test]
+fn machine_without_the_program_starts_later_and_fails_if_no_other_has_run() {
+    let server = Server::start();
+    let began = Instant::now();
+    let done = run(&mut server.tenure(["once", "report", "--every", "1d", "--", "./missing"]));
+    assert!(began.elapsed() >= Duration::from_secs(5));
+    assert!(done.code == 127 && done.stderr.contains("another machine"), "{}", done.stderr);
+    assert_eq!(runs(&server), ["scheduled failed"]);
 }
 
 #[test]

@@ -77,7 +77,9 @@ fn signal_ends_the_wait_for_a_release() {
         job.signal(Signal::INT);
         job.has_ended()
     });
-    assert_eq!(job.end().code, 0);
+    let done = job.end();
+    assert_eq!(done.code, 0);
+    assert!(done.stderr.contains("did not confirm its outcome"), "{}", done.stderr);
 }
 
 #[test]

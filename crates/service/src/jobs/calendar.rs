@@ -116,6 +116,7 @@ fn parse(expression: &str, fields: &[&str]) -> Result<Cron, String> {
     }
     let needs_both_days = match fields {
         [name] if name.starts_with('@') => false,
+        [first, ..] if first.contains("TZ=") => return Err("give the zone in `time_zone`".into()),
         // As in cron, which starts the job: `*/2` does not make the two fields alternatives.
         [_, _, day, _, weekday] | [_, _, _, day, _, weekday] => {
             day.starts_with('*') || weekday.starts_with('*')

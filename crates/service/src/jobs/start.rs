@@ -162,7 +162,7 @@ fn warning_text(name: &LockName, own: &Schedule, warning: &Warning) -> String {
             )
         }
         Warning::LongerInterval => format!(
-            "{name} is skipped: its last run had a schedule with a longer interval, which applies until the next run"
+            "{name} is skipped: its last run had a schedule with a longer interval, which applies until the next run (to end it now: tenure jobs remove)"
         ),
         Warning::ClockWentBack => format!(
             "{name}: the server's clock was set back since an earlier run, or the clocks of the servers differ; a run can be skipped or repeated"
