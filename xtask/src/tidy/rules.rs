@@ -28,7 +28,7 @@ const IMPURE_CODE: [&str; 9] = [
 const TYPE_KEYWORDS: [&str; 5] = ["struct ", "enum ", "trait ", "type ", "union "];
 /// Public types that share a name on purpose: async and blocking in the library, for locks and for resources in `core`.
 const ALLOWED_REPETITIONS: [(&str, &[&str]); 2] = [
-    ("crates/tenure", &["Attempt", "Election", "Grant", "Request", "Table", "Tenure"]),
+    ("crates/tenure", &["Attempt", "Election", "Grant", "Once", "Request", "Table", "Tenure"]),
     ("crates/core", &["Claim", "Refusal", "Settled"]),
 ];
 
