@@ -197,12 +197,16 @@ impl Job {
             Some(_) => SkipReason::Held,
             None => SkipReason::Done,
         };
+        let limit = self.wait_limit(attempt, used);
+        // The earlier client may be dead, and a due run must not depend on it.
+        let takes_over = used.is_none() && limit.is_some() && attempt.start.waits_until.is_none();
         self.waiter.take_if(|(session, until)| {
-            Some(*session) == attempt.session
+            takes_over
+                || Some(*session) == attempt.session
                 || *until <= date
                 || until.since(date) > WAITER_TIMEOUT + CLOCK_SKEW_MAX
         });
-        let until = self.wait_limit(attempt, used).filter(|_| self.waiter.is_none());
+        let until = limit.filter(|_| self.waiter.is_none());
         let held_for = holders.first().map_or(Duration::ZERO, |holder| holder.held_for);
         let wait = until.and_then(|until| next_wait(date, until, held_for));
         match wait.zip(attempt.session) {

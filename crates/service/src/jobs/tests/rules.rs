@@ -153,6 +153,17 @@ fn one_other_machine_waits_for_a_bounded_retry() {
 }
 
 #[test]
+fn newest_due_start_takes_the_place_of_a_waiting_one() {
+    for mut server in servers() {
+        assert!(lock(&mut server));
+        let mut clients = [(); 2].map(|()| server.start(&cron("* * * * *")));
+        assert!(clients.iter().all(|client| client.response.retry_after.is_some()));
+        clients.iter_mut().for_each(|client| server.start_again(client));
+        assert_eq!(clients.map(|client| client.response.retry_after.is_some()), [false, true]);
+    }
+}
+
+#[test]
 fn start_waits_for_a_plain_holder_until_its_period_ends() {
     for mut server in servers() {
         assert!(lock(&mut server));
