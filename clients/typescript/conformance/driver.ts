@@ -6,6 +6,8 @@ import { type Grant, LockHeldError, OutcomeUnknownError, Tenure, TenureError } f
 const locks = new Tenure({ sessionTtl: Number(process.env.TENURE_TTL) * 1000, logger: { warn } });
 const acquires = new Map<string, AbortController>();
 const grants = new Map<string, Grant>();
+/** The functions that end the work of jobs, with an outcome. */
+const runs = new Map<string, (outcome: string | undefined) => void>();
 /** The IDs of forgotten grants, by the names of their locks. */
 const forgotten = new Map<string | undefined, string>();
 
@@ -32,6 +34,18 @@ async function acquire(id: string, [name = "", wait, ...words]: string[]): Promi
   else grant.stopSignal.addEventListener("abort", () => reportStop(id, grant));
 }
 
+async function once(id: string, [name = "", every]: string[]): Promise<void> {
+  try {
+    await locks.once(name, Number(every) * 1000, async () => {
+      console.log(`running ${id}`);
+      if ((await new Promise((finish) => runs.set(id, finish))) === "failed") throw new Error("the work has failed");
+    });
+  } catch (error) {
+    if (!runs.has(id)) throw error;
+  }
+  console.log(`${runs.delete(id) ? "ended" : "skipped"} ${id}`);
+}
+
 function reportStop(id: string, { stopSignal, loss }: Grant): void {
   console.log(`stop ${id} ${stopSignal.reason.reason}`);
   if (loss) console.log(`lost ${id} ${loss.reason} ${loss.message.replaceAll("\n", " ")}`);
@@ -44,6 +58,10 @@ async function execute(line: string): Promise<void> {
     switch (command) {
       case "acquire":
         return await acquire(id, words);
+      case "once":
+        return await once(id, words);
+      case "finish":
+        return runs.get(id)?.(words[0]);
       case "cancel":
         acquires.get(id)?.abort();
         return console.log(`cancelled ${id}`);

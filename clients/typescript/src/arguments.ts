@@ -32,6 +32,23 @@ export interface LockOptions {
   note?: string;
 }
 
+/** What `once` has besides the options of a lock. Durations are milliseconds. */
+export interface ScheduleOptions {
+  /** The zone of a cron expression, such as `Europe/Berlin`. Default: UTC. */
+  timeZone?: string;
+  /** How often a run without success is repeated by other calls within its period; at most 10. Default: 0. */
+  retries?: number;
+  /** When a run is reported as hung. Default: after the length of its period. */
+  hungAfter?: number;
+  /** Run even if the job is not due. That does not move the next run. */
+  rerun?: boolean;
+  /** How long the run's lock outlasts the last keep-alive; at least 1,000. Default: by the schedule, up to 600,000. */
+  sessionTtl?: number;
+}
+
+/** It has either `every` or `schedule`. */
+export type Job = ScheduleOptions & { every?: number; schedule?: string };
+
 /** The start of an owner's name, which tells the server what the lock is for. */
 export type OwnerPrefix = "o-" | "once-" | "candidate-";
 
@@ -44,6 +61,7 @@ export interface Claim extends Pick<LockOptions, "permits" | "lockDelay" | "note
   weight: number;
   atLeast: number;
   atMost: number;
+  job?: Job;
 }
 
 /** Throws a `TypeError` that names a wrong argument. */
@@ -66,6 +84,24 @@ export function toClaim(name: Names, options: LockOptions, ownerPrefix: OwnerPre
   demand(Number.isInteger(weight) && weight >= 1 && weight <= (permits ?? 1), "weight must be from 1 to permits");
   demand(note === undefined || isText(note, NOTE_BYTES_MAX), "note must be at most 1024 bytes of text");
   return { names, ownerPrefix, wait, shared, permits, weight, atLeast, atMost, lockDelay, note };
+}
+
+/** The server checks the expression, the zone and the upper bounds. */
+export function toJob(schedule: number | string, options: ScheduleOptions): Job {
+  const { timeZone, retries = 0, hungAfter = 1, rerun = false, sessionTtl = 1000 } = options;
+  demand(Number.isInteger(retries) && retries >= 0, "retries must be an integer, and not negative");
+  demand(isAtLeast(hungAfter, 1), "hungAfter must be a positive number of milliseconds");
+  demand(typeof rerun === "boolean", "rerun must be a boolean");
+  demand(isAtLeast(sessionTtl, 1000), "sessionTtl must be at least 1000 milliseconds");
+  if (typeof schedule === "string") return { ...options, schedule };
+  demand(isAtLeast(schedule, 1), "every must be a positive number of milliseconds");
+  demand(timeZone === undefined, "timeZone needs a cron expression");
+  return { ...options, every: schedule };
+}
+
+/** From one run to the next, where no server decides it. Schedulers can start a job a little early. */
+export function dueAfterMs({ every = Infinity }: Job): number {
+  return 0.9 * every;
 }
 
 export function demandName(name: string): void {

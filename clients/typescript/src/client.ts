@@ -1,4 +1,13 @@
-import { demand, demandName, demandSignal, isAtLeast, type LockOptions, type Names, toClaim } from "./arguments.js";
+import {
+  demand,
+  demandName,
+  demandSignal,
+  isAtLeast,
+  type LockOptions,
+  type Names,
+  type ScheduleOptions,
+  toClaim,
+} from "./arguments.js";
 import type { Backend } from "./backend.js";
 import { type Block, demandBlock, runBlock } from "./blocks.js";
 import { campaign, followLeaders } from "./election.js";
@@ -11,6 +20,7 @@ import { Work } from "./work.js";
 
 /** The options of `once` and `lead`. */
 export type JobOptions = Pick<LockOptions, "signal" | "note" | "atMost" | "lockDelay" | "under">;
+export type OnceOptions = JobOptions & ScheduleOptions;
 export type TryOptions = Omit<LockOptions, "wait">;
 export type ReadOptions = Pick<LockOptions, "signal">;
 
@@ -29,7 +39,7 @@ type BlockOrOptions<T> = Block<T> | LockOptions | undefined;
 const droppedClients = new FinalizationRegistry<RemoteBackend>(({ opener }) => opener.session?.endIfUnused());
 
 /**
- * A client of Tenure. All its locks share one session. Create one for each process.
+ * A client of Tenure. Its locks share one session, except those of jobs. Create one for each process.
  *
  * Pending calls and blocks keep the process alive; held grants do not.
  */
@@ -95,13 +105,20 @@ export class Tenure implements AsyncDisposable {
   }
 
   /**
-   * Runs a block unless any program has begun it in the last 90 % of `every` milliseconds. A run that throws counts. It
-   * is recorded as failed, or as stopped if the signal of its grant is aborted.
+   * Runs a block if the job is due: once in each period of a cron expression, or after 90 % of an interval in
+   * milliseconds. A run that throws counts. It is recorded as failed, or as stopped if the signal of its grant is
+   * aborted. The call can wait for another run to end, until the end of the period at most.
    */
-  once<T>(name: string, every: number, options: JobOptions | undefined, block: Block<T>): Promise<Run<T>>;
-  once<T>(name: string, every: number, block: Block<T>, options?: JobOptions): Promise<Run<T>>;
-  async once<T>(name: string, every: number, first: BlockOrOptions<T>, second?: BlockOrOptions<T>): Promise<Run<T>> {
-    return await runOnce(this.#work, name, every, ...sortArguments(first, second));
+  once<T>(name: string, schedule: number | string, options: OnceOptions | undefined, block: Block<T>): Promise<Run<T>>;
+  once<T>(name: string, schedule: number | string, block: Block<T>, options?: OnceOptions): Promise<Run<T>>;
+  async once<T>(
+    name: string,
+    schedule: number | string,
+    first: BlockOrOptions<T>,
+    second?: BlockOrOptions<T>,
+  ): Promise<Run<T>> {
+    demandName(name);
+    return await runOnce(this.#work, name, schedule, ...sortArguments(first, second));
   }
 
   /**

@@ -3,18 +3,17 @@ import { now } from "./clock.js";
 import { LockLostError, OutcomeUnknownError, type Problem, StopRequestedError, TenureError } from "./errors.js";
 import type { Settings } from "./settings.js";
 import { after, type Cancel, inForeground, within } from "./waiting.js";
-import { type Granted, type LockToken, type Rejection, type Reply, toError, tokensOf } from "./wire.js";
+import { type Granted, type LockToken, type Rejection, type Reply, type RunEnd, toError, tokensOf } from "./wire.js";
 
 /** How long the release of a lost grant, for which no caller waits, keeps the process alive. */
 const LOST_RELEASE_MAX_MS = 1000;
 
-/** What a grant depends on: its session, or the memory of a fake. No method rejects. */
+/** What a grant depends on: its session, the run of a job, or the memory of a fake. No method rejects. */
 export interface Issuer {
   readonly settings: Settings;
   /** Reads the clock, and marks grants as lost if their validity has ended. */
   check(): void;
   release(holding: Holding): Promise<Rejection | undefined>;
-  setNote(holding: Holding, note: string): Promise<void>;
   /** Returns nothing if the outcome is unknown. */
   handOver(holding: Holding, ttlMs: number): Promise<Reply<Granted> | undefined>;
 }
@@ -27,6 +26,7 @@ export class Holding {
   readonly name: string;
   readonly locks: LockToken[];
   readonly lease: string;
+  readonly note: string | undefined;
   readonly issuer: Issuer;
   /** When `atMost` frees it. */
   readonly releaseAt: number;
@@ -40,6 +40,7 @@ export class Holding {
   readonly #inners = new Set<Holding>();
   readonly #lostAt: number;
   readonly #timers: Cancel[];
+  #runEnd: RunEnd | undefined;
   #finish = () => {};
   #loss: LockLostError | undefined;
   #abort: { reason: unknown } | undefined;
@@ -47,12 +48,14 @@ export class Holding {
   #stopController: AbortController | undefined;
   #freed: Promise<{ rejection: Rejection | undefined }> | undefined;
 
-  constructor(granted: Granted, { names, atMost }: Claim, issuer: Issuer) {
+  constructor(granted: Granted, { names, atMost, note, job }: Claim, issuer: Issuer) {
     const { grace } = issuer.settings;
     this.name = names[0];
     this.locks = tokensOf(granted);
     this.lease = granted.lease;
+    this.note = note;
     this.issuer = issuer;
+    this.#runEnd = job && { outcome: "not_begun" };
     this.finished = new Promise((resolve) => (this.#finish = resolve));
     this.#lostAt = now() + atMost;
     this.releaseAt = this.#lostAt + grace;
@@ -80,6 +83,16 @@ export class Holding {
     this.#update();
     this.#abortSignals();
     return this.#stopController.signal;
+  }
+
+  /** What its release reports, if it is the grant of a job. */
+  get runEnd(): RunEnd | undefined {
+    if (this.#loss && this.#runEnd?.outcome === "finished") return { outcome: "stopped", detail: this.#loss.reason };
+    return this.#runEnd;
+  }
+
+  setRunEnd(end: RunEnd): void {
+    this.#runEnd = end;
   }
 
   /** Makes it get the notices of these grants. */
@@ -131,7 +144,10 @@ export class Holding {
     void freed.then(this.#finish);
     if (loss) throw loss;
     const result = await within(Infinity, freed, signal);
-    if (!result) throw new OutcomeUnknownError("unknown", `${this.name} may not be released`);
+    if (!result) {
+      const ofRun = this.#runEnd ? ", nor the outcome of its run recorded" : "";
+      throw new OutcomeUnknownError("unknown", `${this.name} may not be released${ofRun}`);
+    }
     if (result.rejection) throw this.#explain(result.rejection);
   }
 

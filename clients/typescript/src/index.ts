@@ -4,7 +4,15 @@
 
 export type { LockOptions, Names } from "./arguments.js";
 export type { Block } from "./blocks.js";
-export { type CloseOptions, type JobOptions, type Locks, type ReadOptions, Tenure, type TryOptions } from "./client.js";
+export {
+  type CloseOptions,
+  type JobOptions,
+  type Locks,
+  type OnceOptions,
+  type ReadOptions,
+  Tenure,
+  type TryOptions,
+} from "./client.js";
 export * from "./errors.js";
 export { FakeTenure } from "./fake.js";
 export type { Grant } from "./grant.js";

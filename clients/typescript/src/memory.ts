@@ -1,4 +1,4 @@
-import type { Claim } from "./arguments.js";
+import { type Claim, dueAfterMs, type Job } from "./arguments.js";
 import type { Backend } from "./backend.js";
 import { type Holder, LockLostError } from "./errors.js";
 import { Holding, type Issuer, type Nesting } from "./holding.js";
@@ -8,8 +8,10 @@ import { type Granted, type Reply, toError, tokensOf, type View } from "./wire.j
 
 /** Without a holding, it is handed over. */
 type Entry = { claim: Claim; granted: Granted; holding?: Holding };
+/** `holding` is that of its scheduled run, or of the last retry. */
+type Period = { endsAt: number; retries: number; holding: Holding };
 
-/** The locks of one `FakeTenure`. `atLeast` goes by `Date.now()`, which a test can set. */
+/** The locks of one `FakeTenure`. `atLeast` and intervals go by `Date.now()`, which a test can set. */
 export class MemoryBackend implements Backend, Issuer {
   readonly settings: Settings;
   /** By their leases. */
@@ -17,6 +19,7 @@ export class MemoryBackend implements Backend, Issuer {
   readonly #waiters = new Map<Claim, Mailbox<Holding>>();
   readonly #watchers = new Set<Mailbox<true>>();
   readonly #opensAt = new Map<string, number>();
+  readonly #periods = new Map<string, Period>();
   #lastToken = 0;
   #revision = 0;
 
@@ -29,6 +32,7 @@ export class MemoryBackend implements Backend, Issuer {
   }
 
   async acquire(claim: Claim, _: Nesting, { signal }: AbortController): Promise<Holding> {
+    if (claim.job) return this.#startJob(claim, claim.job);
     const mailbox = new Mailbox<Holding>();
     this.#waiters.set(claim, mailbox);
     this.#serve();
@@ -81,10 +85,24 @@ export class MemoryBackend implements Backend, Issuer {
     this.#serve();
   }
 
-  async setNote(): Promise<void> {}
-
   async handOver({ lease }: Holding): Promise<Reply<Granted>> {
     return { kind: "done", body: this.#add((this.#entries.get(lease) as Entry).claim).granted };
+  }
+
+  /** There is no calendar, so the period of a cron expression never ends. */
+  #startJob(claim: Claim, job: Job): Holding {
+    const [name] = claim.names;
+    const last = this.#periods.get(name);
+    const outcome = last?.holding.runEnd?.outcome;
+    const isDue = !last || outcome === "not_begun" || Date.now() >= last.endsAt;
+    const mayRun = isDue || job.rerun || (outcome !== "finished" && last.retries < (job.retries ?? 0));
+    if (!mayRun || !this.#hasRoom(name, claim)) throw toError({ status: 409, code: "held" });
+    const holding = this.#grant(claim);
+    if (isDue && !(job.rerun && job.every))
+      this.#periods.set(name, { endsAt: Date.now() + dueAfterMs(job), retries: 0, holding });
+    else if (last && !job.rerun) this.#periods.set(name, { ...last, retries: last.retries + 1, holding });
+    this.#serve();
+    return holding;
   }
 
   /** Grants what is free, and lets no waiter pass an earlier one. */

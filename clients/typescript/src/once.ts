@@ -1,4 +1,4 @@
-import { demand, isAtLeast, type LockOptions } from "./arguments.js";
+import { type LockOptions, type ScheduleOptions, toJob } from "./arguments.js";
 import { type Block, runBlock } from "./blocks.js";
 import type { Grant } from "./grant.js";
 import type { Work } from "./work.js";
@@ -9,23 +9,35 @@ export type Run<T> = { ran: true; value: T } | { ran: false };
 export async function runOnce<T>(
   work: Work,
   name: string,
-  every: number,
+  schedule: number | string,
   block: Block<T>,
-  options: LockOptions,
+  { timeZone, retries, hungAfter, rerun, sessionTtl, ...options }: LockOptions & ScheduleOptions,
 ): Promise<Run<T>> {
-  demand(isAtLeast(every, 1), "every must be a positive number of milliseconds");
-  // Schedulers can start a job a little early.
-  const holding = await work.tryAcquire(name, { ...options, atLeast: 0.9 * every }, "once-");
+  const job = toJob(schedule, { timeZone, retries, hungAfter, rerun, sessionTtl });
+  const holding = await work.tryAcquire(name, options, "once-", job);
   if (!holding) return { ran: false };
-  const recordingFailure = async (grant: Grant) => {
+  const recordingOutcome = async (grant: Grant) => {
+    options.signal?.throwIfAborted();
+    // Already now, because the block can release its grant.
+    holding.setRunEnd({ outcome: "finished" });
     try {
       return await block(grant);
     } catch (error) {
-      const stopped = work.isClosed ? "stopped, client closed" : "stopped, cancelled";
-      const note = options.note ?? work.backend.settings.note;
-      await holding.issuer.setNote(holding, `${grant.stopSignal.aborted ? stopped : "failed"}: ${note}`);
+      holding.setRunEnd(
+        grant.stopSignal.aborted
+          ? { outcome: "stopped", detail: work.isClosed ? "client closed" : "cancelled" }
+          : { outcome: "failed", detail: describe(error) },
+      );
       throw error;
     }
   };
-  return { ran: true, value: await runBlock(holding, recordingFailure, options.signal) };
+  return { ran: true, value: await runBlock(holding, recordingOutcome, options.signal) };
+}
+
+function describe(error: unknown): string {
+  try {
+    return String(error);
+  } catch {
+    return typeof error;
+  }
 }

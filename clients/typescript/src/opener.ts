@@ -44,7 +44,7 @@ export class SessionOpener {
   }
 
   async #run(): Promise<void> {
-    const { sessionTtl, note, access } = this.#settings;
+    const { sessionTtl, note } = this.#settings;
     for (let failures = 0; this.#callers.size > 0; failures++) {
       const sentAt = now();
       const outcome = await this.#servers.send(calls.open(sessionTtl / 1000, note));
@@ -55,9 +55,7 @@ export class SessionOpener {
       } else if (outcome.kind === "rejected") {
         this.#answer(() => toError(outcome.rejection));
       } else {
-        const mayGiveUp =
-          this.#servers.repliedAt === undefined && failures >= FIRST_ROUNDS_MAX * access.addresses.length;
-        const explain = mayGiveUp && explainWrongSettings(outcome);
+        const explain = explainWrongSettings(this.#servers, this.#settings, outcome, failures);
         if (explain) this.#answer(explain, (caller) => !caller.isCampaign);
         if (this.#callers.size > 0) await pause(retryDelayMs(outcome, failures));
       }
@@ -74,11 +72,14 @@ export class SessionOpener {
   }
 }
 
-function explainWrongSettings({
-  error: cause,
-  isUntrusted,
-  foreignStatus: status = 0,
-}: Failure): (() => Error) | undefined {
+/** Returns nothing if a failure that follows so many others should be repeated. */
+export function explainWrongSettings(
+  { repliedAt }: Servers,
+  { access }: Settings,
+  { error: cause, isUntrusted, foreignStatus: status = 0 }: Failure,
+  failures: number,
+): (() => Error) | undefined {
+  if (repliedAt !== undefined || failures < FIRST_ROUNDS_MAX * access.addresses.length) return undefined;
   if (isUntrusted)
     return () => new UnavailableError("unavailable", `no server is available: ${cause.message}`, { cause });
   if (status < 300 || status >= 500 || status === 408 || status === 429) return undefined;

@@ -1,9 +1,10 @@
 import { Acquisition } from "./acquisition.js";
-import type { Claim } from "./arguments.js";
+import { type Claim, dueAfterMs, type Job } from "./arguments.js";
 import type { Backend } from "./backend.js";
 import { backoffMs } from "./clock.js";
 import { LockLostError, OutcomeUnknownError, UnavailableError } from "./errors.js";
 import type { Holding, Nesting } from "./holding.js";
+import { JobRun } from "./job-run.js";
 import { SessionOpener } from "./opener.js";
 import { Pool } from "./pool.js";
 import { toRequestId } from "./request.js";
@@ -11,7 +12,7 @@ import { retryDelayMs, Servers } from "./servers.js";
 import type { Session } from "./session.js";
 import type { Settings } from "./settings.js";
 import { after, pause, within } from "./waiting.js";
-import { type Call, calls, type Reply, toError, type View } from "./wire.js";
+import { type Call, calls, type Outcome, type Reply, toError, type View } from "./wire.js";
 
 /** The locks of real servers. */
 export class RemoteBackend implements Backend {
@@ -19,6 +20,7 @@ export class RemoteBackend implements Backend {
   readonly servers: Servers;
   readonly opener: SessionOpener;
   readonly #pool = new Pool();
+  readonly #runs = new Set<JobRun>();
 
   constructor(settings: Settings) {
     this.settings = settings;
@@ -27,6 +29,7 @@ export class RemoteBackend implements Backend {
   }
 
   acquire(claim: Claim, nesting: Nesting, controller: AbortController): Promise<Holding> {
+    if (claim.job) return this.#startJob(claim, claim.job, nesting, controller);
     return new Acquisition(this, claim, nesting, controller).run();
   }
 
@@ -62,15 +65,36 @@ export class RemoteBackend implements Backend {
     const end = async () => {
       if (this.opener.running) await this.opener.running;
       await this.opener.session?.end(limitMs);
+      await Promise.all([...this.#runs].map(({ ended }) => ended));
       this.servers.disconnect();
     };
     await within(limitMs, end());
+    for (const run of this.#runs) run.abandon();
   }
 
   abandon(): void {
     this.opener.session?.abandon();
+    for (const run of this.#runs) run.abandon();
     void this.opener.running?.then(() => this.opener.session?.endIfUnused());
     this.servers.disconnect();
+  }
+
+  /** One attempt, when the pool has room for it. Rejects with the reason of the signal. */
+  async attempt<T>(call: Call<T>, signal: AbortSignal): Promise<Outcome<T>> {
+    const send = async () => (signal.aborted ? undefined : this.servers.send(call, signal));
+    const outcome = await within(Infinity, this.#pool.run("acquire", send), signal);
+    if (!outcome) throw signal.reason;
+    return outcome;
+  }
+
+  async #startJob(claim: Claim, job: Job, nesting: Nesting, controller: AbortController): Promise<Holding> {
+    const run = new JobRun(this, claim, job, controller);
+    this.#runs.add(run);
+    void run.ended.then(() => this.#runs.delete(run));
+    const holding = await run.begin(nesting);
+    if (holding) return holding;
+    controller.signal.throwIfAborted();
+    return await new Acquisition(this, { ...claim, atLeast: dueAfterMs(job) }, nesting, controller).run();
   }
 
   /** Returns nothing if the session had ended, which does not use up the handle. */
@@ -85,8 +109,7 @@ export class RemoteBackend implements Backend {
         if (reply.rejection.code === "session_ended") return undefined;
         throw reply.rejection.status === 410 ? new LockLostError(name, reply.rejection) : toError(reply.rejection);
       }
-      // After an outage, this reply can come before that of the first keep-alive.
-      for (let round = 0; !session.check() && !session.ending; round++) await pause(backoffMs(round), signal);
+      await session.awaitValidity(signal);
       const holding = session.admit(reply.body, claim);
       if (!holding) throw new LockLostError(name, session.ending);
       return holding;
@@ -111,11 +134,10 @@ export class RemoteBackend implements Backend {
   }
 
   async #repeat<T>(call: Call<T>, signal: AbortSignal): Promise<Reply<T>> {
-    const send = async () => (signal.aborted ? undefined : this.servers.send(call, signal));
     for (let failures = 0; ; failures++) {
-      const outcome = await within(Infinity, this.#pool.run("acquire", send), signal);
-      if (outcome && outcome.kind !== "failed") return outcome;
-      await pause(retryDelayMs(outcome ?? {}, failures), signal);
+      const outcome = await this.attempt(call, signal);
+      if (outcome.kind !== "failed") return outcome;
+      await pause(retryDelayMs(outcome, failures), signal);
     }
   }
 }

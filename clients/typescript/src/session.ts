@@ -1,6 +1,6 @@
 import { randomUUID } from "node:crypto";
-import { type Claim, NOTE_BYTES_MAX } from "./arguments.js";
-import { now } from "./clock.js";
+import type { Claim } from "./arguments.js";
+import { backoffMs, now } from "./clock.js";
 import { Dispatcher } from "./dispatcher.js";
 import type { Problem } from "./errors.js";
 import { Holding, type Issuer } from "./holding.js";
@@ -21,13 +21,13 @@ import {
   type Opened,
   type Rejection,
   type Reply,
+  type RunEnd,
+  type RunId,
   toCause,
 } from "./wire.js";
 
 /** How late the event loop may be before the thread acts for it. */
 const THREAD_DELAY_MAX_MS = 500;
-/** Short, because the release waits for it. */
-const SET_NOTE_MAX_MS = 2000;
 const UNUSED_END_MAX_MS = 1000;
 /** A session without grants and requests ends after so many ticks, because its client may never be closed. */
 const UNUSED_TICKS_MAX = 60;
@@ -53,6 +53,8 @@ export class Session implements Issuer {
   readonly news: NewsReader;
   /** Why this client no longer renews it. */
   ending: Problem | undefined;
+  /** Whether it belongs to the run of a job, which ends it. */
+  isReserved = false;
   readonly #holdings = new Map<Holding, ThreadTask | undefined>();
   readonly #notices = new NoticeRouter();
   readonly #keepAlives: KeepAlives;
@@ -91,6 +93,11 @@ export class Session implements Issuer {
     return receiveReports() ? this.#checkAt(now()) : !this.ending;
   }
 
+  /** Also resolves if the session has ended. After an outage, a grant can arrive before the first renewal. */
+  async awaitValidity(signal: AbortSignal): Promise<void> {
+    for (let round = 0; !this.check() && !this.ending; round++) await pause(backoffMs(round), signal);
+  }
+
   nextNumber(): number {
     this.#unusedTicks = 0;
     return ++this.#lastNumber;
@@ -112,15 +119,16 @@ export class Session implements Issuer {
   }
 
   /** Returns nothing for a grant that is over when it arrives. */
-  admit(granted: Granted, claim: Claim): Holding | undefined {
+  admit(granted: Granted, claim: Claim, run?: { id: RunId; issuer: Issuer }): Holding | undefined {
     if (!this.check() || this.#notices.isLost(granted)) return undefined;
-    const holding = new Holding(granted, claim, this);
+    const holding = new Holding(granted, claim, run?.issuer ?? this);
     let release: ThreadTask | undefined;
     if (this.#thread && holding.releaseAt < Infinity) {
       release = new ThreadTask(this.settings.warn);
       release.assign({
         startAt: holding.releaseAt + this.#threadDelayMs,
         lease: holding.lease,
+        run: run?.id,
         sessionTask: this.#thread.id,
       });
     }
@@ -138,13 +146,24 @@ export class Session implements Issuer {
   }
 
   async release(holding: Holding): Promise<Rejection | undefined> {
+    const { lease, runEnd } = holding;
+    if (runEnd && runEnd.outcome !== "finished") await this.#reportInNote(holding, runEnd);
+    // By lease, because the server then reports a loss. It may also still have a grant that counts as lost here.
+    return await this.dismiss(holding, () => this.deliver(calls.release({ lease })));
+  }
+
+  /** Repeats a request that frees a lock, until the server replies or the session has ended. */
+  deliver<T>(call: Call<T>): Promise<Reply<T> | undefined> {
+    const giveUpAt = now() + this.settings.connectTimeout;
+    return this.#repeat("release", call, () => !this.ending || (this.#isAbandoned && now() < giveUpAt));
+  }
+
+  /** Forgets a grant, which `free` ends at the server. */
+  async dismiss(holding: Holding, free: () => Promise<Reply<unknown> | undefined>): Promise<Rejection | undefined> {
     const threadTask = this.#holdings.get(holding);
     this.#holdings.delete(holding);
     this.#notices.unsubscribe(holding);
-    const giveUpAt = now() + this.settings.connectTimeout;
-    const isWanted = () => !this.ending || (this.#isAbandoned && now() < giveUpAt);
-    // By lease, because the server then reports a loss. It may also still have a grant that counts as lost here.
-    const reply = await this.#repeat("release", calls.release({ lease: holding.lease }), isWanted);
+    const reply = await free();
     threadTask?.withdraw();
     if (this.#isAbandoned) this.servers.disconnect();
     return reply?.kind === "rejected" && this.ending?.reason !== "closed" ? reply.rejection : undefined;
@@ -152,12 +171,6 @@ export class Session implements Issuer {
 
   cancel(request_id: string, names: string[]): void {
     void this.#repeat("cancel", calls.release({ session: this.opened.session, request_id, names }), () => !this.ending);
-  }
-
-  async setNote({ lease }: Holding, note: string): Promise<void> {
-    const { read } = new TextEncoder().encodeInto(note, new Uint8Array(NOTE_BYTES_MAX));
-    if (!this.ending || this.#isAbandoned)
-      await this.#repeatFor(SET_NOTE_MAX_MS, calls.setNote(lease, note.slice(0, read)));
   }
 
   handOver({ name, lease }: Holding, ttlMs: number): Promise<Reply<Granted> | undefined> {
@@ -170,7 +183,7 @@ export class Session implements Issuer {
     if (this.ending) return;
     this.#stop({ reason: "closed" });
     await this.#repeatFor(limitMs, calls.end(this.opened));
-    this.servers.disconnect();
+    if (![...openSessions].some(({ servers }) => servers === this.servers)) this.servers.disconnect();
   }
 
   async endIfUnused(): Promise<void> {
@@ -185,11 +198,21 @@ export class Session implements Issuer {
   }
 
   get #isUnused(): boolean {
-    return this.#holdings.size === 0 && this.requests.size === 0;
+    return !this.isReserved && this.#holdings.size === 0 && this.requests.size === 0;
   }
 
   get #threadDelayMs(): number {
     return Math.min(THREAD_DELAY_MAX_MS, (this.opened.ttl * 1000) / 16);
+  }
+
+  /** A server without jobs takes a release alone for a success. */
+  async #reportInNote(
+    { name, lease, note = this.settings.note }: Holding,
+    { outcome, detail = "not begun" }: RunEnd,
+  ): Promise<void> {
+    const mark = outcome === "failed" ? outcome : `stopped, ${detail}`;
+    const reply = await this.deliver(calls.renew(lease, `${mark}: ${note}`));
+    if (reply?.kind !== "done") this.settings.warn(`the run of ${name} may not be recorded as ${outcome}`);
   }
 
   #stop(ending: Problem): void {

@@ -5,7 +5,7 @@ import { type MessagePort, workerData } from "node:worker_threads";
 import { backoffMs, now } from "./clock.js";
 import { KeepAlives } from "./keep-alives.js";
 import { Servers } from "./servers.js";
-import type { Order, Report } from "./thread.js";
+import type { Order, Release, Report } from "./thread.js";
 import { after, type Cancel, inForeground } from "./waiting.js";
 import { calls, type Opened } from "./wire.js";
 
@@ -26,7 +26,7 @@ port.on("message", ({ id, task, sentAt, wallSentAt }: Order) => {
   if ("lease" in task) {
     tasks.set(
       id,
-      after(startAt - now(), () => release(task.sessionTask, task.lease, 0)),
+      after(startAt - now(), () => release(task, 0)),
     );
   } else {
     const servers = new Servers(task.access, () => {});
@@ -55,10 +55,12 @@ function renew(id: number, servers: Servers, opened: Opened, startAt: number, le
   };
 }
 
-async function release(sessionTask: number, lease: string, failures: number): Promise<void> {
-  const outcome = await sessions.get(sessionTask)?.send(calls.release({ lease }));
+async function release(task: Release, failures: number): Promise<void> {
+  const { lease, run, sessionTask } = task;
+  const call = run ? calls.finishJob(run, { outcome: "stopped", detail: "at_most" }) : calls.release({ lease });
+  const outcome = await sessions.get(sessionTask)?.send<object>(call);
   if (!outcome || outcome.kind === "done" || outcome.rejection?.status === 410) return;
-  after(backoffMs(failures), () => release(sessionTask, lease, failures + 1));
+  after(backoffMs(failures), () => release(task, failures + 1));
 }
 
 function warnOfBlockedLoop(): void {

@@ -1,5 +1,6 @@
 /** The bodies of the HTTP API, and how to tell them from the responses of a proxy. Durations are seconds. */
 
+import { type Job, NOTE_BYTES_MAX } from "./arguments.js";
 import { type CycleMember, DeadlockError, type Holder, LockHeldError, type Problem, RequestError } from "./errors.js";
 
 export type LockToken = { name: string; token: number };
@@ -11,6 +12,16 @@ export type Granted = { lease: string; owner: string } & (LockToken | { locks: L
 export type News = Notices & { cursor: string; granted: Granted[]; changed?: { owner: string }[]; resync?: boolean };
 export type View = { holders: Holder[]; cursor: string };
 export type Result = { grant: Granted } | { error: Rejection };
+export type Started = {
+  started: boolean;
+  grant?: Granted;
+  warning?: string;
+  retry_after?: number;
+  continuation?: string;
+};
+/** Identifies the start of a job, and its run. */
+export type RunId = { name: string; session: string; request_id: string };
+export type RunEnd = { outcome: "finished" | "failed" | "stopped" | "not_begun"; detail?: string };
 
 export interface Rejection extends Problem {
   status: number;
@@ -49,6 +60,7 @@ export interface Call<T> {
 }
 
 export const HOLD_MS = 5000;
+const DETAIL_BYTES_MAX = 120;
 const hold = HOLD_MS / 1000;
 
 export const calls = {
@@ -91,15 +103,30 @@ export const calls = {
     body,
     isSuccess: ({ released }) => typeof released === "boolean",
   }),
-  setNote: (lease: string, note: string): Call<Renewed> => ({
+  renew: (lease: string, note?: string): Call<Renewed> => ({
     path: "renew",
-    body: { lease, note },
+    body: { lease, note: note && cut(note, NOTE_BYTES_MAX) },
     isSuccess: (body) => typeof body.valid_for === "number",
   }),
   handOver: (name: string, body: object): Call<Granted> => ({
     path: `locks/${encodeURIComponent(name)}/hand_over`,
     body,
     isSuccess: isGranted,
+  }),
+  planJob: (name: string, job: Job): Call<{ ttl: number }> => ({
+    path: `jobs/${encodeURIComponent(name)}/plan`,
+    body: scheduleOf(job),
+    isSuccess: ({ ttl }) => typeof ttl === "number",
+  }),
+  startJob: ({ name, ...id }: RunId, { retries, hungAfter, rerun, ...job }: Job, fields: object): Call<Started> => ({
+    path: `jobs/${encodeURIComponent(name)}/start`,
+    body: { ...id, ...scheduleOf(job), retries, hung_after: hungAfter && hungAfter / 1000, rerun, ...fields },
+    isSuccess: ({ started, grant }) => (grant ? isGranted(grant) : started === false),
+  }),
+  finishJob: ({ name, ...id }: RunId, { outcome, detail }: RunEnd): Call<{ recorded: boolean }> => ({
+    path: `jobs/${encodeURIComponent(name)}/finish`,
+    body: { ...id, outcome, detail: detail && cut(detail, DETAIL_BYTES_MAX) },
+    isSuccess: ({ recorded }) => typeof recorded === "boolean",
   }),
   view: (name: string): Call<View> => ({
     path: `locks/${encodeURIComponent(name)}`,
@@ -111,6 +138,16 @@ export const calls = {
     isSuccess: (body) => Array.isArray(body.changes),
   }),
 };
+
+function scheduleOf({ every, schedule, timeZone }: Job): object {
+  return { every: every && every / 1000, schedule, time_zone: timeZone };
+}
+
+/** Also replaces halves of surrogate pairs, which the server rejects. */
+function cut(text: string, bytesMax: number): string {
+  const bytes = Buffer.alloc(bytesMax);
+  return bytes.toString("utf8", 0, bytes.write(text));
+}
 
 function isGranted(body: Partial<Granted>): boolean {
   return typeof body.lease === "string" && tokensOf(body as Granted).every(({ token }) => typeof token === "number");

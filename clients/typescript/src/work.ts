@@ -1,4 +1,4 @@
-import { type Claim, type LockOptions, type Names, type OwnerPrefix, toClaim } from "./arguments.js";
+import { type Claim, type Job, type LockOptions, type Names, type OwnerPrefix, toClaim } from "./arguments.js";
 import type { Backend } from "./backend.js";
 import { enclosingHoldings, hasBlock, isAwaitedBy } from "./blocks.js";
 import { now } from "./clock.js";
@@ -42,8 +42,9 @@ export class Work {
     }
   }
 
-  async acquire(names: Names, options: LockOptions, ownerPrefix: OwnerPrefix): Promise<Holding> {
+  async acquire(names: Names, options: LockOptions, ownerPrefix: OwnerPrefix, job?: Job): Promise<Holding> {
     const claim = toClaim(names, options, ownerPrefix);
+    if (job) claim.job = job;
     const { outers, isExplicit } = findNesting(options);
     const calledAt = now();
     return await this.call([options.signal, options.waitSignal], async (controller) => {
@@ -67,9 +68,9 @@ export class Work {
   }
 
   /** Returns `null` if others hold the lock. */
-  async tryAcquire(names: Names, options: LockOptions, ownerPrefix: OwnerPrefix): Promise<Holding | null> {
+  async tryAcquire(names: Names, options: LockOptions, ownerPrefix: OwnerPrefix, job?: Job): Promise<Holding | null> {
     try {
-      return await this.acquire(names, { ...options, wait: 0 }, ownerPrefix);
+      return await this.acquire(names, { ...options, wait: 0 }, ownerPrefix, job);
     } catch (error) {
       if (error instanceof LockHeldError) return null;
       throw error;

@@ -80,3 +80,13 @@ testBoth("readers, permits and intervals limit the holders", async (locks) => {
   assert.deepEqual(await Promise.all([...readers, ...weights]), [true, true, false, true, false, true]);
   for (const ran of [true, false]) assert.equal((await locks.once("job", 600_000, () => {})).ran, ran);
 });
+
+testBoth("failed job is retried as often as allowed, and a rerun needs no period", async (locks) => {
+  const fail = () => locks.once("retried", 600_000, { retries: 1 }, () => Promise.reject(new Error("failure")));
+  await assert.rejects(fail(), /failure/);
+  await assert.rejects(fail(), /failure/);
+  assert.equal((await fail()).ran, false);
+  assert.ok((await locks.once("retried", 600_000, { rerun: true }, () => {})).ran);
+  assert.ok(await locks.tryLock("retried"));
+  for (const ran of [true, false]) assert.equal((await locks.once("leap", "0 0 29 2 *", () => {})).ran, ran);
+});

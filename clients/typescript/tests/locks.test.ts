@@ -179,11 +179,10 @@ test("logs of a client and a grant show no secret", async (t) => {
 
 // redis-semaphore, pull request 128.
 test("job that has ended or failed does not run again in its interval", async (t) => {
-  const proxy = await FaultProxy.start(t, server);
-  const locks = server.client(t, { url: proxy.url });
+  const locks = server.client(t);
   assert.deepEqual(await locks.once("job", 600_000, () => 7), { ran: true, value: 7 });
-  assert.equal(proxy.acquires[0]?.at_least, 540);
   assert.deepEqual(await locks.once("job", 600_000, () => 7), { ran: false });
+  await locks.lock("job");
   const held = () => locks.lock("job", { wait: 0 });
   await assert.rejects(locks.once("failing", 600_000, held), LockHeldError);
   assert.deepEqual(await locks.once("failing", 600_000, held), { ran: false });
@@ -211,14 +210,6 @@ test("run of a job records its outcome", async (t) => {
     assert.match(String(last?.owner), /^once-/);
     assert.match(String(last?.note), note);
   }
-});
-
-test("failed run is released if its outcome gets no response", async (t) => {
-  const [proxy, failure] = [await FaultProxy.start(t, server), new Error("failure")];
-  proxy.faults.renew = () => {};
-  const failed = server.client(t, { url: proxy.url }).once("unrecorded", 600_000, () => Promise.reject(failure));
-  await assert.rejects(failed, failure);
-  assert.deepEqual([proxy.sent("renew").length, (await server.view("unrecorded")).holders], [1, []]);
 });
 
 test("close records open runs as stopped", async (t) => {

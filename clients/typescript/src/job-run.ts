@@ -1,0 +1,228 @@
+import { hostname } from "node:os";
+import type { Claim, Job } from "./arguments.js";
+import { backoffMs } from "./clock.js";
+import { OutcomeUnknownError, RequestError, UnavailableError } from "./errors.js";
+import type { Holding, Issuer, Nesting } from "./holding.js";
+import { explainWrongSettings, SessionOpener } from "./opener.js";
+import type { RemoteBackend } from "./remote.js";
+import { toRequestId } from "./request.js";
+import { retryDelayMs } from "./servers.js";
+import type { Session } from "./session.js";
+import type { Settings } from "./settings.js";
+import { after, type Cancel, inForeground, pause, within } from "./waiting.js";
+import {
+  type Call,
+  calls,
+  type Failure,
+  type Granted,
+  type Rejection,
+  type Reply,
+  type RunId,
+  type Started,
+  toError,
+} from "./wire.js";
+
+/** How long a caller, or the exit of the process, waits for the end of the session. */
+const END_WAIT_MAX_MS = 1000;
+
+/** One call of `once` at a server, from its plan to the end of the session that it has for itself. */
+export class JobRun implements Issuer {
+  readonly settings: Settings;
+  /** Resolves when it needs no more requests. */
+  readonly ended: Promise<void>;
+  readonly #backend: RemoteBackend;
+  readonly #claim: Claim;
+  readonly #job: Job;
+  readonly #controller: AbortController;
+  #markEnded = () => {};
+  #opener: SessionOpener | undefined;
+  /** The start that has begun a run, or may have. It needs a finish. */
+  #pending: RunId | undefined;
+  #failure: Failure | undefined;
+  #cancelLimit: Cancel | undefined;
+
+  constructor(backend: RemoteBackend, claim: Claim, job: Job, controller: AbortController) {
+    this.settings = backend.settings;
+    this.ended = new Promise((resolve) => (this.#markEnded = resolve));
+    this.#backend = backend;
+    this.#claim = claim;
+    this.#job = job;
+    this.#controller = controller;
+  }
+
+  /** Throws `LockHeldError` for a skipped start. Returns nothing if a lock with a delay must replace the job. */
+  async begin(nesting: Nesting): Promise<Holding | undefined> {
+    let holding: Holding | undefined;
+    this.#limitAfter(0);
+    try {
+      const plan = await this.#send(calls.planJob(this.#claim.names[0], this.#job));
+      if (plan.kind === "rejected") return this.#allowFallback(plan.rejection);
+      this.#opener = new SessionOpener(this.#backend.servers, this.#sessionSettings(plan.body.ttl * 1000));
+      holding = await this.#start(this.#opener, nesting);
+      return holding;
+    } finally {
+      this.#cancelLimit?.();
+      if (!holding) await within(Infinity, this.#end(), this.#controller.signal).catch(() => {});
+    }
+  }
+
+  check(): void {
+    this.#session.check();
+  }
+
+  async release(holding: Holding): Promise<Rejection | undefined> {
+    const rejection = await this.#session.dismiss(holding, () => this.#finish(holding));
+    await this.#end();
+    return rejection;
+  }
+
+  async handOver(holding: Holding, ttlMs: number): Promise<Reply<Granted> | undefined> {
+    const reply = await this.#session.handOver(holding, ttlMs);
+    // A finish would free the lock under its next holder.
+    if (reply?.kind !== "rejected") this.#pending = undefined;
+    return reply;
+  }
+
+  /** Stops renewing. A later finish is still sent. */
+  abandon(): void {
+    if (this.#pending) this.#opener?.session?.abandon();
+  }
+
+  get #session(): Session {
+    return this.#opener?.session as Session;
+  }
+
+  /** A start has no `lock_delay`. The work gets the same time to stop if its loss is reported that much earlier. */
+  #sessionSettings(plannedTtlMs: number): Settings {
+    const { lockDelay = this.settings.lockDelay } = this.#claim;
+    const grace = this.settings.grace + lockDelay;
+    const sessionTtl = Math.max(this.#job.sessionTtl ?? plannedTtlMs, lockDelay > 0 ? 2 * grace : 0);
+    return { ...this.settings, grace, sessionTtl };
+  }
+
+  async #start(opener: SessionOpener, nesting: Nesting): Promise<Holding | undefined> {
+    const { signal } = this.#controller;
+    let continuation: string | undefined;
+    for (let round = 0; ; round++) {
+      const session = await opener.open({ signal, isCampaign: false });
+      session.isReserved = true;
+      const id = {
+        name: this.#claim.names[0],
+        session: session.opened.session,
+        request_id: toRequestId(session.nextNumber()),
+      };
+      const reply = await this.#sendStart(id, nesting, continuation);
+      let pauseMs = backoffMs(round);
+      if (reply.kind === "rejected") {
+        const { rejection } = reply;
+        session.noteRejection(rejection);
+        if (!["session_ended", "request_finished", "lost"].includes(rejection.code))
+          return this.#allowFallback(rejection);
+      } else if (reply.body.grant) {
+        this.#pending = id;
+        await session.awaitValidity(signal);
+        const holding = session.admit(reply.body.grant, this.#claim, { id, issuer: this });
+        if (holding) return holding;
+      } else {
+        if (typeof reply.body.retry_after !== "number") throw toError({ status: 409, code: "held" });
+        continuation = reply.body.continuation;
+        pauseMs = reply.body.retry_after * 1000;
+        this.#limitAfter(pauseMs);
+      }
+      await within(Infinity, this.#undo(), signal);
+      await pause(pauseMs, signal);
+    }
+  }
+
+  async #sendStart(id: RunId, { outers }: Nesting, continuation: string | undefined): Promise<Reply<Started>> {
+    const { note = this.settings.note, ownerPrefix } = this.#claim;
+    const under = outers.findLast((outer) => outer.isValid)?.lease;
+    const fields = { owner: `${ownerPrefix}1`, host: hostname(), note, under, continuation };
+    const reply = await this.#send(calls.startJob(id, this.#job, fields), id);
+    if (reply.kind === "done" && reply.body.warning) this.settings.warn(reply.body.warning);
+    return reply;
+  }
+
+  /** Repeats a request until Tenure replies. A start stays pending if the outcome of any attempt is unknown. */
+  async #send<T>(call: Call<T>, start?: RunId): Promise<Reply<T>> {
+    const { signal } = this.#controller;
+    const { servers } = this.#backend;
+    for (let failures = 0; ; failures++) {
+      signal.throwIfAborted();
+      const before = this.#pending;
+      this.#pending = start;
+      const outcome = await this.#backend.attempt(call, signal);
+      const isUnknown =
+        outcome.kind === "failed"
+          ? outcome.mayBeExecuted
+          : outcome.kind === "rejected" && outcome.rejection.code === "bug";
+      if (!isUnknown) this.#pending = before;
+      this.#failure = outcome.kind === "failed" ? outcome : undefined;
+      if (outcome.kind !== "failed") return outcome;
+      const explain = explainWrongSettings(servers, this.settings, outcome, failures);
+      if (explain) throw explain();
+      await pause(retryDelayMs(outcome, failures), signal);
+    }
+  }
+
+  /** Throws unless the server has no jobs, and the call needs none. */
+  #allowFallback(rejection: Rejection): undefined {
+    if (rejection.status === 400) throw new TypeError(rejection.detail);
+    if (![404, 405, 501].includes(rejection.status)) throw toError(rejection);
+    const { every, retries, hungAfter, rerun } = this.#job;
+    if (every && !retries && !hungAfter && !rerun) return;
+    throw new RequestError(
+      "not_supported",
+      "a schedule, retries, hungAfter and rerun need jobs: upgrade the servers, and raise them to format version 6",
+    );
+  }
+
+  #limitAfter(pauseMs: number): void {
+    this.#cancelLimit?.();
+    this.#cancelLimit = after(pauseMs + this.settings.connectTimeout, () =>
+      this.#controller.abort(this.#explainTimeout()),
+    );
+  }
+
+  #explainTimeout(): Error {
+    const failure = this.#failure ?? this.#opener?.failure;
+    if (failure?.rejection) return toError(failure.rejection);
+    const cause = failure?.error ?? this.#backend.servers.outage ?? new Error("no response in time");
+    return this.#pending
+      ? new OutcomeUnknownError("unknown", `the outcome of the start is unknown: ${cause.message}`, { cause })
+      : new UnavailableError("unavailable", `no server is available: ${cause.message}`, { cause });
+  }
+
+  async #finish({ name, lease, runEnd }: Holding): Promise<Reply<unknown> | undefined> {
+    if (!this.#pending || !runEnd) return undefined;
+    const reply = await this.#session.deliver(calls.finishJob(this.#pending, runEnd));
+    if (reply?.kind !== "done" || !reply.body.recorded) {
+      this.settings.warn(`the run of ${name} may not be recorded as ${runEnd.outcome}`);
+    }
+    // The rejection of a renewal tells how the lock was lost.
+    const last =
+      reply?.kind === "done" && !reply.body.recorded ? await this.#session.deliver(calls.renew(lease)) : reply;
+    this.#pending = undefined;
+    return last;
+  }
+
+  async #undo(): Promise<void> {
+    const id = this.#pending;
+    if (!id) return;
+    const reply = await this.#session.deliver(calls.finishJob(id, { outcome: "not_begun" }));
+    this.#pending = undefined;
+    if (reply?.kind === "done" && reply.body.recorded) return;
+    this.settings.warn(`a start of ${id.name} may count as a run, although its work has not begun`);
+  }
+
+  /** Goes on in the background if the server is slow. */
+  async #end(): Promise<void> {
+    const end = async () => {
+      await this.#opener?.running;
+      await this.#undo();
+      await this.#opener?.session?.end(this.settings.connectTimeout);
+      this.#markEnded();
+    };
+    await inForeground(within(END_WAIT_MAX_MS, end()));
+  }
+}
