@@ -61,6 +61,8 @@ export class Session implements Issuer {
   readonly #thread: ThreadTask | undefined;
   #isAbandoned = false;
   #validUntil = 0;
+  /** Whether a check has failed since the last renewal. That can be later than the thread has received the next. */
+  #wasInvalid = false;
   /** Why keep-alives have failed since the last success. */
   #failure: Error | undefined;
   #lastNumber = 0;
@@ -243,6 +245,7 @@ export class Session implements Issuer {
   #checkAt(time: number): boolean {
     if (this.ending) return false;
     if (time < this.#validUntil) return true;
+    this.#wasInvalid = true;
     const cause =
       this.#failure ??
       this.servers.outage ??
@@ -261,10 +264,11 @@ export class Session implements Issuer {
     } else {
       this.applyNotices(outcome.body);
       // Before the validity grows: what has expired in the meantime stays lost.
-      const wasValid = this.#checkAt(receivedAt);
+      this.#checkAt(receivedAt);
       this.#failure = undefined;
       this.#extend(sentAt, outcome.body.valid_for);
-      if (wasValid) return;
+      if (!this.#wasInvalid) return;
+      this.#wasInvalid = false;
       this.wakeRequests();
       detach(() => this.#tick());
     }
