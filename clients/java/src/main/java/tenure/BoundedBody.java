@@ -11,7 +11,7 @@ import java.util.concurrent.Flow;
 
 /** Reads a body as text. The JDK's own readers would let a wrong server fill the heap. */
 final class BoundedBody implements HttpResponse.BodySubscriber<String> {
-    private static final int BYTES_MAX = 16 << 20;
+    static final int BYTES_MAX = 16 << 20;
 
     private final HttpResponse.BodySubscriber<String> text = HttpResponse.BodySubscribers.ofString(UTF_8);
     private Flow.Subscription subscription;

@@ -1,16 +1,23 @@
 package tenure;
 
 import java.io.IOException;
+import java.net.InetAddress;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.util.Arrays;
+import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /** One {@link HttpClient}, which is shut down when its last user has left. Its creator is the first user. */
 final class Connections {
+    /** A response of any server. */
+    record Reply(int statusCode, String body, Optional<String> location) {}
+
     private final HttpClient http;
+    private final Map<InetAddress, PinnedHttps> pinned = new ConcurrentHashMap<>();
     private final Optional<Thread> selector;
     private final AtomicInteger users = new AtomicInteger(1);
 
@@ -21,8 +28,15 @@ final class Connections {
     }
 
     /** Blocks, because {@code sendAsync} completes on the common pool, which the application can occupy. */
-    HttpResponse<String> send(HttpRequest request) throws IOException, InterruptedException {
-        return http.send(request, head -> new BoundedBody());
+    Reply send(HttpRequest request) throws IOException, InterruptedException {
+        HttpResponse<String> response = http.send(request, head -> new BoundedBody());
+        return new Reply(
+                response.statusCode(), response.body(), response.headers().firstValue("Location"));
+    }
+
+    PinnedHttps pinnedTo(InetAddress ip) {
+        return pinned.computeIfAbsent(
+                ip, key -> new PinnedHttps(ip, http.sslContext().getSocketFactory()));
     }
 
     /** Any error ends the client's thread, and its requests may then never complete. */
@@ -38,6 +52,7 @@ final class Connections {
         if (users.decrementAndGet() > 0) {
             return;
         }
+        pinned.values().forEach(PinnedHttps::close);
         try {
             HttpClient.class.getMethod("shutdownNow").invoke(http);
         } catch (ReflectiveOperationException e) {

@@ -10,13 +10,14 @@ import java.net.URI;
 import java.net.UnknownHostException;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 
 /**
  * Chooses where connections go: to the JVM's proxy if it has one. Otherwise the JDK would use only the first
  * IP address of a name, and none while DNS fails. Over plain HTTP, any other address can be named as the proxy, because
- * servers must accept a request with an absolute URL.
+ * servers must accept a request with an absolute URL. HTTPS needs {@link PinnedHttps}.
  */
 final class Hosts extends ProxySelector {
     private static final long LOOKUP_NANOS_MAX = TimeUnit.MILLISECONDS.toNanos(500);
@@ -33,18 +34,21 @@ final class Hosts extends ProxySelector {
 
     @Override
     public List<Proxy> select(URI uri) {
-        ProxySelector standard = ProxySelector.getDefault();
-        List<Proxy> proxies = standard == null ? DIRECT : standard.select(uri);
-        if (!proxies.equals(DIRECT) || !uri.getScheme().equals("http")) {
-            return proxies;
+        Optional<InetAddress> ip = uri.getScheme().equals("http") ? otherIp(uri) : Optional.empty();
+        int port = uri.getPort() < 0 ? 80 : uri.getPort();
+        return ip.isEmpty()
+                ? proxiesOfJvm(uri)
+                : List.of(new Proxy(Proxy.Type.HTTP, new InetSocketAddress(ip.get(), port)));
+    }
+
+    /** The IP address for a request, unless the JDK finds that one itself or uses a proxy. */
+    Optional<InetAddress> otherIp(URI uri) {
+        if (!proxiesOfJvm(uri).equals(DIRECT)) {
+            return Optional.empty();
         }
         boolean isResolved = refresh(uri.getHost());
         List<InetAddress> ips = known.get(uri.getHost());
-        if (ips == null || (isResolved && choose(ips).equals(ips.get(0)))) {
-            return DIRECT;
-        }
-        int port = uri.getPort() < 0 ? 80 : uri.getPort();
-        return List.of(new Proxy(Proxy.Type.HTTP, new InetSocketAddress(choose(ips), port)));
+        return Optional.ofNullable(ips).map(this::choose).filter(ip -> !isResolved || !ip.equals(ips.get(0)));
     }
 
     @Override
@@ -65,6 +69,11 @@ final class Hosts extends ProxySelector {
         String ip = choose(known.get(address.host())).getHostAddress();
         String host = ip.contains(":") ? "[" + ip + "]" : ip;
         return URI.create(scheme + host + ":" + address.port() + address.path() + path);
+    }
+
+    private static List<Proxy> proxiesOfJvm(URI uri) {
+        ProxySelector standard = ProxySelector.getDefault();
+        return standard == null ? DIRECT : standard.select(uri);
     }
 
     private InetAddress choose(List<InetAddress> ips) {

@@ -11,7 +11,7 @@ import java.util.function.Consumer;
 
 /** Runs attempts in the background, limits their time, and moves to the next address after a failure. */
 final class Servers {
-    private static final long RESPONSE_NANOS_MAX = TimeUnit.SECONDS.toNanos(5);
+    static final long RESPONSE_NANOS_MAX = TimeUnit.SECONDS.toNanos(5);
 
     /** One attempt. Its handler gets one response or failure, unless the attempt is cancelled. */
     final class Attempt {

@@ -1,14 +1,15 @@
 package tenure;
 
 import java.io.IOException;
+import java.net.InetAddress;
 import java.net.ProxySelector;
 import java.net.UnknownHostException;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
-import java.net.http.HttpResponse;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import javax.net.ssl.SSLContext;
 
 /**
@@ -18,7 +19,7 @@ import javax.net.ssl.SSLContext;
 final class Transport {
     private static final String USER_AGENT = "tenure-java/0.1.0";
     /** Below the limit of an attempt, so that a request without a connection is known as not executed. */
-    private static final Duration CONNECT_TIME_MAX = Duration.ofSeconds(4);
+    static final Duration CONNECT_TIME_MAX = Duration.ofSeconds(4);
 
     final Workers threads = new Workers("tenure-http", 4);
     private final List<Address> addresses;
@@ -26,6 +27,7 @@ final class Transport {
     private final Credentials credentials;
     private final Hosts hosts = new Hosts();
     private final HttpClient.Builder builder;
+    private final boolean choosesIps;
 
     private volatile Connections current;
     private long currentMoves;
@@ -37,6 +39,7 @@ final class Transport {
         addresses = settings.addresses();
         headers = settings.headers();
         credentials = new Credentials(settings, tls);
+        choosesIps = custom == null && settings.proxy().isEmpty();
         builder = custom != null
                 ? custom
                 : HttpClient.newBuilder()
@@ -64,7 +67,7 @@ final class Transport {
     Response send(long moves, Request request) throws IOException, InterruptedException {
         String key = credentials.key();
         SSLContext tls = credentials.tls();
-        HttpResponse<String> http = exchange(moves, request);
+        Connections.Reply http = exchange(moves, request);
         if (http.statusCode() == 401 || http.statusCode() == 403) {
             credentials.reloadKey();
             credentials.reloadCertificates();
@@ -77,8 +80,7 @@ final class Transport {
         if (response.isSuccess() ? request.isComplete().test(response) : response.isProblem()) {
             return response;
         }
-        return Response.of(Failure.foreign(
-                address(moves), http.statusCode(), http.headers().firstValue("Location")));
+        return Response.of(Failure.foreign(address(moves), http.statusCode(), http.location()));
     }
 
     /** A later request still works, on a connection of its own. */
@@ -89,10 +91,15 @@ final class Transport {
         }
     }
 
-    private HttpResponse<String> exchange(long moves, Request request) throws IOException, InterruptedException {
+    private Connections.Reply exchange(long moves, Request request) throws IOException, InterruptedException {
         Connections connections = enter(moves);
         try {
-            return connections.send(toHttp(address(moves), request));
+            HttpRequest http = toHttp(address(moves), request);
+            Optional<InetAddress> ip =
+                    choosesIps && address(moves).isTls() ? hosts.otherIp(http.uri()) : Optional.empty();
+            return ip.isEmpty()
+                    ? connections.send(http)
+                    : connections.pinnedTo(ip.get()).send(http, request);
         } finally {
             connections.leave();
         }

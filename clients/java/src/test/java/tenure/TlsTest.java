@@ -5,11 +5,14 @@ import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.net.InetSocketAddress;
+import java.net.Socket;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import javax.net.ssl.HttpsURLConnection;
 import javax.net.ssl.SSLHandshakeException;
 import org.junit.jupiter.api.Test;
 
@@ -68,6 +71,44 @@ final class TlsTest extends Fixture {
                 "-Djavax.net.ssl.trustStorePassword=secret");
     }
 
+    @Test
+    void eachAddressOfANameIsTriedAndTheNameIsVerified() throws Exception {
+        Server secure = startSecure();
+        // Bound without listening, so it refuses connections.
+        own(new Socket()).bind(new InetSocketAddress("127.0.0.2", secure.port));
+        Files.writeString(file("hosts"), "127.0.0.2 locks.test other.test\n127.0.0.1 locks.test other.test\n");
+        runProgram(
+                SecondAddress.class,
+                "https://locks.test:" + secure.port,
+                "-Djdk.net.hosts.file=" + file("hosts"),
+                "-Dsun.net.inetaddr.ttl=0");
+    }
+
+    static final class SecondAddress {
+        public static void main(String[] arguments) throws Exception {
+            Path hosts = Path.of(System.getProperty("jdk.net.hosts.file"));
+            Tenure.Builder builder = Tenure.builder()
+                    .ca(hosts.resolveSibling("server.crt"))
+                    .sessionTtl(LIMIT)
+                    .connectTimeout(LIMIT);
+            Tenure locks = builder.build();
+            Grant grant = locks.acquire("a", LIMIT);
+            assertEquals(1, locks.holders("a").size());
+            assertThrows(
+                    RejectedException.class,
+                    () -> builder.apiKey("wrong").build().tryAcquire("a"));
+
+            HttpsURLConnection.setDefaultHostnameVerifier((host, session) -> true);
+            builder.url(System.getenv("TENURE_URL").replace("locks", "other"));
+            var refusal = assertThrows(
+                    UnavailableException.class, () -> builder.build().tryAcquire("a"));
+            assertInstanceOf(SSLHandshakeException.class, refusal.getCause());
+
+            Files.writeString(hosts, "");
+            grant.close();
+        }
+    }
+
     static final class WithoutKey {
         public static void main(String[] arguments) throws InterruptedException {
             Tenure.builder().apiKey("").build().acquire("a");
@@ -83,7 +124,7 @@ final class TlsTest extends Fixture {
 
     private void createCertificate(String name) throws Exception {
         String command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=NAME"
-                + " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:false -keyout NAME.key -out NAME.crt";
+                + " -addext subjectAltName=IP:127.0.0.1,DNS:locks.test -addext basicConstraints=CA:false -keyout NAME.key -out NAME.crt";
         openssl(command, name);
     }
 
