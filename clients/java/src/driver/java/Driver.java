@@ -28,6 +28,8 @@ final class Driver {
             .build();
     private final Map<String, CompletableFuture<Grant>> acquires = new ConcurrentHashMap<>();
     private final Map<String, Grant> grants = new ConcurrentHashMap<>();
+    /** The outcomes that the work of jobs waits for. */
+    private final Map<String, CompletableFuture<String>> runs = new ConcurrentHashMap<>();
     /** IDs by the name of their lock. */
     private final Map<String, String> forgotten = new ConcurrentHashMap<>();
 
@@ -49,6 +51,8 @@ final class Driver {
         String id = words.get(1);
         switch (words.get(0)) {
             case "acquire" -> acquire(id, words.get(2), words.get(3), options(words.subList(4, words.size())));
+            case "once" -> new Thread(() -> once(id, words.get(2), seconds(words.get(3)))).start();
+            case "finish" -> runs.get(id).complete(words.get(2));
             case "cancel" -> cancel(id);
             case "check" -> say(grants.get(id).isValid() ? "valid" : "invalid", id);
             case "release" -> release(id);
@@ -92,6 +96,24 @@ final class Driver {
         grant.stopRequested()
                 .thenAccept(stop -> say("stop", id, stop.reason()))
                 .thenAcceptBoth(grant.lost(), (said, loss) -> say("lost", id, loss.reason(), loss.getMessage()));
+    }
+
+    private void once(String id, String name, Duration every) {
+        try {
+            locks.once(name, every, grant -> {
+                runs.put(id, new CompletableFuture<>());
+                say("running", id);
+                if (runs.get(id).join().equals("failed")) {
+                    throw new IOException("the work has failed");
+                }
+            });
+        } catch (IOException | TenureException e) {
+            if (!runs.containsKey(id)) {
+                sayFailure(id, e);
+                return;
+            }
+        }
+        say(runs.remove(id) == null ? "skipped" : "ended", id);
     }
 
     private void cancel(String id) {

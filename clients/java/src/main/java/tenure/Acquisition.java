@@ -183,7 +183,7 @@ final class Acquisition {
         }
         // After an error, this runs again.
         Holding registered = client.holdings()
-                .find(claim.name(), holding.tokens().get(claim.name()))
+                .find(ticket.session(), claim.name(), holding.tokens().get(claim.name()))
                 .orElse(holding);
         client.holdings().add(registered);
         Grant grant = registered.open();
@@ -301,8 +301,10 @@ final class Acquisition {
 
     private boolean isBlockedByOwnThread() {
         return claim.use() != Claim.Use.ASYNC
+                && ticket != null
                 && holders.stream()
-                        .flatMap(holder -> client.holdings().find(claim.name(), holder.token()).stream())
+                        .flatMap(holder ->
+                                client.holdings().find(ticket.session(), claim.name(), holder.token()).stream())
                         .map(Holding::claim)
                         .anyMatch(held -> held.use() == Claim.Use.PLAIN
                                 && !held.options().isIndependent()

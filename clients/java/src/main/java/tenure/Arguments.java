@@ -26,6 +26,12 @@ final class Arguments {
         return Math.min(TimeUnit.NANOSECONDS.convert(duration), FOREVER_NANOS);
     }
 
+    static long positiveNanos(Duration duration, String argument) {
+        long nanos = nanos(duration, argument);
+        require(nanos > 0, argument + " must be positive");
+        return nanos;
+    }
+
     static String name(String name) {
         text(name, "name", 512);
         require(!name.isEmpty() && !name.equals(".") && !name.equals(".."), "name must not be empty, . or ..");

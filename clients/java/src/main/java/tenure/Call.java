@@ -9,11 +9,17 @@ import java.util.function.Predicate;
 /** A request that is sent again until Tenure gives a final response, or until it is no longer needed. */
 final class Call implements Pool.Sender {
     private final Client client;
-    private final Request request;
     private final Predicate<Response> isFinal;
     private final BooleanSupplier isNeeded;
     private final Backoff backoff = new Backoff();
     private final CompletableFuture<Optional<Response>> result = new CompletableFuture<>();
+    private Request request;
+    /** Null unless a second request can follow. */
+    private Request followUp;
+
+    private Predicate<Response> needsFollowUp;
+    private Moment sent;
+    private boolean isInFlight;
     private Failure lastFailure;
     private boolean mayHaveRun;
 
@@ -24,10 +30,14 @@ final class Call implements Pool.Sender {
         this.isNeeded = isNeeded;
     }
 
-    /** Starts a release or a cancellation, which is repeated after a refused key and at a limit, too. */
+    /** Starts a release or a cancellation. */
     static Call release(Client client, Session session, Map<String, ?> body) {
+        return deliver(client, session, Request.release(body));
+    }
+
+    /** Starts a call that is repeated as long as the session, after a refused key and at a limit, too. */
+    static Call deliver(Client client, Session session, Request request) {
         long deadlineNanos = System.nanoTime() + client.timing().connectNanos();
-        var request = new Request("/v1/release", body, 0, response -> response.has("released"));
         Predicate<Response> isFinal =
                 response -> response.status() != 401 && response.status() != 429 && response.status() != 500;
         BooleanSupplier isNeeded =
@@ -38,12 +48,11 @@ final class Call implements Pool.Sender {
     /** Starts a call that begins no attempt after the limit. */
     static Call within(Client client, Request request, long limitNanos) {
         long deadlineNanos = System.nanoTime() + limitNanos;
-        return new Call(
-                        client,
-                        request,
-                        response -> !response.isRateLimit(),
-                        () -> deadlineNanos - System.nanoTime() > 0)
-                .start();
+        return whileNeeded(client, request, () -> deadlineNanos - System.nanoTime() > 0);
+    }
+
+    static Call whileNeeded(Client client, Request request, BooleanSupplier isNeeded) {
+        return new Call(client, request, response -> !response.isRateLimit(), isNeeded).start();
     }
 
     /** Blocks until there is a final response, for the limit at most. Call it outside the monitor. */
@@ -62,6 +71,21 @@ final class Call implements Pool.Sender {
     @SuppressWarnings("FutureReturnValueIgnored") // The scheduler reports a failure of the action.
     void whenOver(Runnable action) {
         result.thenRun(() -> client.scheduler().run(action));
+    }
+
+    /** If the final response meets the condition, the call goes on with another request, and has its result. */
+    void followWith(Predicate<Response> condition, Request next) {
+        needsFollowUp = condition;
+        followUp = next;
+    }
+
+    /** When the latest attempt began. */
+    Moment sent() {
+        return sent;
+    }
+
+    boolean isInFlight() {
+        return isInFlight;
     }
 
     boolean isOver() {
@@ -84,6 +108,8 @@ final class Call implements Pool.Sender {
     @Override
     public Request nextRequest() {
         if (isNeeded.getAsBoolean()) {
+            sent = Moment.now();
+            isInFlight = true;
             return request;
         }
         // Not at once, because the actions could use the pool, which is calling.
@@ -93,8 +119,15 @@ final class Call implements Pool.Sender {
 
     @Override
     public void receive(Response response, Servers.Attempt attempt) {
+        isInFlight = false;
         if (!response.hasFailed() && isFinal.test(response)) {
-            result.complete(Optional.of(response));
+            if (followUp != null && !attempt.request().equals(followUp) && needsFollowUp.test(response)) {
+                request = followUp;
+                mayHaveRun = false;
+                start();
+            } else {
+                result.complete(Optional.of(response));
+            }
             return;
         }
         lastFailure = response.toFailure();

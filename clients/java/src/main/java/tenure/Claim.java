@@ -3,6 +3,7 @@ package tenure;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 
 /**
  * What a caller asks for.
@@ -56,9 +57,13 @@ record Claim(List<String> names, long waitNanos, LockOptions options, Use use, G
         } else {
             fields.put("locks", names.stream().map(options::lockFields).toList());
         }
-        if (outer instanceof Holding holding && !holding.isClosed() && !holding.isLost()) {
-            fields.put("under", holding.lease());
-        }
+        outerLease().ifPresent(lease -> fields.put("under", lease));
         return fields;
+    }
+
+    Optional<String> outerLease() {
+        return outer instanceof Holding holding && !holding.isClosed() && !holding.isLost()
+                ? Optional.of(holding.lease())
+                : Optional.empty();
     }
 }

@@ -4,7 +4,6 @@ import static java.util.Objects.requireNonNull;
 
 import java.util.Collection;
 import java.util.List;
-import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.Executor;
 
@@ -15,6 +14,7 @@ import java.util.concurrent.Executor;
 final class Client {
     private final Timing timing;
     private final String note;
+    private final String host;
     private final boolean hasFixedKey;
     private final Reporter reporter;
     private final Scheduler scheduler;
@@ -33,21 +33,27 @@ final class Client {
         this.timing = timing;
         this.reporter = reporter;
         note = settings.defaultNote();
+        host = settings.host();
         hasFixedKey = settings.hasFixedKey();
         scheduler = new Scheduler(reporter);
         servers = new Servers(scheduler, transport, reporter);
         pool = new Pool(scheduler, servers);
     }
 
-    /** Begins an acquire, on the caller's thread and outside the monitor. */
-    Acquisition acquire(Collection<String> names, long waitNanos, LockOptions options, Claim.Use use) {
+    /** Checks the names and finds the outer grant, on the caller's thread and outside the monitor. */
+    Claim claim(Collection<String> names, long waitNanos, LockOptions options, Claim.Use use) {
         List<String> checked = Arguments.names(names);
         GrantState outer = requireNonNull(options, "options").outer();
         if (use != Claim.Use.ASYNC && !options.isIndependent()) {
             checked.forEach(blocks::requireNotHeld);
             outer = outer != null ? outer : blocks.innermost();
         }
-        var claim = new Claim(checked, waitNanos, options, use, outer, Thread.currentThread());
+        return new Claim(checked, waitNanos, options, use, outer, Thread.currentThread());
+    }
+
+    /** Begins an acquire, on the caller's thread and outside the monitor. */
+    Acquisition acquire(Collection<String> names, long waitNanos, LockOptions options, Claim.Use use) {
+        Claim claim = claim(names, waitNanos, options, use);
         synchronized (scheduler) {
             if (!shutdown.allows(claim)) {
                 throw new ClientClosedException();
@@ -92,9 +98,7 @@ final class Client {
         }
         startThreads();
         Moment sent = Moment.now();
-        var body = Map.of("ttl", Json.seconds(timing.ttlNanos()), "note", note);
-        var request = new Request("/v1/sessions", body, 0, it -> it.has("session") && it.nanos("valid_for") > 0);
-        servers.send(request, response -> receiveSession(response, sent));
+        servers.send(Request.openSession(timing.ttlNanos(), note), response -> receiveSession(response, sent));
         isOpening = true;
     }
 
@@ -114,6 +118,10 @@ final class Client {
 
     String note() {
         return note;
+    }
+
+    String host() {
+        return host;
     }
 
     Reporter reporter() {
@@ -154,7 +162,7 @@ final class Client {
     }
 
     /** Before any lock is held, so that renewals and notices need no new thread. */
-    private void startThreads() {
+    void startThreads() {
         servers.startThreads();
         scheduler.thread.keep(1);
         reporter.thread.keep(1);
@@ -175,12 +183,12 @@ final class Client {
             return;
         }
         if (isOpening) {
-            holdings.forgetTokens();
             session = new Session(this, response, sent);
             isOpening = false;
         }
         openingBackoff.reset();
-        session.start();
+        session.startKeepAlives();
+        session.news().start();
         waiters.flush();
     }
 }

@@ -38,6 +38,9 @@ abstract class GrantState {
     /** Frees the lock of a closed grant. The result comes within the limit, and fails as {@link Grant#close()} does. */
     abstract CompletableFuture<Void> release(Optional<Duration> limit);
 
+    /** Replaces the limit of {@link LockOptions#atMost}. */
+    void limitTo(long atMostNanos) {}
+
     abstract Executor callbacks();
 
     /** Called for the first notice, and for a loss after it. */

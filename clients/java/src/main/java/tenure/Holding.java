@@ -18,8 +18,15 @@ final class Holding extends GrantState {
     /** Null if there is no {@link Grant} yet, or if it has been reported as dropped. */
     private WeakReference<Grant> handle;
 
+    /** Null without a limit. */
+    private volatile Moment lostAt;
+
     private Scheduler.Timer atMostTimer;
     private Call release;
+    /** What the release reports. Null unless it is the grant of a job. */
+    private volatile RunEnd runEnd;
+    /** Also null for a job on a server without jobs. */
+    private JobRun run;
 
     Holding(Client client, Session session, Claim claim, Response response) {
         super(claim.inOrder(response.tokens()), client.callbacks());
@@ -27,6 +34,7 @@ final class Holding extends GrantState {
         this.session = session;
         this.claim = claim;
         lease = response.text("lease");
+        runEnd = claim.use() == Claim.Use.RUN ? RunEnd.NOT_BEGUN : null;
     }
 
     /** Returns the grant for the application. */
@@ -35,13 +43,26 @@ final class Holding extends GrantState {
         handle = new WeakReference<>(grant);
         nestIn(claim.outer());
         if (claim.options().atMostNanos() > 0 && atMostTimer == null) {
-            atMostTimer = client.scheduler().after(claim.options().atMostNanos(), this::expire);
+            limitTo(claim.options().atMostNanos());
         }
         return grant;
     }
 
     String lease() {
         return lease;
+    }
+
+    Session session() {
+        return session;
+    }
+
+    void releaseBy(JobRun owner) {
+        run = owner;
+    }
+
+    /** Safe outside the monitor. */
+    void setRunEnd(RunEnd end) {
+        runEnd = end;
     }
 
     Claim claim() {
@@ -79,8 +100,7 @@ final class Holding extends GrantState {
         if (isLost()) {
             return;
         }
-        long atMostNanos = claim.options().atMostNanos();
-        if (atMostNanos > 0 && granted.plus(atMostNanos).nanosAfter(Moment.now()) <= 0) {
+        if (lostAt != null && lostAt.nanosAfter(Moment.now()) <= 0) {
             signal(Stop.loss("at_most"));
         } else if (!session.isValid()) {
             synchronized (client.scheduler()) {
@@ -104,6 +124,20 @@ final class Holding extends GrantState {
                 client.scheduler().cancel(timeout);
             });
             return result;
+        }
+    }
+
+    @Override
+    void limitTo(long atMostNanos) {
+        synchronized (client.scheduler()) {
+            readClock();
+            // A grant that is lost when it arrives still gets its first limit.
+            if (isInUse() && (atMostTimer == null || !isLost())) {
+                Scheduler.Timer old = atMostTimer;
+                lostAt = Moment.now().plus(atMostNanos);
+                atMostTimer = client.scheduler().after(atMostNanos, this::expire);
+                client.scheduler().cancel(old);
+            }
         }
     }
 
@@ -133,11 +167,33 @@ final class Holding extends GrantState {
         }
         readClock();
         leaveNesting();
-        release = Call.release(client, session, Map.of("lease", lease));
+        release = runEnd == null ? Call.release(client, session, Map.of("lease", lease)) : endRun();
         client.scheduler().cancel(atMostTimer);
         release.whenOver(() -> client.holdings().remove(this));
         Duration held = Duration.ofNanos(System.nanoTime() - granted.monotonicNanos());
         client.reporter().report(listener -> listener.released(name(), held));
+    }
+
+    private Call endRun() {
+        RunEnd end = isLost() && runEnd.equals(RunEnd.FINISHED)
+                ? RunEnd.stopped(loss().value().reason())
+                : runEnd;
+        if (run != null) {
+            return run.finish(end, lease);
+        }
+        // A server without jobs takes a release alone for a success.
+        if (end.equals(RunEnd.FINISHED)) {
+            return Call.release(client, session, Map.of("lease", lease));
+        }
+        Call call =
+                Call.deliver(client, session, Request.renew(Map.of("lease", lease, "note", end.mark(client.note()))));
+        call.followWith(response -> true, Request.release(Map.of("lease", lease)));
+        call.whenOver(() -> {
+            if (call.response().filter(Response::isSuccess).isEmpty()) {
+                client.reporter().log(Level.WARNING, end.describeAsUnrecorded(name()));
+            }
+        });
+        return call;
     }
 
     private void conclude(CompletableFuture<Void> result) {

@@ -15,7 +15,8 @@ import java.util.stream.Stream;
 final class Holdings {
     private static final int EARLY_NOTICES_MAX = 16_384;
 
-    private record Key(String name, long token) {}
+    /** With the session, because a server without durable storage begins its tokens again. */
+    private record Key(Session session, String name, long token) {}
 
     private final Client client;
     private final Set<Holding> all = new LinkedHashSet<>();
@@ -35,8 +36,8 @@ final class Holdings {
         return all.isEmpty();
     }
 
-    Optional<Holding> find(String name, long token) {
-        return Optional.ofNullable(byToken.get(new Key(name, token)));
+    Optional<Holding> find(Session session, String name, long token) {
+        return Optional.ofNullable(byToken.get(new Key(session, name, token)));
     }
 
     boolean isLostOnArrival(Holding holding) {
@@ -55,19 +56,18 @@ final class Holdings {
         client.shutdown().advance();
     }
 
-    /** For a new session: a server without durable storage begins its tokens again. */
-    void forgetTokens() {
-        earlyNotices.clear();
-        byToken.clear();
+    void forgetNotices(Session session) {
+        earlyNotices.keySet().removeIf(key -> key.session() == session);
     }
 
     /** Takes the losses and recalls from the response to a keep-alive or a wait. */
-    void receiveNotices(Response response) {
+    void receiveNotices(Session session, Response response) {
         for (Response lost : response.list("lost", "token")) {
-            deliver(lost, Stop.loss(lost));
+            deliver(session, lost, Stop.loss(lost));
         }
         for (Response recall : response.list("recalled", "token")) {
             deliver(
+                    session,
                     recall,
                     Stop.recall(Duration.ofNanos(recall.nanos("within")), recall.text("by"), recall.text("reason")));
         }
@@ -77,12 +77,16 @@ final class Holdings {
         all.stream().filter(Holding::isInUse).forEach(holding -> holding.signal(notice));
     }
 
+    void stopAllOf(Session session, Stop notice) {
+        all.stream().filter(it -> it.isInUse() && it.session() == session).forEach(it -> it.signal(notice));
+    }
+
     void inspect() {
         List.copyOf(all).forEach(Holding::inspect);
     }
 
-    private void deliver(Response lock, Stop notice) {
-        var key = new Key(lock.text("name"), lock.number("token"));
+    private void deliver(Session session, Response lock, Stop notice) {
+        var key = new Key(session, lock.text("name"), lock.number("token"));
         Holding holding = byToken.get(key);
         if (holding == null) {
             earlyNotices.merge(key, notice, (earlier, later) -> earlier.isLoss() ? earlier : later);
@@ -95,6 +99,7 @@ final class Holdings {
     }
 
     private static Stream<Key> keys(Holding holding) {
-        return holding.tokens().entrySet().stream().map(lock -> new Key(lock.getKey(), lock.getValue()));
+        return holding.tokens().entrySet().stream()
+                .map(lock -> new Key(holding.session(), lock.getKey(), lock.getValue()));
     }
 }

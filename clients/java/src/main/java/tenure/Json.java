@@ -10,7 +10,7 @@ import java.util.stream.Collectors;
 final class Json {
     private Json() {}
 
-    /** Accepts maps, collections, strings and numbers. */
+    /** Accepts maps, collections, strings, numbers and booleans. */
     static String write(Object value) {
         if (value instanceof Map<?, ?> members) {
             return members.entrySet().stream()

@@ -70,8 +70,7 @@ public final class LockOptions {
      * {@linkplain Tenure.Builder#grace grace} later it is released, even if the work still runs.
      */
     public LockOptions atMost(Duration atMost) {
-        long nanos = Arguments.nanos(atMost, "atMost");
-        require(nanos > 0, "atMost must be positive");
+        long nanos = Arguments.positiveNanos(atMost, "atMost");
         return new LockOptions(mode, fields, nanos, outer, isIndependent);
     }
 

@@ -55,7 +55,7 @@ final class News {
         }
         if (response.isSuccess()) {
             // Losses first, so that a grant that is already over is not delivered.
-            client.holdings().receiveNotices(response);
+            client.holdings().receiveNotices(session, response);
             client.waiters().receiveNews(response);
             cursor = response.text("cursor");
             backoff.reset();

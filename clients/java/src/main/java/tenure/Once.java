@@ -5,55 +5,116 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.concurrent.CancellationException;
-import java.util.concurrent.TimeUnit;
+import java.util.Set;
 
-/** Implements {@link Tenure#once}, on the caller's thread. */
+/** The steps of one call of {@link Tenure#once}, on the caller's thread and outside the monitor. */
 final class Once {
-    /** Short, because the release waits for the request that records the outcome. */
-    private static final long OUTCOME_NANOS_MAX = TimeUnit.SECONDS.toNanos(3);
+    private static final Set<String> CODES_OF_ENDED_STARTS = Set.of("session_ended", "request_finished", "lost");
 
-    private Once() {}
+    private final Client client;
+    private final JobOptions options;
+    private final Claim claim;
+    private final JobRun run;
+    private final long startNanos = System.nanoTime();
 
-    static <E extends Exception> boolean run(Client client, String name, long everyNanos, Tenure.Task<E> task)
-            throws E {
-        LockOptions options = LockOptions.exclusive().atLeast(Duration.ofNanos(everyNanos / 10 * 9));
-        Optional<Grant> due =
-                client.acquire(List.of(name), 0, options, Claim.Use.RUN).awaitUnlessHeld();
-        if (due.isEmpty()) {
-            client.reporter().log(Level.INFO, "Skipped " + name + ": it is running or not yet due");
-            return false;
-        }
-        return client.blocks().<Boolean, E>run(due.get(), grant -> {
-            try {
-                task.run(grant);
-                return true;
-            } catch (Throwable e) {
-                recordOutcome(client, grant, outcome(e, grant.state().stop().value()));
-                throw e;
-            }
-        });
+    Once(Client client, String name, JobOptions options) {
+        this.client = client;
+        this.options = options;
+        claim = client.claim(List.of(name), 0, options.lock(), Claim.Use.RUN);
+        run = new JobRun(client, claim);
     }
 
-    private static String outcome(Throwable error, Stop stop) {
-        if (stop != null && stop.reason().equals("closed")) {
-            return "stopped, client closed";
-        }
-        boolean isStopped = stop != null
-                || error instanceof InterruptedException
-                || error instanceof CancellationException
-                || Thread.currentThread().isInterrupted();
-        return isStopped ? "stopped, cancelled" : "failed";
-    }
-
-    /** A release alone means that the run has finished. Also tries after a loss: the server may still have the grant. */
-    private static void recordOutcome(Client client, Grant grant, String outcome) {
-        var body = Map.of("lease", ((Holding) grant.state()).lease(), "note", outcome + ": " + client.note());
+    <E extends Exception> boolean run(Tenure.Task<E> task) throws E {
+        client.shutdown().register(run);
         try {
-            Call.await(client, Request.post("/v1/renew", body, "valid_for"), OUTCOME_NANOS_MAX);
-        } catch (UnavailableException e) {
-            client.reporter()
-                    .log(Level.INFO, "The run of " + grant.name() + " may not be recorded as " + outcome + ": " + e);
+            Optional<Grant> due = acquire();
+            return due.isPresent() && client.blocks().<Boolean, E>run(due.get(), grant -> work(task, grant));
+        } finally {
+            run.leave();
         }
+    }
+
+    private static <E extends Exception> boolean work(Tenure.Task<E> task, Grant grant) throws E {
+        var holding = (Holding) grant.state();
+        // Already now, because the task can close its grant.
+        holding.setRunEnd(RunEnd.FINISHED);
+        try {
+            task.run(grant);
+            return true;
+        } catch (Throwable e) {
+            // The first needs no memory.
+            holding.setRunEnd(RunEnd.FAILED);
+            holding.setRunEnd(RunEnd.of(e, holding.stop().value()));
+            throw e;
+        }
+    }
+
+    private Optional<Grant> acquire() {
+        try {
+            return Optional.of(begin().orElseGet(this::acquireWithDelay));
+        } catch (LockHeldException e) {
+            client.reporter().log(Level.INFO, "Skipped " + claim.name() + ": it is running or not yet due");
+            return Optional.empty();
+        }
+    }
+
+    private Grant acquireWithDelay() {
+        run.leave();
+        return client.acquire(claim.names(), 0, claim.options(), claim.use()).awaitUninterruptibly();
+    }
+
+    /** Throws {@link LockHeldException} for a skipped start. Returns nothing if the server has no jobs. */
+    private Optional<Grant> begin() {
+        try {
+            Response plan = run.plan(options.planFields());
+            return plan.isSuccess() ? start(options.ttlNanos().orElse(plan.nanos("ttl"))) : allowFallback(plan);
+        } catch (TenureException e) {
+            client.reporter().report(listener -> listener.failed(claim.name(), e));
+            throw e;
+        }
+    }
+
+    private Optional<Grant> start(long ttlNanos) {
+        Map<String, Object> fields = options.startFields();
+        fields.putAll(Map.of("owner", claim.use().ownerPrefix + "java", "host", client.host(), "note", client.note()));
+        claim.outerLease().ifPresent(lease -> fields.put("under", lease));
+        while (true) {
+            run.openSession(ttlNanos);
+            Response response = run.start(fields);
+            if (!response.text("warning").isEmpty()) {
+                client.reporter().log(Level.WARNING, response.text("warning"));
+                client.reporter().flush();
+            }
+            if (!response.isSuccess() && !CODES_OF_ENDED_STARTS.contains(response.code())) {
+                return allowFallback(response);
+            }
+            Optional<Grant> grant = run.admit(response);
+            if (grant.isPresent()) {
+                Duration waited = Duration.ofNanos(System.nanoTime() - startNanos);
+                client.reporter().report(listener -> listener.acquired(claim.name(), waited));
+                return grant;
+            }
+            if (!response.text("started").equals("false")) {
+                run.backOff();
+            } else if (response.has("retry_after") && run.awaitRetry(response.nanos("retry_after"))) {
+                fields.put("continuation", response.text("continuation"));
+            } else {
+                throw new LockHeldException("held", response.text("message"), response.holders());
+            }
+        }
+    }
+
+    /** Throws unless the server has no jobs, and the call needs none. */
+    private Optional<Grant> allowFallback(Response rejection) {
+        Arguments.require(rejection.status() != 400, rejection.text("detail"));
+        if (!rejection.isUnknownRoute() && rejection.status() != 501) {
+            throw rejection.toException();
+        }
+        if (!options.isOnlyInterval()) {
+            throw new RejectedException(
+                    "not_supported",
+                    "a schedule, retries, hungAfter and rerun need jobs: upgrade the servers, and raise them to format version 6");
+        }
+        return Optional.empty();
     }
 }

@@ -23,12 +23,29 @@ record Request(String path, Map<String, ?> body, long holdNanos, Predicate<Respo
         return new Request(path, body, 0, response -> response.has(field));
     }
 
+    static Request openSession(long ttlNanos, String note) {
+        var body = Map.of("ttl", Json.seconds(ttlNanos), "note", note);
+        return new Request("/v1/sessions", body, 0, it -> it.has("session") && it.nanos("valid_for") > 0);
+    }
+
+    static Request renew(Map<String, ?> body) {
+        return post("/v1/renew", body, "valid_for");
+    }
+
+    static Request release(Map<String, ?> body) {
+        return post("/v1/release", body, "released");
+    }
+
     static Request view(String name) {
         return new Request(pathOfLock(name), null, 0, response -> response.has("queue_length"));
     }
 
     static String pathOfLock(String name) {
-        return "/v1/locks/" + URLEncoder.encode(name, UTF_8).replace("+", "%20");
+        return "/v1/locks/" + encode(name);
+    }
+
+    static String encode(String name) {
+        return URLEncoder.encode(name, UTF_8).replace("+", "%20");
     }
 
     /** Omits the body, which has secrets. */

@@ -108,6 +108,11 @@ final class Response {
                 : part(status, "results." + index + ".grant");
     }
 
+    /** The grant in the response to the start of a job. */
+    Response grant() {
+        return part(status, "grant");
+    }
+
     /** The tokens of a grant, by the names of its locks. */
     Map<String, Long> tokens() {
         Map<String, Long> tokens = new HashMap<>();

@@ -9,6 +9,8 @@ import java.util.concurrent.TimeUnit;
 final class Session {
     /** Also how soon a suspension of the machine is noticed. */
     private static final long TICK_NANOS_MAX = TimeUnit.SECONDS.toNanos(1);
+    /** Enough to leave one silent server. */
+    private static final long END_NANOS_MAX = TimeUnit.SECONDS.toNanos(7);
 
     private enum State {
         RENEWED,
@@ -45,9 +47,8 @@ final class Session {
         news = new News(client, this, opened.text("cursor"));
     }
 
-    void start() {
+    void startKeepAlives() {
         setTimer();
-        news.start();
     }
 
     String path(String verb) {
@@ -81,7 +82,7 @@ final class Session {
     /** If the validity has ended, all grants are lost. */
     void checkValidity() {
         if (isRenewed() && !isValid()) {
-            client.holdings().stopAll(Stop.unreachable(lastFailure != null ? lastFailure : Failure.silence()));
+            client.holdings().stopAllOf(this, Stop.unreachable(lastFailure != null ? lastFailure : Failure.silence()));
         }
     }
 
@@ -90,6 +91,7 @@ final class Session {
         if (isRenewed()) {
             state = State.ABANDONED;
             client.scheduler().cancel(timer);
+            client.holdings().forgetNotices(this);
         }
     }
 
@@ -98,11 +100,26 @@ final class Session {
         state = State.ENDED;
     }
 
+    /** Ends the session at the server, and then runs the action. */
+    void close(Runnable action) {
+        // Cancellations that are still pending become needless.
+        markEnded();
+        var request = new Request(path("end"), body(Map.of()), 0, it -> it.has("released") || it.has("rows"));
+        Call call = Call.within(client, request, Math.min(client.timing().connectNanos(), END_NANOS_MAX));
+        call.whenOver(() -> {
+            if (call.response().isEmpty()) {
+                String cause = call.lastFailure().getMessage();
+                client.reporter().log(Level.WARNING, "The session is left to expire: " + cause);
+            }
+            action.run();
+        });
+    }
+
     /** After a response with the code {@code session_ended}. */
     void end(Response response) {
         if (isRenewed()) {
             checkValidity();
-            client.holdings().stopAll(Stop.loss("session_ended", response.text("by"), response.text("why")));
+            client.holdings().stopAllOf(this, Stop.loss("session_ended", response.text("by"), response.text("why")));
         }
         markEnded();
         client.waiters().restart(this);
@@ -160,7 +177,7 @@ final class Session {
     private void renew(Response response, Moment sent) {
         // What has expired before this response stays lost.
         checkValidity();
-        client.holdings().receiveNotices(response);
+        client.holdings().receiveNotices(this, response);
         Moment end = endOfValidity(response, sent);
         Moment now = Moment.now();
         if (end.nanosAfter(now) > validUntil.nanosAfter(now)) {

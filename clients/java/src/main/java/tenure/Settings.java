@@ -81,16 +81,20 @@ final class Settings {
     }
 
     /** {@code user@host:pid program}. The arguments of the program are left out, because they may be secret. */
-    String defaultNote() {
+    String host() {
         // InetAddress.getLocalHost() would ask DNS.
         Path file = Path.of("/proc/sys/kernel/hostname");
         String host =
                 Files.isReadable(file) ? read(file, "host name") : get("HOSTNAME", get("COMPUTERNAME", "localhost"));
+        return host.replaceAll("\\p{Cc}", "");
+    }
+
+    String defaultNote() {
         String program = System.getProperty("sun.java.command", "java")
                 .replaceAll("(?s) .*", "")
                 .replaceAll(".*[/\\\\]", "");
         String user = System.getProperty("user.name");
-        return (user + "@" + host + ":" + ProcessHandle.current().pid() + " " + program).replaceAll("\\p{Cc}", "");
+        return (user + "@" + host() + ":" + ProcessHandle.current().pid() + " " + program).replaceAll("\\p{Cc}", "");
     }
 
     private String findApiKey() {

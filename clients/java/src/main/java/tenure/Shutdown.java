@@ -2,22 +2,20 @@ package tenure;
 
 import java.lang.System.Logger.Level;
 import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.List;
-import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.TimeUnit;
 import java.util.stream.Collectors;
 
 /** Closes a client without freeing a lock under running work. */
 final class Shutdown {
-    /** Enough to leave one silent server. */
-    private static final long END_NANOS_MAX = TimeUnit.SECONDS.toNanos(7);
-
     private enum Phase {
         OPEN,
         STOP_REQUESTED,
         AWAITING_WORK,
         ENDING_SESSION,
+        AWAITING_RUNS,
         CLOSED
     }
 
@@ -32,6 +30,7 @@ final class Shutdown {
 
     private final Client client;
     private final List<Caller> callers = new ArrayList<>();
+    private final Set<JobRun> runs = new HashSet<>();
     private Phase phase = Phase.OPEN;
     private boolean hasLeftLocks;
 
@@ -45,6 +44,25 @@ final class Shutdown {
 
     boolean allows(Claim claim) {
         return claim.use() == Claim.Use.TERM ? phase == Phase.OPEN : !isClosing();
+    }
+
+    /** Makes {@link #close} wait for the end of a run's session. Safe outside the monitor. */
+    void register(JobRun run) {
+        synchronized (client.scheduler()) {
+            if (isClosing()) {
+                throw new ClientClosedException();
+            }
+            if (phase == Phase.STOP_REQUESTED) {
+                run.requestStop();
+            }
+            client.startThreads();
+            runs.add(run);
+        }
+    }
+
+    void unregister(JobRun run) {
+        runs.remove(run);
+        advance();
     }
 
     void requestStop() {
@@ -84,7 +102,10 @@ final class Shutdown {
     void advance() {
         if (phase == Phase.AWAITING_WORK && client.holdings().isEmpty()) {
             phase = Phase.ENDING_SESSION;
-            client.session().ifPresentOrElse(this::endSession, this::finish);
+            client.session().ifPresentOrElse(session -> session.close(this::awaitRuns), this::awaitRuns);
+        }
+        if (phase == Phase.AWAITING_RUNS && runs.isEmpty()) {
+            finish();
         }
         // Callers inside blocks wait neither for themselves nor for each other.
         boolean isOnlyCallersWork = phase == Phase.AWAITING_WORK
@@ -110,25 +131,14 @@ final class Shutdown {
             }
         }
         client.holdings().stopAll(Stop.closing());
+        runs.forEach(JobRun::requestStop);
     }
 
-    private void endSession(Session session) {
-        // Cancellations that are still pending become needless.
-        session.markEnded();
-        long limitNanos = Math.min(client.timing().connectNanos(), END_NANOS_MAX);
-        var request =
-                new Request(session.path("end"), session.body(Map.of()), 0, it -> it.has("released") || it.has("rows"));
-        Call call = Call.within(client, request, limitNanos);
-        call.whenOver(() -> {
-            if (call.response().isEmpty()) {
-                client.reporter()
-                        .log(
-                                Level.WARNING,
-                                "The session is left to expire: "
-                                        + call.lastFailure().getMessage());
-            }
-            finish();
-        });
+    private void awaitRuns() {
+        if (phase == Phase.ENDING_SESSION) {
+            phase = Phase.AWAITING_RUNS;
+            advance();
+        }
     }
 
     private void giveUp() {
@@ -145,6 +155,7 @@ final class Shutdown {
             client.holdings().stopAll(Stop.loss("closed"));
             client.session().ifPresent(Session::abandon);
         }
+        runs.forEach(JobRun::abandon);
         finish();
     }
 

@@ -206,17 +206,24 @@ public final class Tenure implements AutoCloseable {
         return new TenureLock.Pair(asLock(name, LockOptions.shared()), asLock(name));
     }
 
+    /** Runs a job with an {@linkplain JobOptions#every interval}, as {@link #once(String, JobOptions, Task)} does. */
+    public <E extends Exception> boolean once(String name, Duration every, Task<E> task) throws E {
+        return once(name, JobOptions.every(every), task);
+    }
+
     /**
-     * Runs a task, unless a run on any machine is in progress or has begun within 90 % of {@code every}. A run that
-     * throws counts. It is recorded as failed, or as stopped after an interruption, a cancellation or a stop notice.
+     * Runs a task if the job is due, and no machine is running it. A run that throws counts. It is recorded as failed,
+     * or as stopped after an interruption, a cancellation or a stop notice.
+     *
+     * <p>The call can wait for another run to end, until the end of the period at most. An interruption or
+     * {@link #requestStop} ends that wait with the result false.
      *
      * @return whether the task has run
+     * @throws IllegalArgumentException if the server rejects the schedule
      */
-    public <E extends Exception> boolean once(String name, Duration every, Task<E> task) throws E {
+    public <E extends Exception> boolean once(String name, JobOptions options, Task<E> task) throws E {
         requireNonNull(task, "task");
-        long everyNanos = Arguments.nanos(every, "every");
-        Arguments.require(everyNanos > 0, "every must be positive");
-        return Once.run(client, Arguments.name(name), everyNanos, task);
+        return new Once(client, Arguments.name(name), requireNonNull(options, "options")).run(task);
     }
 
     /**

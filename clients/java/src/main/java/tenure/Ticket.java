@@ -20,12 +20,16 @@ final class Ticket {
     Ticket(Session session, Claim claim, long number, String defaultNote) {
         this.session = session;
         this.claim = claim;
-        // An ID has at least 8 bytes.
-        id = "seq-" + (1000 + number);
+        id = id(number);
         owner = claim.use().ownerPrefix + "java-" + number;
         fields = claim.fields(defaultNote);
         fields.put("request_id", id);
         fields.put("owner", owner);
+    }
+
+    /** An ID has at least 8 bytes. */
+    static String id(long number) {
+        return "seq-" + (1000 + number);
     }
 
     Session session() {

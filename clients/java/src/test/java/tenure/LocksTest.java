@@ -158,8 +158,7 @@ final class LocksTest extends Fixture {
                 }));
         assertFalse(rival.once("a", Duration.ofSeconds(1000), grant -> {}));
         assertTrue(rival.once("b", Duration.ofSeconds(1000), grant -> {}));
-        long opensIn = TimeUnit.NANOSECONDS.toSeconds(
-                server.request("/v1/locks/a/acquire", "").nanos("opens_in"));
+        long opensIn = TimeUnit.NANOSECONDS.toSeconds(server.view("a").nanos("opens_in"));
         assertTrue(opensIn > 900 - LIMIT.toSeconds() && opensIn <= 900, "opens in " + opensIn);
     }
 

@@ -1,18 +1,23 @@
 package tenure;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.time.Duration;
+import java.time.ZoneId;
+import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CountDownLatch;
 import org.junit.jupiter.api.Test;
 
 /** What the server learns about the runs of {@link Tenure#once}. */
 final class RunsTest extends Fixture {
     private static final Duration EVERY = Duration.ofHours(1);
+    private static final JobOptions LEAP_DAY = JobOptions.schedule("0 0 29 2 *");
 
     @Test
     void runRecordsItsOutcome() {
@@ -29,11 +34,116 @@ final class RunsTest extends Fixture {
     }
 
     @Test
-    void failedRunIsReleasedIfItsOutcomeGetsNoResponse() throws Exception {
+    void eachStartHasItsOwnSessionWhichEndsAfterARunAndAfterASkip() throws Exception {
         Proxy proxy = own(new Proxy(server));
-        proxy.rule = request -> request.startsWith("POST /v1/renew") ? null : proxy.forward(request);
+        Tenure client = own(builder(proxy.url).sessionTtl(LIMIT).build());
+        assertTrue(client.once("a", LEAP_DAY.hungAfter(EVERY), Grant::close));
+        assertFalse(client.once("a", LEAP_DAY.sessionTtl(EVERY), grant -> {}));
+        assertEquals("finished", lastRun("a", "outcome"));
+        assertEquals(client.client.host(), lastRun("a", "host"));
+        eventually(() -> proxy.count("/end ") >= 2);
+        assertTrue(proxy.count("\"ttl\":600.") > 0 && proxy.count("\"ttl\":3600.") > 0);
+        assertEquals(0, proxy.count("/v1/release"));
+        assertTrue(client.once(
+                "a", JobOptions.schedule("@daily", ZoneId.of("Europe/Berlin")).rerun(), grant -> {}));
+        awaitLog("Europe/Berlin");
+        var wrong = assertThrows(
+                IllegalArgumentException.class, () -> client.once("a", JobOptions.schedule("61 * * * *"), grant -> {}));
+        assertTrue(wrong.getMessage().contains("schedule"), wrong.getMessage());
+    }
+
+    @Test
+    void startAndFinishAreRepeatedAndAFailedRunIsRetried() throws Exception {
+        Proxy proxy = own(new Proxy(server));
+        proxy.rule = request -> {
+            String response = proxy.forward(request);
+            return request.startsWith("POST /v1/jobs") && proxy.count(request) == 1 ? null : response;
+        };
         runAndThrow(own(builder(proxy.url).build()), "a", new IOException());
-        assertTrue(server.isFree("a"));
+        assertEquals("java.io.IOException", lastRun("a", "detail"));
+        assertTrue(locks.once("a", JobOptions.every(EVERY).retries(1), grant -> {}));
+    }
+
+    @Test
+    void dueStartWaitsForTheLockUntilAnInterruptionOrClose() throws Exception {
+        Grant blocker = rival.acquire("a");
+        own(rival.acquire("b"));
+        own(rival.acquire("c"));
+        Job<Boolean> served = startWaiting("a");
+        Job<Boolean> interrupted = startWaiting("b");
+        Job<Boolean> closed = startWaiting("c");
+        blocker.close();
+        assertTrue(served.get());
+        interrupted.thread.interrupt();
+        assertFalse(interrupted.get());
+        assertTrue(locks.close(LIMIT));
+        closed.failure(ClientClosedException.class);
+    }
+
+    @Test
+    void lossOfARunReachesInnerLocksAndNoOthers() {
+        assertThrows(
+                LockLostException.class,
+                () -> locks.once("a", EVERY, grant -> {
+                    Grant inner = locks.acquire("inner");
+                    server.breakLock("a");
+                    inner.lost().get();
+                }));
+        Grant other = locks.tryAcquire("other").orElseThrow();
+        assertThrows(
+                LockLostException.class,
+                () -> locks.once("b", EVERY, grant -> {
+                    Session session = ((Holding) grant.state()).session();
+                    server.request(
+                            session.path("end"),
+                            "session=" + session.body(Map.of()).get("session"));
+                    grant.lost().get();
+                }));
+        other.close();
+    }
+
+    @Test
+    void endedSessionIsReplacedAndALossWithoutANoticeIsReported() throws Exception {
+        Proxy proxy = own(new Proxy(server));
+        proxy.rule = request -> {
+            if (request.contains("/start ") && proxy.count("/start ") == 1) {
+                return Proxy.problem(410, "session_ended");
+            }
+            return request.contains("/wait ") ? Proxy.problem(404, "not_found") : proxy.forward(request);
+        };
+        Tenure client = own(builder(proxy.url).build());
+        var loss = assertThrows(LockLostException.class, () -> client.once("a", EVERY, grant -> server.breakLock("a")));
+        assertEquals("broken", loss.reason());
+        awaitLog("may not be recorded as finished");
+    }
+
+    @Test
+    void atMostRecordsARunAsStopped() {
+        Tenure client = own(builder(server.url).grace(Duration.ZERO).build());
+        assertThrows(
+                LockLostException.class,
+                () -> client.once("a", LEAP_DAY.atMost(SHORT_TTL), grant -> eventually(() -> server.isFree("a"))));
+        assertEquals("stopped", lastRun("a", "outcome"));
+    }
+
+    @Test
+    void withoutJobsAnIntervalIsALockWithADelayAndItsFailureIsRepeated() throws Exception {
+        Proxy proxy = own(new Proxy(server));
+        proxy.rule = request -> {
+            if (request.contains("/a/plan ") || request.contains("/b/start ")) {
+                return Proxy.problem(request.contains("/plan ") ? 404 : 501, "not_supported");
+            }
+            boolean isRefused = request.startsWith("POST /v1/renew") && proxy.count(request) == 1;
+            return isRefused ? Proxy.problem(401, "unauthenticated") : proxy.forward(request);
+        };
+        Tenure client = own(builder(proxy.url).build());
+        for (String name : List.of("a", "b")) {
+            runAndThrow(client, name, new IOException());
+            assertRun(name, "failed: ");
+            assertFalse(client.once(name, EVERY, grant -> {}));
+            var refusal = assertThrows(RejectedException.class, () -> client.once(name, LEAP_DAY, grant -> {}));
+            assertTrue(refusal.detail().contains("format version 6"));
+        }
     }
 
     @Test
@@ -79,6 +189,16 @@ final class RunsTest extends Fixture {
             throw error;
         };
         assertSame(error, assertThrows(Exception.class, () -> client.once(name, EVERY, task)));
+    }
+
+    private Job<Boolean> startWaiting(String name) throws InterruptedException {
+        var job = new Job<>(() -> locks.once(name, LEAP_DAY, grant -> {}));
+        eventually(() -> server.request("/v1/jobs/" + name, null).isSuccess());
+        return job;
+    }
+
+    private String lastRun(String name, String field) {
+        return server.request("/v1/jobs/" + name, null).text("runs.0." + field);
     }
 
     private void assertRun(String name, String outcome) {

@@ -1,0 +1,270 @@
+package tenure;
+
+import java.lang.System.Logger.Level;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+
+/**
+ * The requests of one {@link Once}, and the session that it has for itself. It outlasts its caller until the outcome is
+ * reported and the session has ended. Unless they say otherwise, its methods block, and are called outside the monitor.
+ */
+final class JobRun {
+    private final Client client;
+    private final Claim claim;
+    private final Backoff backoff = new Backoff();
+    private final CountDownLatch stopRequest = new CountDownLatch(1);
+    private final CompletableFuture<Void> ended = new CompletableFuture<>();
+    private CompletableFuture<Void> awaited = new CompletableFuture<>();
+    private long deadlineNanos;
+    private long startCount;
+    private boolean hasCaller = true;
+    private Call opening;
+    private Session session;
+    /** The latest start, and its finish if that has begun. */
+    private Call start;
+
+    private Call finish;
+    private Holding holding;
+
+    JobRun(Client client, Claim claim) {
+        this.client = client;
+        this.claim = claim;
+        resetDeadline();
+    }
+
+    Response plan(Map<String, ?> fields) {
+        return await(send(Request.post(path("plan"), fields, "ttl")));
+    }
+
+    /** Undoes the previous start if necessary, and keeps its session unless that has ended. */
+    void openSession(long ttlNanos) {
+        undo().ifPresent(this::awaitEnd);
+        synchronized (client.scheduler()) {
+            start = null;
+            finish = null;
+            if (session != null && session.isRenewed()) {
+                return;
+            }
+            Call call = send(Request.openSession(ttlNanos, client.note()));
+            opening = call;
+            call.whenOver(() -> call.response().filter(Response::isSuccess).ifPresent(opened -> {
+                session = new Session(client, opened, call.sent());
+                session.startKeepAlives();
+            }));
+        }
+        Response response = await(opening);
+        if (!response.isSuccess()) {
+            throw response.toException();
+        }
+    }
+
+    Response start(Map<String, ?> fields) {
+        synchronized (client.scheduler()) {
+            startCount++;
+            start = send(new Request(
+                    path("start"),
+                    body(fields),
+                    0,
+                    it -> isGrant(it) || it.text("started").equals("false")));
+        }
+        return await(start);
+    }
+
+    /** Returns nothing if the response to a start has no grant, or one that is not valid. */
+    Optional<Grant> admit(Response response) {
+        synchronized (client.scheduler()) {
+            requireOpen();
+            if (response.code().equals("session_ended")) {
+                session.markEnded();
+            }
+            if (!isGrant(response) || !session.isRenewed() || !session.isValid()) {
+                return Optional.empty();
+            }
+            var granted = new Holding(client, session, claim, response.grant());
+            if (client.holdings().isLostOnArrival(granted)) {
+                return Optional.empty();
+            }
+            granted.releaseBy(this);
+            client.holdings().add(granted);
+            holding = granted;
+            session.news().start();
+            return Optional.of(holding.open());
+        }
+    }
+
+    void backOff() {
+        Futures.awaitUninterruptibly(new CompletableFuture<>(), backoff.nextNanos());
+    }
+
+    /** Returns false after an interruption, whose status it keeps, and after a request to stop. */
+    boolean awaitRetry(long nanos) {
+        try {
+            boolean isStopped = stopRequest.await(nanos, TimeUnit.NANOSECONDS);
+            synchronized (client.scheduler()) {
+                requireOpen();
+                resetDeadline();
+            }
+            return !isStopped;
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            return false;
+        }
+    }
+
+    /** Ends the session after the finish. Waits a moment for that, because the program may exit next. */
+    void leave() {
+        boolean isServed;
+        synchronized (client.scheduler()) {
+            if (!hasCaller) {
+                return;
+            }
+            hasCaller = false;
+            if (holding != null) {
+                // An error can have kept the caller from closing the grant.
+                holding.markClosed();
+                holding.inspect();
+            }
+            Optional<Call> last = undo().or(() -> Optional.ofNullable(opening));
+            isServed = last.map(Call::isOver).orElse(true);
+            if (holding == null) {
+                // By a timer, so that a session that is just being opened is known.
+                last.ifPresentOrElse(
+                        call -> call.whenOver(() -> client.scheduler().after(0, this::endSession)), this::endSession);
+            }
+        }
+        Futures.awaitUninterruptibly(ended, isServed ? Timing.ALLOWANCE_NANOS : Timing.ALLOWANCE_NANOS / 4);
+    }
+
+    /** Begins the release of the grant, inside the monitor. Its response is 410 if the lock was lost. */
+    Call finish(RunEnd end, String lease) {
+        // The rejection of a renewal tells how the lock was lost.
+        report(end)
+                .followWith(
+                        response -> response.text("recorded").equals("false"), Request.renew(Map.of("lease", lease)));
+        finish.whenOver(this::endSession);
+        return finish;
+    }
+
+    /** Ends the caller's wait at a shutdown, inside the monitor. */
+    void requestStop() {
+        stopRequest.countDown();
+        if (client.shutdown().isClosing()) {
+            awaited.complete(null);
+        }
+    }
+
+    /** Stops renewing, inside the monitor. A later finish is still sent. */
+    void abandon() {
+        if (session != null) {
+            session.abandon();
+        }
+    }
+
+    /** Returns the finish of the latest start, if that may have begun a run. */
+    private Optional<Call> undo() {
+        synchronized (client.scheduler()) {
+            return finish == null && mayHaveBegun()
+                    ? Optional.of(report(RunEnd.NOT_BEGUN))
+                    : Optional.ofNullable(finish);
+        }
+    }
+
+    private boolean mayHaveBegun() {
+        return start != null
+                && (start.isInFlight()
+                        || start.mayHaveRun()
+                        || start.response()
+                                .filter(it -> isGrant(it) || it.status() == 500)
+                                .isPresent());
+    }
+
+    private Call report(RunEnd end) {
+        Call call = Call.deliver(client, session, Request.post(path("finish"), body(end.fields()), "recorded"));
+        finish = call;
+        call.whenOver(() -> {
+            if (call.response().filter(it -> it.text("recorded").equals("true")).isEmpty()) {
+                client.reporter().log(Level.WARNING, end.describeAsUnrecorded(claim.name()));
+            }
+        });
+        return call;
+    }
+
+    private void endSession() {
+        Runnable done = () -> {
+            client.shutdown().unregister(this);
+            ended.complete(null);
+        };
+        if (session == null || session.hasEnded()) {
+            done.run();
+        } else {
+            session.close(done);
+        }
+    }
+
+    private Call send(Request request) {
+        synchronized (client.scheduler()) {
+            requireOpen();
+            return Call.whileNeeded(client, request, () -> hasCaller && deadlineNanos - System.nanoTime() > 0);
+        }
+    }
+
+    private Response await(Call call) {
+        awaitEnd(call);
+        synchronized (client.scheduler()) {
+            return call.response().orElseThrow(() -> explainTimeout(call));
+        }
+    }
+
+    private void awaitEnd(Call call) {
+        var over = new CompletableFuture<Void>();
+        synchronized (client.scheduler()) {
+            requireOpen();
+            awaited = over;
+            call.whenOver(() -> over.complete(null));
+        }
+        Futures.awaitUninterruptibly(over, deadlineNanos - System.nanoTime());
+        synchronized (client.scheduler()) {
+            requireOpen();
+            if (!call.isOver()) {
+                throw explainTimeout(call);
+            }
+        }
+    }
+
+    private TenureException explainTimeout(Call call) {
+        Failure cause = call.lastFailure();
+        if (mayHaveBegun()) {
+            return new OutcomeUnknownException(cause.getMessage(), cause.origin());
+        }
+        return cause.suggestsWrongAddress() && !client.servers().hasSeenTenure()
+                ? cause.toRejected()
+                : cause.toUnavailable();
+    }
+
+    private void requireOpen() {
+        if (client.shutdown().isClosing()) {
+            throw new ClientClosedException();
+        }
+    }
+
+    private void resetDeadline() {
+        deadlineNanos = System.nanoTime() + client.timing().connectNanos();
+    }
+
+    private boolean isGrant(Response response) {
+        return response.text("started").equals("true") && claim.isGrantedBy(response.grant());
+    }
+
+    private Map<String, Object> body(Map<String, ?> fields) {
+        Map<String, Object> body = session.body(fields);
+        body.put("request_id", Ticket.id(startCount));
+        return body;
+    }
+
+    private String path(String verb) {
+        return "/v1/jobs/" + Request.encode(claim.name()) + "/" + verb;
+    }
+}
