@@ -76,6 +76,19 @@ public final class Grant implements AutoCloseable {
     }
 
     /**
+     * Replaces the limit of {@link LockOptions#atMost} with one that counts from now. It sends no request.
+     *
+     * @return false if the lock is lost or released
+     */
+    public boolean extend(Duration atMost) {
+        long nanos = Arguments.positiveNanos(atMost, "atMost");
+        if (isValid()) {
+            state.limitTo(nanos);
+        }
+        return isValid();
+    }
+
+    /**
      * Releases the lock, also if the thread is interrupted. It waits for the connect timeout at most. Further calls do
      * nothing.
      *

@@ -54,6 +54,34 @@ final class LockProviderTest extends Fixture {
     }
 
     @Test
+    void extendedLockOutlastsItsFirstLimit() throws Exception {
+        var provider = new TenureLockProvider(locks);
+        Duration first = Duration.ofSeconds(3);
+        SimpleLock extended = provider.lock(new LockConfiguration(Instant.now(), "a", first, Duration.ZERO))
+                .flatMap(lock -> lock.extend(LIMIT, Duration.ZERO))
+                .orElseThrow();
+        SimpleLock expired =
+                lock("b").flatMap(lock -> lock.extend(first, Duration.ZERO)).orElseThrow();
+        locks.acquire("b", LIMIT.dividedBy(2)).close();
+        assertTrue(expired.extend(LIMIT, Duration.ZERO).isEmpty());
+        assertTrue(isHeld("a"));
+        extended.unlock();
+        assertFalse(isHeld("a"));
+    }
+
+    @Test
+    void extendedAtLeastForOutlastsTheUnlockButDoesNotDelayClose() throws Exception {
+        lock("long").flatMap(lock -> lock.extend(LIMIT, LIMIT)).orElseThrow().unlock();
+        lock("short")
+                .flatMap(lock -> lock.extend(LIMIT, Duration.ofMillis(200)))
+                .orElseThrow()
+                .unlock();
+        locks.acquire("short", LIMIT.dividedBy(2)).close();
+        assertTrue(lock("long").isEmpty());
+        assertTrue(locks.close(LIMIT.dividedBy(2)));
+    }
+
+    @Test
     void competingThreadsNeverOverlap() throws Exception {
         var inside = new AtomicInteger();
         var runs = new AtomicInteger();
