@@ -140,7 +140,8 @@ def test_async_block_can_end_in_another_task(work: Callable[[AsyncTest], None], 
         await asyncio.sleep(0)
 
     work(test)
-    assert holders(locks, "a") == []
+    # `close` does not wait for a block of its own task.
+    eventually(lambda: not holders(locks, "a"))
 
 
 def test_lost_grant_cannot_be_entered(locks: tenure.Tenure) -> None:
