@@ -85,6 +85,8 @@ func (s *server) start(address string) {
 	}
 	s.process = exec.Command(program, append(arguments, s.flags...)...)
 	s.process.Env = []string{"TENURE_CONFIG=" + os.DevNull, "TENURE_API_KEY=" + testKey}
+	// A SIGCONT for the process group of the tests must not end a silence.
+	s.process.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	must(s.process.StdinPipe())
 	output := must(s.process.StdoutPipe())
 	s.process.Stderr = s.process.Stdout

@@ -111,7 +111,7 @@ func TestWaiterWhoseSessionHasEndedWaitsInANewOne(t *testing.T) {
 func TestCloseReturnsWithoutAServer(t *testing.T) {
 	s := newServer(t)
 	c := s.client(WithConnectTimeout(2 * time.Second))
-	must(c.Lock(background, "a")).Unlock()
+	expect(t, must(c.Lock(background, "a")).Unlock(), nil)
 	s.silence()
 	expectError(t, c.Close(), ErrUnknown)
 }

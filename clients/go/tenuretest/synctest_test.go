@@ -23,6 +23,8 @@ func TestOutageEndsTheGrantAGraceBeforeItsTTL(t *testing.T) {
 			t.Errorf("the loss came after %v", took)
 		}
 		expectError(t, grant.Unlock(), tenure.ErrLost)
+		// The release fails in the background. That would interrupt a request in flight, whose outcome is then unknown.
+		synctest.Wait()
 		expectError(t, c.Do(background, "b", doNothing, tenure.WithWait(time.Minute)), tenure.ErrUnavailable)
 	})
 }
