@@ -167,10 +167,11 @@ export class JobRun implements Issuer {
 
   /** Throws unless the server has no jobs, and the call needs none. */
   #allowFallback(rejection: Rejection): undefined {
-    if (rejection.status === 400) throw new TypeError(rejection.detail);
-    if (![404, 405, 501].includes(rejection.status)) throw toError(rejection);
     const { every, retries, hungAfter, rerun } = this.#job;
-    if (every && !retries && !hungAfter && !rerun) return;
+    const isOnlyInterval = every && !retries && !hungAfter && !rerun;
+    if (rejection.status === 400 && !isOnlyInterval) throw new TypeError(rejection.detail);
+    if (![404, 405, 501].includes(rejection.status)) throw toError(rejection);
+    if (isOnlyInterval) return;
     throw new RequestError(
       "not_supported",
       "a schedule, retries, hungAfter and rerun need jobs: upgrade the servers, and raise them to format version 6",

@@ -106,7 +106,7 @@ final class Once {
 
     /** Throws unless the server has no jobs, and the call needs none. */
     private Optional<Grant> allowFallback(Response rejection) {
-        Arguments.require(rejection.status() != 400, rejection.text("detail"));
+        Arguments.require(rejection.status() != 400 || options.isOnlyInterval(), rejection.text("detail"));
         if (!rejection.isUnknownRoute() && rejection.status() != 501) {
             throw rejection.toException();
         }
