@@ -11,9 +11,10 @@ use tenure_store::{Found, Key, Reads, Store, StoreError};
 
 use crate::injected_bug::InjectedBug;
 use crate::metrics::Metrics;
-use crate::options::Scope;
+use crate::options::{Scope, Settings};
 use crate::record::{Author, BASE_FORMAT, BadRecord};
 use crate::status::Health;
+use crate::timers::Timers;
 
 /// How long a request is tried before its caller gets an error.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,6 +29,9 @@ pub(crate) struct Context {
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) scope: Scope,
     pub(crate) marks: MarkReader,
+    /// When records need their next [checkpoint](crate::checkpoint).
+    pub(crate) checkpoints: Timers,
+    pub(crate) checkpoint_interval_min: Duration,
     pub(crate) injected_bug: Option<InjectedBug>,
     /// Largest record that the database accepts.
     pub(crate) value_bytes_max: usize,
@@ -56,7 +60,7 @@ impl Context {
         runtime: Arc<dyn Runtime>,
         scope: Scope,
         marks: MarkReader,
-        injected_bug: Option<InjectedBug>,
+        settings: Settings,
     ) -> Self {
         let capabilities = store.capabilities();
         Context {
@@ -69,7 +73,9 @@ impl Context {
             runtime,
             scope,
             marks,
-            injected_bug,
+            checkpoints: Timers::default(),
+            checkpoint_interval_min: settings.checkpoint_interval_min,
+            injected_bug: settings.injected_bug,
             metrics: Metrics::default(),
             last_serial: AtomicU64::new(0),
             unreachable_since: AtomicU64::new(0),

@@ -1,6 +1,7 @@
 //! The coordinator: all parts of a running database backend.
 
 mod api_keys;
+mod checkpoints;
 mod commands;
 mod leases;
 mod sessions;
@@ -45,7 +46,7 @@ pub(crate) struct Coordinator {
 impl Coordinator {
     pub(crate) fn new(options: Options, settings: Settings) -> Self {
         let Options { store, marks, scope, runtime, observer, .. } = options;
-        let context = Arc::new(Context::new(store, runtime, scope, marks, settings.injected_bug));
+        let context = Arc::new(Context::new(store, runtime, scope, marks, settings));
         let timers = Arc::new(Timers::default());
         let feed = Arc::new(Feed::new(settings.changes_kept));
         let sessions = Arc::new(Sessions::new(context.clone(), timers.clone()));

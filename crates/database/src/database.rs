@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
@@ -75,6 +76,7 @@ impl Database {
                     coordinator
                         .context
                         .spawn_until_stopped(coordinator.watcher.clone().check_database());
+                    coordinator.context.spawn_until_stopped(coordinator.clone().run_checkpoints());
                 }
                 Scope::Own => {
                     let prefix = Prefix::new("").expect("the empty prefix is one");
@@ -169,6 +171,11 @@ impl Database {
             self.coordinator.ensure_observed().await?;
             Ok(self.coordinator.locks.waits_of_holder(name, token))
         })
+    }
+
+    /// Reads all records, so that everything that was acknowledged before has been observed.
+    pub fn catch_up(&self) -> BoxFuture<'_, Result<(), SubmitError>> {
+        Box::pin(self.coordinator.watcher.catch_up_confirmed())
     }
 
     /// The locks of a live lease, by the lease's hash.
@@ -398,7 +405,9 @@ impl Database {
     }
 
     /// Rejects new commands and ends the background tasks. Waiters keep their queue positions in the records.
+    /// A server first writes down how much of each TTL has passed, for 2 s at most.
     pub async fn stop(&self) {
+        self.coordinator.write_last_checkpoints().boxed().await;
         self.coordinator.stop();
     }
 }

@@ -40,6 +40,7 @@ compile_error!(
 );
 
 mod answers;
+mod checkpoint;
 mod conditional_write;
 mod context;
 mod coordinator;

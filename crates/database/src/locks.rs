@@ -213,6 +213,12 @@ impl Locks {
         reply.unwrap_or(Err(SubmitError::Unknown))
     }
 
+    /// Writes the record with its current logical time, unless another write comes first.
+    pub(crate) async fn write_checkpoint(self: &Arc<Self>, name: &LockName) {
+        self.update(name, |state| state.needs_checkpoint = true);
+        let _ = self.submit_to_lock(name, Command::Tick).await;
+    }
+
     /// Releases what an ended session has at one lock. Returns the numbers of released grants and cancelled waits.
     pub(crate) async fn release_session_at(
         self: &Arc<Self>,

@@ -2,11 +2,13 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tenure_core::{Change, FormatVersion, MarkReader};
 use tenure_runtime::Runtime;
 use tenure_store::Store;
 
+use crate::checkpoint::CHECKPOINT_INTERVAL_MIN;
 use crate::feed::CHANGES_KEPT_MAX;
 use crate::injected_bug::InjectedBug;
 
@@ -55,12 +57,18 @@ impl fmt::Debug for Options {
 pub struct Settings {
     /// How many writes with changes are kept for readers that reconnect.
     pub changes_kept: usize,
+    /// The shortest time between a write and a periodic checkpoint.
+    pub checkpoint_interval_min: Duration,
     /// A bug to inject, so that the simulation can verify its checks.
     pub injected_bug: Option<InjectedBug>,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Settings { changes_kept: CHANGES_KEPT_MAX, injected_bug: None }
+        Settings {
+            changes_kept: CHANGES_KEPT_MAX,
+            checkpoint_interval_min: CHECKPOINT_INTERVAL_MIN,
+            injected_bug: None,
+        }
     }
 }

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tenure_core::{
     AttachedSession, KeyName, SessionEnd, SessionHandle, SessionId, SubmitError, limits,
 };
-use tenure_store::{Expected, Found, Revision};
+use tenure_store::{Expected, Found, Revision, Written};
 
 use crate::conditional_write::{ConditionalWrite, WriteOutcome};
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
@@ -214,8 +214,17 @@ impl Sessions {
         let secret_sha256 = hash_of(&secret);
         let (author, ended) = (self.context.author(), Some(SessionEnd::Unknown));
         let (note, lost) = (None, vec![]);
-        let record =
-            SessionRecord { author, secret_sha256, key, note, ttl, keep_alives: 0, ended, lost };
+        let record = SessionRecord {
+            author,
+            secret_sha256,
+            key,
+            note,
+            ttl,
+            keep_alives: 0,
+            ended,
+            lost,
+            idle_for: Duration::ZERO,
+        };
         let outcome = self.write_record(id, &record, Expected::Absent).await;
         match outcome {
             WriteOutcome::Written(revision) => self.observe(id, revision, record),
@@ -237,6 +246,25 @@ impl Sessions {
         self.context.write_with_timeout(write, |bytes| authorship_in_record(bytes, author)).await
     }
 
+    /// Writes down how long a session has been without a keep-alive, unless another write comes first. The author stays:
+    /// it may still have to recognise its write.
+    pub(crate) async fn write_checkpoint(&self, id: SessionId) {
+        let checkpoint = self.known(id).and_then(|entry| {
+            let state = entry.state.lock();
+            let (revision, record) = state.row.clone().filter(|(_, it)| it.ended.is_none())?;
+            Some((
+                revision,
+                SessionRecord { idle_for: state.idle_for(self.context.now()), ..record },
+            ))
+        });
+        let Some((revision, record)) = checkpoint else { return };
+        let (key, expected) = (session_key(id), Expected::Revision(revision));
+        let written = self.context.store.write_if(&key, Some(record.encode()), expected).await;
+        if let Ok(Written::At(revision)) = written {
+            self.observe(id, revision, record);
+        }
+    }
+
     /// Stores a newer state of a session's record.
     pub(crate) fn observe(&self, id: SessionId, revision: Revision, record: SessionRecord) {
         let entry = self.entry(id);
@@ -246,6 +274,7 @@ impl Sessions {
         {
             return;
         }
+        self.context.checkpoints.set_session(id, self.context.checkpoint_at(state.countdown()));
         let at = match state.expires_at() {
             Some(at) => at + self.context.jitter(Duration::from_millis(20)),
             None if had_ended => return,

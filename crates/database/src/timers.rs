@@ -36,7 +36,7 @@ impl Timers {
         self.set_subject(TimerSubject::Session(id), at);
     }
 
-    fn set_subject(&self, subject: TimerSubject, at: Option<Moment>) {
+    pub(crate) fn set_subject(&self, subject: TimerSubject, at: Option<Moment>) {
         let mut queue = self.queue.lock();
         let first = queue.order.first().map(|(at, _)| *at);
         if let Some(before) = queue.at.remove(&subject) {

@@ -10,6 +10,7 @@ use tenure_core::{
 use tenure_runtime::Moment;
 use tokio::sync::oneshot;
 
+use crate::checkpoint::Countdown;
 use crate::locks::decide::{Listener, is_sessionless};
 use crate::locks::multi_lock_step::MultiLockStep;
 use crate::locks::observed_deadlines::ObservedDeadlines;
@@ -100,6 +101,8 @@ pub(crate) struct EntryState {
     pub(crate) delivered: BTreeMap<TicketId, u64>,
     /// The number of changes in a row that were observed soon after the one before.
     pub(super) quick_changes: u8,
+    /// Whether the record must be written even if only its time has changed.
+    pub(super) needs_checkpoint: bool,
     pub(crate) worker_running: bool,
     /// Whether there is something for the worker to do.
     pub(crate) dirty: bool,
@@ -270,6 +273,7 @@ impl EntryState {
             }
             snapshot.read_at = snapshot.read_at.max(known.read_at);
         }
+        self.needs_checkpoint = false;
         self.count_change(snapshot.seen_at);
         let now = snapshot.record.as_ref().map_or(tenure_core::Time::ZERO, |record| record.now);
         if summary.shortenings != self.summary.shortenings {
@@ -279,6 +283,15 @@ impl EntryState {
         self.delivered.retain(|ticket, _| summary.tickets.contains(ticket));
         (self.snapshot, self.previous, self.summary) = (Some(snapshot), None, summary);
         true
+    }
+
+    /// The time until the last grant or delay ends. `None`: there is none with a deadline in this record.
+    pub(crate) fn countdown(&self) -> Option<Countdown> {
+        let snapshot = self.last_snapshot()?;
+        let deadlines = self.summary.deadlines.iter();
+        let ends = deadlines.filter(|(it, _)| matches!(it, Deadline::Grant(_) | Deadline::Opens));
+        let remaining = ends.map(|(_, at)| *at).max()?.since(snapshot.record.as_ref()?.now);
+        Some(Countdown { since: snapshot.seen_at, remaining })
     }
 
     /// When the worker has something to do next. `observes_all`: also the deadlines of others.

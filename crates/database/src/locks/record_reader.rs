@@ -116,6 +116,11 @@ impl Locks {
         }
         self.index.lock().update(&entry.name, &before, &state.summary);
         state.delete_at = self.delete_at(&state);
+        if self.context.scope == Scope::All {
+            self.context
+                .checkpoints
+                .set(&entry.name, self.context.checkpoint_at(state.countdown()));
+        }
         true
     }
 

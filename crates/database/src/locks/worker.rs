@@ -218,7 +218,11 @@ impl Locks {
         }
         // Only a write proves that a read was not stale.
         let concerns_clients = !has_no_commands || !decision.settled.is_empty();
-        if decision.changed || (concerns_clients && self.context.reads_may_be_stale) {
+        let needs_checkpoint = entry.state.lock().needs_checkpoint;
+        if decision.changed
+            || needs_checkpoint
+            || (concerns_clients && self.context.reads_may_be_stale)
+        {
             return self.commit(entry, batch, &snapshot, decision, at).await;
         }
         // A decision without a write is only as recent as the read that it is based on.

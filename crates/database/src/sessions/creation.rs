@@ -38,6 +38,7 @@ impl Sessions {
             keep_alives: 1,
             ended: None,
             lost: vec![],
+            idle_for: Duration::ZERO,
         };
         let started_at = self.context.now();
         match self.write_record(handle.id, &record, Expected::Absent).await {

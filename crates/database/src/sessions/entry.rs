@@ -10,6 +10,7 @@ use tenure_core::{
 use tenure_runtime::Moment;
 use tenure_store::Revision;
 
+use crate::checkpoint::Countdown;
 use crate::sessions::record::SessionRecord;
 
 /// A session, and until when its client may consider it valid.
@@ -35,8 +36,10 @@ pub(crate) struct SessionEntry {
 #[derive(Debug, Default)]
 pub(crate) struct SessionState {
     pub(crate) row: Option<(Revision, SessionRecord)>,
-    /// When the latest keep-alive was seen first.
+    /// When the latest keep-alive or checkpoint was seen first.
     pub(crate) seen: Moment,
+    /// How long the session had been without a keep-alive then, at least.
+    idle_when_seen: Duration,
     /// Until when the client may consider the session valid, by a keep-alive of this coordinator.
     pub(super) valid_until: Option<Moment>,
     /// There is no record: the session ended long ago, or never existed.
@@ -65,7 +68,9 @@ impl SessionState {
             return false;
         }
         if before.is_none_or(|(_, known)| known.keep_alives != record.keep_alives) {
-            self.seen = at;
+            (self.seen, self.idle_when_seen) = (at, record.idle_for);
+        } else if before.is_some_and(|(_, known)| known.idle_for != record.idle_for) {
+            (self.seen, self.idle_when_seen) = (at, self.idle_for(at).max(record.idle_for));
         }
         self.row = Some((revision, record));
         true
@@ -86,8 +91,19 @@ impl SessionState {
 
     /// When the session expires if there is no further keep-alive. `None`: it has ended.
     pub(crate) fn expires_at(&self) -> Option<Moment> {
+        self.countdown().map(|countdown| countdown.since + countdown.remaining)
+    }
+
+    /// `None`: the session has ended.
+    pub(crate) fn countdown(&self) -> Option<Countdown> {
         let (_, record) = self.row.as_ref()?;
-        record.ended.is_none().then(|| self.seen + record.ttl)
+        let remaining = record.ttl.saturating_sub(self.idle_when_seen);
+        record.ended.is_none().then_some(Countdown { since: self.seen, remaining })
+    }
+
+    /// The time since the last keep-alive; never too high.
+    pub(super) fn idle_for(&self, now: Moment) -> Duration {
+        self.idle_when_seen + now.since(self.seen)
     }
 
     /// The record, if the session has expired.

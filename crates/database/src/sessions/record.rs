@@ -5,15 +5,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use tenure_core::{KeyName, LostGrant, Note, SessionEnd, SessionId, SessionSecret};
+use tenure_core::{KeyName, LostGrant, Note, Sections, SessionEnd, SessionId, SessionSecret};
 use tenure_store::Key;
 
-use crate::record::{Author, BadRecord, decode, encode};
+use crate::record::{Author, BadRecord, decode_with_sections, encode};
 
 /// Prefix of the keys of sessions.
 pub(crate) const SESSIONS: &str = "sessions/";
 /// Keep-alives with which a lost grant is reported, because any response may be lost.
 const LOSS_KEEP_ALIVES: u64 = 6;
+/// The tag of the section with [`SessionRecord::idle_for`]. Earlier programs ignore it, and drop it with their next write.
+const IDLE_FOR: u32 = 1;
 
 pub(crate) fn session_key(id: SessionId) -> Key {
     Key::new(&format!("{SESSIONS}{id}")).expect("letters and digits are a key")
@@ -37,22 +39,28 @@ pub(crate) struct SessionRecord {
     pub(crate) ended: Option<SessionEnd>,
     /// Lost grants, each with the number of keep-alives until then, so that any coordinator can report them.
     pub(crate) lost: Vec<(u64, LostGrant)>,
+    /// The time that had passed, at least, between the last keep-alive and this write.
+    #[serde(skip)]
+    pub(crate) idle_for: Duration,
 }
 
 impl SessionRecord {
     pub(crate) fn encode(&self) -> Bytes {
-        encode(self)
+        let mut sections = Sections::default();
+        sections.put(IDLE_FOR, &self.idle_for);
+        if sections.is_empty() { encode(self) } else { encode(&(self, sections)) }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, BadRecord> {
-        decode(bytes)
+        let (record, mut sections) = decode_with_sections(bytes)?;
+        Ok(SessionRecord { idle_for: sections.take(IDLE_FOR)?, ..record })
     }
 
     /// The record after a keep-alive. Drops losses that were reported often enough.
     pub(crate) fn with_keep_alives(self, author: Author, keep_alives: u64) -> Self {
         let mut lost = self.lost;
         lost.retain(|(then, _)| then + LOSS_KEEP_ALIVES >= keep_alives);
-        SessionRecord { author, keep_alives, lost, ..self }
+        SessionRecord { author, keep_alives, lost, idle_for: Duration::ZERO, ..self }
     }
 
     pub(crate) fn has_secret(&self, secret: &SessionSecret) -> bool {

@@ -17,7 +17,7 @@ impl Sessions {
             note: record.note.clone(),
             key: record.key.clone(),
             ttl: record.ttl,
-            idle_for: now.since(state.seen),
+            idle_for: state.idle_for(now),
             expires_in: state.remaining(now),
             grants: vec![],
             waits: vec![],

@@ -44,7 +44,8 @@ async fn subscription_ends_when_its_coordinator_stops() {
         let waiting = futures::future::join_all(readers.iter_mut().map(Subscription::next));
         let (events, ()) = tokio::join!(biased; expect_soon(waiting), one.stop());
         assert_eq!(events, [Event::Stopping, Event::Stopping, Event::Stopping], "{scope:?}");
-        assert_eq!(begun.elapsed(), Duration::ZERO);
+        let checkpoint = if scope == Scope::All { LATENCY } else { Duration::ZERO };
+        assert_eq!(begun.elapsed(), checkpoint);
         for reader in &mut readers {
             assert_eq!(reader.next().now_or_never(), Some(Event::Stopping));
         }

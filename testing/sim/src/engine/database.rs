@@ -86,7 +86,12 @@ impl EngineFactory for Databases {
             marks: Default::default(),
             observer: None,
         };
-        let settings = Settings { changes_kept: CHANGES_KEPT, injected_bug: self.injected_bug };
+        let settings = Settings {
+            changes_kept: CHANGES_KEPT,
+            // So that the short TTLs of the simulation get checkpoints.
+            checkpoint_interval_min: std::time::Duration::from_secs(1),
+            injected_bug: self.injected_bug,
+        };
         async move {
             let database = Database::open_with(options, settings).await.ok()?;
             Some(Arc::new(database) as Arc<dyn Backend>)
