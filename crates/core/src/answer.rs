@@ -356,6 +356,8 @@ pub struct Holder {
     pub expires_in: Duration,
     /// Its value, if the Redis port has made the grant.
     pub redis_value: Option<Arc<[u8]>>,
+    /// See [`Attributes::redis_details`](crate::Attributes::redis_details).
+    pub redis_details: Option<Arc<[u8]>>,
 }
 
 /// A deadlock: a cycle of owners that wait for each other.

@@ -26,6 +26,8 @@ sections! {
         6 => start: Option<Box<Start>>,
         /// Whether the grant was for a run that its client never began.
         7 => has_not_begun: bool,
+        /// What the Redis port stores beside the value, in its own encoding. A plain string has none.
+        8 => redis_details: Option<Arc<[u8]>>,
     }
 }
 
@@ -49,8 +51,13 @@ impl Attributes {
 
     /// What changes and history entries keep.
     pub(crate) fn for_history(&self) -> Option<Self> {
-        Some(Attributes { redis_value: None, has_no_ttl: false, ..self.clone() })
-            .filter(|kept| !kept.is_empty())
+        Some(Attributes {
+            redis_value: None,
+            redis_details: None,
+            has_no_ttl: false,
+            ..self.clone()
+        })
+        .filter(|kept| !kept.is_empty())
     }
 
     /// Takes over each field of `newer` that has not its default value.
@@ -68,10 +75,12 @@ pub struct RedisKey {
     pub value: Arc<[u8]>,
     /// See [`Attributes::has_no_ttl`].
     pub has_no_ttl: bool,
+    /// See [`Attributes::redis_details`].
+    pub details: Option<Arc<[u8]>>,
 }
 
 /// Finds the attributes of grants that were stored before [`SECTIONS`](crate::FormatVersion::SECTIONS). The default finds
-/// none. The results are only shown: they decide nothing and never enter the state of a machine.
+/// none. No rule depends on the results, and they never enter the state of a machine.
 #[derive(Clone, Copy, Debug)]
 pub struct MarkReader {
     /// The purpose, by the owner.
@@ -80,11 +89,18 @@ pub struct MarkReader {
     pub outcome: fn(&Note) -> Option<RunEnd>,
     /// The Redis key, by the hash of the lease, the note and the TTL.
     pub redis_key: fn(&[u8; 32], &Note, Duration) -> Option<RedisKey>,
+    /// Whether the Redis port has made the lease with this hash, in any format version.
+    pub is_redis_lease: fn(&[u8; 32]) -> bool,
 }
 
 impl Default for MarkReader {
     fn default() -> Self {
-        MarkReader { purpose: |_| None, outcome: |_| None, redis_key: |_, _, _| None }
+        MarkReader {
+            purpose: |_| None,
+            outcome: |_| None,
+            redis_key: |_, _, _| None,
+            is_redis_lease: |_| false,
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::amend::{Amend, RenewByToken};
 use crate::attributes::{Attributes, inner_command};
 use crate::id::{
     Lease, LeaseRecord, Permits, SessionHandle, SessionId, SessionSecret, TicketId, Token, Weight,
@@ -141,8 +142,8 @@ pub enum Command {
     },
     /// A command with attributes, made by [`Command::with`].
     With {
-        /// An acquire gives the attributes to a new ticket; a renewal or shortening adds them to its grant. Other
-        /// commands ignore them.
+        /// An acquire gives the attributes to a new ticket; a renewal, shortening or amendment adds them to its grant.
+        /// Other commands ignore them.
         #[serde(with = "inner_command")]
         command: Box<Command>,
         /// The attributes.
@@ -150,6 +151,10 @@ pub enum Command {
     },
     /// Finishes a run, allows a rerun or removes a job. A start is an acquire with [`Attributes::start`].
     Job(Box<JobCommand>),
+    /// Changes the note, the lease and the TTL of a grant.
+    Amend(Box<Amend>),
+    /// Extends a grant that may have been amended.
+    RenewByToken(Box<RenewByToken>),
 }
 
 impl Command {

@@ -47,6 +47,7 @@ pub mod job;
 pub mod limits;
 pub mod resource;
 
+mod amend;
 mod answer;
 mod attributes;
 mod backend;
@@ -70,6 +71,7 @@ mod view;
 /// refuse to connect to each other. Raise it when a released command changes its effect.
 pub const RULES: u64 = 1;
 
+pub use amend::{Amend, NewTtl, RenewByToken};
 pub use answer::{
     Answer, Cycle, CycleMember, DeniedBy, Ended, Granted, GrantedLock, HeldBy, Holder, KeptAlive,
     Lost, LostGrant, LostReason, OperatorAction, Queued, Recall, RecalledGrant, Refusal, Released,

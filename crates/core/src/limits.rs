@@ -7,6 +7,8 @@ use std::time::Duration;
 pub const NAME_BYTES_MAX: usize = 512;
 /// Longest note in bytes.
 pub const NOTE_BYTES_MAX: usize = 1024;
+/// Longest [details](crate::Attributes::redis_details) of a Redis key in bytes.
+pub const REDIS_DETAILS_BYTES_MAX: usize = 4096;
 /// Longest owner in bytes.
 pub const OWNER_BYTES_MAX: usize = 128;
 /// Longest name of an API key in bytes.

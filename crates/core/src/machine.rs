@@ -134,6 +134,8 @@ impl Machine {
                 self.acquire_under(acquire, under, attributes)
             }
             Command::Shorten(shorten) => self.shorten(shorten, attributes),
+            Command::Amend(amend) => self.amend(amend, attributes),
+            Command::RenewByToken(renew) => self.renew_by_token(renew, attributes),
             Command::EndDelay(end) => self.end_only_delay(end),
             Command::Job(command) => self.change_job(command),
             Command::With { command, attributes } => self.execute(command, Some(attributes)),

@@ -27,8 +27,11 @@ impl FormatVersion {
     pub const SECTIONS: Self = FormatVersion(5);
     /// Adds jobs: [`Command::Job`] and [`Attributes::start`](crate::Attributes::start).
     pub const JOBS: Self = FormatVersion(6);
+    /// Adds [`Command::Amend`], [`Command::RenewByToken`] and
+    /// [`Attributes::redis_details`](crate::Attributes::redis_details).
+    pub const AMEND: Self = FormatVersion(7);
     /// The highest version that this program knows.
-    pub const LATEST: Self = Self::JOBS;
+    pub const LATEST: Self = Self::AMEND;
 
     /// The version with this number, which may be that of a later program.
     pub const fn new(number: u64) -> Self {
@@ -85,6 +88,10 @@ impl Command {
             Command::EndDelay(_) => FormatVersion::END_DELAY,
             Command::RaiseFormat { to } => FormatVersion::SECTIONS.max(*to),
             Command::Job(_) => FormatVersion::JOBS,
+            Command::Amend(_) | Command::RenewByToken(_) => FormatVersion::AMEND,
+            Command::With { attributes, .. } if attributes.redis_details.is_some() => {
+                FormatVersion::AMEND
+            }
             Command::With { attributes, .. } if attributes.start.is_some() => FormatVersion::JOBS,
             Command::With { command, .. } => FormatVersion::SECTIONS.max(command.version()),
         }
@@ -96,6 +103,7 @@ impl Command {
             known if known.version() <= version => known,
             Command::AcquireUnder { acquire, .. } => Command::Acquire(acquire),
             Command::With { attributes, .. } if attributes.start.is_some() => Command::Tick,
+            Command::With { attributes, .. } if attributes.redis_details.is_some() => Command::Tick,
             Command::With { command, attributes } if version >= FormatVersion::SECTIONS => {
                 command.for_version(version).with(*attributes)
             }

@@ -493,8 +493,10 @@ pub(crate) fn approximate_bytes(command: &Command) -> usize {
         Command::With { command, attributes } => {
             approximate_bytes(command)
                 + attributes.redis_value.as_deref().map_or(0, <[u8]>::len)
+                + attributes.redis_details.as_deref().map_or(0, <[u8]>::len)
                 + attributes.start.as_ref().map_or(0, |_| JOB_BYTES)
         }
+        Command::Amend(amend) => BASE_BYTES + amend.name.as_str().len() + amend.note.as_str().len(),
         Command::Job(job) => JOB_BYTES + job.name.as_str().len(),
         Command::PutKey(key) => {
             BASE_BYTES + key.prefixes.iter().map(|prefix| prefix.as_str().len() + 2).sum::<usize>()

@@ -121,6 +121,8 @@ fn grows_state(command: &Command) -> bool {
         | Command::RaiseFormat { .. }
         | Command::Renew(_)
         | Command::Shorten(_)
+        | Command::Amend(_)
+        | Command::RenewByToken(_)
         | Command::Release(_)
         | Command::Cancel(_)
         | Command::Detach(_)

@@ -92,6 +92,9 @@ pub trait Backend: Any + Debug + Send + Sync {
         wanted: Freshness,
     ) -> BackendFuture<'a, (Vec<Occupancy>, Freshness)>;
 
+    /// Waits until this process knows everything that was acknowledged before. A database reads all its records.
+    fn catch_up(&self) -> BackendFuture<'_, ()>;
+
     /// The locks that the lease with this hash holds or waits for.
     fn names_of_lease<'a>(&'a self, hash: &'a [u8; 32]) -> BackendFuture<'a, Vec<LockName>>;
 

@@ -65,11 +65,11 @@ pub use identity::{
 };
 pub use incidents::{IncidentRecorder, has_given_up};
 pub use jobs::JobStatus;
-pub use messages::{Listener, Messages};
+pub use messages::{INTERNAL_TOPIC_PREFIX, Listener, Messages};
 pub use reply::{Outcome, Reply};
 pub use requests::{
-    AcquireOutcome, HOLD_MAX, NamedGrant, ReleaseOnDrop, SessionEvent, duration_within,
-    visible_prefixes,
+    AcquireOutcome, HOLD_MAX, NamedGrant, NamedValue, NewTtl, ReleaseOnDrop, SessionEvent,
+    duration_within, visible_prefixes,
 };
 pub use resources::{Actor, ResourceView, ResourcesPage, ResourcesView, resource_changed};
 pub use service::Service;

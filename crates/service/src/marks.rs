@@ -13,7 +13,7 @@ use tenure_core::{
 };
 
 /// For the options of a backend.
-pub const READER: MarkReader = MarkReader { purpose, outcome, redis_key };
+pub const READER: MarkReader = MarkReader { purpose, outcome, redis_key, is_redis_lease };
 
 /// The TTL of a Redis key that has none. Clients can ask for a day less.
 pub const NO_TTL: Duration = limits::TTL_MAX;
@@ -78,11 +78,16 @@ fn outcome(note: &Note) -> Option<RunEnd> {
     }
 }
 
+fn is_redis_lease(lease: &[u8; 32]) -> bool {
+    lease.ends_with(REDIS_LEASE_SUFFIX)
+}
+
 fn redis_key(lease: &[u8; 32], note: &Note, ttl: Duration) -> Option<RedisKey> {
     let encoded = note.as_str().strip_prefix(REDIS_NOTE_PREFIX)?;
-    lease.ends_with(REDIS_LEASE_SUFFIX).then(|| RedisKey {
+    is_redis_lease(lease).then(|| RedisKey {
         value: Cow::from(percent_decode_str(encoded)).into(),
         has_no_ttl: ttl == NO_TTL,
+        details: None,
     })
 }
 

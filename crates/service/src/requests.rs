@@ -22,9 +22,10 @@ mod tables;
 mod tests;
 mod wait_chain;
 
-pub use by_name::NamedGrant;
+pub use by_name::{NamedGrant, NamedValue};
 pub(crate) use fields::page_limit;
 pub use fields::{HOLD_MAX, duration_within, visible_prefixes};
 pub(crate) use folders::folder_of;
 pub use queue::{AcquireOutcome, ReleaseOnDrop};
 pub use sessions::SessionEvent;
+pub use tenure_core::NewTtl;

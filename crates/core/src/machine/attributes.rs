@@ -109,8 +109,12 @@ impl Machine {
 
     pub(super) fn redis_key(&self, id: TicketId, ticket: &Ticket) -> Option<RedisKey> {
         match (self.stored_attributes(id), &ticket.lease, ticket.life) {
-            (Some(Attributes { redis_value: Some(value), has_no_ttl, .. }), ..) => {
-                Some(RedisKey { value: value.clone(), has_no_ttl: *has_no_ttl })
+            (Some(Attributes { redis_value: Some(value), has_no_ttl, redis_details, .. }), ..) => {
+                Some(RedisKey {
+                    value: value.clone(),
+                    has_no_ttl: *has_no_ttl,
+                    details: redis_details.clone(),
+                })
             }
             (_, LeaseRecord::Hashed(lease), TicketLife::Own { ttl, .. }) => {
                 (self.marks.redis_key)(lease, ticket.note.as_ref()?, ttl.get())

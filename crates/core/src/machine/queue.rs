@@ -269,8 +269,10 @@ impl Machine {
             TicketLife::Own { expires_at, .. } => expires_at,
             TicketLife::Session(session) => self.state.sessions.get(&session)?.expires_at,
         };
+        let redis_key = self.redis_key(id, ticket);
         Some(Holder {
-            redis_value: self.redis_key(id, ticket).map(|key| key.value),
+            redis_details: redis_key.as_ref().and_then(|key| key.details.clone()),
+            redis_value: redis_key.map(|key| key.value),
             token: part.token,
             claim: part.claim,
             owner: ticket.display_owner(id),

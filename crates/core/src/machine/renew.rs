@@ -1,4 +1,4 @@
-//! Renewing grants and sessions, and shortening grants.
+//! Renewing grants and sessions, and shortening and amending grants.
 
 use std::time::Duration;
 
@@ -7,10 +7,12 @@ use super::end::granted_locks;
 use super::state::deadlines::Due;
 use super::state::ticket::{RecallRecord, Ticket, TicketLife, Ttl};
 use super::{Machine, Mode};
+use crate::amend::{Amend, NewTtl, RenewByToken};
 use crate::answer::{Answer, OperatorAction, Recall, Refusal, Renewed};
 use crate::attributes::Attributes;
 use crate::command::{Renew, Shorten, Target};
-use crate::id::{SessionId, TicketId};
+use crate::id::{LeaseRecord, SessionId, TicketId, lease_key};
+use crate::limits;
 use crate::text::LockName;
 use crate::time::Time;
 
@@ -52,9 +54,71 @@ impl Machine {
             return refuse(Refusal::DeadlineChanged);
         }
         self.update_attributes(id, attributes, |stored| stored.has_no_ttl = false);
-        self.extensions.shortenings += u64::from(self.mode == Mode::SingleRecord);
-        let expires_in = self.move_deadline(id, ttl, |_, after_ttl| after_ttl);
+        let expires_in = self.set_ttl(id, ttl);
         Ok(self.confirm_renewal(id, ttl, expires_in))
+    }
+
+    pub(super) fn amend(
+        &mut self,
+        amend: &Amend,
+        attributes: Option<&Attributes>,
+    ) -> RuleResult<Answer> {
+        if let Some(ttl) = amend.ttl.duration() {
+            check_ttl(ttl)?;
+        }
+        let id = self.held_by_lease(&amend.lease, Some(&amend.name))?;
+        let TicketLife::Own { ttl, expires_at } = self.ticket(id).life else {
+            return Err(ttl_of_session());
+        };
+        if self.ticket(id).parts.as_slice().len() > 1 {
+            return refuse(Amend::SEVERAL_LOCKS);
+        }
+        if self.ticket_of_lease(&amend.new_lease).is_some() {
+            return Err(invalid("lease", "is already in use (random id collision)"));
+        }
+        let (ttl, expires_in) = match amend.ttl {
+            NewTtl::Keep => (ttl.get(), expires_at.since(self.state.now)),
+            NewTtl::AtLeast(ttl) => self.extend_grant(id, ttl),
+            NewTtl::Exactly { ttl, if_expires_at } if if_expires_at == expires_at => {
+                (ttl, self.set_ttl(id, ttl))
+            }
+            NewTtl::Exactly { .. } => return refuse(Refusal::DeadlineChanged),
+        };
+        self.index.leases.remove(&lease_key(&amend.lease));
+        self.index.leases.insert(lease_key(&amend.new_lease), id);
+        let ticket = self.ticket_mut(id);
+        (ticket.lease, ticket.note) =
+            (LeaseRecord::Hashed(amend.new_lease), Some(amend.note.clone()));
+        // By the TTL, because a grant from before the format had sections has not stored it.
+        let has_no_ttl = ttl == limits::TTL_MAX;
+        let attributes = attributes.map(|given| Attributes { has_no_ttl, ..given.clone() });
+        self.update_attributes(id, attributes.as_ref(), |stored| {
+            (stored.redis_value, stored.redis_details) = (None, None);
+            (stored.outcome, stored.has_no_ttl) = (None, false);
+        });
+        Ok(self.confirm_renewal(id, ttl, expires_in))
+    }
+
+    pub(super) fn renew_by_token(
+        &mut self,
+        renew: &RenewByToken,
+        attributes: Option<&Attributes>,
+    ) -> RuleResult<Answer> {
+        check_ttl(renew.ttl)?;
+        let id = self.ticket_of_token(&renew.name, renew.token);
+        let Some(id) = id else { return refuse(Refusal::Lost(self.lost(&[0; 32]))) };
+        if self.ticket(id).session().is_some() {
+            return Err(ttl_of_session());
+        }
+        self.update_attributes(id, attributes, |stored| stored.has_no_ttl = false);
+        let (ttl, expires_in) = self.extend_grant(id, renew.ttl);
+        Ok(self.confirm_renewal(id, ttl, expires_in))
+    }
+
+    /// Lets a grant end `ttl` from now, also if that is earlier. Returns the remaining time.
+    fn set_ttl(&mut self, id: TicketId, ttl: Duration) -> Duration {
+        self.extensions.shortenings += u64::from(self.mode == Mode::SingleRecord);
+        self.move_deadline(id, ttl, |_, after_ttl| after_ttl)
     }
 
     /// The granted ticket of a lease. Refused as lost if there is none, or if it does not hold the lock that

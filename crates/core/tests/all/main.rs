@@ -1,6 +1,7 @@
 //! Tests of the rules: scripts, random commands compared with a naive model, and an exhaustive search of small
 //! systems.
 
+mod amend;
 mod attributes;
 mod bounds;
 mod commands;

@@ -202,6 +202,8 @@ impl Naive {
             | Command::EndDelay(_)
             | Command::With { .. }
             | Command::Job(_)
+            | Command::Amend(_)
+            | Command::RenewByToken(_)
             | Command::RaiseFormat { .. }
             | Command::TakeIds(_) => Err("is not in the model".into()),
         }

@@ -39,13 +39,15 @@ impl Coordinator {
             | Command::Break(_)
             | Command::EndDelay(_)
             | Command::Job(_)
+            | Command::RenewByToken(_)
             | Command::Resize(_) => {
                 let name = lock_of_command(&command).clone();
-                return self.locks.submit_to_lock(&name, command).await;
+                return self.locks.submit_to_lock(&name, command.with(attributes)).await;
             }
             Command::HandOver(hand_over) => return self.hand_over(*hand_over).await,
             Command::Renew(renew) => self.renew(*renew, attributes).await?,
             Command::Shorten(shorten) => self.shorten(*shorten, attributes).await?,
+            Command::Amend(amend) => self.amend(amend, attributes).await?,
             Command::Release(release) => self.release(*release).await?,
             Command::Cancel(cancel) => self.cancel(*cancel).await?,
             Command::OpenSession(open) => self.sessions.open(&open).await?,
@@ -77,6 +79,7 @@ fn lock_of_command(command: &Command) -> &LockName {
         Command::Recall(recall) => &recall.name,
         Command::Break(breaking) => &breaking.name,
         Command::EndDelay(end) => &end.name,
+        Command::RenewByToken(renew) => &renew.name,
         Command::Job(job) => &job.name,
         Command::Resize(resize) => &resize.name,
         _ => unreachable!("the caller passes commands for one lock only"),

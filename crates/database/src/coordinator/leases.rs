@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{
-    Answer, Attributes, Cancel, Command, Granted, HandOver, LeaseRecord, LockName, LostReason,
-    Occupancy, Refusal, Release, Released, Renew, Renewed, SessionHandle, Shorten, SubmitError,
-    Target, lease_key,
+    Amend, Answer, Attributes, Cancel, Command, Granted, HandOver, LeaseRecord, LockName,
+    LostReason, Occupancy, Refusal, Release, Released, Renew, Renewed, SessionHandle, Shorten,
+    SubmitError, Target, Time, lease_key,
 };
 
 use crate::answers::{partial_error, refused, unknown_lease};
@@ -64,11 +64,12 @@ impl Coordinator {
         for name in with_named_first(names, renew.name.as_ref()) {
             let part = Renew { name: Some(name.clone()), ..renew.clone() };
             let sent_at = self.context.now();
-            match self.locks.renew_one(part, attributes.clone(), None).await? {
+            match self.locks.renew_one(part, attributes.clone(), self.take_over(hash)).await? {
                 Answer::Renewed(renewed) => {
                     remaining.add(sent_at, renewed.expires_in);
                     whole = Some(merge_renewals(whole, renewed));
                 }
+                _ if whole.is_some() && self.is_redis_lease(&hash) => {}
                 other => {
                     // The lock may have been released meanwhile. Then the records no longer list it.
                     let names = self.names_of_lease(renew.name.as_ref(), &hash).await?;
@@ -90,17 +91,14 @@ impl Coordinator {
         attributes: Attributes,
     ) -> Result<Answer, SubmitError> {
         let mut parts = vec![shorten.clone()];
-        let names = self.names_of_lease(Some(&shorten.name), &shorten.lease).await?;
-        for name in names.into_iter().filter(|name| *name != shorten.name) {
-            if let Occupancy::Held(holder) = self.locks.occupancy(&name).await? {
-                parts.push(Shorten { name, if_expires_at: holder.expires_at, ..shorten.clone() });
-            }
+        for (name, if_expires_at) in self.other_locks(&shorten.name, &shorten.lease).await? {
+            parts.push(Shorten { name, if_expires_at, ..shorten.clone() });
         }
         let (mut whole, mut remaining) = (None, RemainingTtl::default());
         for part in parts {
             let (name, sent_at) = (part.name.clone(), self.context.now());
             let command = Command::Shorten(Box::new(part)).with(attributes.clone());
-            let reply = self.locks.submit_to_lock(&name, command).await;
+            let reply = self.locks.submit_step(&name, command, self.take_over(shorten.lease)).await;
             match reply.map_err(|error| partial_error(error, whole.is_some()))?.answer {
                 Answer::Renewed(renewed) => {
                     remaining.add(sent_at, renewed.expires_in);
@@ -112,6 +110,47 @@ impl Coordinator {
         let expires_in = remaining.at(self.context.now());
         let answer = whole.map(|whole| Renewed { expires_in, ..whole });
         Ok(answer.map_or_else(unknown_lease, Answer::Renewed))
+    }
+
+    pub(crate) async fn amend(
+        self: &Arc<Self>,
+        amend: Box<Amend>,
+        attributes: Attributes,
+    ) -> Result<Answer, SubmitError> {
+        if !self.other_locks(&amend.name, &amend.lease).await?.is_empty() {
+            return Ok(refused(Amend::SEVERAL_LOCKS));
+        }
+        let (name, step) = (amend.name.clone(), self.take_over(amend.new_lease));
+        let command = Command::Amend(amend).with(attributes);
+        Ok(self.locks.submit_step(&name, command, step).await?.answer)
+    }
+
+    /// The held locks of a lease besides `name`, with their deadlines.
+    async fn other_locks(
+        self: &Arc<Self>,
+        name: &LockName,
+        lease: &[u8; 32],
+    ) -> Result<Vec<(LockName, Time)>, SubmitError> {
+        let mut others = Vec::new();
+        for other in self.names_of_lease(Some(name), lease).await? {
+            if other != *name
+                && let Occupancy::Held(holder) = self.locks.occupancy(&other).await?
+                && (holder.hashed_lease == Some(*lease) || !self.is_redis_lease(lease))
+            {
+                others.push((other, holder.expires_at));
+            }
+        }
+        Ok(others)
+    }
+
+    /// Redis clients know keys, and no grants: a lock that has ended does not affect the others.
+    fn is_redis_lease(&self, lease: &[u8; 32]) -> bool {
+        (self.context.marks.is_redis_lease)(lease)
+    }
+
+    /// Only a Redis client can use a grant that was not delivered to it.
+    fn take_over(&self, lease: [u8; 32]) -> Option<MultiLockStep> {
+        self.is_redis_lease(&lease).then_some(MultiLockStep::TakeOver(lease))
     }
 
     async fn renew_session(
@@ -152,6 +191,8 @@ impl Coordinator {
             }
             _ => None,
         };
+        let is_of_redis =
+            matches!(&release.target, Target::Lease(hash) if self.is_redis_lease(hash));
         let (mut whole, mut lost) = (None, None);
         for name in wanted {
             let names = release.names.iter().filter(|one| **one == name).cloned().collect();
@@ -164,6 +205,8 @@ impl Coordinator {
             let reply = self.locks.submit_step(&name, command, step.clone()).await;
             match reply.map_err(|error| partial_error(error, whole.is_some()))?.answer {
                 Answer::Released(released) => whole = Some(merge_releases(whole, released)),
+                Answer::Refused(refusal) if is_of_redis && matches!(*refusal, Refusal::Lost(_)) => {
+                }
                 other if release.name.is_some() && is_unknown_lease(&other) => return Ok(other),
                 // The other locks are released anyway.
                 other => lost = lost.or(Some(other)),

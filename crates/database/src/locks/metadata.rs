@@ -17,8 +17,8 @@ use crate::sessions::entry::SessionValidity;
 const NUMBERED_SESSIONS_MAX: usize = 16;
 /// Ranges of numbers kept for each session.
 const RANGES_MAX: usize = 8;
-/// Marks an attempt whose grant was delivered to the client. Alone: several attempts delivered it, so none may undo
-/// it.
+/// Marks an attempt whose grant was delivered to the client. Alone: several attempts delivered it, or a client took it
+/// over, so none may undo it.
 const DELIVERED: u64 = 1 << 63;
 
 /// Stored with postcard: the order of the fields is part of the format.
@@ -71,7 +71,9 @@ impl RecordMetadata {
                 names_of_lease.retain(|name| names.contains(name));
             }
             let ticket = match (&answers[*index], step) {
-                (_, MultiLockStep::Deliver(_, lease)) => machine.ticket_of_lease(lease),
+                (_, MultiLockStep::Deliver(_, lease) | MultiLockStep::TakeOver(lease)) => {
+                    machine.ticket_of_lease(lease)
+                }
                 (Answer::Granted(granted), _) => Some(granted.ticket),
                 (Answer::Queued(queued), _) => Some(queued.ticket),
                 _ => None,
@@ -86,6 +88,9 @@ impl RecordMetadata {
                         // A late copy of the request must not restore locks that were released since.
                         self.lease_locks.entry(lease).or_insert_with(|| names.to_vec());
                     }
+                }
+                MultiLockStep::TakeOver(_) => {
+                    self.attempts.entry(ticket).and_modify(|attempt| *attempt = DELIVERED);
                 }
                 MultiLockStep::Undo(_) | MultiLockStep::Shrink(..) => {}
             }

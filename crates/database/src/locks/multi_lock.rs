@@ -125,6 +125,9 @@ impl Locks {
         acquire: &mut MultiLockAcquire,
         from: usize,
     ) -> Result<Result<Answer, (usize, Reply)>, SubmitError> {
+        // A Redis client that repeats its request elsewhere finds its value in all keys, and begins to work. So nothing is
+        // undone once the last lock may have been written.
+        let is_of_redis = (self.context.marks.is_redis_lease)(&acquire.lease());
         for index in from..acquire.names.len() {
             let part = acquire.part(index, self.context.now());
             let name = &acquire.names[index];
@@ -137,6 +140,9 @@ impl Locks {
                 Ok(Reply { answer, .. }) => {
                     self.undo(acquire).await?;
                     return Ok(Ok(answer));
+                }
+                Err(SubmitError::Unknown) if is_of_redis && index + 1 == acquire.names.len() => {
+                    return Err(SubmitError::Unknown);
                 }
                 Err(error) => {
                     self.undo(acquire).await?;
@@ -154,6 +160,7 @@ impl Locks {
                 None if acquire.is_named => Err(SubmitError::Unknown),
                 None => self.undo(acquire).await.and(Err(SubmitError::Unknown)),
             },
+            _ if is_of_redis => Err(SubmitError::Unknown),
             Ok(Err(refusal)) => {
                 self.undo(acquire).await?;
                 Ok(Ok(Answer::Refused(refusal)))

@@ -15,6 +15,8 @@ pub(crate) enum MultiLockStep {
     Undo(u64),
     /// The grant with this lease is delivered to the client. From now on no other attempt undoes it.
     Deliver(u64, [u8; 32]),
+    /// A client has found the grant with this lease by its name, and relies on it. From now on no attempt undoes it.
+    TakeOver([u8; 32]),
     /// Some locks of a lease were released. These remain.
     Shrink(LeaseKey, Arc<[LockName]>),
 }

@@ -14,6 +14,7 @@ mod jobs;
 mod locks;
 mod multi_lock;
 mod outages;
+mod redis_keys;
 mod scans;
 mod sessions;
 mod several_coordinators;

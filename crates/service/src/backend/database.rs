@@ -99,6 +99,10 @@ impl Backend for Database {
         Box::pin(reads.map_ok(|read| (read, Freshness::CurrentTimes)))
     }
 
+    fn catch_up(&self) -> BackendFuture<'_, ()> {
+        self.catch_up()
+    }
+
     fn names_of_lease<'a>(&'a self, hash: &'a [u8; 32]) -> BackendFuture<'a, Vec<LockName>> {
         self.names_of_lease(hash)
     }

@@ -102,6 +102,10 @@ impl Backend for Log {
         })
     }
 
+    fn catch_up(&self) -> BackendFuture<'_, ()> {
+        Box::pin(self.read(|_| ()))
+    }
+
     fn names_of_lease<'a>(&'a self, hash: &'a [u8; 32]) -> BackendFuture<'a, Vec<LockName>> {
         Box::pin(self.read(|machine| machine.names_of_lease(hash)))
     }

@@ -39,7 +39,10 @@ fn assert_runs(machine: &Machine) {
 
 fn assert_redis_key(machine: &Machine, lock: &str, has_no_ttl: bool) {
     let Occupancy::Held(holder) = machine.occupancy(&name(lock)) else { panic!("{lock} is free") };
-    assert_eq!(holder.redis_key, Some(RedisKey { value: b"v\xff"[..].into(), has_no_ttl }));
+    assert_eq!(
+        holder.redis_key,
+        Some(RedisKey { value: b"v\xff"[..].into(), has_no_ttl, details: None })
+    );
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Grants whose clients have no lease, as on the Redis port. The server reads a lock, finds the hash of the lease there,
-//! and sends a command that fails if that grant has ended.
+//! and sends a command that fails if that grant has ended. A new value comes with a new lease, so it fails then, too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +7,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_api::{Code, Seconds};
 use tenure_core::{
-    Acquire, Answer, Attributes, Claim, Command, LeaseRecord, Life, LockName, Occupancy, Refusal,
-    Release, Renew, RequestName, Shorten, SubmitError, Target, Time, Unready, Want,
+    Acquire, Amend, Answer, Attributes, Claim, Command, FormatVersion, LeaseRecord, Life, LockName,
+    NewTtl, Note, Occupancy, Refusal, Release, Renew, RenewByToken, RequestName, ScanPart, Shorten,
+    SubmitError, Target, Time, Token, Unready, Want, limits,
 };
 
 use super::fields::ttl;
@@ -24,6 +25,33 @@ pub struct NamedGrant {
     pub names: Vec<LockName>,
     /// The hash of the grant's lease.
     pub lease: [u8; 32],
+}
+
+/// What a Redis key contains.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamedValue {
+    /// Names the holder, and is shown as its note.
+    pub value: Arc<[u8]>,
+    /// See [`Attributes::redis_details`]. They need [`FormatVersion::AMEND`].
+    pub details: Option<Arc<[u8]>>,
+}
+
+impl NamedValue {
+    fn into_parts(self) -> Result<(Note, Attributes), Error> {
+        let NamedValue { value, details } = self;
+        let fits = details.as_ref().is_none_or(|it| it.len() <= limits::REDIS_DETAILS_BYTES_MAX);
+        let note = marks::redis_note(&value).filter(|_| fits);
+        let note =
+            note.ok_or_else(|| Error::with_detail(Code::BadRequest, "the value is too long"))?;
+        Ok((
+            note,
+            Attributes {
+                redis_value: Some(value),
+                redis_details: details,
+                ..Attributes::default()
+            },
+        ))
+    }
 }
 
 impl Service {
@@ -49,6 +77,26 @@ impl Service {
         })
     }
 
+    /// The next part of the locks that are not available, by name. The parts from an empty `after` on have each lock that
+    /// was not available all the time. The caller checks the key's prefixes.
+    pub fn occupied_locks<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: &'a str,
+    ) -> BoxFuture<'a, Result<ScanPart<(LockName, Occupancy)>, Error>> {
+        Box::pin(async move {
+            if after.is_empty() {
+                self.backend.catch_up().await.map_err(not_executed)?;
+            }
+            let ScanPart { found, next } = self.backend.scan_part(prefix, after, None)?;
+            let names: Vec<LockName> = found.into_iter().map(|lock| lock.name).collect();
+            let (occupancies, _) = self.local_occupancies(&names)?;
+            let locks = names.into_iter().zip(occupancies);
+            let found = locks.filter(|(_, it)| !matches!(it, Occupancy::Available)).collect();
+            Ok(ScanPart { found, next })
+        })
+    }
+
     /// Acquires locks exclusively, all or none, without waiting. The inner error says what is in the way.
     ///
     /// The grant is never released for a client that gets no response. Every reader of the lock can take it for its own, as
@@ -57,16 +105,14 @@ impl Service {
         &'a self,
         identity: &'a Identity,
         names: Vec<LockName>,
-        value: Arc<[u8]>,
+        value: NamedValue,
         own_ttl: Duration,
     ) -> BoxFuture<'a, Result<Result<(), Box<Refusal>>, Error>> {
         Box::pin(async move {
             self.refuse_while_draining()?;
             ttl(Some(Seconds(own_ttl)), identity)?;
-            let note = marks::redis_note(&value)
-                .ok_or_else(|| Error::with_detail(Code::BadRequest, "the value is too long"))?;
-            let attributes =
-                Attributes { redis_value: Some(value), ..marks::of_redis_ttl(own_ttl) };
+            let (note, mut attributes) = value.into_parts()?;
+            attributes.has_no_ttl = own_ttl == marks::NO_TTL;
             let wants = names.into_iter().map(|name| Want { name, claim: Claim::Exclusive });
             let acquire = Acquire {
                 caller: identity.caller(),
@@ -93,6 +139,7 @@ impl Service {
                         other => Err(Error::refusal(other, identity)),
                     }
                 }
+                Answer::Done => Err(needs_format("this kind of key", FormatVersion::AMEND)),
                 other => Err(unexpected(&other)),
             }
         })
@@ -108,20 +155,64 @@ impl Service {
         RequestName::Client(id.expect("a lease has the length of a request id"))
     }
 
-    /// Extends the whole grant to at least `new_ttl` from now. False: the grant has ended.
+    /// Extends the whole grant to at least `new_ttl` from now. False: the lease does not hold all of these locks.
     pub fn renew_by_name<'a>(
         &'a self,
         identity: &'a Identity,
-        NamedGrant { mut names, lease }: NamedGrant,
+        NamedGrant { names, lease }: NamedGrant,
         new_ttl: Duration,
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             let ttl = ttl(Some(Seconds(new_ttl)), identity)?;
-            let (name, target) = (names.pop(), Target::Lease(lease));
+            let (name, target) = (names.first().cloned(), Target::Lease(lease));
             let renew = Renew { caller: identity.caller(), name, target, ttl, note: None };
             let renew = Command::Renew(Box::new(renew)).with(marks::of_redis_ttl(new_ttl));
             let answer = self.execute(renew).await?.answer;
-            self.has_new_ttl(identity, answer)
+            self.has_new_ttl(identity, &names, answer)
+        })
+    }
+
+    /// Like [`Self::renew_by_name`], for a grant whose value may have changed since it was read. The caller has checked
+    /// that it belongs to this API key. Needs [`FormatVersion::AMEND`].
+    pub fn renew_by_token<'a>(
+        &'a self,
+        identity: &'a Identity,
+        name: LockName,
+        token: Token,
+        new_ttl: Duration,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            ttl(Some(Seconds(new_ttl)), identity)?;
+            let renew = Box::new(RenewByToken { name: name.clone(), token, ttl: new_ttl });
+            let renew = Command::RenewByToken(renew).with(marks::of_redis_ttl(new_ttl));
+            match self.execute(renew).await?.answer {
+                Answer::Done => Err(needs_format("this extension", FormatVersion::AMEND)),
+                answer => self.has_new_ttl(identity, &[name], answer),
+            }
+        })
+    }
+
+    /// Replaces the value and the lease of a grant, and keeps its token. False: the lease has ended, or the deadline is
+    /// not the expected one. It is an error if the grant has several locks.
+    pub fn amend_by_name<'a>(
+        &'a self,
+        identity: &'a Identity,
+        NamedGrant { names, lease }: NamedGrant,
+        value: NamedValue,
+        new_ttl: NewTtl,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            ttl(new_ttl.duration().map(Seconds), identity)?;
+            let [name] = &names[..] else {
+                return Err(Error::refusal(Amend::SEVERAL_LOCKS, identity));
+            };
+            let (note, attributes) = value.into_parts()?;
+            let new_lease = marks::redis_lease(self.random_bytes());
+            let amend = Amend { name: name.clone(), lease, new_lease, note, ttl: new_ttl };
+            match self.execute(Command::Amend(Box::new(amend)).with(attributes)).await?.answer {
+                Answer::Done => Err(needs_format("changing a value", FormatVersion::AMEND)),
+                answer => self.has_new_ttl(identity, &names, answer),
+            }
         })
     }
 
@@ -136,48 +227,63 @@ impl Service {
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             ttl(Some(Seconds(new_ttl)), identity)?;
-            let all = self.backend.names_of_lease(&lease).await.map_err(not_executed)?;
-            if all.iter().any(|name| !names.contains(name)) {
+            if self.has_further_locks(&names, &lease).await? {
                 let detail = "locks that were acquired together can only be shortened together";
                 return Err(Error::with_detail(Code::BadRequest, detail));
             }
             let shorten = Shorten { name: names[0].clone(), lease, ttl: new_ttl, if_expires_at };
             let shorten = Command::Shorten(Box::new(shorten)).with(marks::of_redis_ttl(new_ttl));
             match self.execute(shorten).await?.answer {
-                // The cluster has written an older command in its place.
-                Answer::Done => {
-                    let detail =
-                        "shortening a lock needs format version 3 (see: tenure cluster status)";
-                    Err(Error::with_detail(Code::NotSupported, detail))
-                }
-                answer => self.has_new_ttl(identity, answer),
+                Answer::Done => Err(needs_format("shortening a lock", FormatVersion::SHORTEN)),
+                answer => self.has_new_ttl(identity, &names, answer),
             }
         })
     }
 
-    fn has_new_ttl(&self, identity: &Identity, answer: Answer) -> Result<bool, Error> {
+    async fn has_further_locks(&self, names: &[LockName], lease: &[u8; 32]) -> Result<bool, Error> {
+        let mut further = self.backend.names_of_lease(lease).await.map_err(not_executed)?;
+        further.retain(|name| !names.contains(name));
+        if further.is_empty() {
+            return Ok(false);
+        }
+        // A database also lists locks that have ended.
+        let (locks, _) = self.occupancies(&further, Freshness::Current).await?;
+        Ok(locks
+            .iter()
+            .any(|lock| matches!(lock, Occupancy::Held(it) if it.hashed_lease == Some(*lease))))
+    }
+
+    fn has_new_ttl(
+        &self,
+        identity: &Identity,
+        names: &[LockName],
+        answer: Answer,
+    ) -> Result<bool, Error> {
         match answer {
-            Answer::Renewed(_) => {
+            Answer::Renewed(renewed) => {
                 self.host.count(CountedEvent::Renewed { is_lost: false });
-                Ok(true)
+                Ok(names.iter().all(|name| renewed.locks.iter().any(|lock| lock.name == *name)))
             }
             other => has_changed(other, identity).map(|()| false),
         }
     }
 
-    /// Releases these locks of a grant. False: the grant has ended, or does not have all of them any more.
+    /// Releases these locks of a grant, and returns those that it has released. If some have ended, a log releases none,
+    /// and a database the others.
     pub fn release_by_name<'a>(
         &'a self,
         identity: &'a Identity,
         NamedGrant { names, lease }: NamedGrant,
-    ) -> BoxFuture<'a, Result<bool, Error>> {
+    ) -> BoxFuture<'a, Result<Vec<LockName>, Error>> {
         Box::pin(async move {
             let (name, target) = (names.first().cloned(), Target::Lease(lease));
             let release = Release { caller: identity.caller(), name, target, names, request: None };
             match self.execute(Command::Release(Box::new(release))).await?.answer {
                 // A repeated release succeeds, without locks.
-                Answer::Released(released) => Ok(!released.locks.is_empty()),
-                other => has_changed(other, identity).map(|()| false),
+                Answer::Released(released) => {
+                    Ok(released.locks.into_iter().map(|lock| lock.name).collect())
+                }
+                other => has_changed(other, identity).map(|()| Vec::new()),
             }
         })
     }
@@ -192,6 +298,14 @@ fn has_changed(answer: Answer, identity: &Identity) -> Result<(), Error> {
         },
         other => Err(unexpected(&other)),
     }
+}
+
+/// The error for [`Answer::Done`]: the backend has written an older command, which does nothing.
+fn needs_format(what: &str, version: FormatVersion) -> Error {
+    let detail = format!(
+        "{what} needs format version {version}: upgrade all servers, then start them with --format-version {version} (see: tenure cluster status)"
+    );
+    Error::with_detail(Code::NotSupported, detail)
 }
 
 /// The failure of a read, whose outcome is never unknown.

@@ -1,15 +1,16 @@
 //! Defaults and checks of requests, which are the same with and without a server.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tenure_api::{
     AcquireRequest, BreakRequest, Code, EndSessionRequest, LocksQuery, Mode, OpenSessionRequest,
     ReleaseRequest, ResourcesQuery, Seconds, StatusName, Wanted,
 };
-use tenure_core::{KeyName, LockName, Reason, Role, TableName};
+use tenure_core::{FormatVersion, KeyName, LockName, Occupancy, Reason, Role, TableName};
 use tenure_log::{Log, Options};
 
-use crate::{Error, Identity, Service};
+use crate::{Error, Identity, NamedGrant, NamedValue, NewTtl, Service};
 
 async fn service() -> Service {
     let log = Log::open(Options::memory()).await.expect("memory needs no disk");
@@ -115,4 +116,29 @@ async fn a_single_node_that_is_not_ready_has_no_outage() {
     service.backend().stop().await;
     assert!(!service.backend().status().ready);
     assert_eq!(service.outage(), None);
+}
+
+#[tokio::test]
+async fn amendments_and_details_need_their_format_version() {
+    for version in [FormatVersion::END_DELAY, FormatVersion::JOBS, FormatVersion::AMEND] {
+        let log = Log::open(Options { format_version: Some(version), ..Options::memory() });
+        let (service, ops) = (Service::in_process(Arc::new(log.await.unwrap())), operator());
+        let (names, ttl) = (|name| vec![LockName::new(name).unwrap()], Duration::from_secs(3600));
+        let plain = NamedValue { value: b"v"[..].into(), details: None };
+        let detailed = NamedValue { details: Some(b"1"[..].into()), ..plain.clone() };
+        service.acquire_by_name(&ops, names("a"), plain.clone(), ttl).await.unwrap().unwrap();
+        let found = service.occupied_locks("", "").await.unwrap().found;
+        let [(_, Occupancy::Held(holder))] = &found[..] else { panic!("{found:?}") };
+        let grant = NamedGrant { names: names("a"), lease: holder.hashed_lease.unwrap() };
+        let amended = service.amend_by_name(&ops, grant.clone(), plain, NewTtl::Keep).await;
+        let acquired = service.acquire_by_name(&ops, names("b"), detailed, ttl).await;
+        let is_known = version == FormatVersion::AMEND;
+        let expected = if is_known { Ok(true) } else { Err(Code::NotSupported) };
+        for result in [amended, acquired.map(|it| it.is_ok())] {
+            assert_eq!(result.map_err(|error| error.code), expected);
+        }
+        assert_eq!(service.release_by_name(&ops, grant).await.unwrap().is_empty(), is_known);
+        let left = service.occupied_locks("", "").await.unwrap().found;
+        assert_eq!(left.len(), if is_known { 2 } else { 0 });
+    }
 }

@@ -1,0 +1,74 @@
+//! The commands for Redis keys whose value changes.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::answer::Refusal;
+use crate::id::Token;
+use crate::text::{LockName, Note};
+use crate::time::Time;
+
+/// Replaces the note of a grant of one lock, and its Redis value and details by those in the attributes. The token stays.
+///
+/// The lease changes, too. So each command that was decided on the earlier value is refused as lost, even if that value
+/// has returned.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Amend {
+    /// The lock.
+    pub name: LockName,
+    /// Hash of the grant's lease.
+    pub lease: [u8; 32],
+    /// The hash that replaces it. The caller generates it from random bits.
+    pub new_lease: [u8; 32],
+    /// The new note.
+    pub note: Note,
+    /// The new TTL. The grant must have one of its own.
+    pub ttl: NewTtl,
+}
+
+impl Amend {
+    /// The refusal for a grant of several locks, which a database could not change at once.
+    pub const SEVERAL_LOCKS: Refusal = Refusal::Invalid {
+        field: "value",
+        why: "cannot change for locks that were acquired together",
+    };
+}
+
+/// What an [`Amend`] does to the deadline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NewTtl {
+    /// Nothing.
+    Keep,
+    /// The same as a [`Renew`](crate::Renew).
+    AtLeast(Duration),
+    /// The same as a [`Shorten`](crate::Shorten).
+    Exactly {
+        /// The time from now.
+        ttl: Duration,
+        /// The deadline that the client has read.
+        if_expires_at: Time,
+    },
+}
+
+impl NewTtl {
+    /// `None`: the TTL stays.
+    pub fn duration(self) -> Option<Duration> {
+        match self {
+            NewTtl::Keep => None,
+            NewTtl::AtLeast(ttl) | NewTtl::Exactly { ttl, .. } => Some(ttl),
+        }
+    }
+}
+
+/// Extends a grant of one lock, whatever its lease is now. A [`Renew`](crate::Renew) could fail again and again while the holder
+/// amends the grant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RenewByToken {
+    /// The lock.
+    pub name: LockName,
+    /// The grant's token. It is no secret, so the caller has checked whose grant it is.
+    pub token: Token,
+    /// The new TTL. The grant must have one of its own.
+    pub ttl: Duration,
+}

@@ -1,0 +1,119 @@
+//! Grants of the Redis port, which a client can use although it has received no reply.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use tenure_core::{
+    Acquire, Amend, Answer, Break, Command, LeaseRecord, NameScope, NewTtl, Note, Occupancy,
+    Reason, Release, Renew, SubmitError, Target,
+};
+use tenure_database::{Database, Scope};
+use tenure_store::{Store, StoreError};
+
+use crate::faulty_store::{WriteFault, with_write_faults};
+use crate::fixture::*;
+
+const TARGET: Target = Target::Lease(REDIS_LEASE);
+
+fn acquire_both() -> Command {
+    let one = Acquire { lease: LeaseRecord::Hashed(REDIS_LEASE), ..lasting("a", Duration::ZERO) };
+    Command::Acquire(Box::new(named(of_many(&["a", "b"], one), "request-1")))
+}
+
+fn renew(lock: &str) -> Command {
+    Command::Renew(Box::new(Renew {
+        caller: caller(),
+        name: Some(name(lock)),
+        target: TARGET,
+        ttl: Some(LONG),
+        note: None,
+    }))
+}
+
+fn amend(lock: &str) -> Command {
+    let (note, mut new_lease) = (Note::new("new").unwrap(), REDIS_LEASE);
+    new_lease[0] += 1;
+    Command::Amend(Box::new(Amend {
+        name: name(lock),
+        lease: REDIS_LEASE,
+        new_lease,
+        note,
+        ttl: NewTtl::Keep,
+    }))
+}
+
+async fn answer(coordinator: &Database, command: Command) -> Answer {
+    coordinator.submit(command).await.unwrap().answer
+}
+
+async fn is_held(coordinator: &Database, lock: &str) -> bool {
+    matches!(coordinator.occupancy(&name(lock)).await.unwrap(), Occupancy::Held(_))
+}
+
+/// A coordinator whose writes of `b` fail, after this number of good ones.
+async fn failing_at_b(store: &Arc<dyn Store>, good_writes: usize) -> Database {
+    let writes = AtomicUsize::new(0);
+    let store = with_write_faults(store, move |key| {
+        let fails = key.as_str() == "locks/b" && writes.fetch_add(1, Relaxed) >= good_writes;
+        WriteFault {
+            error: fails.then(|| StoreError::Unavailable("cut".into())),
+            ..WriteFault::default()
+        }
+    });
+    coordinator(&store, Scope::Own).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn acquire_is_undone_only_until_its_last_key_is_written() {
+    for (good_writes, stays) in [(0, false), (1, true)] {
+        let server = failing_at_b(&store(), good_writes).await;
+        server.submit(acquire_both()).await.unwrap_err();
+        assert_eq!([is_held(&server, "a").await, is_held(&server, "b").await], [stays; 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn acquire_stays_if_its_last_write_gets_no_response() {
+    let store = store();
+    let slow = with_write_faults(&store, |key| {
+        let after = if key.as_str() == "locks/b" { LONG } else { Duration::ZERO };
+        WriteFault { after, ..WriteFault::default() }
+    });
+    let server = coordinator(&slow, Scope::Own).await;
+    assert_eq!(server.submit(acquire_both()).await.unwrap_err(), SubmitError::Unknown);
+    assert!(is_held(&server, "a").await && is_held(&server, "b").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_that_a_client_has_changed_is_not_undone() {
+    for change in [renew("a"), amend("a")] {
+        let store = store();
+        let (first, second) =
+            (failing_at_b(&store, 0).await, coordinator(&store, Scope::All).await);
+        let (acquired, changed) = tokio::join!(first.submit(acquire_both()), async {
+            wait_until(async || is_held(&second, "a").await).await;
+            answer(&second, change).await
+        });
+        assert!(acquired.is_err() && matches!(changed, Answer::Renewed(_)), "{changed:?}");
+        assert!(is_held(&second, "a").await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ended_key_does_not_affect_the_other() {
+    let server = coordinator(&store(), Scope::All).await;
+    answer(&server, acquire_both()).await;
+    assert_eq!(answer(&server, amend("b")).await, Answer::Refused(Amend::SEVERAL_LOCKS.into()));
+    let (scope, reason) = (NameScope::All, Reason::new("test").unwrap());
+    let breaking = Break { caller: caller(), scope, name: name("a"), reason, token: None };
+    answer(&server, Command::Break(Box::new(breaking))).await;
+    assert!(matches!(answer(&server, renew("a")).await, Answer::Refused(_)));
+    assert!(matches!(answer(&server, renew("b")).await, Answer::Renewed(_)));
+    let names = vec![name("a"), name("b")];
+    let release =
+        Release { caller: caller(), name: Some(name("a")), target: TARGET, names, request: None };
+    let released = answer(&server, Command::Release(Box::new(release))).await;
+    assert!(matches!(&released, Answer::Released(it) if it.locks.len() == 1), "{released:?}");
+    assert!(!is_held(&server, "b").await);
+}
