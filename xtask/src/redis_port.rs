@@ -15,11 +15,12 @@ pub(crate) const ALL_LIBRARIES_TOOLS: &[Tool] = &[
     Tool::Library("php-illuminate-redis"),
     Tool::Library("php-predis"),
     Tool::Library("php-redis"),
+    Tool::Library("php-symfony-lock"),
     Tool::Program("ruby", "ruby"),
     Tool::Library("ruby-redis"),
 ];
 
-/// Checks format, linter and types of the tests, and runs them with three libraries, or with all.
+/// Checks format, linter and types of the tests, and runs them with four libraries, or with all.
 ///
 /// # Errors
 /// If an argument is unknown or a command fails.

@@ -8,14 +8,30 @@ from pathlib import Path
 
 import pytest
 
-pytest.register_assert_rewrite("contention", "resp")
+pytest.register_assert_rewrite("contention", "library_scenarios", "resp")
 
+from lock_libraries import ONE_FOR_EACH_LANGUAGE, SUPPORTED, UNSUPPORTED  # noqa: E402
 from resp import Client, connect  # noqa: E402
 from servers import STORAGES, Servers, Storage, Tenure  # noqa: E402
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--all-libraries", action="store_true", help="test all lock libraries, not only three")
+    parser.addoption("--all-libraries", action="store_true", help="test all lock libraries, not only four")
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    choices = {"library": (SUPPORTED, ONE_FOR_EACH_LANGUAGE), "unsupported": (UNSUPPORTED, UNSUPPORTED[:1])}
+    for argument, (every, few) in choices.items():
+        if argument in metafunc.fixturenames:
+            libraries = every if metafunc.config.getoption("all_libraries") else few
+            if marker := metafunc.definition.get_closest_marker("libraries"):
+                libraries = list(filter(marker.kwargs["where"], libraries))
+            metafunc.parametrize(argument, libraries, ids=[library.name for library in libraries])
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if not config.getoption("all_libraries"):
+        items[:] = [item for item in items if not item.get_closest_marker("all_libraries")]
 
 
 @pytest.hookimpl(tryfirst=True)

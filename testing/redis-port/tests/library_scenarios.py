@@ -2,29 +2,38 @@
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 
 from cluster import Cluster
 from lock_libraries import Library, LibraryClient
-from waiting import wait_until
+from waiting import LIMIT, wait_until
 
 Clients = Sequence[LibraryClient]
+Scenario = Callable[[Library, Clients], Awaitable[None]]
 
 # Seconds. Laravel has no shorter one.
 SHORT_TTL = 1
+# Seconds. Servers and libraries count in whole milliseconds.
+ROUNDING = 0.003
 CONTENTION_ROUNDS = 20
 
 
-def scenarios_of(library: Library) -> list[Callable[[Library, Clients], Awaitable[None]]]:
-    extension = [extended_lock_outlasts_its_first_ttl, lost_lock_is_not_extended]
-    return [
-        held_lock_excludes_others,
-        lock_expires_after_its_ttl,
-        late_release_leaves_the_next_holder,
-        one_of_four_contenders_wins,
-        *(extension if library.has_extension else []),
-        *([several_keys_are_acquired_together_or_not_at_all] if library.has_several_keys else []),
-    ]
+def scenarios_of(library: Library) -> list[Scenario]:
+    applies: dict[Scenario, bool] = {
+        held_lock_excludes_others: True,
+        example_holds_and_releases_its_lock: True,
+        lock_expires_after_its_ttl: True,
+        late_release_leaves_the_next_holder: library.compares_value,
+        one_of_four_contenders_wins: True,
+        extended_lock_outlasts_its_first_ttl: library.has_extension,
+        lost_lock_is_not_extended: library.has_extension and library.compares_value,
+        several_keys_are_acquired_together_or_not_at_all: library.has_several_keys,
+        reentered_lock_is_held_until_its_last_release: library.is_reentrant,
+        release_wakes_each_waiter_in_turn: library.subscribes,
+        released_lock_stays_for_its_minimum_time: library.has_minimum_hold,
+        renewed_locks_outlast_their_ttl: library.renewed_ttl > 0,
+    }
+    return [scenario for scenario in applies if applies[scenario]]
 
 
 async def held_lock_excludes_others(_: Library, clients: Clients) -> None:
@@ -35,13 +44,20 @@ async def held_lock_excludes_others(_: Library, clients: Clients) -> None:
     assert await other.acquire("exclusion")
 
 
+async def example_holds_and_releases_its_lock(library: Library, clients: Clients) -> None:
+    holder, other, *_rest = clients
+    sent = time.monotonic()
+    assert await holder.ask("example") == "working"
+    outcome = [await other.acquire("example"), await holder.ask("continue"), await other.acquire("example")]
+    assert outcome == [False, "done", True] or library.may_example_have_expired(sent)
+
+
 async def lock_expires_after_its_ttl(_: Library, clients: Clients) -> None:
     holder, other, *_rest = clients
     sent = time.monotonic()
     await _acquire_briefly(holder, "expiry")
     await wait_until("the lock expires", lambda: other.acquire("expiry"))
-    # Servers count in whole milliseconds.
-    assert time.monotonic() - sent > SHORT_TTL - 0.002
+    assert time.monotonic() - sent > SHORT_TTL - ROUNDING
 
 
 async def late_release_leaves_the_next_holder(library: Library, clients: Clients) -> None:
@@ -105,8 +121,63 @@ async def several_keys_are_acquired_together_or_not_at_all(_: Library, clients: 
     assert await loser.acquire("left", "middle", "right")
 
 
+async def reentered_lock_is_held_until_its_last_release(_: Library, clients: Clients) -> None:
+    holder, other, *_rest = clients
+    for _entry in range(3):
+        assert await holder.acquire("reentry")
+    for _entry in range(3):
+        assert not await other.acquire("reentry")
+        assert await holder.release()
+    assert await other.acquire("reentry")
+    assert not await holder.release()
+
+
+async def release_wakes_each_waiter_in_turn(_: Library, clients: Clients) -> None:
+    """Without a message, a waiter tries again only after the limit of the tests."""
+    holder, *others = clients
+    assert await holder.acquire("wake-up")
+    waiters = {asyncio.create_task(client.acquire_in_mode("wait", "wake-up")): client for client in others}
+    while waiters:
+        await _expect_waiting(waiters)
+        assert await holder.release()
+        [woken], _pending = await asyncio.wait(waiters, return_when=asyncio.FIRST_COMPLETED)
+        assert woken.result()
+        holder = waiters.pop(woken)
+
+
+async def released_lock_stays_for_its_minimum_time(_: Library, clients: Clients) -> None:
+    holder, other, *_rest = clients
+    sent = time.monotonic()
+    assert await holder.acquire_in_mode("at-least", "minimum", 2 * SHORT_TTL)
+    assert await holder.release()
+    await wait_until("the lock expires", lambda: other.acquire("minimum"))
+    assert time.monotonic() - sent > 2 * SHORT_TTL - ROUNDING
+
+
+async def renewed_locks_outlast_their_ttl(library: Library, clients: Clients) -> None:
+    holder, other, witness, *_rest = clients
+    names, ttl = ["renewed-1", "renewed-2"], library.renewed_ttl
+    for name in names:
+        assert await holder.acquire_in_mode("keep", name, ttl)
+        assert not await other.acquire(name)
+    assert await witness.acquire("renewed-witness", ttl=ttl)
+    await wait_until("a younger lock with the same TTL expires", lambda: other.acquire("renewed-witness"), ttl + LIMIT)
+    for name in names:
+        assert not await other.acquire(name)
+    assert await holder.release()
+    assert await other.acquire(names[-1])
+
+
+async def native_release_wakes_a_waiter(library: Library, clients: Clients, cluster: Cluster) -> None:
+    grant = await cluster.acquire(library.path("native-wake-up"))
+    waiter = asyncio.create_task(clients[0].acquire_in_mode("wait", "native-wake-up"))
+    await _expect_waiting([waiter])
+    await cluster.release(grant)
+    assert await waiter
+
+
 async def library_and_native_client_exclude_each_other(library: Library, clients: Clients, cluster: Cluster) -> None:
-    client, name = clients[0], f"{library.prefix}native"
+    client, name = clients[0], library.path("native")
     grant = await cluster.acquire(name)
     assert not await client.acquire("native")
     await cluster.release(grant)
@@ -122,12 +193,18 @@ async def library_and_native_client_exclude_each_other(library: Library, clients
 async def broken_lock_is_lost(library: Library, clients: Clients, cluster: Cluster) -> None:
     holder, successor, other, *_rest = clients
     assert await holder.acquire("broken")
-    await cluster.break_lock(f"{library.prefix}broken")
+    await cluster.break_lock(library.path("broken"))
     await wait_until("the lock is available", lambda: successor.acquire("broken"))
     if library.has_extension:
         assert not await holder.extend()
     await _release_lost_lock(library, holder)
     assert not await other.acquire("broken")
+
+
+async def _expect_waiting(waiters: Iterable[asyncio.Task[bool]]) -> None:
+    # Real time: no library reports that it has begun to wait.
+    ended, _ = await asyncio.wait(waiters, timeout=0.5)
+    assert not ended
 
 
 async def _acquire_briefly(client: LibraryClient, name: str) -> None:

@@ -1,53 +1,105 @@
 """The lock libraries under test, and the commands of their drivers, which `libraries/README.md` defines."""
 
 import asyncio
+import time
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from urllib.parse import quote
 
 from driver import Program
-from installation import install
+from installation import JVM_OPTIONS, install
 from servers import HOST, PASSWORD
-from waiting import LIMIT, log
+from waiting import LIMIT, log, wait_until
 
 PYTHON = "environment/bin/python"
-# The options shorten the start.
-JAVA = "java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC --class-path .:jars/*"
+JAVA = f"java {JVM_OPTIONS} --class-path .:jars/*"
 # Seconds. No test waits for this TTL to end.
 LONG_TTL = 600
+# Libraries give up a lock a little before its TTL ends, to allow for clocks with different rates.
+VALID_SHARE_OF_TTL = 0.98
 
 
 @dataclass(frozen=True)
 class Library:
     name: str
-    language: str
+    installation: str
     command: str
     prefix: str = ""
     """What it puts before the name of a lock."""
     has_extension: bool = True
     has_several_keys: bool = False
     reports_late_release: bool = True
+    has_binary_keys: bool = False
+    compares_value: bool = True
+    """Otherwise a late release or extension changes the lock of the next holder, also in Redis."""
+    is_reentrant: bool = False
+    subscribes: bool = False
+    has_minimum_hold: bool = False
+    renewed_ttl: int = 0
+    """Seconds of a short TTL that it renews by itself, if it can."""
+    hides_failover: bool = True
+    """Its client repeats a command at another node, so the program sees no error."""
     forgets_failed_sentinels: bool = False
     example_ttl: float = LIMIT
     """Seconds, if the lock of its example expires before the tests' limit."""
 
     def install(self) -> list[str]:
         """Returns the command line."""
-        return ["env", f"--chdir={install(self.language)}", *self.command.split()]
+        return ["env", f"--chdir={install(self.installation)}", *self.command.split()]
+
+    def may_example_have_expired(self, sent: float) -> bool:
+        return time.monotonic() - sent > VALID_SHARE_OF_TTL * self.example_ttl
+
+    def path(self, name: str) -> str:
+        """The name of its lock in Tenure, for a URL."""
+        return quote(f"%AC%ED%00%05t%00%{len(name):02X}{name}~escaped" if self.has_binary_keys else self.prefix + name)
 
 
 REDIS_PY = Library("redis-py", "python", f"{PYTHON} redis_py.py")
 REDLOCK_4 = Library("redlock-4", "node", "node redlock4.js", has_several_keys=True, example_ttl=5)
 REDLOCK_5 = Library("redlock-5", "node", "node redlock5.js", has_several_keys=True, example_ttl=5)
 REDSYNC = Library("redsync", "go", "programs/redsync", example_ttl=8)
-ONE_FOR_EACH_LANGUAGE = [REDIS_PY, REDLOCK_5, REDSYNC]
+REDISSON = Library(
+    "redisson-4",
+    "java-redisson",
+    f"{JAVA} RedissonDriver",
+    is_reentrant=True,
+    subscribes=True,
+    renewed_ttl=12,
+    hides_failover=False,
+)
+SHEDLOCK = Library(
+    "shedlock-7",
+    "java-current",
+    f"{JAVA} ShedLockDriver",
+    prefix="job-lock:default:",
+    reports_late_release=False,
+    compares_value=False,
+    has_minimum_hold=True,
+    renewed_ttl=30,
+)
+SHEDLOCK_5 = replace(SHEDLOCK, name="shedlock-5", installation="java-earlier")
+ONE_FOR_EACH_LANGUAGE = [REDISSON, REDIS_PY, REDLOCK_5, REDSYNC]
 SUPPORTED = [
     *ONE_FOR_EACH_LANGUAGE,
     Library("django-redis", "python", f"{PYTHON} django_lock.py", prefix=":1:"),
     REDLOCK_4,
     Library("redis-semaphore", "node", "node mutex.js", prefix="mutex:", reports_late_release=False, example_ttl=10),
     Library("redislock", "go", "programs/redislock", has_several_keys=True, example_ttl=30),
-    Library("spring", "java", f"{JAVA} SpringDriver", prefix="locks:"),
+    replace(REDISSON, name="redisson-3.52", installation="java-earlier"),
+    replace(REDISSON, name="redisson-3.17", installation="java-earliest"),
+    SHEDLOCK,
+    replace(SHEDLOCK, name="shedlock-7-safe", command=f"{JAVA} ShedLockSafeDriver", compares_value=True),
+    SHEDLOCK_5,
+    replace(SHEDLOCK_5, name="shedlock-5-jedis", command=f"{JAVA} ShedLockJedisDriver", hides_failover=False),
+    Library("spring", "java-current", f"{JAVA} SpringDriver SPIN_LOCK", prefix="locks:"),
+    Library("spring-pub-sub", "java-current", f"{JAVA} SpringDriver PUB_SUB_LOCK", prefix="locks:", subscribes=True),
+    Library("redis-template", "java-current", f"{JAVA} TemplateDriver", has_binary_keys=True),
+    Library("jedis", "java-current", f"{JAVA} JedisDriver", hides_failover=False),
+    Library(
+        "symfony", "php", "php symfony.php", reports_late_release=False, forgets_failed_sentinels=True, example_ttl=30
+    ),
     Library("laravel", "php", "php laravel.php", has_extension=False, forgets_failed_sentinels=True, example_ttl=10),
     Library("redis-rb", "ruby", "ruby redis_rb.rb", example_ttl=30),
 ]
@@ -55,8 +107,11 @@ UNSUPPORTED = [
     Library("python-redis-lock", "python", f"{PYTHON} unsupported_lock.py"),
     Library("django-cache", "python", f"{PYTHON} unsupported_cache.py"),
     Library("semaphore", "node", "node unsupported.js"),
-    Library("spring-pub-sub", "java", f"{JAVA} Unsupported pub-sub"),
-    Library("redisson", "java", f"{JAVA} Unsupported redisson"),
+    Library("symfony-read-lock", "php", "php -d display_errors=stderr unsupported.php"),
+    *(
+        Library(f"redisson-{kind}", "java-redisson", f"{JAVA} Unsupported {kind}")
+        for kind in ["fair-lock", "fenced-lock", "read-lock", "write-lock", "semaphore"]
+    ),
 ]
 
 
@@ -73,19 +128,35 @@ class LibraryClient:
 
     @classmethod
     async def start(
-        cls, cleanup: AsyncExitStack, library: Library, ports: Sequence[int], master: str = ""
+        cls,
+        cleanup: AsyncExitStack,
+        library: Library,
+        ports: Sequence[int],
+        master: str = "",
+        detects_silence: bool = False,
     ) -> "LibraryClient":
         """With `master`, the ports are those of Sentinels."""
-        return cls(await Program.start(cleanup, library.install(), settings(ports, master)))
+        variables = settings(ports, master) | ({"REDIS_DETECTS_SILENCE": "1"} if detects_silence else {})
+        return cls(await Program.start(cleanup, library.install(), variables))
 
     async def acquire(self, *names: str, ttl: int = LONG_TTL) -> bool:
         return await self._decide(f"acquire {ttl * 1000} {' '.join(names)}", "granted", "held")
+
+    async def acquire_in_mode(self, mode: str, name: str, seconds: int = LONG_TTL) -> bool:
+        return await self._decide(f"{mode} {seconds * 1000} {name}", "granted", "held")
 
     async def extend(self, ttl: int = LONG_TTL) -> bool:
         return await self._decide(f"extend {ttl * 1000}", "extended", "lost")
 
     async def release(self) -> bool:
         return await self._decide("release", "released", "lost")
+
+    async def repeat_after_errors(self, line: str) -> str:
+        async def attempt() -> str | None:
+            reply = await self.ask(line)
+            return None if reply.startswith("error") else reply
+
+        return await wait_until(f"the client reaches a node with {line}", attempt)
 
     async def ask(self, line: str) -> str:
         source = str(self._program.process.pid)

@@ -84,9 +84,14 @@ class Servers:
         await tenure.cluster.start()
         return tenure
 
-    async def three_nodes(self, is_relayed: bool = False) -> Tenure:
+    async def three_nodes(self, is_relayed: bool = False, storage: Storage = "log") -> Tenure:
         """Each is a Sentinel for `MASTER_NAME`. The leader is the last. Only relayed nodes can be cut off."""
         tenure = self.prepare(3, [f"--redis-sentinel={MASTER_NAME}"])
+        if storage == "sqlite":
+            settings = {node: node.arguments[1:] for node in tenure.ports}
+            tenure.cluster.share_database()
+            for node, arguments in settings.items():
+                node.arguments += arguments
         if is_relayed:
             await tenure.cluster.relay_traffic()
         await tenure.cluster.start()

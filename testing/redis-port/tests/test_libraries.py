@@ -2,78 +2,43 @@
 
 import re
 import subprocess
-import time
 from collections.abc import Mapping, Sequence
 
 import pytest
 
 from cluster import ROOT, environment
 from installation import install
-from library_scenarios import broken_lock_is_lost, library_and_native_client_exclude_each_other, scenarios_of
+from library_scenarios import (
+    broken_lock_is_lost,
+    library_and_native_client_exclude_each_other,
+    native_release_wakes_a_waiter,
+    scenarios_of,
+)
 from lock_libraries import (
-    ONE_FOR_EACH_LANGUAGE,
     PYTHON,
     REDLOCK_4,
     REDLOCK_5,
-    SUPPORTED,
-    UNSUPPORTED,
     Library,
     LibraryClient,
     settings,
 )
-from servers import MASTER_NAME, STORAGES, Servers, Storage, Tenure
-from waiting import LIMIT, log, wait_until
-
-EXAMPLE_ATTEMPTS_MAX = 5
-# Libraries give up a lock a little before its TTL ends, to allow for clocks with different rates.
-VALID_SHARE_OF_TTL = 0.98
-
-
-def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    choices = {"library": (SUPPORTED, ONE_FOR_EACH_LANGUAGE), "unsupported": (UNSUPPORTED, UNSUPPORTED[:1])}
-    for argument, (every, few) in choices.items():
-        if argument in metafunc.fixturenames:
-            libraries = every if metafunc.config.getoption("all_libraries") else few
-            metafunc.parametrize(argument, libraries, ids=[library.name for library in libraries])
+from servers import STORAGES, Servers, Storage, Tenure
+from waiting import LIMIT, log
 
 
 async def test_library_locks_on_redis(servers: Servers, library: Library) -> None:
     redis = await servers.redis()
-    await run_scenarios(servers, library, redis.port)
+    await run_scenarios(servers, library, [redis.port])
 
 
 @pytest.mark.parametrize("storage", STORAGES)
 async def test_library_locks_on_tenure(servers: Servers, library: Library, storage: Storage) -> None:
-    tenure = await servers.tenure(storage)
-    clients = await run_scenarios(servers, library, tenure.port)
-    await library_and_native_client_exclude_each_other(library, clients, tenure.cluster)
-    await broken_lock_is_lost(library, clients, tenure.cluster)
+    await run_scenarios_on_tenure(servers, library, await servers.tenure(storage))
 
 
-async def test_example_keeps_its_lock_while_the_leader_is_killed(servers: Servers, library: Library) -> None:
-    for _ in range(EXAMPLE_ATTEMPTS_MAX):
-        if await has_example_ended_within_its_ttl(servers, library):
-            return
-    pytest.fail("each failover took longer than the TTL of the example")
-
-
-async def test_holder_keeps_its_lock_while_each_node_is_killed_in_turn(servers: Servers, library: Library) -> None:
-    """Some clients choose their node at random, so only this test is sure to kill the one in use."""
-    tenure = await servers.three_nodes()
-    cluster, name = tenure.cluster, f"{library.prefix}job"
-    holder, other = [await start_with_sentinels(servers, library, tenure) for _ in range(2)]
-    assert await holder.acquire("job")
-    [token] = await cluster.tokens(name)
-    for node in reversed(cluster.nodes[1:] if library.forgets_failed_sentinels else cluster.nodes):
-        node.kill()
-        assert await cluster.tokens(name) == [token]
-        assert not await other.acquire("job")
-        if library.has_extension:
-            assert await holder.extend()
-        cluster.start_again(node)
-        await wait_until(f"node {node.number} is ready", node.is_ready)
-    assert await holder.release()
-    assert await other.acquire("job")
+@pytest.mark.all_libraries
+async def test_library_locks_across_three_nodes(servers: Servers, library: Library) -> None:
+    await run_scenarios_on_tenure(servers, library, await servers.three_nodes())
 
 
 async def test_redlock_with_the_address_of_each_node_gets_no_lock(servers: Servers) -> None:
@@ -125,37 +90,22 @@ def run(command: Sequence[str], variables: Mapping[str, str]) -> subprocess.Comp
     return outcome
 
 
-async def run_scenarios(servers: Servers, library: Library, port: int) -> list[LibraryClient]:
-    clients = [await LibraryClient.start(servers.cleanup, library, [port]) for _ in range(4)]
+async def run_scenarios(servers: Servers, library: Library, ports: Sequence[int]) -> list[LibraryClient]:
+    """The clients are spread over the ports."""
+    clients = []
+    for number in range(4):
+        clients.append(await LibraryClient.start(servers.cleanup, library, [ports[number % len(ports)]]))
+        assert await clients[-1].acquire(f"start-{number}")
     for scenario in scenarios_of(library):
         log("suite", scenario.__name__)
         await scenario(library, clients)
     return clients
 
 
-async def start_with_sentinels(servers: Servers, library: Library, tenure: Tenure) -> LibraryClient:
-    """The leader is the first Sentinel."""
-    ports = [tenure.ports[node] for node in reversed(tenure.cluster.nodes)]
-    return await LibraryClient.start(servers.cleanup, library, ports, MASTER_NAME)
-
-
-async def has_example_ended_within_its_ttl(servers: Servers, library: Library) -> bool:
-    """Examples have TTLs of a few seconds. A run that loses its lock after more time than that shows nothing."""
-    tenure = await servers.three_nodes()
-    cluster, name = tenure.cluster, f"{library.prefix}example"
-    client = await start_with_sentinels(servers, library, tenure)
-    assert await client.acquire("start")
-    leader = await cluster.leader()
-    sent = time.monotonic()
-    assert await client.ask("example") == "working"
-    before = await cluster.tokens(name)
-    leader.kill()
-    after = await cluster.tokens(name)
-    reply = await client.ask("continue")
-    is_kept = len(before) == 1 and after == before and reply == "done"
-    log("suite", f"tokens {before}, then {after}")
-    if not is_kept and time.monotonic() - sent > VALID_SHARE_OF_TTL * library.example_ttl:
-        return False
-    assert is_kept
-    assert await cluster.tokens(name) == []
-    return True
+async def run_scenarios_on_tenure(servers: Servers, library: Library, tenure: Tenure) -> None:
+    clients = await run_scenarios(servers, library, list(tenure.ports.values()))
+    await library_and_native_client_exclude_each_other(library, clients, tenure.cluster)
+    if library.compares_value:
+        await broken_lock_is_lost(library, clients, tenure.cluster)
+    if library.subscribes:
+        await native_release_wakes_a_waiter(library, clients, tenure.cluster)

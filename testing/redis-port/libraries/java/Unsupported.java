@@ -1,16 +1,12 @@
-import java.util.concurrent.locks.Lock;
 import org.redisson.Redisson;
-import org.redisson.config.Config;
-import org.springframework.integration.redis.util.RedisLockRegistry;
+import org.redisson.api.RedissonClient;
 
-/** Takes and releases the lock of `redisson` or of `pub-sub`. */
+/** Uses the object of Redisson that the argument names. */
 final class Unsupported {
     public static void main(String[] arguments) {
-        // The threads of the clients would keep the process alive after an exception.
+        // The threads of the client would keep the process alive after an exception.
         try {
-            Lock lock = arguments[0].equals("redisson") ? redissonLock() : pubSubLock();
-            lock.lock();
-            lock.unlock();
+            use(Redisson.create(RedissonDriver.configure()), arguments[0]);
         } catch (RuntimeException error) {
             error.printStackTrace();
             System.exit(1);
@@ -18,15 +14,17 @@ final class Unsupported {
         System.exit(0);
     }
 
-    private static Lock redissonLock() {
-        var config = new Config().setPassword(System.getenv("REDIS_PASSWORD"));
-        config.useSingleServer().setAddress("redis://" + System.getenv("REDIS_ADDRESSES"));
-        return Redisson.create(config).getLock("job");
-    }
-
-    private static Lock pubSubLock() {
-        RedisLockRegistry registry = SpringDriver.createRegistry();
-        registry.setRedisLockType(RedisLockRegistry.RedisLockType.PUB_SUB_LOCK);
-        return registry.obtain("job");
+    private static void use(RedissonClient client, String kind) {
+        switch (kind) {
+            case "fair-lock" -> client.getFairLock("job").lock();
+            case "fenced-lock" -> client.getFencedLock("job").lock();
+            case "read-lock" -> client.getReadWriteLock("job").readLock().lock();
+            case "write-lock" -> client.getReadWriteLock("job").writeLock().lock();
+            case "semaphore" -> {
+                client.getSemaphore("job").trySetPermits(5);
+                client.getSemaphore("job").tryAcquire();
+            }
+            default -> throw new IllegalArgumentException(kind);
+        }
     }
 }

@@ -7,10 +7,11 @@ const addresses = REDIS_ADDRESSES.split(",").map((address) => {
   const [host, port] = address.split(":");
   return { host, port: Number(port) };
 });
+const timeouts = process.env.REDIS_DETECTS_SILENCE ? { failoverDetector: true, sentinelCommandTimeout: 2000 } : {};
 const lines = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
 
 export const clients = name
-  ? [new Redis({ sentinels: addresses, name, password })]
+  ? [new Redis({ sentinels: addresses, name, password, ...timeouts })]
   : addresses.map(({ host, port }) => new Redis({ host, port, password }));
 
 export async function work() {

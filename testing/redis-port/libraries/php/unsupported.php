@@ -1,0 +1,5 @@
+<?php
+
+require 'symfony_factory.php';
+
+createFactory()->createLock('job')->acquireRead();
