@@ -12,11 +12,13 @@ use futures::stream::FuturesOrdered;
 use futures::{FutureExt, StreamExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use crate::channels::Publication;
 use crate::error::Error;
 use crate::job::Pacing;
+use crate::origin::{Departure, Origin};
 use crate::reply::{Protocol, Reply};
 use crate::session::{Session, Step, secret_of_login};
-use crate::{Client, Port, Stream, request};
+use crate::{Client, Port, Socket, Stream, request};
 use key_order::KeyOrder;
 
 /// Commands in progress, and the bytes that they and their replies can take, above which no more are read.
@@ -29,11 +31,17 @@ const WRITE_BYTES_MAX: usize = 64 << 10;
 
 /// The result of a command, and what is needed to send it.
 struct Response {
-    result: Result<Reply, Error>,
+    result: Result<Outcome, Error>,
     /// The first word of the command.
     name: Bytes,
     protocol: Protocol,
     reserved_bytes: usize,
+}
+
+enum Outcome {
+    Reply(Reply),
+    /// Sent in the order of the replies; its own is the number of receivers.
+    Publication(Publication),
 }
 
 struct Connection<'a> {
@@ -51,8 +59,8 @@ struct Connection<'a> {
     is_accepting: bool,
     /// False: the client gets no further reply. Commands in progress still end, as they would in Redis.
     is_replying: bool,
-    /// The client has closed its side during a stall of the server.
-    is_abandoned: bool,
+    /// That of the commands in `input`.
+    origin: Origin<'a>,
 }
 
 impl Port {
@@ -61,10 +69,12 @@ impl Port {
         &'a self,
         stream: &'a mut dyn Stream,
         client: &'a mut dyn Client,
+        socket: &'a dyn Socket,
         closing: BoxFuture<'a, ()>,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let pacing = Pacing::default();
+            let departure = Departure::new(socket, self.has_other_nodes);
             let connection = Connection {
                 pacing: &pacing,
                 port: self,
@@ -78,7 +88,7 @@ impl Port {
                 key_order: KeyOrder::default(),
                 is_accepting: true,
                 is_replying: true,
-                is_abandoned: false,
+                origin: Origin::now(&departure),
             };
             connection.run(closing).await;
         })
@@ -89,6 +99,10 @@ impl Connection<'_> {
     async fn run(mut self, mut closing: BoxFuture<'_, ()>) {
         while self.is_accepting || !self.in_progress.is_empty() {
             let is_reading = self.is_accepting && self.has_room();
+            let is_subscribed = is_reading && !self.session.subscriptions.is_empty();
+            if !self.has_room() {
+                self.origin.departure.mark_full();
+            }
             if self.input.capacity() - self.input.len() < READ_BYTES / 4 {
                 self.input.reserve(READ_BYTES);
             }
@@ -100,6 +114,7 @@ impl Connection<'_> {
                     self.is_accepting = read.is_ok_and(|bytes| bytes > 0);
                     self.check_presence().await;
                 }
+                pushes = self.session.subscriptions.next(), if is_subscribed => self.push(pushes),
             }
             self.start_commands().await;
         }
@@ -108,12 +123,21 @@ impl Connection<'_> {
     }
 
     async fn check_presence(&mut self) {
-        if self.is_accepting
-            && !self.is_abandoned
-            && let Some(check) = self.client.check_presence()
-        {
-            self.is_abandoned = check.await.is_err();
+        if self.is_accepting {
+            self.origin = Origin::now(self.origin.departure);
+            self.origin.departure.check_after_stall().await;
+        } else {
+            self.origin.departure.mark_input_ended();
         }
+    }
+
+    /// Messages wait behind earlier replies, so none comes before the confirmation of its subscription.
+    fn push(&mut self, pushes: Result<Reply, Error>) {
+        self.is_accepting = pushes.is_ok();
+        let (result, name) = (pushes.map(Outcome::Reply), Bytes::from_static(b"SUBSCRIBE"));
+        let response =
+            Response { result, name, protocol: self.session.protocol(), reserved_bytes: 0 };
+        self.in_progress.push_back(Either::Left(ready(response)));
     }
 
     fn has_room(&self) -> bool {
@@ -152,19 +176,19 @@ impl Connection<'_> {
         let protocol = self.session.protocol();
         let response = move |result| Response { result, name, protocol, reserved_bytes };
         let result = match step {
-            Ok(Step::Job(mut job)) => {
-                job.is_abandoned = self.is_abandoned;
-                let (mut turn, service) = (self.key_order.enter(job.names()), &self.port.service);
-                let pacing = self.pacing;
+            Ok(Step::Job(job)) => {
+                let mut turn = self.key_order.enter(job.order());
+                let (port, pacing, origin) = (self.port, self.pacing, self.origin);
                 return self.in_progress.push_back(Either::Right(Box::pin(async move {
                     turn.wait().await;
-                    response(job.run(service, pacing).await)
+                    response(job.run(port, pacing, origin).await.map(Outcome::Reply))
                 })));
             }
-            Ok(Step::Reply(reply)) => Ok(reply),
+            Ok(Step::Reply(reply)) => Ok(Outcome::Reply(reply)),
+            Ok(Step::Publish(publication)) => Ok(Outcome::Publication(publication)),
             Ok(Step::Quit) => {
                 self.is_accepting = false;
-                Ok(Reply::OK)
+                Ok(Outcome::Reply(Reply::OK))
             }
             Err(error) => Err(error),
         };
@@ -193,6 +217,12 @@ impl Connection<'_> {
 
     fn encode(&mut self, Response { result, name, protocol, reserved_bytes }: Response) {
         self.reserved_bytes -= reserved_bytes;
+        let result = result.map(|outcome| match outcome {
+            Outcome::Reply(reply) => reply,
+            Outcome::Publication(publication) => {
+                Reply::count(self.port.channels.publish(publication))
+            }
+        });
         let reply = result.unwrap_or_else(|error| {
             match &error {
                 Error::Usual(_) => {}

@@ -1,16 +1,22 @@
-//! What a node says about itself: to clients that connect, and as a Sentinel.
-
-use std::net::SocketAddr;
+//! What a node says about itself to clients that connect.
 
 use bytes::Bytes;
 
+use crate::Port;
 use crate::error::{Error, shown};
 use crate::reply::{Protocol, Reply};
-use crate::request::UpperCase;
-use crate::{Port, Sentinel};
+use crate::request::{UpperCase, integer};
 
 /// With this version, clients release by `DELEX` and not by `WATCH` and `MULTI`.
 const REDIS_VERSION: &str = "8.4.0";
+/// The settings that clients read when they connect.
+const SETTINGS: [(&str, &str); 5] = [
+    ("databases", "16"),
+    ("maxmemory-policy", "noeviction"),
+    ("replica-read-only", "yes"),
+    ("slave-read-only", "yes"),
+    ("timeout", "0"),
+];
 
 pub(crate) fn hello(protocol: Protocol, connection_id: i64) -> Reply {
     Reply::Map(vec![
@@ -37,6 +43,38 @@ pub(crate) fn role() -> Reply {
     Reply::Array(vec![Reply::text("master"), Reply::Integer(0), Reply::Array(Vec::new())])
 }
 
+pub(crate) fn time() -> Reply {
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    Reply::Array(vec![
+        Reply::text(now.as_secs().to_string()),
+        Reply::text(now.subsec_micros().to_string()),
+    ])
+}
+
+pub(crate) fn config(subcommand: &[u8], names: &[Bytes]) -> Result<Reply, Error> {
+    if UpperCase::of(subcommand).bytes() != b"GET" || names.is_empty() {
+        return Err(Error::unknown_command(&[b"CONFIG ", subcommand].concat()));
+    }
+    let setting = |wanted: &Bytes| {
+        let found = SETTINGS.iter().find(|(name, _)| wanted.eq_ignore_ascii_case(name.as_bytes()));
+        let unknown = || Error::unknown_command(format!("CONFIG GET {}", shown(wanted)).as_bytes());
+        found.map(|(name, value)| (*name, Reply::text(*value))).ok_or_else(unknown)
+    };
+    names.iter().map(setting).collect::<Result<_, _>>().map(Reply::Map)
+}
+
+/// Checks that `WAIT` or `WAITAOF` waits for no copy. A node shows no replicas, and each write is durable before its reply.
+pub(crate) fn check_wait(name: &[u8], copies: &[Bytes], timeout: &[u8]) -> Result<(), Error> {
+    if integer(timeout)? < 0 {
+        return Err(Error::usual("timeout is negative"));
+    }
+    let is_none = |count: &Bytes| match integer(count)? {
+        0 => Ok(()),
+        _ => Err(Error::unknown_command(name)),
+    };
+    copies.iter().try_for_each(is_none)
+}
+
 impl Port {
     /// An error if clients are better served by another node.
     pub(crate) fn check_ready(&self) -> Result<(), Error> {
@@ -44,46 +82,5 @@ impl Port {
         self.service
             .outage()
             .map_or(Ok(()), |why| Err(tenure_service::Error::unavailable(why).into()))
-    }
-}
-
-impl Sentinel {
-    /// Executes `SENTINEL` on a ready node.
-    pub(crate) fn execute(
-        &self,
-        arguments: &[Bytes],
-        local: Option<SocketAddr>,
-    ) -> Result<Reply, Error> {
-        let local = local.map(|local| (local.ip().to_canonical().to_string(), local.port()));
-        let (host, port) = self.advertise.clone().or(local).ok_or_else(|| {
-            Error::usual("Tenure has no address for a client of a Unix socket: set redis.advertise")
-        })?;
-        let (host, port) = (Reply::text(host), Reply::text(port.to_string()));
-        let Some((subcommand, rest)) = arguments.split_first() else {
-            return Err(Error::arity(b"sentinel"));
-        };
-        match (UpperCase::of(subcommand).bytes(), rest) {
-            (b"GET-MASTER-ADDR-BY-NAME", [name]) if *name == self.name => {
-                Ok(Reply::Array(vec![host, port]))
-            }
-            (b"GET-MASTER-ADDR-BY-NAME", [_]) => Ok(Reply::Nil),
-            (b"MASTERS", []) => Ok(Reply::Array(vec![self.master(host, port)])),
-            (b"MASTER" | b"SENTINELS" | b"REPLICAS" | b"SLAVES", [name]) if *name != self.name => {
-                Err(Error::usual("No such master with that name"))
-            }
-            (b"MASTER", [_]) => Ok(self.master(host, port)),
-            (b"SENTINELS" | b"REPLICAS" | b"SLAVES", [_]) => Ok(Reply::Array(Vec::new())),
-            _ => Err(Error::unknown_command(format!("SENTINEL {}", shown(subcommand)).as_bytes())),
-        }
-    }
-
-    fn master(&self, host: Reply, port: Reply) -> Reply {
-        Reply::Map(vec![
-            ("name", Reply::text(&self.name)),
-            ("ip", host),
-            ("port", port),
-            ("flags", Reply::text("master")),
-            ("num-other-sentinels", Reply::text("0")),
-        ])
     }
 }

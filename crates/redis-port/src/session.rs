@@ -7,12 +7,14 @@ use bytes::Bytes;
 use tenure_core::Role;
 use tenure_service::Identity;
 
+use crate::channels::{FilterKind, Publication, is_sentinel_channel};
+use crate::commands::Commands;
 use crate::error::{Error, shown};
-use crate::job::{Job, Program, SCRIPT_WORDS};
+use crate::job::Job;
 use crate::keys::Database;
 use crate::reply::{Protocol, Reply};
 use crate::request::{UpperCase, integer};
-use crate::verb::Verb;
+use crate::subscriptions::Subscriptions;
 use crate::{Client, Port, node};
 
 const COMMAND_BYTES_MAX: usize = 256 * 1024;
@@ -27,15 +29,18 @@ pub(crate) struct Session<'a> {
     secret: Option<Box<[u8]>>,
     /// Whether the client has been identified, by a password or a certificate.
     is_known: bool,
-    subscriptions: usize,
-    /// Whether `MULTI` was rejected. The client sends its commands anyway, and they must not be executed one by one.
-    is_in_transaction: bool,
+    /// Set by `CLIENT SETNAME`.
+    name: Option<Bytes>,
+    pub(crate) subscriptions: Subscriptions<'a>,
+    commands: Commands,
 }
 
 /// What follows from a command.
 pub(crate) enum Step {
     Reply(Reply),
     Job(Job),
+    /// A message that is sent when the earlier commands have ended, such as the release that it reports.
+    Publish(Publication),
     /// A reply, and then the end of the connection.
     Quit,
 }
@@ -54,15 +59,17 @@ pub(crate) fn secret_of_login(words: &[Bytes]) -> Option<&Bytes> {
 
 impl<'a> Session<'a> {
     pub(crate) fn new(port: &'a Port) -> Self {
+        let id = port.connections_opened.fetch_add(1, Ordering::Relaxed) + 1;
         Session {
             port,
-            id: port.connections_opened.fetch_add(1, Ordering::Relaxed) + 1,
+            id,
             protocol: Protocol::Resp2,
             database: Database::default(),
             secret: None,
             is_known: false,
-            subscriptions: 0,
-            is_in_transaction: false,
+            name: None,
+            subscriptions: Subscriptions::new(port, id),
+            commands: Commands::default(),
         }
     }
 
@@ -78,37 +85,58 @@ impl<'a> Session<'a> {
     pub(crate) fn begin(&mut self, words: Vec<Bytes>, client: &dyn Client) -> Result<Step, Error> {
         let (name, arguments) = (UpperCase::of(&words[0]), &words[1..]);
         let name = name.bytes();
-        match name {
+        let reply = match name {
             b"QUIT" => return Ok(Step::Quit),
-            b"AUTH" => return self.authenticate(arguments, client).map(Step::Reply),
-            b"HELLO" => return self.hello(arguments, client).map(Step::Reply),
-            // Clients usually have no password for Sentinels.
-            b"SENTINEL" | b"SUBSCRIBE" | b"PSUBSCRIBE" | b"PING" | b"CLIENT"
-                if self.port.sentinel.is_some() =>
-            {
-                return self.execute_as_sentinel(name, arguments, client).map(Step::Reply);
+            _ if self.commands.is_queueing() => return self.begin_on_keys(words, client),
+            b"SUBSCRIBE" | b"PSUBSCRIBE" if arguments.is_empty() => Err(Error::arity(name)),
+            b"SUBSCRIBE" => self.subscribe(FilterKind::Channel, arguments, client),
+            b"PSUBSCRIBE" => self.subscribe(FilterKind::Pattern, arguments, client),
+            b"PING" | b"UNSUBSCRIBE" | b"PUNSUBSCRIBE" => {
+                self.identify_unless_sentinel(client)?;
+                self.execute(name, arguments)
             }
-            _ => {}
-        }
-        if self.is_in_transaction || name == b"MULTI" {
-            self.is_in_transaction = !matches!(name, b"EXEC" | b"DISCARD");
-            self.identify(client)?;
-            return Err(Error::unknown_command(b"MULTI"));
-        }
-        let identity = self.identify(client)?;
-        let program = match name {
-            b"EVAL" | b"EVALSHA" => self.script_program(&identity, name, arguments)?,
-            b"SCRIPT" => return self.manage_scripts(&identity, arguments).map(Step::Reply),
-            b"PING" | b"ECHO" | b"SELECT" | b"INFO" | b"ROLE" | b"CLIENT" => {
-                return self.execute(name, arguments).map(Step::Reply);
+            _ if self.is_only_subscriber() => Err(Error::usual(format_args!(
+                "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+                shown(name).to_lowercase()
+            ))),
+            b"AUTH" => self.authenticate(arguments, client),
+            b"HELLO" => self.hello(arguments, client),
+            b"CLIENT" => {
+                self.identify_unless_sentinel(client)?;
+                self.describe_client(arguments)
             }
-            _ => {
-                let verb = Verb::parse(&words[0], arguments.len())?;
-                identity.require(verb.role()).map_err(Error::forbidden)?;
-                Program::Command(verb)
+            b"SENTINEL" if let Some(sentinel) = &self.port.sentinel => {
+                self.port.check_ready()?;
+                sentinel.execute(arguments, client.local_address())
             }
+            b"ECHO" | b"SELECT" | b"INFO" | b"ROLE" | b"TIME" | b"CONFIG" | b"CLUSTER"
+            | b"WAIT" | b"WAITAOF" => {
+                self.identify(client)?;
+                self.execute(name, arguments)
+            }
+            b"PUBLISH" => {
+                let identity = self.identify(client)?;
+                let [channel, message] = arguments else { return Err(Error::arity(name)) };
+                return Publication::new(channel, message, None, &identity).map(Step::Publish);
+            }
+            _ => return self.begin_on_keys(words, client),
         };
-        Job::new(identity, self.database, program, words).map(Step::Job)
+        reply.map(Step::Reply)
+    }
+
+    fn begin_on_keys(&mut self, words: Vec<Bytes>, client: &dyn Client) -> Result<Step, Error> {
+        let identity = self.identify(client);
+        self.commands.begin(self.port, identity, self.database, words)
+    }
+
+    /// In RESP2, a client could not tell the replies of other commands from messages.
+    fn is_only_subscriber(&self) -> bool {
+        !self.subscriptions.is_empty() && self.protocol == Protocol::Resp2
+    }
+
+    /// Clients usually have no password for Sentinels.
+    fn identify_unless_sentinel(&mut self, client: &dyn Client) -> Result<(), Error> {
+        if self.port.sentinel.is_some() { Ok(()) } else { self.identify(client).map(drop) }
     }
 
     fn identify(&mut self, client: &dyn Client) -> Result<Arc<Identity>, Error> {
@@ -137,7 +165,10 @@ impl<'a> Session<'a> {
                 b"AUTH" if rest.len() >= 2 => {
                     self.authenticate(&rest[..2], client).map(|_| &rest[2..])?
                 }
-                b"SETNAME" if !rest.is_empty() => &rest[1..],
+                b"SETNAME" if !rest.is_empty() => {
+                    self.set_name(&rest[0]);
+                    &rest[1..]
+                }
                 _ => return Err(Error::syntax()),
             };
         }
@@ -153,7 +184,7 @@ impl<'a> Session<'a> {
             self.port.check_ready()?;
         }
         match (name, arguments) {
-            (b"PING", [] | [_]) if self.subscriptions > 0 && self.protocol == Protocol::Resp2 => {
+            (b"PING", [] | [_]) if self.is_only_subscriber() => {
                 let text = arguments.first().cloned().unwrap_or_default();
                 Ok(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(text)]))
             }
@@ -165,92 +196,67 @@ impl<'a> Session<'a> {
             }
             (b"INFO", _) => Ok(node::info()),
             (b"ROLE", []) => Ok(node::role()),
-            (b"CLIENT", [subcommand, rest @ ..]) => match (UpperCase::of(subcommand).bytes(), rest)
-            {
-                (b"ID", []) => Ok(Reply::Integer(self.id)),
-                (b"SETNAME", [_]) | (b"SETINFO", [_, _]) => Ok(Reply::OK),
-                // Clients try new ones when they connect, and older versions of Redis reject those, too.
-                _ => Err(Error::usual(format_args!(
-                    "unknown subcommand '{}' for Tenure",
-                    shown(subcommand)
-                ))),
-            },
+            (b"TIME", []) => Ok(node::time()),
+            (b"CONFIG", [subcommand, names @ ..]) => node::config(subcommand, names),
+            (b"CLUSTER", [_, ..]) => {
+                Err(Error::usual("This instance has cluster support disabled"))
+            }
+            (b"WAIT", [_, timeout]) => {
+                node::check_wait(name, &arguments[..1], timeout).map(|()| Reply::Integer(0))
+            }
+            (b"WAITAOF", [_, _, timeout]) => node::check_wait(name, &arguments[..2], timeout)
+                .map(|()| Reply::Array(vec![Reply::Integer(0); 2])),
+            (b"UNSUBSCRIBE", _) => Ok(self.subscriptions.remove(FilterKind::Channel, arguments)),
+            (b"PUNSUBSCRIBE", _) => Ok(self.subscriptions.remove(FilterKind::Pattern, arguments)),
             _ => Err(Error::arity(name)),
         }
     }
 
-    fn execute_as_sentinel(
-        &mut self,
-        name: &[u8],
-        arguments: &[Bytes],
-        client: &dyn Client,
-    ) -> Result<Reply, Error> {
-        match (name, &self.port.sentinel) {
-            (b"SENTINEL", Some(sentinel)) => {
-                self.port.check_ready()?;
-                sentinel.execute(arguments, client.local_address())
-            }
-            (b"SUBSCRIBE" | b"PSUBSCRIBE", _) => self.subscribe(name, arguments),
-            _ => self.execute(name, arguments),
-        }
-    }
-
-    /// The channels of Sentinels report failovers, of which there are none: each node stays its own master.
-    fn subscribe(&mut self, name: &[u8], channels: &[Bytes]) -> Result<Reply, Error> {
-        if channels.is_empty() || !channels.iter().all(|channel| channel.starts_with(b"+")) {
-            return Err(Error::unknown_command(name));
-        }
-        let confirm = |channel: &Bytes| {
-            self.subscriptions += 1;
-            let kind = Reply::Bulk(name.to_ascii_lowercase().into());
-            vec![kind, Reply::Bulk(channel.clone()), Reply::count(self.subscriptions)]
-        };
-        Ok(Reply::Pushes(channels.iter().map(confirm).collect()))
-    }
-
-    fn script_program(
-        &self,
-        identity: &Identity,
-        name: &[u8],
-        arguments: &[Bytes],
-    ) -> Result<Program, Error> {
-        identity.require(Role::Lock).map_err(Error::forbidden)?;
-        let [script, keys, ..] = arguments else { return Err(Error::arity(name)) };
-        let keys = usize::try_from(integer(keys)?)
-            .map_err(|_| Error::usual("Number of keys can't be negative"))?;
-        if keys > 1 + arguments.len() - SCRIPT_WORDS {
-            return Err(Error::usual("Number of keys can't be greater than number of args"));
-        }
-        let unknown = || Error::Usual("NOSCRIPT No matching script. Please use EVAL.".to_owned());
-        let script = match name {
-            b"EVAL" => self.port.scripts.load(script)?,
-            _ => self.port.scripts.find(script).ok_or_else(unknown)?,
-        };
-        Ok(Program::Script(script, keys))
-    }
-
-    fn manage_scripts(&self, identity: &Identity, arguments: &[Bytes]) -> Result<Reply, Error> {
-        identity.require(Role::Lock).map_err(Error::forbidden)?;
-        let Some((subcommand, rest)) = arguments.split_first() else {
-            return Err(Error::arity(b"script"));
-        };
-        let scripts = &self.port.scripts;
+    fn describe_client(&mut self, arguments: &[Bytes]) -> Result<Reply, Error> {
+        let [subcommand, rest @ ..] = arguments else { return Err(Error::arity(b"client")) };
         match (UpperCase::of(subcommand).bytes(), rest) {
-            (b"LOAD", [source]) => {
-                Ok(Reply::Bulk(Bytes::copy_from_slice(&scripts.load(source)?.hash)))
-            }
-            (b"EXISTS", [_, ..]) => {
-                let exists = |hash: &Bytes| Reply::Integer(scripts.find(hash).is_some().into());
-                Ok(Reply::Array(rest.iter().map(exists).collect()))
-            }
-            (b"FLUSH", [] | [_]) => {
-                scripts.clear();
+            (b"ID", []) => Ok(Reply::Integer(self.id)),
+            (b"GETNAME", []) => Ok(self.name.clone().map_or(Reply::Nil, Reply::Bulk)),
+            (b"SETNAME", [name]) => {
+                self.set_name(name);
                 Ok(Reply::OK)
             }
-            (b"LOAD" | b"EXISTS" | b"FLUSH", _) => {
-                Err(Error::arity(&[b"script|", &subcommand[..]].concat()))
-            }
-            _ => Err(Error::unknown_command(&[b"SCRIPT ", &subcommand[..]].concat())),
+            (b"SETINFO", [_, _]) => Ok(Reply::OK),
+            // Clients try new ones when they connect, and older versions of Redis reject those, too.
+            _ => Err(Error::usual(format_args!(
+                "unknown subcommand '{}' for Tenure",
+                shown(subcommand)
+            ))),
         }
+    }
+
+    fn set_name(&mut self, name: &[u8]) {
+        self.name = (!name.is_empty()).then(|| Bytes::copy_from_slice(name));
+    }
+
+    fn subscribe(
+        &mut self,
+        kind: FilterKind,
+        texts: &[Bytes],
+        client: &dyn Client,
+    ) -> Result<Reply, Error> {
+        let is_sentinel = self.port.sentinel.is_some();
+        let is_for_sentinel = texts.iter().all(|text| is_sentinel_channel(text));
+        if is_sentinel && is_for_sentinel {
+            return self.subscriptions.add(kind, texts, None, client);
+        }
+        let identity = match self.identify(client) {
+            // Lettuce subscribes to `*` at Sentinels.
+            Err(_) if is_sentinel && !self.is_known && kind == FilterKind::Pattern => {
+                return self.subscriptions.add(kind, texts, None, client);
+            }
+            identity => identity?,
+        };
+        if is_for_sentinel {
+            return Err(Error::unsupported("the channels of Sentinels need --redis-sentinel"));
+        }
+        identity.require(Role::Read).map_err(Error::forbidden)?;
+        self.port.check_ready()?;
+        self.subscriptions.add(kind, texts, Some(identity), client)
     }
 }

@@ -20,7 +20,6 @@ from resp import (
     AnyError,
     Client,
     Command,
-    Error,
     connect,
     connect_anonymously,
     encode,
@@ -87,6 +86,16 @@ async def test_commands_of_a_handshake_are_answered(servers: Servers, tenure: Te
     assert {"role:master", "loading:0", "cluster_enabled:0"} <= set((await client.call("INFO")).split("\r\n"))
 
 
+@on_the_log
+async def test_probes_of_clients_are_not_counted_as_rejections(tenure: Tenure, client: Client) -> None:
+    assert await client.pipeline("WAIT 0 0", "WAITAOF 0 0 0", "CLUSTER NODES") == [0, [0, 0], AnyError("ERR")]
+    assert await client.pipeline("CLIENT GETNAME", "CLIENT SETNAME ann", "CLIENT GETNAME") == [None, OK, "ann"]
+    for name, value in {"timeout": "0", "databases": "16", "replica-read-only": "yes"}.items():
+        assert await client.call("CONFIG GET", name) == [name, value]
+    assert await tenure.metric("tenure_redis_rejections_total") == 0
+    assert await client.pipeline("WAIT 1 0", "CONFIG GET save", "CONFIG SET timeout 1") == [REJECTED] * 3
+
+
 async def test_quit_comes_after_earlier_commands_and_before_later_ones(
     servers: Servers, tenure: Tenure, client: Client
 ) -> None:
@@ -147,17 +156,6 @@ async def test_command_has_at_most_4_kib_before_auth(servers: Servers, tenure: T
         assert [await client.receive(), await client.receive()] == [REJECTED, CLOSED]
     client = await connect_anonymously(servers, tenure.port)
     assert await client.pipeline(("AUTH", PASSWORD), ("ECHO", "a" * 8 * KIB)) == [OK, "a" * 8 * KIB]
-
-
-@on_the_log
-@pytest.mark.parametrize("end", ["EXEC", "DISCARD"])
-async def test_no_command_of_a_transaction_is_executed(client: Client, end: str) -> None:
-    assert await client.call("SETNX held ann") == 1
-    *inside, last = await client.pipeline("MULTI", "SETNX k ann", "DEL held", end)
-    assert inside == [AnyError("ERR", "unknown command")] * 3
-    assert inside == [REJECTED] * 3
-    assert isinstance(last, Error)
-    assert await client.call("MGET k held") == [None, "ann"]
 
 
 async def test_pipeline_keeps_the_order_on_each_key(client: Client, generator: random.Random) -> None:

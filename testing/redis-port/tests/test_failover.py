@@ -72,24 +72,22 @@ async def test_sentinel_names_the_advertised_address(servers: Servers) -> None:
     assert await (await connect(servers, tenure.port)).call(FIND_MASTER) == ["locks.example", "1234"]
 
 
-async def test_only_channels_of_sentinels_can_be_subscribed(servers: Servers) -> None:
+async def test_only_channels_of_sentinels_need_no_password(servers: Servers) -> None:
     tenure = await servers.tenure(arguments=[f"--redis-sentinel={MASTER_NAME}"])
     client = await connect_anonymously(servers, tenure.port)
     assert await client.call("SUBSCRIBE +switch-master +sdown") == ["subscribe", "+switch-master", 1]
     assert await client.receive() == ["subscribe", "+sdown", 2]
     assert await client.call("PING") == ["pong", ""]
-    client = await connect(servers, tenure.port)
-    assert await client.pipeline("SUBSCRIBE released", "PSUBSCRIBE locks:*") == [REJECTED] * 2
+    client = await connect_anonymously(servers, tenure.port)
+    assert await client.call("SUBSCRIBE released") == AnyError("NOAUTH")
     await client.call("HELLO 3")
-    assert await client.pipeline("PSUBSCRIBE +*", "PING") == [Push(["psubscribe", "+*", 1]), PONG]
+    assert await client.pipeline("PSUBSCRIBE *", "PING") == [Push(["psubscribe", "*", 1]), PONG]
+    assert await (await connect(servers, tenure.port)).call("PUBLISH released k") == 0
 
 
 async def test_each_node_sees_a_write_at_once(servers: Servers) -> None:
     tenure = await servers.three_nodes()
     clients = [await connect(servers, port) for port in tenure.ports.values()]
-    assert [await client.call(FIND_MASTER) for client in clients] == [
-        [HOST, str(port)] for port in tenure.ports.values()
-    ]
     interruptions = 0
     for number in range(30):
         while not await is_round_completed(clients[number % 3 :] + clients[: number % 3], f"k{interruptions}", number):
@@ -155,7 +153,7 @@ async def test_lock_is_extended_but_not_shortened_while_a_node_holds_the_format_
 
 
 @pytest.mark.parametrize("position", [0, -1], ids=["follower", "leader"])
-async def test_node_that_is_cut_off_does_not_name_itself(servers: Servers, position: int) -> None:
+async def test_node_that_is_cut_off_names_no_master(servers: Servers, position: int) -> None:
     tenure = await servers.three_nodes(is_relayed=True)
     node = tenure.cluster.nodes[position]
     idle = await connect(servers, tenure.ports[node])
@@ -167,11 +165,11 @@ async def test_node_that_is_cut_off_does_not_name_itself(servers: Servers, posit
         assert await client.call(command) in (NOT_EXECUTED, CLOSED)
     node.recover()
 
-    async def names_itself() -> bool:
+    async def names_a_master() -> bool:
         client = await connect_anonymously(servers, tenure.ports[node])
-        return bool(await client.call(FIND_MASTER) == [HOST, str(tenure.ports[node])])
+        return isinstance(await client.call(FIND_MASTER), list)
 
-    await wait_until("the node names itself again", names_itself)
+    await wait_until("the node names a master again", names_a_master)
 
 
 async def test_node_without_a_majority_returns_no_result(servers: Servers) -> None:

@@ -18,11 +18,12 @@ import lua
 import wire
 from certificates import start_with_tls, tls_context
 from cluster import AUTHORIZATION
-from resp import NOT_EXECUTED, OK, Client, connect, encode, evaluation
+from resp import CLOSED, NOT_EXECUTED, OK, Client, connect, encode, evaluation, repeat_until_answered
 from servers import HOST, PASSWORD, Servers, Tenure, is_listening
 from waiting import LIMIT, wait_until
 
 STALL = 0.5
+LONG_STALL = 2.1
 DOUBLEDUTCH = "[doubledutch]\nenabled = true\n"
 HTTP2_DATA, HTTP2_HEADERS, HTTP2_RESET, HTTP2_SETTINGS = 0, 1, 3, 4
 END_STREAM, END_HEADERS, CANCEL = 1, 4, 8
@@ -105,10 +106,10 @@ def send(servers: Servers, port: int, data: bytes, tls: ssl.SSLContext | None = 
     return connection
 
 
-async def stall(tenure: Tenure) -> None:
+async def stall(tenure: Tenure, seconds: float = STALL) -> None:
     tenure.node.send_signal(signal.SIGSTOP)
     # Real time: the length of the stall is the subject.
-    await asyncio.sleep(STALL)
+    await asyncio.sleep(seconds)
 
 
 async def wait_until_held(client: Client, names: list[str], count: int) -> None:
@@ -208,3 +209,41 @@ async def test_client_that_closes_its_side_learns_what_was_not_executed(servers:
     client.writer.write_eof()
     tenure.node.recover()
     assert [await client.receive() for _ in range(4)] == [NOT_EXECUTED] * 3 + ["v"]
+
+
+async def acquire_again(servers: Servers, port: int) -> None:
+    """With the same value, as one mutex of redis-semaphore or one thread of Redisson does."""
+    await repeat_until_answered(servers, port, "DELIFEQ k v")
+    assert await repeat_until_answered(servers, port, evaluation(lua.ACQUIRE_OR_REENTER, "k", "v", 600_000)) == 1
+
+
+@pytest.mark.parametrize("action", ["closes", "stays"])
+async def test_late_release_leaves_a_later_grant_with_the_same_value(servers: Servers, action: str) -> None:
+    tenure = await servers.three_nodes()
+    other = tenure.ports[tenure.cluster.nodes[-1]]
+    await acquire_again(servers, other)
+    client = await connect(servers, tenure.port)
+    await stall(tenure, STALL if action == "closes" else LONG_STALL)
+    client.send(evaluation(lua.RELEASE, "k", "v"))
+    if action == "closes":
+        client.writer.write_eof()
+    await acquire_again(servers, other)
+    tenure.node.recover()
+    assert await client.receive() in (NOT_EXECUTED, CLOSED)
+    assert await repeat_until_answered(servers, other, "GET k") == "v"
+
+
+async def test_deletion_at_a_node_that_was_cut_off_leaves_a_later_grant(servers: Servers) -> None:
+    tenure = await servers.three_nodes(is_relayed=True)
+    other = tenure.ports[tenure.cluster.nodes[-1]]
+    await acquire_again(servers, tenure.port)
+    client = await connect(servers, tenure.port)
+    tenure.node.cut_off()
+    client.send("DEL k")
+    client.writer.write_eof()
+    # Real time: the timeout of the client.
+    await asyncio.sleep(STALL)
+    await acquire_again(servers, other)
+    tenure.node.recover()
+    assert await client.receive() in (NOT_EXECUTED, CLOSED)
+    assert await repeat_until_answered(servers, other, "GET k") == "v"

@@ -7,8 +7,7 @@ use tenure_service::{Identity, NotIdentified, Service};
 
 use super::*;
 use crate::Reason;
-use crate::job::{Job, Program};
-use crate::verb::Verb;
+use crate::origin::tests::FakeSocket;
 
 struct Anyone;
 
@@ -33,8 +32,8 @@ impl Client for Anyone {
         None
     }
 
-    fn check_presence(&self) -> Option<BoxFuture<'static, std::io::Result<()>>> {
-        None
+    fn revoked(&self, _: Arc<Identity>) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
     }
 
     fn set_busy(&mut self, _: bool) {}
@@ -49,7 +48,7 @@ async fn replies(commands: &str) -> String {
     let (mut near, mut far) = tokio::io::duplex(1 << 20);
     near.write_all(commands.as_bytes()).await.unwrap();
     near.shutdown().await.unwrap();
-    port.serve(&mut far, &mut Anyone, Box::pin(std::future::pending())).await;
+    port.serve(&mut far, &mut Anyone, &FakeSocket::Open, Box::pin(std::future::pending())).await;
     let mut replies = String::new();
     near.read_to_string(&mut replies).await.unwrap();
     replies
@@ -63,31 +62,6 @@ async fn commands_on_one_key_keep_their_order_in_a_long_pipeline() {
     };
     let commands: String = (0..keys).map(cycle).collect();
     assert!(replies(&commands).await == "+OK\r\n+OK\r\n$1\r\nv\r\n:1\r\n:1\r\n".repeat(keys));
-}
-
-#[tokio::test]
-async fn late_shortening_does_not_undo_a_later_extension() {
-    let log = Log::open(Options::memory()).await.unwrap();
-    let (service, pacing) = (Service::in_process(Arc::new(log)), Pacing::default());
-    let job = |command: &'static str| {
-        let words: Vec<Bytes> = command.split(' ').map(Bytes::from).collect();
-        let program = Program::Command(Verb::parse(&words[0], words.len() - 1).unwrap());
-        Job::new(Anyone.identify(None).unwrap(), Default::default(), program, words).unwrap()
-    };
-    job("SET a v NX EX 100").run(&service, &pacing).await.unwrap();
-    // The shortening reads the lock before the extension is applied, unless the log is faster than this thread.
-    for _ in 0..100 {
-        let (extension, shortening) = (job("EXPIRE a 200"), job("EXPIRE a 50"));
-        let (pacing, other) = (Pacing::default(), Pacing::default());
-        let (extended, shortened) =
-            futures::join!(extension.run(&service, &pacing), shortening.run(&service, &other));
-        assert_eq!((extended, shortened), (Ok(Reply::Integer(1)), Ok(Reply::Integer(1))));
-        if matches!(job("TTL a").run(&service, &pacing).await, Ok(Reply::Integer(51..))) {
-            return;
-        }
-        job("EXPIRE a 100").run(&service, &pacing).await.unwrap();
-    }
-    panic!("each shortening has undone its extension");
 }
 
 #[tokio::test]

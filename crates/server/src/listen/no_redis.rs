@@ -1,11 +1,14 @@
 //! Takes the place of `redis.rs` in a program without the Redis port, whose configuration cannot have such a listener.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
-use super::ServerContext;
+use tokio::task::JoinSet;
+
 use super::connection_tracker::ConnectionPermit;
 use super::monitored_stream::ByteStream;
 use super::stall::Presence;
+use super::{Listener, ServerContext};
 use crate::app::App;
 use crate::config::RedisConfig;
 use crate::identity::Peer;
@@ -15,8 +18,12 @@ pub(crate) use NoPort as RedisPort;
 pub(crate) struct NoPort;
 
 impl NoPort {
-    pub(crate) fn new(_: &App, _: &RedisConfig) -> Self {
+    pub(crate) fn new(_: &App, _: &RedisConfig, _: &[Listener]) -> Self {
         NoPort
+    }
+
+    pub(crate) fn spawn(self: Arc<Self>, _: App, _: &mut JoinSet<()>) {
+        unreachable!("there is no Redis port")
     }
 }
 

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use http::HeaderMap;
 pub(super) use tenure_redis_port::refusal_of_connection as refusal;
-use tenure_redis_port::{Client, Port, Reason, Sentinel};
+use tenure_redis_port::{CLIENT_TIMEOUT_MIN, Client, Port, Reason, Sentinel, Socket};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::connection_tracker::{ConnectionPermit, ConnectionState, InProgress};
 use super::monitored_stream::{ByteStream, MonitoredStream};
 use super::stall::Presence;
-use super::{CLOSE_TIMEOUT, ServerContext};
+use super::{CLOSE_TIMEOUT, Listener, Purpose, ServerContext};
 use crate::app::App;
 use crate::config::RedisConfig;
 use crate::identity::{Identity, NotIdentified, Peer};
@@ -22,10 +23,24 @@ use crate::identity::{Identity, NotIdentified, Peer};
 pub(crate) struct RedisPort(Port);
 
 impl RedisPort {
-    pub(crate) fn new(app: &App, config: &RedisConfig) -> Self {
-        let sentinel = |name| Sentinel { name, advertise: config.advertise.clone() };
+    pub(crate) fn new(app: &App, config: &RedisConfig, listeners: &[Listener]) -> Self {
+        let own = listeners.iter().filter(|listener| listener.purpose() == Purpose::Redis);
+        let bound = only_address(own.filter_map(Listener::address).collect());
+        let bound = bound.map(|at| (at.ip().to_canonical().to_string(), at.port()));
+        let sentinel = |name| Sentinel { name, advertise: config.advertise.clone().or(bound) };
         RedisPort(Port::new(app.service.clone(), config.sentinel.clone().map(sentinel)))
     }
+
+    /// Starts what serves subscriptions and Sentinels.
+    pub(crate) fn spawn(self: Arc<Self>, app: App, tasks: &mut JoinSet<()>) {
+        tasks.spawn(async move { self.0.run(&app.messages, Box::pin(app.drain.begun())).await });
+    }
+}
+
+/// The address to which all clients connect, if there is just one.
+fn only_address(bound: Vec<SocketAddr>) -> Option<SocketAddr> {
+    let [address] = bound.try_into().ok()?;
+    Some(address).filter(|address| !address.ip().is_unspecified())
 }
 
 /// Serves a connection until it ends or has to close.
@@ -42,10 +57,9 @@ pub(super) async fn serve(
     // Further commands may be on their way, and must not reset the connection before the client has its last reply.
     state.mark_unread_body();
     let mut stream = MonitoredStream::new(stream, state.clone());
-    let mut client =
-        RedisClient { app: &context.app, state, peer, presence, local, in_progress: None };
+    let mut client = RedisClient { app: &context.app, state, peer, local, in_progress: None };
     let mut serving =
-        context.redis.0.serve(&mut stream, &mut client, Box::pin(state.closing_begun()));
+        context.redis.0.serve(&mut stream, &mut client, &presence, Box::pin(state.closing_begun()));
     tokio::select! {
         biased;
         () = &mut serving => return,
@@ -57,11 +71,24 @@ pub(super) async fn serve(
     }
 }
 
+impl Socket for Presence {
+    fn check_presence(&self) -> Option<BoxFuture<'static, io::Result<()>>> {
+        self.check(Instant::now())
+    }
+
+    fn is_after_long_stall(&self, now: Instant) -> bool {
+        self.stalls.recent_stall(now) > CLIENT_TIMEOUT_MIN
+    }
+
+    fn has_ended(&self) -> bool {
+        self.socket.has_ended()
+    }
+}
+
 struct RedisClient<'a> {
     app: &'a App,
     state: &'a Arc<ConnectionState>,
     peer: Peer,
-    presence: Presence,
     local: Option<SocketAddr>,
     in_progress: Option<InProgress>,
 }
@@ -82,8 +109,9 @@ impl Client for RedisClient<'_> {
         self.local
     }
 
-    fn check_presence(&self) -> Option<BoxFuture<'static, io::Result<()>>> {
-        self.presence.check(Instant::now())
+    fn revoked(&self, identity: Arc<Identity>) -> BoxFuture<'static, ()> {
+        let keys = self.app.keys.clone();
+        Box::pin(async move { keys.revoked(&identity).await })
     }
 
     fn set_busy(&mut self, is_busy: bool) {

@@ -10,7 +10,7 @@ use tenure_api::{
     BadReason, EndEvent, EndReason, MessageEvent, MessagesQuery, Problem, Published, RecoveredEvent,
 };
 use tenure_core::{ListenerEvent, Message, Role, Topic};
-use tenure_service::Listener;
+use tenure_service::{INTERNAL_TOPIC_PREFIX, Listener};
 
 use super::call::Call;
 use super::reply::Format;
@@ -32,7 +32,7 @@ pub(super) async fn publish(mut call: Call) -> Result<Response, Error> {
     let topic = Topic::new(call.name(0, "topic")?);
     let topic = topic.and_then(|topic| topic.check_new().map(|()| topic));
     let topic = topic.map_err(|why| Error::text("topic", &why))?;
-    caller.must_cover(&topic)?;
+    check_topic(&topic, &caller)?;
     call.no_query()?;
     let data = body::message(&call.parts.headers, std::mem::take(call.body.get_mut())).await?;
     let receivers = call.app.messages.publish(Message { topic, data }).await?;
@@ -54,7 +54,7 @@ pub(super) async fn listen(call: Call) -> Result<Response, Error> {
     if topics.is_empty() {
         return Err(Error::missing("topic"));
     }
-    topics.iter().try_for_each(|topic| caller.must_cover(topic))?;
+    topics.iter().try_for_each(|topic| check_topic(topic, &caller))?;
     if matches!(call.format, Format::Json | Format::Text) {
         let detail = "messages are only sent as a stream, because those between two polls would be lost: \
                       send `Accept: text/event-stream`";
@@ -75,6 +75,15 @@ pub(super) async fn listen(call: Call) -> Result<Response, Error> {
     });
     let hello = stream::once(async { Bytes::from_static(b": connected\n\n") });
     Ok(streamed(hello.chain(chunks).map(Ok)))
+}
+
+fn check_topic(topic: &Topic, caller: &Identity) -> Result<(), Error> {
+    caller.must_cover(topic)?;
+    if topic.as_str().starts_with(INTERNAL_TOPIC_PREFIX) {
+        let detail = format!("topics that begin with `{INTERNAL_TOPIC_PREFIX}` are reserved");
+        return Err(Error::field("topic", BadReason::Range, detail));
+    }
+    Ok(())
 }
 
 /// An event of the stream. It has no id, because a stream of messages cannot be resumed.

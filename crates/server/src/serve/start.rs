@@ -94,7 +94,7 @@ impl Service {
             let context = ServerContext {
                 app: app.clone(),
                 router: router(&app),
-                redis: Arc::new(RedisPort::new(&app, &config.redis)),
+                redis: Arc::new(RedisPort::new(&app, &config.redis, &listeners)),
                 connections: connections.clone(),
                 stalls: Arc::new(StallDetector::new(tokio::time::Instant::now())),
                 tls: tls.clone(),
@@ -307,6 +307,9 @@ fn serve_listeners(
     running: &mut JoinSet<()>,
 ) -> Vec<ListenerInfo> {
     let infos = listeners.iter().map(listener_info).collect();
+    if listeners.iter().any(|listener| listener.purpose() == Purpose::Redis) {
+        context.redis.clone().spawn(context.app.clone(), running);
+    }
     for listener in listeners {
         running.spawn(listener.serve(context.clone()));
     }

@@ -1,0 +1,66 @@
+"""Several nodes as Sentinels: they name one master, and report the loss of a node."""
+
+import signal
+from collections.abc import Callable, Sequence
+
+import pytest
+
+from cluster import Node
+from resp import CLOSED, Client, connect_anonymously, repeat_until_answered
+from servers import HOST, MASTER_NAME, Servers, Storage, Tenure
+from waiting import wait_until
+
+
+def drain(node: Node) -> None:
+    node.send_signal(signal.SIGTERM)
+
+
+async def wait_for_agreement(servers: Servers, tenure: Tenure, nodes: Sequence[Node]) -> Node:
+    """The master, when all these nodes name it and list each other."""
+    by_port = {str(tenure.ports[node]): node for node in nodes}
+
+    async def find_master() -> Node | None:
+        masters = set()
+        for port in by_port:
+            others = await repeat_until_answered(servers, int(port), f"SENTINEL SENTINELS {MASTER_NAME}")
+            if {fields[fields.index("port") + 1] for fields in others} != by_port.keys() - {port}:
+                return None
+            address = await repeat_until_answered(servers, int(port), f"SENTINEL GET-MASTER-ADDR-BY-NAME {MASTER_NAME}")
+            masters.add(address[1])
+        return by_port.get(masters.pop()) if len(masters) == 1 else None
+
+    return await wait_until("the Sentinels agree", find_master)
+
+
+async def subscribe(servers: Servers, port: int) -> Client:
+    client = await connect_anonymously(servers, port)
+    assert await client.call("SUBSCRIBE +switch-master") == ["subscribe", "+switch-master", 1]
+    return client
+
+
+# A silent process could keep the file of SQLite locked.
+@pytest.mark.parametrize(("storage", "fault"), [("log", Node.silence), ("log", drain), ("sqlite", Node.kill)])
+async def test_subscribers_are_sent_to_another_node(
+    servers: Servers, storage: Storage, fault: Callable[[Node], None]
+) -> None:
+    tenure = await servers.three_nodes(storage=storage)
+    master = await wait_for_agreement(servers, tenure, tenure.cluster.nodes)
+    others = [node for node in tenure.ports if node is not master]
+    subscribers = [await subscribe(servers, tenure.ports[node]) for node in others]
+    fault(master)
+    texts = [f"{MASTER_NAME} {HOST} {tenure.ports[master]} {HOST} {tenure.ports[node]}" for node in others]
+    for subscriber in subscribers:
+        # On a busy machine, another node can seem to fail first, or a long election can close the connection.
+        while await subscriber.receive() not in [CLOSED, *(["message", "+switch-master", text] for text in texts)]:
+            pass
+    await wait_for_agreement(servers, tenure, others)
+
+
+async def test_node_that_is_cut_off_calls_no_clients_to_itself(servers: Servers) -> None:
+    tenure = await servers.three_nodes(is_relayed=True)
+    await wait_for_agreement(servers, tenure, tenure.cluster.nodes)
+    subscriber = await subscribe(servers, tenure.port)
+    tenure.node.cut_off()
+    assert await subscriber.receive() == CLOSED
+    tenure.node.recover()
+    await wait_for_agreement(servers, tenure, tenure.cluster.nodes)
