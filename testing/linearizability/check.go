@@ -13,9 +13,9 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// partitions splits a history by locks and rows.
+// partitions splits a history by locks, rows and Redis keys.
 func partitions(calls []call) []partition {
-	locks, rows := map[string][]call{}, map[string][]call{}
+	locks, rows, redisKeys := map[string][]call{}, map[string][]call{}, map[string][]call{}
 	var sessions []call
 	var last int64
 	for _, c := range calls {
@@ -25,6 +25,8 @@ func partitions(calls []call) []partition {
 			locks[o.Lock] = append(locks[o.Lock], c)
 		case o.Key != "":
 			rows[o.Key] = append(rows[o.Key], c)
+		case o.RedisKey != "":
+			redisKeys[o.RedisKey] = append(redisKeys[o.RedisKey], c)
 		case o.Session != "":
 			sessions = append(sessions, c)
 		}
@@ -35,6 +37,9 @@ func partitions(calls []call) []partition {
 	}
 	for _, key := range slices.Sorted(maps.Keys(rows)) {
 		result = append(result, rowPartition("row-"+key, rows[key], last))
+	}
+	for _, key := range slices.Sorted(maps.Keys(redisKeys)) {
+		result = append(result, redisKeyPartition("redis-"+key, redisKeys[key], last))
 	}
 	return slices.DeleteFunc(result, func(p partition) bool { return len(p.operations) == 0 })
 }

@@ -25,6 +25,7 @@ var (
 	cancel     = variant{"Cancel", fields{Lock: "x", Request: "a"}}
 	keepAlive  = variant{"KeepAlive", fields{Session: "s"}}
 	endSession = variant{"EndSession", fields{Session: "s"}}
+	get        = variant{"Get", fields{RedisKey: "k"}}
 	read       = variant{"Read", fields{Key: "k"}}
 
 	a, b, c   = acquire("a", 1, 1), acquire("b", 1, 1), acquire("c", 1, 1)
@@ -34,6 +35,7 @@ var (
 	// The grant is valid until 100.
 	aHolds    = at(0, a, granted(5))
 	aHoldsTwo = at(0, acquire("a", 2, 3), granted(5))
+	aSets     = at(0, swap("", "a"), done)
 	aCreates  = at(0, put("a", absent), written(5))
 )
 
@@ -44,6 +46,15 @@ var cases = []struct {
 	correct, falsified call
 }{
 	{"second holder", []call{aHolds}, at(20, b, held), at(20, b, granted(6))},
+	{"second holder of a Redis key", []call{aSets}, at(20, swap("", "b"), held), at(20, swap("", "b"), done)},
+	{"refusal of a missing Redis key", nil, at(20, swap("", "b"), unavailable), at(20, swap("", "b"), held)},
+	{"stale Redis key", []call{aSets, at(20, swap("a", "b"), done)}, at(40, get, value("b")), at(40, get, value("a"))},
+	{"rejected deletion", []call{aSets, at(90, get, value(""))}, at(20, swap(anyValue, ""), unknown), at(20, swap(anyValue, ""), unavailable)},
+	{
+		"abandoned release of a later grant",
+		[]call{aSets, at(20, swap("a", ""), unknown), at(40, swap("a", ""), done), at(60, swap("", "a"), done)},
+		at(80, get, value("a")), at(80, get, value("")),
+	},
 	{"early expiry", []call{aHolds}, at(95, b, granted(6)), at(85, b, granted(6))},
 	{"early loss", []call{aHolds}, at(95, renew, lost), at(50, renew, lost)},
 	{"forgotten grant", []call{aHolds}, at(50, release, done), at(50, release, lost)},
@@ -165,6 +176,14 @@ func acquire(request string, weight, permits int) variant {
 
 func put(request string, expects int64) variant {
 	return variant{"Write", fields{Key: "k", Request: request, Expects: expects, Value: rowValue{By: request}}}
+}
+
+func swap(from, to string) variant {
+	return variant{"Swap", fields{RedisKey: "k", From: from, To: to}}
+}
+
+func value(text string) variant {
+	return variant{"Found", fields{Text: text}}
 }
 
 func found(revision int64, by string) variant {

@@ -13,7 +13,8 @@ import (
 // never is the time of something that has not happened. All times are microseconds on the clients' common clock.
 const never int64 = math.MaxInt64
 
-// A call is one attempt of a client, as testing/torture/src/history.rs defines it.
+// A call is one attempt of a client, as testing/torture/src/history.rs defines it. Those of Redis clients are in
+// redis_key.go.
 type call struct {
 	Client, Node      int
 	Sent, Ended       int64
@@ -34,6 +35,7 @@ type variant struct {
 
 type fields struct {
 	Lock, Key, Request, Session, Code string
+	RedisKey, From, To, Text          string
 	Permits, Weight                   int
 	Wait, Promised                    int64
 	Token, Expects, Revision          int64
@@ -56,7 +58,7 @@ type history struct {
 var (
 	operationKinds = []string{
 		"Acquire", "Renew", "Release", "Cancel", "Inspect", "OpenSession", "KeepAlive", "EndSession",
-		"Write", "Read", "AllocateIds", "ReadChanges",
+		"Write", "Read", "AllocateIds", "ReadChanges", "Get", "Swap",
 	}
 	answerKinds = []string{
 		"Granted", "Waiting", "Prolonged", "Opened", "Done", "Holders", "Written", "Found", "Allocated", "Changes",

@@ -1,4 +1,4 @@
-// Linearizability checks a history of locks, semaphores and rows with Porcupine. See docs/design/testing.md.
+// Linearizability checks a history of locks, semaphores, rows and Redis keys with Porcupine. See docs/design/testing.md.
 //
 // It prints a line for each lock or row that is not linearizable, and saves a picture of it next to the history. The exit
 // status is then 1. It is 2 if the history cannot be read, or was not decided in time.
