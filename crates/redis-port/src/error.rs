@@ -58,6 +58,20 @@ impl Error {
         Error::usual("syntax error")
     }
 
+    pub(crate) fn wrong_type() -> Self {
+        Error::Usual("WRONGTYPE Operation against a key holding the wrong kind of value".to_owned())
+    }
+
+    pub(crate) fn reserved_key(key: &[u8]) -> Self {
+        Error::unsupported(format_args!("the key '{}' is reserved for a lock library", shown(key)))
+    }
+
+    pub(crate) fn shared_lock() -> Self {
+        Error::unsupported(
+            "a hash or sorted set names one exclusive holder; shared locks and semaphores need a native client",
+        )
+    }
+
     /// Clients look for the first words to choose a fallback.
     pub(crate) fn unsupported_option(option: &[u8]) -> Self {
         let text = format!(

@@ -1,13 +1,28 @@
-//! Keys as the names of locks, their values, and what a Redis client sees of a lock.
+//! Keys as the names of locks, and what a Redis client sees of a lock.
 
-use std::sync::Arc;
+#[cfg(test)]
+mod tests;
+mod value;
+
+use std::borrow::Cow;
 use std::time::Duration;
 
-use tenure_core::{FirstHolder, Holder, KeyName, LockName, Occupancy, RedisKey, Time, Token};
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
+use sha2::{Digest, Sha256};
+use tenure_core::{FirstHolder, Holder, KeyName, LockName, Occupancy, Time, Token, limits};
 pub(crate) use tenure_service::marks::NO_TTL;
-use tenure_service::marks::{REDIS_VALUE_BYTES_MAX, is_redis_value};
 
-use crate::error::{Error, shown};
+use crate::error::Error;
+pub(crate) use value::{Field, Latch, Member, Value, checked};
+
+/// The longest TTL that a client can ask for.
+pub(crate) const TTL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+
+// These make the names of keys that are not valid names. Nodes that made different ones would allow two holders.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+const ESCAPED_SUFFIX: &str = "~escaped";
+const HASH_SEPARATOR: &str = "~sha256:";
+const BYTES_BEFORE_HASH: usize = 400;
 
 /// The number that `SELECT` has chosen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,50 +34,83 @@ impl Database {
         number.map(Database).ok_or_else(|| Error::usual("DB index is out of range"))
     }
 
-    pub(crate) fn lock_name(self, key: &[u8]) -> Result<LockName, Error> {
-        let invalid = |why: &dyn std::fmt::Display| {
-            Error::limit(format_args!("the key '{}' is the name of a lock, and {why}", shown(key)))
-        };
-        let text = str::from_utf8(key).map_err(|_| invalid(&"must be UTF-8"))?;
-        let name = match self.0 {
-            0 => LockName::new(text),
-            number => LockName::new(format!("db{number}/{text}")),
-        };
-        name.and_then(|name| name.check_new().map(|()| name)).map_err(|why| invalid(&why))
+    /// The database and the rest of a name.
+    pub(crate) fn split(name: &[u8]) -> (Self, &[u8]) {
+        match name {
+            [b'd', b'b', digit @ b'1'..=b'9', b'/', key @ ..] => (Database(digit - b'0'), key),
+            [b'd', b'b', b'1', digit @ b'0'..=b'5', b'/', key @ ..] => {
+                (Database(10 + digit - b'0'), key)
+            }
+            _ => (Database(0), name),
+        }
     }
 
-    /// The key of a name that [`Self::lock_name`] has made.
-    pub(crate) fn key(self, name: &LockName) -> &[u8] {
-        let name = name.as_str();
-        name.split_once('/').filter(|_| self.0 > 0).map_or(name, |(_, key)| key).as_bytes()
+    /// An escaped name begins like its key, so that the prefixes of API keys apply.
+    pub(crate) fn lock_name(self, key: &[u8]) -> LockName {
+        let plain =
+            str::from_utf8(key).ok().and_then(|text| LockName::new(self.prefixed(text)).ok());
+        plain.filter(|name| name.check_new().is_ok()).unwrap_or_else(|| self.escaped_name(key))
+    }
+
+    /// A key that has this name, unless it is in another database. A hashed key is not stored, so its name stands for it.
+    pub(crate) fn key(self, name: &LockName) -> Option<Vec<u8>> {
+        let (database, rest) = Database::split(name.as_str().as_bytes());
+        let escaped = str::from_utf8(rest).ok()?.strip_suffix(ESCAPED_SUFFIX);
+        let decoded = escaped.map(|text| percent_decode_str(text).collect::<Vec<_>>());
+        let original = decoded.filter(|key| self.lock_name(key) == *name);
+        (database == self).then(|| original.unwrap_or_else(|| rest.to_vec()))
+    }
+
+    /// How the names of all keys begin that begin like this.
+    pub(crate) fn name_prefix(self, beginning: &[u8]) -> String {
+        let unescaped =
+            beginning.iter().take_while(|byte| matches!(byte, b' '..=b'~') && **byte != b'%');
+        let text: String =
+            unescaped.take(BYTES_BEFORE_HASH).map(|byte| char::from(*byte)).collect();
+        self.prefixed(&text).into_owned()
+    }
+
+    fn prefixed(self, text: &str) -> Cow<'_, str> {
+        match self.0 {
+            0 => text.into(),
+            number => format!("db{number}/{text}").into(),
+        }
+    }
+
+    fn escaped_name(self, key: &[u8]) -> LockName {
+        let escaped =
+            percent_encode(&key[..key.len().min(limits::NAME_BYTES_MAX)], ESCAPED).to_string();
+        LockName::new(self.prefixed(&escaped) + ESCAPED_SUFFIX).unwrap_or_else(|_| {
+            let hash: String =
+                Sha256::digest(key).iter().map(|byte| format!("{byte:02x}")).collect();
+            let beginning = self.prefixed(&escaped[..BYTES_BEFORE_HASH]);
+            LockName::new(format!("{beginning}{HASH_SEPARATOR}{hash}"))
+                .expect("it is short and printable")
+        })
     }
 }
 
-/// The value of a key, short enough to be stored.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Value(Arc<[u8]>);
+/// A key that a lock library uses besides its locks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Auxiliary {
+    /// Redisson lists its channel among the keys of a script.
+    Channel,
+    /// The key of a [`Latch`].
+    Latch,
+    /// Symfony sets it for a millisecond, to find out whether a script can write after `TIME`.
+    TimeProbe,
+}
 
-impl Value {
-    pub(crate) fn new(bytes: &[u8]) -> Result<Self, Error> {
-        if !is_redis_value(bytes) {
-            return Err(Error::limit(format_args!(
-                "a value names a lock's holder, in at most {REDIS_VALUE_BYTES_MAX} bytes"
-            )));
+impl Auxiliary {
+    pub(crate) fn of(key: &[u8]) -> Option<Self> {
+        if key.starts_with(b"redisson_lock__channel:") {
+            Some(Auxiliary::Channel)
+        } else if key.starts_with(b"redisson_unlock_latch:") {
+            Some(Auxiliary::Latch)
+        } else {
+            // A client can add a prefix to all keys.
+            key.ends_with(b"symfony_check_support_time").then_some(Auxiliary::TimeProbe)
         }
-        Ok(Value(bytes.into()))
-    }
-
-    pub(crate) fn bytes(&self) -> &[u8] {
-        &self.0
-    }
-
-    pub(crate) fn into_bytes(self) -> Arc<[u8]> {
-        self.0
-    }
-
-    /// The value of a lock that no Redis client holds.
-    fn of_native(token: Token) -> Self {
-        Value::new(format!("tenure:{token}").as_bytes()).expect("it is short")
     }
 }
 
@@ -74,13 +122,16 @@ pub(crate) struct Entry {
     pub(crate) expires_in: Option<Duration>,
     /// The token, if the holder is a Redis client.
     pub(crate) token: Option<Token>,
-    /// The grant, if the caller may change it.
-    pub(crate) own: Option<OwnGrant>,
+    /// The grant, if the holder is a Redis client.
+    pub(crate) grant: Option<Grant>,
+    /// Whether the caller may change the grant: it was made with the same API key.
+    pub(crate) is_own: bool,
 }
 
-/// A grant that was made through this port, with the caller's API key.
+/// A grant that was made through this port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct OwnGrant {
+pub(crate) struct Grant {
+    /// It changes with the value.
     pub(crate) lease: [u8; 32],
     pub(crate) expires_at: Time,
     pub(crate) expires_in: Duration,
@@ -98,32 +149,46 @@ impl Entry {
 
     /// What the refusal of an acquire shows of a lock. It does not say who may change the key.
     pub(crate) fn of_refusal(holder: Option<&Holder>) -> Self {
-        let mut entry = Entry::of_native(holder.map(|it| it.token).unwrap_or_default(), NO_TTL);
-        if let Some(value) = holder.and_then(|holder| holder.redis_value.clone().map(Value)) {
-            (entry.value, entry.token) = (value, holder.map(|holder| holder.token));
+        let Some(holder) = holder else { return Entry::of_native(Token::default(), NO_TTL) };
+        let mut entry = Entry::of_native(holder.token, holder.expires_in);
+        let stored = holder.redis_value.clone();
+        if let Some(value) =
+            stored.and_then(|it| Value::decode(it, holder.redis_details.as_deref()))
+        {
+            (entry.value, entry.token) = (value, Some(holder.token));
+            entry.expires_in.take_if(|left| *left > TTL_MAX);
         }
         entry
     }
 
+    /// A made-up holder that no client takes for itself, for a trial run.
+    pub(crate) fn of_stranger() -> Self {
+        let grant = Grant { lease: [0; 32], expires_at: Time::from_micros(0), expires_in: TTL_MAX };
+        Entry { grant: Some(grant), is_own: true, ..Entry::of_native(Token::default(), TTL_MAX) }
+    }
+
+    /// Whether nothing was written between the two reads.
+    pub(crate) fn is_same(&self, other: &Entry) -> bool {
+        let version = |entry: &Entry| entry.grant.map(|grant| (grant.lease, grant.expires_at));
+        self.value == other.value && version(self) == version(other)
+    }
+
     fn of_holder(holder: FirstHolder, caller: &KeyName) -> Self {
         let FirstHolder { token, key, redis_key, hashed_lease, expires_at, expires_in } = holder;
-        match hashed_lease.zip(redis_key) {
-            Some((lease, RedisKey { value, has_no_ttl })) => Entry {
-                value: Value(value),
-                expires_in: (!has_no_ttl).then_some(expires_in),
+        let entry = hashed_lease.zip(redis_key).and_then(|(lease, stored)| {
+            Some(Entry {
+                value: Value::decode(stored.value, stored.details.as_deref())?,
+                expires_in: (!stored.has_no_ttl).then_some(expires_in),
                 token: Some(token),
-                own: (key == *caller).then_some(OwnGrant { lease, expires_at, expires_in }),
-            },
-            None => Entry::of_native(token, expires_in),
-        }
+                grant: Some(Grant { lease, expires_at, expires_in }),
+                is_own: key == *caller,
+            })
+        });
+        entry.unwrap_or_else(|| Entry::of_native(token, expires_in))
     }
 
     fn of_native(token: Token, expires_in: Duration) -> Self {
-        Entry {
-            value: Value::of_native(token),
-            expires_in: Some(expires_in),
-            token: None,
-            own: None,
-        }
+        let value = Value::Native(format!("tenure:{token}").as_bytes().into());
+        Entry { value, expires_in: Some(expires_in), token: None, grant: None, is_own: false }
     }
 }

@@ -4,25 +4,35 @@
 //!
 //! 1. `connection` reads commands (`request`), starts each one at once, and writes the replies in order. The server has
 //!    accepted the connection, and is its [`Client`].
-//! 2. `session` checks the API key, and answers what concerns only the connection or the node. A command on keys, or a
-//!    script, becomes a `Job`.
+//! 2. `session` checks the API key, and answers what concerns only the connection or the node. In `commands`, a command on
+//!    keys, a script or the queue of `MULTI` becomes a `Job`.
 //! 3. `job` reads the locks, and runs the command or the `script` on a private copy of them, a `transaction`.
-//! 4. The difference between the copy and what was read is at most one command of the service. That fails if a lock has
-//!    changed since, and then the job begins again. A grant's value never changes, so the condition of this one command
-//!    covers all that a script has seen.
+//! 4. The difference between the copy and what was read is one command of the service for each grant. That fails if the
+//!    grant has ended or has another value, and then the job begins again.
+//!
+//! Before each write, `origin` checks that the client has not given up the command. Beside the commands, `channels` wakes
+//! waiters and `sentinel` sends clients to a ready node; both talk to the other nodes through `peers`.
 
+mod channels;
+mod commands;
 mod connection;
 mod error;
 #[cfg(test)]
 #[path = "../../server/src/fuzz.rs"]
 mod fuzz;
+mod glob;
 mod job;
 mod keys;
 mod node;
+mod origin;
+mod peers;
 mod reply;
 mod request;
+mod scan;
 mod script;
+mod sentinel;
 mod session;
+mod subscriptions;
 mod transaction;
 mod verb;
 
@@ -34,11 +44,14 @@ use std::sync::atomic::AtomicI64;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tenure_service::{Identity, NotIdentified, Service};
+use tenure_service::{Identity, Messages, NotIdentified, Service};
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use channels::Channels;
 pub use error::{Reason, refusal_of_connection};
+pub use origin::CLIENT_TIMEOUT_MIN;
 use script::Scripts;
+use sentinel::SentinelState;
 
 /// Kinds of rejected commands that are logged. A client can invent any number of commands.
 const LOGGED_KINDS_MAX: usize = 64;
@@ -46,8 +59,12 @@ const LOGGED_KINDS_MAX: usize = 64;
 /// What all connections share.
 pub struct Port {
     service: Service,
-    sentinel: Option<Sentinel>,
+    /// Whether clients can reach the same locks at another server.
+    has_other_nodes: bool,
+    sentinel: Option<SentinelState>,
+    channels: Channels,
     scripts: Scripts,
+    cursors: scan::Cursors,
     connections_opened: AtomicI64,
     logged_kinds: Mutex<HashSet<(Reason, String)>>,
 }
@@ -72,14 +89,26 @@ pub trait Client: Send {
     /// The address that the client has connected to; `None` on a Unix socket.
     fn local_address(&self) -> Option<SocketAddr>;
 
-    /// Called after each read. `None` unless the server has stalled; then the future fails if the client has left.
-    fn check_presence(&self) -> Option<BoxFuture<'static, io::Result<()>>>;
+    /// Resolves when an API key is not valid any more.
+    fn revoked(&self, identity: Arc<Identity>) -> BoxFuture<'static, ()>;
 
     /// Called when the first command in progress begins, and when the last one has been answered.
     fn set_busy(&mut self, is_busy: bool);
 
     /// Counts a command that Redis would have executed.
     fn count_rejection(&self, reason: Reason);
+}
+
+/// Shows the end of a connection before all its commands have been read.
+pub trait Socket: Sync {
+    /// `None` unless the server has stalled; then the future fails if the client has left.
+    fn check_presence(&self) -> Option<BoxFuture<'static, io::Result<()>>>;
+
+    /// Whether a command that is read now may have waited for seconds, because the server has stalled.
+    fn is_after_long_stall(&self, now: tokio::time::Instant) -> bool;
+
+    /// Whether the client has closed its side.
+    fn has_ended(&self) -> bool;
 }
 
 /// A connection of any kind.
@@ -89,8 +118,36 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 impl Port {
     /// A port in front of this service.
     pub fn new(service: Service, sentinel: Option<Sentinel>) -> Self {
-        let (scripts, connections_opened, logged_kinds) = Default::default();
-        Port { service, sentinel, scripts, connections_opened, logged_kinds }
+        let (scripts, cursors, connections_opened, logged_kinds) = Default::default();
+        let has_other_nodes = service.backend().status().is_shared();
+        let channels = Channels::new(service.clone(), has_other_nodes);
+        let sentinel = sentinel.map(SentinelState::new);
+        Port {
+            service,
+            has_other_nodes,
+            sentinel,
+            channels,
+            scripts,
+            cursors,
+            connections_opened,
+            logged_kinds,
+        }
+    }
+
+    /// Must run for as long as the port. `draining` resolves when the server begins to stop.
+    pub fn run<'a>(
+        &'a self,
+        messages: &'a Messages,
+        draining: BoxFuture<'a, ()>,
+    ) -> BoxFuture<'a, ()> {
+        let sentinel = async {
+            if let Some(sentinel) = self.sentinel.as_ref().filter(|_| self.has_other_nodes) {
+                sentinel.run(self, messages, draining).await;
+            }
+        };
+        Box::pin(async {
+            tokio::join!(self.channels.run(messages), sentinel);
+        })
     }
 
     /// Logs the first rejection of each kind, because cache layers hide errors.

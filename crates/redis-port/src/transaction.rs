@@ -1,23 +1,37 @@
-//! A private copy of some keys, on which commands run, and the one change of locks that results. All of it is pure.
+//! A private copy of some keys, on which commands run, and the changes of locks that result. All of it is pure.
 
+mod auxiliary;
+mod changes;
 mod commands;
+mod expiry;
+mod hashes;
+mod sorted_sets;
+mod strings;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use std::time::Duration;
 
-use tenure_core::{LockName, Time};
-use tenure_service::NamedGrant;
+use bytes::Bytes;
+use tenure_core::LockName;
 
-use crate::error::{Error, shown};
-use crate::keys::{Database, Entry, NO_TTL, OwnGrant, Value};
+use crate::error::{Error, Reason, shown};
+use crate::keys::{Database, Entry, NO_TTL, Value};
+use crate::reply::Reply;
+pub(crate) use changes::{Action, Change};
 
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
     database: Database,
+    /// Since 1970, by the clock of this node.
+    now: Duration,
     keys: Vec<Key>,
-    /// Whether the stored TTL of a key was read.
-    has_read_ttl: bool,
+    /// Channels and their messages.
+    messages: Vec<(Bytes, Bytes)>,
+    /// How many writes and messages there were.
+    effects: usize,
+    /// The key that has ended the run because it is not in the copy.
+    absent_key: Option<(Database, Bytes)>,
 }
 
 #[derive(Debug)]
@@ -25,103 +39,124 @@ struct Key {
     name: LockName,
     stored: Option<Entry>,
     write: Option<Write>,
+    /// Whether anything was read, if only whether it exists.
     was_read: bool,
+    was_value_read: bool,
+    was_stored_ttl_read: bool,
+    is_watched: bool,
 }
 
 /// The new state of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Write {
     Deleted,
-    Set { value: Value, ttl: Duration },
-}
-
-/// What the service must do.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Change {
-    Acquire {
-        names: Vec<LockName>,
+    /// Without `ttl`, the stored deadline stays.
+    Set {
         value: Value,
-        ttl: Duration,
+        ttl: Option<Duration>,
     },
-    Renew {
-        grant: NamedGrant,
-        ttl: Duration,
-    },
-    Shorten {
-        grant: NamedGrant,
-        ttl: Duration,
-        if_expires_at: Time,
-    },
-    /// An extension that was computed from the remaining time.
-    RenewIf {
-        grant: NamedGrant,
-        ttl: Duration,
-        if_expires_at: Time,
-    },
-    Release(NamedGrant),
 }
 
 impl Transaction {
     /// A copy of the keys with these names, which are distinct.
-    pub(crate) fn new(database: Database, names: &[LockName], stored: Vec<Option<Entry>>) -> Self {
+    pub(crate) fn new(
+        database: Database,
+        now: Duration,
+        names: &[LockName],
+        stored: impl IntoIterator<Item = Option<Entry>>,
+    ) -> Self {
         let key = |(name, stored): (&LockName, _)| Key {
             name: name.clone(),
             stored,
             write: None,
             was_read: false,
+            was_value_read: false,
+            was_stored_ttl_read: false,
+            is_watched: false,
         };
         let keys = names.iter().zip(stored).map(key).collect();
-        Transaction { database, keys, has_read_ttl: false }
+        Transaction { database, now, keys, ..Transaction::default() }
     }
 
-    pub(crate) fn database(&self) -> Database {
-        self.database
+    /// Runs a script, whose `SELECT` ends with it.
+    pub(crate) fn run_script(
+        &mut self,
+        script: impl FnOnce(&mut Self) -> Result<Reply, Error>,
+    ) -> Result<Reply, Error> {
+        let (database, effects) = (self.database, self.effects);
+        let result = script(self);
+        self.database = database;
+        match result {
+            // Redis keeps these writes.
+            Err(Error::Usual(text)) if self.effects > effects => Err(Error::Rejected(
+                Reason::Script,
+                format!("{text} (Tenure has discarded the writes of this script)"),
+            )),
+            result => result,
+        }
+    }
+
+    /// Whether a key of the copy is as `WATCH` has seen it.
+    pub(crate) fn check_watched(&mut self, name: &LockName, seen: Option<&Entry>) -> bool {
+        let key = self
+            .keys
+            .iter_mut()
+            .find(|key| key.name == *name)
+            .expect("watched keys are in the copy");
+        (key.was_read, key.was_value_read, key.is_watched) = (true, true, true);
+        match (&key.stored, seen) {
+            (Some(stored), Some(seen)) => stored.is_same(seen),
+            (stored, seen) => stored.is_none() && seen.is_none(),
+        }
+    }
+
+    /// The keys as they were before the run.
+    pub(crate) fn stored(&self) -> impl Iterator<Item = (&LockName, &Option<Entry>)> {
+        self.keys.iter().map(|key| (&key.name, &key.stored))
+    }
+
+    pub(crate) fn messages(&self) -> &[(Bytes, Bytes)] {
+        &self.messages
+    }
+
+    pub(crate) fn absent_key(&self) -> Option<&(Database, Bytes)> {
+        self.absent_key.as_ref()
     }
 
     pub(crate) fn has_read_ttl(&self) -> bool {
-        self.has_read_ttl
+        self.keys.iter().any(|key| key.was_stored_ttl_read)
     }
 
-    /// The difference from what was read. It is an error if one command cannot make it, or cannot check all that was read.
-    pub(crate) fn into_change(self) -> Result<Option<Change>, Error> {
-        let Some(first) = self.keys.iter().find(|key| key.is_changed()) else { return Ok(None) };
-        let mut names = Vec::new();
-        for key in self.keys.iter().filter(|key| key.was_read || key.is_changed()) {
-            if !key.is_changed() {
-                return Err(Error::unsupported(
-                    "a script that writes must write each key that it reads",
-                ));
-            }
-            if (key.lease(), &key.write) != (first.lease(), &first.write) {
-                return Err(Error::unsupported(ONE_CHANGE));
-            }
-            names.push(key.name.clone());
-        }
-        Ok(Some(match (first.own(), first.write.clone()) {
-            (None, Some(Write::Set { value, ttl })) => Change::Acquire { names, value, ttl },
-            (Some(own), Some(Write::Set { ttl, .. })) => self.new_ttl(names, own, ttl),
-            (Some(_), _) if self.has_read_ttl => {
-                return Err(Error::unsupported(
-                    "a script that reads a TTL cannot release; compare the value instead",
-                ));
-            }
-            (Some(OwnGrant { lease, .. }), _) => Change::Release(NamedGrant { names, lease }),
-            (None, _) => unreachable!("only a key of the caller can be deleted"),
-        }))
+    pub(crate) fn has_watched_keys(&self) -> bool {
+        self.keys.iter().any(|key| key.is_watched)
     }
 
-    fn new_ttl(&self, names: Vec<LockName>, own: OwnGrant, ttl: Duration) -> Change {
-        let (grant, if_expires_at) = (NamedGrant { names, lease: own.lease }, own.expires_at);
-        match (ttl < own.expires_in, self.has_read_ttl) {
-            (true, _) => Change::Shorten { grant, ttl, if_expires_at },
-            (false, true) => Change::RenewIf { grant, ttl, if_expires_at },
-            (false, false) => Change::Renew { grant, ttl },
-        }
+    pub(crate) fn has_read_changed_values(&self) -> bool {
+        self.keys.iter().all(|key| key.was_value_read || !key.is_changed())
+    }
+
+    /// The locks whose values were read.
+    pub(crate) fn read_values(&self) -> impl Iterator<Item = &LockName> {
+        self.keys.iter().filter(|key| key.was_value_read).map(|key| &key.name)
+    }
+
+    /// The locks that were read and are not changed. No command checks them.
+    pub(crate) fn only_read(&self) -> impl Iterator<Item = &LockName> {
+        self.keys.iter().filter(|key| key.was_read && !key.is_changed()).map(|key| &key.name)
     }
 
     fn key(&mut self, key: &[u8]) -> Result<&mut Key, Error> {
-        let found = self.keys.iter_mut().find(|known| self.database.key(&known.name) == key);
-        found.ok_or_else(|| Error::script(format_args!("the key '{}' is not in KEYS", shown(key))))
+        let find =
+            |name: &[u8]| self.keys.iter().position(|known| known.name.as_str().as_bytes() == name);
+        // Most keys are their own names, and need no allocation.
+        let plain = if self.database == Database::default() { find(key) } else { None };
+        let Some(position) =
+            plain.or_else(|| find(self.database.lock_name(key).as_str().as_bytes()))
+        else {
+            self.absent_key = Some((self.database, Bytes::copy_from_slice(key)));
+            return Err(Error::script(format_args!("the key '{}' is not in KEYS", shown(key))));
+        };
+        Ok(&mut self.keys[position])
     }
 
     fn read(&mut self, key: &[u8]) -> Result<&mut Key, Error> {
@@ -129,10 +164,59 @@ impl Transaction {
         key.was_read = true;
         Ok(key)
     }
-}
 
-const ONE_CHANGE: &str = "a command or script can acquire keys with one value and one TTL, or extend or release keys that were \
-                          acquired together; use one command for each lock";
+    fn exists(&mut self, key: &[u8]) -> Result<bool, Error> {
+        Ok(self.read(key)?.value().is_some())
+    }
+
+    fn value(&mut self, key: &[u8]) -> Result<Option<&Value>, Error> {
+        let key = self.read(key)?;
+        key.was_value_read = true;
+        Ok(key.value())
+    }
+
+    /// A write without a condition or an earlier read is that of a cache.
+    fn require_read(&mut self, key: &[u8]) -> Result<(), Error> {
+        match self.key(key)?.was_read {
+            true => Ok(()),
+            false => {
+                Err(Error::unsupported("acquire a key with SET NX, and keep other data in Redis"))
+            }
+        }
+    }
+
+    /// Writes a value, and keeps the TTL.
+    fn replace(&mut self, key: &[u8], value: Value) -> Result<(), Error> {
+        let known = self.read(key)?;
+        let ttl = match &known.write {
+            Some(Write::Set { ttl, .. }) => *ttl,
+            _ => known.value().is_none().then_some(NO_TTL),
+        };
+        self.write(key, Write::Set { value, ttl })
+    }
+
+    /// Whether the key has existed.
+    fn delete(&mut self, key: &[u8]) -> Result<bool, Error> {
+        let exists = self.exists(key)?;
+        if exists {
+            self.write(key, Write::Deleted)?;
+        }
+        Ok(exists)
+    }
+
+    fn write(&mut self, key: &[u8], write: Write) -> Result<(), Error> {
+        self.effects += 1;
+        let key = self.read(key)?;
+        if key.stored.as_ref().is_some_and(|entry| !entry.is_own) {
+            return Err(Error::forbidden(format_args!(
+                "'{}' is held with another API key or by a native client; `tenure why` shows the holder",
+                key.name
+            )));
+        }
+        key.write = Some(write);
+        Ok(())
+    }
+}
 
 impl Key {
     /// `None`: the key is missing.
@@ -144,44 +228,23 @@ impl Key {
         }
     }
 
-    fn has_value(&self, bytes: &[u8]) -> bool {
-        self.value().is_some_and(|value| *value.bytes() == *bytes)
-    }
-
     /// `None`: the key is missing, or has no TTL.
-    fn expires_in(&self) -> Option<Duration> {
+    fn read_ttl(&mut self) -> Option<Duration> {
         match &self.write {
-            Some(Write::Set { ttl, .. }) if *ttl != NO_TTL => Some(*ttl),
-            Some(_) => None,
-            None => self.stored.as_ref()?.expires_in,
+            Some(Write::Deleted) => None,
+            Some(Write::Set { ttl: Some(ttl), .. }) => Some(*ttl).filter(|ttl| *ttl != NO_TTL),
+            _ => {
+                self.was_stored_ttl_read = self.stored.is_some();
+                self.stored.as_ref()?.expires_in
+            }
         }
     }
 
-    fn own(&self) -> Option<OwnGrant> {
-        self.stored.as_ref()?.own
-    }
-
-    fn lease(&self) -> Option<[u8; 32]> {
-        self.own().map(|own| own.lease)
-    }
-
     fn is_changed(&self) -> bool {
-        matches!((&self.stored, &self.write), (Some(_), Some(_)) | (None, Some(Write::Set { .. })))
-    }
-
-    fn write(&mut self, write: Write) -> Result<(), Error> {
-        match (&self.stored, &write) {
-            (Some(Entry { own: None, .. }), _) => Err(Error::forbidden(format_args!(
-                "'{}' is held with another API key or by a native client; `tenure why` shows the holder",
-                self.name
-            ))),
-            (Some(stored), Write::Set { value, .. }) if *value != stored.value => {
-                Err(Error::unsupported("the value of a key names its holder, and cannot change"))
-            }
-            _ => {
-                self.write = Some(write);
-                Ok(())
-            }
+        match (&self.stored, &self.write) {
+            (_, None) | (None, Some(Write::Deleted)) => false,
+            (Some(stored), Some(Write::Set { value, ttl: None })) => stored.value != *value,
+            _ => true,
         }
     }
 }

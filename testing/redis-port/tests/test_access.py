@@ -73,6 +73,34 @@ async def test_key_reaches_only_its_prefixes(servers: Servers, tenure: Tenure, c
     assert await limited.pipeline("SELECT 2", "SETNX k ann") == [OK, 1]
 
 
+@pytest.mark.parametrize("storage", ["log"])
+async def test_prefixes_apply_to_scans_scripts_and_transactions(
+    servers: Servers, tenure: Tenure, client: Client
+) -> None:
+    limited = await connect_with_new_key(servers, tenure, prefixes=["ci/"])
+    assert await client.call("SETNX k ann") == 1
+    assert await limited.pipeline(("SETNX", b"ci/\xff", "ann"), "KEYS *", "SCAN 0") == [
+        1,
+        ["ci/\xff"],
+        ["0", ["ci/\xff"]],
+    ]
+    assert await limited.run("redis.pcall('select', 1) redis.pcall('get', KEYS[1])", "ci/k") == FORBIDDEN
+    assert (await limited.pipeline("MULTI", "GET k", "EXEC"))[-1] == FORBIDDEN
+    watched, *_, executed = await limited.pipeline("WATCH k", "MULTI", "SETNX ci/k ann", "EXEC")
+    assert [watched, executed, await limited.call("EXISTS ci/k")] == [FORBIDDEN, AnyError("EXECABORT", "Tenure"), 0]
+
+
+@pytest.mark.parametrize("storage", ["log"])
+async def test_transaction_needs_the_role_and_the_rate_for_each_command(
+    servers: Servers, tenure: Tenure, client: Client
+) -> None:
+    limited = await connect_with_new_key(servers, tenure, requests_per_second=3)
+    created = await tenure.cluster.call("POST", "/v1/keys", {"name": "reader", "roles": ["read"]})
+    for sender in [limited, await connect(servers, tenure.port, created["key"])]:
+        await sender.pipeline("MULTI", *["SETNX k ann"] * 500, "EXEC")
+        assert await client.call("EXISTS k") == 0
+
+
 async def test_lock_of_another_api_key_can_only_be_read(servers: Servers, tenure: Tenure, client: Client) -> None:
     other = await connect_with_new_key(servers, tenure, roles=["operator"])
     assert await client.call("SETNX k ann") == 1

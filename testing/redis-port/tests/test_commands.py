@@ -47,24 +47,38 @@ async def test_msetnx_acquires_all_keys_or_none(client: Client) -> None:
     assert await client.call("MSETNX a ann a ann") == 1
 
 
-async def test_conditional_set_changes_the_ttl_only_for_the_holder(client: Client) -> None:
+async def test_conditional_set_changes_value_and_ttl_and_keeps_the_token(client: Client) -> None:
     assert await client.pipeline("SET k ann XX EX 60", "SET k ann IFEQ ann EX 60", "EXISTS k") == [None, None, 0]
     assert await client.call("SET k ann NX EX 3600") == OK
     token = await client.call("TENURE.TOKEN k ann")
-    assert await client.pipeline("SET k bob XX EX 36000", "SET k bob IFEQ bob EX 36000") == [None, None]
+    assert await client.pipeline("SET k bob IFNE ann EX 36000", "SET k bob IFEQ bob EX 36000") == [None, None]
     assert await hours_left(client, "k") == 1
     assert await client.call("SET k ann XX EX 10800") == OK
     assert await hours_left(client, "k") == 3
     assert await client.call("SET k ann IFEQ ann PX 7200000") == OK
     assert await hours_left(client, "k") == 2
-    assert await client.call("SET k bob IFEQ ann EX 60") == REJECTED
+    for command, hours in [
+        ("SET k bob XX EX 36000", 10),
+        ("SET k cid IFEQ bob KEEPTTL", 10),
+        ("SET k dan XX EX 3600", 1),
+    ]:
+        assert await client.pipeline(command, "GET k", "DELIFEQ k ann") == [OK, command.split()[2], 0]
+        assert await hours_left(client, "k") == hours
     assert await client.pipeline("SET k ann XX", "TTL k", "TENURE.TOKEN k ann") == [OK, -1, token]
 
 
 async def test_use_as_a_cache_is_rejected(client: Client) -> None:
-    for command in ["SET k v", "SET k v EX 60", "SETEX k 60 v", "PSETEX k 60000 v", "MSET k v l v"]:
+    for command in [
+        "SET k v",
+        "SET k v EX 60",
+        "SETEX k 60 v",
+        "PSETEX k 60000 v",
+        "MSET k v l v",
+        "HSET k f v",
+        "HINCRBY k f 1",
+    ]:
         assert await client.call(command) == REJECTED
-    for command in ["INCR k", "HSET k f v", "LPUSH k v", "ZADD k 1 v", "PUBLISH k v", "KEYS *", "FLUSHALL", "WATCH k"]:
+    for command in ["INCR k", "LPUSH k v", "ZADD k 1 v", "FLUSHALL"]:
         reply = await client.call(command)
         assert reply == REJECTED
         assert reply.text.startswith("ERR unknown command")
@@ -78,8 +92,6 @@ async def test_expire_extends_shortens_and_releases(client: Client) -> None:
         assert await client.call(command) == 1
         assert await hours_left(client, "k") == hours
     assert await client.call("TENURE.TOKEN k ann") == token
-    for option in ["NX", "XX", "GT", "LT"]:
-        assert await client.call("EXPIRE k 60", option) == AnyError("ERR")
     for command in ["EXPIRE k 0", "PEXPIRE k -1"]:
         assert await client.pipeline(command, "SETNX k ann") == [1, 1]
 
@@ -91,7 +103,7 @@ async def test_shortened_lock_expires_at_its_new_time(client: Client) -> None:
     assert await client.call("SET job ann XX PX 500") == OK
     await wait_until("the next run gets the lock", lambda: client.call("SET job bob NX PX 3600000"))
     assert time.monotonic() - sent_at >= 0.49
-    assert await client.pipeline("SET job ann XX PX 500", "GET job") == [None, "bob"]
+    assert await client.pipeline("SET job ann IFEQ ann PX 500", "GET job") == [None, "bob"]
 
 
 async def test_expired_lock_cannot_be_extended_or_released(client: Client) -> None:
@@ -200,13 +212,64 @@ async def test_values_are_any_bytes_up_to_the_limit(client: Client) -> None:
         assert await client.pipeline(("SETNX k", value), "EXISTS k") == [REJECTED, 0]
 
 
-async def test_keys_must_be_lock_names(client: Client) -> None:
-    for key in ["k" * 512, "größe: {a}/b c"]:
-        assert await client.pipeline(("SETNX", key, "ann"), ("GET", key)) == [1, "ann"]
-    for invalid in [b"", b".", b"..", b"a\r\nb", b"\xff", b"k" * 513]:
-        assert await client.pipeline(("SETNX", invalid, "ann"), ("GET", invalid), ("DEL", invalid)) == [REJECTED] * 3
-    assert await client.call("SELECT 1") == OK
-    assert await client.pipeline(("SETNX", "k" * 508, "ann"), ("SETNX", "k" * 509, "ann")) == [1, REJECTED]
+async def test_keys_are_any_bytes(client: Client, tenure: Tenure) -> None:
+    keys = [b"k" * 512, "größe: {a}/b c".encode(), b"", b".", b"a\r\nb", b"\xff", b"%FF", b"k" * 513, b"k" * 514]
+    for database in [0, 1]:
+        assert await client.call("SELECT", database) == OK
+        for number, key in enumerate(keys):
+            assert await client.pipeline(("SETNX", key, number), ("GET", key)) == [1, str(number)]
+    assert await tenure.cluster.tokens(".~escaped")
+    assert await client.call("DEL", *(key.encode("latin-1") for key in await client.call("KEYS *"))) == len(keys)
+
+
+@pytest.mark.parametrize("storage", ["log"])
+async def test_scan_goes_on_at_any_connection_while_keys_are_deleted(
+    servers: Servers, tenure: Tenure, client: Client
+) -> None:
+    keys = [f"k{number}" for number in range(2500)]
+    for first in range(0, len(keys), 250):
+        assert await client.run(lua.ACQUIRE, " ".join(keys[first : first + 250]), "ann", 600_000) == 250
+    cursor, found = await client.call("SCAN 0 MATCH k* COUNT 10")
+    assert cursor != "0"
+    while cursor != "0":
+        await client.call("DEL", found[-1])
+        cursor, part = await (await connect(servers, tenure.port)).call(f"SCAN {cursor} MATCH k*")
+        found += part
+    assert found == sorted(keys)
+    assert await client.call("SCAN 7") == REJECTED
+
+
+async def test_exec_runs_only_if_no_other_client_has_changed_the_key(
+    servers: Servers, tenure: Tenure, client: Client
+) -> None:
+    other = await connect(servers, tenure.port)
+    for commands in [
+        ["SET k bob XX", "SET k ann XX"],
+        ["DEL k", "SETNX k ann"],
+        ["EXPIRE k 900"],
+        ["EXPIRE k 9000"],
+        ["DEL k"],
+        [],
+    ]:
+        await client.pipeline("SET k ann NX EX 600", "WATCH k")
+        await other.pipeline(*commands, "SETNX unrelated bob", "PTTL k")
+        assert (await client.pipeline("MULTI", "DEL k", "EXEC"))[-1] == (None if commands else [1]), commands
+
+
+@pytest.mark.parametrize("storage", ["log"])
+async def test_rejected_transaction_changes_nothing(client: Client) -> None:
+    rests: list[list[Command]] = [
+        ["INCR n"],
+        ["SET l v"],
+        ["SETNX l bob"],
+        ["SELECT 1"],
+        ["GET k"] * 2048,
+        [evaluation("return 1")] * 17,
+    ]
+    for rest in rests:
+        *_, reply = await client.pipeline("MULTI", "SETNX k ann", *rest, "EXEC")
+        assert reply in (REJECTED, AnyError("EXECABORT", "Tenure"))
+        assert await client.call("EXISTS k l") == 0
 
 
 @pytest.mark.parametrize("storage", ["log"])
@@ -221,7 +284,7 @@ async def test_command_has_at_most_256_keys(client: Client) -> None:
 
 async def test_unknown_option_is_a_syntax_error(client: Client) -> None:
     """Spring looks for this text to choose other commands."""
-    for command in ["SET k v NX KEEPTTL", "SET k v NX GET", "SET k v NX EXAT 1", "SET k v IFNE v", "DELEX k IFNE v"]:
+    for command in ["SET k v IFDEQ 0", "DELEX k IFDNE 0"]:
         reply = await client.call(command)
         assert isinstance(reply, Error)
         assert reply.text.startswith("ERR syntax error")
@@ -229,13 +292,14 @@ async def test_unknown_option_is_a_syntax_error(client: Client) -> None:
 
 
 async def test_locks_survive_a_restart(servers: Servers, tenure: Tenure, client: Client) -> None:
-    commands = ["SET a ann NX EX 36000", "EXPIRE a 3600", "SETNX b bob", "SETNX c cid", "DEL c"]
-    assert await client.pipeline(*commands) == [OK, 1, 1, 1, 1]
+    commands = ["SET a ann NX EX 36000", "EXPIRE a 3600", "SETNX b bob", "SETNX c cid", "DEL c", "HSETNX h ann 2"]
+    assert await client.pipeline(*commands) == [OK, 1, 1, 1, 1, 1]
     token = await client.call("TENURE.TOKEN a ann")
     await tenure.cluster.restart(0)
     await wait_until("the node is ready", tenure.node.is_ready)
     client = await connect(servers, tenure.port)
     assert await client.pipeline("MGET a b c", "TTL b", "TENURE.TOKEN a ann") == [["ann", "bob", None], -1, token]
     assert await hours_left(client, "a") == 1
+    assert await client.call("HGETALL h") == ["ann", "2"]
     assert await client.pipeline("SETNX a bob", "EXPIRE a 7200", "DEL a", "SETNX a bob") == [0, 1, 1, 1]
     assert await client.call("TENURE.TOKEN a bob") > token

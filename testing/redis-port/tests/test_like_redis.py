@@ -1,10 +1,13 @@
-"""Random commands and scripts get the replies of redis-server.
+"""Random commands, scripts and transactions get the replies of redis-server, or an error that names Tenure.
 
-They stay within what `docs/redis-port.md` promises: only keys that are always acquired together get one TTL together,
-and scripts write at most one grant. Redis gets a script for commands that differ, or that its version lacks.
+Redis does not get what Tenure has rejected, so a comparison of all keys shows that it has changed nothing. The only
+other allowances are the differences that `docs/redis-port.md` lists. `SEED` and `STEPS` choose another run.
 """
 
+import itertools
+import os
 import random
+import time
 from typing import Any
 
 import pytest
@@ -13,12 +16,27 @@ import lua
 from resp import Client, Command, Error, connect, evaluation
 from servers import Servers
 
-BATCHES = 40
-# Seconds. TTLs are multiples of it, and remaining times are rounded to it, so that the speed does not matter.
-TTL_STEP = 3600
-KEYS, GROUP, VALUES = ["a", "b", "c"], "g h", ["ann", "bob", "0"]
+STEPS = int(os.environ.get("STEPS", "400"))
+# Seconds. TTLs are multiples of it, and times are rounded to it, so that the speed does not matter.
+TTL_STEP = 100_000
+BEGAN_AT = int(time.time())
+KEYS, VALUES = ["a", "b", "c\x01"], ["ann", "bob", "1"]
+# Only these are acquired together, and they get no TTL alone.
+GROUP = "g h"
+ALL_KEYS = [*KEYS, *GROUP.split()]
 
-IF_HOLDER = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return {} end return redis.call(unpack(ARGV, 2))"
+DUMP = """
+local found = {}
+for database = 0, 1 do
+  redis.call('select', database)
+  for _, key in ipairs(KEYS) do
+    local kind = redis.call('type', key).ok
+    local read = ({hash = {'hgetall', key}, zset = {'zrevrange', key, 0, 0, 'withscores'}})[kind] or {'get', key}
+    table.insert(found, {key, kind, redis.call(unpack(read)), redis.call('ttl', key)})
+  end
+end
+return found
+"""
 INVALID = [
     *["GET", "GET a b", "SET a", "SETNX a", "MSETNX a b c", "DEL", "EXISTS", "MGET", "TTL", "EXPIRE a", "ECHO"],
     *["SET a v NX PX 0", "SET a v NX EX -1", "SET a v NX EX x", "SET a v NX EX 1.5", "SET a v NX EX", "SET a v NX XX"],
@@ -34,89 +52,212 @@ EXPRESSIONS = [
     *["redis.call('get', KEYS[1])", "type(redis.call('get', KEYS[1]))", "redis.call('mget', unpack(KEYS))"],
     *["redis.call('EXISTS', KEYS[1], KEYS[2])", "redis.call('getrange', KEYS[1], 0, 1)", "{unpack(KEYS, 2)}"],
     *["redis.call('ttl', KEYS[1]) > 0", "redis.call('pttl', KEYS[2]) == -1", "type(redis.pcall('get').err)"],
+    *[
+        "10 / 2 .. ''",
+        "2^53 .. ''",
+        "tostring(1e15)",
+        "-7 % 3",
+        "tostring(1 / 0)",
+        "'10' + 1",
+        "9007199254740993 .. ''",
+    ],
+    *["string.len(ARGV[1])", "math.max(1, '3')", "assert(ARGV[1])", "select('#', ...)", "_VERSION", "next({})"],
+    *[
+        "string.format('%d %5.1f %q', 3.7, 2, ARGV[1])",
+        "ARGV[1]:upper():rep(2):reverse()",
+        "ARGV[1].err",
+        "table.unpack",
+    ],
+    *["{string.match('ann:12', '^(.-):(%d+)$')}", "{ARGV[1]:find('n', 1, true)}", "{ARGV[1]:gsub('n', '%0-')}"],
+    *[
+        "ARGV[1]:gmatch('%a')()",
+        "table.concat(KEYS, ',')",
+        "table.remove({1, 2})",
+        "table.getn(KEYS)",
+        "math.ceil(0.5)",
+    ],
+    *["(function(t) table.sort(t) table.insert(t, 2, 9) return t end)({3, 1, 2})", "redis.sha1hex(ARGV[1])"],
+    *["redis.replicate_commands()", "redis.log(redis.LOG_DEBUG, 'text')", "redis.error_reply('word').err"],
+    *[
+        "redis.error_reply('-BAD thing').err",
+        "redis.call('echo', 2.5)",
+        "redis.call('echo', 2^40)",
+        "#redis.call('time')",
+    ],
+]
+UNSUPPORTED = [
+    "{map = {a = 1}}",
+    "{double = 1.5}",
+    "{set = {a = true}}",
+    "1e300",
+    "0 / 0",
+    "cjson.encode(1)",
+    "pcall(error)",
 ]
 
 
-def draw_plain_command(generator: random.Random) -> Command:
-    key, value, seconds = generator.choice(KEYS), generator.choice(VALUES), generator.randint(1, 5) * TTL_STEP
-    known = generator.choice([*KEYS, *GROUP.split()])
-    several = " ".join(generator.choices([*KEYS, *GROUP.split()], k=generator.randint(1, 4)))
-    acquires = [f"SET {key} {value} NX", f"set {key} {value} ex {seconds} nx", f"SETNX {key} {value}"]
-    acquires += [f"SET {key} {value} NX PX {seconds}000", f"MSETNX g {value} h {value}"]
-    expiries = [f"EXPIRE {key} {seconds}", f"PEXPIRE {key} {seconds}000", f"EXPIRE {known} {generator.randint(-1, 0)}"]
-    reads = [f"GET {known}", f"MGET {several}", f"EXISTS {several}", f"TTL {known}", f"PTTL {known}"]
-    reads += [f"GETRANGE {known} {generator.randint(-5, 5)} {generator.randint(-3, 5)}"]
-    others = [f"DEL {several}", f"UNLINK {known}", f"SELECT {generator.choice([0, 0, 0, 1])}"]
-    return generator.choice([*acquires, *expiries, *reads, *others, generator.choice(INVALID)])
+class Drawing:
+    """Draws steps: commands that Tenure executes or rejects as a whole."""
+
+    def __init__(self, generator: random.Random, has_delex: bool) -> None:
+        self.generator, self.has_delex = generator, has_delex
+        self.offsets = itertools.cycle(range(TTL_STEP // 10, TTL_STEP * 4 // 10, 100))
+
+    def step(self) -> list[Command]:
+        kind = self.generator.random()
+        if kind < 0.4:
+            return [self.command(self.pick(*KEYS))]
+        if kind < 0.55:
+            return [self.library_script()]
+        if kind < 0.7:
+            return [self.script(self.pick(*KEYS))]
+        if kind < 0.85:
+            return self.transaction()
+        if kind < 0.9:
+            return [evaluation(f"return {self.expression(2)}", f"{self.pick(*KEYS)} g", self.pick(*VALUES))]
+        pattern = self.pick("*", "?", "[a-c]*", "[^a]", "c?", "\\a", "*h")
+        scan = f"SCAN 0 COUNT 999 MATCH {pattern} {self.pick('', 'TYPE hash', 'TYPE string')}"
+        return [self.pick("SELECT 0", "SELECT 1", f"KEYS {pattern}", scan, "EXEC", "DISCARD", self.pick(*INVALID))]
+
+    def pick(self, *choices: str) -> str:
+        return self.generator.choice(choices)
+
+    def seconds(self) -> int:
+        return self.generator.randint(1, 5) * TTL_STEP
+
+    def command(self, key: str) -> str:
+        pick, value, seconds = self.pick, self.pick(*VALUES), self.seconds()
+        end = BEGAN_AT + seconds
+        expiry = pick("", f"EX {seconds}", f"px {seconds}000", f"EXAT {end}", f"PXAT {end}000", "KEEPTTL", "PERSIST")
+        comparisons = [f"{option} {pick(*VALUES)}" for option in ["IFEQ", "IFNE"] if self.has_delex]
+        options = [pick("", "NX", "nx", "XX", *comparisons), expiry, pick("", "", "", "GET", "GET", "XX")]
+        self.generator.shuffle(options)
+        # Between equal TTLs, the speed would decide. So `GT` and `LT` get one that no key can have.
+        distinct = seconds + next(self.offsets)
+        kinds = [
+            [f"SET {key} {value} {' '.join(options)}"],
+            [f"SETNX {key} {value}", f"GETSET {key} {value}", f"SETEX {key} {seconds} {value}", f"MSET {key} {value}"],
+            [f"EXPIRE {key} {seconds} {pick('', 'NX', 'XX', 'NX GT')}", f"PEXPIREAT {key} {end}000", f"PERSIST {key}"],
+            [f"PEXPIRE {key} {distinct}000 {pick('GT', 'LT', 'XX LT')}", f"GETEX {key} {expiry}", f"EXPIREAT {key} 1"],
+            [
+                f"{pick('DEL', 'UNLINK', 'GETDEL')} {key}",
+                f"EXPIRE {key} 0",
+                *(f"DELEX {key} {it}" for it in comparisons),
+            ],
+            [f"{pick('HSETNX', 'HSETNX', 'HSET', 'HMSET', 'HINCRBY')} {key} {value} {pick('1', '-1', 'x')}"],
+            [
+                f"{pick('HGET', 'HMGET', 'HEXISTS', 'HDEL')} {key} {value}",
+                f"{pick('HLEN', 'HKEYS', 'HVALS', 'HGETALL')} {key}",
+            ],
+            [f"{pick('GET', 'STRLEN', 'TYPE', 'TTL', 'PTTL', 'EXPIRETIME', 'PEXPIRETIME')} {key}"],
+            [
+                self.command_on_others(),
+                f"GETRANGE {key} {self.generator.randint(-5, 5)} {self.generator.randint(-1, 5)}",
+            ],
+        ]
+        return pick(*self.generator.choice(kinds))
+
+    def command_on_others(self) -> str:
+        keys = " ".join(self.generator.choices(ALL_KEYS, k=self.generator.randint(1, 3)))
+        return f"{self.pick('MGET', 'EXISTS', 'DEL')} {keys}"
+
+    def commands(self, key: str) -> list[str]:
+        count = self.generator.randint(1, 4)
+        return [
+            self.command(key) if self.generator.random() < 0.9 else self.pick("PING", "GET", "PUBLISH c m")
+            for _ in range(count)
+        ]
+
+    def script(self, key: str) -> Command:
+        """Its calls can depend on earlier results. It returns all results."""
+        lines = ["local results, last = {}", self.pick("", "", "redis.pcall('select', 1)", "redis.call('select', 0)")]
+        for command in self.commands(key):
+            words = ", ".join(f"'{word}'" for word in command.split())
+            call = f"last = redis.{self.pick('call', 'pcall', 'pcall')}({words}) table.insert(results, last)"
+            lines.append(f"if {self.pick('true', 'true', 'not last', 'last ~= 0')} then {call} end")
+        return evaluation(" ".join([*lines, "return results"]), " ".join(ALL_KEYS))
+
+    def library_script(self) -> Command:
+        key, several = self.pick(*KEYS), " ".join(KEYS)
+        choices = [(script, keys) for script in [lua.ACQUIRE, lua.EXTEND, lua.RELEASE] for keys in [key, GROUP]]
+        choices += [(script, key) for script in [lua.ACQUIRE_OR_REENTER, lua.ENTER, lua.LEAVE, lua.ACQUIRE_SORTED_SET]]
+        choices += [(script, several) for script in [lua.RELEASE_REMAINING, lua.ACQUIRE_ANY, lua.EXTEND_ENTERED]]
+        return evaluation(*self.generator.choice(choices), self.pick(*VALUES), self.seconds() * 1000, 0)
+
+    def transaction(self) -> list[Command]:
+        key = self.pick(*KEYS)
+        watch = self.pick("UNWATCH", f"WATCH {key}", f"WATCH {key} {self.pick(*KEYS)}")
+        extras: list[Command] = [
+            "MULTI",
+            "WATCH a",
+            "UNWATCH",
+            f"EVALSHA {'0' * 40} 0",
+            evaluation(lua.RELEASE, key, "ann"),
+        ]
+        queue = [*self.commands(key), *self.generator.sample(extras, self.generator.randint(0, 1))]
+        between = self.pick(f"GET {key}", f"TTL {key}", f"SETNX {key} ann", f"DEL {key}")
+        return [watch, between, "MULTI", *queue, self.pick("EXEC", "EXEC", "EXEC", "DISCARD")]
+
+    def expression(self, depth: int) -> str:
+        if depth == 0 or self.generator.random() < 0.5:
+            return self.pick(*EXPRESSIONS, *UNSUPPORTED)
+        return "{" + ", ".join(self.expression(depth - 1) for _ in range(self.generator.randint(1, 4))) + "}"
 
 
-def draw_script(generator: random.Random) -> Command:
-    key, value = generator.choice(KEYS), generator.choice(VALUES)
-    milliseconds = generator.randint(1, 5) * TTL_STEP * 1000
-    if generator.random() < 0.5:
-        return evaluation(f"return {draw_expression(generator, 2)}", f"{key} g", value, milliseconds)
-    if generator.random() < 0.2:
-        return evaluation(lua.ACQUIRE_OR_REENTER, key, value, milliseconds)
-    script = generator.choice([lua.ACQUIRE, lua.EXTEND, lua.RELEASE])
-    return evaluation(script, generator.choice([key, GROUP]), value, milliseconds)
+def is_rejection(reply: Any) -> bool:
+    return isinstance(reply, Error) and "Tenure" in reply.text
 
 
-def draw_expression(generator: random.Random, depth: int) -> str:
-    if depth == 0 or generator.random() < 0.5:
-        return generator.choice(EXPRESSIONS)
-    return "{" + ", ".join(draw_expression(generator, depth - 1) for _ in range(generator.randint(1, 4))) + "}"
-
-
-def draw_pair(generator: random.Random) -> tuple[Command, Command]:
-    """A command for Tenure, and one for Redis."""
-    key, value, seconds = generator.choice(KEYS), generator.choice(VALUES), generator.randint(1, 5) * TTL_STEP
-    kind = generator.random()
-    if kind < 0.08:
-        condition = generator.choice(["XX", f"IFEQ {value}"])
-        ttl = generator.choice(["", f"EX {seconds}"])
-        equivalent = evaluation(IF_HOLDER.format("false"), key, value, "set", key, value, *ttl.split())
-        return f"SET {key} {value} {condition} {ttl}", equivalent
-    if kind < 0.14:
-        release = generator.choice([f"DELEX {key} IFEQ {value}", f"DELIFEQ {key} {value}"])
-        return release, evaluation(IF_HOLDER.format(0), key, value, "del", key)
-    command = draw_script(generator) if kind < 0.45 else draw_plain_command(generator)
-    return command, command
-
-
-def comparable(command: Command, reply: Any) -> Any:
-    if isinstance(command, str) and isinstance(reply, int) and reply > 0:
-        step = {"TTL": TTL_STEP, "PTTL": TTL_STEP * 1000}.get(command.split()[0], 1)
-        return round(reply / step)
+def comparable(reply: Any) -> Any:
+    """With rounded times, and only the codes of errors."""
+    if isinstance(reply, list):
+        return [comparable(item) for item in reply]
+    if isinstance(reply, Error):
+        return Error(reply.code)
+    if isinstance(reply, int):
+        for unit, origin in [(1, 0), (1000, 0), (1, BEGAN_AT), (1000, BEGAN_AT)]:
+            if 1 <= (steps := round((reply / unit - origin) / TTL_STEP)) <= 5:
+                return unit, origin, steps
     return reply
 
 
-def assert_same(command: Command, reply: Any, expected: Any) -> None:
-    if isinstance(reply, Error) and isinstance(expected, Error) and "Tenure" in reply.text:
-        assert reply.code == expected.code, command
-    else:
-        assert comparable(command, reply) == comparable(command, expected), command
+def assert_same(commands: list[Command], replies: list[Any], expected: list[Any]) -> None:
+    for command, reply, expectation in zip(commands, replies, expected, strict=True):
+        if str(command).startswith(("KEYS", "SCAN")):
+            for found in [reply, expectation]:
+                (found if str(command).startswith("KEYS") else found[1]).sort()
+        assert comparable(reply) == comparable(expectation), (command, reply, expectation)
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-async def test_random_pipelines_get_the_replies_of_redis(
+async def test_random_steps_get_the_replies_of_redis_or_change_nothing(
     servers: Servers, client: Client, generator: random.Random, protocol: int
 ) -> None:
     redis = await connect(servers, (await servers.redis()).port)
     for connection in [client, redis]:
         await connection.call("HELLO", protocol)
-    for _ in range(BATCHES):
-        commands, equivalents = zip(*(draw_pair(generator) for _ in range(generator.randint(1, 20))), strict=True)
-        replies, expected = await client.pipeline(*commands), await redis.pipeline(*equivalents)
-        for command, reply, expectation in zip(commands, replies, expected, strict=True):
-            print(repr(command), "->", reply)
-            assert_same(command, reply, expectation)
+    drawing, rejections = Drawing(generator, has_delex=await redis.call("DELEX a") == 0), 0
+    dump = [evaluation(DUMP, " ".join(ALL_KEYS))]
+    for _ in range(STEPS // 4):
+        steps = [*(drawing.step() for _ in range(4)), dump]
+        client.send(*(command for step in steps for command in step))
+        for step in steps:
+            replies = [await client.receive() for _ in step]
+            print(step if step is not dump else "all keys", "->", replies)
+            if is_rejection(replies[-1]) and step is not dump:
+                rejections += 1
+                if len(step) > 1:
+                    await redis.pipeline(*step[:-1], "DISCARD")
+            else:
+                assert_same(step, replies, await redis.pipeline(*step))
+    print(f"{rejections} of {STEPS} steps were rejected")
+    assert rejections < STEPS / 4
 
 
 @pytest.mark.parametrize("storage", ["log"])
 async def test_errors_and_results_of_scripts_are_those_of_redis(servers: Servers, client: Client) -> None:
     redis = await connect(servers, (await servers.redis()).port)
-    scripts = [evaluation(f"return {expression}", "a b", "ann") for expression in EXPRESSIONS]
-    commands = ["SETNX a ann", *INVALID, *scripts]
-    replies, expected = await client.pipeline(*commands), await redis.pipeline(*commands)
-    for command, reply, expectation in zip(commands, replies, expected, strict=True):
-        assert_same(command, reply, expectation)
+    for command in ["SETNX a ann", *INVALID, *(evaluation(f"return {it}", "a b", "ann") for it in EXPRESSIONS)]:
+        assert await client.pipeline(command) == await redis.pipeline(command), command
+    for expression in UNSUPPORTED:
+        assert is_rejection(await client.run(f"return {expression}")), expression

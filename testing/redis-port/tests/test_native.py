@@ -8,7 +8,7 @@ import pytest
 
 import lua
 from cluster import PROGRAM, ROOT, Fields, environment
-from resp import FORBIDDEN, OK, REJECTED, Client, connect, evaluation
+from resp import FORBIDDEN, OK, REJECTED, Client, Status, connect, evaluation
 from servers import PASSWORD, Servers, Tenure
 
 
@@ -19,7 +19,9 @@ def run_command_line(tenure: Tenure, *arguments: str) -> str:
 
 async def assert_is_unavailable(client: Client, value: str) -> None:
     assert await client.pipeline("GET k", "EXISTS k", "SET k ann NX", "MSETNX j ann k ann") == [value, 1, None, 0]
-    assert await client.pipeline("SET k ann XX EX 9", "DELIFEQ k ann", "EXISTS j") == [None, 0, 0]
+    assert await client.pipeline("SET k ann IFEQ ann", "DELIFEQ k ann", "EXISTS j") == [None, 0, 0]
+    assert await client.pipeline("HEXISTS k ann", "TYPE k", "KEYS k") == [0, Status("string"), ["k"]]
+    assert await client.pipeline("SET k ann XX EX 9", "GETSET k ann") == [FORBIDDEN] * 2
     assert await client.run(lua.ACQUIRE, "k", "ann", 600_000) == 0
     assert await client.call("TENURE.TOKEN k", value) is None
     for command in ["DEL k", "PEXPIRE k 1", "EXPIRE k 9000", f"DELIFEQ k {value}", evaluation(lua.RELEASE, "k", value)]:

@@ -6,9 +6,8 @@ import hashlib
 import pytest
 
 import lua
-from resp import OK, PONG, REJECTED, AnyError, Client, Error, Status, connect, evaluation
+from resp import OK, PONG, REJECTED, AnyError, Client, Status, connect, evaluation
 from servers import Servers, Tenure
-from waiting import wait_until
 
 ACQUIRE_FIRST = "redis.call('set', KEYS[1], 'ann', 'nx') "
 # For what does not depend on the storage.
@@ -32,34 +31,69 @@ async def test_one_of_eight_simultaneous_acquires_wins(servers: Servers, tenure:
         assert await clients[0].run(lua.RELEASE, keys, winner) == count
 
 
+async def test_script_follows_its_select(client: Client) -> None:
+    acquire = evaluation("redis.pcall('select', 0) " + lua.ACQUIRE, "k", "ann", 600_000)
+    assert await client.pipeline("SELECT 2", acquire, "GET k", "SELECT 0", "SETNX k bob") == [OK, 1, None, OK, 0]
+    assert await client.pipeline("SELECT 3", acquire) == [OK, 0]
+
+
+async def test_release_frees_what_the_grant_still_has(client: Client) -> None:
+    assert await client.pipeline("MSETNX a ann b ann c ann", "DEL a c", "SETNX c bob") == [1, 2, 1]
+    assert await client.run(lua.RELEASE_REMAINING, "a b c", "ann") == 1
+    assert await client.call("MGET a b c") == [None, None, "bob"]
+
+
+async def test_each_slot_of_a_limiter_gets_one_holder(servers: Servers, tenure: Tenure) -> None:
+    clients = [await connect(servers, tenure.port) for _ in range(5)]
+    slots = await asyncio.gather(*(client.run(lua.ACQUIRE_ANY, "a b c", id(client), 600_000) for client in clients))
+    assert sorted(slots, key=str) == [1, 2, 3, None, None]
+
+
 @on_the_log
-async def test_script_whose_lock_keeps_changing_gets_tryagain(servers: Servers, tenure: Tenure, client: Client) -> None:
-    async def change_the_lock(other: Client) -> None:
-        while True:
-            await other.pipeline(*["SETNX k bob", "DEL k"] * 20)
-
-    slow_toggle = (
-        "for i = 1, 90000 do end return redis.call('del', KEYS[1]) == 1 or redis.call('setnx', KEYS[1], 'ann')"
-    )
-
-    async def is_told_to_try_again() -> bool:
-        replies = await client.pipeline(*[evaluation(slow_toggle, "k")] * 20)
-        assert all(reply in (1, AnyError("TRYAGAIN", "Tenure")) for reply in replies)
-        return any(reply != 1 for reply in replies)
-
-    for _ in range(4):
-        servers.cleanup.callback(asyncio.create_task(change_the_lock(await connect(servers, tenure.port))).cancel)
-    await wait_until("a script has eight conflicts", is_told_to_try_again)
+async def test_write_that_depends_on_another_key_is_rejected(client: Client) -> None:
+    assert await client.pipeline("SETNX a ann", "SETNX b ann") == [1, 1]
+    for condition in ["not redis.call('get', 'y')", "redis.call('get', 'b') == 'ann'"]:
+        for write in ["'setnx', 'x', 'ann'", "'del', 'a'", "'expire', 'a', 1", "'getset', 'a', 'bob'"]:
+            assert await client.run(f"if {condition} then redis.call({write}) end", "a b x y") == REJECTED
 
 
-async def test_set_without_a_condition_needs_a_read_and_no_other_holder(client: Client) -> None:
+async def test_repeated_unlock_counts_down_once(client: Client) -> None:
+    leave_once = f"""
+        if redis.call('get', KEYS[2]) then return 'repeated' end
+        local left = (function() {lua.LEAVE} end)()
+        return left and redis.call('set', KEYS[2], 0, 'px', 9000) and left"""
+    assert await client.run(lua.ENTER, "k", "ann", 600_000) == 1
+    token = await client.call("TENURE.TOKEN k ann")
+    assert [await client.run(lua.ENTER, "k", holder, 600_000) for holder in ["ann", "bob", "ann"]] == [2, 0, 3]
+    assert await client.pipeline("TENURE.TOKEN k ann", "HSETNX k bob 1") == [token, REJECTED]
+    replies = [await client.run(leave_once, f"k redisson_unlock_latch:{{k}}:{request}", "ann") for request in "aabbcc"]
+    assert replies == [2, "repeated", 1, "repeated", 0, None]
+    assert await client.call("KEYS *") == []
+
+
+async def test_watchdog_extends_the_locks_that_are_not_lost(client: Client, tenure: Tenure) -> None:
+    keys = [f"k{number}" for number in range(97)]
+    assert await client.pipeline(*(evaluation(lua.ENTER, key, "ann", 600_000) for key in keys)) == [1] * 97
+    assert await client.run(lua.ENTER, "taken", "bob", 600_000) == 1
+    await tenure.cluster.acquire("native")
+    replies = await client.run(lua.EXTEND_ENTERED, " ".join(["missing", "taken", "native", *keys]), "ann", 6_000_000)
+    assert replies == [None] * 3 + [1] * 97
+    assert [ttl > 600 for ttl in await client.pipeline("TTL k0", "TTL k96", "TTL taken")] == [True, True, False]
+
+
+async def test_clock_that_is_ahead_removes_no_holder_of_a_sorted_set(client: Client) -> None:
+    assert await client.run(lua.ACQUIRE_SORTED_SET, "k", "ann", 600_000, 0) == ["ann", "600000"]
+    assert await client.run(lua.ACQUIRE_SORTED_SET, "k", "bob", 600_000, 700_000) == 0
+
+
+async def test_set_without_a_condition_needs_a_read(client: Client) -> None:
     writes = ["'set', KEYS[1], ARGV[1]", "'setex', KEYS[1], 600, ARGV[1]", "'psetex', KEYS[1], 600000, ARGV[1]"]
     for write in [*writes, "'mset', KEYS[1], ARGV[1]"]:
         blind = f"return redis.call({write})"
         after_read = f"redis.call('get', KEYS[1]) {blind}"
         assert await client.run(blind, "k", "ann") == REJECTED
-        assert [await client.run(after_read, "k", value) for value in ["ann", "ann", "bob"]] == [OK, OK, REJECTED]
-        assert await client.call("DELIFEQ k ann") == 1
+        assert [await client.run(after_read, "k", value) for value in ["ann", "ann", "bob"]] == [OK] * 3
+        assert await client.call("DELIFEQ k bob") == 1
 
 
 async def test_script_that_is_no_single_operation_changes_nothing(client: Client) -> None:
@@ -69,13 +103,11 @@ async def test_script_that_is_no_single_operation_changes_nothing(client: Client
         ["'setnx', 'x', 'ann'", "'setnx', 'y', 'bob'"],
         ["'set', 'x', 'ann', 'nx', 'ex', 600", "'set', 'y', 'ann', 'nx', 'ex', 900"],
         ["'setnx', 'x', 'ann'", "'del', 'a'"],
-        ["'del', 'a', 'b'"],
-        ["'expire', 'a', 600", "'expire', 'b', 600"],
+        ["'expire', 'a', 600", "'expire', 'b', 900"],
         ["'expire', 'c', 600", "'expire', 'd', 900"],
         ["'expire', 'c', 600", "'del', 'd'"],
-        ["'del', 'a'", "'setnx', 'a', 'bob'"],
+        ["'getset', 'c', 'bob'"],
         ["'get', 'y'", "'setnx', 'x', 'ann'"],
-        ["'exists', 'b'", "'del', 'a'"],
         ["'pttl', 'a'", "'del', 'a'"],
         ["'setnx', 'undeclared', 'ann'"],
         ["'setnx', 'x', 'ann'", "'publish', 'x', 'ann'"],
@@ -101,7 +133,7 @@ async def test_script_sees_its_own_writes(client: Client) -> None:
 
 async def test_script_that_fails_changes_nothing(client: Client) -> None:
     for failure in ["error('stop')", "return nil + 1", "redis.call('expire', KEYS[1], 'soon')", "redis.call()"]:
-        assert isinstance(await client.run(ACQUIRE_FIRST + failure, "k"), Error)
+        assert await client.run(ACQUIRE_FIRST + failure, "k") == REJECTED
         assert await client.call("EXISTS k") == 0
 
 
@@ -150,12 +182,13 @@ async def test_only_the_listed_globals_exist(client: Client) -> None:
     for name in [*functions.split(), "error", "table.insert", "string.sub", "math.floor"]:
         assert await client.run(f"return type({name})") == "function"
     loading = "_G load loadstring loadfile dofile require package string.dump os io debug"
-    escapes = "pcall xpcall coroutine collectgarbage getmetatable setmetatable rawset rawget print cjson"
-    for name in [*f"{loading} {escapes}".split(), "string.rep", "string.find", "('').rep", "('').gsub", "('').dump"]:
-        assert await client.run(f"return type({name})") in ("nil", REJECTED), name
+    escapes = (
+        "pcall xpcall coroutine collectgarbage getmetatable setmetatable rawset getfenv setfenv newproxy print cjson"
+    )
+    for name in [*f"{loading} {escapes}".split(), "math.random", "('').dump"]:
+        assert await client.run(f"return type({name})") == REJECTED, name
     assert await client.run("return ('abc'):sub(2)") == "bc"
-    assert await client.run("return 7 // 2 | 8") == 11
-    assert await client.call("EVAL", b"\x1bLuaT\x00\x19\x93\r\n\x1a\n", 0) == AnyError("ERR")
+    assert await client.call("EVAL", b"\x1bLuaQ\x00\x19\x93\r\n\x1a\n", 0) == AnyError("ERR")
 
 
 @on_the_log
@@ -170,29 +203,22 @@ async def test_script_sees_nothing_of_earlier_runs(client: Client) -> None:
         "string.sub = 1",
         "table.insert(redis, 1)",
         "table.insert(string, 1)",
-        "table.insert(_ENV, 1)",
+        "KEYS = 1",
         "table.insert(KEYS, 1) table.insert(ARGV, 1)",
         "local _, t = pairs(redis) t.left = 1",
-        "local _, t = pairs(_ENV) t.left = 1",
         "local _, t = ipairs(redis) t.left = 1",
         "redis.call('set', KEYS[1], 'ann', 'nx').left = 1",
     ]:
         await client.run(change, "k", "secret")
         assert await client.run(probe) == ["function"] * 3 + [0, 0, "c"], change
-        for name in ["left", "redis.left", "redis[1]", "string[1]", "_ENV[1]", "redis.status_reply('OK').left"]:
+        for name in ["left", "redis.left", "redis[1]", "string[1]", "redis.status_reply('OK').left"]:
             assert await client.run(f"return {name}") in (None, AnyError("ERR")), (change, name)
     assert await client.run("left = 1") == AnyError("ERR")
 
 
 @on_the_log
-async def test_script_that_replaces_its_environment_starts_afresh(client: Client) -> None:
-    script = "local first = ARGV[1] _ENV = {ARGV = {first}} return first"
-    assert [await client.run(script, "", value) for value in ["ann", "bob"]] == ["ann", "bob"]
-
-
-@on_the_log
 async def test_pcall_returns_only_errors_that_redis_has(client: Client) -> None:
-    for call in ["'expire', KEYS[1], 'soon'", "'get'", "'set', KEYS[1], 'v', 'nx', 'px', 0", "'select', 1"]:
+    for call in ["'expire', KEYS[1], 'soon'", "'get'", "'set', KEYS[1], 'v', 'nx', 'px', 0", "'select', 16"]:
         assert await client.run(f"return type(redis.pcall({call}).err)", "k") == "string", call
     assert await client.run("return redis.pcall('select', 0)") == OK
     for call in [

@@ -11,13 +11,11 @@ use mlua::{Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, V
 use rustix::time::{ClockId, clock_gettime};
 
 use super::values::{Word, reply_of, value_of};
-use super::{Script, ScriptHash};
+use super::{Script, ScriptHash, hash_of};
 use crate::error::{Error, shown};
-use crate::keys::Database;
 use crate::reply::Reply;
-use crate::request::{WORDS_MAX, integer};
+use crate::request::WORDS_MAX;
 use crate::transaction::Transaction;
-use crate::verb::Verb;
 
 const INSTRUCTIONS_MAX: u32 = 100_000;
 /// One instruction can copy or compare megabytes.
@@ -28,8 +26,6 @@ const MEMORY_BYTES_MAX: usize = 4 << 20;
 const GARBAGE_BYTES_MAX: usize = 64 << 10;
 /// Compiled scripts of a thread. Programs have a handful.
 const COMPILED_MAX: usize = 128;
-/// Precedes each script, in its first line. With an `_ENV` of its own, a run cannot replace that of the next one.
-const PROLOGUE: &[u8] = b"local _ENV, KEYS, ARGV = _ENV, ...; ";
 
 thread_local! {
     static INTERPRETER: RefCell<Interpreter> =
@@ -64,7 +60,9 @@ impl Script {
 
 struct Interpreter {
     lua: Lua,
+    /// What scripts see: a read-only view of `variables`.
     globals: Table,
+    variables: Table,
     compiled: HashMap<ScriptHash, Function>,
     run: Rc<RefCell<Run>>,
 }
@@ -96,22 +94,26 @@ impl Interpreter {
             })
         };
         let (call, protected_call) = (command(false)?, command(true)?);
-        let arguments = (call, protected_call, WORDS_MAX);
-        let globals = lua.load(include_str!("globals.lua")).set_name("=globals").call(arguments)?;
+        let sha1 = lua.create_function(|lua, text: mlua::LuaString| {
+            lua.create_string(hash_of(&text.as_bytes()))
+        })?;
+        let arguments = (call, protected_call, sha1, WORDS_MAX);
+        let (globals, variables) =
+            lua.load(include_str!("globals.lua")).set_name("=globals").call(arguments)?;
         let checked = run.clone();
         let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK);
         lua.set_global_hook(triggers, move |_, _| checked.borrow_mut().check_limits())?;
         // mlua panics if it cannot make room for references, as it could not while a script uses all its memory.
         let references = (0..2 * WORDS_MAX).map(|_| lua.create_table());
         drop(references.collect::<mlua::Result<Vec<_>>>()?);
-        Ok(Interpreter { lua, globals, compiled: HashMap::new(), run })
+        Ok(Interpreter { lua, globals, variables, compiled: HashMap::new(), run })
     }
 
     fn compile(&mut self, script: &Script) -> mlua::Result<Function> {
         if let Some(function) = self.compiled.get(&script.hash) {
             return Ok(function.clone());
         }
-        let chunk = self.lua.load([PROLOGUE, &script.source].concat()).set_name("=script");
+        let chunk = self.lua.load(&*script.source).set_name("=script");
         let function = chunk
             .set_mode(ChunkMode::Text)
             .set_environment(self.globals.clone())
@@ -131,9 +133,10 @@ impl Interpreter {
     ) -> mlua::Result<Value> {
         let function = self.compile(script)?;
         let used = self.lua.used_memory();
-        let tables = (self.table_of(keys)?, self.table_of(arguments)?);
+        self.variables.raw_set("KEYS", self.table_of(keys)?)?;
+        self.variables.raw_set("ARGV", self.table_of(arguments)?)?;
         self.lua.set_memory_limit(used + MEMORY_BYTES_MAX)?;
-        let result = function.call(tables);
+        let result = function.call(());
         // Zero: no limit.
         self.lua.set_memory_limit(0)?;
         if self.lua.used_memory() > used + GARBAGE_BYTES_MAX {
@@ -153,18 +156,7 @@ impl Run {
         let words: Vec<&[u8]> = words.iter().map(Word::bytes).collect();
         match words[..] {
             [] => Err(Error::usual("Please specify at least one argument for this redis lib call")),
-            [name, number] if name.eq_ignore_ascii_case(b"SELECT") => {
-                match Database::new(integer(number)?)? == self.transaction.database() {
-                    true => Ok(Reply::OK),
-                    // A script can catch this: one library selects database 0, whichever its connection has.
-                    false => {
-                        Err(Error::usual("Tenure uses the database of the connection in scripts"))
-                    }
-                }
-            }
-            [name, ref arguments @ ..] => {
-                self.transaction.execute(Verb::parse(name, arguments.len())?, arguments)
-            }
+            [name, ref arguments @ ..] => self.transaction.call(name, arguments),
         }
     }
 

@@ -12,7 +12,7 @@ fn run(source: impl AsRef<[u8]>) -> Result<Reply, Error> {
     let keys = ["mine", "free", "theirs"].map(Bytes::from);
     let mut transaction = transaction();
     let reply = script.run(&mut transaction, &keys, &[Bytes::from("v")])?;
-    transaction.into_change().map(|_| reply)
+    transaction.changes().map(|_| reply)
 }
 
 #[track_caller]
@@ -45,9 +45,9 @@ fn insert_appends_or_moves_items() {
 
 #[test]
 fn pcall_catches_only_what_redis_rejects_too() {
-    let caught = "return type(redis.pcall('get').err) .. type(redis.pcall('select', 3).err)";
+    let caught = "return type(redis.pcall('get').err) .. type(redis.pcall('select', 16).err)";
     assert_eq!(run(caught), Ok(Reply::text("stringstring")));
-    assert_fails("redis.pcall('hset', KEYS[2], 'a', 1) return 1", "unknown command 'hset'");
+    assert_fails("redis.pcall('lpush', KEYS[2], 1) return 1", "unknown command 'lpush'");
     assert_fails("redis.pcall('del', KEYS[3]) return 1", "NOPERM");
 }
 
@@ -58,14 +58,8 @@ fn run_leaves_nothing_to_the_next_one() {
     {
         assert_fails(source, "cannot be set");
     }
-    for name in ["load", "pcall", "setmetatable", "_G", "os", "rawset", "string.rep", "('').find"] {
+    for name in ["load", "pcall", "setmetatable", "_G", "os", "rawset", "setfenv", "('').dump"] {
         assert_fails(&format!("return {name}"), "is not available");
-    }
-    for _ in 0..2 {
-        assert_eq!(
-            run("local seen = type(type) _ENV = {type = 1} return seen"),
-            Ok(Reply::text("function"))
-        );
     }
     assert_fails("\x1bLua", "syntax error");
 }
@@ -74,20 +68,26 @@ fn run_leaves_nothing_to_the_next_one() {
 fn limits_end_a_script() {
     let large = "local s = 'x' for i = 1, 20 do s = s .. s end";
     assert_fails("while true do end", "100000 instructions");
-    let sparse: String = (0..50).map(|bit| format!("[{}] = 1,", 1_u64 << bit)).collect();
-    assert_fails(&format!("table.insert({{{sparse}}}, 1, 0)"), "100000 instructions");
+    for call in
+        ["table.insert({}, -2^31, 0)", "unpack({}, -2^31, 2^31 - 1)", "string.rep('', 2^31 - 1)"]
+    {
+        assert_fails(call, "an index or count is above");
+    }
+    assert_fails("string.find(string.rep('a', 200), string.rep('a*', 9) .. 'b')", "too complex");
+    assert_fails("string.match(string.rep('a', 40), string.rep('a?', 40) .. 'b')", "too complex");
+    assert_fails("local function f() table.sort({1, 2}, f) end f()", "stack overflow");
     assert_fails("local s = 'x' while true do s = s .. s end", "4 MiB");
-    assert_fails(
-        &format!("{large} local t = s:sub(2) .. 'x' while s == t and s <= t do end"),
-        "100ms",
-    );
+    assert_fails(&format!("{large} local t = s .. 'x' while s <= t and s < t do end"), "100ms");
     assert_fails(&format!("{large} return s"), "too large");
     assert_fails("local t = {} t[1] = t return t", "nested too deeply");
     assert_fails(
         "local t = {} for i = 1, 3000 do t[i] = 'mget' end redis.call(unpack(t))",
         "too many",
     );
-    assert_fails(&format!("return {}1{}", "(".repeat(4_000), ")".repeat(4_000)), "overflow");
+    assert_fails(
+        &format!("return {}1{}", "(".repeat(4_000), ")".repeat(4_000)),
+        "too many syntax levels",
+    );
     assert_fails(&" ".repeat(SCRIPT_BYTES_MAX + 1), "16 KiB");
 }
 

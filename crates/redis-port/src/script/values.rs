@@ -1,5 +1,7 @@
 //! Converts between Lua's values and those of the protocol, as Redis does for RESP2.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use mlua::{BorrowedBytes, Lua, Table, Value};
 
@@ -11,6 +13,11 @@ use crate::reply::Reply;
 const ITEM_BYTES: usize = 16;
 /// A table can contain itself.
 const RESULT_LEVELS_MAX: usize = 16;
+/// Redis can write other numbers with an exponent.
+const PLAIN_FRACTIONS: Range<f64> = 1e-3..1e15;
+const PLAIN_INTEGER_MAX: u64 = 1 << 62;
+/// Tables with these fields are types of RESP3.
+const TYPED_FIELDS: [&str; 5] = ["double", "map", "set", "big_number", "verbatim_string"];
 
 /// An argument of `redis.call`.
 pub(super) enum Word {
@@ -22,9 +29,15 @@ impl Word {
     pub(super) fn of(value: &Value) -> Result<Self, Error> {
         match value {
             Value::String(text) => Ok(Word::Text(text.as_bytes())),
-            Value::Integer(number) => Ok(Word::Number(number.to_string())),
-            // Without `.0`, as in Lua 5.1.
-            Value::Number(number) => Ok(Word::Number(number.to_string())),
+            Value::Integer(number) if number.unsigned_abs() <= PLAIN_INTEGER_MAX => {
+                Ok(Word::Number(number.to_string()))
+            }
+            Value::Number(number) if PLAIN_FRACTIONS.contains(&number.abs()) => {
+                Ok(Word::Number(number.to_string()))
+            }
+            Value::Integer(_) | Value::Number(_) => {
+                Err(Error::script("a number is too large or too small for an argument"))
+            }
             _ => Err(Error::usual("Lua redis lib command arguments must be strings or integers")),
         }
     }
@@ -40,7 +53,7 @@ impl Word {
 /// The result of `redis.call`.
 pub(super) fn value_of(lua: &Lua, reply: Reply) -> mlua::Result<Value> {
     Ok(match reply {
-        Reply::Nil => Value::Boolean(false),
+        Reply::Nil | Reply::NilArray => Value::Boolean(false),
         Reply::Integer(number) => Value::Integer(number),
         Reply::Bulk(bytes) => Value::String(lua.create_string(bytes)?),
         Reply::Status(text) => Value::Table(lua.create_table_from([("ok", &*text)])?),
@@ -52,6 +65,7 @@ pub(super) fn value_of(lua: &Lua, reply: Reply) -> mlua::Result<Value> {
             }
             Value::Table(table)
         }
+        Reply::Pairs(pairs) => value_of(lua, Reply::Array(pairs.into_flattened()))?,
         Reply::Map(_) | Reply::Pushes(_) => unreachable!("no command on keys returns these"),
     })
 }
@@ -62,18 +76,22 @@ pub(super) fn reply_of(value: &Value) -> Result<Reply, Error> {
     match convert(value, RESULT_LEVELS_MAX, &mut bytes_left) {
         Some(Reply::Error(text)) => Err(Error::Usual(text)),
         Some(reply) => Ok(reply),
-        None => Err(Error::script("its result is too large, or nested too deeply")),
+        None => Err(Error::script(
+            "its result is too large, nested too deeply, or of a type that only RESP3 has",
+        )),
     }
 }
 
-/// `None`: a limit is exceeded.
+/// `None`: a limit is exceeded, or Redis would convert it in another way.
 fn convert(value: &Value, levels_left: usize, bytes_left: &mut usize) -> Option<Reply> {
     let text_bytes = value.as_string().map_or(0, |text| text.as_bytes().len());
     *bytes_left = bytes_left.checked_sub(ITEM_BYTES + text_bytes)?;
     match value {
         Value::Boolean(true) => Some(Reply::Integer(1)),
-        Value::Integer(number) => Some(Reply::Integer(*number)),
-        Value::Number(number) => Some(Reply::Integer(*number as i64)),
+        Value::Integer(number) => (*number < i64::MAX).then_some(Reply::Integer(*number)),
+        Value::Number(number) => {
+            (number.abs() < i64::MAX as f64).then_some(Reply::Integer(*number as i64))
+        }
         Value::String(text) => Some(Reply::Bulk(Bytes::copy_from_slice(&text.as_bytes()))),
         Value::Table(table) => convert_table(table, levels_left.checked_sub(1)?, bytes_left),
         _ => Some(Reply::Nil),
@@ -84,8 +102,11 @@ fn convert_table(table: &Table, levels_left: usize, bytes_left: &mut usize) -> O
     for field in ["err", "ok"] {
         let Value::String(text) = table.raw_get(field).ok()? else { continue };
         *bytes_left = bytes_left.checked_sub(text.as_bytes().len())?;
-        let text = text.to_string_lossy();
+        let text = text.to_str().ok()?.split('\0').next()?.to_owned();
         return Some(if field == "err" { Reply::Error(text) } else { Reply::Status(text.into()) });
+    }
+    if TYPED_FIELDS.iter().any(|field| !matches!(table.raw_get(*field), Ok(Value::Nil))) {
+        return None;
     }
     let items = table.sequence_values().map(|item| convert(&item.ok()?, levels_left, bytes_left));
     items.collect::<Option<_>>().map(Reply::Array)

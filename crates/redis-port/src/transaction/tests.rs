@@ -1,9 +1,8 @@
-use tenure_core::Token;
+use tenure_core::{Time, Token};
+use tenure_service::{NamedValue, NewTtl};
 
 use super::*;
-use crate::error::Reason;
-use crate::reply::Reply;
-use crate::verb::Verb;
+use crate::keys::{Grant, checked};
 
 const LEFT: Duration = Duration::from_secs(10);
 const DEADLINE: Time = Time::from_micros(7);
@@ -12,73 +11,81 @@ const DEADLINE: Time = Time::from_micros(7);
 /// has another API key. All have the value `v`.
 pub(crate) fn transaction() -> Transaction {
     let entry = |lease: Option<u8>| Entry {
-        value: Value::new(b"v").unwrap(),
+        value: Value::Text(checked(b"v").unwrap()),
         expires_in: Some(LEFT),
         token: Some(Token::new(5)),
-        own: lease.map(|it| OwnGrant { lease: [it; 32], expires_at: DEADLINE, expires_in: LEFT }),
+        is_own: lease.is_some(),
+        grant: lease.map(|it| Grant { lease: [it; 32], expires_at: DEADLINE, expires_in: LEFT }),
     };
     let held = [Some(1), Some(1), Some(2), None].map(|lease| Some(entry(lease)));
     let names = names(&["free", "spare", "mine", "mine2", "other", "theirs"]);
-    Transaction::new(Database::default(), &names, [None, None].into_iter().chain(held).collect())
+    Transaction::new(
+        Database::default(),
+        Duration::from_secs(1_000),
+        &names,
+        [None, None].into_iter().chain(held),
+    )
 }
 
 fn names(keys: &[&str]) -> Vec<LockName> {
     keys.iter().map(|key| LockName::new(key).unwrap()).collect()
 }
 
-fn grant(keys: &[&str]) -> NamedGrant {
-    NamedGrant { names: names(keys), lease: [1; 32] }
-}
-
-/// The last reply to commands that `;` separates, and their change.
-fn run(commands: &str) -> Result<(Reply, Option<Change>), Error> {
+/// The last reply to commands that `;` separates, and their changes.
+fn run(commands: &str) -> Result<(Reply, Vec<Change>), Error> {
     let (mut transaction, mut reply) = (transaction(), Reply::Nil);
     for command in commands.split(';') {
         let words: Vec<&[u8]> = command.split_whitespace().map(str::as_bytes).collect();
-        reply = transaction.execute(Verb::parse(words[0], words.len() - 1)?, &words[1..])?;
+        reply = transaction.call(words[0], &words[1..])?;
     }
-    Ok((reply, transaction.into_change()?))
-}
-
-fn change(commands: &str) -> Option<Change> {
-    run(commands).unwrap().1
+    Ok((reply, transaction.changes()?))
 }
 
 #[test]
-fn writes_become_one_change() {
-    let (value, ttl) = (Value::new(b"x").unwrap(), Duration::from_secs(3));
+fn writes_become_one_change_for_each_grant() {
+    let value = NamedValue { value: checked(b"x").unwrap(), details: None };
+    let (ttl, if_expires_at) = (Duration::from_secs(3), DEADLINE);
+    let amend = |ttl| Action::Amend { value: value.clone(), ttl };
+    let change = |keys: &[&str], lease: Option<u8>, action| Change {
+        names: names(keys),
+        lease: lease.map(|it| [it; 32]),
+        action,
+    };
+    let cases = [
+        ("SET mine v XX EX 10", Action::Renew { ttl: LEFT }),
+        ("EXPIREAT mine 1010", Action::Renew { ttl: LEFT }),
+        ("GET mine; DEL mine; SETEX mine 3 v", Action::Shorten { ttl, if_expires_at }),
+        ("TTL mine; EXPIRE mine 10", Action::RenewIf { ttl: LEFT, if_expires_at }),
+        ("SET mine x XX KEEPTTL", amend(NewTtl::Keep)),
+        ("SET mine x XX EX 10", amend(NewTtl::AtLeast(LEFT))),
+        ("SET mine x IFEQ v EX 3", amend(NewTtl::Exactly { ttl, if_expires_at })),
+    ];
+    for (commands, action) in cases {
+        assert_eq!(run(commands).unwrap().1, [change(&["mine"], Some(1), action)], "{commands}");
+    }
     assert_eq!(
-        change("MSETNX free x spare x; PEXPIRE free 3000; EXPIRE spare 3"),
-        Some(Change::Acquire { names: names(&["free", "spare"]), value, ttl })
+        run("MSETNX free x spare x; PEXPIRE free 3000; EXPIRE spare 3").unwrap().1,
+        [change(&["free", "spare"], None, Action::Acquire { value, ttl })]
     );
     assert_eq!(
-        change("SET mine v XX EX 10"),
-        Some(Change::Renew { grant: grant(&["mine"]), ttl: LEFT })
+        run("DEL mine other; PEXPIRE mine2 0").unwrap().1,
+        [
+            change(&["mine", "mine2"], Some(1), Action::Release),
+            change(&["other"], Some(2), Action::Release)
+        ]
     );
-    assert_eq!(
-        change("GET mine; DEL mine; SETEX mine 3 v"),
-        Some(Change::Shorten { grant: grant(&["mine"]), ttl, if_expires_at: DEADLINE })
-    );
-    assert_eq!(
-        change("DEL mine; PEXPIRE mine2 0"),
-        Some(Change::Release(grant(&["mine", "mine2"])))
-    );
-    assert_eq!(change("SETNX free x; DEL free"), None);
-    assert_eq!(
-        change("TTL mine; EXPIRE mine 10"),
-        Some(Change::RenewIf { grant: grant(&["mine"]), ttl: LEFT, if_expires_at: DEADLINE })
-    );
+    assert_eq!(run("SETNX free x; DEL free").unwrap().1, []);
 }
 
 #[test]
 fn condition_that_is_not_met_changes_nothing() {
-    for command in ["SET mine v NX", "SET mine x XX", "SET free v XX", "SET theirs x IFEQ x"] {
-        assert_eq!(run(command), Ok((Reply::Nil, None)), "{command}");
+    for command in ["SET mine v NX", "SET mine x IFNE v", "SET free v XX", "SET theirs x IFEQ x"] {
+        assert_eq!(run(command), Ok((Reply::Nil, Vec::new())), "{command}");
     }
     for command in
         ["MSETNX free x mine x", "DELIFEQ mine x", "DELEX theirs IFEQ x", "EXPIRE free 1"]
     {
-        assert_eq!(run(command), Ok((Reply::Integer(0), None)), "{command}");
+        assert_eq!(run(command), Ok((Reply::Integer(0), Vec::new())), "{command}");
     }
 }
 
@@ -86,12 +93,13 @@ fn condition_that_is_not_met_changes_nothing() {
 fn what_one_command_cannot_do_or_check_is_rejected() {
     let cases = [
         ("SET free x", Reason::Unsupported),
-        ("GET mine; SET mine x", Reason::Unsupported),
-        ("SET mine x IFEQ v", Reason::Unsupported),
-        ("GET mine; SETNX free x", Reason::Unsupported),
-        ("SETNX spare x; DEL spare; SETNX free x", Reason::Unsupported),
+        ("HINCRBY free f 1", Reason::Unsupported),
+        ("HSETNX free f 1; HSET free g 1", Reason::Unsupported),
+        ("ZADD free 1 reader; EXPIRE free 9", Reason::Unsupported),
+        ("SETNX free x; PUBLISH channel x", Reason::Unsupported),
+        ("SET redisson_unlock_latch:a 1 PX 9", Reason::Unsupported),
         ("MSETNX free x spare y", Reason::Unsupported),
-        ("DEL mine other", Reason::Unsupported),
+        ("SET mine x XX; SET other x XX", Reason::Unsupported),
         ("DEL mine; SETNX free v", Reason::Unsupported),
         ("EXPIRE mine 20; EXPIRE mine2 30", Reason::Unsupported),
         ("PTTL mine; DEL mine", Reason::Unsupported),
@@ -110,5 +118,5 @@ fn what_one_command_cannot_do_or_check_is_rejected() {
 #[test]
 fn any_bytes_are_a_value() {
     let bytes: Vec<u8> = (0..=255).chain(*b"%41").collect();
-    assert_eq!(Value::new(&bytes).unwrap().bytes(), bytes);
+    assert_eq!(*checked(&bytes).unwrap(), *bytes);
 }

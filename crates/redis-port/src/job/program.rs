@@ -1,0 +1,160 @@
+//! What a job runs on the copy of its keys.
+
+use std::slice;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use tenure_core::{LockName, limits};
+
+use crate::error::{Error, Reason};
+use crate::keys::Entry;
+use crate::reply::Reply;
+use crate::script::{RESULT_BYTES_MAX, Script};
+use crate::transaction::Transaction;
+use crate::verb::Verb;
+
+/// The words of `EVAL` before its keys.
+const SCRIPT_WORDS: usize = 3;
+
+pub(crate) enum Program {
+    Single(Call),
+    Watch(Arc<Watch>),
+    Exec { watches: Vec<Arc<Watch>>, calls: Vec<Call> },
+}
+
+/// One command, with all its words.
+pub(crate) enum Call {
+    Command(Verb, Vec<Bytes>),
+    Script {
+        script: Arc<Script>,
+        keys: usize,
+        words: Vec<Bytes>,
+    },
+    WithoutKeys(Vec<Bytes>),
+    /// Its reply is known when it is queued.
+    Decided(Reply),
+}
+
+/// One `WATCH`.
+pub(crate) struct Watch {
+    /// Sorted and distinct.
+    pub(crate) names: Vec<LockName>,
+    /// Set when it has succeeded. Its `EXEC` has the same keys, and so runs later.
+    seen: OnceLock<Vec<Option<Entry>>>,
+}
+
+impl Watch {
+    pub(crate) fn new(mut names: Vec<LockName>) -> Self {
+        names.sort();
+        names.dedup();
+        Watch { names, seen: OnceLock::new() }
+    }
+
+    pub(super) fn record(&self, transaction: &Transaction) {
+        self.seen.get_or_init(|| transaction.stored().map(|(_, entry)| entry.clone()).collect());
+    }
+
+    fn is_unchanged(&self, transaction: &mut Transaction) -> Result<bool, Error> {
+        let seen = self.seen.get().ok_or_else(|| {
+            let text =
+                "EXECABORT Tenure has discarded this transaction, because its WATCH has failed";
+            Error::Rejected(Reason::Conflict, text.to_owned())
+        })?;
+        Ok(self
+            .names
+            .iter()
+            .zip(seen)
+            .all(|(name, seen)| transaction.check_watched(name, seen.as_ref())))
+    }
+}
+
+impl Program {
+    pub(super) fn execute(&self, transaction: &mut Transaction) -> Result<Reply, Error> {
+        match self {
+            Program::Single(call) => call.execute(transaction),
+            Program::Watch(_) => Ok(Reply::OK),
+            Program::Exec { watches, calls } => {
+                for watch in watches {
+                    if !watch.is_unchanged(transaction)? {
+                        return Ok(Reply::NilArray);
+                    }
+                }
+                let execute = |call: &Call| match call.execute(transaction) {
+                    Err(Error::Usual(text)) => Ok(Reply::Error(text)),
+                    result => result,
+                };
+                calls.iter().map(execute).collect::<Result<_, _>>().map(Reply::Array)
+            }
+        }
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.calls().iter().flat_map(Call::keys)
+    }
+
+    pub(super) fn watches(&self) -> &[Arc<Watch>] {
+        match self {
+            Program::Single(_) => &[],
+            Program::Watch(watch) => slice::from_ref(watch),
+            Program::Exec { watches, .. } => watches,
+        }
+    }
+
+    /// Whether the client has sent or seen a value that a release could depend on.
+    pub(super) fn can_compare_values(&self) -> bool {
+        let can_compare = |call: &Call| match call {
+            Call::Command(verb, _) => matches!(verb, Verb::DelEx | Verb::DelIfEq),
+            Call::Script { keys, words, .. } => words.len() > SCRIPT_WORDS + keys,
+            _ => false,
+        };
+        !self.watches().is_empty() || self.calls().iter().all(can_compare)
+    }
+
+    pub(super) fn bytes_max(&self) -> usize {
+        let length = |words: &[Bytes]| words.iter().map(Bytes::len).sum::<usize>();
+        let of_call = |call: &Call| match call {
+            Call::Command(_, words) | Call::WithoutKeys(words) => {
+                length(words) + words.len() * limits::NOTE_BYTES_MAX
+            }
+            Call::Script { words, .. } => length(words) + RESULT_BYTES_MAX,
+            Call::Decided(_) => size_of::<Call>(),
+        };
+        let watched = self.watches().iter().map(|watch| watch.names.len() * limits::NOTE_BYTES_MAX);
+        self.calls().iter().map(of_call).chain(watched).sum()
+    }
+
+    fn calls(&self) -> &[Call] {
+        match self {
+            Program::Single(call) => slice::from_ref(call),
+            Program::Watch(_) => &[],
+            Program::Exec { calls, .. } => calls,
+        }
+    }
+}
+
+impl Call {
+    fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        let (words, step) = match self {
+            Call::Command(verb, words) => (&words[1..], verb.key_step().unwrap_or(words.len())),
+            Call::Script { keys, words, .. } => (&words[SCRIPT_WORDS..][..*keys], 1),
+            Call::WithoutKeys(_) | Call::Decided(_) => (&[][..], 1),
+        };
+        words.iter().step_by(step)
+    }
+
+    fn execute(&self, transaction: &mut Transaction) -> Result<Reply, Error> {
+        match self {
+            Call::Command(verb, words) => transaction.execute(*verb, &arguments(words)),
+            Call::Script { script, keys, words } => {
+                let (keys, arguments) = words[SCRIPT_WORDS..].split_at(*keys);
+                transaction.run_script(|transaction| script.run(transaction, keys, arguments))
+            }
+            Call::WithoutKeys(words) => transaction.call(&words[0], &arguments(words)),
+            Call::Decided(reply) => Ok(reply.clone()),
+        }
+    }
+}
+
+fn arguments(words: &[Bytes]) -> Vec<&[u8]> {
+    words[1..].iter().map(|word| &word[..]).collect()
+}
