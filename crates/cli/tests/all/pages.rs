@@ -557,7 +557,10 @@ fn the_readme_works_as_printed() {
 #[test]
 fn tokens_rise_above_those_of_etcd_as_printed() {
     let mut page = Walkthrough::new();
-    page.follow("from-redis-or-etcd.md", &[]);
+    // `testing/redis-port` tests the other examples.
+    let mut examples = examples::of_page("from-redis.md");
+    examples.retain(|example| example.text.contains("--epoch"));
+    page.follow_all(&examples, &[]);
     page.command("tenure lock deploy -- printenv TENURE_TOKEN", "");
     assert!(page.last.1.trim().parse::<u64>().unwrap() > 1_000_000_000_000);
 }
