@@ -20,7 +20,7 @@ use crate::verb::Verb;
 
 /// The commands of one transaction. They run without a pause.
 const QUEUED_WORDS_MAX: usize = 4_096;
-const QUEUED_BYTES_MAX: usize = 256 << 10;
+pub(crate) const QUEUED_BYTES_MAX: usize = 256 << 10;
 const QUEUED_SCRIPTS_MAX: usize = 16;
 
 #[derive(Default)]

@@ -16,7 +16,7 @@ use tenure_service::Identity;
 
 use crate::Port;
 use crate::error::Error;
-use crate::keys::{Auxiliary, Database};
+use crate::keys::Database;
 use crate::origin::Origin;
 use crate::reply::Reply;
 use crate::scan::{KEYS_MAX, Scan};
@@ -53,8 +53,7 @@ impl Job {
     ) -> Result<Self, Error> {
         let mut names = Vec::new();
         if let Work::Run(program) = &work {
-            names.extend(program.watches().iter().flat_map(|watch| &watch.names).cloned());
-            names.extend(lock_names(program, database));
+            program.add_names(database, &mut names);
         }
         names.sort();
         names.dedup();
@@ -73,7 +72,7 @@ impl Job {
     pub(crate) fn order(&self) -> Order<'_> {
         match &self.work {
             Work::Scan(_) => Order::All,
-            _ if self.names.iter().all(|name| ordered_part(name) == name.as_str()) => {
+            _ if self.names.iter().all(|name| !name.as_str().starts_with("db")) => {
                 Order::Keys(Cow::Borrowed(&self.names))
             }
             _ => {
@@ -105,13 +104,6 @@ impl Job {
             Work::Scan(scan) => Box::pin(scan.run(port, &self.identity, self.database)).await,
         }
     }
-}
-
-fn lock_names(program: &Program, database: Database) -> impl Iterator<Item = LockName> {
-    program
-        .keys()
-        .filter(|key| Auxiliary::of(key).is_none())
-        .map(move |key| database.lock_name(key))
 }
 
 /// A name without its databases.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tenure_api::Code;
-use tenure_core::{LockName, Refusal, Time};
+use tenure_core::{LockName, Refusal, Time, Token};
 use tenure_service::{Freshness, NewTtl};
 use tokio::time::{Instant, sleep};
 
@@ -139,7 +139,9 @@ impl<'a> Attempts<'a> {
             Box::pin(self.runner.check_independence(&copy, &changes)).await?;
         }
         let publications = self.publications(&copy, &changes)?;
-        self.remove_committed(&mut changes)?;
+        if !self.committed.is_empty() {
+            self.remove_committed(&mut changes)?;
+        }
         match self.commit(&copy, &changes).await? {
             Committed::All => {
                 if let Program::Watch(watch) = self.runner.program {
@@ -152,7 +154,9 @@ impl<'a> Attempts<'a> {
             }
             // Reads could find a busy lock available again and again. After an old read, the holder may be this client.
             Committed::Refused(refusal) if self.wanted >= Freshness::Current => {
-                if let Some(reply) = self.reply_to_refusal(&changes[0].names, &refusal).await {
+                if let Some(reply) =
+                    Box::pin(self.reply_to_refusal(&changes[0].names, &refusal)).await
+                {
                     return Ok(Some(reply));
                 }
             }
@@ -173,6 +177,9 @@ impl<'a> Attempts<'a> {
         copy: &Transaction,
         changes: &[Change],
     ) -> Result<Vec<Publication>, Error> {
+        if copy.messages().is_empty() {
+            return Ok(Vec::new());
+        }
         let about = changes.first().map(|change| &change.names[0]).or(self.runner.names.first());
         let (messages, identity) = (copy.messages().iter(), &self.runner.job.identity);
         messages
@@ -196,8 +203,9 @@ impl<'a> Attempts<'a> {
         changes: &[Change],
     ) -> Result<Committed, Failure> {
         let Some(first) = changes.first() else { return Ok(Committed::All) };
-        let has_compared =
-            self.runner.program.can_compare_values() && copy.has_read_changed_values();
+        let has_compared = matches!(first.action, Action::Release)
+            && self.runner.program.can_compare_values()
+            && copy.has_read_changed_values();
         self.guard.check(write_kind(changes, has_compared)).await?;
         if changes.len() > 1 {
             return Box::pin(self.commit_each(copy, changes)).await;
@@ -247,8 +255,7 @@ impl<'a> Attempts<'a> {
             _ => None,
         };
         // A holder that re-enters all the time would otherwise keep its own watchdog from extending.
-        let token =
-            stored_hash(copy, change).filter(|_| self.conflicts > 0).and_then(|entry| entry.token);
+        let token = if self.conflicts > 0 { token_of_hash(copy, change) } else { None };
         Commit {
             service: &self.port.service,
             identity: &self.runner.job.identity,
@@ -300,9 +307,9 @@ fn write_kind(changes: &[Change], has_compared_values: bool) -> WriteKind {
     }
 }
 
-fn stored_hash<'a>(copy: &'a Transaction, change: &Change) -> Option<&'a Entry> {
+fn token_of_hash(copy: &Transaction, change: &Change) -> Option<Token> {
     let (_, entry) = copy.stored().find(|(name, _)| **name == change.names[0])?;
-    entry.as_ref().filter(|entry| matches!(entry.value, Value::Hash(_)))
+    entry.as_ref().filter(|entry| matches!(entry.value, Value::Hash(_)))?.token
 }
 
 impl From<Error> for Failure {

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use tenure_core::LockName;
 use tenure_service::{Freshness, NewTtl};
 
-use super::{Job, Pacing, Program, lock_names};
+use super::{Job, Pacing, Program};
 use crate::error::Error;
 use crate::keys::{Auxiliary, Database, Entry};
 use crate::reply::Reply;
@@ -36,7 +36,7 @@ impl<'a> Runner<'a> {
     pub(super) fn new(job: &'a Job, program: &'a Program, pacing: &'a Pacing) -> Self {
         let is_covered = |name: &LockName| job.identity.covers(name.as_str());
         let mut names = Cow::from(&job.names);
-        if !names.iter().all(is_covered) {
+        if !job.identity.prefixes.is_empty() && !names.iter().all(is_covered) {
             names.to_mut().retain(is_covered);
         }
         Runner {
@@ -57,7 +57,7 @@ impl<'a> Runner<'a> {
 
     /// Adds the locks of a database in which a script has used this key. False: it is not among the keys of the job.
     pub(super) fn add_database(&mut self, database: Database, key: &[u8]) -> Result<bool, Error> {
-        if !self.program.keys().any(|declared| declared == key) {
+        if !self.program.has_key(key) {
             return Ok(false);
         }
         if Auxiliary::of(key).is_some() {
@@ -65,9 +65,8 @@ impl<'a> Runner<'a> {
         }
         let (identity, names) = (&self.job.identity, self.names.to_mut());
         identity.must_cover(database.lock_name(key))?;
-        names.extend(
-            lock_names(self.program, database).filter(|name| identity.covers(name.as_str())),
-        );
+        self.program.add_names(database, names);
+        names.retain(|name| identity.covers(name.as_str()));
         names.sort();
         names.dedup();
         Ok(true)

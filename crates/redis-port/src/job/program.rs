@@ -6,8 +6,9 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use tenure_core::{LockName, limits};
 
+use crate::commands::QUEUED_BYTES_MAX;
 use crate::error::{Error, Reason};
-use crate::keys::Entry;
+use crate::keys::{Auxiliary, Database, Entry};
 use crate::reply::Reply;
 use crate::script::{RESULT_BYTES_MAX, Script};
 use crate::transaction::Transaction;
@@ -88,11 +89,23 @@ impl Program {
         }
     }
 
-    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.calls().iter().flat_map(Call::keys)
+    /// Adds the watched locks, and those of its keys in a database.
+    pub(super) fn add_names(&self, database: Database, names: &mut Vec<LockName>) {
+        for watch in self.watches() {
+            names.extend_from_slice(&watch.names);
+        }
+        for call in self.calls() {
+            for key in call.keys().filter(|key| Auxiliary::of(key).is_none()) {
+                names.push(database.lock_name(key));
+            }
+        }
     }
 
-    pub(super) fn watches(&self) -> &[Arc<Watch>] {
+    pub(super) fn has_key(&self, key: &[u8]) -> bool {
+        self.calls().iter().flat_map(Call::keys).any(|declared| declared == key)
+    }
+
+    fn watches(&self) -> &[Arc<Watch>] {
         match self {
             Program::Single(_) => &[],
             Program::Watch(watch) => slice::from_ref(watch),
@@ -111,16 +124,16 @@ impl Program {
     }
 
     pub(super) fn bytes_max(&self) -> usize {
-        let length = |words: &[Bytes]| words.iter().map(Bytes::len).sum::<usize>();
-        let of_call = |call: &Call| match call {
-            Call::Command(_, words) | Call::WithoutKeys(words) => {
-                length(words) + words.len() * limits::NOTE_BYTES_MAX
+        match self {
+            Program::Single(call) => call.reply_bytes_max(),
+            Program::Watch(watch) => watch.names.len() * limits::NOTE_BYTES_MAX,
+            Program::Exec { watches, calls } => {
+                let watched =
+                    watches.iter().map(|watch| watch.names.len() * limits::NOTE_BYTES_MAX);
+                QUEUED_BYTES_MAX
+                    + calls.iter().map(Call::reply_bytes_max).chain(watched).sum::<usize>()
             }
-            Call::Script { words, .. } => length(words) + RESULT_BYTES_MAX,
-            Call::Decided(_) => size_of::<Call>(),
-        };
-        let watched = self.watches().iter().map(|watch| watch.names.len() * limits::NOTE_BYTES_MAX);
-        self.calls().iter().map(of_call).chain(watched).sum()
+        }
     }
 
     fn calls(&self) -> &[Call] {
@@ -133,6 +146,16 @@ impl Program {
 }
 
 impl Call {
+    fn reply_bytes_max(&self) -> usize {
+        match self {
+            Call::Command(_, words) | Call::WithoutKeys(words) => {
+                words.len() * limits::NOTE_BYTES_MAX
+            }
+            Call::Script { .. } => RESULT_BYTES_MAX,
+            Call::Decided(_) => limits::NOTE_BYTES_MAX,
+        }
+    }
+
     fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let (words, step) = match self {
             Call::Command(verb, words) => (&words[1..], verb.key_step().unwrap_or(words.len())),

@@ -17,6 +17,10 @@ const MESSAGE_BYTES_MAX: usize = 16 << 10;
 impl Transaction {
     /// Executes a command of a script or of `MULTI`.
     pub(crate) fn call(&mut self, name: &[u8], arguments: &[&[u8]]) -> Result<Reply, Error> {
+        let error = match Verb::parse(name, arguments.len()) {
+            Ok(verb) => return self.execute(verb, arguments),
+            Err(error) => error,
+        };
         match (UpperCase::of(name).bytes(), arguments) {
             (b"SELECT", [number]) => {
                 self.database = Database::new(integer(number)?)?;
@@ -31,7 +35,7 @@ impl Transaction {
             (b"PUBLISH", [channel, message]) => self.publish(channel, message),
             (b"SELECT" | b"TIME" | b"PING" | b"ECHO" | b"PUBLISH", _) => Err(Error::arity(name)),
             ([b'Z', ..], [key, rest @ ..]) => self.execute_on_sorted_set(name, key, rest),
-            _ => self.execute(Verb::parse(name, arguments.len())?, arguments),
+            _ => Err(error),
         }
     }
 
