@@ -64,3 +64,10 @@ async def test_node_that_is_cut_off_calls_no_clients_to_itself(servers: Servers)
     assert await subscriber.receive() == CLOSED
     tenure.node.recover()
     await wait_for_agreement(servers, tenure, tenure.cluster.nodes)
+
+
+async def test_channels_of_lettuce_need_no_password(servers: Servers) -> None:
+    tenure = await servers.tenure(arguments=[f"--redis-sentinel={MASTER_NAME}"])
+    client = await connect_anonymously(servers, tenure.port)
+    command = "SUBSCRIBE +switch-master failover-end failover-end-for-timeout fix-slave-config"
+    assert await client.call(command) == ["subscribe", "+switch-master", 1]

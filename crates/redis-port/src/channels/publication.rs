@@ -22,7 +22,9 @@ pub(crate) struct Publication {
 
 /// Whether only Sentinels publish to a channel. Clients send their passwords to the address in such a message.
 pub(crate) fn is_sentinel_channel(channel: &[u8]) -> bool {
+    // Lettuce also subscribes to three names without a sign.
     matches!(channel.first(), Some(b'+' | b'-'))
+        || matches!(channel, b"failover-end" | b"failover-end-for-timeout" | b"fix-slave-config")
 }
 
 impl Publication {
@@ -41,7 +43,7 @@ impl Publication {
             )));
         }
         if is_sentinel_channel(channel) {
-            return Err(Error::forbidden("channels that begin with + or - belong to Sentinels"));
+            return Err(Error::forbidden("this channel belongs to Sentinels"));
         }
         // Prefixes are text, so only the valid beginning of a channel can match one.
         let as_text = || channel.utf8_chunks().next().map_or("", |chunk| chunk.valid());
