@@ -7,6 +7,7 @@ use tenure_service::{NotIdentified, Unauthenticated};
 
 /// The longest part of a request that an error repeats.
 const SHOWN_BYTES_MAX: usize = 128;
+const UNKNOWN_COMMAND: &str = "ERR unknown command";
 
 /// Why a command has no result. A text begins with the code of the error, such as `ERR`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,7 +90,7 @@ impl Error {
     /// Clients look for the first words to choose a fallback.
     pub(crate) fn unknown_command(command: &[u8]) -> Self {
         let text = format!(
-            "ERR unknown command '{}': Tenure stores only locks; send other commands to Redis, and see \
+            "{UNKNOWN_COMMAND} '{}': Tenure stores only locks; send other commands to Redis, and see \
              docs/from-redis.md for the lock libraries that work",
             shown(command)
         );
@@ -127,6 +128,17 @@ impl Error {
             NotIdentified::Unauthenticated(why) => format!("{why}."),
         };
         Error::Usual(format!("{code} {why} The password is an API key of Tenure"))
+    }
+
+    /// The error of a script that a command has ended with this one. It must not say that `EVALSHA` is unknown: Redisson
+    /// would repeat the script without end.
+    pub(crate) fn within_script(mut self) -> Self {
+        if let Error::Rejected(_, text) = &mut self
+            && let Some(rest) = text.strip_prefix(UNKNOWN_COMMAND)
+        {
+            *text = format!("ERR the script calls the unknown command{rest}");
+        }
+        self
     }
 
     /// The line that the client gets, if any.

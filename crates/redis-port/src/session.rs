@@ -17,7 +17,7 @@ use crate::request::{UpperCase, integer};
 use crate::subscriptions::Subscriptions;
 use crate::{Client, Port, node};
 
-const COMMAND_BYTES_MAX: usize = 256 * 1024;
+pub(crate) const COMMAND_BYTES_MAX: usize = 256 * 1024;
 const UNAUTHENTICATED_COMMAND_BYTES_MAX: usize = 4 * 1024;
 
 pub(crate) struct Session<'a> {

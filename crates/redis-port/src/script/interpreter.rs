@@ -15,6 +15,7 @@ use super::{Script, ScriptHash, hash_of};
 use crate::error::{Error, shown};
 use crate::reply::Reply;
 use crate::request::WORDS_MAX;
+use crate::session::COMMAND_BYTES_MAX;
 use crate::transaction::Transaction;
 
 const INSTRUCTIONS_MAX: u32 = 100_000;
@@ -89,7 +90,7 @@ impl Interpreter {
                 match run.execute(words) {
                     Ok(reply) => value_of(lua, reply),
                     Err(Error::Usual(text)) if is_protected => value_of(lua, Reply::Error(text)),
-                    Err(error) => Err(run.fail(error)),
+                    Err(error) => Err(run.fail(error.within_script())),
                 }
             })
         };
@@ -154,6 +155,11 @@ impl Run {
     fn execute(&mut self, words: MultiValue) -> Result<Reply, Error> {
         let words = words.iter().map(Word::of).collect::<Result<Vec<_>, _>>()?;
         let words: Vec<&[u8]> = words.iter().map(Word::bytes).collect();
+        // No limit can end a command, and repeating a long key costs a script no memory.
+        if words.iter().map(|word| word.len()).sum::<usize>() > COMMAND_BYTES_MAX {
+            let max = COMMAND_BYTES_MAX >> 10;
+            return Err(Error::script(format_args!("a command has more than {max} KiB")));
+        }
         match words[..] {
             [] => Err(Error::usual("Please specify at least one argument for this redis lib call")),
             [name, ref arguments @ ..] => self.transaction.call(name, arguments),

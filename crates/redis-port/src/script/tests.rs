@@ -52,6 +52,19 @@ fn pcall_catches_only_what_redis_rejects_too() {
 }
 
 #[test]
+fn unknown_command_in_a_script_is_not_reported_like_an_unknown_eval() {
+    for command in ["incr", "zcard"] {
+        let error = run(format!("redis.call('{command}', KEYS[2])")).unwrap_err();
+        assert!(error.text().unwrap().starts_with("ERR the script calls"), "{error:?}");
+    }
+}
+
+#[test]
+fn command_of_a_script_has_the_size_limit_of_other_commands() {
+    assert_fails("local s = ('x'):rep(1e5) redis.pcall('hmget', KEYS[2], s, s, s)", "256 KiB");
+}
+
+#[test]
 fn run_leaves_nothing_to_the_next_one() {
     for source in
         ["x = 1", "redis.call = 1", "string.sub = 1", "table.insert(math, 1)", "tostring = 1"]
