@@ -13,9 +13,12 @@ from servers import HOST, PASSWORD
 from waiting import LIMIT, log, wait_until
 
 PYTHON = "environment/bin/python"
-JAVA = f"java {JVM_OPTIONS} --class-path .:jars/*"
+# Events for the flight recorder slow down the start.
+JAVA = f"java {JVM_OPTIONS} -Dio.lettuce.core.jfr=false -Dio.netty.jfr.enabled=false --class-path .:jars/*"
 # Seconds. No test waits for this TTL to end.
 LONG_TTL = 600
+# Seconds for the start of a JVM on a busy machine.
+START_LIMIT = 4 * LIMIT
 # Libraries give up a lock a little before its TTL ends, to allow for clocks with different rates.
 VALID_SHARE_OF_TTL = 0.98
 
@@ -38,6 +41,8 @@ class Library:
     has_minimum_hold: bool = False
     renewed_ttl: int = 0
     """Seconds of a short TTL that it renews by itself, if it can."""
+    failover_ttl: int = 30
+    """Seconds of a TTL that it first renews after its client has left a failed node."""
     hides_failover: bool = True
     """Its client repeats a command at another node, so the program sees no error."""
     forgets_failed_sentinels: bool = False
@@ -78,6 +83,7 @@ SHEDLOCK = Library(
     compares_value=False,
     has_minimum_hold=True,
     renewed_ttl=30,
+    failover_ttl=60,
 )
 SHEDLOCK_5 = replace(SHEDLOCK, name="shedlock-5", installation="java-earlier")
 ONE_FOR_EACH_LANGUAGE = [REDISSON, REDIS_PY, REDLOCK_5, REDSYNC]
@@ -139,6 +145,10 @@ class LibraryClient:
         variables = settings(ports, master) | ({"REDIS_DETECTS_SILENCE": "1"} if detects_silence else {})
         return cls(await Program.start(cleanup, library.install(), variables))
 
+    async def warm_up(self) -> None:
+        """Clients connect and load their code at first use, which can exceed their timeouts."""
+        await self.repeat_after_errors(f"acquire {LONG_TTL * 1000} start-{self._program.process.pid}", START_LIMIT)
+
     async def acquire(self, *names: str, ttl: int = LONG_TTL) -> bool:
         return await self._decide(f"acquire {ttl * 1000} {' '.join(names)}", "granted", "held")
 
@@ -151,18 +161,19 @@ class LibraryClient:
     async def release(self) -> bool:
         return await self._decide("release", "released", "lost")
 
-    async def repeat_after_errors(self, line: str) -> str:
+    async def repeat_after_errors(self, line: str, limit: float = LIMIT) -> str:
         async def attempt() -> str | None:
-            reply = await self.ask(line)
+            reply = await self.ask(line, limit)
+            assert reply, "the driver has ended"
             return None if reply.startswith("error") else reply
 
-        return await wait_until(f"the client reaches a node with {line}", attempt)
+        return await wait_until(f"the client reaches a node with {line}", attempt, limit)
 
-    async def ask(self, line: str) -> str:
+    async def ask(self, line: str, limit: float = LIMIT) -> str:
         source = str(self._program.process.pid)
         log(source, f"< {line}")
         self._program.input.write(f"{line}\n".encode())
-        reply = (await asyncio.wait_for(self._program.output.readline(), LIMIT)).decode().strip()
+        reply = (await asyncio.wait_for(self._program.output.readline(), limit)).decode().strip()
         log(source, f"> {reply}")
         return reply
 

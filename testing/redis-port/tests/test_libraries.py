@@ -18,12 +18,13 @@ from lock_libraries import (
     PYTHON,
     REDLOCK_4,
     REDLOCK_5,
+    START_LIMIT,
     Library,
     LibraryClient,
     settings,
 )
 from servers import STORAGES, Servers, Storage, Tenure
-from waiting import LIMIT, log
+from waiting import log
 
 
 async def test_library_locks_on_redis(servers: Servers, library: Library) -> None:
@@ -84,7 +85,7 @@ async def test_fencing_example_of_the_manual_prints_rising_tokens(servers: Serve
 
 def run(command: Sequence[str], variables: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
     outcome = subprocess.run(
-        command, env=environment(variables), input="", capture_output=True, text=True, timeout=LIMIT, check=False
+        command, env=environment(variables), input="", capture_output=True, text=True, timeout=START_LIMIT, check=False
     )
     print(outcome.stdout, outcome.stderr)
     return outcome
@@ -95,7 +96,7 @@ async def run_scenarios(servers: Servers, library: Library, ports: Sequence[int]
     clients = []
     for number in range(4):
         clients.append(await LibraryClient.start(servers.cleanup, library, [ports[number % len(ports)]]))
-        assert await clients[-1].acquire(f"start-{number}")
+        await clients[-1].warm_up()
     for scenario in scenarios_of(library):
         log("suite", scenario.__name__)
         await scenario(library, clients)

@@ -10,11 +10,9 @@ from cluster import Node
 from lock_libraries import LONG_TTL, Library, LibraryClient
 from resp import connect_anonymously, repeat_until_answered
 from servers import MASTER_NAME, Servers, Tenure
-from waiting import log, wait_until
+from waiting import LIMIT, log, wait_until
 
 EXAMPLE_ATTEMPTS_MAX = 5
-# Seconds. The default of Redisson, and the minimum of ShedLock.
-RENEWED_TTL = 30
 
 Fault = Callable[[Node], Awaitable[None]]
 
@@ -33,13 +31,13 @@ async def silent(node: Node) -> None:
     node.silence()
 
 
-@pytest.mark.parametrize("fault", [killed, drained, silent])
+@pytest.mark.parametrize("fault", [killed, drained, pytest.param(silent, marks=pytest.mark.all_libraries)])
 async def test_holder_keeps_its_lock_when_its_node_fails(servers: Servers, library: Library, fault: Fault) -> None:
     tenure = servers.prepare(3, [f"--redis-sentinel={MASTER_NAME}", "--drain=1s"])
     await tenure.cluster.start()
     holder = await start_with_sentinels(servers, library, tenure, detects_silence=fault is silent)
     if library.renewed_ttl:
-        assert await holder.acquire_in_mode("keep", "job", RENEWED_TTL)
+        assert await holder.acquire_in_mode("keep", "job", library.failover_ttl)
     else:
         assert await holder.acquire("job")
     [token] = await tenure.cluster.tokens(library.path("job"))
@@ -98,7 +96,9 @@ async def start_with_sentinels(
     """The master is the first Sentinel, so that a fault hits both."""
     master = await find_master(servers, tenure)
     ports = [tenure.ports[node] for node in sorted(tenure.ports, key=lambda node: node is not master)]
-    return await LibraryClient.start(servers.cleanup, library, ports, MASTER_NAME, detects_silence)
+    client = await LibraryClient.start(servers.cleanup, library, ports, MASTER_NAME, detects_silence)
+    await client.warm_up()
+    return client
 
 
 async def find_master(servers: Servers, tenure: Tenure) -> Node:
@@ -128,7 +128,7 @@ async def wait_for_renewal(servers: Servers, tenure: Tenure, key: str) -> None:
         # An election can add a little time, too.
         return bool(remaining[-1] > min(remaining) + 3000)
 
-    await wait_until("the library renews its lock", has_risen)
+    await wait_until("the library renews its lock", has_risen, 2 * LIMIT)
 
 
 async def check_and_release(library: Library, holder: LibraryClient, tenure: Tenure, token: int) -> None:
@@ -143,7 +143,6 @@ async def has_example_ended_within_its_ttl(servers: Servers, library: Library) -
     tenure = await servers.three_nodes()
     cluster, name = tenure.cluster, library.path("example")
     client = await start_with_sentinels(servers, library, tenure)
-    assert await client.acquire("start")
     master = await find_master(servers, tenure)
     sent = time.monotonic()
     assert await client.ask("example") == "working"

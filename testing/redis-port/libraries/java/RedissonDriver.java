@@ -19,11 +19,13 @@ final class RedissonDriver extends Driver {
     static Config configure() {
         var config = new Config();
         String[] urls = ADDRESSES.stream().map(address -> "redis://" + address).toArray(String[]::new);
-        if (MASTER.isEmpty()) {
-            // The default timeout of 3 s is too little for a JVM that starts on a busy machine.
-            config.useSingleServer().setAddress(urls[0]).setPassword(PASSWORD).setTimeout(30_000);
-        } else {
-            config.useSentinelServers().setMasterName(MASTER).setPassword(PASSWORD).addSentinelAddress(urls);
+        var servers = MASTER.isEmpty()
+                ? config.useSingleServer().setAddress(urls[0])
+                : config.useSentinelServers().setMasterName(MASTER).addSentinelAddress(urls);
+        servers.setPassword(PASSWORD);
+        if (!DETECTS_SILENCE) {
+            // The default of 3 s is too little for a JVM that starts on a busy machine.
+            servers.setTimeout(10_000);
         }
         return config;
     }

@@ -26,7 +26,12 @@ var lines = bufio.NewScanner(os.Stdin)
 func Connect() *redis.Client {
 	addresses, password := strings.Split(os.Getenv("REDIS_ADDRESSES"), ","), os.Getenv("REDIS_PASSWORD")
 	if master := os.Getenv("REDIS_MASTER"); master != "" {
-		return redis.NewFailoverClient(&redis.FailoverOptions{MasterName: master, SentinelAddrs: addresses, Password: password})
+		options := redis.FailoverOptions{MasterName: master, SentinelAddrs: addresses, Password: password}
+		if os.Getenv("REDIS_DETECTS_SILENCE") != "" {
+			// The client leaves a Sentinel only if all its attempts there end within one dial.
+			options.ReadTimeout, options.DialTimeout = time.Second, 15*time.Second
+		}
+		return redis.NewFailoverClient(&options)
 	}
 	return redis.NewClient(&redis.Options{Addr: addresses[0], Password: password})
 }
