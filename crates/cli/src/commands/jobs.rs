@@ -15,7 +15,7 @@ use crate::output::{Cell, Output};
 
 const STATES: [&str; 5] = ["ok", "running", "failed", "overdue", "hung"];
 
-/// List scheduled jobs, show their runs, allow a rerun, or remove one
+/// List, show, rerun or remove scheduled jobs
 ///
 /// The exit status is 1 if a listed job is failed, overdue or hung, or if no job has the PREFIX.
 ///
