@@ -122,7 +122,7 @@ impl Failure {
         self.is_transient() || may_pass && wait != Some(Duration::ZERO)
     }
 
-    fn is_of_request_rate(&self) -> bool {
+    pub(super) fn is_of_request_rate(&self) -> bool {
         matches!(self, Failure::Refused(it) if it.limit.as_deref() == Some("requests_per_second"))
     }
 

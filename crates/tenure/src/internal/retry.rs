@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use super::Failure;
+
 pub(crate) mod rule;
 pub(crate) mod waiting;
 
@@ -50,6 +52,14 @@ impl Backoff {
         jitter(doubled.min(RETRY_DELAY_MAX).max(retry_after.min(RETRY_AFTER_MAX)), random)
     }
 
+    /// Like [`Backoff::next`], but jitter does not shorten the delay of a rate limit: an earlier attempt would fail.
+    pub(crate) fn after(&mut self, failure: &Failure, random: u64) -> Duration {
+        if failure.is_of_request_rate() {
+            return failure.retry_after().clamp(self.next(Duration::ZERO, random), RETRY_AFTER_MAX);
+        }
+        self.next(failure.retry_after(), random)
+    }
+
     pub(crate) fn failures(&self) -> u32 {
         self.failures
     }
@@ -66,7 +76,17 @@ pub(crate) fn jitter(whole: Duration, random: u64) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use tenure_api::Code;
+
     use super::*;
+    use crate::error::Refusal;
+
+    #[test]
+    fn the_delay_of_a_rate_limit_is_never_shortened() {
+        let (mut refusal, delay) = (Refusal::new(Code::Limit, "too many"), Duration::from_secs(2));
+        (refusal.limit, refusal.retry_after) = (Some("requests_per_second".into()), Some(delay));
+        assert!(Backoff::default().after(&Failure::Refused(refusal), 0) >= delay);
+    }
 
     #[test]
     fn delays_double_up_to_a_limit_and_are_spread() {

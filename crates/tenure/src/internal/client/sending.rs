@@ -43,7 +43,7 @@ impl Client {
                 Err(failure) => failure,
             };
             may_have_happened |= failure.may_have_happened();
-            let next = self.now() + backoff.next(failure.retry_after(), self.runtime.random());
+            let next = self.now() + backoff.after(&failure, self.runtime.random());
             if !rule.allows(call.kind(), &failure, backoff.failures(), next < give_up_at) {
                 // Without a time limit only an answer ends the loop, and the caller wants it as it is.
                 let is_uncertain = may_have_happened && rule != RetryRule::Unbounded;

@@ -66,7 +66,7 @@ impl Client {
                     Ok(start) => return Ok(self.keep_session(start, sent)),
                     Err(failure) => failure,
                 };
-                let next = self.now() + backoff.next(failure.retry_after(), self.runtime.random());
+                let next = self.now() + backoff.after(&failure, self.runtime.random());
                 if !failure.is_worth_waiting(wait) || next >= began + limit {
                     return Err(failure);
                 }

@@ -43,7 +43,7 @@ pub(super) async fn run(client: &Arc<Client>, session: &Arc<SessionState>, mut c
             }
             Err(failure) => {
                 record_failure(client, session, &failure);
-                let delay = backoff.next(failure.retry_after(), client.runtime.random());
+                let delay = backoff.after(&failure, client.runtime.random());
                 client.runtime.sleep(delay.min(WAIT_RETRY_DELAY_MAX)).await;
             }
         }

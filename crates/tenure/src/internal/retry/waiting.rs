@@ -123,7 +123,7 @@ impl RetryState {
         if self.backoff.failures() == 0 && was_held(failure, now.since(sent)) {
             self.away_since = now;
         }
-        let pause = self.backoff.next(failure.retry_after(), random);
+        let pause = self.backoff.after(failure, random);
         // There is a last attempt at the end of the wait.
         let wait_left = self.wait_end().map(|end| end.since(now)).filter(|left| !left.is_zero());
         let pause = wait_left.map_or(pause, |left| pause.min(left));
