@@ -99,7 +99,8 @@ export class TimelineElement extends HTMLElement {
   connectedCallback() {
     this.#drawRange();
     this.#scrollToSelected();
-    this.#resizes.observe(this.#strip);
+    // The strip can be hidden.
+    for (const part of [this.#strip, this.#caption]) this.#resizes.observe(part);
   }
 
   disconnectedCallback() {
@@ -239,9 +240,9 @@ export class TimelineElement extends HTMLElement {
 
   #drawRange() {
     if (!this.isConnected || !this.#overview || !this.#history) return;
-    const { timeline } = this.#history;
+    const { timeline, lanes } = this.#history;
     const interval = this.#commands.interval();
-    this.#plot.draw(timeline, { selectedId: this.#selectedId, relatedIds: this.#relatedIds });
+    this.#plot.draw(lanes, timeline.changesSince, { selectedId: this.#selectedId, relatedIds: this.#relatedIds });
     this.#toolbar.show(this.#range);
     update(this.#strip, overviewStrip(this.#overview, interval, Math.max(this.#strip.clientWidth, 1)));
     update(this.#caption, caption(interval, timeline, this.#now));
@@ -302,6 +303,7 @@ function legend() {
       svgElement("rect", { class: "unstored", width: "20", height: "18" }),
       "before the history: only the last grants",
     ),
+    entry(svgElement("path", { class: "chain-mark", d: "M6 3V11H15" }), "in a wait chain behind a lock above"),
     element("p", { id: "timeline-help" }, help),
   );
 }

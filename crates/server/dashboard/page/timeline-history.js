@@ -2,6 +2,7 @@
 
 import { Blame } from "./timeline-blame.js";
 import { notableEvents } from "./timeline-events.js";
+import { inChainOrder } from "./timeline-layout.js";
 import { enclosing } from "./timeline-range.js";
 import { Poll, readTimeline } from "./timeline-source.js";
 import { allSpans, isTrouble, LONG_WAIT_MS_MIN, lengthOf, openWaitId } from "./timeline-spans.js";
@@ -83,6 +84,7 @@ export class History {
     const spans = [...explained, ...(context ? allSpans(context) : []), ...allSpans(timeline)];
     this.#spans = reconciled(spans, Math.max(timeline.now, context?.now ?? 0));
     this.blame = new Blame(this.#spans, timeline.changesSince);
+    this.lanes = inChainOrder(timeline.lanes, this.blame);
   }
 
   /** @param {string | undefined} id */

@@ -1,15 +1,35 @@
-// Places the spans of a lane in rows: grants above, waits below. Heights are pixels.
+// Orders the lanes, and places the spans of each in rows: grants above, waits below. Heights are pixels.
 
-import { lengthOf, overlaps } from "./timeline-spans.js";
+import { stepsOf } from "./timeline-blame.js";
+import { isBlocked, LONG_WAIT_MS_MIN, lengthOf, overlaps } from "./timeline-spans.js";
 
+/** @import { Blame } from "./timeline-blame.js" */
 /** @import { Interval, Lane, Span } from "./timeline-types.js" */
 /** @typedef {{ y: number, height: number, spans: Span[] }} Row Its spans do not overlap. */
 /** @typedef {{ rows: Row[], height: number, hidden: Span[] }} Layout */
 
 const ROW_HEIGHTS = { grant: 22, wait: 15 };
 const ROWS_MAX = 4;
+/** The waits of one lane whose chains decide about the order. */
+const CHAINS_MAX = 2;
 const GAP = 2;
 const PADDING = 6;
+
+/**
+ * The lanes of wait chains come first, each below the lane that blocked it. Otherwise the order stays.
+ * @param {Lane[]} lanes
+ * @param {Blame} blame
+ */
+export function inChainOrder(lanes, blame) {
+  const blockers = findBlockers(lanes, blame);
+  /** @type {(lane: Lane) => Lane[]} */
+  const withBlocked = (lane) => [
+    { ...lane, blocker: blockers.get(lane.name) },
+    ...lanes.filter(({ name }) => blockers.get(name) === lane.name).flatMap(withBlocked),
+  ];
+  const groups = lanes.filter(({ name }) => !blockers.has(name)).map(withBlocked);
+  return [...groups.filter(({ length }) => length > 1), ...groups.filter(({ length }) => length === 1)].flat();
+}
 
 /**
  * Longer spans get their rows first, so that those for which no row is left are the short ones.
@@ -57,6 +77,39 @@ export function nearest(spans, time) {
 /** @param {Span[]} spans @param {Interval} interval */
 export function within(spans, interval) {
   return spans.filter((span) => overlaps(span, interval));
+}
+
+/**
+ * For each lock in a chain, the next one towards the root that has a lane. The longer wait decides between two chains,
+ * and there is no cycle.
+ * @param {Lane[]} lanes
+ * @param {Blame} blame
+ */
+function findBlockers(lanes, blame) {
+  /** @type {Map<string, string>} */
+  const blockers = new Map();
+  /** @type {(lock: string) => string} */
+  const rootOf = (lock) => {
+    const blocker = blockers.get(lock);
+    return blocker === undefined ? lock : rootOf(blocker);
+  };
+  const names = new Set(lanes.map(({ name }) => name));
+  for (const wait of longWaits(lanes.flatMap(({ spans }) => longWaits(spans).slice(0, CHAINS_MAX)))) {
+    const [root] = blame.rootsOf(wait);
+    const locks = (root ? stepsOf(root.chain) : []).map(({ grant }) => grant.lock).filter((lock) => names.has(lock));
+    for (const [index, blocker] of locks.slice(1).entries()) {
+      if (!blockers.has(locks[index]) && rootOf(blocker) !== locks[index]) blockers.set(locks[index], blocker);
+    }
+    // Each further wait could take as long.
+    if (blame.isCutOff) break;
+  }
+  return blockers;
+}
+
+/** Longest first. Short waits would reorder the lanes all the time. @param {Span[]} spans */
+function longWaits(spans) {
+  const waits = spans.filter((span) => isBlocked(span) && lengthOf(span) >= LONG_WAIT_MS_MIN);
+  return waits.sort((a, b) => lengthOf(b) - lengthOf(a));
 }
 
 /** Puts each span into the first row with room for it. @param {Span[]} spans */

@@ -14,7 +14,7 @@ import { PAN_PART, ZOOM_FACTOR } from "./timeline-toolbar.js";
 
 /** @import { Emphasis } from "./timeline-lanes.js" */
 /** @import { Layout } from "./timeline-layout.js" */
-/** @import { Interval, Lane, Span, Timeline } from "./timeline-types.js" */
+/** @import { Interval, Lane, Span } from "./timeline-types.js" */
 /**
  * @typedef {object} Commands
  * @property {(interval: Interval) => void} show
@@ -37,7 +37,7 @@ export class Plot {
   #commands;
   /** @type {{ lane: Lane, layout: Layout }[]} */
   #lanes = [];
-  /** @type {[Timeline?, string?]} */
+  /** @type {[Lane[]?, string?]} */
   #laidOutFor = [];
   /** @type {Span | undefined} */
   #active;
@@ -69,11 +69,11 @@ export class Plot {
     this.#grid.addEventListener("keydown", (event) => this.#press(event));
   }
 
-  /** @param {Timeline} timeline @param {Emphasis} emphasis */
-  draw(timeline, emphasis) {
-    if (timeline !== this.#laidOutFor[0] || emphasis.selectedId !== this.#laidOutFor[1]) {
-      this.#lanes = timeline.lanes.map((lane) => ({ lane, layout: layOut(lane, emphasis.selectedId) }));
-      this.#laidOutFor = [timeline, emphasis.selectedId];
+  /** @param {Lane[]} lanes @param {number} changesSince @param {Emphasis} emphasis */
+  draw(lanes, changesSince, emphasis) {
+    if (lanes !== this.#laidOutFor[0] || emphasis.selectedId !== this.#laidOutFor[1]) {
+      this.#lanes = lanes.map((lane) => ({ lane, layout: layOut(lane, emphasis.selectedId) }));
+      this.#laidOutFor = [lanes, emphasis.selectedId];
     }
     const scale = { ...this.#commands.interval(), width: Math.max(this.#ticks.clientWidth, 1) };
     const nearScreen = new Set(
@@ -92,8 +92,8 @@ export class Plot {
     });
     update(this.#zone, formatZone(scale.to));
     update(this.#ticks, axis(scale));
-    update(this.#backdrop, backdrop(scale, timeline.changesSince));
-    update(this.#grid, rows.length > 0 ? rows : emptyRow(scale.to, timeline.changesSince));
+    update(this.#backdrop, backdrop(scale, changesSince));
+    update(this.#grid, rows.length > 0 ? rows : emptyRow(scale.to, changesSince));
     this.#blankLanes.disconnect();
     for (const row of this.#grid.querySelectorAll(".blank")) this.#blankLanes.observe(row);
     if (document.getElementById(ACTIVE_BAR_ID)) this.#grid.setAttribute("aria-activedescendant", ACTIVE_BAR_ID);
@@ -182,7 +182,7 @@ export class Plot {
 }
 
 /** @param {Lane} lane @param {Span[]} hidden for which there is no row */
-function laneHeader({ name, purpose, truncated }, hidden) {
+function laneHeader({ name, purpose, truncated, blocker }, hidden) {
   // The keyboard reaches the lock from the details of a bar.
   const link = element("a", { href: withQuery("#lock", { name }), dir: "auto", title: name, tabindex: "-1" }, name);
   const notes = details(
@@ -190,7 +190,8 @@ function laneHeader({ name, purpose, truncated }, hidden) {
     hidden.length > 0 && `${formatCount(hidden.length, "bar")} hidden`,
     truncated && "incomplete",
   );
-  return element("div", { role: "rowheader" }, link, notes);
+  const chain = blocker === undefined ? {} : { class: "in-chain", title: `In a wait chain behind ${blocker}` };
+  return element("div", { role: "rowheader", ...chain }, link, notes);
 }
 
 /** @param {Element} row */

@@ -33,7 +33,8 @@ export class Toolbar {
     const form = element("form", { class: "segments" }, this.#time, element("button", {}, "Go"));
     form.addEventListener("submit", (event) => this.#goTo(event));
     const copy = button("Copy link", () => this.#copyLink());
-    this.element = element("div", { class: "toolbar" }, this.#ranges, this.#moves, form, copy, this.#message);
+    const further = element("div", { class: "further" }, this.#moves, form, copy);
+    this.element = element("div", { class: "toolbar" }, this.#ranges, moreButton(), further, this.#message);
   }
 
   /** @param {TimeRange} range */
@@ -91,6 +92,13 @@ export function button(content, action, attributes) {
   const created = element("button", { type: "button", ...attributes }, content);
   created.onclick = () => action();
   return created;
+}
+
+/** On a narrow screen, the style sheet shows the further controls only while this button is expanded. */
+function moreButton() {
+  const toggle = () => more.setAttribute("aria-expanded", String(more.getAttribute("aria-expanded") === "false"));
+  const more = button("More", toggle, { class: "more", "aria-expanded": "false" });
+  return more;
 }
 
 /** @param {string} symbol @param {string} name @param {() => void} action */

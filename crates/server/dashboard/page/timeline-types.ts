@@ -93,6 +93,8 @@ export interface Action extends ActionFacts {
 export interface Lane extends LaneFacts {
   spans: Span[];
   actions: Action[];
+  /** The next lane towards the root of its wait chain. */
+  blocker?: string;
 }
 
 export interface Timeline extends Interval {

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Blame } from "../page/timeline-blame.js";
-import { layOut } from "../page/timeline-layout.js";
+import { inChainOrder, layOut } from "../page/timeline-layout.js";
 import { fittedRange, rangeFromQuery, rangeOf, zoomed } from "../page/timeline-range.js";
 import { Poll } from "../page/timeline-source.js";
 import { parseTypedTime, ticksOf } from "../page/timeline-time.js";
@@ -111,6 +111,22 @@ test("the search is cut off when one session holds and waits for many locks", ()
   const blame = new Blame(spans);
   blame.rootsOf(spans[0]);
   assert(blame.isCutOff);
+});
+
+test("the lanes of a chain come first, from its root, also with a hidden lock or a cycle", () => {
+  const order = (/** @type {string} */ names, /** @type {Span[]} */ spans) => {
+    const lanes = [...names].map((name) => ({ name, spans: spans.filter(({ lock }) => lock === name), actions: [] }));
+    return inChainOrder(lanes, new Blame(spans))
+      .map(({ name }) => name)
+      .join("");
+  };
+  /** The holder of each lock waits for the lock before it. @param {string} locks @param {number} to */
+  const chain = (locks, to) =>
+    [...locks].flatMap((lock, index) => [grant(lock, lock, 0, to), wait(lock, locks[index + 1] ?? "last", 0, to)]);
+  assert.equal(order("abcdefg", [...chain("dbg", 5000), ...chain("fc", 9000)]), "dbgfcae");
+  assert.equal(order("adeg", chain("gbd", 5000)), "gdae");
+  assert.equal(order("abd", chain("db", 500)), "abd");
+  assert.match(order("abcd", [...chain("db", 5000), wait("b", "d", 0, 5000)]), /^(bd|db)ac$/);
 });
 
 test("overlapping waits get at most four rows: the longest, and the selected one", () => {

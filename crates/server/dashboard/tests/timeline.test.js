@@ -80,6 +80,18 @@ test("the timeline of an incident", async (t) => {
     );
   });
 
+  await t.test("shows the chain from its root on the first screen of a phone", async () => {
+    await open("?duration=900");
+    await page.setViewportSize({ width: 360, height: 680 });
+    const names = page.getByRole("grid").getByRole("rowheader");
+    await expectAll(names, /^db\/schema$/, /^billing\/ledger$/, /^payments\/42$/, /^reports/, /^scheduler/);
+    assert((await names.nth(3).evaluate((name) => name.getBoundingClientRect().top + scrollY)) < 680);
+    assert(await page.getByLabel("Go to time").isHidden());
+    await press(page, "More");
+    await page.getByLabel("Go to time").waitFor();
+    await page.setViewportSize({ width: 1280, height: 720 });
+  });
+
   await t.test("finds a root that the filter hides, also from a copied link", async () => {
     await open("?prefix=payments/");
     await expectAll(page.getByRole("grid").getByRole("rowheader"), /^payments\/42$/);
@@ -129,7 +141,7 @@ test("the timeline of an incident", async (t) => {
   await t.test("works with the keyboard, and keeps the focus when a lane appears", async () => {
     await open("?duration=600");
     await page.getByRole("grid").focus();
-    for (const key of ["ArrowDown", "ArrowDown", "Home"]) await page.keyboard.press(key);
+    for (const key of ["ArrowDown", "ArrowDown", "ArrowUp", "Home"]) await page.keyboard.press(key);
     await server.acquire("a/<b>new</b>", { note: "<img src=x>" });
     await bar(page, /^Grant: <img src=x>, a\/<b>new<\/b>.*still held$/).waitFor();
     await page.keyboard.press("Enter");
@@ -162,6 +174,20 @@ test("the timeline of an incident", async (t) => {
       await page.emulateMedia({ colorScheme: isPhone ? "dark" : "light" });
       if (view !== "timeline") await expectAccessible(page);
     }
+  });
+
+  await t.test("has charts whose axes end at round values", async () => {
+    await follow(page, "Server");
+    const activity = { step: 900, grants: [0, 730], waiters: [0, 0], longest_wait: [0.2, 200] };
+    await page.route("**/v1/timeline?*", (route) =>
+      route.fulfill({ json: { ...busyTimeline(queryOf(route.request().url()), Date.now()), activity } }),
+    );
+    await page.goto(`${server.url}/#locks?prefix=s`);
+    await expectText(page, "730 in all");
+    const labels = await page.locator(".value-axis text").allTextContents();
+    assert.equal(labels.join("|").replace(/\s/g, " "), "0|500|1,000|0|1|2|0 s|2 min|4 min");
+    assert.equal(await page.locator(".charts .column").first().getAttribute("height"), "73%");
+    assert((await page.locator(".time-axis text").count()) >= 9);
   });
 
   await t.test("is not shown to the next key", async () => {
