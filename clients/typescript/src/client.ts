@@ -108,6 +108,8 @@ export class Tenure implements AsyncDisposable {
    * Runs a block if the job is due: once in each period of a cron expression, or after 90 % of an interval in
    * milliseconds. A run that throws counts. It is recorded as failed, or as stopped if the signal of its grant is
    * aborted. The call can wait for another run to end, until the end of the period at most.
+   *
+   * If the block releases its grant, the run has finished at that moment. After `handOver`, no outcome is reported.
    */
   once<T>(name: string, schedule: number | string, options: OnceOptions | undefined, block: Block<T>): Promise<Run<T>>;
   once<T>(name: string, schedule: number | string, block: Block<T>, options?: OnceOptions): Promise<Run<T>>;

@@ -16,7 +16,10 @@ export interface ClientOptions {
   apiKey?: string;
   /** Options of `tls.connect`. `ca`, `cert` and `key` replace `TENURE_CA`, `TENURE_CERT` and `TENURE_KEY`. */
   tls?: ConnectionOptions;
-  /** Extra headers of each request. A function is called for each request. Default: `TENURE_HEADERS`. */
+  /**
+   * Extra headers of each request. A function is called for each request. Its last result is used if it fails or takes
+   * 250 ms, and while the event loop is blocked. Default: `TENURE_HEADERS`.
+   */
   headers?: HeaderValues | HeaderFunction;
   /** A forward proxy, `http://user:password@host:port`. Default: `TENURE_PROXY`. */
   proxy?: string;

@@ -42,6 +42,23 @@
 //! All types are `Send` and `Sync`, and work with any async executor. Each future may be dropped at any `await`:
 //! nothing that it has requested stays behind.
 //!
+//! # Connections
+//!
+//! All calls and streams of a [`Tenure`] share one WebSocket. If a proxy refuses it or passes on no data, there are up
+//! to 16 connections for acquires, releases and small writes, 48 for reads and large writes, 32 for renewals, and one
+//! for each session and stream.
+//!
+//! Waiters in a session send nothing while they wait. A waiter with its own `ttl`, or at an older server, keeps a
+//! request open, and the library checks that server every 3 s. Without a WebSocket, 96 such waiters get a connection
+//! each; further ones poll about once a second and keep their positions.
+//!
+//! On a slow network, a large response delays the others on the WebSocket, and the library moves to a new connection.
+//! For a minute after any move, reads, operations that return a value, and new streams of rows or resources get
+//! connections of their own. There, a response can take any time, unless it stops for 6 s.
+//!
+//! A slowly read stream delays no other call. Beyond a buffer of 8 MiB, the library reopens it when the program has
+//! caught up: changes continue from their cursor, and topics report a gap.
+//!
 //! For contributors: `src/internal.rs` explains how the parts work together.
 
 #[cfg(feature = "blocking")]

@@ -126,7 +126,11 @@ class Lock(_Manager):
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
         """Runs each call of a function under the lock, a generator until its end. Names can have the function's
-        parameters as fields, such as `invoice/{invoice_id}`."""
+        parameters as fields, such as `invoice/{invoice_id}`. A name with any other field stays as it is.
+
+        After a loss, the `yield` of a generator raises `LockLostError`. If the body would run after the release, as
+        with `@contextmanager` below this decorator, the call raises `TypeError`.
+        """
         return _decorators.for_threads(function, self._wanted, partial(Lock, self._client), skips=False)
 
     @property
@@ -147,7 +151,10 @@ class _Attempt(_Manager):
 
 
 class Mutex(_Manager, _base.MutexBase[Grant]):
-    """A lock with the methods of `threading.Lock` and of redis-py's lock; see `Tenure.mutex`."""
+    """A lock with the methods of `threading.Lock` and of redis-py's lock; see `Tenure.mutex`.
+
+    Another thread can release what `acquire` has taken, unless its own `acquire` has just failed.
+    """
 
     def __enter__(self) -> Self:
         run(self._enter(_with.begin(self)))
@@ -520,6 +527,9 @@ class Tenure:
         """Refuses new acquires, tells all work to stop, and waits until it has released its locks.
 
         Grants that the caller has acquired outside a block are released at once. After `timeout` the remaining locks
-        are lost, and left to expire.
+        are lost, and left to expire. The lock of a leader is reported as lost at once, which ends its term.
+
+        It neither releases nor waits for the lock of a block around the call, or of work that a signal handler has
+        interrupted. The session then ends after their release.
         """
         self._client.close(Closer(blocks_thread=True), timeout)

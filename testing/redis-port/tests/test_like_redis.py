@@ -1,7 +1,8 @@
 """Random commands, scripts and transactions get the replies of redis-server, or an error that names Tenure.
 
 Redis does not get what Tenure has rejected, so a comparison of all keys shows that it has changed nothing. The only
-other allowances are the differences that `docs/redis-port.md` lists. `SEED` and `STEPS` choose another run.
+other allowances are the differences that `docs/redis-port.md` and its design page list. `SEED` and `STEPS` choose
+another run.
 """
 
 import itertools
