@@ -60,7 +60,7 @@ impl LeaseArgument {
             Some("-") => read_from_stdin()?,
             Some(text) => text.to_owned(),
             None => variable(LEASE).ok_or_else(|| {
-                Failure::usage("TENURE_LEASE is not set (eval \"$(tenure acquire NAME --export)\", or give --lease -)")
+                Failure::usage("TENURE_LEASE is not set (set it to the output of tenure acquire NAME, or give --lease -)")
             })?,
         };
         let wrong = |_| {

@@ -21,7 +21,7 @@ use crate::{grant_variables, parent_process};
 /// command, tenure lock is safer.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Example:\n  eval \"$(tenure acquire deploy --ttl 5m --export)\"\n  ./deploy.sh --token $TENURE_TOKEN\n  tenure release deploy"
+    after_help = "Example:\n  grant=$(tenure acquire deploy --ttl 5m --export) || exit\n  eval \"$grant\"\n  ./deploy.sh --token $TENURE_TOKEN\n  tenure release deploy"
 )]
 pub(crate) struct AcquireArgs {
     #[command(flatten)]

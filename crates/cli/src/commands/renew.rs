@@ -15,9 +15,7 @@ use crate::output::{Cell, Style, format_duration, messages};
 ///
 /// Exit status 75: the lock is lost, stop working.
 #[derive(Args, Debug)]
-#[command(
-    after_help = "Example:\n  eval \"$(tenure acquire deploy --export)\"\n  tenure renew deploy --ttl 10m"
-)]
+#[command(after_help = "Example, with the lease in TENURE_LEASE:\n  tenure renew deploy --ttl 10m")]
 pub(crate) struct RenewArgs {
     /// The lock, as a check that TENURE_LEASE belongs to it
     #[arg(value_name = "NAME", value_parser = arguments::lock_name, value_hint = arguments::LOCK_NAMES)]
