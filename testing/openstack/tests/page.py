@@ -1,6 +1,7 @@
-"""The code blocks of the page that this suite tests."""
+"""The code blocks and files of the page that this suite tests."""
 
 import re
+import shutil
 from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
@@ -14,5 +15,5 @@ def block(text: str) -> str:
 
 
 def save(name: str, directory: Path) -> None:
-    """Writes the block whose first line names this file."""
-    (directory / Path(name).name).write_text(block(f"# {name}\n"))
+    """Copies a file that the page links to."""
+    shutil.copy(ROOT / "docs/openstack" / name, directory)

@@ -21,8 +21,8 @@ from tenure.rowlock import RowLocks, Rows
 
 # The database on the page.
 DATABASE = "heat:secret@db/heat"
-TAKE_OVER = "/usr/lib/heat/tenure_take_over.py"
-ENGINES = "/usr/lib/heat/tenure_engines.py"
+TAKE_OVER = "tenure_take_over.py"
+ENGINES = "tenure_engines.py"
 SETTINGS = """
 [DEFAULT]
 transport_url = fake:/
