@@ -1,10 +1,9 @@
-//! Keeps the generated parts of `docs/databases.md` up to date.
+//! Keeps the generated parts of `docs/databases.md` and `docs/design/store.md` up to date.
 
 use std::path::Path;
 
 use crate::{DRIVERS, DriverInfo, Reads, Survives};
 
-const PAGE: &str = "docs/databases.md";
 /// Writes the parts instead of comparing them.
 const WRITE_DOCS: &str = "TENURE_WRITE_DOCS";
 const COMMAND: &str = "TENURE_WRITE_DOCS=1 cargo test -p tenure-store --lib driver_info";
@@ -12,24 +11,29 @@ const END: &str = "<!-- end -->";
 
 #[test]
 fn generated_parts_are_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(PAGE);
+    check_page("docs/design/store.md", &[("comparison", comparison())]);
+    let drivers: Vec<_> = DRIVERS.iter().map(|info| (info.driver, facts(info))).collect();
+    check_page("docs/databases.md", &drivers);
+}
+
+/// Compares or writes these parts of a page, each given by its name and text.
+fn check_page(file: &str, parts: &[(&str, String)]) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file);
     let page = std::fs::read_to_string(&path).unwrap();
-    let mut generated = with_part(&page, "comparison", &comparison());
-    for info in DRIVERS {
-        generated = with_part(&generated, info.driver, &facts(info));
-    }
+    let generated =
+        parts.iter().fold(page.clone(), |page, (name, text)| with_part(&page, name, text));
     if std::env::var_os(WRITE_DOCS).is_some() {
         std::fs::write(&path, &generated).unwrap();
         return;
     }
-    assert!(page == generated, "{PAGE} is out of date: {COMMAND}");
+    assert!(page == generated, "{file} is out of date: {COMMAND}");
 }
 
 /// The page with `text` between the comment that names the part and the next [`END`].
 fn with_part(page: &str, name: &str, text: &str) -> String {
     let begin = format!("<!-- generated: {name} -->");
     let parts = page.split_once(&begin).and_then(|(a, rest)| Some((a, rest.split_once(END)?.1)));
-    let Some((before, after)) = parts else { panic!("add `{begin}` and `{END}` to {PAGE}") };
+    let Some((before, after)) = parts else { panic!("add `{begin}` and `{END}` to the page") };
     format!("{before}{begin}\n\n{text}\n{END}{after}")
 }
 

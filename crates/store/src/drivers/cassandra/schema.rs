@@ -281,7 +281,7 @@ fn is_new_enough(release: &str) -> bool {
     }
 }
 
-/// Known faults of a version that affect conditional writes. `docs/databases.md` names the sources.
+/// Known faults of a version that affect conditional writes. `docs/design/store.md` names the sources.
 fn known_fault(is_scylla: bool, release: &str) -> Option<String> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
     let major_minor = (numbers.next(), numbers.next());

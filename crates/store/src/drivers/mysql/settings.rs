@@ -70,7 +70,7 @@ impl MySqlSettings {
     }
 }
 
-/// The defect of a version that loses acknowledged writes. `docs/databases.md` names the sources.
+/// The defect of a version that loses acknowledged writes. `docs/design/store.md` names the sources.
 fn known_fault(version: &str) -> Option<String> {
     let mut numbers = version.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
     let (Some(Ok(major)), Some(Ok(minor)), Some(Ok(patch))) =

@@ -73,7 +73,7 @@ impl PgSettings {
         warnings
     }
 
-    /// The defect of a version that loses acknowledged writes. `docs/databases.md` names the sources.
+    /// The defect of a version that loses acknowledged writes. `docs/design/store.md` names the sources.
     fn known_fault(&self) -> Option<String> {
         let (major, minor) = (self.version / 10_000, self.version % 10_000);
         let (crash_fixed, standby_fixed) = match major {
