@@ -88,7 +88,7 @@ pub enum RestoreError {
         why: String,
     },
     /// The directory already has a log.
-    #[error("{} has a log already: restore into a new directory", dir.display())]
+    #[error("{} has data already: restore into a new directory", dir.display())]
     Occupied {
         /// The directory.
         dir: PathBuf,

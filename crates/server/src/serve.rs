@@ -94,7 +94,7 @@ pub enum StartError {
     #[error("cannot read or create an API key: {0}")]
     Key(std::io::Error),
     /// The backend was opened, but does not respond.
-    #[error("the log or database was opened, but does not respond: {0}")]
+    #[error("the storage was opened, but does not respond: {0}")]
     Silent(#[from] tenure_core::SubmitError),
 }
 
@@ -214,7 +214,7 @@ fn serve_until_stopped(config: Config, log: Option<LogHandle>) -> BoxFuture<'sta
             never = handling => match never {},
             never = notify::send_watchdog_messages() => match never {},
             () = service.backend_stopped() => {
-                eprintln!("tenure: the log stopped after an error, which is logged above; start the server again");
+                eprintln!("tenure: the storage stopped after an error, which is logged above; start the server again");
                 return Exit::Unreachable;
             }
         }

@@ -103,7 +103,7 @@ impl Error {
     pub fn unavailable(reason: Unready) -> Self {
         let detail = match reason {
             Unready::Starting => {
-                "the server starts: it reads its log or waits for other nodes; its log messages say which"
+                "the server starts: it reads its data or waits for other nodes; its log says which"
             }
             Unready::NoQuorum => {
                 "this node cannot reach a majority or its leader, or its disk does not respond; `tenure health` says which"

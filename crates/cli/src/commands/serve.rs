@@ -69,7 +69,8 @@ pub(crate) struct ServeArgs {
     /// another database or a restored backup
     #[arg(long, value_name = "N", env = "TENURE_EPOCH", hide_env = true)]
     epoch: Option<u64>,
-    /// The format version to write: holds a log back during an upgrade, and raises a database after one
+    /// The format version to write: keeps that of a data directory during an upgrade, and raises that of a database
+    /// after one
     #[arg(long, value_name = "N", env = "TENURE_FORMAT_VERSION", hide_env = true)]
     format_version: Option<u64>,
     /// When writes are acknowledged, after a sync to disk or in memory: disk or memory [default: disk]

@@ -32,7 +32,7 @@ pub(crate) struct Restore {
     /// The backup, or the data directory of a stopped node
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The new data directory; it must not contain a log
+    /// The new data directory; it must not contain a server's data
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     /// An epoch never used before, 1 to 127 [default: one more than that of the backup]
