@@ -35,6 +35,7 @@ mod folder;
 mod incident;
 mod job;
 mod lock;
+mod lock_details;
 mod message;
 mod problem;
 mod purpose;
@@ -74,6 +75,7 @@ pub use lock::{
     RecallRequest, RecallView, ReleaseRequest, Released, RenewRequest, Renewed, ResizeAnswer,
     ResizeRequest, SortName, StateFilter, Waiter, Wanted,
 };
+pub use lock_details::LockDetails;
 pub use message::{MessageEvent, MessageKind, MessagesQuery, Published, RecoveredEvent};
 pub use problem::{CycleMember, Problem};
 pub use purpose::{PurposeName, Run, RunOutcome};

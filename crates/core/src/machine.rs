@@ -13,6 +13,7 @@ mod deadlock;
 mod end;
 mod expiry;
 mod hand_over;
+mod history_keys;
 mod inspection;
 mod jobs;
 mod listeners;

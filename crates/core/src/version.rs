@@ -30,8 +30,10 @@ impl FormatVersion {
     /// Adds [`Command::Amend`], [`Command::RenewByToken`] and
     /// [`Attributes::redis_details`](crate::Attributes::redis_details).
     pub const AMEND: Self = FormatVersion(7);
+    /// Adds [`HistoryEntry::key`](crate::HistoryEntry::key).
+    pub const HISTORY_KEYS: Self = FormatVersion(8);
     /// The highest version that this program knows.
-    pub const LATEST: Self = Self::AMEND;
+    pub const LATEST: Self = Self::HISTORY_KEYS;
 
     /// The version with this number, which may be that of a later program.
     pub const fn new(number: u64) -> Self {

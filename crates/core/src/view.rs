@@ -160,6 +160,8 @@ pub struct WaiterView {
 /// One past grant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryEntry {
+    /// The API key that acquired it; `None` if it ended before [`HISTORY_KEYS`](crate::FormatVersion::HISTORY_KEYS).
+    pub key: Option<KeyName>,
     /// Its token.
     pub token: Option<Token>,
     /// Its owner.

@@ -12,6 +12,7 @@ use futures::stream::FuturesOrdered;
 use futures::{FutureExt, StreamExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use crate::access_log::AccessLine;
 use crate::channels::Publication;
 use crate::error::Error;
 use crate::job::Pacing;
@@ -36,6 +37,7 @@ struct Response {
     name: Bytes,
     protocol: Protocol,
     reserved_bytes: usize,
+    access: Option<Box<AccessLine>>,
 }
 
 enum Outcome {
@@ -135,8 +137,13 @@ impl Connection<'_> {
     fn push(&mut self, pushes: Result<Reply, Error>) {
         self.is_accepting = pushes.is_ok();
         let (result, name) = (pushes.map(Outcome::Reply), Bytes::from_static(b"SUBSCRIBE"));
-        let response =
-            Response { result, name, protocol: self.session.protocol(), reserved_bytes: 0 };
+        let response = Response {
+            result,
+            name,
+            protocol: self.session.protocol(),
+            reserved_bytes: 0,
+            access: None,
+        };
         self.in_progress.push_back(Either::Left(ready(response)));
     }
 
@@ -174,7 +181,11 @@ impl Connection<'_> {
         let reserved_bytes = command_bytes + reply_bytes;
         self.reserved_bytes += reserved_bytes;
         let protocol = self.session.protocol();
-        let response = move |result| Response { result, name, protocol, reserved_bytes };
+        let mut access = self.client.access_line(self.session.secret());
+        if let Some(line) = &mut access {
+            line.set_command(&name, &step);
+        }
+        let response = move |result| Response { result, name, protocol, reserved_bytes, access };
         let result = match step {
             Ok(Step::Job(job)) => {
                 let mut turn = self.key_order.enter(job.order());
@@ -215,7 +226,7 @@ impl Connection<'_> {
         }
     }
 
-    fn encode(&mut self, Response { result, name, protocol, reserved_bytes }: Response) {
+    fn encode(&mut self, Response { result, name, protocol, reserved_bytes, access }: Response) {
         self.reserved_bytes -= reserved_bytes;
         let result = result.map(|outcome| match outcome {
             Outcome::Reply(reply) => reply,
@@ -223,6 +234,9 @@ impl Connection<'_> {
                 Reply::count(self.port.channels.publish(publication))
             }
         });
+        if let Some(mut line) = access {
+            line.set_result(&result);
+        }
         let reply = result.unwrap_or_else(|error| {
             match &error {
                 Error::Usual(_) => {}

@@ -68,6 +68,10 @@ impl Job {
         Ok(Job { identity, database, names, work })
     }
 
+    pub(crate) fn names(&self) -> &[LockName] {
+        &self.names
+    }
+
     /// A script can select any database, so a key has one order in all of them.
     pub(crate) fn order(&self) -> Order<'_> {
         match &self.work {

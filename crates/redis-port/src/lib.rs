@@ -13,6 +13,7 @@
 //! Before each write, `origin` checks that the client has not given up the command. Beside the commands, `channels` wakes
 //! waiters and `sentinel` sends clients to a ready node; both talk to the other nodes through `peers`.
 
+mod access_log;
 mod channels;
 mod commands;
 mod connection;
@@ -47,6 +48,7 @@ use parking_lot::Mutex;
 use tenure_service::{Identity, Messages, NotIdentified, Service};
 use tokio::io::{AsyncRead, AsyncWrite};
 
+pub use access_log::AccessLine;
 use channels::Channels;
 pub use error::{Reason, refusal_of_connection};
 pub use origin::CLIENT_TIMEOUT_MIN;
@@ -85,6 +87,9 @@ pub trait Client: Send {
 
     /// Looks for a key that another server has just created. Called before a login.
     fn load_key<'a>(&'a self, secret: &'a [u8]) -> futures::future::BoxFuture<'a, ()>;
+
+    /// The line for a command of the key with this secret, or of the certificate; `None` without an access log.
+    fn access_line(&self, secret: Option<&[u8]>) -> Option<Box<AccessLine>>;
 
     /// The address that the client has connected to; `None` on a Unix socket.
     fn local_address(&self) -> Option<SocketAddr>;

@@ -73,6 +73,10 @@ impl<'a> Session<'a> {
         }
     }
 
+    pub(crate) fn secret(&self) -> Option<&[u8]> {
+        self.secret.as_deref()
+    }
+
     pub(crate) fn protocol(&self) -> Protocol {
         self.protocol
     }

@@ -150,8 +150,10 @@ pub struct TlsFiles {
 pub struct KeyConfig {
     /// Its name.
     pub name: KeyName,
-    /// SHA-256 of its secret; `None` for a key that only client certificates with this subject have.
+    /// SHA-256 of its secret; `None` for a key that only client certificates have.
     pub sha256: Option<[u8; 32]>,
+    /// The URI or DNS name of those certificates; `None`: their common name is the name of the key.
+    pub certificate: Option<crate::CertificateName>,
     /// Its roles.
     pub roles: Vec<Role>,
     /// The prefixes of names that it may use; empty for all names.

@@ -1,17 +1,19 @@
 //! The other end of a connection.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use tenure_core::KeyName;
 pub use tenure_service::{Forbidden, Identity, Limited, Needs, NotIdentified, Unauthenticated};
+
+use crate::certificate_name::CertificateName;
 
 /// The other end of a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
     /// Its address; `None` on a Unix socket.
     pub address: Option<IpAddr>,
-    /// The subject (common name) of its verified client certificate.
-    pub certificate: Option<KeyName>,
+    /// The names in its verified client certificate, by precedence.
+    pub certificate: Option<Arc<[CertificateName]>>,
     /// Whether it connected to `admin_listen`.
     pub admin: bool,
     /// Whether operator routes, `/metrics` and the dashboard are served to it: there is no `admin_listen`, or it connected there.

@@ -22,6 +22,7 @@ use tenure_core::{KeyName, KeyRecord, Quota, Role};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::certificate_name::CertificateName;
 use crate::config::KeyConfig;
 use crate::identity::{Identity, Limited, NotIdentified, Peer, Unauthenticated};
 use crate::metrics::Metrics;
@@ -62,7 +63,7 @@ struct Sources {
 #[derive(Default)]
 struct Table {
     by_hash: HashMap<[u8; 32], Arc<Entry>>,
-    by_subject: HashMap<KeyName, Arc<Entry>>,
+    by_subject: HashMap<CertificateName, Arc<Entry>>,
     rates: HashMap<KeyName, Arc<RateLimiter>>,
 }
 
@@ -180,6 +181,18 @@ impl Keys {
         }
     }
 
+    /// The name of the valid key with this secret; without one, that of the certificate. Counts no request and no failure.
+    pub(crate) fn name_of(&self, secret: Option<&[u8]>, peer: &Peer) -> Option<KeyName> {
+        let entry = match secret {
+            Some(secret) => self.find(secret)?,
+            None => self.0.table.load().find_certificate(peer.certificate.as_ref()?)?.clone(),
+        };
+        entry
+            .valid_until
+            .is_none_or(|end| Instant::now() < end)
+            .then(|| entry.identity.name.clone())
+    }
+
     /// Whether a key has this secret. Counts no request and no failure.
     pub(crate) fn has_secret(&self, secret: &[u8]) -> bool {
         self.find(secret).is_some()
@@ -195,12 +208,12 @@ impl Keys {
     }
 
     fn identify_subject(&self, peer: &Peer) -> Result<Arc<Identity>, NotIdentified> {
-        let Some(subject) = &peer.certificate else {
+        let Some(names) = &peer.certificate else {
             self.0.metrics.auth_failure("missing");
             return Err(Unauthenticated::Missing.into());
         };
         let table = self.0.table.load();
-        match table.by_subject.get(subject) {
+        match table.find_certificate(names) {
             Some(entry) => self.admit(entry, peer, Instant::now()),
             None => Err(self.reject(Unauthenticated::UnknownSubject, peer, Instant::now())),
         }
@@ -270,12 +283,12 @@ impl Keys {
     /// not expire.
     fn validity(&self, identity: &Identity) -> Option<Option<Instant>> {
         let table = self.0.table.load();
-        let entry = match &identity.sha256 {
-            Some(sha256) => table.by_hash.get(sha256),
-            None => table.by_subject.values().find(|entry| entry.identity.name == identity.name),
-        };
+        let entry = identity.sha256.and_then(|sha256| table.by_hash.get(&sha256)).or_else(|| {
+            table.by_subject.values().find(|entry| entry.identity.name == identity.name)
+        });
         let entry = entry.filter(|entry| {
             entry.identity.name == identity.name
+                && entry.identity.sha256 == identity.sha256
                 && entry.identity.includes(identity)
                 && entry.valid_until.is_none_or(|end| Instant::now() < end)
         })?;
@@ -307,6 +320,10 @@ impl Table {
         let sha256: [u8; 32] = Sha256::digest(secret).into();
         let entry = self.by_hash.get(&sha256)?;
         bool::from(entry.sha256.ct_eq(&sha256)).then(|| entry.clone())
+    }
+
+    fn find_certificate(&self, names: &[CertificateName]) -> Option<&Arc<Entry>> {
+        names.iter().find_map(|name| self.by_subject.get(name))
     }
 
     /// Whether both tables have the same keys with the same rights; times of expiry may differ.
@@ -344,7 +361,14 @@ impl Table {
             None => {
                 let subject = key.name.as_str();
                 let subject = subject.strip_prefix(CERTIFICATE).unwrap_or(subject);
-                let Ok(subject) = KeyName::new(subject) else { return };
+                // The hash ends open responses when the key is given to another certificate.
+                let sha256 =
+                    key.certificate.as_ref().map(|name| Sha256::digest(name.as_str()).into());
+                let identity = Identity { sha256, ..identity };
+                let subject = key
+                    .certificate
+                    .clone()
+                    .unwrap_or_else(|| CertificateName::Common(subject.to_owned()));
                 self.by_subject
                     .insert(subject, Arc::new(Entry::new([0; 32], identity, rate, None)));
             }
@@ -420,6 +444,7 @@ pub(crate) fn full_key(name: &KeyName, secret: &str) -> KeyConfig {
     KeyConfig {
         name: name.clone(),
         sha256: Some(Sha256::digest(secret.as_bytes()).into()),
+        certificate: None,
         roles: vec![Role::Read, Role::Lock, Role::Write, Role::Operator],
         prefixes: Vec::new(),
         ttl_max: None,

@@ -31,6 +31,7 @@
 mod app;
 mod body;
 mod build_info;
+mod certificate_name;
 mod config;
 pub mod doubledutch;
 mod drain;
@@ -57,6 +58,7 @@ mod zmq;
 
 pub use app::{App, Shared};
 pub use build_info::set_commit;
+pub use certificate_name::CertificateName;
 pub use config::{
     ApiKey, ClusterConfig, Config, ConfigError, ConnectionLimits, DoubleDutch, KeyConfig, Listen,
     LogConfig, LogFormat, Overrides, PeerSecret, RedisConfig, Settings, StoreText, TlsFiles,

@@ -1,5 +1,6 @@
 //! Listening sockets: accepts connections within the configured limits and serves HTTP or the Redis port on them.
 
+mod access_log;
 mod connection_tracker;
 mod cors;
 mod http1;
@@ -34,9 +35,10 @@ use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout};
 
 use crate::app::App;
+use crate::certificate_name::CertificateName;
 use crate::config::{ConnectionLimits, Listen};
 use crate::identity::Peer;
-use crate::tls::{Tls, subject};
+use crate::tls::Tls;
 
 use connection_tracker::{ConnectionPermit, ExceededLimit};
 pub(crate) use connection_tracker::{ConnectionTracker, descriptors_for_connections};
@@ -381,7 +383,8 @@ async fn accept_tls(
         .ok()?;
     permit.state().handshake_done();
     let certificates = stream.get_ref().1.peer_certificates();
-    peer.certificate = certificates.and_then(|chain| chain.first()).and_then(subject);
+    peer.certificate =
+        certificates.and_then(|chain| chain.first()).map(|der| CertificateName::all_of(der).into());
     peer.tls = true;
     Some(Box::new(stream))
 }

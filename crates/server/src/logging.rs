@@ -5,6 +5,7 @@ mod notices;
 mod writer;
 
 use std::io::{IsTerminal, stderr};
+use std::sync::OnceLock;
 
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt;
@@ -16,6 +17,10 @@ use crate::config::{LogConfig, LogFormat};
 use writer::LogWriter;
 
 pub use notices::print_notices;
+pub(crate) use writer::ACTION_BACKLOG_MAX;
+
+/// Empty if the embedding program has a log of its own.
+static WRITER: OnceLock<LogWriter> = OnceLock::new();
 
 /// A handle on the log of the process.
 #[derive(Clone)]
@@ -37,6 +42,23 @@ impl LogHandle {
     }
 }
 
+/// Whether the log can keep the lines of another action of an operator.
+pub(crate) fn has_room_for_action() -> bool {
+    WRITER.get().is_none_or(LogWriter::has_room_for_action)
+}
+
+/// Counts an event that was dropped on its way to the log.
+pub(crate) fn count_lost_line() {
+    if let Some(writer) = WRITER.get() {
+        writer.count_lost_line();
+    }
+}
+
+/// Lines that were dropped or could not be written since the start.
+pub(crate) fn lost_lines() -> u64 {
+    WRITER.get().map_or(0, LogWriter::lost_lines)
+}
+
 /// Checks a level or filter. The error is a message for people.
 pub(crate) fn check(level: &str) -> Result<(), String> {
     filter(level).map(drop)
@@ -54,7 +76,8 @@ pub(crate) fn start(config: &LogConfig) -> Result<LogHandle, String> {
     let lines = fmt::layer().with_writer(writer.clone()).event_format(line::Line { json });
     let started: Result<(), TryInitError> =
         tracing_subscriber::registry().with(filter).with(lines).try_init();
-    started.map(|()| LogHandle { level, writer }).map_err(|error| error.to_string())
+    started.map_err(|error| error.to_string())?;
+    Ok(LogHandle { level, writer: WRITER.get_or_init(|| writer).clone() })
 }
 
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];

@@ -14,7 +14,6 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{InconsistentKeys, RootCertStore, ServerConfig};
-use tenure_core::KeyName;
 use tokio_rustls::TlsAcceptor;
 use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, X509Certificate, X509Version};
 
@@ -353,15 +352,6 @@ fn parsed<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>
 /// The time of expiry in seconds since 1970.
 fn expiry(certificate: &CertificateDer<'_>) -> Option<i64> {
     Some(parsed(certificate)?.validity().not_after.timestamp())
-}
-
-/// The common name of a client certificate that the handshake has verified. `None` if there are two: it is not known
-/// which one the CA meant.
-pub(crate) fn subject(certificate: &CertificateDer<'_>) -> Option<KeyName> {
-    let parsed = parsed(certificate)?;
-    let mut names = parsed.subject().iter_common_name();
-    let name = names.next()?.as_str().ok()?;
-    if names.next().is_some() { None } else { KeyName::new(name).ok() }
 }
 
 #[cfg(test)]

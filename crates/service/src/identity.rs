@@ -19,7 +19,7 @@ pub struct Identity {
     pub ttl_max: Option<Duration>,
     /// How many locks, waiters and sessions it may have at once.
     pub quota: Option<Quota>,
-    /// SHA-256 of the secret that the request had; `None`: the request had a client certificate.
+    /// SHA-256 of the secret that the request had, or of its certificate's URI or DNS name; `None` for a common name.
     pub sha256: Option<[u8; 32]>,
     /// The request did not come in at `admin_listen`, and operators are served only there.
     pub operators_elsewhere: bool,
@@ -155,10 +155,10 @@ pub enum Unauthenticated {
         "this API key is not known here: it is in quotes, which count as part of it; remove them"
     )]
     Quoted,
-    /// The client certificate is valid, but no key has its subject.
+    /// The client certificate is valid, but no key has one of its names.
     #[error(
-        "no key is known here for this client certificate: add its common name to [[keys]] of the server, or use \
-         another certificate (TENURE_CERT) or an API key"
+        "no key is known here for this client certificate: add its URI or DNS name (as `certificate`) or its common \
+         name (as `name`) to [[keys]] of the server, or use another certificate (TENURE_CERT) or an API key"
     )]
     UnknownSubject,
 }

@@ -116,7 +116,7 @@ impl Election {
 
     /// The leader now; `None`: there is none.
     pub async fn leader(&self) -> Result<Option<Leader>, Error> {
-        Ok(leader_of(&self.client.call(GetLock(self.name.clone()?)).await?))
+        Ok(leader_of(&self.client.call(GetLock(self.name.clone()?)).await?.view))
     }
 
     /// The leader now, and each later one; `None` while there is none. A leader that is replaced quickly may be left
@@ -141,7 +141,7 @@ impl Election {
         let mut last: Option<Option<Leader>> = None;
         let mut changes = None;
         loop {
-            let view = self.client.call(GetLock(name.clone())).await?;
+            let view = self.client.call(GetLock(name.clone())).await?.view;
             let leader = leader_of(&view);
             if last.as_ref() != Some(&leader) {
                 if to.send(Ok(leader.clone())).await.is_err() {

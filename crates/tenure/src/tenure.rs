@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::{
-    Incidents, IncidentsQuery, LockView, Locks, LocksQuery, Seconds, StartJobRequest, WaitChain,
+    Incidents, IncidentsQuery, LockDetails, LockView, Locks, LocksQuery, Seconds, StartJobRequest,
+    WaitChain,
 };
 use tenure_core::{LockName, Permits, RequestId};
 
@@ -136,6 +137,11 @@ impl Tenure {
 
     /// The holders, the queue and the recent history of a lock.
     pub async fn why(&self, name: impl IntoText<LockName>) -> Result<LockView, Error> {
+        Ok(self.lock_details(name).await?.view)
+    }
+
+    /// Like [`Tenure::why`], with the API key of each past grant.
+    pub async fn lock_details(&self, name: impl IntoText<LockName>) -> Result<LockDetails, Error> {
         let name = name.into_text().map_err(|why| Refusal::text("name", &why))?;
         self.client.call(GetLock(name)).await
     }

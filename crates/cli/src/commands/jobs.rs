@@ -2,10 +2,12 @@
 
 mod display;
 
+use std::collections::BTreeMap;
+
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
-use tenure::{Admin, Error, Refusal};
-use tenure_api::{Code, JobView, JobsQuery};
+use tenure::{Admin, Error, Refusal, Tenure};
+use tenure_api::{Code, JobStateName, JobView, JobsQuery, LockView, PurposeName};
 use tenure_core::{LockName, Prefix, Reason, Token, limits};
 
 use crate::arguments::{self, Global};
@@ -97,6 +99,26 @@ pub(crate) fn run(arguments: JobsArgs, global: &Global) -> Result<(), Failure> {
     })
 }
 
+/// The overdue and hung jobs with a prefix, which their locks do not show. Only read if a terminal shows the lock of a job.
+pub(super) async fn read_late(
+    tenure: &Tenure,
+    prefix: &str,
+    locks: &[LockView],
+    out: &Output,
+) -> Result<BTreeMap<String, JobStateName>, Failure> {
+    if !out.is_interactive() || locks.iter().all(|lock| lock.purpose != Some(PurposeName::Job)) {
+        return Ok(BTreeMap::new());
+    }
+    let mut query = JobsQuery::default();
+    (query.prefix, query.state) = (Prefix::new(prefix).ok(), Some("overdue,hung".to_owned()));
+    match read_all(tenure.admin(), query).await {
+        Err(Error::NotSupported { .. } | Error::Refused(Refusal { code: Code::NotFound, .. })) => {
+            Ok(BTreeMap::new())
+        }
+        jobs => Ok(jobs?.into_iter().map(|job| (job.name, job.state)).collect()),
+    }
+}
+
 async fn list(admin: Admin<'_>, filter: JobFilter, out: &Output) -> Result<(), Failure> {
     let mut query = JobsQuery::default();
     (query.prefix, query.limit) = (filter.prefix.clone(), Some(1));
@@ -106,16 +128,21 @@ async fn list(admin: Admin<'_>, filter: JobFilter, out: &Output) -> Result<(), F
     {
         return Err(Failure::new(Exit::No, format!("no job begins with {}", prefix.as_str())));
     }
-    query.limit = Some(limits::PAGE_MAX);
     query.state = (!filter.state.is_empty()).then(|| filter.state.join(",").to_lowercase());
+    let jobs = read_all(admin, query).await.map_err(explain)?;
+    display::print_list(&jobs, out)?;
+    check_states(&jobs)
+}
+
+async fn read_all(admin: Admin<'_>, mut query: JobsQuery) -> Result<Vec<JobView>, Error> {
+    query.limit = Some(limits::PAGE_MAX);
     let mut jobs = Vec::new();
     loop {
-        let page = admin.jobs(query.clone()).await.map_err(explain)?;
+        let page = admin.jobs(query.clone()).await?;
         jobs.extend(page.jobs);
         query.after = page.next;
         if query.after.is_none() {
-            display::print_list(&jobs, out)?;
-            return check_states(&jobs);
+            return Ok(jobs);
         }
     }
 }

@@ -2,9 +2,10 @@
 
 use clap::{Args, ValueEnum};
 use tenure::Tenure;
-use tenure_api::{LockView, LocksQuery, SortName, StateFilter};
+use tenure_api::{JobStateName, LockView, LocksQuery, SortName, StateFilter};
 use tenure_core::Prefix;
 
+use super::jobs;
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
@@ -92,7 +93,9 @@ pub(crate) fn run(arguments: LsArgs, global: &Global) -> Result<(), Failure> {
                 None => "there are no locks",
             })?;
         }
-        out.list(COLUMNS, &locks.iter().map(row).collect::<Vec<_>>())?;
+        let late = jobs::read_late(&tenure, prefix, &locks, out).await?;
+        let rows = locks.iter().map(|view| row(view, late.get(view.name.as_str()).copied()));
+        out.list(COLUMNS, &Vec::from_iter(rows))?;
         if has_passed_over { out.print_hint("free locks are not shown (--all)") } else { Ok(()) }
     })
 }
@@ -126,7 +129,7 @@ fn is_busy(view: &LockView) -> bool {
     !view.holders.is_empty() || view.queue_length > 0 || !view.opens_in.get().is_zero()
 }
 
-fn row(view: &LockView) -> Row {
+fn row(view: &LockView, late: Option<JobStateName>) -> Row {
     let first = view.holders.first();
     let more = view.holders.len().saturating_sub(1);
     let more = if more > 0 { format!(" +{more}") } else { String::new() };
@@ -137,7 +140,7 @@ fn row(view: &LockView) -> Row {
         if view.queue_length > view.standby.unwrap_or(0) { Style::Alert } else { Style::Faint };
     vec![
         ("LOCK", Cell::new(view.name.as_str(), Style::Strong)),
-        ("STATE", messages::describe_use(view).into()),
+        ("STATE", messages::describe_use(view, late).into()),
         ("HOLDER", holder.into()),
         (
             "HELD",

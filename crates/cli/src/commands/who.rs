@@ -36,7 +36,7 @@ pub(crate) fn run(arguments: WhoArgs, global: &Global) -> Result<(), Failure> {
 }
 
 /// Prints the holders as a table, or that there is none.
-pub(super) fn show_holders(view: &LockView, out: &Output) -> Result<(), Failure> {
+fn show_holders(view: &LockView, out: &Output) -> Result<(), Failure> {
     if view.holders.is_empty() {
         return out.line(&format!(
             "{}: {}",
@@ -44,16 +44,19 @@ pub(super) fn show_holders(view: &LockView, out: &Output) -> Result<(), Failure>
             messages::describe_holders(view)
         ));
     }
-    let mut shown = vec!["HELD", "EXPIRES", "MODE", "TOKEN", "SESSION"];
     // A note of the user's own replaces `user@host`: then only the key tells who it is.
     let names_user = |held: &LockHolder| {
         held.holder.note.as_ref().is_some_and(|note| note.as_str().contains('@'))
     };
-    if !view.holders.iter().all(names_user)
-        || messages::have_different_values(view.holders.iter().map(|held| &held.key))
-    {
-        shown.push("KEY");
-    }
+    let needs_key = !view.holders.iter().all(names_user)
+        || messages::have_different_values(view.holders.iter().map(|held| &held.key));
+    list_holders(view, if needs_key { &["KEY"] } else { &[] }, out)
+}
+
+/// Prints the holders as a table, which has these further columns on a terminal.
+pub(super) fn list_holders(view: &LockView, columns: &[&str], out: &Output) -> Result<(), Failure> {
+    let mut shown = vec!["HELD", "EXPIRES", "MODE", "TOKEN", "SESSION"];
+    shown.extend(columns);
     if view.holders.iter().any(|held| held.recall.is_some()) {
         shown.push("RECALLED");
     }

@@ -7,11 +7,12 @@ use clap::Args;
 use serde::Serialize;
 use tenure::{Error, Refusal, Tenure};
 use tenure_api::{
-    Code, HistoryView, Incident, IncidentsQuery, KindName, LockView, Timestamp, WaitChain, Waiter,
+    Code, HistoryView, Incident, IncidentsQuery, JobStateName, KindName, LockDetails, Timestamp,
+    WaitChain, Waiter,
 };
-use tenure_core::LockName;
+use tenure_core::{KeyName, LockName};
 
-use super::{incidents, who};
+use super::{incidents, jobs, who};
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
@@ -26,7 +27,7 @@ const QUEUE: Columns<'_> = Columns {
 
 const HISTORY: Columns<'_> = Columns {
     piped: &["PAST", "TOKEN", "WAITED", "HELD", "ENDED", "AGO"],
-    shown: &["AT", "WAITED", "HELD", "TOKEN", "PAST", "ENDED"],
+    shown: &["AT", "WAITED", "HELD", "TOKEN", "KEY", "PAST", "ENDED"],
     flexible: 2,
 };
 
@@ -46,7 +47,7 @@ pub(crate) struct WhyArgs {
 #[derive(Serialize)]
 struct Explanation {
     #[serde(flatten)]
-    view: LockView,
+    lock: LockDetails,
     chain: Option<WaitChain>,
     incidents: Vec<Incident>,
 }
@@ -55,20 +56,22 @@ struct Explanation {
 pub(crate) fn run(arguments: WhyArgs, global: &Global) -> Result<(), Failure> {
     Connection::new(global)?.run(async |connection| {
         let tenure = connection.connect().await?;
-        let mut view = tenure.why(arguments.name.clone()).await?;
-        view.history.truncate(arguments.history);
+        let mut lock = tenure.lock_details(arguments.name.clone()).await?;
+        lock.view.history.truncate(arguments.history);
         let (chain, out) = (read_chain(&tenure, arguments.name).await?, connection.out());
         let mut query = IncidentsQuery::default();
-        query.name = Some(view.name.clone());
+        query.name = Some(lock.view.name.clone());
         // Programs may parse piped text, so that has no incidents.
         let limit = if out.json || out.is_interactive() { arguments.history } else { 0 };
         let incidents = incidents::read(&tenure, query, limit).await?.unwrap_or_default().incidents;
         if out.json {
-            return out.json(&Explanation { view, chain, incidents });
+            return out.json(&Explanation { lock, chain, incidents });
         }
-        show(&view, out)?;
+        let (view, name) = (&lock.view, &lock.view.name);
+        let late = jobs::read_late(&tenure, name.as_str(), std::slice::from_ref(view), out).await?;
+        show(&lock, late.get(name.as_str()).copied(), out)?;
         if out.is_interactive() {
-            bars::show(&view, out)?;
+            bars::show(view, out)?;
         }
         if !incidents.is_empty() {
             out.line("")?;
@@ -87,20 +90,22 @@ async fn read_chain(tenure: &Tenure, name: LockName) -> Result<Option<WaitChain>
     }
 }
 
-fn show(view: &LockView, out: &Output) -> Result<(), Failure> {
+fn show(lock: &LockDetails, late: Option<JobStateName>, out: &Output) -> Result<(), Failure> {
+    let view = &lock.view;
     let kind = match view.kind {
         KindName::Semaphore => format!("semaphore of {}", view.permits.get()),
         _ => "plain lock".to_owned(),
     };
     let token = view.latest_token.map_or(String::new(), |token| format!(", latest token {token}"));
-    let state = if messages::needs_attention(view) { Style::Alert } else { Style::Good };
+    let state =
+        if late.is_some() || messages::needs_attention(view) { Style::Alert } else { Style::Good };
     out.cells(&[
         Cell::new(view.name.as_str(), Style::Strong),
         Cell::new(format!("({kind}{token}):"), Style::Faint),
         // On a terminal the holders follow below, so this line stays short.
         Cell::new(
             if out.is_interactive() {
-                messages::describe_use(view)
+                messages::describe_use(view, late)
             } else {
                 messages::describe_holders(view)
             },
@@ -109,7 +114,7 @@ fn show(view: &LockView, out: &Output) -> Result<(), Failure> {
     ])?;
     if !view.holders.is_empty() {
         out.line("")?;
-        who::show_holders(view, out)?;
+        who::list_holders(view, &["KEY"], out)?;
     }
     if !view.queue.is_empty() {
         out.line("")?;
@@ -122,7 +127,7 @@ fn show(view: &LockView, out: &Output) -> Result<(), Failure> {
     }
     if !view.history.is_empty() {
         out.line("")?;
-        let rows: Vec<_> = view.history.iter().map(|it| past(it, out)).collect();
+        let rows: Vec<_> = view.history.iter().map(|it| past(it, lock.key_of(it), out)).collect();
         out.list(HISTORY, &rows)?;
     }
     Ok(())
@@ -154,7 +159,7 @@ fn waiter(waiter: &Waiter, is_overdue: bool) -> Row {
     ]
 }
 
-fn past(past: &HistoryView, out: &Output) -> Row {
+fn past(past: &HistoryView, key: Option<&KeyName>, out: &Output) -> Row {
     let by = past.by.as_ref().map_or(String::new(), |by| format!(" by {by}"));
     let why = past.why.as_ref().map_or(String::new(), |why| format!(": {why}"));
     let style = if bars::is_incident(past) { Style::Alert } else { Style::Plain };
@@ -170,6 +175,7 @@ fn past(past: &HistoryView, out: &Output) -> Row {
         ("WAITED", format_duration(past.waited.get()).into()),
         ("HELD", past.token.map_or("-".to_owned(), |_| format_duration(past.held.get())).into()),
         ("ENDED", Cell::new(format!("{ended}{by}{why}"), style)),
+        ("KEY", key.map_or("-", KeyName::as_str).into()),
         ("AT", at.into()),
         ("AGO", format_duration(past.ended_ago.get()).into()),
     ]

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use tenure::{Held, LossReason};
-use tenure_api::{EndedName, HistoryView, Holder, LockView, Mode, PurposeName, Run, RunOutcome};
+use tenure_api::{
+    EndedName, HistoryView, Holder, JobStateName, LockView, Mode, PurposeName, Run, RunOutcome,
+};
 use tenure_core::{Note, Owner};
 
 use crate::output::{clean, count, format_duration, ordinal};
@@ -108,11 +110,18 @@ fn describe_state(view: &LockView) -> String {
 }
 
 /// Like [`describe_state`], with the words of elections and jobs: `leader, 2 on standby`, `failed (3), due in 21h35m`.
-pub(crate) fn describe_use(view: &LockView) -> String {
+/// `late` is the state of a job that is overdue or hung.
+pub(crate) fn describe_use(view: &LockView, late: Option<JobStateName>) -> String {
     let held_for = view.holders.first().map(|first| format_duration(first.holder.held_for.get()));
     match (view.purpose, held_for, &view.last_run) {
         (Some(PurposeName::Election), Some(_), _) => {
             format!("leader, {} on standby", view.standby.unwrap_or(0))
+        }
+        (_, Some(held_for), _) if late == Some(JobStateName::Hung) => {
+            format!("hung, running for {held_for}")
+        }
+        (_, None, Some(last)) if late == Some(JobStateName::Overdue) => {
+            format!("overdue, last run {}", describe_end(last))
         }
         (Some(PurposeName::Job), Some(held_for), _) => format!("running for {held_for}"),
         (Some(PurposeName::Job), None, Some(last)) => match view.opens_in.get() {

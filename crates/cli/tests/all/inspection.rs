@@ -53,6 +53,29 @@ fn incidents_and_long_names_fit_the_terminal() {
 }
 
 #[test]
+fn why_names_the_key_of_each_grant() {
+    let server = Server::start();
+    server.stdout_of(&["lock", "a", "--", "true"]);
+    server.stdout_of(&["acquire", "a", "--ttl", "10m"]);
+    let lock = server.json(&["why", "a"]);
+    assert_eq!(lock["history"][0]["key"], lock["holders"][0]["key"]);
+    let cell = format!("  {}  ", lock["history"][0]["key"].as_str().unwrap());
+    let why = shown(&server, "tenure why a");
+    assert_eq!(why.matches(&cell).count(), 2, "{why}");
+}
+
+#[test]
+fn lock_of_an_overdue_job_is_shown_as_overdue() {
+    let server = Server::start();
+    server.stdout_of(&["once", "a", "--every", "1s", "--", "true"]);
+    eventually("the job is overdue", || run(&mut server.tenure(["jobs"])).code == 1);
+    for line in ["tenure ls --jobs", "tenure why a"] {
+        let text = shown(&server, line);
+        assert!(text.contains("overdue, last run finished"), "{text}");
+    }
+}
+
+#[test]
 fn deadlock_names_programs() {
     let server = Server::start();
     let done = run(&mut server.tenure([

@@ -3,6 +3,7 @@
 use super::Machine;
 use super::state::lock::{Lock, PastGrant};
 use super::state::ticket::{Ticket, TicketLife};
+use crate::answer::Ended;
 use crate::attributes::{Attributes, MarkReader, RedisKey};
 use crate::id::{LeaseRecord, TicketId};
 use crate::purpose::Purpose;
@@ -104,7 +105,22 @@ impl Machine {
             self.extensions.history_attributes.get(&past.token).is_none_or(|it| !it.has_not_begun)
         };
         let last = lock.history().rfind(has_begun)?;
-        (self.past_attributes(last)?.purpose == Some(Purpose::Job)).then_some(last)
+        if self.was_run(last) { Some(last) } else { self.run_extended_by(lock, last) }
+    }
+
+    /// The run that was handed over to a grant which then expired. A client that exits during a run does that, so that the
+    /// lock stays held until its process has ended.
+    pub(super) fn run_extended_by<'a>(
+        &self,
+        lock: &'a Lock,
+        past: &PastGrant,
+    ) -> Option<&'a PastGrant> {
+        if past.ended != Ended::Expired {
+            return None;
+        }
+        let previous = lock.history().rfind(|other| other.token < past.token)?;
+        let is_handed_over = previous.ended == Ended::HandedOver && previous.note == past.note;
+        (is_handed_over && self.was_run(previous)).then_some(previous)
     }
 
     pub(super) fn redis_key(&self, id: TicketId, ticket: &Ticket) -> Option<RedisKey> {
@@ -121,6 +137,10 @@ impl Machine {
             }
             _ => None,
         }
+    }
+
+    fn was_run(&self, past: &PastGrant) -> bool {
+        self.past_attributes(past).is_some_and(|it| it.purpose == Some(Purpose::Job))
     }
 
     fn stored_attributes(&self, id: TicketId) -> Option<&Attributes> {

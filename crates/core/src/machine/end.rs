@@ -15,6 +15,7 @@ use crate::limits;
 use crate::purpose::Purpose;
 use crate::text::LockName;
 use crate::time::Time;
+use crate::version::FormatVersion;
 
 impl Machine {
     /// Why the lease is not valid any more.
@@ -170,6 +171,7 @@ impl Machine {
             wall: self.state.wall,
             by: attribution.by.cloned(),
             reason: attribution.reason.cloned(),
+            key: (self.format >= FormatVersion::HISTORY_KEYS).then(|| ticket.key.clone()),
         }
     }
 

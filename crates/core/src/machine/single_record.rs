@@ -132,6 +132,7 @@ impl Machine {
             (machine.state, machine.extensions.shortenings) = (state, take_or_default(rest)?.0);
         } else {
             (machine.format, machine.state, machine.extensions) = decode_with_sections(body)?;
+            machine.restore_history_keys()?;
         }
         machine.state.now = now;
         machine.build_indexes();
@@ -145,6 +146,7 @@ impl Machine {
         for name in names {
             self.trim_history(&name, limits::RECORD_HISTORY_MAX);
         }
+        let sections = self.stored_sections();
         let Machine { state, extensions, format, .. } = self;
         state.requests.keep_last(ENDED_IDS_KEPT_MAX);
         state.ended_leases.keep_last(ENDED_IDS_KEPT_MAX);
@@ -153,7 +155,7 @@ impl Machine {
         let (now, wall) = (state.now, state.wall);
         (state.now, state.wall) = (Time::ZERO, WallTime::default());
         let body = match extensions.shortenings {
-            _ if *format >= FormatVersion::SECTIONS => encode(&(format, &state, extensions)),
+            _ if *format >= FormatVersion::SECTIONS => encode(&(format, &state, sections)),
             0 => encode(state),
             // At the end, where programs that do not know the number ignore it.
             count => encode(&(&state, count)),

@@ -38,7 +38,7 @@ impl Machine {
     pub fn snapshot(&self) -> Vec<u8> {
         let Machine { state, tables, extensions, format, .. } = self;
         if *format >= FormatVersion::SECTIONS {
-            return encode(&(format, state, tables, extensions));
+            return encode(&(format, state, tables, self.stored_sections()));
         }
         let content = (VERSION_WITHOUT_SECTIONS, state, tables, &extensions.nested);
         // At the end, where programs that do not know the number ignore it.
@@ -72,6 +72,7 @@ impl Machine {
             _ => {
                 (machine.format, machine.state, machine.tables, machine.extensions) =
                     decode_with_sections(bytes)?;
+                machine.restore_history_keys()?;
             }
         }
         machine.build_indexes();

@@ -26,11 +26,17 @@ impl Machine {
         view.holders = self.holder_views(name, lock);
         view.queue = self.waiter_views(name, lock);
         view.history = lock.history().rev().map(|past| self.history_entry(past)).collect();
+        for (entry, past) in view.history.iter_mut().zip(lock.history().rev()) {
+            if let Some(run) = self.run_extended_by(lock, past) {
+                entry.attributes = self.past_attributes(run).unwrap_or_default();
+            }
+        }
         view
     }
 
     pub(super) fn history_entry(&self, past: &PastGrant) -> HistoryEntry {
         HistoryEntry {
+            key: past.key.clone(),
             token: Some(past.token),
             owner: past.owner.clone(),
             note: past.note.clone(),

@@ -137,3 +137,26 @@ fn nested_attributes_are_not_decoded() {
     let nested = postcard::to_stdvec(&Command::With { command, attributes: Box::default() });
     assert!(postcard::from_bytes::<Command>(&nested.expect("it is plain data")).is_err());
 }
+
+#[test]
+fn history_has_the_keys_of_grants_that_ended_from_format_version_8_on() {
+    let cycle = |number, lock, key| {
+        let caller = Caller::new(KeyName::new(key).expect("valid key name"));
+        let acquire = Acquire { caller, lease: lease(number), ..Acquire::exclusive(lock, TTL) };
+        vec![Command::Acquire(Box::new(acquire)), release(number)]
+    };
+    let keys = |machine: &Machine| {
+        Vec::from_iter(machine.lock(&name()).history.into_iter().map(|past| past.key))
+    };
+    let mut machine = Machine::new();
+    machine.raise_format(FormatVersion::AMEND);
+    apply(&mut machine, [cycle(1, "a", "early"), cycle(2, "b", "early")].concat());
+    machine.raise_format(FormatVersion::HISTORY_KEYS);
+    for (number, lock, key) in [(3, "a", "ci"), (4, "A", "ops"), (5, "a", "ci"), (6, "a", "ops")] {
+        apply(&mut machine, cycle(number, lock, key));
+    }
+    let expected = ["ops", "ci", "ci", ""].map(|key| KeyName::new(key).ok());
+    assert_eq!(keys(&machine), expected);
+    let record = Machine::open(Time::ZERO, &machine.close()).expect("it was just written");
+    assert_eq!(keys(&record), expected);
+}

@@ -6,6 +6,7 @@
 //!   record with a holder and a waiter in a session.
 //! - `format-6` has one job: runs of each kind and outcome, a changed schedule, a skipped start and a waiting one.
 //! - `format-7` has one Redis key with details, amended with each kind of TTL, and renewed by its token.
+//! - `format-8` has one lock with three past grants of two API keys.
 //! - Each other folder is named by the commit or format that wrote it, and has these locks:
 //!
 //! | lock | state |
@@ -19,7 +20,8 @@
 
 use tenure_core::{BadSnapshot, Batch, FormatVersion, LockName, Machine, Sections, Time};
 
-const WRITERS: [&str; 6] = [".", "2237261f", "fff79699", "format-5", "format-6", "format-7"];
+const WRITERS: [&str; 7] =
+    [".", "2237261f", "fff79699", "format-5", "format-6", "format-7", "format-8"];
 
 fn sample(writer: &str, file: &str) -> Vec<u8> {
     let path = format!("{}/tests/written/{writer}/{file}", env!("CARGO_MANIFEST_DIR"));

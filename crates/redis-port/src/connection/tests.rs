@@ -28,6 +28,10 @@ impl Client for Anyone {
         Box::pin(async {})
     }
 
+    fn access_line(&self, _: Option<&[u8]>) -> Option<Box<AccessLine>> {
+        None
+    }
+
     fn local_address(&self) -> Option<SocketAddr> {
         None
     }

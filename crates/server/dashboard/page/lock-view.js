@@ -223,6 +223,7 @@ function historyTable(label, { history }) {
   return table(label, history, (past) => past.token, [
     ["Holder", (past) => (past.run ? runClient(past) : clientName(past))],
     ["Outcome", (past) => (past.run ? runOutcome(past) : grantOutcome(past))],
+    ["Key", (past) => past.key],
     ["Token", (past) => past.token?.toString(), "number"],
     ["Waited", (past) => formatDuration(past.waited), "number"],
     ["Held for", (past) => formatDuration(past.held), "number"],

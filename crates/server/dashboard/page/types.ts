@@ -31,6 +31,7 @@ export interface Waiter extends Claim {
 }
 
 export interface PastGrant extends Client {
+  key?: string;
   token: number | null;
   waited: number;
   held: number;

@@ -122,6 +122,7 @@ pub(super) struct LimitsSection {
 pub(super) struct KeySection {
     pub(super) name: String,
     pub(super) sha256: Option<String>,
+    pub(super) certificate: Option<String>,
     #[serde(deserialize_with = "texts")]
     pub(super) roles: Vec<String>,
     #[serde(default, deserialize_with = "texts")]

@@ -1,28 +1,27 @@
 //! Merges flags, environment, file and defaults, and checks the result.
 
 mod cluster;
+mod keys;
 mod paths;
 mod redis;
 mod syntax_error;
 mod zmq;
 
-use std::collections::HashSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tenure_core::{FormatVersion, KeyName, Prefix, Quota, limits};
+use tenure_core::{FormatVersion, limits};
 use tenure_log::Durability;
-use tenure_service::role_named;
 use tenure_store::{PathResolver, StoreUrl};
 
 use super::{
-    ApiKey, Config, ConnectionLimits, DATA, DoubleDutch, FILE, KeyConfig, Listen, LogConfig,
-    LogFormat, PORT, Settings, StoreText, TlsFiles, file, parse_duration,
+    ApiKey, Config, ConnectionLimits, DATA, DoubleDutch, FILE, Listen, LogConfig, LogFormat, PORT,
+    Settings, StoreText, TlsFiles, file, parse_duration,
 };
 use crate::files::{is_absent, read_text};
-use crate::keys::is_path_segment;
+use keys::keys;
 use syntax_error::in_one_line;
 
 /// How long holders may renew at a server that shuts down, by default: long enough for load balancers to notice.
@@ -284,17 +283,7 @@ impl Config {
             let why = "a node of a cluster must not forget what it promised: it needs a disk";
             return Err(value("durability", why));
         }
-        let mut names = HashSet::new();
-        if let Some(twice) = self.keys.iter().find(|key| !names.insert(&key.name)) {
-            return Err(value(format!("keys.{}", twice.name), "this name is used twice"));
-        }
-        let mut secrets = HashSet::new();
-        match self.keys.iter().find(|key| key.sha256.is_some_and(|hash| !secrets.insert(hash))) {
-            Some(twice) => {
-                Err(value(format!("keys.{}", twice.name), "another key has the same sha256"))
-            }
-            None => Ok(()),
-        }
+        keys::check_distinct(&self.keys)
     }
 }
 
@@ -348,7 +337,7 @@ fn store(flags: &Overrides, file: &file::BackendSection) -> Result<Option<StoreU
     // An empty text in the file means "not set", as in the reference configuration.
     let in_file = file.store.as_ref().filter(|text| !text.is_empty());
     if flags.data.is_some() && flags.store.is_some() {
-        return Err(value("store", "and --data exclude each other: a log or a database"));
+        return Err(value("store", "and --data exclude each other: give only one"));
     }
     if flags.data.is_some() {
         return Ok(None);
@@ -398,71 +387,6 @@ fn api_key(flags: &Overrides) -> Option<ApiKey> {
         (!is_absent(&path)).then_some(ApiKey::File(path))
     };
     flags.api_key.clone().or_else(credential)
-}
-
-fn keys(written: &[file::KeySection]) -> Result<Vec<KeyConfig>, ConfigError> {
-    written.iter().map(key).collect()
-}
-
-fn key(written: &file::KeySection) -> Result<KeyConfig, ConfigError> {
-    let what = format!("keys.{}", written.name);
-    let name = KeyName::new(&written.name).map_err(|bad| value(&what, bad.to_string()))?;
-    if !is_path_segment(&name) {
-        return Err(value(&what, "a name has no `/` in it and is not `.` or `..`"));
-    }
-    if written.max_ttl.is_some_and(|span| span.0 < limits::TTL_MIN) {
-        return Err(value(&what, "max_ttl is at least 100ms"));
-    }
-    if written.requests_per_second == Some(0) {
-        return Err(value(&what, "requests_per_second is at least 1"));
-    }
-    let sha256 = match &written.sha256 {
-        Some(text) => Some(hash(text).ok_or_else(|| {
-            value(&what, "sha256 is 64 hexadecimal digits; `printf %s KEY | sha256sum` prints them")
-        })?),
-        None => None,
-    };
-    let roles = written.roles.iter().map(|word| {
-        role_named(word).ok_or_else(|| {
-            value(&what, format!("`{word}` is not a role: use read, lock, write or operator"))
-        })
-    });
-    let roles = roles.collect::<Result<Vec<_>, _>>()?;
-    if roles.is_empty() {
-        return Err(value(&what, "roles: at least one is needed"));
-    }
-    if roles.iter().collect::<HashSet<_>>().len() < roles.len() {
-        return Err(value(&what, "roles: one is repeated"));
-    }
-    let prefixes = written.prefixes.iter().map(|text| {
-        Prefix::new(text).map_err(|bad| value(&what, format!("prefix `{text}` {bad}")))
-    });
-    let quota = Quota {
-        held_max: written.held,
-        waiting_max: written.waiting,
-        sessions_max: written.sessions,
-    };
-    Ok(KeyConfig {
-        name,
-        sha256,
-        roles,
-        prefixes: prefixes.collect::<Result<_, _>>()?,
-        ttl_max: written.max_ttl.map(|span| span.0),
-        quota: Some(quota).filter(|quota| *quota != Quota::default()),
-        requests_per_second: written.requests_per_second,
-    })
-}
-
-/// 64 hexadecimal digits.
-fn hash(text: &str) -> Option<[u8; 32]> {
-    if text.len() != 64 || !text.is_ascii() {
-        return None;
-    }
-    let mut bytes = [0; 32];
-    for (byte, at) in bytes.iter_mut().zip((0..64).step_by(2)) {
-        *byte = u8::from_str_radix(&text[at..at + 2], 16).ok()?;
-    }
-    Some(bytes)
 }
 
 fn span(written: Option<file::Span>, default_seconds: u64) -> Duration {

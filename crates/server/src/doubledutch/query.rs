@@ -2,6 +2,8 @@
 
 use http::Uri;
 
+use super::answer::Endpoint;
+
 /// Logs show this instead of a path that contains a secret.
 const HIDDEN: &str = "/***";
 
@@ -38,6 +40,14 @@ pub(super) struct BadParameter {
 /// (`auth`) and the session token (`token`). A client that escaped its `?` has them in the path, which is hidden then.
 pub(crate) fn redact(uri: &Uri) -> &str {
     if has_secret(uri.path()) { HIDDEN } else { uri.path() }
+}
+
+/// The API key in the URL of one of DoubleDutch's routes.
+pub(crate) fn secret_in(uri: &Uri) -> Option<String> {
+    [Endpoint::GetLock, Endpoint::ReleaseLock, Endpoint::Status]
+        .iter()
+        .find(|route| route.path() == uri.path())?;
+    Query::of(uri).one("auth").ok()?
 }
 
 // Whether an escaped `auth=` or `token=` is somewhere in the text.

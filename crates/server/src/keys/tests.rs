@@ -159,7 +159,10 @@ fn a_certificate_identifies_a_key_without_a_secret() {
     agent.sha256 = None;
     let keys = keys(vec![agent, full_key(&name("ops"), "a-long-enough-secret")]);
     let by = |subject: &str| {
-        let peer = Peer { certificate: Some(name(subject)), ..any_peer() };
+        let peer = Peer {
+            certificate: Some([CertificateName::Common(subject.to_owned())].into()),
+            ..any_peer()
+        };
         keys.identify(&HeaderMap::new(), &peer)
     };
     assert_eq!(by("agent").unwrap().name, name("cert:agent"));
@@ -198,4 +201,24 @@ async fn wrong_keys_are_limited_per_address() {
     }
     assert!(matches!(keys.identify_secret(b"guess", &peer), Err(NotIdentified::Limited(_))));
     assert!(keys.identify_secret(b"secret", &peer).is_ok());
+}
+
+#[test]
+fn a_key_is_revoked_when_it_is_given_to_another_certificate() {
+    let key = |host| KeyConfig {
+        sha256: None,
+        certificate: CertificateName::parse(host),
+        ..full_key(&name("ci"), "unused")
+    };
+    let keys = keys(vec![key("old.example")]);
+    let peer = Peer {
+        certificate: Some([CertificateName::Dns("old.example".to_owned())].into()),
+        ..any_peer()
+    };
+    let identity = keys.identify(&HeaderMap::new(), &peer).unwrap();
+    assert_eq!(keys.name_of(None, &peer), Some(name("ci")));
+    assert_eq!(keys.identify_secret(b"old.example", &peer), Err(wrong()));
+    assert!(keys.validity(&identity).is_some());
+    keys.replace_fixed(vec![key("new.example")]);
+    assert!(keys.validity(&identity).is_none());
 }

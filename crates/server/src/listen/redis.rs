@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use http::HeaderMap;
 pub(super) use tenure_redis_port::refusal_of_connection as refusal;
-use tenure_redis_port::{CLIENT_TIMEOUT_MIN, Client, Port, Reason, Sentinel, Socket};
+use tenure_redis_port::{AccessLine, CLIENT_TIMEOUT_MIN, Client, Port, Reason, Sentinel, Socket};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -103,6 +103,11 @@ impl Client for RedisClient<'_> {
 
     fn load_key<'a>(&'a self, secret: &'a [u8]) -> BoxFuture<'a, ()> {
         Box::pin(self.app.load_key(secret))
+    }
+
+    fn access_line(&self, secret: Option<&[u8]>) -> Option<Box<AccessLine>> {
+        let line = || AccessLine::new(self.app.keys.name_of(secret, &self.peer), self.peer.address);
+        self.app.settings.access_log.then(line)
     }
 
     fn local_address(&self) -> Option<SocketAddr> {

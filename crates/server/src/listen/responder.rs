@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout};
 use tower::Service as _;
 
 use super::ServerContext;
+use super::access_log::AccessLine;
 use super::connection_tracker::{ConnectionState, ExceededLimit};
 use super::cors;
 use super::response_body::ResponseBody;
@@ -28,7 +29,6 @@ use super::unread_body::UnreadBodySlot;
 use super::{HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::app::App;
 use crate::doubledutch::answer::{Endpoint, set_server_header};
-use crate::doubledutch::query::redact;
 use crate::error::{self, Error};
 use crate::identity::Peer;
 use crate::keys::bearer;
@@ -140,7 +140,6 @@ impl ConnectionContext {
             check.await?;
         }
         let (method, version) = (request.method().clone(), request.version());
-        let path = self.app.settings.access_log.then(|| redact(request.uri()).to_owned());
         let origin = cors::allowed(&self.app.settings.cors_origins, request.headers());
         if let Some(origin) = &origin
             && cors::is_preflight(&request)
@@ -150,6 +149,11 @@ impl ConnectionContext {
         if let Ok(Some(secret)) = bearer(request.headers()) {
             self.app.load_key(secret).await;
         }
+        let access = self
+            .app
+            .settings
+            .access_log
+            .then(|| AccessLine::new(&self.app, &self.peer, &request, began));
         let (mut response, labels) = match routes::find(request.uri().path()) {
             Some(found) if !self.state.reserve => {
                 let (app, peer) = (self.app.clone(), self.peer.clone());
@@ -173,7 +177,7 @@ impl ConnectionContext {
         if is_last && version != Version::HTTP_2 {
             close(&mut response);
         }
-        self.record(&method, path, response.status(), labels, began.elapsed());
+        self.record(&method, access, response.status(), labels, began.elapsed());
         Ok(response)
     }
 
@@ -239,7 +243,7 @@ impl ConnectionContext {
     fn record(
         &self,
         method: &Method,
-        path: Option<String>,
+        access: Option<Box<AccessLine>>,
         status: StatusCode,
         labels: ResponseLabels,
         took: Duration,
@@ -250,10 +254,8 @@ impl ConnectionContext {
             let took = took.as_secs_f64();
             tracing::warn!(event = "slow_request", route, status = status.as_u16(), code, took);
         }
-        if let Some(path) = path {
-            // Without the query, in which DoubleDutch's clients send secrets.
-            let (method, took) = (method.as_str(), took.as_secs_f64());
-            tracing::info!(event = "access", method, path, status = status.as_u16(), code, took);
+        if let Some(mut line) = access {
+            line.set_response(status, code);
         }
     }
 }

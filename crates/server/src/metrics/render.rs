@@ -8,6 +8,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
+use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::info::Info;
@@ -71,6 +72,8 @@ fn registry(now: &ScrapedState, app: &App, feed_lag: Duration) -> Registry {
     service(&mut r, now);
     let help = "How long the slowest reader of changes has had something to read";
     gauge(&mut r, "feed_lag_seconds", help, feed_lag.as_secs_f64());
+    let help = "Log lines that were dropped, or could not be written to standard error";
+    r.register("log_lines_lost", help, ConstCounter::new(crate::logging::lost_lines()));
     if let Some(stats) = &now.stats {
         machine(&mut r, stats);
     }

@@ -25,7 +25,7 @@ const RETRY_BUSY: Duration = Duration::from_secs(5);
 const CHUNK_BYTES: usize = 256 * 1024;
 
 /// The whole state at one moment, with everything that was acknowledged before; it contains leases. `tenure cluster
-/// restore` makes a new log of it.
+/// restore` makes a new data directory of it.
 #[utoipa::path(
     get, path = "/v1/cluster/backup", tag = "cluster",
     responses(
@@ -34,6 +34,7 @@ const CHUNK_BYTES: usize = 256 * 1024;
 )]
 pub(super) async fn get(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Operator)?;
+    call.log_action(&caller)?;
     caller.must_cover_all()?;
     call.no_query()?;
     let Some(log) = call.app.backend.downcast_ref::<tenure_log::Log>() else {

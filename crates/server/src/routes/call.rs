@@ -10,14 +10,16 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tenure_api::BadReason;
-use tenure_core::{LockName, RequestId, Role, SessionHandle};
+use tenure_core::{LockName, RequestId, Role, SessionHandle, Unready};
 
 use super::reply::{self, Format};
 use super::router::Names;
 use crate::app::App;
 use crate::body;
+use crate::doubledutch::query::redact;
 use crate::error::Error;
 use crate::identity::{Identity, NotIdentified, Peer};
+use crate::logging;
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 const TENURE_SESSION: &str = "tenure-session";
@@ -40,11 +42,35 @@ impl Call {
         self.app.keys.identify(&self.parts.headers, &self.peer)
     }
 
-    /// The key of the request, if it has this role.
+    /// The key of the request, if it has this role. An operator's request for a change is logged.
     pub(super) fn caller(&self, role: Role) -> Result<Arc<Identity>, Error> {
         let identity = self.identify()?;
         identity.require(role)?;
+        if role == Role::Operator && !self.parts.method.is_safe() {
+            self.log_action(&identity)?;
+        }
         Ok(identity)
+    }
+
+    /// Logs an operator's request before it is executed, because this server may never observe its effect. Rejects a
+    /// request that the log has no room for.
+    pub(super) fn log_action(&self, operator: &Identity) -> Result<(), Error> {
+        if !logging::has_room_for_action() {
+            let mut error = Error::unavailable(Unready::Overloaded);
+            let detail = "the action cannot be logged: nothing reads the server's standard error";
+            error.detail = Some(detail.to_owned());
+            error.limit = Some("log_backlog".to_owned());
+            error.max = Some(logging::ACTION_BACKLOG_MAX as u64);
+            return Err(error);
+        }
+        tracing::warn!(
+            event = "operator_request",
+            method = self.parts.method.as_str(),
+            path = redact(&self.parts.uri),
+            by = operator.name.as_str(),
+            address = self.peer.address.map(tracing::field::display),
+        );
+        Ok(())
     }
 
     /// The key of the request and the lock in its path, if the key covers it.

@@ -93,6 +93,9 @@ pub(super) async fn end(mut call: Call) -> Result<Response, Error> {
     if request.session.is_some() && request.reason.is_none() {
         own_session(&call, id, request.session)?;
     }
+    if request.reason.is_some() && caller.may(Role::Operator) {
+        call.log_action(&caller)?;
+    }
     call.ok(&call.app.service.end_session(&caller, id, request).await?)
 }
 

@@ -8,7 +8,7 @@ use tenure_api::{Run, SessionEndName};
 use tenure_core::{Action, Change, LockChange, LockName, RunEnd, SessionEnd, SessionId};
 use tokio::sync::mpsc;
 
-/// Events that wait to be logged; further ones are dropped.
+/// Events that wait to be logged; further ones are dropped and counted.
 pub(super) const QUEUE_MAX: usize = 1024;
 
 /// An event to log.
@@ -78,6 +78,20 @@ fn event(action: Action) -> Option<&'static str> {
     })
 }
 
+/// Logs an operator's action at once, and queues any other event: the backend does not wait for thousands of expiries.
+pub(super) fn submit(event: AuditEvent, queue: &mpsc::Sender<AuditEvent>) {
+    let is_of_operator = match &event {
+        AuditEvent::Lock(_, change) => change.action != Action::Expired,
+        AuditEvent::Session(_, reason) => reason.force().is_some(),
+        _ => false,
+    };
+    if is_of_operator {
+        log_event(&event);
+    } else if queue.try_send(event).is_err() {
+        crate::logging::count_lost_line();
+    }
+}
+
 /// Logs events as they arrive.
 pub(super) async fn log_events(mut events: mpsc::Receiver<AuditEvent>) {
     while let Some(entry) = events.recv().await {
@@ -85,9 +99,11 @@ pub(super) async fn log_events(mut events: mpsc::Receiver<AuditEvent>) {
     }
 }
 
+/// Only the actions of operators may declare the field `by`: the log reserves room for such lines.
 fn log_event(entry: &AuditEvent) {
     match entry {
-        AuditEvent::Lock(event @ ("lock_broken" | "lock_expired"), change) => tracing::warn!(
+        AuditEvent::Lock("lock_expired", change) => log_expiry(change),
+        AuditEvent::Lock(event @ "lock_broken", change) => tracing::warn!(
             event,
             lock = change.name.as_str(),
             token = change.token.map(tenure_core::Token::get),
@@ -121,16 +137,27 @@ fn log_event(entry: &AuditEvent) {
             waited = seconds(change),
         ),
         AuditEvent::JobFailed(change, run) => log_failed_job(change, *run),
-        AuditEvent::Session(id, reason) => {
-            let (by, why) = reason.force().map(|force| (&force.by, &force.reason)).unzip();
-            tracing::info!(
-                event = "session_ended",
-                session = %id,
-                reason = SessionEndName::from(reason).as_str(),
-                by = by.map(AsRef::<str>::as_ref),
-                why = why.map(AsRef::<str>::as_ref),
-            );
-        }
+        AuditEvent::Session(id, end) => log_session_end(*id, end),
+    }
+}
+
+fn log_expiry(change: &LockChange) {
+    tracing::warn!(
+        event = "lock_expired",
+        lock = change.name.as_str(),
+        token = change.token.map(tenure_core::Token::get),
+        owner = change.owner.as_ref().map(AsRef::<str>::as_ref),
+        session = change.session.map(tracing::field::display),
+        note = change.note.as_ref().map(AsRef::<str>::as_ref),
+        held = seconds(change),
+    );
+}
+
+fn log_session_end(id: SessionId, end: &SessionEnd) {
+    let reason = SessionEndName::from(end).as_str();
+    match end.force().map(|force| (force.by.as_str(), force.reason.as_str())) {
+        Some((by, why)) => tracing::info!(event = "session_ended", session = %id, reason, by, why),
+        None => tracing::info!(event = "session_ended", session = %id, reason),
     }
 }
 
@@ -205,6 +232,18 @@ mod tests {
         changes.push(closed);
         assert_eq!(events_of(&changes, Duration::from_secs(1)), []);
         assert_eq!(events_of(&[change(Action::Broken, "a", 1)], Duration::from_secs(1)).len(), 1);
+    }
+
+    #[test]
+    fn a_break_does_not_wait_behind_expiries() {
+        let (queue, queued) = mpsc::channel(2);
+        for event in events_of(
+            &[Action::Expired, Action::Broken].map(|it| change(it, "a", 1)),
+            Duration::MAX,
+        ) {
+            submit(event, &queue);
+        }
+        assert_eq!(queued.len(), 1);
     }
 
     #[test]

@@ -338,8 +338,7 @@ async fn open(
         counters.changed(changes);
         recorder.observe(changes);
         for event in audit_log::events_of(changes, slow) {
-            // The backend does not wait for a slow log: events that do not fit are dropped.
-            let _ = audit_queue.try_send(event);
+            audit_log::submit(event, &audit_queue);
         }
     });
     let backend: Arc<dyn Backend> = match &config.store {

@@ -67,6 +67,7 @@ async fn a_lock_is_acquired_renewed_converted_and_released() {
     assert_eq!(ok(server.post("/v1/release", release).await)["released"], true);
     let history = &ok(server.get("/v1/locks/a").await)["history"];
     assert_eq!(history[0]["ended"], "released", "{history}");
+    assert_eq!(history[0]["key"], ok(server.get("/v1").await)["key"]["name"]);
 }
 
 #[tokio::test]

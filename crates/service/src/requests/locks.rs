@@ -1,7 +1,7 @@
 //! Reading locks and counts. No response contains a lease, a session's handle or a request's id.
 
 use futures::future::BoxFuture;
-use tenure_api::{LockView, Locks, LocksQuery, Rates, SortName, StateFilter, Stats};
+use tenure_api::{LockDetails, LockView, Locks, LocksQuery, Rates, SortName, StateFilter, Stats};
 use tenure_core::{LockName, Page};
 
 use super::fields::{page_limit, visible_prefixes};
@@ -9,11 +9,14 @@ use crate::{Error, Identity, Service};
 
 impl Service {
     /// One lock; an unused lock is free.
-    pub fn lock<'a>(&'a self, name: &'a LockName) -> BoxFuture<'a, Result<LockView, Error>> {
+    pub fn lock<'a>(&'a self, name: &'a LockName) -> BoxFuture<'a, Result<LockDetails, Error>> {
         Box::pin(async move {
             // Taken before the read: a stream from here may repeat what the view shows, but misses nothing.
             let cursor = Some(self.backend.cursor().to_string());
-            Ok(LockView { cursor, ..self.lock_view(self.backend.lock(name).await?) })
+            let lock = self.backend.lock(name).await?;
+            let keys =
+                lock.history.iter().filter_map(|past| past.token.zip(past.key.clone())).collect();
+            Ok(LockDetails::new(LockView { cursor, ..self.lock_view(lock) }, keys))
         })
     }
 

@@ -146,11 +146,11 @@ calls! {
         names_one_lock!(name);
     };
 
-    GetLock(LockName) -> LockView, |c, b| Read,
+    GetLock(LockName) -> LockDetails, |c, b| Read,
     HttpCall::get(paths::lock(&c.0, "")), b.service.lock(&c.0), {
         names_one_lock!(0);
-        fn shorten(lock: &mut LockView, shorten: Shorten<'_>) {
-            shorten(&mut lock.name);
+        fn shorten(lock: &mut LockDetails, shorten: Shorten<'_>) {
+            shorten(&mut lock.view.name);
         }
     };
 

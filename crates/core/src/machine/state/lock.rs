@@ -248,6 +248,10 @@ impl Lock {
         self.cold.iter().flat_map(|cold| cold.history.iter())
     }
 
+    pub(crate) fn history_mut(&mut self) -> impl Iterator<Item = &mut PastGrant> {
+        self.cold.iter_mut().flat_map(|cold| cold.history.iter_mut())
+    }
+
     /// Adds a history entry. Returns the token of the oldest one, if that was removed to make room.
     pub(crate) fn remember(&mut self, past: PastGrant) -> Option<Token> {
         let history = &mut self.cold_mut().history;
@@ -316,4 +320,7 @@ pub(crate) struct PastGrant {
     pub(crate) wall: WallTime,
     pub(crate) by: Option<KeyName>,
     pub(crate) reason: Option<Reason>,
+    /// The API key that acquired it. `history_keys.rs` stores it.
+    #[serde(skip)]
+    pub(crate) key: Option<KeyName>,
 }

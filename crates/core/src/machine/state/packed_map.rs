@@ -144,6 +144,10 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
         self.iter().map(|(key, _)| key)
     }
 
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
+        self.runs.iter_mut().flatten().map(|(_, value)| value)
+    }
+
     pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
         self.iter().map(|(_, value)| value)
     }

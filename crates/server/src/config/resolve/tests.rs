@@ -279,3 +279,13 @@ fn one_text_can_stand_for_a_list() {
     assert_eq!(key.ttl_max, Some(Duration::from_secs(5400)));
     assert!(complaint("[server]\nlisten = 7420").contains("`listen`: expected a text in quotes"));
 }
+
+#[test]
+fn an_invalid_or_repeated_certificate_name_is_rejected() {
+    let key = |name, text| format!("[[keys]]\nname='{name}'\nroles='read'\ncertificate='{text}'\n");
+    for text in ["", "*.example", "spiffe://a/*", "/etc/ci.pem", "DNS:ci", "CN=ci"] {
+        assert!(complaint(&key("a", text)).contains("certificate is a URI"), "{text}");
+    }
+    assert!(complaint(&(key("a", "ci") + &key("b", "CI"))).contains("the same certificate"));
+    assert!(complaint(&format!("{}sha256='{:064}'", key("a", "ci"), 0)).contains("either"));
+}

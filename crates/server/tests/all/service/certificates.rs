@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
-    KeyPair,
+    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, IsCa, KeyPair, SanType,
 };
 use reqwest::{Certificate, Client, Identity, StatusCode};
 use tenure_server::{Service, TlsFiles};
@@ -35,6 +35,14 @@ impl Authority {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.distinguished_name.push(DnType::CommonName, subject);
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        self.signed(params)
+    }
+
+    /// Like [`Self::client`], with alternative names and an empty subject.
+    fn workload(&self, host: &str, uri: &str) -> (String, String) {
+        let mut params = CertificateParams::new(vec![host.to_owned()]).unwrap();
+        params.distinguished_name = DistinguishedName::new();
+        params.subject_alt_names.push(SanType::URI(uri.try_into().unwrap()));
         self.signed(params)
     }
 
@@ -120,14 +128,21 @@ async fn a_certificate_with_another_key_stops_the_start() {
 }
 
 #[tokio::test]
-async fn a_client_certificate_identifies_the_key_of_its_subject() {
+async fn a_client_certificate_identifies_a_key_by_one_of_its_names() {
     let (authority, stranger) = (Authority::new("clients"), Authority::new("stranger"));
     let dir = tempfile::tempdir().unwrap();
     write(dir.path(), &authority.server());
     std::fs::write(dir.path().join("ca.pem"), authority.0.pem()).unwrap();
     let ca = dir.path().join("ca.pem");
     let tls = TlsFiles { client_ca: Some(ca), ..files(dir.path()) };
-    let keys = config(&dir, "[[keys]]\nname = \"cert:agent-7\"\nroles = [\"read\"]\n").keys;
+    let keys = [
+        "'cert:agent-7'",
+        "'uri'\ncertificate = 'spiffe://example.org/ci'",
+        "'dns'\ncertificate = 'CI.example.org'",
+    ];
+    let keys =
+        config(&dir, &keys.map(|key| format!("[[keys]]\nroles = 'read'\nname = {key}\n")).concat())
+            .keys;
     let server = Server::start_in(dir, |config| {
         config.tls = Some(tls);
         config.keys = keys;
@@ -142,6 +157,16 @@ async fn a_client_certificate_identifies_the_key_of_its_subject() {
     assert_eq!(known.status(), StatusCode::OK);
     let body: serde_json::Value = known.json().await.unwrap();
     assert_eq!(body["key"]["name"], "cert:agent-7");
+    for (certificate, key) in [
+        (authority.workload("ci.example.org", "spiffe://example.org/ci"), Some("uri")),
+        (authority.workload("ci.EXAMPLE.org", "spiffe://example.org/ci/2"), Some("dns")),
+        (authority.workload("agent-7", "spiffe://example.org/CI"), None),
+        (authority.client("ci.example.org"), None),
+        (authority.client("dns"), None),
+    ] {
+        let body: serde_json::Value = with(certificate).await.unwrap().json().await.unwrap();
+        assert_eq!(body["key"]["name"].as_str(), key, "{body}");
+    }
     let unknown = with(authority.client("agent-8")).await.unwrap();
     assert_eq!(unknown.status(), StatusCode::UNAUTHORIZED);
     assert!(

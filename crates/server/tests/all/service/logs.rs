@@ -1,7 +1,7 @@
 //! The log output of a server.
 
 use reqwest::StatusCode;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::child;
 use crate::fixture::KEY;
@@ -54,4 +54,70 @@ async fn no_lease_handle_key_or_request_id_reaches_the_log() {
         let line = stderr.lines().find(|line| line.contains(canary));
         assert_eq!(line, None, "`{canary}` is in the log");
     }
+}
+
+/// These fields of each line with this event.
+fn logged(stderr: &str, event: &str, fields: &[&str]) -> Vec<Value> {
+    let lines = stderr.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let lines = lines.filter(|line| line["event"] == event);
+    lines.map(|line| fields.iter().map(|field| line[field].clone()).collect()).collect()
+}
+
+#[tokio::test]
+async fn requests_are_logged_with_key_and_address() {
+    let server = child::spawn("[log]\naccess = true\n[doubledutch]\nenabled = true\n", None).await;
+    let (_, made) = server.post("/v1/keys", json!({"name": "ci", "roles": ["lock"]})).await;
+    let secret = made["key"].as_str().unwrap();
+    let client = reqwest::Client::builder().no_proxy().build().unwrap();
+    for (path, bearer) in [("/getlock?lockname=a&", KEY), ("/v1/locks?", "wrong")] {
+        let url = format!("{}{path}auth={secret}", server.url);
+        client.get(url).bearer_auth(bearer).send().await.unwrap();
+    }
+    server.post("/v1/locks/a/break", json!({"any": true, "reason": "hangs"})).await;
+    server.signal("TERM").await;
+    let (_, stderr) = server.ended().await;
+    let operator = &logged(&stderr, "lock_broken", &["by"])[0][0];
+    let [create, end] =
+        ["/v1/keys", "/v1/locks/a/break"].map(|path| json!([path, operator, "127.0.0.1"]));
+    assert_eq!(
+        logged(&stderr, "operator_request", &["path", "by", "address"]),
+        [create.clone(), end.clone()]
+    );
+    assert_eq!(
+        logged(&stderr, "access", &["path", "key", "address"]),
+        [
+            create,
+            json!(["/getlock", "ci", "127.0.0.1"]),
+            json!(["/v1/locks", null, "127.0.0.1"]),
+            end
+        ]
+    );
+}
+
+#[cfg(feature = "redis-port")]
+#[tokio::test]
+async fn redis_commands_are_logged_with_their_key_and_without_secrets() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("r.sock");
+    let config = format!("[log]\naccess = true\n[redis]\nlisten = 'unix:{}'\n", socket.display());
+    let server = child::spawn(&config, None).await;
+    let (_, made) = server.post("/v1/keys", json!({"name": "ci", "roles": ["lock"]})).await;
+    let (secret, set) = (made["key"].as_str().unwrap(), "SET a canary NX EX 600\r\n");
+    let mut port = tokio::net::UnixStream::connect(socket).await.unwrap();
+    let commands = format!("{secret}\r\nAUTH {secret}\r\n{set}{set}QUIT\r\n");
+    port.write_all(commands.as_bytes()).await.unwrap();
+    port.read_to_end(&mut Vec::new()).await.unwrap();
+    server.end_at_once().await;
+    let (_, stderr) = server.ended().await;
+    let expected = [
+        json!(["***", null, "NOAUTH", null]),
+        json!(["AUTH", null, "", "ci"]),
+        json!(["SET", "a", "", "ci"]),
+        json!(["SET", "a", "nil", "ci"]),
+        json!(["QUIT", null, "", "ci"]),
+    ];
+    assert_eq!(logged(&stderr, "redis_access", &["command", "locks", "code", "key"]), expected);
+    assert!(!stderr.contains(secret) && !stderr.contains("canary"), "{stderr}");
 }

@@ -1,0 +1,64 @@
+//! The access log of HTTP and WebSocket requests.
+
+use std::net::IpAddr;
+
+use axum::body::Body;
+use http::{Method, Request, StatusCode};
+use tenure_core::KeyName;
+use tokio::time::Instant;
+
+use crate::app::App;
+use crate::doubledutch::query::{redact, secret_in};
+use crate::identity::Peer;
+use crate::keys::bearer;
+
+/// Logs a request when it is dropped: a request can take effect although its client does not wait for the response.
+pub(super) struct AccessLine {
+    method: Method,
+    /// Without the query, in which DoubleDutch's clients send secrets.
+    path: String,
+    key: Option<KeyName>,
+    address: Option<IpAddr>,
+    began: Instant,
+    response: Option<(u16, &'static str)>,
+}
+
+impl AccessLine {
+    /// Looks the key up at once, because the request may remove it. Boxed, so that requests without a line stay small.
+    pub(super) fn new(
+        app: &App,
+        peer: &Peer,
+        request: &Request<Body>,
+        began: Instant,
+    ) -> Box<Self> {
+        let key = match (secret_in(request.uri()), bearer(request.headers())) {
+            (Some(secret), _) => app.keys.name_of(Some(secret.trim().as_bytes()), peer),
+            (None, Ok(secret)) => app.keys.name_of(secret, peer),
+            (None, Err(_)) => None,
+        };
+        let (method, path) = (request.method().clone(), redact(request.uri()).to_owned());
+        Box::new(AccessLine { method, path, key, address: peer.address, began, response: None })
+    }
+
+    pub(super) fn set_response(&mut self, status: StatusCode, code: &'static str) {
+        self.response = Some((status.as_u16(), code));
+    }
+}
+
+impl Drop for AccessLine {
+    fn drop(&mut self) {
+        /// What nginx logs for a request without a response.
+        const NO_RESPONSE: (u16, &str) = (499, "no_response");
+        let (status, code) = self.response.unwrap_or(NO_RESPONSE);
+        tracing::info!(
+            event = "access",
+            method = self.method.as_str(),
+            path = self.path,
+            status,
+            code,
+            took = self.began.elapsed().as_secs_f64(),
+            key = self.key.as_ref().map(KeyName::as_str),
+            address = self.address.map(tracing::field::display),
+        );
+    }
+}
