@@ -2,12 +2,17 @@
 services:
   dd_server:
     build: .
+    image: tenure:0.1.0          # after `docker load` of a release, leave out --build
+    pull_policy: never
     command: ["8000"]            # the port comes first, always; see docs/doubledutch.md for the letters after it
     ports:
       - "8000:8000"
     volumes:
       - locks:/data
-    # The three files have to be readable by user 65532, as whom the server runs.
+    # Compose mounts the three files with their owner and mode, and openssl lets only the owner read a key. If user 65532
+    # can read them, remove these two lines before the first start, and the server runs as that user.
+    user: "0:0"
+    cap_add: [DAC_OVERRIDE]
     secrets:
       - source: crt
         target: /certificate.crt

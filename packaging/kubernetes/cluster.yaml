@@ -1,4 +1,51 @@
-# Three nodes with a volume each. Set the image and create the secrets first: see docs/install.md.
+# Three nodes with a volume each. Set the image and create the secrets first: see docs/kubernetes.md.
+# Generated from the chart by packaging/manifests.sh.
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: tenure
+spec:
+  podSelector:
+    matchLabels: { app.kubernetes.io/name: tenure }
+  ingress:
+    - ports: [{ port: 7420 }]
+    - ports: [{ port: 7521 }]
+      from:
+        - podSelector:
+            matchLabels: { app.kubernetes.io/name: tenure }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: tenure
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app.kubernetes.io/name: tenure }
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: tenure-peers
+spec:
+  clusterIP: None
+  # Nodes must find each other before they are ready.
+  publishNotReadyAddresses: true
+  selector: { app.kubernetes.io/name: tenure }
+  ports:
+    - { name: peers, port: 7521, targetPort: peers }
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: tenure
+  labels: { app.kubernetes.io/name: tenure }
+spec:
+  selector: { app.kubernetes.io/name: tenure }
+  ports:
+    - { name: https, port: 7420, targetPort: https }
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -10,25 +57,35 @@ spec:
   ordinals: { start: 1 }
   # A node is not ready without the others.
   podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+    # A pod that is deleted during an update returns with the new settings.
+    rollingUpdate: { partition: 0 }
+  # Also makes the controller repeat a refused step of an update, this long after a pod has become ready.
   minReadySeconds: 10
   serviceName: tenure-peers
   selector:
     matchLabels: { app.kubernetes.io/name: tenure }
   template:
     metadata:
-      labels: { app.kubernetes.io/name: tenure }
+      labels:
+        app.kubernetes.io/name: tenure
     spec:
       automountServiceAccountToken: false
       # Otherwise each service named tenure-… would set TENURE_… variables.
       enableServiceLinks: false
       # 5 s of preStop, up to 30 s in which holders can renew, and time to close connections.
       terminationGracePeriodSeconds: 60
+      # Commands of `kubectl exec` reach the server of their own pod, ready or not, by the name in its certificate.
+      hostAliases:
+        - { ip: 127.0.0.1, hostnames: [tenure] }
       securityContext:
+        fsGroup: 65532
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile: { type: RuntimeDefault }
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -52,6 +109,10 @@ spec:
             - name: TENURE_NODE_ID
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
+            # For `kubectl exec`. The file must have the certificate of the issuer.
+            - { name: TENURE_CA, value: /secrets/tls/tls.crt }
+            - { name: TENURE_URL, value: "https://tenure:7420" }
+            - { name: TENURE_API_KEY_FILE, value: /secrets/tenure/api-key }
           ports:
             - { name: https, containerPort: 7420 }
             - { name: peers, containerPort: 7521 }
@@ -67,7 +128,9 @@ spec:
             preStop:
               sleep: { seconds: 5 }
           resources:
-            requests: { cpu: 250m, memory: 256Mi }
+            requests:
+              cpu: 250m
+              memory: 256Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -89,46 +152,38 @@ spec:
         resources:
           requests: { storage: 10Gi }
 ---
-apiVersion: v1
-kind: Service
+# An update of a StatefulSet ignores the disruption budget, and failed pods with lower numbers. This makes it wait.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
 metadata:
-  name: tenure-peers
+  name: tenure.all-namespaces
 spec:
-  clusterIP: None
-  # Nodes must find each other before they are ready.
-  publishNotReadyAddresses: true
-  selector: { app.kubernetes.io/name: tenure }
-  ports:
-    - { name: peers, port: 7521, targetPort: peers }
+  paramKind: { apiVersion: discovery.k8s.io/v1, kind: EndpointSlice }
+  matchConstraints:
+    objectSelector: { matchLabels: { app.kubernetes.io/name: tenure } }
+    resourceRules:
+      - { apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [DELETE] }
+  matchConditions:
+    - name: by-the-controller
+      expression: request.userInfo.username == 'system:serviceaccount:kube-system:statefulset-controller'
+    - name: pod-is-ready
+      expression: oldObject.status.?conditions.orValue([]).exists(c, c.type == 'Ready' && c.status == 'True')
+  validations:
+    - message: the update waits until all other nodes are ready
+      expression: >-
+        params.endpoints.filter(e,
+        e.targetRef.name != oldObject.metadata.name && e.conditions.serving && !e.conditions.terminating
+        ).size() >= 2
 ---
-apiVersion: v1
-kind: Service
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
 metadata:
-  name: tenure
+  name: tenure.all-namespaces
 spec:
-  selector: { app.kubernetes.io/name: tenure }
-  ports:
-    - { name: https, port: 7420, targetPort: https }
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: tenure
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: { app.kubernetes.io/name: tenure }
----
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: tenure
-spec:
-  podSelector:
-    matchLabels: { app.kubernetes.io/name: tenure }
-  ingress:
-    - ports: [{ port: 7420 }]
-    - ports: [{ port: 7521 }]
-      from:
-        - podSelector:
-            matchLabels: { app.kubernetes.io/name: tenure }
+  policyName: tenure.all-namespaces
+  validationActions: [Deny]
+  paramRef:
+    selector:
+      matchLabels: { kubernetes.io/service-name: tenure-peers }
+    # Otherwise nobody could delete the pods once the service is gone.
+    parameterNotFoundAction: Allow

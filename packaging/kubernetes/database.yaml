@@ -1,4 +1,25 @@
-# Several servers over one database. Set the image and create the secrets first: see docs/install.md.
+# Several servers over one database. Set the image and create the secrets first: see docs/kubernetes.md.
+# Generated from the chart by packaging/manifests.sh.
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: tenure
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app.kubernetes.io/name: tenure }
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: tenure
+  labels: { app.kubernetes.io/name: tenure }
+spec:
+  selector: { app.kubernetes.io/name: tenure }
+  ports:
+    - { name: https, port: 7420, targetPort: https }
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -11,19 +32,24 @@ spec:
     matchLabels: { app.kubernetes.io/name: tenure }
   template:
     metadata:
-      labels: { app.kubernetes.io/name: tenure }
+      labels:
+        app.kubernetes.io/name: tenure
     spec:
       automountServiceAccountToken: false
       # Otherwise each service named tenure-… would set TENURE_… variables.
       enableServiceLinks: false
       # 5 s of preStop, up to 30 s in which holders can renew, and time to close connections.
       terminationGracePeriodSeconds: 60
+      # Commands of `kubectl exec` reach the server of their own pod, ready or not, by the name in its certificate.
+      hostAliases:
+        - { ip: 127.0.0.1, hostnames: [tenure] }
       securityContext:
+        fsGroup: 65532
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile: { type: RuntimeDefault }
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -43,6 +69,10 @@ spec:
             - name: TENURE_STORE
               valueFrom:
                 secretKeyRef: { name: tenure-database, key: url }
+            # For `kubectl exec`. The file must have the certificate of the issuer.
+            - { name: TENURE_CA, value: /secrets/tls/tls.crt }
+            - { name: TENURE_URL, value: "https://tenure:7420" }
+            - { name: TENURE_API_KEY_FILE, value: /secrets/tenure/api-key }
           ports:
             - { name: https, containerPort: 7420 }
           livenessProbe:
@@ -57,7 +87,9 @@ spec:
             preStop:
               sleep: { seconds: 5 }
           resources:
-            requests: { cpu: 250m, memory: 256Mi }
+            requests:
+              cpu: 250m
+              memory: 256Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -70,21 +102,3 @@ spec:
           secret: { secretName: tenure }
         - name: tls
           secret: { secretName: tenure-tls }
----
-apiVersion: v1
-kind: Service
-metadata:
-  name: tenure
-spec:
-  selector: { app.kubernetes.io/name: tenure }
-  ports:
-    - { name: https, port: 7420, targetPort: https }
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: tenure
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: { app.kubernetes.io/name: tenure }

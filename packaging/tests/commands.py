@@ -33,11 +33,11 @@ def running(*words: str | Path) -> Iterator[subprocess.Popen[bytes]]:
         process.wait(WAIT_SECONDS_MAX)
 
 
-def wait_until(what: str, condition: Callable[[], object]) -> None:
+def wait_until(what: str, condition: Callable[[], object], interval_seconds: float = 0.1) -> None:
     deadline = time.monotonic() + WAIT_SECONDS_MAX
     while not condition():
         assert time.monotonic() < deadline, f"not within {WAIT_SECONDS_MAX} s: {what}"
-        time.sleep(0.1)
+        time.sleep(interval_seconds)
 
 
 def find_child(parent: subprocess.Popen[bytes], names: set[str]) -> int | None:

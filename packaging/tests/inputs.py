@@ -1,4 +1,4 @@
-"""What the tests try: the packages, and the examples of the installation page."""
+"""What the tests try: the packages, and the examples of the manual."""
 
 import os
 import re
@@ -9,7 +9,6 @@ if "PACKAGES" not in os.environ:
 
 ROOT = Path(__file__).parents[2]
 PACKAGES = Path(os.environ["PACKAGES"])
-DEBIAN = Path(os.environ["DEBIAN"])
 
 
 def package(pattern: str) -> Path:
@@ -17,7 +16,7 @@ def package(pattern: str) -> Path:
     return path
 
 
-def examples(heading: str) -> list[str]:
+def examples(heading: str, page: str = "install.md") -> list[str]:
     """The shell blocks of a section."""
-    section = (ROOT / "docs/install.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    section = (ROOT / "docs" / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
     return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)

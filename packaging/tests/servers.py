@@ -28,16 +28,19 @@ class Server:
     def address(self) -> str:
         return f"127.0.0.1:{FIRST_PORT + self.number}"
 
+    @property
+    def admin_address(self) -> str:
+        return f"127.0.0.1:{FIRST_PORT + 100 + self.number}"
+
     def get(self, path: str) -> tuple[int, str]:
         """A request to the address for operators, which needs no key."""
-        return get(f"{self.scheme}://127.0.0.1:{FIRST_PORT + 100 + self.number}{path}")
+        return get(f"{self.scheme}://{self.admin_address}{path}")
 
     def call(
         self, method: str, path: str, body: object = None, headers: dict[str, str] | None = None
     ) -> dict[str, Any]:
         """The body of the response, also of an error."""
-        port = FIRST_PORT + 100 + self.number
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+        with contextlib.closing(http.client.HTTPConnection(self.admin_address, timeout=60)) as connection:
             kind = {} if body is None else {"content-type": "application/json"}
             text = None if body is None else json.dumps(body)
             connection.request(method, path, text, {"authorization": f"Bearer {KEY}", **kind, **(headers or {})})

@@ -1,36 +1,39 @@
 """Sends each query of the board to a Prometheus that reads `/metrics` of real servers."""
 
 import contextlib
+import functools
 import json
 import math
 import re
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
 import pytest
 
-from commands import running, wait_until
-from containers import Engine
+from commands import WAIT_SECONDS_MAX, running, wait_until
 from inputs import ROOT
 from network import get
-from workload import Workload
+from servers import Servers
 
 BOARD = json.loads((ROOT / "docs/grafana.json").read_text())
 PANELS = {panel["title"]: panel for panel in BOARD["panels"]}
 PROMETHEUS = "127.0.0.1:9090"
 
 
-@pytest.mark.usefixtures("postgres")
-@pytest.mark.parametrize(("manifest", "exception"), [("cluster.yaml", "Only for"), ("database.yaml", "Empty for")])
-def test_each_query_has_results(engine: Engine, secrets: Path, manifest: str, exception: str) -> None:
-    workload = Workload(manifest, engine, secrets)
-    with prometheus(workload, secrets, engine.directory):
+@pytest.mark.parametrize(("backend", "exception"), [("cluster", "Only for"), ("database", "Empty for")])
+def test_each_query_has_results(servers: Servers, backend: str, exception: str) -> None:
+    if backend == "cluster":
+        servers.start_cluster()
+    else:
+        for _ in range(2):
+            servers.start_one(f"--store=sqlite:{servers.directory}/locks.db")
+    client = functools.partial(servers.run_in_background, log=servers.directory / "clients")
+    with prometheus(servers):
         expected = {title for title, panel in PANELS.items() if exception not in panel["description"]}
 
         def has_expected_panels() -> bool:
-            workload.run_client("lock", "short", "--", "tenure", "version")
+            assert client("lock", "short", "--", "true").wait(WAIT_SECONDS_MAX) == 0
             filled = {title for title, panel in PANELS.items() if all(map(has_results, panel["targets"]))}
             print("panels that differ:", filled ^ expected)
             return filled == expected
@@ -41,14 +44,14 @@ def test_each_query_has_results(engine: Engine, secrets: Path, manifest: str, ex
         [(metric, label)] = re.findall(r"label_values\((\w+), (\w+)\)", variable["query"])
         assert {series["metric"][label] for series in query(metric)} == {"tenure"}
 
-        workload.run_client("acquire", "a", "b", "--ttl=1h")
-        workload.start_client("acquire", "a", "--wait=1h")
+        assert client("acquire", "a", "b", "--ttl=1h").wait(WAIT_SECONDS_MAX) == 0
+        client("acquire", "a", "--wait=1h")
         wait_until("each server reports the waiter", lambda: query("min(tenure_waiters) == 1"))
         # Each server reports all locks, so a sum would be too high.
         assert shown("Waiting requests") == 1
         wait_until("two locks are held", lambda: shown("Held locks") == 2)
-        wait_until("all servers are counted", lambda: shown("Ready servers") == len(workload.pods))
-        workload.kill_pods()
+        wait_until("all servers are counted", lambda: shown("Ready servers") == len(servers.all))
+        servers.close()
         wait_until("no server is counted", lambda: shown("Ready servers") == 0)
 
 
@@ -71,14 +74,12 @@ def query(expression: str) -> list[dict[str, Any]]:
 
 
 @contextlib.contextmanager
-def prometheus(workload: Workload, secrets: Path, directory: Path) -> Iterator[None]:
+def prometheus(servers: Servers) -> Iterator[None]:
+    directory = servers.directory
     job = {
         "job_name": "tenure",
         "scrape_interval": "2s",
-        "scheme": "https",
-        "tls_config": {"ca_file": f"{secrets}/tenure-tls/tls.crt", "server_name": "tenure"},
-        "authorization": {"credentials": workload.run_client("keys", "add", "prometheus", "--role=read", "-q").strip()},
-        "static_configs": [{"targets": [f"{pod.address}:7420" for pod in workload.pods.values()]}],
+        "static_configs": [{"targets": [server.admin_address for server in servers.all]}],
     }
     settings = directory / "prometheus.yml"
     settings.write_text(json.dumps({"scrape_configs": [job], "rule_files": [f"{ROOT}/docs/alerts.yml"]}))

@@ -1,12 +1,11 @@
-"""The database of the installation page."""
+"""The database of the manual. The node's name server calls it `db`."""
 
 import tempfile
 from pathlib import Path
 
 from commands import run
-from network import HOST
 
-URL = "postgres://tenure:secret@db/tenure"
+HOST = "198.18.0.1"
 
 
 class Postgres:

@@ -1,0 +1,40 @@
+import os
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+from commands import run
+from inputs import PACKAGES, ROOT, examples
+from node.manual import follow
+from node.postgres import Postgres
+
+
+@pytest.fixture(scope="session", autouse=True)
+def image() -> str:
+    """The name of the image, which is then in Docker and in the registry. Its program is on the search path."""
+    is_node = socket.gethostname() == "node" and Path.home() == Path("/run/node")
+    assert is_node, "the tests delete containers and volumes, so they run only below run.sh"
+    follow(f"cd '{PACKAGES}'\n" + examples("Install", "kubernetes.md")[0])
+    name = run("docker", "images", "tenure", "--format={{.Repository}}:{{.Tag}}")
+    run("docker", "cp", f"{run('docker', 'create', name)}:/tenure", Path.home() / "bin")
+    return name
+
+
+@pytest.fixture(autouse=True)
+def _terminal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Each test has its own variables, and a working directory with the files that the manual names."""
+    for path in [*PACKAGES.iterdir(), ROOT / "packaging"]:
+        (tmp_path / path.name).symlink_to(path)
+    monkeypatch.chdir(tmp_path)
+    with mock.patch.dict(os.environ):
+        yield
+
+
+@pytest.fixture
+def postgres() -> Iterator[Postgres]:
+    database = Postgres()
+    yield database
+    database.stop()

@@ -1,0 +1,14 @@
+---
+# Each is used once, so a new claim gets an empty volume.
+apiVersion: v1
+kind: PersistentVolume
+metadata:
+  name: volume-NUMBER
+spec:
+  accessModes: [ReadWriteOnce]
+  capacity: { storage: 100Gi }
+  local: { path: /var/lib/volumes/NUMBER }
+  nodeAffinity:
+    required:
+      nodeSelectorTerms:
+        - matchExpressions: [{ key: kubernetes.io/hostname, operator: Exists }]
