@@ -18,7 +18,7 @@ def main(target: str) -> None:
     """Prints the list of crates, then the texts."""
     lines = ["The program contains Rust's standard library (MIT OR Apache-2.0) and these crates:", ""]
     users: defaultdict[str, list[str]] = defaultdict(list)
-    for crate in _crates(target):
+    for crate in program_crates(target):
         name = f"{crate['name']} {crate['version']}"
         lines.append(f"{name}: {crate['license'] or 'see below'}")
         for text in _texts(Path(crate["manifest_path"]).parent):
@@ -30,12 +30,17 @@ def main(target: str) -> None:
     sys.stdout.buffer.write("\n".join(lines).encode())
 
 
-def _crates(target: str) -> list[dict[str, Any]]:
-    """The crates of others that are linked in. `cargo metadata` alone also lists those of tests."""
-    tree = _cargo("tree", "--package=tenure-cli", "--edges=normal,no-proc-macro", "--prefix=none", "--target", target)
+def program_crates(target: str) -> list[dict[str, Any]]:
+    """The crates of others that are linked into the program."""
+    return crates(Path(__file__).parent, target, "--package=tenure-cli")
+
+
+def crates(workspace: Path, target: str, *selection: str) -> list[dict[str, Any]]:
+    """The crates of others that the selected ones link to. `cargo metadata` alone also lists those of tests."""
+    tree = _cargo(workspace, "tree", *selection, "--edges=normal,no-proc-macro", "--prefix=none", "--target", target)
     linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
-    crates = json.loads(_cargo("metadata", "--format-version=1", "--filter-platform", target))["packages"]
-    others = [crate for crate in crates if crate["source"]]
+    metadata = _cargo(workspace, "metadata", "--format-version=1", "--all-features", "--filter-platform", target)
+    others = [crate for crate in json.loads(metadata)["packages"] if crate["source"]]
     return [
         crate for crate in others if (crate["name"], f"v{crate['version']}") in linked or crate["name"] == LUA_CRATE
     ]
@@ -47,8 +52,8 @@ def _texts(directory: Path) -> list[str]:
     return sorted({path.read_text("utf-8", "replace").strip() for path in files if path.suffix != ".rs"})
 
 
-def _cargo(*arguments: str) -> str:
-    return subprocess.check_output(["cargo", *arguments, "--locked"], cwd=Path(__file__).parent, encoding="utf-8")
+def _cargo(workspace: Path, *arguments: str) -> str:
+    return subprocess.check_output(["cargo", *arguments, "--locked"], cwd=workspace, encoding="utf-8")
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ musl_gcc=musl-gcc
 if [ "$arch" != "$(uname -m)" ]; then
     musl_gcc=$arch-linux-musl-gcc
     if ! command -v "$arch-linux-gnu-gcc" >/dev/null; then
-        echo "$0: the cross compiler $arch-linux-gnu-gcc is missing: see docs/install.md" >&2
+        echo "$0: the cross compiler $arch-linux-gnu-gcc is missing: see docs/design/releases.md" >&2
         exit 1
     fi
     export RUSTFLAGS="${RUSTFLAGS:-} -C linker=$arch-linux-gnu-gcc"

@@ -23,7 +23,7 @@ def test_python_package_uses_the_program_of_the_wheel(tmp_path: Path) -> None:
 
 
 def test_hashes_and_platform_match_the_program(tmp_path: Path) -> None:
-    wheel = package("*.whl")
+    wheel = package("tenure_server-*.whl")
     # Unlike pip, this checks the hashes.
     run(sys.executable, "-m", "wheel", "unpack", "--dest", tmp_path, wheel)
     [program] = tmp_path.glob("*/*.data/scripts/tenure")

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::pytest::Pytest;
-use crate::step::run_command;
+use crate::step::{remove_directory, run_command};
 use crate::tools::{self, PYTHON, Tool};
 use crate::{Outcome, python, rust_tests, torture};
 use baseline::Baseline;
@@ -53,6 +53,18 @@ const DESELECTED: &[(&str, &str)] = &[
     ("tests/test_failover.py::test_release_leaves_a_bad_node", FOREIGN_ERROR),
     ("tests/test_failover.py::test_connection_is_not_used_after_a_503", FOREIGN_ERROR),
     ("tests/test_credentials.py::test_key_file_can_be_missing_for_a_moment", FOREIGN_ERROR),
+    (
+        "tests/test_runs.py::test_failed_run_is_released_if_its_outcome_gets_no_response",
+        USES_INTERNALS,
+    ),
+    (
+        "tests/test_decorators.py::test_job_runs_once_per_interval",
+        "it expects the wording of the server's message for a skipped run",
+    ),
+    (
+        "tests/test_runs.py::test_run_is_stopped_at_the_exit",
+        "its last line expects a job to block a plain lock between runs: see CHANGELOG.md",
+    ),
 ];
 const FREES_UNDER_WORK: &str = "it expects the release of a lock whose work still runs";
 const USES_INTERNALS: &str = "it depends on private names, or on the routes that the client uses";
@@ -91,7 +103,7 @@ fn test_programs(root: &Path, baseline: &Baseline) -> Outcome {
 fn test_python(root: &Path, baseline: &Baseline) -> Outcome {
     let package = baseline.extract("python")?.join("python");
     // Some tests install the package that is beside them.
-    baseline::remove(&package.join("src"))?;
+    remove_directory(&package.join("src"))?;
     let mut copy = Command::new("cp");
     copy.args(["-R", "src", "pyproject.toml"]).arg(&package).current_dir(root.join("python"));
     run_command(copy)?;

@@ -97,7 +97,7 @@ impl Level {
                   \x20                        Redis port, dashboard";
         let all = "  cargo xtask ci --all   packages, newest databases, OpenStack, all seeds, Python 3.10,\n\
                    \x20                        all Redis lock libraries, compatibility, tests of the test suites";
-        let others = "  cargo xtask alone, bench, clusters, cross, flakes, fuzz and torture: see CONTRIBUTING.md";
+        let others = "  cargo xtask alone, bench, clusters, cross, deny, flakes, fuzz, release and torture: see CONTRIBUTING.md";
         match self {
             Level::Test => [ci, all].join("\n"),
             Level::Ci => [test, all].join("\n"),

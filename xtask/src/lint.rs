@@ -7,7 +7,7 @@ use tenure_test_databases::DATABASES;
 
 use crate::jobs::Job;
 use crate::step::{cargo, run_command};
-use crate::{Outcome, tidy};
+use crate::{Outcome, deny, tidy};
 
 /// Features with which the library and the guards must build alone. Each build has one feature of either, because they share
 /// most dependencies. SQLite represents all databases.
@@ -19,11 +19,12 @@ const DRIVERS_WITH_STAND_INS: [&str; 2] = ["ramcloud", "rethinkdb"];
 /// Features for the simulation, which the released program must not have.
 const TEST_FEATURES: [&str; 3] = ["simulated", "simulation", "injected-bugs"];
 
-/// Format, house rules, features and clippy.
+/// Format, house rules, licenses, features and clippy.
 pub(crate) fn check(root: &Path) -> Outcome {
     install_components(root)?;
     run_command(cargo(root, &["fmt", "--all", "--check"]))?;
     tidy::run(root)?;
+    deny::check_licenses_and_sources(root)?;
     check_no_test_features(root)?;
     let mut clippy = cargo(root, &["clippy", "--locked", "--workspace", "--all-targets"]);
     clippy.args(["--all-features", "--", "-D", "warnings"]);

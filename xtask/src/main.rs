@@ -12,9 +12,11 @@ mod conformance;
 mod cross;
 mod dashboard;
 mod demo;
+mod deny;
 mod flakes;
 mod fuzz;
 mod jobs;
+mod kubernetes;
 mod levels;
 mod lint;
 mod newest;
@@ -23,6 +25,7 @@ mod packages;
 mod pytest;
 mod python;
 mod redis_port;
+mod release;
 mod rust_tests;
 mod scratch;
 mod servers;
@@ -30,6 +33,7 @@ mod step;
 mod tidy;
 mod tools;
 mod torture;
+mod version;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -56,6 +60,11 @@ usage: cargo xtask COMMAND
   openstack                 run the recipes for OpenStack in its own programs
   dashboard [--screenshots] check the dashboard: format, linter, types, and tests in Chromium; or take screenshots of it
   packages [PROGRAM]        make all packages from this program or the debug one, try them, and print their sizes
+  kubernetes [--release DIRECTORY] [-k TEST | -- COMMAND...]
+                            try chart, manifests, image and compose file with a real kubelet and Docker; or run a command there
+  version NUMBER            set the version of the program, the chart and all clients
+  release [PROGRAM]         make all files of a release from the static program or this one, and install each; publishes nothing
+  deny                      check licenses and sources of the Rust dependencies, and advisories if their database can be reached
   tidy                      check the house rules that the compiler and clippy do not know
   alone                     build each backend without the others, after changes of features and before a release
   cross                     check that the program compiles for macOS and the library for Windows; needs micromamba
@@ -65,20 +74,19 @@ usage: cargo xtask COMMAND
                             run `tenure vet` on a cluster of each database, or only of these; takes minutes
   newest [--write | NAME...]
                             run `tenure vet` on the newest MySQL, PostgreSQL, Redis, Valkey and NATS; --write updates the manual
-  bench [--quick] [--write] compare the server with etcd and Redis; --write updates docs/performance.md
-  bench --library [--quick] [--write]
-                            compare the Rust library with a Redis client, each with 64 tasks on one connection
-  bench --clients [--write] compare the processor time of the clients for Go, TypeScript and Java with Redis lock libraries
-  bench --redis-port [--quick] [--write]
-                            compare the Redis port with Redis, and on three nodes with etcd; takes minutes
-  bench --cluster [--quick] [--write] [--leader-kills N]
-                            compare three nodes with three of etcd, also after the leader is killed; takes minutes
-  bench --databases [--quick] [--write]
-                            compare locks on etcd, PostgreSQL, Redis, ZooKeeper and MariaDB with the databases' own locks;
-                            takes minutes
-  bench --scale [--quick]   measure reads with up to a million locks, and one busy lock with four servers; takes minutes
-  bench --tables [--quick] [--write]
-                            compare tables, changes and row locks with plain statements; takes minutes
+  bench [--quick] [--write] measure all figures of docs/performance.md; --write updates that page and the README
+  bench --redis-port [--quick]
+                            only its comparison of one node with Redis, and of three nodes with etcd
+  bench --clients           compare the processor time of the clients for Go, TypeScript and Java with Redis lock libraries
+  bench --counts            count the server's allocations and system calls for a cycle; the system calls need root
+  bench --http [--quick]    compare HTTP with etcd and Redis; also 10,000 waiters, and 5,000 idle programs
+  bench --library [--quick] compare the Rust library with a Redis client, each with 64 tasks on one connection
+  bench --cluster [--quick] [--leader-kills N]
+                            compare three nodes with three of etcd, also after the leader is killed
+  bench --databases [--quick]
+                            compare locks on etcd, PostgreSQL, Redis, ZooKeeper and MariaDB with the databases' own locks
+  bench --scale [--quick]   measure reads with up to a million locks, and one busy lock with four servers
+  bench --tables [--quick]  compare tables, changes and row locks with plain statements
   torture [--histories N] [--fault NAME] [--kills N] [--power-cuts N] ...
                             inject faults into real nodes and check the guarantees; `--help` lists all options
 ";
@@ -106,6 +114,10 @@ fn main() -> ExitCode {
         ["conformance", rest @ ..] => conformance::run(&root(), rest),
         ["dashboard", rest @ ..] => dashboard::run(&root(), rest),
         ["packages", rest @ ..] => packages::run(&root(), rest),
+        ["kubernetes", rest @ ..] => kubernetes::run(&root(), rest),
+        ["version", number] => version::set(&root(), number),
+        ["release", rest @ ..] => release::run(&root(), rest),
+        ["deny"] => deny::check_all(&root()).map(|checked| println!("{checked}")),
         ["tidy"] => tidy::run(&root()),
         ["alone"] => lint::check_backends_alone(&root()),
         ["cross"] => cross::check(&root()),

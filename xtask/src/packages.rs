@@ -6,15 +6,13 @@ use std::process::Command;
 
 use tenure_test_databases::is_root;
 
-use crate::step::{program_path, run_command};
+use crate::step::{program_path, remove_directory, run_command};
 use crate::tools::{self, OPENSSL, PYTHON, SHELLCHECK, Tool};
 use crate::{Outcome, python, rust_tests};
 
 pub(crate) const TOOLS: &[Tool] = &[
     Tool::Root,
-    Tool::Database("postgres"),
     Tool::Program("buildah", "buildah"),
-    Tool::Program("dnsmasq", "dnsmasq-base"),
     Tool::Program("ip", "iproute2"),
     Tool::Program("lintian", "lintian"),
     Tool::Program("mandb", "man-db"),
@@ -30,7 +28,7 @@ pub(crate) const TOOLS: &[Tool] = &[
 ];
 /// The scripts in `packaging` that make one package each.
 const SCRIPTS: [&str; 4] = ["deb.sh", "tarball.sh", "wheel.sh", "image.sh"];
-const LINT_SCRIPTS: &str = "shellcheck -x packaging/*.sh packaging/tests/*.sh packaging/debian/p*";
+const LINT_SCRIPTS: &str = "shellcheck -x packaging/*.sh packaging/tests/*.sh packaging/tests/node/*.sh packaging/debian/p*";
 
 /// Makes and tries the packages of the given program, or of the debug program, which it builds.
 ///
@@ -50,8 +48,41 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     }
 }
 
+/// Replaces a directory by one with the packages of a program. The scripts get these variables.
+pub(crate) fn make(
+    root: &Path,
+    program: &Path,
+    packages: &Path,
+    variables: &[(&str, &str)],
+) -> Outcome {
+    remove_directory(packages)?;
+    SCRIPTS.into_iter().try_for_each(|script| {
+        let mut make = Command::new(root.join("packaging").join(script));
+        make.arg(program).env("OUT", packages).envs(variables.iter().copied());
+        make.env("BUILDAH", format!("{} buildah", as_root()));
+        run_command(make)
+    })
+}
+
+/// Runs these files of tests, or all.
+pub(crate) fn test(root: &Path, python: &Path, packages: &Path, files: &[&str]) -> Outcome {
+    let mut tests = Command::new(as_root());
+    tests.arg(root.join("packaging/tests/run.sh")).arg(python).arg(packages).args(files);
+    run_command(tests)
+}
+
+/// Returns an interpreter that has the libraries for the scripts and tests.
+pub(crate) fn install_python(root: &Path) -> Result<PathBuf, String> {
+    let environment = program_path("packaging", "python");
+    python::create_environment(&environment)?;
+    let interpreter = environment.join("bin/python");
+    run_module(root, &interpreter, &["pip", "install", "--quiet", "--upgrade", python::PIP])?;
+    run_module(root, &interpreter, &["pip", "install", "--quiet", "--group", "dev"])?;
+    Ok(interpreter)
+}
+
 /// The debug program without its symbols, which would take long to compress.
-fn build_stripped(root: &Path) -> Result<PathBuf, String> {
+pub(crate) fn build_stripped(root: &Path) -> Result<PathBuf, String> {
     rust_tests::build_program(root)?;
     let stripped = program_path("debug", "tenure-stripped");
     let mut strip = Command::new("strip");
@@ -63,46 +94,32 @@ fn build_stripped(root: &Path) -> Result<PathBuf, String> {
 fn make_and_try(root: &Path, program: &Path, xz_level: &str) -> Outcome {
     let python = lint(root)?;
     let packages = program_path("packaging", "packages");
-    if packages.exists() {
-        std::fs::remove_dir_all(&packages)
-            .map_err(|error| format!("{}: {error}", packages.display()))?;
-    }
-    for script in SCRIPTS {
-        let mut make = Command::new(root.join("packaging").join(script));
-        make.arg(program).env("OUT", &packages).env("DPKG_DEB_COMPRESSOR_LEVEL", xz_level);
-        make.env("BUILDAH", format!("{} buildah", as_root()));
-        run_command(make)?;
-    }
-    let mut tests = Command::new(as_root());
-    tests.arg(root.join("packaging/tests/run.sh")).arg(python).arg(&packages);
-    run_command(tests)?;
+    make(root, program, &packages, &[("DPKG_DEB_COMPRESSOR_LEVEL", xz_level)])?;
+    test(root, &python, &packages, &[])?;
     let mut sizes = Command::new("ls");
     sizes.args([OsStr::new("-go"), program.as_os_str(), packages.as_os_str()]);
     run_command(sizes)
 }
 
 /// Checks the scripts and their tests. Returns the interpreter that has the libraries for the tests.
-fn lint(root: &Path) -> Result<PathBuf, String> {
+pub(crate) fn lint(root: &Path) -> Result<PathBuf, String> {
     let mut shellcheck = Command::new("sh");
     shellcheck.args(["-c", LINT_SCRIPTS]).current_dir(root);
     run_command(shellcheck)?;
-    let environment = program_path("packaging", "python");
-    python::create_environment(&environment)?;
-    let interpreter = environment.join("bin/python");
-    let run = |arguments: &[&str]| {
-        let mut command = Command::new(&interpreter);
-        command.arg("-m").args(arguments).current_dir(root.join("packaging"));
-        run_command(command)
-    };
-    run(&["pip", "install", "--quiet", "--upgrade", python::PIP])?;
-    run(&["pip", "install", "--quiet", "--group", "dev"])?;
-    run(&["ruff", "format", "--check", "."])?;
-    run(&["ruff", "check", "."])?;
-    run(&["mypy"])?;
-    Ok(interpreter)
+    let python = install_python(root)?;
+    run_module(root, &python, &["ruff", "format", "--check", "."])?;
+    run_module(root, &python, &["ruff", "check", "."])?;
+    run_module(root, &python, &["mypy"])?;
+    Ok(python)
+}
+
+fn run_module(root: &Path, python: &Path, arguments: &[&str]) -> Outcome {
+    let mut command = Command::new(python);
+    command.arg("-m").args(arguments).current_dir(root.join("packaging"));
+    run_command(command)
 }
 
 /// The program that runs its arguments as root.
-fn as_root() -> &'static str {
+pub(crate) fn as_root() -> &'static str {
     if is_root() { "env" } else { "sudo" }
 }

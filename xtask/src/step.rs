@@ -1,7 +1,8 @@
-//! Runs other programs.
+//! Steps that several commands share, such as running another program.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::{fs, io};
 
 use crate::Outcome;
 
@@ -32,6 +33,26 @@ pub(crate) fn run_command(mut command: Command) -> Outcome {
         Ok(status) => Err(format!("{} ({status})", command_line(&command))),
         Err(error) => Err(format!("{}: {error}", command_line(&command))),
     }
+}
+
+/// The standard output of a command that must succeed.
+pub(crate) fn read_output(mut command: Command) -> Result<String, String> {
+    let command_line = command_line(&command);
+    let output = command.output().map_err(|error| format!("{command_line}: {error}"))?;
+    if !output.status.success() {
+        return Err(format!("{command_line}: {}", String::from_utf8_lossy(&output.stderr).trim()));
+    }
+    String::from_utf8(output.stdout).map_err(|_| format!("{command_line}: not UTF-8"))
+}
+
+/// Removes a directory, if it exists.
+pub(crate) fn remove_directory(directory: &Path) -> Outcome {
+    if directory.exists() { fs::remove_dir_all(directory).map_err(at(directory)) } else { Ok(()) }
+}
+
+/// Makes the message for an error at this path.
+pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> String {
+    move |error| format!("{}: {error}", path.display())
 }
 
 /// The command line for messages: without the path of the program, and not quoted for a shell.

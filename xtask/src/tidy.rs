@@ -14,21 +14,23 @@ mod tests;
 
 use std::path::Path;
 
-use crate::Outcome;
-use tree::Tree;
+use crate::{Outcome, version};
+pub(crate) use tree::Tree;
 
 /// The place of a problem, and how to correct it.
 type Finding = String;
 
 type Rule = fn(&Tree) -> Vec<Finding>;
 
-const RULES: [(&str, Rule); 12] = [
+const RULES: [(&str, Rule); 14] = [
     ("source files are short, no file is big", rules::large_files),
     ("no unfinished work", rules::unfinished_work),
     ("no clock, random numbers or I/O in core", rules::impure_core),
     ("dependencies point inwards", dependencies::forbidden_dependencies),
     ("no forbidden packages", dependencies::forbidden_packages),
     ("the code map lists every crate", prose::unlisted_crates),
+    ("the code map lists every top-level folder", prose::unlisted_folders),
+    ("all packages have one version", version::wrong_copies),
     ("every driver runs the conformance suite", drivers::untested_drivers),
     ("every route, event and metric is documented", prose::undocumented),
     ("pages have one title and no broken link", prose::broken_pages),

@@ -1,11 +1,14 @@
 //! What the tests need besides Rust. Installs what Debian has, and names everything else that is missing at once.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use tenure_test_databases::{Database, install, install_missing, is_root, missing};
 
 use crate::Outcome;
+use crate::python::conda_create;
+use crate::step::{program_path, run_command};
 
 /// Something that a command needs on this machine.
 #[derive(Clone, Copy)]
@@ -75,6 +78,17 @@ pub(crate) fn provide(tools: &[Tool]) -> Outcome {
     });
     // Cassandra is no package.
     install_missing(&databases.collect::<Vec<_>>()).map_err(|error| error.to_string())
+}
+
+/// A program of a package of conda-forge, which is installed in the target directory at its first use.
+pub(crate) fn conda_program(package: &str, program: &str) -> Result<PathBuf, String> {
+    let prefix = program_path("tools", &package.replace('=', "-"));
+    let path = prefix.join("bin").join(program);
+    if !path.exists() {
+        provide(&[MICROMAMBA])?;
+        run_command(conda_create(&prefix, package))?;
+    }
+    Ok(path)
 }
 
 /// The first number with a dot in the output of a program.

@@ -37,7 +37,7 @@ async function install(): Promise<void> {
   cpSync(join(root, "recipes/project"), cwd, { recursive: true });
   writeFileSync(join(cwd, "package.json"), "{}");
   await execute("npm", ["pack", copy]);
-  await execute("npm", ["install", "--offline", "--no-audit", "./tenure-0.1.0.tgz"]);
+  await execute("npm", ["install", "--offline", "--no-audit", `./tenure-${manifest.version}.tgz`]);
   assert.deepEqual(readdirSync(join(cwd, "node_modules")), [".package-lock.json", "tenure"]);
   for (const name of ["@types", "@nestjs", "express"])
     symlinkSync(join(packages, name), join(cwd, "node_modules", name));

@@ -1,11 +1,10 @@
 //! The earlier version. It comes from the git history, and what is built of it stays in `target/compatibility`.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::{fs, io};
 
-use crate::Outcome;
-use crate::step::{cargo, program_path, run_command};
+use crate::step::{at, cargo, program_path, remove_directory, run_command};
 
 const COMMIT: &str = "fff79699daa09ffa7ee597eed9d1033491985596";
 
@@ -34,7 +33,7 @@ impl Baseline {
     /// Makes a new copy of its source, which the caller may change.
     pub(super) fn extract(&self, name: &str) -> Result<PathBuf, String> {
         let source = self.directory.join(name);
-        remove(&source)?;
+        remove_directory(&source)?;
         fs::create_dir_all(&source).map_err(at(&source))?;
         let archive = source.join("source.tar");
         let mut git = Command::new("git");
@@ -62,20 +61,10 @@ impl Baseline {
             build.arg("--target-dir").arg(&target);
             run_command(build)?;
             fs::rename(target.join("demo/tenure"), &program).map_err(at(&program))?;
-            remove(&target)?;
+            remove_directory(&target)?;
         }
         Ok(program)
     }
-}
-
-/// Removes a directory, if it exists.
-pub(super) fn remove(directory: &Path) -> Outcome {
-    if directory.exists() { fs::remove_dir_all(directory).map_err(at(directory)) } else { Ok(()) }
-}
-
-/// Makes the message for an error at this path.
-pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> String {
-    move |error| format!("{}: {error}", path.display())
 }
 
 #[cfg(test)]

@@ -11,9 +11,9 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::baseline::{Baseline, at};
+use super::baseline::Baseline;
 use crate::Outcome;
-use crate::step::{cargo, program_path, run_command};
+use crate::step::{at, cargo, program_path, run_command};
 
 const TOOL: &str = "cargo-semver-checks";
 /// It must know the JSON format of the toolchain.

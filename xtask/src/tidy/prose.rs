@@ -25,6 +25,15 @@ pub(super) fn unlisted_crates(tree: &Tree) -> Vec<Finding> {
         .collect()
 }
 
+/// Top-level folders that are missing from the code map.
+pub(super) fn unlisted_folders(tree: &Tree) -> Vec<Finding> {
+    let page = tree.file(ARCHITECTURE).map_or("", |file| file.text.as_str());
+    let folders: BTreeSet<&str> =
+        tree.files.iter().filter_map(|file| Some(file.path.split_once('/')?.0)).collect();
+    let missing = folders.into_iter().filter(|folder| !page.contains(&format!("| `{folder}` |")));
+    missing.map(|folder| format!("{ARCHITECTURE}: add `{folder}` to the code map")).collect()
+}
+
 /// Routes, log events and metrics that are not documented, and log lines without an event.
 pub(super) fn undocumented(tree: &Tree) -> Vec<Finding> {
     [undocumented_routes(tree), undocumented_events(tree), undocumented_metrics(tree)].concat()

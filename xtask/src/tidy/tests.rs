@@ -1,7 +1,7 @@
 //! Tests each rule with files that break it, and with similar ones that do not.
 
 use super::tree::{Crate, File, Tree};
-use super::{Finding, dependencies, drivers, prose, rules, sleeps};
+use super::{Finding, dependencies, drivers, prose, rules, sleeps, version};
 
 fn tree(files: &[(&str, &str)]) -> Tree {
     let files = files.iter().map(|(path, text)| File {
@@ -131,6 +131,25 @@ fn crate_missing_from_the_code_map_is_found() {
     assert_findings(&prose::unlisted_crates(&tree), &["ARCHITECTURE.md: add `crates/log`"]);
     tree.files = self::tree(&[("ARCHITECTURE.md", "| `crates/log` | the log |")]).files;
     assert_findings(&prose::unlisted_crates(&tree), &[]);
+}
+
+#[test]
+fn folder_missing_from_the_code_map_is_found() {
+    let tree = tree(&[("ARCHITECTURE.md", "| `docs` |"), ("docs/a.md", ""), (".ci/run", "")]);
+    assert_findings(&prose::unlisted_folders(&tree), &["ARCHITECTURE.md: add `.ci`"]);
+}
+
+#[test]
+fn different_or_missing_version_is_found() {
+    let findings = |module| {
+        let manifest = ("Cargo.toml", "[workspace.package]\nversion = \"1.2.3\"");
+        let mut findings = version::wrong_copies(&tree(&[manifest, ("python/src/a.py", module)]));
+        findings.retain(|finding| finding.starts_with("python"));
+        findings
+    };
+    assert_findings(&findings("__version__ = \"1.2.3\""), &[]);
+    assert_findings(&findings("__version__ = \"1.2.30\""), &["python/src/a.py: another version"]);
+    assert_findings(&findings("VERSION = \"1.2.3\""), &["python/src/: no version"]);
 }
 
 #[test]

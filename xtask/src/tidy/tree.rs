@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::step::{cargo, command_line};
+use crate::step::{cargo, read_output};
 
 #[derive(Debug, Default)]
 pub(crate) struct Tree {
@@ -106,13 +106,4 @@ fn parse_crate(package: &Value, root: &Path) -> Crate {
             .filter_map(|dependency| dependency["name"].as_str().map(str::to_owned))
             .collect(),
     }
-}
-
-fn read_output(mut command: Command) -> Result<String, String> {
-    let command_line = command_line(&command);
-    let output = command.output().map_err(|error| format!("{command_line}: {error}"))?;
-    if !output.status.success() {
-        return Err(format!("{command_line}: {}", String::from_utf8_lossy(&output.stderr).trim()));
-    }
-    String::from_utf8(output.stdout).map_err(|_| format!("{command_line}: not UTF-8"))
 }

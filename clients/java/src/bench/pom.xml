@@ -4,7 +4,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>tenure</groupId>
   <artifactId>tenure-bench</artifactId>
-  <version>0.1.0-SNAPSHOT</version>
+  <version>0</version>
   <packaging>pom</packaging>
 
   <dependencies>
