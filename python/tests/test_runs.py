@@ -245,6 +245,8 @@ def test_run_is_stopped_at_the_exit(run: Callable[..., Script], locks: tenure.Te
     assert script.end()[0] == 0
     eventually(lambda: not holders(locks, "job"))
     assert outcomes(locks, "job") == ["stopped"]
+    view = locks.why("job")
+    assert view["history"][0]["run"] == view["last_run"]["run"] == {"outcome": "stopped"}
     assert locks.once("job", every="1h")(int)() is None
 
 
