@@ -6,78 +6,59 @@ use std::process::Command;
 use tenure_test_databases::{Database, Running};
 
 use crate::step::{cargo, program_path, run_command};
-use crate::{Outcome, clients, servers, tools};
+use crate::tools::{GO, JDK, MAVEN, NODE, NPM, Tool};
+use crate::{Outcome, rust_tests, servers, tools};
 
 /// The figures are those of the program that users install.
 const PROFILE: &str = "release";
-/// Options for the other benchmarks. Without one of them, the server is measured.
-const CLIENTS: &str = "--clients";
-const CLUSTER: &str = "--cluster";
-const DATABASES: &str = "--databases";
-const SCALE: &str = "--scale";
-const TABLES: &str = "--tables";
-/// Databases of the benchmark `--databases`. It has no native client for the others, and they have no locks of their own.
-const LOCK_DATABASES: [&str; 5] = ["etcd", "postgres", "redis", "zookeeper", "mysql"];
-/// Databases of the benchmarks `--scale` and `--tables`. They also measure SQLite, which needs no server.
-const TABLE_DATABASES: [&str; 4] = ["etcd", "postgres", "redis", "mysql"];
+/// The one program of all benchmarks.
+const BENCHMARK: &str = "tenure-versus";
+/// Servers that the benchmark starts itself.
+const PEERS: [&str; 2] = ["etcd", "redis"];
+/// Databases of the manual's figures, and of `--scale` and `--tables`.
+const DATABASES: &[&str] = &["etcd", "postgres", "redis", "mysql"];
+/// Databases of `--databases`. It has no native client for the others, and they have no locks of their own.
+const LOCK_DATABASES: &[&str] = &["etcd", "postgres", "redis", "zookeeper", "mysql"];
+const CLIENT_TOOLS: &[Tool] = &[GO, JDK, MAVEN, NODE, NPM];
 
-/// Installs missing databases, builds the release, and runs a benchmark, which gets the remaining arguments.
+/// Installs what is missing, builds the release, starts the databases, and runs the benchmark with the arguments.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
-    match arguments {
-        [CLIENTS, ..] => {
-            tools::provide(clients::TOOLS)?;
-            run_with_peers(root, "tenure-versus", &["redis"], arguments)
+    let mode = arguments.iter().copied().find(|argument| *argument != "--quick");
+    let (databases, tools): (&[&str], &[Tool]) = match mode {
+        None | Some("--write" | "--scale" | "--tables") => (DATABASES, &[]),
+        Some("--clients") => (&[], CLIENT_TOOLS),
+        Some("--cluster" | "--http" | "--library" | "--redis-port") => (&[], &[]),
+        Some("--counts") => {
+            count_allocations(root)?;
+            (&[], &[Tool::Program("perf", "linux-perf")])
         }
-        [CLUSTER, rest @ ..] => run_with_peers(root, "tenure-cluster", &["etcd"], rest),
-        [DATABASES, rest @ ..] => measure_databases(root, rest),
-        [SCALE, rest @ ..] => measure_servers(root, "tenure-scale", rest),
-        [TABLES, rest @ ..] => measure_servers(root, "tenure-tables", rest),
-        _ => run_with_peers(root, "tenure-versus", &["etcd", "redis"], arguments),
-    }
-}
-
-/// Runs a benchmark that starts Tenure and the servers for comparison itself.
-fn run_with_peers(root: &Path, program: &str, peers: &[&str], arguments: &[&str]) -> Outcome {
-    servers::install_named(peers)?;
-    let mut benchmark = build(root, program)?;
-    benchmark.arg(program_path(PROFILE, "tenure")).args(arguments).current_dir(root);
+        Some("--databases") => (LOCK_DATABASES, &[]),
+        Some(other) => return Err(format!("unknown benchmark `{other}`")),
+    };
+    tools::provide(tools)?;
+    servers::install_named(if databases.is_empty() { &PEERS } else { databases })?;
+    build(root)?;
+    let running = databases.iter().map(|name| start(name)).collect::<Result<Vec<_>, _>>()?;
+    let mut benchmark = Command::new(program_path(PROFILE, BENCHMARK));
+    benchmark.arg(program_path(PROFILE, "tenure")).args(running.iter().map(|server| &server.url));
+    benchmark.args(arguments).current_dir(root);
     run_command(benchmark)
 }
 
-fn measure_databases(root: &Path, arguments: &[&str]) -> Outcome {
-    servers::install_named(&LOCK_DATABASES)?;
-    let benchmark = build(root, "tenure-databases")?;
-    run_with_databases(&LOCK_DATABASES, root, benchmark, arguments)
-}
-
-fn measure_servers(root: &Path, program: &str, arguments: &[&str]) -> Outcome {
-    servers::install_named(&TABLE_DATABASES)?;
-    let mut benchmark = build(root, program)?;
-    benchmark.arg(program_path(PROFILE, "tenure"));
-    run_with_databases(&TABLE_DATABASES, root, benchmark, arguments)
-}
-
-/// Builds `tenure` and a benchmark, and returns the command for the benchmark. All have the same features, so that the
-/// dependencies are compiled once.
-fn build(root: &Path, benchmark: &str) -> Result<Command, String> {
+fn build(root: &Path) -> Outcome {
     let mut build = cargo(root, &["build", "--locked", "--profile", PROFILE]);
-    build.args(["-p", "tenure-cli", "-p", "tenure-bench", "--features", "tenure-bench/databases"]);
-    build.args(["--bin", "tenure", "--bin", benchmark]);
-    run_command(build)?;
-    Ok(Command::new(program_path(PROFILE, benchmark)))
+    build.args(["-p", "tenure-cli", "-p", "tenure-bench", "--features", "tenure-bench/peers"]);
+    build.args(["--bin", "tenure", "--bin", BENCHMARK]);
+    run_command(build)
 }
 
-/// Starts these databases, runs a benchmark with their URLs, and stops them.
-fn run_with_databases(
-    names: &[&str],
-    root: &Path,
-    mut benchmark: Command,
-    arguments: &[&str],
-) -> Outcome {
-    let running = names.iter().map(|name| start(name)).collect::<Result<Vec<_>, _>>()?;
-    let urls = running.iter().map(|server| &server.url);
-    benchmark.args(urls).args(arguments).current_dir(root);
-    run_command(benchmark)
+/// Runs the test that counts them, from the build that all tests share.
+fn count_allocations(root: &Path) -> Outcome {
+    let mut programs = rust_tests::build(root)?.into_iter();
+    let tests = programs.find(|it| it.package == "tenure-bench" && !it.is_integration_test());
+    let mut test = tests.ok_or("cargo built no tests of tenure-bench")?.job(None).command;
+    test.args(["allocations::", "--nocapture"]);
+    run_command(test)
 }
 
 fn start(name: &str) -> Result<Running, String> {

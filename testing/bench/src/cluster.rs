@@ -1,10 +1,10 @@
 //! Compares three of our nodes with three members of etcd on one machine and disk, and measures how long a failover
 //! takes.
 
-mod fail_over;
+pub(crate) mod fail_over;
 pub(crate) mod members;
 pub(crate) mod nodes;
-mod table;
+pub(crate) mod table;
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
 use crate::contender::{Client, Contender};
 use crate::error::BenchError;
-use crate::http::{Server, number_field};
+use crate::http::{Server, parse};
 use crate::process::Process;
 use crate::spread::{Latency, Spread};
 use crate::tenure::{Tenure, TenureClient, acquire, lease, release};
@@ -92,8 +92,8 @@ async fn take_all(tenure: &Tenure, locks: usize) -> Result<Vec<(String, String)>
             let mut connection = server.connect().await?;
             let mut taken = Vec::new();
             for name in names {
-                let body = connection.expect(&acquire(&server, &name), 200).await?;
-                taken.push((name, lease(body)?));
+                let body = connection.expect(acquire(&server, &name), 200).await?;
+                taken.push((name, lease(&body)?));
             }
             Ok(taken)
         });
@@ -108,7 +108,7 @@ async fn give_back(tenure: &Tenure, held: Vec<(String, String)>) -> Result<(), B
         running.spawn_local(async move {
             let mut connection = server.connect().await?;
             for (name, lease) in share {
-                connection.expect(&release(&server, &name, &lease), 200).await?;
+                connection.expect(release(&server, &name, &lease), 200).await?;
             }
             Ok(Vec::<()>::new())
         });
@@ -144,14 +144,15 @@ async fn until_gone(server: &Server) -> Result<(), BenchError> {
 
 /// Polls the server's count of waiters.
 async fn until(server: &Server, enough: impl Fn(u64) -> bool) -> Result<(), BenchError> {
+    #[derive(Deserialize)]
+    struct Stats {
+        waiters: u64,
+    }
     let mut connection = server.connect().await?;
-    let request = server.get("/v1/stats");
     let began = Instant::now();
     loop {
-        let body = connection.expect(&request, 200).await?;
-        let queued = number_field(body, "waiters");
-        let queued = queued
-            .ok_or_else(|| BenchError::answer("GET /v1/stats", String::from_utf8_lossy(body)))?;
+        let body = connection.expect(server.get("/v1/stats"), 200).await?;
+        let queued = parse::<Stats>("GET /v1/stats", &body)?.waiters;
         if enough(queued) {
             return Ok(());
         }

@@ -19,6 +19,8 @@ use std::time::Duration;
 
 use tenure_store::{BadUrl, Store, StoreUrl};
 
+use crate::markdown::{database_name, grouped};
+use crate::spread::median;
 use crate::{BenchError, on_own_thread, setting};
 use kept::Kept;
 use overhead::Overhead;
@@ -91,6 +93,29 @@ pub fn run(plan: &Plan) -> Result<Findings, BenchError> {
             kept,
         })
     })
+}
+
+/// The part of the measurement that the manual shows, as Markdown: the rate of one client, and that of a busy lock.
+pub(crate) async fn rates(
+    urls: &[String],
+    rounds: usize,
+    period: Duration,
+) -> Result<String, BenchError> {
+    let (mut alone, mut relays) = (Vec::new(), Vec::new());
+    for url in urls {
+        let subject = Subject::open(url).await?;
+        let name = database_name(&subject.driver);
+        eprintln!("{name}");
+        let (mut rates, mut busy) = (Vec::new(), Vec::new());
+        for _ in 0..rounds {
+            rates.push(overhead::by_library(&subject, period).await?.per_second);
+            busy.push(relay::round(std::slice::from_ref(&subject), period).await?);
+        }
+        alone.push(format!("{} on {name}", grouped(median(rates))));
+        relays.extend(each(busy).iter().map(|runs| Relay::median(runs)));
+    }
+    let (alone, busy) = (alone.join(", "), table::relay_table(&relays));
+    Ok(format!("Cycles per second of one client of the Rust library: {alone}.\n\n{busy}"))
 }
 
 impl Subject {

@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::contender::{Client, Contender};
 use crate::cycles;
 use crate::error::BenchError;
-use crate::http::{Connection, Server};
+use crate::http::{Connection, Request, Server};
 use crate::process::Process;
 use crate::spread::{Spread, median, micros};
 
@@ -71,7 +71,7 @@ struct Idle<'a>(&'a Server);
 
 struct IdleClient {
     connection: Connection,
-    request: Vec<u8>,
+    request: Request,
 }
 
 impl Contender for Idle<'_> {
@@ -88,7 +88,7 @@ impl Contender for Idle<'_> {
 
 impl IdleClient {
     async fn ask(&mut self) -> Result<(), BenchError> {
-        self.connection.expect(&self.request, 200).await.map(drop)
+        self.connection.expect(self.request.clone(), 200).await.map(drop)
     }
 }
 
@@ -113,7 +113,7 @@ pub(crate) async fn round_trip(server: &Server) -> Result<Duration, BenchError> 
     let mut durations = Vec::with_capacity(TRIES);
     for _ in 0..TRIES {
         let began = Instant::now();
-        connection.expect(&request, 200).await?;
+        connection.expect(request.clone(), 200).await?;
         durations.push(began.elapsed());
     }
     Ok(Spread::of(durations).percentile(0.5))

@@ -1,20 +1,24 @@
 //! Loads a running server as much as one thread can, and measures the responses.
 //!
-//! The load generator shares the machine with the server, so it is as cheap as possible: one thread, plain TCP,
-//! requests that are built once, and responses that are scanned instead of parsed.
+//! The load generator shares the machine with the server, so it has one thread. Its clients are those that users have:
+//! hyper for HTTP, and the crate `redis`.
 //!
 //! A *load* (`cycles`, `hand_over`) runs against any `Contender`, a lock server whose clients can acquire and release:
 //! `tenure` over HTTP, `library` through the Rust library, and those in `peers`. So all get the same load, in
 //! alternation. [`run`] measures one server, and is all that the program `tenure` contains. The comparisons are behind
-//! features: `versus` and `cluster` (`peers`), `databases` and `tables` (`databases`). Each has a program in `bin`, which
-//! `cargo xtask bench` starts, and formats its figures as sections that `page` writes into the manual.
+//! the feature `peers`, and have one program, which `cargo xtask bench` starts. `page` makes the figures of the manual;
+//! the others only print theirs.
 
+#[cfg(test)]
+mod allocations;
+#[cfg(feature = "peers")]
+mod batch;
 #[cfg(feature = "peers")]
 pub mod cluster;
 mod contender;
 mod crowd;
 mod cycles;
-#[cfg(feature = "databases")]
+#[cfg(feature = "peers")]
 pub mod databases;
 mod error;
 mod floor;
@@ -36,12 +40,12 @@ pub mod page;
 mod peers;
 mod process;
 mod report;
-#[cfg(feature = "databases")]
+#[cfg(feature = "peers")]
 pub mod scale;
 #[cfg(feature = "peers")]
 mod setting;
 mod spread;
-#[cfg(feature = "databases")]
+#[cfg(feature = "peers")]
 pub mod tables;
 mod tenure;
 #[cfg(feature = "peers")]

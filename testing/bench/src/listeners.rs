@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
+use hyper::body::Incoming;
+use serde::{Deserialize, Serialize};
 
 use crate::cycles;
 use crate::error::BenchError;
-use crate::http::{Connection, Server, text_field};
+use crate::http::{Connection, Server, broken, parse};
 use crate::spread::median;
 use crate::tenure::Tenure;
 
@@ -45,15 +46,19 @@ pub(crate) async fn run(
 }
 
 /// Opens a session and the stream of its events. The session expires by itself.
-async fn listen(server: &Server) -> Result<Connection, BenchError> {
+async fn listen(server: &Server) -> Result<(Connection, Incoming), BenchError> {
+    #[derive(Deserialize)]
+    struct Opened {
+        id: String,
+        session: String,
+    }
     let mut connection = server.connect().await?;
-    let opened = connection.expect(&server.post("/v1/sessions", r#"{"ttl":60}"#), 201).await?;
-    let field = |name| {
-        let text = text_field(opened, name).map(str::to_owned);
-        text.ok_or_else(|| BenchError::answer("POST /v1/sessions", String::from_utf8_lossy(opened)))
-    };
-    let (id, handle) = (field("id")?, field("session")?);
-    let request = server.get_for_session(&format!("/v1/sessions/{id}/events"), &handle);
-    connection.begin_stream(&request).await?;
-    Ok(connection)
+    let opened = connection.expect(server.post("/v1/sessions", r#"{"ttl":60}"#), 201).await?;
+    let Opened { id, session } = parse("POST /v1/sessions", &opened)?;
+    // The ID comes from the server, so the path may be invalid.
+    let path: http::Uri = format!("/v1/sessions/{id}/events").parse().map_err(broken)?;
+    let mut request = server.get(path.path());
+    request.headers_mut().insert("tenure-session", session.parse().map_err(broken)?);
+    let events = connection.begin(request, 200).await?;
+    Ok((connection, events))
 }

@@ -42,7 +42,6 @@ pub(crate) fn optional(figure: Option<f64>) -> String {
 }
 
 /// The name of the database that is measured with this driver.
-#[cfg(feature = "databases")]
 pub(crate) fn database_name(driver: &str) -> String {
     let name = match driver {
         "mysql" => "MariaDB",

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
+use crate::cluster::members::until_serving;
 use crate::peers::launch::{Launched, free_address, place};
 use crate::peers::redis::Redis;
 use crate::{BenchError, Options};
@@ -25,6 +26,20 @@ pub(crate) async fn start(
     let launched = Launched::start(command, address, data).await?;
     let options = reached(address, &launched, disk);
     Ok((launched, options))
+}
+
+/// Starts the program with a disk and a Redis port, and waits until it grants locks.
+pub(crate) async fn start_with_redis_port(
+    program: &Path,
+    disk: &Path,
+) -> Result<(Launched, Options, Redis), BenchError> {
+    let (address, data) = place(disk)?;
+    let mut command = serve(program, address, data.path())?;
+    let redis_address = add_redis_port(&mut command)?;
+    let launched = Launched::start(command, address, data).await?;
+    let (options, port) = (reached(address, &launched, disk), redis_port(redis_address, &launched));
+    until_serving(std::slice::from_ref(&port)).await?;
+    Ok((launched, options, port))
 }
 
 /// The command for a server at this address, with all its files in one directory.

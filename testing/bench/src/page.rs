@@ -1,24 +1,75 @@
-//! The page that shows the figures.
+//! Measures all figures of the manual in one run, and writes them into its pages.
 
 use std::fmt;
 
-use crate::BenchError;
+use crate::cluster::members::until_serving;
+use crate::cluster::nodes::Nodes;
+use crate::cluster::table::next_holder;
+use crate::cluster::{MEMBERS, fail_over};
+use crate::hand_over::{self, HandOver};
+use crate::markdown::grouped;
+use crate::peers::etcd_server;
+use crate::spread::micros;
+use crate::tenure::Tenure;
+use crate::versus::{Match, redis_port};
+use crate::{
+    BenchError, Held, Options, databases, floor, held, on_own_thread, own_server, setting,
+};
 
-/// Where the figures stand, each section between two marks with its name.
-const PAGE: &str = "docs/performance.md";
+/// How a user starts this benchmark.
+const COMMAND: &str = "cargo xtask bench";
+const PERFORMANCE: &str = "docs/performance.md";
+const README: &str = "README.md";
+/// Runs of hand-overs and on databases are shorter by this factor, so that the whole run takes only minutes.
+const SHORTER: u32 = 6;
+const LEADER_KILLS_PER_ROUND: usize = 2;
 
-/// Figures for one place of the page. Prints as Markdown.
+/// A page, and the name in the two marks between which figures stand.
+type Place = (&'static str, &'static str);
+
+const HEADLINE: Place = (README, "figures");
+const SETTING: Place = (PERFORMANCE, "setting");
+const ONE_NODE: Place = (PERFORMANCE, "one-node");
+const THREE_NODES: Place = (PERFORMANCE, "three-nodes");
+const MEMORY: Place = (PERFORMANCE, "memory");
+const DATABASES: Place = (PERFORMANCE, "databases");
+
+/// Figures for one place of a page. Prints as Markdown.
 #[derive(Debug, Clone)]
 pub struct Section {
-    /// The name in its marks.
-    pub(crate) name: &'static str,
-    pub(crate) paragraphs: Vec<String>,
+    place: Place,
+    text: String,
 }
 
 impl fmt::Display for Section {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.paragraphs.join("\n\n"))
+        f.write_str(&self.text)
     }
+}
+
+/// Measures everything, also on the databases at `urls`, and passes each section to `report` as soon as it is complete.
+/// Blocks until it is done.
+///
+/// # Errors
+/// If a server does not start or rejects a request, or `report` fails.
+pub fn run(
+    plan: &Match,
+    urls: &[String],
+    report: impl Fn(&Section) -> Result<(), BenchError>,
+) -> Result<(), BenchError> {
+    let report = |place, text| report(&Section { place, text });
+    let setting = setting::describe(COMMAND, &setting::DATABASES, plan.rounds);
+    let (memory, hand_over) = on_own_thread(async || memory_and_hand_over(plan).await)?;
+    let fail_over = on_own_thread(async || kill_leaders(plan).await)?;
+    let sync = floor::fdatasync(&plan.disk).map_err(BenchError::io("measuring fdatasync"))?;
+    let loads = redis_port::run(plan)?;
+    report(SETTING, format!("{setting} A disk sync takes {:.0} µs.", micros(sync)))?;
+    report(ONE_NODE, format!("{}\n\n{hand_over}", loads.one_node()))?;
+    report(THREE_NODES, format!("{}\n\n{fail_over}", loads.three_nodes()))?;
+    report(MEMORY, memory)?;
+    report(HEADLINE, loads.headline())?;
+    let period = plan.period / SHORTER;
+    report(DATABASES, on_own_thread(async || databases::rates(urls, plan.rounds, period).await)?)
 }
 
 /// Puts a section between its marks, in the page below the current directory.
@@ -26,68 +77,72 @@ impl fmt::Display for Section {
 /// # Errors
 /// When the page cannot be read or written, or lacks the marks.
 pub fn fill(section: &Section) -> Result<(), BenchError> {
-    let page = std::fs::read_to_string(PAGE).map_err(BenchError::io(PAGE))?;
-    let missing = || std::io::Error::other(format!("it lacks the marks of {}", section.name));
-    let filled = filled(&page, section).ok_or_else(missing).map_err(BenchError::io(PAGE))?;
-    std::fs::write(PAGE, filled).map_err(BenchError::io(PAGE))
+    let (path, name) = section.place;
+    let page = std::fs::read_to_string(path).map_err(BenchError::io(path))?;
+    let missing = || std::io::Error::other(format!("it lacks the marks of {name}"));
+    let filled = filled(&page, name, &section.text).ok_or_else(missing);
+    filled.and_then(|page| std::fs::write(path, page)).map_err(BenchError::io(path))
 }
 
-fn filled(page: &str, section: &Section) -> Option<String> {
-    let name = section.name;
+/// A sentence about each.
+async fn memory_and_hand_over(plan: &Match) -> Result<(String, String), BenchError> {
+    eprintln!("memory and hand-overs");
+    let (_server, options) = own_server::start(&plan.program, &plan.disk, "disk").await?;
+    let tenure = Tenure::find(&options)?;
+    let held = held(&tenure, &Options { held_locks: plan.held_locks, ..options }).await?;
+    let Held { locks, bytes_per_lock } =
+        held.ok_or_else(|| BenchError::answer("holding locks", "nothing"))?;
+    let locks = grouped(locks as f64);
+    let memory =
+        format!("With {locks} held locks, a server grows by {bytes_per_lock:.0} bytes for each.");
+    let (_etcd_server, etcd) = etcd_server::start(&plan.disk, 1).await?.remove(0);
+    until_serving(std::slice::from_ref(&etcd)).await?;
+    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    for _ in 0..plan.rounds {
+        ours.push(hand_over::run(&tenure, plan.period / SHORTER).await?);
+        theirs.push(hand_over::run(&etcd, plan.period / SHORTER).await?);
+    }
+    Ok((memory, next_holder((HandOver::median(&ours), HandOver::median(&theirs)))))
+}
+
+async fn kill_leaders(plan: &Match) -> Result<fail_over::FailOver, BenchError> {
+    eprintln!("failovers");
+    let mut nodes = Nodes::start(&plan.program, &plan.disk, MEMBERS).await?;
+    let measured = fail_over::run(&mut nodes, plan.rounds * LEADER_KILLS_PER_ROUND).await?;
+    Ok(measured.expect("there is at least one round"))
+}
+
+fn filled(page: &str, name: &str, text: &str) -> Option<String> {
     let (begin, end) = (format!("<!-- {name}: begin -->\n"), format!("<!-- {name}: end -->\n"));
     let (before, rest) = page.split_once(&begin)?;
     let (_, after) = rest.split_once(&end)?;
     // Without the empty line, the mark would be read as a row of a table.
-    Some(format!("{before}{begin}{section}\n\n{end}{after}"))
+    Some(format!("{before}{begin}{text}\n\n{end}{after}"))
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
-    use crate::{Cycles, HandOver, Latency};
 
-    const MANUAL: &str = include_str!("../../../docs/performance.md");
     const PAGE: &str = "a\n<!-- one: begin -->\nold\n<!-- one: end -->\nb\n";
-
-    pub(crate) const LATENCY: Latency =
-        Latency { p50_us: 500.0, p99_us: 900.0, p999_us: 2e3, max_us: 3e3 };
-    pub(crate) const HAND_OVER: HandOver =
-        HandOver { waiters: 32, per_second: 1e3, latency: LATENCY };
-
-    pub(crate) fn cycles(clients: usize) -> Cycles {
-        Cycles { clients, per_second: 2e3, latency: LATENCY, cpu_seconds_per_10000: Some(1.0) }
-    }
-
-    /// Panics if writing the section would change more in the manual than numbers and the description of the machine.
-    pub(crate) fn assert_only_figures_change(section: &Section) {
-        let written = filled(MANUAL, section).expect("the page has the marks");
-        for (before, after) in MANUAL.lines().zip(written.lines()) {
-            assert_eq!(
-                without_figures(before),
-                without_figures(after),
-                "page (left) and `--write` (right) differ"
-            );
-        }
-    }
-
-    fn without_figures(line: &str) -> String {
-        let command = line.split_once("` on ").filter(|_| line.starts_with("Measured with "));
-        let line = command.map_or(line, |(command, _)| command);
-        line.replace(|c: char| c.is_ascii_digit() || c == ',', "")
-    }
-
-    fn section(name: &'static str) -> Section {
-        Section { name, paragraphs: vec!["new".to_owned()] }
-    }
 
     #[test]
     fn only_what_stands_between_the_marks_is_replaced() {
-        let filled = filled(PAGE, &section("one")).unwrap();
+        let filled = filled(PAGE, "one", "new").unwrap();
         assert_eq!(filled, "a\n<!-- one: begin -->\nnew\n\n<!-- one: end -->\nb\n");
     }
 
     #[test]
     fn a_page_without_the_marks_stays_as_it_is() {
-        assert_eq!(filled(PAGE, &section("two")), None);
+        assert_eq!(filled(PAGE, "two", "new"), None);
+    }
+
+    #[test]
+    fn the_manual_has_the_marks_of_each_section() {
+        for (path, name) in [HEADLINE, SETTING, ONE_NODE, THREE_NODES, MEMORY, DATABASES] {
+            let page =
+                std::fs::read_to_string(format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR")));
+            assert!(filled(&page.unwrap(), name, "").is_some(), "{path} lacks the marks of {name}");
+        }
     }
 }

@@ -90,7 +90,7 @@ async fn fill(tenure: &Tenure, numbers: std::ops::Range<usize>) -> Result<(), Be
     let fill_part = async |first| {
         let mut connection = tenure.server.connect().await?;
         for number in numbers.clone().skip(first).step_by(FILLING_CONNECTIONS) {
-            connection.expect(&acquire(&tenure.server, &format!("order/{number}")), 200).await?;
+            connection.expect(acquire(&tenure.server, &format!("order/{number}")), 200).await?;
         }
         Ok(())
     };
@@ -100,7 +100,7 @@ async fn fill(tenure: &Tenure, numbers: std::ops::Range<usize>) -> Result<(), Be
 /// The median time of each read, and the longest acquire and release: alone, and beside a client that makes all reads.
 async fn measure_reads(tenure: &Tenure, paths: &[&str]) -> Result<Vec<String>, BenchError> {
     let mut reader = tenure.server.connect().await?;
-    let mut read = async |path| reader.expect(&tenure.server.get(path), 200).await.map(drop);
+    let mut read = async |path| reader.expect(tenure.server.get(path), 200).await.map(drop);
     let mut figures = Vec::new();
     for path in paths.iter().copied() {
         figures.push(median(repeat(async || read(path).await).await?));

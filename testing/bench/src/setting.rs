@@ -7,7 +7,6 @@ type Versioned = (&'static str, &'static str);
 
 pub(crate) const ETCD: Versioned = ("etcd", "etcd");
 pub(crate) const REDIS: Versioned = ("Redis", "redis-server");
-#[cfg(feature = "databases")]
 pub(crate) const DATABASES: [Versioned; 4] =
     [ETCD, ("PostgreSQL", "psql"), REDIS, ("MariaDB", "mariadbd")];
 

@@ -6,6 +6,7 @@ mod fan_out;
 mod resources;
 mod row_locks;
 mod row_writes;
+mod subscriber;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,9 @@
-//! Compares our server with etcd and Redis, at the same time on the same machine.
+//! Compares our server over HTTP with etcd and Redis, at the same time on the same machine.
 
 pub mod clients;
 pub mod one_connection;
 pub mod redis_port;
+pub mod system_calls;
 mod table;
 
 use std::path::{Path, PathBuf};
@@ -18,10 +19,12 @@ use crate::peers::etcd_server;
 use crate::peers::launch::{Launched, place};
 use crate::peers::redis::Redis;
 use crate::tenure::Tenure;
-use crate::{BenchError, Report, held, idle_programs, on_own_thread, own_server, setting, waiting};
+use crate::{
+    BenchError, Options, Report, held, idle_programs, on_own_thread, own_server, setting, waiting,
+};
 
 /// How a user starts this benchmark.
-const COMMAND: &str = "cargo xtask bench";
+const COMMAND: &str = "cargo xtask bench --http";
 
 /// What to compare, and how long to take.
 #[derive(Debug, Clone)]
@@ -36,6 +39,8 @@ pub struct Match {
     pub period: Duration,
     /// One run of cycles for each number of clients.
     pub clients: Vec<usize>,
+    /// Locks that are held at once for the figure of memory.
+    pub held_locks: usize,
 }
 
 /// Figures of all servers; prints as a Markdown table.
@@ -68,7 +73,8 @@ pub fn run(plan: &Match) -> Result<Comparison, BenchError> {
     on_own_thread(async || {
         let (ours, options) = own_server::start(&plan.program, &plan.disk, "disk").await?;
         let tenure = Tenure::find(&options)?;
-        let held = held(&tenure, &options).await?;
+        let held =
+            held(&tenure, &Options { held_locks: plan.held_locks, ..options.clone() }).await?;
         let waiting = waiting(&tenure, &options).await?;
         let members = etcd_server::start(&plan.disk, 1).await?;
         let (_etcd_server, etcd) = members.into_iter().next().expect("one was asked for");

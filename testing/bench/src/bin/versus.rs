@@ -1,22 +1,35 @@
-//! `tenure-versus PROGRAM [BENCHMARK] [--quick] [--write]`: our server beside etcd and Redis. Run by `cargo xtask bench`.
+//! The program of all comparisons. Run by `cargo xtask bench`, which starts the databases and explains the options.
 
 use std::error::Error;
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use tenure_bench::versus::{self, Match};
-use tenure_bench::{idle_programs, page};
+use tenure_bench::{cluster, databases, idle_programs, page, scale, tables};
 
+const USAGE: &str =
+    "usage: tenure-versus PROGRAM [URL...] [--write | BENCHMARK] [--quick] [--leader-kills N]";
 /// All servers write below this folder; it is on the disk of the working tree.
 const DISK: &str = "target/bench";
+
+#[derive(Default)]
+struct Arguments {
+    /// The option that selects what is done.
+    mode: Option<String>,
+    urls: Vec<String>,
+    is_quick: bool,
+    leader_kills: Option<usize>,
+}
 
 fn main() -> ExitCode {
     let done = match &std::env::args().collect::<Vec<_>>()[1..] {
         [first, url] if first == idle_programs::ARGUMENT => {
             idle_programs::run(url).map_err(Box::from)
         }
-        _ => measure(),
+        [program, rest @ ..] if !program.starts_with('-') => {
+            parse(rest).and_then(|arguments| measure(program, arguments))
+        }
+        _ => Err(USAGE.into()),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -27,47 +40,76 @@ fn main() -> ExitCode {
     }
 }
 
-fn measure() -> Result<(), Box<dyn Error>> {
-    let mut words = std::env::args().skip(1);
-    let program = words
-        .next()
-        .map(PathBuf::from)
-        .ok_or("usage: tenure-versus PROGRAM [BENCHMARK] [--quick] [--write]")?;
-    let mut plan = Match {
-        program,
-        disk: DISK.into(),
-        rounds: 5,
-        period: Duration::from_secs(3),
-        clients: vec![1, 16, 64, 256],
-    };
-    let (mut is_written, mut one_section) = (false, None::<fn(&Match) -> _>);
-    for word in words {
+fn parse(words: &[String]) -> Result<Arguments, Box<dyn Error>> {
+    let (mut arguments, mut words) = (Arguments::default(), words.iter());
+    while let Some(word) = words.next() {
         match word.as_str() {
-            "--clients" => one_section = Some(versus::clients::run),
-            "--library" => one_section = Some(versus::one_connection::run),
-            "--redis-port" => one_section = Some(versus::redis_port::run),
-            "--quick" => (plan.rounds, plan.period) = (1, Duration::from_secs(1)),
-            "--write" => is_written = true,
-            other => {
-                return Err(format!(
-                    "{other}: not --clients, --library, --redis-port, --quick or --write"
-                )
-                .into());
-            }
+            "--quick" => arguments.is_quick = true,
+            "--leader-kills" => arguments.leader_kills = Some(words.next().ok_or(USAGE)?.parse()?),
+            url if !url.starts_with('-') => arguments.urls.push(word.clone()),
+            _ if arguments.mode.is_none() => arguments.mode = Some(word.clone()),
+            _ => return Err(format!("{word}: {USAGE}").into()),
         }
     }
-    std::fs::create_dir_all(&plan.disk)?;
-    let sections = if let Some(run) = one_section {
-        let section = run(&plan)?;
-        println!("{section}");
-        vec![section]
-    } else {
-        let comparison = versus::run(&plan)?;
-        print!("{comparison}");
-        comparison.sections()
+    Ok(arguments)
+}
+
+fn measure(program: &str, arguments: Arguments) -> Result<(), Box<dyn Error>> {
+    let (rounds, seconds) = if arguments.is_quick { (1, 1) } else { (5, 3) };
+    let plan = Match {
+        program: program.into(),
+        disk: DISK.into(),
+        rounds,
+        period: Duration::from_secs(seconds),
+        clients: vec![1, 16, 64, 256],
+        held_locks: if arguments.is_quick { 2_000 } else { 100_000 },
     };
-    if is_written {
-        sections.iter().try_for_each(page::fill)?;
+    std::fs::create_dir_all(&plan.disk)?;
+    match arguments.mode.as_deref() {
+        mode @ (None | Some("--write")) => page::run(&plan, &arguments.urls, |section| {
+            println!("{section}\n");
+            if mode.is_some() { page::fill(section) } else { Ok(()) }
+        })?,
+        Some(benchmark) => println!("{}", run_other(benchmark, &plan, &arguments)?),
     }
     Ok(())
+}
+
+/// Runs a benchmark that only prints.
+fn run_other(
+    benchmark: &str,
+    plan: &Match,
+    arguments: &Arguments,
+) -> Result<String, Box<dyn Error>> {
+    let Match { program, disk, rounds, period, .. } = plan.clone();
+    let (urls, is_quick) = (arguments.urls.clone(), arguments.is_quick);
+    Ok(match benchmark {
+        "--clients" => versus::clients::run(plan)?,
+        "--cluster" => {
+            let leader_kills = arguments.leader_kills.unwrap_or(if is_quick { 3 } else { 100 });
+            let clients = vec![1, 16, 64];
+            let plan = cluster::Plan { program, disk, rounds, period, clients, leader_kills };
+            cluster::run(&plan)?.to_string()
+        }
+        "--counts" => versus::system_calls::run(plan)?,
+        "--databases" => {
+            let (sessions, locks_each, seconds) =
+                if is_quick { (20, 10, 2) } else { (1_000, 100, 20) };
+            let ttl = Duration::from_secs(seconds);
+            let plan = databases::Plan { urls, rounds, period, sessions, locks_each, ttl };
+            databases::run(&plan)?.to_string()
+        }
+        "--http" => versus::run(plan)?.to_string(),
+        "--library" => versus::one_connection::run(plan)?,
+        "--redis-port" => {
+            let loads = versus::redis_port::run(plan)?;
+            format!("{}\n\nThree nodes:\n\n{}", loads.one_node(), loads.three_nodes())
+        }
+        "--scale" => scale::run(&program, &urls, is_quick)?,
+        "--tables" => {
+            let plan = tables::Plan { program, disk, urls, rounds, period, subscribers: 1_000 };
+            tables::run(&plan)?.to_string()
+        }
+        other => return Err(format!("{other}: {USAGE}").into()),
+    })
 }

@@ -1,12 +1,14 @@
 //! Measures how long no client gets a lock after the leader is killed.
 
+use std::fmt;
 use std::time::{Duration, Instant};
 
+use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
 use super::nodes::Nodes;
 use crate::BenchError;
-use crate::http::{Connection, Server, number_field};
+use crate::http::{Connection, Server, parse};
 use crate::spread::{Latency, Spread};
 use crate::tenure::acquire;
 
@@ -19,13 +21,24 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// From the kill of the leader until a client that tries all the time has its next lock.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct FailOver {
-    pub(super) kills: usize,
-    pub(super) latency: Latency,
+pub(crate) struct FailOver {
+    kills: usize,
+    latency: Latency,
+}
+
+impl fmt::Display for FailOver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let FailOver { kills, latency } = self;
+        let [p50, max] = [latency.p50_us, latency.max_us].map(|us| us / 1e6);
+        write!(
+            f,
+            "After `kill -9` of the leader, a client gets its next lock in {p50:.2} s (at most {max:.2} s in {kills} kills)."
+        )
+    }
 }
 
 /// Kills the leader `kills` times, and restarts it each time. Returns `None` if that is zero.
-pub(super) async fn run(nodes: &mut Nodes, kills: usize) -> Result<Option<FailOver>, BenchError> {
+pub(crate) async fn run(nodes: &mut Nodes, kills: usize) -> Result<Option<FailOver>, BenchError> {
     let servers: Vec<Server> = nodes.members()?.into_iter().map(|node| node.server).collect();
     let mut durations = Vec::new();
     for kill in 0..kills {
@@ -68,10 +81,14 @@ async fn agreed_leader(servers: &[Server]) -> Result<usize, BenchError> {
 }
 
 async fn named_leader(server: &Server) -> Result<Option<usize>, BenchError> {
+    #[derive(Deserialize)]
+    struct Cluster {
+        leader: Option<usize>,
+    }
     let mut connection = server.connect().await?;
-    connection.expect(&server.get("/readyz"), 200).await?;
-    let cluster = connection.expect(&server.get("/v1/cluster"), 200).await?;
-    Ok(number_field(cluster, "leader").and_then(|leader| usize::try_from(leader).ok()))
+    connection.expect(server.get("/readyz"), 200).await?;
+    let cluster = connection.expect(server.get("/v1/cluster"), 200).await?;
+    Ok(parse::<Cluster>("GET /v1/cluster", &cluster)?.leader)
 }
 
 /// A client that knows all nodes and takes one lock after the other.
@@ -116,6 +133,6 @@ impl<'a> Seeker<'a> {
             Some(connection) => connection,
             None => self.connection.insert(server.connect().await?),
         };
-        connection.expect(&acquire(server, &name), 200).await.map(drop)
+        connection.expect(acquire(server, &name), 200).await.map(drop)
     }
 }

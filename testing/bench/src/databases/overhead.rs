@@ -87,7 +87,7 @@ async fn by_engine(subject: &Subject, period: Duration) -> Result<Cycles, BenchE
     cycles
 }
 
-async fn by_library(subject: &Subject, period: Duration) -> Result<Cycles, BenchError> {
+pub(super) async fn by_library(subject: &Subject, period: Duration) -> Result<Cycles, BenchError> {
     let library = Library(Tenure::connect(&subject.text).await.map_err(failed)?);
     // The start of the session is not part of a cycle.
     let mut first = library.client(LOCK).await?;

@@ -16,11 +16,11 @@ use crate::peers::etcd::Etcd;
 use crate::spread::median;
 
 /// The databases' own locks.
-pub(super) const ETCD_LOCK: Way = Way::Own("`etcdctl lock`");
-pub(super) const POLLED_ROW: Way = Way::Own("a row, polled every 10 ms");
-pub(super) const ADVISORY_LOCK: Way = Way::Own("`pg_advisory_lock`");
-pub(super) const RECIPE: Way = Way::Own("ZooKeeper's lock recipe");
-pub(super) const GET_LOCK: Way = Way::Own("`GET_LOCK`");
+const ETCD_LOCK: Way = Way::Own("`etcdctl lock`");
+const POLLED_ROW: Way = Way::Own("a row, polled every 10 ms");
+const ADVISORY_LOCK: Way = Way::Own("`pg_advisory_lock`");
+const RECIPE: Way = Way::Own("ZooKeeper's lock recipe");
+const GET_LOCK: Way = Way::Own("`GET_LOCK`");
 
 /// The implementation of the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

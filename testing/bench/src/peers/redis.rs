@@ -1,19 +1,23 @@
-//! Redis with every write synced, used as its manual says: `SET name secret NX PX ttl`, and a script that deletes the
-//! key only if it still contains our secret.
+//! Redis, used with the crate `redis` as its manual says: `SET name secret NX PX ttl`, and a script that deletes the key
+//! only if it still contains the secret.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, RedisResult, Script, Value, cmd};
 
 use crate::BenchError;
 use crate::contender::{Client, Contender};
+use crate::library::failed;
 use crate::process::Process;
 
-pub(super) const RELEASE: &str = "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end";
-pub(super) const TTL_MILLIS: &str = "3600000";
+const RELEASE: &str = "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end";
+const TTL_MILLIS: u32 = 30_000;
+/// With the crate's default, a sync of half a second would fail a request.
+const RESPONSE_MAX: Duration = Duration::from_secs(60);
 
-/// A running Redis, or the Redis port of our server.
+/// A running Redis, or the Redis port of our server. Each client has its own connection.
 #[derive(Debug)]
 pub(crate) struct Redis {
     pub(crate) address: SocketAddr,
@@ -22,25 +26,10 @@ pub(crate) struct Redis {
 }
 
 impl Contender for Redis {
-    type Client = RedisClient;
+    type Client = RedisTask;
 
-    async fn client(&self, lock: &str) -> Result<RedisClient, BenchError> {
-        let connecting = || BenchError::io("redis: connecting");
-        let stream = TcpStream::connect(self.address).await.map_err(connecting())?;
-        stream.set_nodelay(true).map_err(connecting())?;
-        let mut client =
-            RedisClient { stream, received: Vec::new(), acquire: Vec::new(), release: Vec::new() };
-        if let Some(password) = self.password {
-            client.expect("redis: AUTH", &command(&["AUTH", password]), b"+OK\r\n").await?;
-        }
-        client.ask(&command(&["SCRIPT", "LOAD", RELEASE])).await?;
-        let hash = String::from_utf8_lossy(&client.received);
-        let hash = hash.lines().nth(1).unwrap_or_default().to_owned();
-        // As long as a real secret. One connection needs only one.
-        let secret = format!("{lock:-<32}");
-        client.acquire = command(&["SET", lock, &secret, "NX", "PX", TTL_MILLIS]);
-        client.release = command(&["EVALSHA", &hash, "1", lock, &secret]);
-        Ok(client)
+    async fn client(&self, lock: &str) -> Result<RedisTask, BenchError> {
+        MultiplexedRedis::connect(self).await?.client(lock).await
     }
 
     fn process(&self) -> Option<Process> {
@@ -48,21 +37,62 @@ impl Contender for Redis {
     }
 }
 
-/// One connection and the two commands it repeats.
-#[derive(Debug)]
-pub(crate) struct RedisClient {
-    stream: TcpStream,
-    received: Vec<u8>,
-    acquire: Vec<u8>,
-    release: Vec<u8>,
+/// One connection, which all its clients share.
+pub(crate) struct MultiplexedRedis {
+    connection: MultiplexedConnection,
+    process: Process,
 }
 
-impl Client for RedisClient {
+impl MultiplexedRedis {
+    pub(crate) async fn connect(server: &Redis) -> Result<Self, BenchError> {
+        let connect = async {
+            let login = server.password.map_or(String::new(), |password| format!(":{password}@"));
+            let client = redis::Client::open(format!("redis://{login}{}", server.address))?;
+            let config = AsyncConnectionConfig::new()
+                .set_connection_timeout(Some(RESPONSE_MAX))
+                .set_response_timeout(Some(RESPONSE_MAX));
+            client.get_multiplexed_async_connection_with_config(&config).await
+        };
+        let connection = connect.await.map_err(|error| failed("redis: connecting", &error))?;
+        Ok(MultiplexedRedis { connection, process: server.process })
+    }
+}
+
+impl Contender for MultiplexedRedis {
+    type Client = RedisTask;
+
+    async fn client(&self, lock: &str) -> Result<RedisTask, BenchError> {
+        Ok(RedisTask {
+            connection: self.connection.clone(),
+            release: Script::new(RELEASE),
+            lock: lock.to_owned(),
+            number: getrandom::u64().expect("the system has random numbers").into(),
+            secret: String::new(),
+        })
+    }
+
+    fn process(&self) -> Option<Process> {
+        Some(self.process)
+    }
+}
+
+/// A task with its own lock.
+pub(crate) struct RedisTask {
+    connection: MultiplexedConnection,
+    release: Script,
+    lock: String,
+    /// Gives each acquire a new secret, as lock libraries do.
+    number: u128,
+    secret: String,
+}
+
+impl Client for RedisTask {
     async fn acquire(&mut self) -> Result<(), BenchError> {
-        let acquire = std::mem::take(&mut self.acquire);
-        let done = self.expect("redis: SET", &acquire, b"+OK\r\n").await;
-        self.acquire = acquire;
-        done
+        self.number += 1;
+        self.secret = format!("{:032x}", self.number);
+        let mut set = cmd("SET");
+        set.arg(&self.lock).arg(&self.secret).arg("NX").arg("PX").arg(TTL_MILLIS);
+        expect("redis: SET", set.query_async(&mut self.connection).await, &Value::Okay)
     }
 
     /// Redis has no queue: its users poll, which says nothing about a hand-over.
@@ -71,51 +101,15 @@ impl Client for RedisClient {
     }
 
     async fn release(&mut self) -> Result<(), BenchError> {
-        let release = std::mem::take(&mut self.release);
-        let done = self.expect("redis: EVALSHA", &release, b":1\r\n").await;
-        self.release = release;
-        done
+        let mut release = self.release.key(&self.lock);
+        let response = release.arg(&self.secret).invoke_async(&mut self.connection).await;
+        expect("redis: EVALSHA", response, &Value::Int(1))
     }
 }
 
-impl RedisClient {
-    async fn expect(
-        &mut self,
-        doing: &str,
-        command: &[u8],
-        answer: &[u8],
-    ) -> Result<(), BenchError> {
-        self.ask(command).await?;
-        if self.received == answer {
-            return Ok(());
-        }
-        Err(BenchError::answer(doing, String::from_utf8_lossy(&self.received)))
+fn expect(doing: &str, response: RedisResult<Value>, expected: &Value) -> Result<(), BenchError> {
+    match response.map_err(|error| failed(doing, &error))? {
+        value if value == *expected => Ok(()),
+        value => Err(BenchError::answer(doing, format!("{value:?}"))),
     }
-
-    /// Sends a command and reads its answer: one line, or a length and one more line.
-    async fn ask(&mut self, command: &[u8]) -> Result<(), BenchError> {
-        let failed = || BenchError::io("redis: asking");
-        self.stream.write_all(command).await.map_err(failed())?;
-        self.received.clear();
-        loop {
-            let read = self.stream.read_buf(&mut self.received).await.map_err(failed())?;
-            let lines =
-                if self.received.starts_with(b"$") && self.received != b"$-1\r\n" { 2 } else { 1 };
-            let complete = self.received.windows(2).filter(|pair| pair == b"\r\n").count() == lines;
-            if complete {
-                return Ok(());
-            }
-            if read == 0 {
-                return Err(BenchError::answer("redis: asking", "the connection ended"));
-            }
-        }
-    }
-}
-
-fn command(words: &[&str]) -> Vec<u8> {
-    let mut command = format!("*{}\r\n", words.len());
-    for word in words {
-        command += &format!("${}\r\n{word}\r\n", word.len());
-    }
-    command.into_bytes()
 }

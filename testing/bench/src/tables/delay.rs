@@ -3,10 +3,11 @@
 
 use std::time::{Duration, Instant};
 
-use super::writer::{CHANGE, Writer};
+use super::subscriber::Subscriber;
+use super::writer::Writer;
 use crate::BenchError;
 use crate::floor;
-use crate::http::{Connection, Server};
+use crate::http::Server;
 use crate::spread::{Latency, Spread, median, micros};
 
 /// How long rows are written before anything counts.
@@ -41,8 +42,7 @@ impl Delay {
 pub(super) async fn run(server: &Server, period: Duration) -> Result<Delay, BenchError> {
     let round_trip = floor::round_trip(server).await?;
     let mut writer = Writer::connect(server, 0).await?;
-    let mut stream = server.connect().await?;
-    stream.begin_stream(&server.get("/v1/changes?kind=row")).await?;
+    let mut stream = Subscriber::connect(server).await?;
     let counted_from = Instant::now() + WARM_UP;
     let (mut delivered, mut answered) = (Vec::new(), Vec::new());
     while counted_from.elapsed() < period {
@@ -63,7 +63,7 @@ pub(super) async fn run(server: &Server, period: Duration) -> Result<Delay, Benc
     })
 }
 
-async fn next_change(stream: &mut Connection) -> Result<(), BenchError> {
-    while stream.count_in_stream(CHANGE).await? == 0 {}
+async fn next_change(stream: &mut Subscriber) -> Result<(), BenchError> {
+    while stream.count_more().await? == 0 {}
     Ok(())
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use super::writer::{CHANGE, Writer};
+use super::subscriber::Subscriber;
+use super::writer::Writer;
 use crate::BenchError;
 use crate::contender::Contender;
-use crate::http::Connection;
 use crate::spread::median;
 use crate::tenure::Tenure;
 
@@ -68,8 +68,7 @@ pub(super) async fn run(
     }
     let mut running = JoinSet::new();
     for _ in 0..subscribers {
-        let mut stream = tenure.server.connect().await?;
-        stream.begin_stream(&tenure.server.get("/v1/changes?kind=row")).await?;
+        let stream = Subscriber::connect(&tenure.server).await?;
         running.spawn_local(hear(stream, progress.clone()));
     }
     for writer in writers {
@@ -96,9 +95,9 @@ pub(super) async fn run(
     })
 }
 
-async fn hear(mut stream: Connection, progress: Rc<Progress>) -> Result<Infallible, BenchError> {
+async fn hear(mut stream: Subscriber, progress: Rc<Progress>) -> Result<Infallible, BenchError> {
     loop {
-        let changes = stream.count_in_stream(CHANGE).await?;
+        let changes = stream.count_more().await?;
         progress.heard.set(progress.heard.get() + changes);
         progress.more.notify_waiters();
     }

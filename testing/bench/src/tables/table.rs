@@ -7,29 +7,26 @@ use super::delay::Delay;
 use super::fan_out::FanOut;
 use super::writer::VALUE_BYTES;
 use crate::markdown::{database_name, grouped, list, optional, table};
-use crate::page::Section;
 
 const WRITES_PER_CYCLE: f64 = 2.0;
 
 impl fmt::Display for Findings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}\n\nDetails:\n\n{}", self.section(), self.details())
+        write!(f, "{}\n\nDetails:\n\n{}", self.summary(), self.details())
     }
 }
 
 impl Findings {
-    /// The figures for the page.
-    #[must_use]
-    pub fn section(&self) -> Section {
-        let paragraphs = vec![
+    fn summary(&self) -> String {
+        let paragraphs = [
             format!("Conditional writes of a row of {VALUE_BYTES} bytes:"),
             self.writes_table(),
-            "One client locks and releases a row with a [row lock](rowlocks.md):".to_owned(),
+            "One client locks and releases a row with a row lock:".to_owned(),
             self.locks_table(),
             self.changes(),
             self.setting.clone(),
         ];
-        Section { name: "tables", paragraphs }
+        paragraphs.join("\n\n")
     }
 
     fn writes_table(&self) -> String {
@@ -72,7 +69,6 @@ impl Findings {
         ])
     }
 
-    /// For work on the server; not on the page.
     fn details(&self) -> String {
         let Delay { answered, round_trip_us, .. } = self.delay;
         let cpu = optional(self.fan_out.cpu_seconds_per_100000);
@@ -81,38 +77,5 @@ impl Findings {
             format!("response to the write: p50 {:.0} µs", answered.p50_us),
             format!("HTTP round trip alone: {round_trip_us:.0} µs"),
         ])
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::page::tests::{LATENCY, assert_only_figures_change, cycles};
-    use crate::setting;
-    use crate::tables::{COMMAND, RowLocks, RowWrites};
-
-    fn writes(database: &str) -> [RowWrites; 2] {
-        [1, 8].map(cycles).map(|run| RowWrites {
-            database: database.to_owned(),
-            own_client: run,
-            library: run,
-        })
-    }
-
-    fn locks(database: &str) -> RowLocks {
-        let [bare, known, read] = [cycles(1); 3];
-        RowLocks { database: database.to_owned(), bare, known, read }
-    }
-
-    #[test]
-    fn a_new_run_changes_only_the_figures_of_the_page() {
-        let findings = Findings {
-            setting: setting::describe(COMMAND, &[], 5),
-            writes: ["etcd", "postgres", "redis"].map(writes).concat(),
-            locks: ["postgres", "mysql", "sqlite"].map(locks).into(),
-            fan_out: FanOut { subscribers: 1_000, per_second: 1.0, cpu_seconds_per_100000: None },
-            delay: Delay { delivered: LATENCY, answered: LATENCY, round_trip_us: 1.0 },
-        };
-        assert_only_figures_change(&findings.section());
     }
 }

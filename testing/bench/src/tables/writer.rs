@@ -1,10 +1,11 @@
-//! A client of our server that writes a row repeatedly, and what subscribers receive of that.
+//! A client of our server that writes a row repeatedly.
+
+use http::header::{IF_MATCH, IF_NONE_MATCH};
+use http::{HeaderName, HeaderValue, Method};
 
 use crate::BenchError;
-use crate::http::{Connection, Server};
+use crate::http::{Connection, Request, Server};
 
-/// Occurs once in each change of a stream.
-pub(super) const CHANGE: &[u8] = b"\nevent: change\n";
 /// Above the rows.
 const ROWS: &str = "/v1/tables/bench/rows";
 /// As long as a typical row: a port of a network with its addresses.
@@ -13,7 +14,7 @@ pub(super) const VALUE_BYTES: usize = 200;
 /// A client that writes its own row.
 pub(super) struct Writer {
     connection: Connection,
-    write: Vec<u8>,
+    write: Request,
 }
 
 impl Writer {
@@ -21,13 +22,18 @@ impl Writer {
     pub(super) async fn connect(server: &Server, number: usize) -> Result<Self, BenchError> {
         let row = format!("{ROWS}/port-{number}");
         let value = format!("\"{}\"", "x".repeat(VALUE_BYTES));
-        let mut connection = server.connect().await?;
-        // The row exists from an earlier run.
-        connection.ask(&server.put_if("If-None-Match: *", &row, &value)).await?;
-        Ok(Writer { connection, write: server.put_if("If-Match: *", &row, &value) })
+        let put_if = |condition: HeaderName| {
+            let mut request = server.post(&row, value.clone());
+            *request.method_mut() = Method::PUT;
+            request.headers_mut().insert(condition, HeaderValue::from_static("*"));
+            request
+        };
+        // The row may exist from an earlier run.
+        server.connect().await?.ask(put_if(IF_NONE_MATCH)).await?;
+        Ok(Writer { connection: server.connect().await?, write: put_if(IF_MATCH) })
     }
 
     pub(super) async fn write(&mut self) -> Result<(), BenchError> {
-        self.connection.expect(&self.write, 200).await.map(drop)
+        self.connection.expect(self.write.clone(), 200).await.map(drop)
     }
 }

@@ -5,7 +5,6 @@ use std::process::{Command, Stdio};
 
 use super::{Match, start_redis};
 use crate::markdown::table;
-use crate::page::Section;
 use crate::{BenchError, on_own_thread, own_server, setting};
 
 /// How a user starts this benchmark.
@@ -18,7 +17,7 @@ const ROUNDS: usize = 5;
 ///
 /// # Errors
 /// If a server does not start, or a script fails.
-pub fn run(plan: &Match) -> Result<Section, BenchError> {
+pub fn run(plan: &Match) -> Result<String, BenchError> {
     let setting = setting::describe(COMMAND, &[setting::REDIS], ROUNDS);
     on_own_thread(async || {
         let (_own_server, options) = own_server::start(&plan.program, &plan.disk, "disk").await?;
@@ -44,6 +43,6 @@ pub fn run(plan: &Match) -> Result<Section, BenchError> {
             );
         }
         let table = table(&["language", "peer", "Tenure", "peer", "ratio"], 2, rows);
-        Ok(Section { name: "clients", paragraphs: vec![table, setting] })
+        Ok(format!("{table}\n\n{setting}"))
     })
 }

@@ -11,8 +11,7 @@ use crate::hand_over::{self, HandOver};
 use crate::library::Library;
 use crate::markdown::{grouped, milliseconds, table};
 use crate::options::Options;
-use crate::page::Section;
-use crate::peers::multiplexed_redis::MultiplexedRedis;
+use crate::peers::redis::MultiplexedRedis;
 use crate::process::Process;
 use crate::spread::{median, micros};
 use crate::{BenchError, on_own_thread, own_server, setting};
@@ -35,7 +34,7 @@ struct Run {
 ///
 /// # Errors
 /// If a server does not start or rejects a request.
-pub fn run(plan: &Match) -> Result<Section, BenchError> {
+pub fn run(plan: &Match) -> Result<String, BenchError> {
     let setting = setting::describe(COMMAND, &[setting::REDIS], plan.rounds);
     on_own_thread(async || {
         let (_own_server, options) = own_server::start(&plan.program, &plan.disk, "disk").await?;
@@ -58,7 +57,7 @@ pub fn run(plan: &Match) -> Result<Section, BenchError> {
         ];
         let rows = [row("Tenure, Rust library", &own), row("Redis, `redis` crate", &theirs)];
         let busy = busy_lock(&options, plan).await?;
-        Ok(Section { name: "library", paragraphs: vec![table(&heading, 1, rows), busy, setting] })
+        Ok([table(&heading, 1, rows), busy, setting].join("\n\n"))
     })
 }
 

@@ -6,29 +6,25 @@ use super::Comparison;
 use crate::cycles::Cycles;
 use crate::idle_programs::PROGRAMS;
 use crate::markdown::{grouped, list, milliseconds, optional, table};
-use crate::page::Section;
-use crate::{Floor, HandOver, Held, Waiting};
+use crate::{Floor, HandOver, Waiting};
 
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.sections().iter().try_for_each(|section| writeln!(f, "{section}\n"))?;
+        writeln!(f, "{}\n", self.summary())?;
         writeln!(f, "Details:\n\n{}\n\n{}", self.details_table(), list(self.tenure.details()))
     }
 }
 
 impl Comparison {
-    /// The figures for the page: speed, and memory if it was measured.
-    #[must_use]
-    pub fn sections(&self) -> Vec<Section> {
-        let paragraphs = vec![
+    fn summary(&self) -> String {
+        let paragraphs = [
             self.cycles_table(),
             "The time of one cycle:".to_owned(),
             self.latency_table(),
             list(self.loads()),
             format!("{} {}", self.setting, machine(self.tenure.floor)),
         ];
-        let memory = self.tenure.held.map(memory);
-        [Section { name: "figures", paragraphs }].into_iter().chain(memory).collect()
+        paragraphs.join("\n\n")
     }
 
     fn cycles_table(&self) -> String {
@@ -86,7 +82,6 @@ impl Comparison {
         )
     }
 
-    /// For work on the server; not on the page.
     fn details_table(&self) -> String {
         let servers =
             self.runs().flat_map(|runs| ["Tenure", "etcd", "Redis"].into_iter().zip(runs));
@@ -110,49 +105,4 @@ impl Comparison {
 fn machine(floor: Floor) -> String {
     let sync = floor.fdatasync_us.map_or(String::new(), |us| format!(", a disk sync {us:.0} µs"));
     format!("An HTTP round trip takes {:.0} µs{sync}.", floor.round_trip_us)
-}
-
-fn memory(Held { locks, bytes_per_lock }: Held) -> Section {
-    let locks = grouped(locks as f64);
-    let sentence = format!(
-        "With {locks} held locks, the server of [one node](#one-node) grows by {bytes_per_lock:.0} bytes for each."
-    );
-    Section { name: "memory", paragraphs: vec![sentence] }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::page::tests::{HAND_OVER, LATENCY, assert_only_figures_change, cycles};
-    use crate::versus::{COMMAND, Figures};
-    use crate::{Beside, Report, setting};
-
-    #[test]
-    fn a_new_run_changes_only_the_figures_of_the_page() {
-        let runs = [1, 16, 64, 256].map(cycles).to_vec();
-        let tenure = Report {
-            url: String::new(),
-            rounds: 5,
-            floor: Floor {
-                round_trip_us: 1.0,
-                fdatasync_us: Some(1.0),
-                idle_cycles_per_second: 1.0,
-            },
-            cycles: runs.clone(),
-            hand_over: HAND_OVER,
-            beside: Beside { streams: 200, alone: 1.0, per_second: 1.0 },
-            held: Some(Held { locks: 100_000, bytes_per_lock: 1.0 }),
-            waiting: Some(Waiting { waiters: 10_000, release: LATENCY }),
-        };
-        let comparison = Comparison {
-            setting: setting::describe(COMMAND, &[], 5),
-            tenure,
-            idle_share: 0.1,
-            etcd: Figures { cycles: runs.clone(), hand_over: Some(HAND_OVER) },
-            redis: Figures { cycles: runs, hand_over: None },
-        };
-        let sections = comparison.sections();
-        assert_eq!(sections.len(), 2);
-        sections.iter().for_each(assert_only_figures_change);
-    }
 }
