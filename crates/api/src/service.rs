@@ -294,7 +294,7 @@ pub struct Cluster {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddMemberRequest {
-    /// The new node's id. It must be unused, best one that was never used before.
+    /// An unused id, or that of a member that has lost its data and runs at the same address with an empty directory.
     pub id: u64,
     /// Its address for the other nodes: `host:port`.
     pub peer: String,

@@ -43,6 +43,10 @@ pub enum InjectedBug {
     ReadsStaleState,
     /// Does not notify the readers of the feed of changes that were skipped by a snapshot.
     HidesGaps,
+    /// Knows a node by its id alone, so that one with an empty disk keeps its vote.
+    IgnoresLogIds,
+    /// Lets a node with an old list of members reject the replacement of one of them.
+    RejectsReplacements,
 }
 
 /// Whether the bug is injected: by the simulation, or into a real node by `testing/torture`.

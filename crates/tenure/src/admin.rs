@@ -178,7 +178,8 @@ impl<'a> Admin<'a> {
     }
 
     /// Adds a running node without data to the cluster. The other nodes reach it at `peer`. Returns when the node has a
-    /// vote, which may take long, because it must receive all data first.
+    /// vote, which may take long, because it must receive all data first. It replaces a member with this id and address that
+    /// has lost its data.
     pub async fn add_member(&self, id: u64, peer: impl Into<String>) -> Result<Cluster, Error> {
         let body = AddMemberRequest { id, peer: peer.into() };
         self.client.call(AddMember(body)).await

@@ -23,7 +23,7 @@ struct Arguments {
     lines: usize,
 }
 
-const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-writes] [--clocks-apart N] [--calm | --minority] [--single] [--tables] [--resources] [--cluster NODES] [--injected-bug NAME] [--all-lines]
+const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-writes] [--clocks-apart N] [--calm | --minority] [--single] [--tables] [--resources] [--cluster NODES] [--lost-disks] [--injected-bug NAME] [--all-lines]
 
   --seed N              replays one seed and shows the end of its trace
   --seeds COUNT         runs this many seeds, beginning with --seed or 0
@@ -36,6 +36,7 @@ const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-wri
   --tables              clients write rows and follow their changes, instead of taking locks
   --resources           clients work on resources
   --cluster NODES       the servers are nodes of one cluster, without a database
+  --lost-disks          nodes of the cluster lose their disks, and are added again under the same id
   --injected-bug NAME   the engine or the library has this bug
   --all-lines           shows the whole stored trace";
 
@@ -70,6 +71,7 @@ fn arguments(mut words: impl Iterator<Item = String>) -> Result<Arguments, Strin
             "--clocks-apart" => arguments.plan.clocks_apart = number()?,
             "--stale" => arguments.plan.stale_reads = true,
             "--lost-writes" => arguments.plan.lost_writes = true,
+            "--lost-disks" => arguments.plan.lost_disks = true,
             "--calm" => arguments.plan.faults = FaultLevel::None,
             "--minority" => arguments.plan.faults = FaultLevel::Minority,
             "--single" => arguments.plan.many = false,
@@ -80,6 +82,9 @@ fn arguments(mut words: impl Iterator<Item = String>) -> Result<Arguments, Strin
             "--injected-bug" => select_bug(&mut arguments, &words.next().unwrap_or_default())?,
             _ => return Err(format!("{word}: no such option")),
         }
+    }
+    if arguments.plan.lost_disks && arguments.plan.nodes < Some(3) {
+        return Err("--lost-disks needs a cluster of at least three nodes".to_owned());
     }
     Ok(arguments)
 }

@@ -91,6 +91,8 @@ struct RunState {
     clients: Vec<Arc<Mutex<Client>>>,
     /// Whether there are faults now.
     faults_enabled: Arc<Mutex<bool>>,
+    /// Whether the last node that lost its disk has its vote again. `None`: no node has lost one.
+    is_healed: Arc<Mutex<Option<bool>>>,
     lasts: Duration,
     /// The run must not end before this true time, because until then no node can reach another one.
     dark_until: Duration,
@@ -130,6 +132,7 @@ impl RunState {
             scopes: drawn.scopes.clone(),
             clients: Vec::new(),
             faults_enabled: Arc::new(Mutex::new(true)),
+            is_healed: Arc::default(),
             lasts: drawn.lasts,
             dark_until: drawn.blackout.map_or(Duration::ZERO, |at| at + plan::BLACKOUT),
             tables: drawn.tables,
@@ -186,6 +189,7 @@ impl RunState {
         let is_light = || Duration::from_micros(self.world.now()) > self.dark_until;
         self.run_for(self.lasts, || failed() || (done() && is_light()));
         self.end_faults();
+        self.cluster_is_healed();
         // A client that has not finished by then is stuck.
         self.run_for(REST_MAX, || failed() || done());
         if failed() {

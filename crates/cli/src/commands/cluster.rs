@@ -32,7 +32,7 @@ pub(crate) enum ClusterCommand {
     /// start above those of earlier epochs. Grants and writes after the backup are lost, so first stop all programs
     /// that still work under such a grant. Needs no running server.
     ///
-    /// Exit status: 64 the directory has a log, or the epoch is too low; 65 the backup is incomplete, corrupt or of a newer
+    /// Exit status: 64 the directory has data, or the epoch is too low; 65 the backup is incomplete, corrupt or of a newer
     /// program; 66 the directory is in use.
     Restore(backup::Restore),
 }
@@ -42,9 +42,13 @@ pub(crate) enum ClusterCommand {
 pub(crate) enum Members {
     /// Show the members, the leader, the replication lag and the versions
     Status,
-    /// Add a running node that has no data
+    /// Add a running node that has no data, or one that has lost its data
+    ///
+    /// Returns when the node votes. If a member has lost its data, start it with an empty directory and give its number
+    /// and address as `tenure cluster status` shows them. A member that has its data stays as it is, so the command can be
+    /// repeated after an interruption.
     Add {
-        /// Its number, never used before, and its address for the other nodes: 4=10.0.0.8:7521
+        /// Its number, and its address for the other nodes: 4=10.0.0.8:7521
         #[arg(value_name = "ID=PEER", value_parser = new_member)]
         member: (u64, String),
     },

@@ -46,6 +46,37 @@ fn locks_and_queue_survive_the_loss_of_the_leader() {
 }
 
 #[test]
+fn lock_and_queue_survive_the_loss_of_each_disk_in_turn() {
+    let mut nodes = Server::start_cluster(3);
+    let lock =
+        |script| nodes[0].tenure(["lock", "deploy", "--ttl", "2m", "--", "sh", "-c", script]);
+    let mut holder = Process::start(&mut lock("echo held; read line"));
+    assert_eq!(holder.line(), "held");
+    let mut waiter = Process::start(&mut lock("true"));
+    nodes[0].await_waiters("deploy", 1);
+    let members = nodes[0].json(&["cluster", "status"])["members"].clone();
+    for member in members.as_array().unwrap() {
+        let [lost, other, _] = &mut nodes[..] else { unreachable!() };
+        lost.kill();
+        std::fs::remove_dir_all(lost.file("data")).unwrap();
+        std::fs::create_dir(lost.file("data")).unwrap();
+        std::fs::write(lost.file("data/api-key"), SHARED_KEY).unwrap();
+        lost.start_again_without_waiting();
+        let member = format!("{}={}", member["id"], member["peer"].as_str().unwrap());
+        eventually("it is added", || run(&mut other.tenure(["cluster", "add", &member])).code == 0);
+        let who = ["who", "-q", "deploy", "--url", lost.own_url()];
+        eventually("it knows the holder", || run(&mut lost.tenure(who)).code == 0);
+        nodes.rotate_left(1);
+    }
+    nodes[0].await_waiters("deploy", 1);
+    assert!(!holder.has_ended() && !waiter.has_ended());
+    holder.write("go\n");
+    for done in [holder.end(), waiter.end()] {
+        assert_eq!(done.code, 0, "{}", done.stderr);
+    }
+}
+
+#[test]
 fn status_shows_each_version_and_is_not_healthy_without_a_node() {
     let mut nodes = Server::start_cluster(3);
     let version = concat!(env!("CARGO_PKG_VERSION"), "+", env!("TENURE_BUILT_COMMIT"));
@@ -301,7 +332,7 @@ fn invalid_restore_is_rejected_with_a_reason() {
     }
     server.stdout_of(&["cluster", "restore", "whole", "--data", "new"]);
     let again = run(&mut server.tenure(["cluster", "restore", "whole", "--data", "new"]));
-    assert!(again.code == 64 && again.stderr.contains("has a log already"), "{}", again.stderr);
+    assert!(again.code == 64 && again.stderr.contains("has data already"), "{}", again.stderr);
 }
 
 #[test]

@@ -42,7 +42,8 @@ const PROGRAMS: [&str; 3] = ["curl", "jq", "openssl"];
 /// `nightly` runs while this file exists in the reader's home.
 const BUSY: &str = "busy";
 /// Scripts that the pages assume, and what they do after they have started.
-const SCRIPTS: [(&str, &str); 3] = [
+const SCRIPTS: [(&str, &str); 4] = [
+    ("deploy.sh", ""),
     ("settle.sh", "exec sleep 600"),
     ("report.sh", ""),
     ("nightly", "while [ -e ~/busy ]; do sleep 0.1; done"),
@@ -579,11 +580,7 @@ fn the_tutorial_works_as_printed() {
 fn the_http_api_answers_as_printed() {
     let mut page = Walkthrough::new();
     page.command("tenure serve", "");
-    let left_out = [
-        ("event: lost", "a stream after an operator ended a session"),
-        ("→ [{", "messages of a WebSocket, which the server's tests send"),
-    ];
-    page.follow("http-api.md", &left_out);
+    page.follow("http-api.md", &[]);
 }
 
 #[test]
@@ -596,6 +593,22 @@ fn scheduled_jobs_work_as_printed() {
     let mut page = Walkthrough::new();
     page.command("tenure serve", "");
     page.follow("jobs.md", &[]);
+}
+
+#[test]
+fn deploys_run_as_printed_and_not_during_a_freeze() {
+    let examples = examples::of_page("deploy-lock.md");
+    let (thaw, until_freeze) = examples.split_last().unwrap();
+    let mut page = Walkthrough::new();
+    page.command("tenure serve", "");
+    page.follow_all(until_freeze, &[]);
+    for deploy in examples.iter().filter(|one| one.text.contains("./deploy.sh")) {
+        let script = deploy.text.replace("--wait 30m", "--wait 0");
+        let (status, output) = page.run_in_shell(&format!("(set -e\n{script}) </dev/null 2>&1"));
+        assert!(status == "1" && !output.contains("running"), "{script}{output}");
+    }
+    page.follow_all(std::slice::from_ref(thaw), &[]);
+    page.command("tenure lock --wait 0 deploy/production -- true", "");
 }
 
 #[test]
@@ -667,7 +680,7 @@ fn locks_move_to_another_database_as_printed() {
 fn a_cluster_is_operated_as_printed() {
     let examples = examples::of_page("cluster.md");
     let at = |text: &str| examples.iter().position(|one| one.text.contains(text)).unwrap();
-    let (failed, restarted) = (at(" down "), at("TENURE_PEERS"));
+    let (failed, restarted) = (at("cluster add 3"), at("TENURE_PEERS"));
     let (backup, recovered) = (at("cluster backup"), at("tenure.last"));
     let mut page = Walkthrough::new();
     let start_all = |page: &mut Walkthrough| {
@@ -676,9 +689,14 @@ fn a_cluster_is_operated_as_printed() {
     };
     page.follow_all(&examples[..failed], &[]);
     let third = page.fail("10.0.0.7");
-    page.follow_all(&examples[failed..=failed], &[]);
+    eventually("it is shown as down", || page.run_in_shell(STATUS).1.contains(" down "));
     page.start(&third, "");
     page.await_start();
+    page.fail("10.0.0.7");
+    std::fs::remove_dir_all(page.home.path().join("10.0.0.7")).unwrap();
+    page.start(&third, "");
+    page.running.last_mut().unwrap().ready_text = "cluster_awaited";
+    page.follow_all(&examples[failed..=failed], &[]);
     page.fail("10.0.0.7");
     page.follow_all(&examples[failed + 1..backup], &[]);
     page.command("tenure who -q demo", "");

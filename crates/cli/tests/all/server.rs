@@ -161,6 +161,14 @@ impl Server {
         self.process = launch(self.home.path(), own, &flags).0;
     }
 
+    /// Like [`Self::start_again`], for a node that does not serve until it is added.
+    pub(crate) fn start_again_without_waiting(&mut self) {
+        let (home, own) = (self.home.path(), self.own_url().strip_prefix("http://").unwrap());
+        let mut command = clean(TENURE, home);
+        command.args(["serve", "--listen", own]).args(&self.flags);
+        self.process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    }
+
     /// The URL without those of the other nodes.
     pub(crate) fn own_url(&self) -> &str {
         self.url.split(',').next().unwrap()

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use super::admission::{accept_handshake, was_removed};
+use super::admission::{accept_handshake, was_removed, was_replaced};
 use super::context::ClusterContext;
 use super::dialer::HANDSHAKE_TIMEOUT;
 use super::frame::{frame, read_frame};
@@ -145,7 +145,8 @@ async fn serve(
             let read = timeout(SILENCE_TIMEOUT, read_frame(&mut reader)).await;
             let (call, request) = read.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
             let is_too_old = || context.dialer().check_version(caller.node).is_err();
-            if call == PING && (was_removed(context, &caller) || is_too_old()) {
+            let has_left = || was_removed(context, &caller) || was_replaced(context, &caller);
+            if call == PING && (has_left() || is_too_old()) {
                 // It connects again, and is told so.
                 return Ok(());
             }

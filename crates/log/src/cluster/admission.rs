@@ -7,9 +7,10 @@ use tenure_core::RULES;
 
 use super::context::ClusterContext;
 use super::handshake::{
-    Handshake, HandshakeReply, NodeInfo, Rejection, lost_its_data, read_handshake, send_response,
+    Handshake, HandshakeReply, NodeInfo, Rejection, other_data, read_handshake, send_response,
 };
 use super::transport::Stream;
+use crate::injected_bug::{InjectedBug, has_bug};
 use crate::wal::record::Member;
 
 /// Answers the handshake of a caller. `None`: it was only a probe.
@@ -38,6 +39,25 @@ pub(super) fn was_removed(context: &ClusterContext, caller: &NodeInfo) -> bool {
         && context.state_machine.has_removed(caller.node, caller.members_from)
 }
 
+/// Whether the id of a connected caller has been given to a node with other data.
+pub(super) fn was_replaced(context: &ClusterContext, caller: &NodeInfo) -> bool {
+    let known = context.membership.member(caller.node);
+    known.is_some_and(|known| is_other_node(&context.membership.own_info(), &known, caller))
+}
+
+/// Whether a caller only has the id of the member `known`. A caller with a later list of members may have replaced that
+/// member, and may lead now: only it can update this node.
+fn is_other_node(own: &NodeInfo, known: &Member, caller: &NodeInfo) -> bool {
+    let has_later_list =
+        caller.members_from > own.members_from && !has_bug(InjectedBug::RejectsReplacements);
+    !has_log_of(known, caller) && !has_later_list
+}
+
+fn has_log_of(known: &Member, caller: &NodeInfo) -> bool {
+    // Earlier versions did not store the log id.
+    known.log == caller.log || known.log == 0
+}
+
 /// Checks the caller, and that it is the process that answers at that node's address: two processes with a copy of the same
 /// data would vote twice.
 async fn verify_caller(
@@ -53,7 +73,8 @@ async fn verify_caller(
     dialer.membership.check_not_stale_leader(&from)?;
     // A caller that is not in the list may have joined while this node was down, and may lead now: only it can update this
     // node. A node that was single when this node's log begins has no address in the list.
-    let known = members.get(&from.node).filter(|known| !known.peer.is_empty());
+    let known =
+        members.get(&from.node).filter(|known| !known.peer.is_empty() && has_log_of(known, &from));
     let known = known.or(handshake.caller_member.as_ref());
     let Some(known) = known else { return Ok(Some(from)) };
     let (node, address) = (from.node, &known.peer);
@@ -115,8 +136,8 @@ fn check_handshake(
         .into());
     }
     match members.get(&from.node) {
-        Some(known) if known.log != 0 && known.log != from.log => {
-            Err(lost_its_data(from.node).into())
+        Some(known) if is_other_node(&own, known, from) => {
+            Err(other_data(from, &known.peer).into())
         }
         None if is_removed => Err(Rejection::removed(from.node)),
         _ => Ok(()),
@@ -126,6 +147,7 @@ fn check_handshake(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wal::record::EntryId;
 
     const OWN: NodeInfo = node_info(1, 11, Some(11));
 
@@ -173,11 +195,19 @@ mod tests {
     }
 
     #[test]
-    fn node_that_lost_its_data_must_join_under_a_new_id() {
-        for cluster in [None, Some(11)] {
-            let wiped = node_info(2, 23, cluster);
-            assert!(check(wiped, 1).unwrap_err().contains("under a new id"));
-        }
+    fn node_that_lost_its_data_is_told_how_to_join_again() {
+        assert!(check(node_info(2, 23, None), 1).unwrap_err().contains("tenure cluster add 2="));
+    }
+
+    #[test]
+    fn node_with_other_data_is_accepted_only_with_a_later_list_of_members() {
+        let entry = |index| Some(EntryId { term: 1, node: 0, index });
+        let own = NodeInfo { members_from: entry(5), ..OWN };
+        let is_accepted = |index| {
+            let caller = NodeInfo { members_from: entry(index), ..node_info(2, 23, Some(11)) };
+            check_handshake(own, &members(), false, &handshake(caller, 1)).is_ok()
+        };
+        assert_eq!([4, 5, 6].map(is_accepted), [false, false, true]);
     }
 
     #[test]

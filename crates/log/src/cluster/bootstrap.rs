@@ -70,11 +70,15 @@ async fn found_cluster(context: &ClusterContext, peers: &BTreeMap<u64, String>) 
     let mut last_logged = None;
     loop {
         let (nodes, missing) = contact_peers(context, peers).await;
+        if !context.membership.members().is_empty() {
+            // A leader has added this node.
+            return;
+        }
         if let Some(other) = nodes.values().find(|info| info.cluster.is_some()) {
             tracing::warn!(
                 event = "cluster_exists",
                 peer = other.node,
-                "this node is not a member: add it with `tenure cluster add`, under an id that was never used"
+                "this node is not a member: add it with `tenure cluster add`"
             );
             return;
         }
@@ -147,13 +151,13 @@ fn log_standby_reason(is_old: bool, rival: Option<&NodeInfo>) {
         tracing::error!(
             event = "data_is_old",
             "this node's data is an older copy, from before other nodes joined: it waits for the leader. If it has served clients \
-             since, it needs an empty directory and a new node id"
+             since, it needs an empty directory and `tenure cluster add`"
         );
     }
     if let Some(rival) = rival {
         let remedy = match rival.is_serving {
             true => {
-                "if that cluster is the right one, this node needs an empty directory and a new node id"
+                "if that cluster is the right one, this node needs an empty directory and `tenure cluster add`"
             }
             false => {
                 "if that node was removed from this cluster, stop it and remove it from `peers`; if it is new, check its peer secret"

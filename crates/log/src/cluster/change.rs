@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 /// A change of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClusterChange {
-    /// Adds a node. It must be running, with an empty directory.
+    /// Adds a node. It must be running, with an empty directory. It replaces a member with the same id and address.
     Add {
-        /// The node id. Choose one that was never used.
+        /// The node id.
         id: u64,
         /// Its address for connections between nodes.
         peer: String,

@@ -9,7 +9,7 @@ use super::transport::Transport;
 /// How a node is configured for a cluster.
 #[derive(Clone)]
 pub struct Cluster {
-    /// The node id. It must be unused: after a loss of data, remove the old member and choose a new id.
+    /// The node id. After a loss of data, the node must be added again.
     pub node: u64,
     /// The address of each node, this one included, for connections between nodes. Start all nodes of a new cluster with the
     /// same addresses; node 1 forms it. Later the list is read only by a node without data, and by a single node, which

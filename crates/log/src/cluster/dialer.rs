@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use tenure_core::RULES;
 
-use super::handshake::{Handshake, NodeInfo, Rejection, RejectionKind, Response, send_handshake};
+use super::handshake::{
+    Handshake, NodeInfo, Rejection, RejectionKind, Response, other_data, rejected, send_handshake,
+};
 use super::membership::MembershipView;
 use super::rollback_detector::RollbackDetector;
 use super::transport::{Stream, Transport};
@@ -110,7 +112,13 @@ impl Dialer {
             let (from, log) = (self.membership.own_info(), known.log);
             let handshake = Handshake { from, caller_member, to, log, is_probe, rules: RULES };
             let response = send_handshake(&mut stream, handshake).await?;
-            Ok((stream, response))
+            match &response.0 {
+                // Votes and acknowledgements arrive on this connection, and count only if they come from the member's log.
+                Ok(reply) if log != 0 && log != reply.node.log => {
+                    Err(rejected(other_data(&reply.node, &known.peer)))
+                }
+                _ => Ok((stream, response)),
+            }
         };
         timeout(longest, opening).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }

@@ -119,11 +119,7 @@ pub(super) async fn send_handshake(
     stream.flush().await?;
     let (protocol, body) = read_frame(stream).await?;
     check_protocol(protocol)?;
-    let (reply, version) = decode_response(&body, handshake.from.node)?;
-    if reply.as_ref().is_ok_and(|reply| handshake.log != 0 && handshake.log != reply.node.log) {
-        return Err(rejected(lost_its_data(handshake.to)));
-    }
-    Ok((reply, version))
+    decode_response(&body, handshake.from.node)
 }
 
 /// Reads the caller's handshake. The inner error is for the caller: it speaks another version of the protocol.
@@ -167,12 +163,19 @@ fn decode_response(body: &[u8], caller: u64) -> io::Result<Response> {
     Ok((reply.map_err(|why| Rejection { kind, why }), version))
 }
 
-/// Why a node is rejected that has another log than the one it joined with.
-pub(super) fn lost_its_data(node: u64) -> String {
-    format!(
-        "node {node} does not have the data that it joined with, and may have lost votes or committed entries: remove node \
-         {node} from the cluster and add it under a new id"
-    )
+/// Why a node is rejected that has another log than the member with its id, whose address is `peer`.
+pub(super) fn other_data(info: &NodeInfo, peer: &str) -> String {
+    let node = info.node;
+    match info.cluster {
+        None => format!(
+            "node {node} does not have the data that it joined with: if that data is lost, run `tenure cluster add {node}={peer}`"
+        ),
+        // No remedy, because the list of members may be what is out of date.
+        Some(_) => format!(
+            "node {node} has other data than the list of members names: either the data or the list is from before node {node} \
+             was replaced"
+        ),
+    }
 }
 
 /// The error for a rejected connection.

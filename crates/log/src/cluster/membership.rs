@@ -75,10 +75,14 @@ impl MembershipView {
     /// Whether this node has a vote. A new node that still replays the start of the log may find an earlier node with
     /// its id there.
     pub(super) fn has_vote(&self) -> bool {
-        // Earlier versions did not store the log id.
-        let is_same_log =
-            self.member(self.node).is_some_and(|own| own.log == self.log || own.log == 0);
-        is_same_log && self.voters().contains(&self.node)
+        // Earlier versions did not store the log id of a single node. Unlike its replacement, that node follows no other.
+        let is_own = |own: Member| own.log == self.log || own.log == 0 && !self.follows_another();
+        self.member(self.node).is_some_and(is_own) && self.voters().contains(&self.node)
+    }
+
+    fn follows_another(&self) -> bool {
+        let vote = self.metrics.get().map(|metrics| metrics.borrow().vote);
+        vote.and_then(|vote| vote.leader_id.voted_for()).is_some_and(|node| node != self.node)
     }
 
     /// Whether this node has the only vote.
@@ -178,13 +182,17 @@ mod tests {
 
     /// A node that has only the first entries of the log of node 1, from when that was a single node.
     fn joining_node(node: u64) -> MembershipView {
+        view(node, Member::alone(11), Vote::new(5, 3))
+    }
+
+    fn view(node: u64, first: Member, vote: Vote<u64>) -> MembershipView {
         let health = Health::new(Durability::Disk, node, Arc::new(crate::metrics::Metrics::new()));
         let membership = MembershipView::new(node, 22, Arc::new(health));
-        let first = BTreeMap::from([(1, Member::alone(11))]);
+        let first = BTreeMap::from([(1, first)]);
         let members_from = Membership::new(vec![BTreeSet::from([1])], first);
         let (_library, metrics) = watch::channel(RaftServerMetrics {
             id: node,
-            vote: Vote::default(),
+            vote,
             state: ServerState::Learner,
             current_leader: None,
             membership_config: Arc::new(StoredMembership::new(None, members_from)),
@@ -204,5 +212,11 @@ mod tests {
         let replacement = joining_node(1);
         assert_eq!(replacement.voters(), [1]);
         assert!(!replacement.has_vote() && !replacement.is_only_voter());
+    }
+
+    #[test]
+    fn vote_without_a_log_id_counts_only_for_the_single_node() {
+        assert!(view(1, Member::default(), Vote::new(5, 1)).has_vote());
+        assert!(!view(1, Member::default(), Vote::new(5, 3)).has_vote());
     }
 }

@@ -1,6 +1,7 @@
-//! Adding and removing nodes. Only the leader changes the membership.
+//! Adding, replacing and removing nodes. Only the leader changes the membership.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::time::Duration;
 
 use openraft::ChangeMembers;
@@ -46,7 +47,7 @@ impl ClusterContext {
         let changing = async {
             match change.clone() {
                 ClusterChange::Add { id, peer } => self.add(id, peer).await,
-                ClusterChange::Remove { id } => self.remove(id).await,
+                ClusterChange::Remove { id } => self.remove(&self.changing.lock().await, id).await,
                 ClusterChange::TransferLeadership { to } => self.transfer_leadership(to).await,
             }
         };
@@ -60,8 +61,56 @@ impl ClusterContext {
 
     async fn add(&self, id: u64, peer: String) -> ChangeResult {
         self.check_majority(&self.membership.voters())?;
-        self.admit(id, peer).await?;
+        let known = self.membership.member(id).filter(|known| known.peer == peer);
+        if let Some(known) = &known
+            && self.has_lost_its_data(id, known).await?
+        {
+            self.remove_lost(id, known).await?;
+        }
+        // The request may be a repetition, and the node may lead by now.
+        if known.is_none() || id != self.membership.node {
+            self.admit(id, peer).await?;
+        }
         self.promote(BTreeSet::from([id])).await
+    }
+
+    /// Whether an empty node that can join answers in place of a member. An error if neither of the two answers.
+    async fn has_lost_its_data(&self, id: u64, known: &Member) -> Result<bool, ChangeError> {
+        let (peer, any_log) = (&known.peer, Member { log: 0, ..known.clone() });
+        let probed = self.dialer().probe(id, &any_log).await;
+        let (info, _) = probed.map_err(|why| cannot_be_added(id, peer, &why))?;
+        if info.log == known.log {
+            return Ok(false);
+        }
+        // Unlike a probe, this checks the node's id and version, and that it reaches this node.
+        let connected = self.dialer().connect(id, &any_log).await;
+        let (_, info) = connected.map_err(|why| cannot_be_added(id, peer, &why))?;
+        if info.cluster.is_none() {
+            return Ok(info.log != known.log);
+        }
+        // A concurrent request may have added it meanwhile.
+        if self.membership.member(id).is_some_and(|member| member.log == info.log) {
+            return Ok(false);
+        }
+        Err(ChangeError::Refused(format!(
+            "the node at {peer} has other data than node {id} joined with: it can only join with an empty directory"
+        )))
+    }
+
+    /// Removes a member so that its id is free. Changing only its log id would pass its vote, and what it has acknowledged, to
+    /// a node that knows of neither.
+    async fn remove_lost(&self, id: u64, lost: &Member) -> ChangeResult {
+        let guard = self.changing.lock().await;
+        let is_listed = || self.membership.member(id).as_ref() == Some(lost);
+        // A concurrent request may have replaced it meanwhile.
+        if is_listed() {
+            self.remove(&guard, id).await?;
+        }
+        // openraft publishes the list after it has replied.
+        while is_listed() {
+            self.membership.changed().await;
+        }
+        Ok(())
     }
 
     /// Adds a node without a vote, and waits until it has caught up.
@@ -76,9 +125,7 @@ impl ClusterContext {
         let change = Member { peer: peer.clone(), ..Member::default() };
         let known = members.get(&id).unwrap_or(&change);
         let connected = self.dialer().connect(id, known).await;
-        let (_, info) = connected.map_err(|why| {
-            ChangeError::Refused(format!("node {id} cannot be added at {peer}: {why}"))
-        })?;
+        let (_, info) = connected.map_err(|why| cannot_be_added(id, &peer, &why))?;
         let cluster = self.membership.own_info().cluster;
         // A member is known by its log id. It may have only the first entries of this log.
         if known.log == 0 && info.cluster.is_some() && info.cluster != cluster {
@@ -176,8 +223,7 @@ impl ClusterContext {
         self.membership.leading_term().is_some() && self.membership.is_changing()
     }
 
-    async fn remove(&self, id: u64) -> ChangeResult {
-        let guard = self.changing.lock().await;
+    async fn remove(&self, guard: &ChangeGuard<'_>, id: u64) -> ChangeResult {
         if !self.membership.members().contains_key(&id) {
             return Err(ChangeError::NoMember(id));
         }
@@ -200,9 +246,9 @@ impl ClusterContext {
                 ));
             }
             let removal = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
-            return self.change_members(&guard, removal).await;
+            return self.change_members(guard, removal).await;
         }
-        self.change_members(&guard, ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await
+        self.change_members(guard, ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await
     }
 
     /// A change needs majorities of the old and of the new voters, and cannot be undone. Without them the cluster would
@@ -243,6 +289,10 @@ impl ClusterContext {
         let change = ChangeMembers::SetNodes(BTreeMap::from([(own.node, member)]));
         self.change_members(&guard, change).await
     }
+}
+
+fn cannot_be_added(id: u64, peer: &str, why: &io::Error) -> ChangeError {
+    ChangeError::Refused(format!("node {id} cannot be added at {peer}: {why}"))
 }
 
 fn to_change_result<T>(result: RaftResult<T>) -> ChangeResult {

@@ -75,11 +75,9 @@ pub(super) async fn run(
     store.join_cluster(identity.node);
     let incarnation = if has_bug(InjectedBug::ReusesIncarnations) { 0 } else { random() };
     state_machine.monitor.queue.begin_incarnation(identity.node, incarnation);
-    let membership = Arc::new(MembershipView::new(
-        identity.node,
-        identity.log,
-        state_machine.monitor.health.clone(),
-    ));
+    let log = if has_bug(InjectedBug::IgnoresLogIds) { identity.node } else { identity.log };
+    let membership =
+        Arc::new(MembershipView::new(identity.node, log, state_machine.monitor.health.clone()));
     let dialer =
         Dialer::new(cluster.transport.clone(), membership.clone(), state_machine.clone(), versions);
     let connections = Arc::new(PeerConnections::new(dialer));

@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 
 use super::log_store::LogStore;
 use super::state::from_raft_meta;
-use super::types::{Types, ballot, entry_id, log_id, to_stored_entry, vote};
+use super::types::{Types, ballot, entry_id, log_id, replied_vote, to_stored_entry, vote};
 use crate::cluster::message::{
     AppendReply, AppendRequest, Request, SnapshotChunk, SnapshotReply, VoteReply,
 };
@@ -143,7 +143,9 @@ impl PeerClient {
             }
             AppendReply::Upto(upto) => AppendEntriesResponse::PartialSuccess(upto.map(log_id)),
             AppendReply::Conflict => AppendEntriesResponse::Conflict,
-            AppendReply::HigherVote(higher) => AppendEntriesResponse::HigherVote(vote(higher)),
+            AppendReply::HigherVote(higher) => {
+                AppendEntriesResponse::HigherVote(replied_vote(higher, &request.vote))
+            }
         }
     }
 
@@ -233,7 +235,9 @@ impl RaftNetwork<Types> for PeerClient {
             connection.connected().await;
         }
         match self.call(&Request::InstallSnapshot(chunk)).await? {
-            SnapshotReply::Vote(given) => Ok(InstallSnapshotResponse { vote: vote(given) }),
+            SnapshotReply::Vote(given) => {
+                Ok(InstallSnapshotResponse { vote: replied_vote(given, &request.vote) })
+            }
             SnapshotReply::UnexpectedOffset => Err(snapshot_mismatch()),
         }
     }

@@ -49,6 +49,16 @@ pub(crate) fn vote(ballot: Ballot) -> Vote<u64> {
     Vote { leader_id: LeaderId { term, voted_for }, committed }
 }
 
+/// The vote in a reply to a leader whose own vote is `own`. A later vote for the same id is for the node that has replaced
+/// this one. openraft would take it for its own, and lead that term without an election.
+pub(crate) fn replied_vote(replied: Ballot, own: &Vote<u64>) -> Vote<u64> {
+    let own = ballot(own);
+    match replied.node == own.node && replied.term > own.term {
+        true => vote(Ballot { term: replied.term, node: NO_VOTE, committed: false }),
+        false => vote(replied),
+    }
+}
+
 pub(crate) fn members(membership: &Membership<u64, Member>) -> Members {
     let voters = membership.get_joint_config().iter();
     Members {
@@ -89,4 +99,19 @@ pub(crate) fn from_stored_entry(entry: &Entry<'_>) -> Result<RaftEntry, String> 
         }
     };
     Ok(RaftEntry { log_id: log_id(entry.id), payload })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leader_is_deposed_by_the_vote_for_its_replacement() {
+        let own = Vote::new_committed(5, 1);
+        let seen = replied_vote(ballot(&Vote::new_committed(7, 1)), &own);
+        assert!(seen > own && seen.leader_id.voted_for().is_none(), "{seen:?}");
+        for other in [own, Vote::new_committed(7, 2)] {
+            assert_eq!(replied_vote(ballot(&other), &own), other);
+        }
+    }
 }

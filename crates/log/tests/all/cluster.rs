@@ -5,6 +5,7 @@ mod copies;
 mod failures;
 mod fault_injection;
 mod loopback;
+mod lost_data;
 mod members;
 mod messages;
 mod nodes;

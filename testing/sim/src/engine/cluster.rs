@@ -23,7 +23,7 @@ use crate::store::SimStore;
 use crate::world::{Node, NodeId, World};
 
 /// Every bug that can be injected into a cluster.
-pub const CLUSTER_BUGS: [InjectedBug; 16] = [
+pub const CLUSTER_BUGS: [InjectedBug; 18] = [
     InjectedBug::AcknowledgesUnsynced,
     InjectedBug::CommitsUnwritten,
     InjectedBug::ForgetsVotes,
@@ -40,6 +40,8 @@ pub const CLUSTER_BUGS: [InjectedBug; 16] = [
     InjectedBug::NeverTicks,
     InjectedBug::ReadsStaleState,
     InjectedBug::HidesGaps,
+    InjectedBug::IgnoresLogIds,
+    InjectedBug::RejectsReplacements,
 ];
 
 /// The size of a log segment: so small that a run has several.
@@ -208,6 +210,12 @@ impl Clusters {
             Member { number, disk: FaultDisk::default(), format_max: FormatVersion::LATEST };
         self.state().members.lock().insert(id, member);
         number
+    }
+
+    /// Gives a node another disk, and the latest program, for its next start. Returns the disk that it had.
+    pub fn swap_disk(&self, id: NodeId, disk: FaultDisk) -> FaultDisk {
+        let member = Member { number: self.number(id), disk, format_max: FormatVersion::LATEST };
+        self.state().members.lock().insert(id, member).expect("the node has run").disk
     }
 }
 

@@ -17,8 +17,26 @@ const PROBE_MAX: Duration = Duration::from_secs(30);
 const PROBE_TTL: Duration = Duration::from_secs(5);
 /// How long it may take until every reader has all changes, and all rows of ended sessions are gone, in true time.
 const SETTLED_MAX: Duration = Duration::from_secs(60);
+/// How long it may take to add a node again, in true time: one attempt can take a minute.
+const HEALED_MAX: Duration = Duration::from_secs(180);
 
 impl RunState {
+    /// Checks that the last node that lost its disk gets its vote again, and that all nodes are ready then.
+    pub(super) fn cluster_is_healed(&self) {
+        if self.is_healed.lock().is_none() {
+            return;
+        }
+        let has_vote = || *self.is_healed.lock() == Some(true);
+        let unready = || (0..self.scopes.len()).find(|server| !self.deployment.is_ready(*server));
+        let failed = || self.checker.violation().is_some();
+        self.run_for(HEALED_MAX, || failed() || has_vote() && unready().is_none());
+        if !has_vote() {
+            self.checker.report("G5", "a node that lost its disk was never added".to_owned());
+        } else if let Some(server) = unready() {
+            self.checker.report("G5", format!("server {server} never became ready"));
+        }
+    }
+
     /// Checks that each lock can be acquired, and that nothing is left in any record.
     pub(super) fn locks_are_free(&self) {
         let failed = || self.checker.violation().is_some();

@@ -1,5 +1,6 @@
 //! The nemesis: tasks of the world that cause crashes and outages, and act as operators.
 
+mod lost_disks;
 mod members;
 mod minority;
 mod partitions;
@@ -54,6 +55,9 @@ pub(super) fn start(state: &RunState, drawn: &Drawn) {
     }
     if let Some(longest) = drawn.changes {
         members::change(state, drawn.clone(), longest);
+    }
+    if let Some(longest) = drawn.lost_disks {
+        lost_disks::repeat(state, drawn.clone(), longest);
     }
     if let Some(longest) = drawn.operators {
         interfere(state, drawn.clone(), longest);

@@ -33,6 +33,8 @@ pub struct Plan {
     pub stale_reads: bool,
     /// Whether the database loses its last writes in failovers. Then only tokens are checked.
     pub lost_writes: bool,
+    /// Whether nodes of a cluster lose their disks again and again, and are added under the same id.
+    pub lost_disks: bool,
     /// Which faults there are.
     pub faults: FaultLevel,
     /// Whether operators break grants and end sessions.
@@ -55,6 +57,7 @@ impl Default for Plan {
             clocks_apart: 5_000,
             stale_reads: false,
             lost_writes: false,
+            lost_disks: false,
             faults: FaultLevel::All,
             operators: true,
             many: true,
@@ -99,6 +102,8 @@ pub(super) struct Drawn {
     pub(super) operators: Option<Duration>,
     /// The same for changes of a cluster.
     pub(super) changes: Option<Duration>,
+    /// The same for lost disks of nodes that keep their id.
+    pub(super) lost_disks: Option<Duration>,
     /// When the nodes of a cluster lose each other for ten minutes.
     pub(super) blackout: Option<Duration>,
     clocks_apart: u64,
@@ -132,6 +137,8 @@ impl Plan {
         let one_in = if has_faults { *rng.pick(&[0, 200, 1_000, 4_000]) } else { 0 };
         // Health checks during a long rest would take most of the steps.
         let is_balanced = !self.tables && long_rest.is_none() && rng.chance(400);
+        // Two operators would lose the disks of a majority.
+        let can_change = self.nodes > Some(1) && !self.lost_disks;
         Drawn {
             level: self.faults,
             scopes,
@@ -160,7 +167,8 @@ impl Plan {
             crashes: every(rng, [0, 15, 40]),
             client_crashes: every(rng, [0, 0, 20]),
             outages: every(rng, if self.nodes.is_some() { [0, 8, 25] } else { [0, 0, 40] }),
-            changes: if self.nodes > Some(1) { every(rng, [0, 15, 40]) } else { None },
+            changes: if can_change { every(rng, [0, 15, 40]) } else { None },
+            lost_disks: self.lost_disks.then_some(seconds(6)),
             operators: if self.operators { every(rng, [0, 0, 10]) } else { None },
             clocks_apart: self.clocks_apart,
         }

@@ -75,6 +75,29 @@ fn locks_among_five_nodes_survive_faults() {
 }
 
 #[test]
+fn nodes_that_lost_their_disks_join_under_the_same_id() {
+    let reports = [(3, 100), (5, 50)].map(|(nodes, all)| {
+        let plan = Plan { lost_disks: true, ..plan(nodes) };
+        let reports = run_all(seeds(all), &plan);
+        all_hold(&reports, &plan, "--lost-disks ");
+        reports
+    });
+    all_happen(
+        &reports.concat(),
+        &[
+            "disks lost again during a replacement",
+            "disks of node 1 lost",
+            "leaders crashed during a replacement",
+            "old disks back after the replacement",
+            "old disks back during the replacement",
+            "old processes that keep running",
+            "other disks lost",
+            "replacements that lead",
+        ],
+    );
+}
+
+#[test]
 fn tables_in_a_cluster_survive_faults() {
     let plan = Plan { tables: true, ..plan(3) };
     all_hold(&run_all(seeds(400), &plan), &plan, "--tables ");
@@ -130,7 +153,12 @@ fn is_found(bug: ClusterBug) -> bool {
         matches!(bug, HidesGaps | ReadsStaleState | ReadsWithoutMajority | AcceptsBatchesTwice);
     // This bug only delays expiry. With faults, an expiry may be late anyway.
     let faults = if bug == ClusterBug::NeverTicks { FaultLevel::None } else { FaultLevel::All };
-    let plan = Plan { tables, faults, ..plan(3) };
+    let plan = match bug {
+        ClusterBug::IgnoresLogIds => Plan { lost_disks: true, ..plan(3) },
+        // Of three nodes, none can miss a replacement.
+        ClusterBug::RejectsReplacements => Plan { lost_disks: true, ..plan(5) },
+        _ => Plan { tables, faults, ..plan(3) },
+    };
     (0..ROUNDS_MAX).any(|round| {
         let seeds = round * SEEDS_AT_ONCE..(round + 1) * SEEDS_AT_ONCE;
         let mut reports = run_all_of(seeds, &plan, Some(bug));

@@ -236,7 +236,7 @@ async fn second_copy_of_a_nodes_data_is_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn node_that_lost_its_data_is_rejected_under_its_old_id() {
+async fn node_that_lost_its_data_does_not_join_by_itself() {
     let _clock = PausedClock::install();
     let mut nodes = Nodes::start(3).await;
     let (leader, wiped) = (nodes.leader().await, nodes.follower().await);
@@ -248,6 +248,6 @@ async fn node_that_lost_its_data_is_rejected_under_its_old_id() {
     let peer = nodes.address(wiped);
     let refused = nodes.log(leader).change_cluster(ClusterChange::Add { id: wiped, peer }).await;
     let Err(ChangeError::Refused(why)) = refused else { panic!("{refused:?}") };
-    assert!(why.contains("new id") || why.contains("cannot be added"), "{why}");
+    assert!(why.contains("cannot be added"), "{why}");
     nodes.stop().await;
 }

@@ -60,7 +60,7 @@ async fn retry(deployment: &Deployment, change: ClusterChange) {
 }
 
 /// Requests a change from a random node. Returns whether it is in effect.
-async fn ask(deployment: &Deployment, change: ClusterChange) -> bool {
+pub(super) async fn ask(deployment: &Deployment, change: ClusterChange) -> bool {
     let servers = deployment.servers() as u64;
     let place =
         usize::try_from(deployment.world.with_rng(|rng| rng.below(servers))).expect("a few");
