@@ -13,11 +13,12 @@ import pytest
 
 from commands import WAIT_SECONDS_MAX, running, wait_until
 from inputs import ROOT
-from network import get
+from network import create_certificate, get
 from servers import Servers
 
 BOARD = json.loads((ROOT / "docs/grafana.json").read_text())
 PANELS = {panel["title"]: panel for panel in BOARD["panels"]}
+TLS_PANEL = PANELS.pop("Certificate expiry")
 PROMETHEUS = "127.0.0.1:9090"
 
 
@@ -55,6 +56,14 @@ def test_each_query_has_results(servers: Servers, backend: str, exception: str) 
         wait_until("no server is counted", lambda: shown("Ready servers") == 0)
 
 
+def test_certificate_expiry_has_results_with_tls(servers: Servers) -> None:
+    certificate, key = f"{servers.directory}/server.crt", f"{servers.directory}/server.key"
+    create_certificate(certificate, key)
+    servers.start_one(f"--tls-cert={certificate}", f"--tls-key={key}")
+    with prometheus(servers, scheme="https", tls_config={"ca_file": certificate}):
+        wait_until("the panel has results", lambda: all(map(has_results, TLS_PANEL["targets"])))
+
+
 def has_results(target: dict[str, str]) -> bool:
     """Whether a series has a number, and the labels that the legend names."""
     labels = set(re.findall(r"{{(\w+)}}", target["legendFormat"]))
@@ -74,12 +83,13 @@ def query(expression: str) -> list[dict[str, Any]]:
 
 
 @contextlib.contextmanager
-def prometheus(servers: Servers) -> Iterator[None]:
+def prometheus(servers: Servers, **job_settings: object) -> Iterator[None]:
     directory = servers.directory
     job = {
         "job_name": "tenure",
         "scrape_interval": "2s",
         "static_configs": [{"targets": [server.admin_address for server in servers.all]}],
+        **job_settings,
     }
     settings = directory / "prometheus.yml"
     settings.write_text(json.dumps({"scrape_configs": [job], "rule_files": [f"{ROOT}/docs/alerts.yml"]}))

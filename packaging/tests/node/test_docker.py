@@ -10,9 +10,9 @@ import pytest
 
 from commands import attempt, run, wait_until
 from inputs import ROOT, examples
-from network import get
+from network import create_certificate, get
 from node.contenders import OUTAGE_TTL, holder_and_waiter
-from node.manual import create_certificate, follow
+from node.manual import follow
 from node.postgres import HOST, Postgres
 
 KEY = "a-key-for-all-servers-of-a-test"

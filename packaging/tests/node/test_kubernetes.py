@@ -13,8 +13,9 @@ import yaml
 
 from commands import attempt, run, wait_until
 from inputs import ROOT, examples, package
+from network import create_certificate
 from node.contenders import OUTAGE_TTL, holder_and_waiter
-from node.manual import create_certificate, follow
+from node.manual import follow
 from node.pods import at_least_ready, objects, ready_pods, wait_for_pods, wait_for_refusal, wait_for_update
 from node.postgres import Postgres
 
