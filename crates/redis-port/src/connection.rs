@@ -1,5 +1,6 @@
 //! Serves one connection. Its commands run at the same time, so that they share a sync, and are answered in order.
 
+mod in_progress;
 mod key_order;
 #[cfg(test)]
 mod tests;
@@ -8,7 +9,6 @@ use std::future::{Ready, ready};
 
 use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, Either};
-use futures::stream::FuturesOrdered;
 use futures::{FutureExt, StreamExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -20,6 +20,7 @@ use crate::origin::{Departure, Origin};
 use crate::reply::{Protocol, Reply};
 use crate::session::{Session, Step, secret_of_login};
 use crate::{Client, Port, Socket, Stream, request};
+use in_progress::InProgress;
 use key_order::KeyOrder;
 
 /// Commands in progress, and the bytes that they and their replies can take, above which no more are read.
@@ -53,7 +54,7 @@ struct Connection<'a> {
     session: Session<'a>,
     input: BytesMut,
     output: Vec<u8>,
-    in_progress: FuturesOrdered<Either<Ready<Response>, BoxFuture<'a, Response>>>,
+    in_progress: InProgress<Either<Ready<Response>, BoxFuture<'a, Response>>>,
     reserved_bytes: usize,
     key_order: KeyOrder,
     pacing: &'a Pacing,
@@ -85,7 +86,7 @@ impl Port {
                 session: Session::new(self),
                 input: BytesMut::new(),
                 output: Vec::new(),
-                in_progress: FuturesOrdered::new(),
+                in_progress: InProgress::new(),
                 reserved_bytes: 0,
                 key_order: KeyOrder::default(),
                 is_accepting: true,
