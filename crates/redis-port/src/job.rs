@@ -5,6 +5,7 @@ mod commit;
 mod decision;
 mod pacing;
 mod program;
+mod shortcut;
 #[cfg(test)]
 mod tests;
 

@@ -6,7 +6,8 @@
 //!    accepted the connection, and is its [`Client`].
 //! 2. `session` checks the API key, and answers what concerns only the connection or the node. In `commands`, a command on
 //!    keys, a script or the queue of `MULTI` becomes a `Job`.
-//! 3. `job` reads the locks, and runs the command or the `script` on a private copy of them, a `transaction`.
+//! 3. `job` reads the locks, and runs the command or the `script` on a private copy of them, a `transaction`. The
+//!    usual acquire and release take a shortcut.
 //! 4. The difference between the copy and what was read is one command of the service for each grant. That fails if the
 //!    grant has ended or has another value, and then the job begins again.
 //!

@@ -1,6 +1,7 @@
 //! The scripts that a node knows. They are stored in memory only: a client that gets `NOSCRIPT` sends its script again.
 
 mod interpreter;
+pub(crate) mod release;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -24,6 +25,8 @@ pub(crate) type ScriptHash = [u8; 40];
 #[derive(Debug)]
 pub(crate) struct Script {
     pub(crate) hash: ScriptHash,
+    /// Whether it only deletes its key, if that has the value of its argument.
+    pub(crate) is_release: bool,
     source: Box<[u8]>,
 }
 
@@ -52,7 +55,11 @@ impl Scripts {
                 false => Err(Error::script("another script has the same SHA-1")),
             };
         }
-        let script = Arc::new(Script { hash, source: source.into() });
+        let script = Arc::new(Script {
+            hash,
+            is_release: release::is_release(source),
+            source: source.into(),
+        });
         script.check_syntax()?;
         self.0.lock().insert(hash, script.clone());
         Ok(script)

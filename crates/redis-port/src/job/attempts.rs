@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::commit::{Commit, Committed};
 use super::decision::{Decision, Runner};
+use super::shortcut::Shortcut;
 use super::{Job, Pacing, Program};
 use crate::Port;
 use crate::channels::Publication;
@@ -88,8 +89,42 @@ impl<'a> Attempts<'a> {
     }
 
     async fn attempt(&mut self) -> Result<Option<Reply>, Failure> {
-        let decision = self.decide().await?;
-        self.conclude(decision).await
+        if let Some((reply, change)) = self.decide_by_shortcut() {
+            return Ok(self.commit_shortcut(&change).await?.then_some(reply));
+        }
+        // Boxed, so that the usual commands do not carry its memory.
+        Box::pin(async {
+            let decision = self.decide().await?;
+            self.conclude(decision).await
+        })
+        .await
+    }
+
+    /// What this node knows is enough, because the commit checks it.
+    fn decide_by_shortcut(&self) -> Option<(Reply, Change)> {
+        let shortcut = Shortcut::of(self.runner.program).filter(|_| self.conflicts == 0)?;
+        let names @ [name] = &self.runner.names[..] else { return None };
+        let lock = self.port.service.local_occupancies(names).ok()?.0.pop()?;
+        shortcut.decide(name, Entry::of(lock, &self.runner.job.identity.name))
+    }
+
+    /// False: the lock has changed.
+    async fn commit_shortcut(&mut self, change: &Change) -> Result<bool, Failure> {
+        self.guard
+            .check(change.lease.map_or(WriteKind::Acquire, WriteKind::ReleaseByValue))
+            .await?;
+        let (service, identity) = (&self.port.service, &self.runner.job.identity);
+        let commit = Commit { service, identity, first_deadline: None, token: None };
+        let is_committed = matches!(commit.send(change).await?, Committed::All);
+        if !is_committed {
+            self.count_conflict();
+        }
+        Ok(is_committed)
+    }
+
+    fn count_conflict(&mut self) {
+        self.wanted = self.wanted.max(Freshness::Current);
+        self.conflicts += 1;
     }
 
     /// What was not executed is repeated, unless the client is better served by another node.
@@ -162,7 +197,7 @@ impl<'a> Attempts<'a> {
             }
             _ => {}
         }
-        (self.wanted, self.conflicts) = (self.wanted.max(Freshness::Current), self.conflicts + 1);
+        self.count_conflict();
         if self.conflicts < CONFLICTS_MAX {
             return Ok(None);
         }
