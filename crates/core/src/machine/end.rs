@@ -265,7 +265,7 @@ impl Machine {
             lease: ticket.lease.plain(),
             owner: ticket.display_owner(id),
             session: ticket.session(),
-            request: self.request_id(id),
+            request: self.request_id_of_grant(id),
             ttl,
             expires_at,
             now: self.state.now,

@@ -190,6 +190,15 @@ impl Machine {
         }
     }
 
+    /// No client of the Redis port sees a request id, so its grants get one that costs no hash and names no request.
+    pub(super) fn request_id_of_grant(&self, id: TicketId) -> RequestId {
+        let ticket = self.ticket(id);
+        if ticket.cold.is_none() && (self.marks.is_redis_lease)(&ticket.lease.hash()) {
+            return RequestId::generated(format_args!("{GENERATED_ID_PREFIX}unused"));
+        }
+        self.request_id(id)
+    }
+
     /// The request id of a ticket. A generated id contains a hash of the lease, so only a client that received
     /// it can know it.
     pub(super) fn request_id(&self, id: TicketId) -> RequestId {
