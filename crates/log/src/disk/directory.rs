@@ -16,6 +16,8 @@ const LOCK_FILE: &str = "log.lock";
 /// Zeros that are written at once. Linux caches a file in folios as large as its first writes, and on ext4 each later
 /// write and sync visits all blocks of its folio.
 const ZEROS_BYTES: usize = 16 * 1024;
+/// Zeros that are synced at once. A sync of the log waits behind them.
+const UNSYNCED_ZEROS_BYTES_MAX: u64 = 2 << 20;
 /// How long to wait for the lock of a process, or of another node in this process, that is about to end.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(500);
 const LOCK_RETRY: Duration = Duration::from_millis(10);
@@ -116,6 +118,9 @@ impl Disk for Directory {
             let chunk = (bytes - offset).min(ZEROS_BYTES as u64);
             file.write_all_at(&zeros[..usize::try_from(chunk).expect("at most 16 KiB")], offset)?;
             offset += chunk;
+            if offset.is_multiple_of(UNSYNCED_ZEROS_BYTES_MAX) {
+                file.sync_all()?;
+            }
         }
         file.sync_all()?;
         Ok(Box::new(file))
