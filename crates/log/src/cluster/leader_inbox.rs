@@ -32,8 +32,9 @@ struct InboxState {
     queue: VecDeque<(ForwardedBatch, usize)>,
     commands: usize,
     bytes: usize,
-    // The last batch of each node. A node sends one at a time, and repeats it if it got no reply.
-    latest: HashMap<u64, BatchId>,
+    // The number of the last batch, by node and incarnation. A process sends one at a time, and repeats it if it got no
+    // reply. A batch of an ended process can arrive after those of its successor.
+    latest: HashMap<(u64, u64), u64>,
 }
 
 impl LeaderInbox {
@@ -69,9 +70,8 @@ impl LeaderInbox {
             return Err(batch);
         }
         let BatchId { node, incarnation, number, .. } = batch.id;
-        let latest = inner.latest.get(&node);
-        let is_known = latest
-            .is_some_and(|latest| latest.incarnation == incarnation && latest.number >= number);
+        let is_known =
+            inner.latest.get(&(node, incarnation)).is_some_and(|latest| *latest >= number);
         if is_known && !has_bug(InjectedBug::AcceptsBatchesTwice) {
             return Ok(());
         }
@@ -79,7 +79,7 @@ impl LeaderInbox {
             return Err(batch);
         }
         let bytes = batch.commands.iter().map(approximate_bytes).sum();
-        inner.latest.insert(node, batch.id);
+        inner.latest.insert((node, incarnation), number);
         inner.commands += batch.commands.len();
         inner.bytes += bytes;
         inner.queue.push_back((batch, bytes));
@@ -136,6 +136,16 @@ mod tests {
         assert!(inbox.receive(batch(5, 8, 1)).is_ok(), "from a node that has restarted");
         assert_eq!(inbox.take().len(), 2);
         assert!(inbox.receive(batch(5, 8, 1)).is_ok() && inbox.is_empty());
+    }
+
+    #[test]
+    fn late_batch_of_an_ended_process_does_not_hide_a_repetition() {
+        let inbox = LeaderInbox::default();
+        inbox.open(5);
+        for incarnation in [8, 7, 8, 7] {
+            assert!(inbox.receive(batch(5, incarnation, 1)).is_ok());
+        }
+        assert_eq!(inbox.take().len(), 2);
     }
 
     #[test]
