@@ -63,7 +63,7 @@ const DESELECTED: &[(&str, &str)] = &[
     ),
     (
         "tests/test_runs.py::test_run_is_stopped_at_the_exit",
-        "its last line expects a job to block a plain lock between runs: see CHANGELOG.md",
+        "it expects a job to block a plain lock between runs: see docs/upgrade-steps.md",
     ),
 ];
 const FREES_UNDER_WORK: &str = "it expects the release of a lock whose work still runs";

@@ -107,7 +107,7 @@ mod tests {
         let page = "1.2.3 tenure-1.2.3.tgz tenure:1.2.3 tenure:7420 tenure-1.peers redis:1.2.3";
         let new = "1.2.3 tenure-1.10.0.tgz tenure:1.10.0 tenure:7420 tenure-1.peers redis:1.2.3";
         assert_eq!(with_version("docs/a.md", page, "1.10.0"), new);
-        assert_eq!(with_version("CHANGELOG.md", page, "1.10.0"), page);
+        assert_eq!(with_version("CONTRIBUTING.md", page, "1.10.0"), page);
     }
 
     #[test]
