@@ -19,7 +19,7 @@ use crate::tenure::Tenure;
 use crate::{BenchError, Options, batch, on_own_thread};
 
 /// Allocations for a cycle of a single client, with a margin of five. Lower them when the path gets cheaper.
-const REDIS_PORT_MAX: f64 = 133.0;
+const REDIS_PORT_MAX: f64 = 105.0;
 const HTTP_MAX: f64 = 98.0;
 /// These clients share the allocations of a log entry. How many do depends on timing, so their count has no limit.
 const MANY_CLIENTS: usize = 64;
