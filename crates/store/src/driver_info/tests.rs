@@ -19,11 +19,11 @@ fn generated_parts_are_up_to_date() {
 /// Compares or writes these parts of a page, each given by its name and text.
 fn check_page(file: &str, parts: &[(&str, String)]) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file);
-    let page = std::fs::read_to_string(&path).unwrap();
+    let page = std::fs::read_to_string(&path).expect("the page can be read");
     let generated =
         parts.iter().fold(page.clone(), |page, (name, text)| with_part(&page, name, text));
     if std::env::var_os(WRITE_DOCS).is_some() {
-        std::fs::write(&path, &generated).unwrap();
+        std::fs::write(&path, &generated).expect("the page can be written");
         return;
     }
     assert!(page == generated, "{file} is out of date: {COMMAND}");
