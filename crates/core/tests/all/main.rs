@@ -3,9 +3,12 @@
 
 mod amend;
 mod attributes;
+mod backend;
 mod bounds;
 mod commands;
+mod marks;
 mod naive;
+mod pins;
 mod properties;
 mod records;
 mod resources;

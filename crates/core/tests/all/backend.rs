@@ -1,0 +1,167 @@
+//! Uses a machine as the two backends do: the log's with snapshots, and a database's with one record.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tenure_core::*;
+
+/// The machine of the log is restored from its snapshot after this many batches.
+const BATCHES_PER_RESTART: u64 = 16;
+/// Number of open sessions beside a record.
+const RECORD_SESSIONS: u64 = 3;
+const RECORD_SESSION_TTL: Duration = Duration::from_secs(10);
+
+/// Pins store it, so new variants go to the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Storage {
+    Log,
+    Record,
+}
+
+/// What a backend does beside a batch. All but the first are for records. Pins store it, so new variants go to the end.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Operation {
+    RaiseFormat(FormatVersion),
+    /// Ends the oldest session, and opens another one.
+    ReplaceSession(SessionEnd),
+    /// The position in [`Machine::deadlines`].
+    ForceDeadline(usize),
+    ExtendGrace(TicketId),
+    MarkPresent(TicketId),
+    Undo(TicketId),
+    Collect(TicketId),
+}
+
+pub(crate) struct Backend {
+    /// The state after the last batch.
+    pub(crate) machine: Machine,
+    /// The same as a snapshot or record.
+    pub(crate) stored: Vec<u8>,
+    storage: Storage,
+    format: FormatVersion,
+    batches: u64,
+    sessions: Range<u64>,
+    sequences: BTreeMap<SessionId, Sequences>,
+}
+
+impl Backend {
+    pub(crate) fn new(storage: Storage, format: FormatVersion) -> Self {
+        let mut machine = match storage {
+            Storage::Log => Machine::new(),
+            Storage::Record => Machine::new_single_record(0, 0),
+        };
+        machine.set_mark_reader(crate::marks::READER);
+        machine.raise_format(format);
+        let stored = if storage == Storage::Log { machine.snapshot() } else { machine.close() };
+        let (sessions, sequences) = (1..1 + RECORD_SESSIONS, BTreeMap::new());
+        Backend { machine, stored, storage, format, batches: 0, sessions, sequences }
+    }
+
+    /// Applies the nearest commands that the format has.
+    pub(crate) fn apply(&mut self, batch: &Batch, operations: &[Operation]) -> Applied {
+        let mut commands = Vec::new();
+        for operation in operations {
+            if let Operation::RaiseFormat(to) = *operation {
+                self.format = to;
+                commands.extend((self.storage == Storage::Log).then(|| Command::raise_format(to)));
+            }
+        }
+        commands.extend(batch.commands.iter().map(|it| it.clone().for_version(self.format)));
+        let batch = Batch { commands, ..*batch };
+        match self.storage {
+            Storage::Log => self.apply_to_log(&batch),
+            Storage::Record => self.apply_to_record(&batch, operations),
+        }
+    }
+
+    fn apply_to_log(&mut self, batch: &Batch) -> Applied {
+        let applied = self.machine.apply(batch);
+        self.stored = self.machine.snapshot();
+        self.batches += 1;
+        if self.batches.is_multiple_of(BATCHES_PER_RESTART) {
+            self.machine = Machine::restore(&self.stored).expect("it was just written");
+            self.machine.set_mark_reader(crate::marks::READER);
+        }
+        applied
+    }
+
+    /// In the order of the database backend. A collected grant is reported as settled.
+    fn apply_to_record(&mut self, batch: &Batch, operations: &[Operation]) -> Applied {
+        let is_replaced = operations.iter().any(|it| matches!(it, Operation::ReplaceSession(_)));
+        let live = self.sessions.start + u64::from(is_replaced)..self.sessions.end;
+        let mut machine = self.open(self.machine.now(), batch.now, live);
+        for operation in operations {
+            self.prepare(&mut machine, operation, batch.now);
+        }
+        let mut applied = machine.apply(&Batch { commands: vec![], ..*batch });
+        for operation in operations {
+            match operation {
+                Operation::ReplaceSession(end) => {
+                    machine.end_attached_session(SessionId(self.sessions.start), end);
+                    self.sessions = self.sessions.start + 1..self.sessions.end + 1;
+                }
+                Operation::MarkPresent(ticket) => machine.mark_present(*ticket),
+                Operation::Undo(ticket) => machine.undo(*ticket),
+                _ => {}
+            }
+        }
+        let Applied { answers, settled, changes } = machine.apply(batch);
+        applied.answers = answers;
+        applied.settled.extend(settled);
+        applied.changes.extend(changes);
+        for operation in operations {
+            if let Operation::Collect(ticket) = *operation {
+                let collected = machine.collect(ticket).map(Box::new).map(Settled::Granted);
+                applied.settled.extend(collected.map(|outcome| (ticket, outcome)));
+            }
+        }
+        let numbers = |id| Some((id, machine.sequences_of(id)?.clone()));
+        self.sequences = self.sessions.clone().map(SessionId).filter_map(numbers).collect();
+        self.stored = machine.close();
+        self.machine = self.open(machine.now(), machine.now(), self.sessions.clone());
+        applied
+    }
+
+    fn prepare(&self, machine: &mut Machine, operation: &Operation, now: Time) {
+        match *operation {
+            Operation::ReplaceSession(_) => {
+                machine.attach_ended_session(&attached(self.sessions.start), now);
+            }
+            Operation::ForceDeadline(position) => {
+                if let Some((deadline, _)) = machine.deadlines().get(position) {
+                    machine.force_deadline(*deadline);
+                }
+            }
+            Operation::ExtendGrace(ticket) => {
+                machine.extend_grace(ticket, now + limits::WAITER_GRACE);
+            }
+            _ => {}
+        }
+    }
+
+    fn open(&self, written_at: Time, now: Time, sessions: Range<u64>) -> Machine {
+        let mut machine = Machine::open(written_at, &self.stored).expect("it was just written");
+        machine.set_mark_reader(crate::marks::READER);
+        machine.raise_format(self.format);
+        for id in sessions {
+            machine.attach_session(&attached(id), now);
+        }
+        for (id, numbers) in &self.sequences {
+            machine.restore_sequences(*id, numbers.clone());
+        }
+        machine
+    }
+}
+
+/// The handle of a session beside a record.
+pub(crate) fn record_session(id: SessionId) -> SessionHandle {
+    SessionHandle { id, secret: SessionSecret::from_random([5; 32]) }
+}
+
+fn attached(id: u64) -> AttachedSession {
+    let SessionHandle { id, secret } = record_session(SessionId(id));
+    let key = KeyName::new("local").expect("valid key name");
+    AttachedSession { id, secret, key, ttl: RECORD_SESSION_TTL, expires_in: RECORD_SESSION_TTL }
+}

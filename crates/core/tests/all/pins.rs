@@ -1,0 +1,114 @@
+//! Stored batches still have the results that they had when their format was released.
+//!
+//! A pin in `tests/pins` has runs of batches, and a digest of the result of each batch. It is never rewritten.
+//!
+//! | file | runs |
+//! | --- | --- |
+//! | `format-N` | commands of this format, on the log's machine and, from format 4 on, on a single record |
+//! | `rising-to-N` | the same, while the format rises step by step |
+//! | `lowered-from-N` | commands of this format, with the digests of `for_version` for each lower one |
+
+mod encoding;
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use tenure_core::{Applied, Batch, FormatVersion, RULES};
+
+use crate::backend::{Backend, Operation, Storage};
+
+/// The first format with the pins `rising-to-N` and `lowered-from-N`.
+const FIRST_WITH_TRANSITIONS: u64 = 8;
+/// What the numbers of a [`Digest`] stand for.
+const PARTS: [&str; 5] = ["versions", "answers", "changes", "state", "views"];
+
+type Digest = [[u8; 2]; PARTS.len()];
+
+/// Batches for an empty machine.
+#[derive(Serialize, Deserialize)]
+struct Run {
+    storage: Storage,
+    steps: Vec<Step>,
+    /// The format at the beginning, and the digest of each step.
+    results: Vec<(FormatVersion, Vec<Digest>)>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Step {
+    /// As the log stores it.
+    batch: Vec<u8>,
+    operations: Vec<Operation>,
+}
+
+#[test]
+fn each_format_has_its_pinned_results() {
+    assert_eq!(RULES, 1, "the pins are those of this version of the rules");
+    for format in 1..=FormatVersion::LATEST.get() {
+        check(&format!("format-{format}"));
+    }
+}
+
+#[test]
+fn rising_format_has_its_pinned_results() {
+    for format in FIRST_WITH_TRANSITIONS..=FormatVersion::LATEST.get() {
+        check(&format!("rising-to-{format}"));
+    }
+}
+
+#[test]
+fn commands_for_lower_formats_have_their_pinned_results() {
+    for format in FIRST_WITH_TRANSITIONS..=FormatVersion::LATEST.get() {
+        check(&format!("lowered-from-{format}"));
+    }
+}
+
+fn check(pin: &str) {
+    let path = PathBuf::from_iter([env!("CARGO_MANIFEST_DIR"), "tests", "pins", pin]);
+    let bytes = std::fs::read(path).unwrap_or_else(|error| panic!("the pin {pin}: {error}"));
+    let runs: Vec<Run> = postcard::from_bytes(&bytes).expect("a pin is readable");
+    assert!(!runs.is_empty(), "{pin} is empty");
+    for (number, run) in runs.iter().enumerate() {
+        for (format, digests) in &run.results {
+            let place = format!("{pin}, run {number} ({:?}, format {format})", run.storage);
+            replay(&place, Backend::new(run.storage, *format), &run.steps, digests);
+        }
+    }
+}
+
+fn replay(place: &str, mut backend: Backend, steps: &[Step], digests: &[Digest]) {
+    assert_eq!(steps.len(), digests.len(), "{place}");
+    for (number, (Step { batch: bytes, operations }, pinned)) in
+        steps.iter().zip(digests).enumerate()
+    {
+        let batch: Batch = postcard::from_bytes(bytes)
+            .unwrap_or_else(|error| panic!("{place}, batch {number}: {error}: {bytes:?}"));
+        let encoded = postcard::to_stdvec(&batch);
+        assert_eq!(encoded.as_ref(), Ok(bytes), "{place}, batch {number}: {batch:#?}");
+        let applied = backend.apply(&batch, operations);
+        let found = digest(&batch, &applied, &backend);
+        let differing = (0..PARTS.len()).filter(|part| found[*part] != pinned[*part]);
+        assert!(
+            found == *pinned,
+            "{place}, batch {number}: other {:?} than pinned\n{operations:?}\n{batch:#?}\n{applied:#?}",
+            Vec::from_iter(differing.map(|part| PARTS[part]))
+        );
+    }
+}
+
+fn digest(batch: &Batch, applied: &Applied, backend: &Backend) -> Digest {
+    let versions = batch.commands.iter().flat_map(|it| it.version().get().to_le_bytes());
+    [
+        hash(&Vec::from_iter(versions)),
+        hash(&encoding::answers(applied)),
+        hash(&encoding::changes(applied)),
+        hash(&backend.stored),
+        hash(&encoding::views(&backend.machine, batch.wall)),
+    ]
+}
+
+/// FNV-1a, folded.
+fn hash(bytes: &[u8]) -> [u8; 2] {
+    let add = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+    let hash = bytes.iter().fold(0xcbf2_9ce4_8422_2325, add);
+    ((hash ^ (hash >> 16) ^ (hash >> 32) ^ (hash >> 48)) as u16).to_le_bytes()
+}
