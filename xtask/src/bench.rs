@@ -11,7 +11,7 @@ use crate::{Outcome, rust_tests, servers, tools};
 
 /// The figures are those of the program that users install.
 const PROFILE: &str = "release";
-/// The one program of all benchmarks.
+/// The one program of all benchmarks, and its package.
 const BENCHMARK: &str = "tenure-versus";
 /// Servers that the benchmark starts itself.
 const PEERS: [&str; 2] = ["etcd", "redis"];
@@ -47,7 +47,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
 
 fn build(root: &Path) -> Outcome {
     let mut build = cargo(root, &["build", "--locked", "--profile", PROFILE]);
-    build.args(["-p", "tenure-cli", "-p", "tenure-bench", "--features", "tenure-bench/peers"]);
+    build.args(["-p", "tenure-cli", "-p", BENCHMARK]);
     build.args(["--bin", "tenure", "--bin", BENCHMARK]);
     run_command(build)
 }
@@ -55,8 +55,8 @@ fn build(root: &Path) -> Outcome {
 /// Runs the test that counts them, from the build that all tests share.
 fn count_allocations(root: &Path) -> Outcome {
     let mut programs = rust_tests::build(root)?.into_iter();
-    let tests = programs.find(|it| it.package == "tenure-bench" && !it.is_integration_test());
-    let mut test = tests.ok_or("cargo built no tests of tenure-bench")?.job(None).command;
+    let tests = programs.find(|it| it.package == BENCHMARK && !it.is_integration_test());
+    let mut test = tests.ok_or("cargo built no tests of the benchmarks")?.job(None).command;
     test.args(["allocations::", "--nocapture"]);
     run_command(test)
 }

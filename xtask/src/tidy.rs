@@ -22,11 +22,12 @@ type Finding = String;
 
 type Rule = fn(&Tree) -> Vec<Finding>;
 
-const RULES: [(&str, Rule); 14] = [
+const RULES: [(&str, Rule); 15] = [
     ("source files are short, no file is big", rules::large_files),
     ("no unfinished work", rules::unfinished_work),
     ("no clock, random numbers or I/O in core", rules::impure_core),
     ("dependencies point inwards", dependencies::forbidden_dependencies),
+    ("the product depends on no test code", dependencies::dependencies_on_test_code),
     ("no forbidden packages", dependencies::forbidden_packages),
     ("the code map lists every crate", prose::unlisted_crates),
     ("the code map lists every top-level folder", prose::unlisted_folders),

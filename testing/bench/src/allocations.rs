@@ -6,17 +6,18 @@ use std::process::Command;
 
 use alloc_tracker::{Allocator, Session};
 use tempfile::TempDir;
+use tenure_bench::contender::Contender;
+use tenure_bench::process::Process;
+use tenure_bench::tenure::Tenure;
+use tenure_bench::{BenchError, Options, on_own_thread};
 use tenure_server::{ApiKey, Config, Overrides, Service};
 use tokio::runtime::Builder;
 
+use crate::batch;
 use crate::cluster::members::until_serving;
-use crate::contender::Contender;
 use crate::own_server::KEY;
 use crate::peers::launch::free_address;
 use crate::peers::redis::Redis;
-use crate::process::Process;
-use crate::tenure::Tenure;
-use crate::{BenchError, Options, batch, on_own_thread};
 
 /// Allocations for a cycle of a single client, with a margin of five. Lower them when the path gets cheaper.
 const REDIS_PORT_MAX: f64 = 105.0;

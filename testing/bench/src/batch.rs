@@ -1,9 +1,8 @@
 //! A fixed number of cycles, for figures that are counted instead of timed.
 
 use futures::future::try_join_all;
-
-use crate::BenchError;
-use crate::contender::{Client, Contender};
+use tenure_bench::BenchError;
+use tenure_bench::contender::{Client, Contender};
 
 /// Cycles of all clients together before anything counts.
 const WARM_UP_CYCLES: usize = 128;

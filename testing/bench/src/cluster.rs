@@ -9,15 +9,16 @@ pub(crate) mod table;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::crowd::{self, Held};
 use crate::peers::etcd_server;
-use crate::spread::{median, micros};
-use crate::tenure::Tenure;
 use crate::versus::{Figures, Runs};
-use crate::{BenchError, cycles, floor, hand_over, held, on_own_thread, own_server, setting};
+use crate::{own_server, setting};
 use fail_over::FailOver;
 use members::{Together, until_serving};
 use nodes::Nodes;
+use tenure_bench::crowd::{self, Held};
+use tenure_bench::spread::{median, micros};
+use tenure_bench::tenure::Tenure;
+use tenure_bench::{BenchError, cycles, floor, hand_over, held, on_own_thread};
 
 /// How a user starts this benchmark.
 const COMMAND: &str = "cargo xtask bench --cluster";

@@ -20,11 +20,12 @@ use std::time::Duration;
 use tenure_store::{BadUrl, Store, StoreUrl};
 
 use crate::markdown::{database_name, grouped};
-use crate::spread::median;
-use crate::{BenchError, on_own_thread, setting};
+use crate::setting;
 use kept::Kept;
 use overhead::Overhead;
 use relay::Relay;
+use tenure_bench::spread::median;
+use tenure_bench::{BenchError, on_own_thread};
 use writes::failed;
 
 /// How a user starts this benchmark.

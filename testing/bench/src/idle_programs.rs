@@ -7,11 +7,12 @@ use std::io::{Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ::tenure::{SESSION_TTL_DEFAULT, State, Tenure};
+use tenure::{SESSION_TTL_DEFAULT, State, Tenure};
+use tenure_bench::process::Process;
+use tenure_bench::{BenchError, on_own_thread};
 
 use crate::library::failed;
-use crate::process::Process;
-use crate::{BenchError, on_own_thread, own_server};
+use crate::own_server;
 
 /// The first argument of a process that has to call [`run`]. The second one is the server's URL.
 pub const ARGUMENT: &str = "--idle-programs";

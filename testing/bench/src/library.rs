@@ -1,12 +1,10 @@
 //! Our server, used by one program with the Rust library: its tasks share one connection.
 
-use ::tenure::{Grant, Tenure};
+use tenure::{Grant, Tenure};
+use tenure_bench::contender::{Client, Contender};
+use tenure_bench::process::Process;
+use tenure_bench::{BenchError, Options};
 use tokio::task::JoinSet;
-
-use crate::contender::{Client, Contender};
-use crate::error::BenchError;
-use crate::options::Options;
-use crate::process::Process;
 
 /// A program that is connected to the server.
 pub(crate) struct Library {

@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
+use tenure_bench::{BenchError, Options};
+
 use crate::cluster::members::until_serving;
 use crate::peers::launch::{Launched, free_address, place};
 use crate::peers::redis::Redis;
-use crate::{BenchError, Options};
 
 /// The server must allow ten thousand connections from one address.
 const CONFIG: &str = "[limits]\nconnections = 19000\nconnections_per_address = 19000\n";

@@ -2,19 +2,19 @@
 
 use std::fmt;
 
+use tenure_bench::hand_over::{self, HandOver};
+use tenure_bench::spread::micros;
+use tenure_bench::tenure::Tenure;
+use tenure_bench::{BenchError, Held, Options, floor, held, on_own_thread};
+
 use crate::cluster::members::until_serving;
 use crate::cluster::nodes::Nodes;
 use crate::cluster::table::next_holder;
 use crate::cluster::{MEMBERS, fail_over};
-use crate::hand_over::{self, HandOver};
 use crate::markdown::grouped;
 use crate::peers::etcd_server;
-use crate::spread::micros;
-use crate::tenure::Tenure;
 use crate::versus::{Match, redis_port};
-use crate::{
-    BenchError, Held, Options, databases, floor, held, on_own_thread, own_server, setting,
-};
+use crate::{databases, own_server, setting};
 
 /// How a user starts this benchmark.
 const COMMAND: &str = "cargo xtask bench";

@@ -5,14 +5,14 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
+use tenure_bench::contender::{Client, Contender};
+use tenure_bench::spread::{median, micros};
+use tenure_bench::tenure::{Tenure, acquire};
+use tenure_bench::{BenchError, on_own_thread};
 
-use crate::contender::{Client, Contender};
-use crate::error::BenchError;
 use crate::markdown::{self, grouped, milliseconds};
+use crate::own_server;
 use crate::peers::launch::{Launched, place};
-use crate::spread::{median, micros};
-use crate::tenure::{Tenure, acquire};
-use crate::{on_own_thread, own_server};
 
 const READS: [&str; 6] = [
     "/metrics",

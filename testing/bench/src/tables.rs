@@ -16,12 +16,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::databases::{Subject, each};
-use crate::tenure::Tenure;
-use crate::{BenchError, on_own_thread, own_server, setting};
+use crate::{own_server, setting};
 use delay::Delay;
 use fan_out::FanOut;
 use row_locks::RowLocks;
 use row_writes::RowWrites;
+use tenure_bench::tenure::Tenure;
+use tenure_bench::{BenchError, on_own_thread};
 
 /// How a user starts this benchmark.
 const COMMAND: &str = "cargo xtask bench --tables";

@@ -10,18 +10,17 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::cycles::{self, Cycles};
-use crate::floor::{self, Floor};
-use crate::hand_over::{self, HandOver};
-use crate::listeners;
+use tenure_bench::cycles::{self, Cycles};
+use tenure_bench::floor::{self, Floor};
+use tenure_bench::hand_over::{self, HandOver};
+use tenure_bench::tenure::Tenure;
+use tenure_bench::{BenchError, Options, Report, held, listeners, on_own_thread, waiting};
+
 use crate::peers::etcd::Etcd;
 use crate::peers::etcd_server;
 use crate::peers::launch::{Launched, place};
 use crate::peers::redis::Redis;
-use crate::tenure::Tenure;
-use crate::{
-    BenchError, Options, Report, held, idle_programs, on_own_thread, own_server, setting, waiting,
-};
+use crate::{idle_programs, own_server, setting};
 
 /// How a user starts this benchmark.
 const COMMAND: &str = "cargo xtask bench --http";

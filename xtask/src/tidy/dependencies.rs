@@ -4,7 +4,7 @@ use super::Finding;
 use super::tree::Tree;
 
 /// The crates of the workspace, and those on which each may depend.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 19] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 20] = [
     ("tenure-core", &[]),
     ("tenure-runtime", &[]),
     ("tenure-store", &[]),
@@ -51,9 +51,11 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 19] = [
             "tenure-redis-port",
         ],
     ),
+    ("tenure-bench", &[]),
     (
-        "tenure-bench",
+        "tenure-versus",
         &[
+            "tenure-bench",
             "tenure-core",
             "tenure-runtime",
             "tenure-store",
@@ -129,6 +131,22 @@ pub(super) fn forbidden_dependencies(tree: &Tree) -> Vec<Finding> {
                     "{manifest}: tenure-core must not depend on {dependency}: take its results as arguments"
                 ));
             }
+        }
+    }
+    findings
+}
+
+/// Dependencies of the product on test code. Dependencies of its tests do not count.
+pub(super) fn dependencies_on_test_code(tree: &Tree) -> Vec<Finding> {
+    let (product, others): (Vec<_>, Vec<_>) =
+        tree.crates.iter().partition(|member| member.directory.starts_with("crates/"));
+    let mut findings = Vec::new();
+    for member in product {
+        for other in others.iter().filter(|other| member.dependencies.contains(&other.name)) {
+            findings.push(format!(
+                "{}/Cargo.toml: {} must not depend on {}: move what it needs to `crates`",
+                member.directory, member.name, other.directory
+            ));
         }
     }
     findings

@@ -117,6 +117,21 @@ fn crate_without_allowed_dependencies_is_found() {
 }
 
 #[test]
+fn dependency_on_test_code_is_found_only_in_the_product() {
+    let members = [
+        tree_with_crate("cli", "crates/cli", &["core", "load", "tokio"]),
+        tree_with_crate("core", "crates/core", &[]),
+        tree_with_crate("load", "testing/load", &["core"]),
+        tree_with_crate("sim", "testing/sim", &["load"]),
+    ];
+    let crates = members.into_iter().flat_map(|tree| tree.crates).collect();
+    assert_findings(
+        &dependencies::dependencies_on_test_code(&Tree { crates, ..Tree::default() }),
+        &["crates/cli/Cargo.toml: cli must not depend on testing/load"],
+    );
+}
+
+#[test]
 fn forbidden_package_is_found() {
     let packages = ["ring", "spring"].map(str::to_owned).into();
     assert_findings(

@@ -4,13 +4,13 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
+use tenure_bench::BenchError;
+use tenure_bench::http::{Connection, Server, parse};
+use tenure_bench::spread::{Latency, Spread};
+use tenure_bench::tenure::acquire;
 use tokio::time::{sleep, timeout};
 
 use super::nodes::Nodes;
-use crate::BenchError;
-use crate::http::{Connection, Server, parse};
-use crate::spread::{Latency, Spread};
-use crate::tenure::acquire;
 
 /// How long the client waits for a response. A node gives up by itself after four seconds.
 const ANSWER_MAX: Duration = Duration::from_secs(5);

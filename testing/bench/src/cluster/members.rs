@@ -3,9 +3,9 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use crate::BenchError;
-use crate::contender::{Client, Contender};
-use crate::process::Process;
+use tenure_bench::BenchError;
+use tenure_bench::contender::{Client, Contender};
+use tenure_bench::process::Process;
 
 /// How long a new cluster may take until each member grants a lock.
 const SERVING_MAX: Duration = Duration::from_secs(60);

@@ -3,10 +3,12 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use tenure_bench::BenchError;
+use tenure_bench::tenure::Tenure;
+
+use crate::own_server;
 use crate::peers::launch::{Launched, free_address, place};
 use crate::peers::redis::Redis;
-use crate::tenure::Tenure;
-use crate::{BenchError, own_server};
 
 /// The secret that the nodes of a cluster share. It only lives for minutes, on the loopback interface.
 const SECRET: &str = "bench-of-all-nodes-and-only-of-them";

@@ -2,9 +2,10 @@
 
 use std::fmt;
 
+use tenure_bench::HandOver;
+use tenure_bench::cycles::Cycles;
+
 use super::{Findings, Memory};
-use crate::HandOver;
-use crate::cycles::Cycles;
 use crate::markdown::{grouped, list, milliseconds, optional, table};
 
 impl fmt::Display for Findings {

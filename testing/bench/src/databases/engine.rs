@@ -4,6 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure::{Grant, Tenure};
+use tenure_bench::BenchError;
+use tenure_bench::contender::{Client, Contender};
+use tenure_bench::process::Process;
 use tenure_core::{
     Acquire, Answer, Caller, Command, KeyName, Lease, LeaseRecord, LockName, Release, Settled,
     Target,
@@ -13,9 +16,6 @@ use tenure_runtime::SystemRuntime;
 use tenure_store::Store;
 
 use super::writes::failed;
-use crate::BenchError;
-use crate::contender::{Client, Contender};
-use crate::process::Process;
 
 /// Longer than the measurement.
 const TTL: Duration = Duration::from_secs(600);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use tenure_bench::BenchError;
 use tenure_core::{
     Acquire, Answer, Command, Lease, LeaseRecord, Life, OpenSession, RequestName, SessionHandle,
     SessionSecret,
@@ -18,7 +19,6 @@ use tokio::time::Instant;
 use super::Plan;
 use super::engine::{Engine, caller, random_bytes, unexpected};
 use super::writes::failed;
-use crate::BenchError;
 
 /// Keep-alives within the TTL of a session.
 const KEEP_ALIVES: u32 = 3;

@@ -2,12 +2,12 @@
 
 use sqlx::mysql::{MySqlConnectOptions, MySqlConnection, MySqlSslMode};
 use sqlx::{ConnectOptions, query};
+use tenure_bench::BenchError;
+use tenure_bench::contender::{Client, Contender};
+use tenure_bench::process::Process;
 use tenure_store::StoreUrl;
 
 use super::writes::failed;
-use crate::BenchError;
-use crate::contender::{Client, Contender};
-use crate::process::Process;
 
 /// `GET_LOCK`: stored in the server's memory, and lost when the server or the connection ends.
 pub(super) struct GetLock {

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tenure::Tenure;
+use tenure_bench::BenchError;
+use tenure_bench::contender::{Client, Contender};
+use tenure_bench::cycles::{self, Cycles};
 use tenure_database::Scope;
 use tenure_store::{Found, Key};
 
@@ -12,9 +15,6 @@ use super::engine::{Engine, Library};
 use super::postgres::PostgresWrites;
 use super::redis::RedisWrites;
 use super::writes::{DriverWrites, EtcdWrites, failed};
-use crate::BenchError;
-use crate::contender::{Client, Contender};
-use crate::cycles::{self, Cycles};
 
 /// The lock that [`cycles::run`] gives its first client.
 const LOCK: &str = "bench/cycles/0";

@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgSslMode};
 use sqlx::{ConnectOptions, Executor, query};
+use tenure_bench::BenchError;
+use tenure_bench::contender::{Client, Contender};
+use tenure_bench::process::Process;
 use tenure_store::StoreUrl;
 use tokio::time::Instant;
 
 use super::writes::{Record, Writes, failed};
-use crate::BenchError;
-use crate::contender::{Client, Contender};
-use crate::process::Process;
 
 /// How often a waiter polls a lock. 32 waiters cause 3,200 queries per second.
 const POLL: Duration = Duration::from_millis(10);

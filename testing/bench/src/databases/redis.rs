@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use redis::aio::MultiplexedConnection;
 use redis::{Client, Cmd, cmd};
+use tenure_bench::BenchError;
+use tenure_bench::contender::Contender;
+use tenure_bench::process::Process;
 use tenure_store::StoreUrl;
 
 use super::writes::{Record, Writes, failed};
-use crate::BenchError;
-use crate::contender::Contender;
-use crate::process::Process;
 
 const WRITE: &str = "
 if (redis.call('HGET', KEYS[1], 'revision') or '0') ~= ARGV[1] then return 0 end

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use tenure_bench::BenchError;
+use tenure_bench::hand_over::{self, HandOver};
+use tenure_bench::spread::median;
 use tenure_database::Scope;
 use tenure_store::Survives;
 
@@ -10,10 +13,7 @@ use super::engine::Engine;
 use super::mysql::GetLock;
 use super::postgres::{AdvisoryLock, PolledRow};
 use super::zookeeper::ZooKeeperRecipe;
-use crate::BenchError;
-use crate::hand_over::{self, HandOver};
 use crate::peers::etcd::Etcd;
-use crate::spread::median;
 
 /// The databases' own locks.
 const ETCD_LOCK: Way = Way::Own("`etcdctl lock`");

@@ -2,10 +2,11 @@
 
 use std::fmt;
 
+use tenure_bench::hand_over::WAITERS;
+
 use super::Findings;
 use super::kept::Kept;
 use super::relay::{Relay, Way};
-use crate::hand_over::WAITERS;
 use crate::markdown::{database_name, grouped, list, milliseconds, table};
 
 impl fmt::Display for Findings {

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tenure_bench::BenchError;
+use tenure_bench::contender::{Client, Contender};
+use tenure_bench::process::Process;
 use tenure_store::{Expected, Found, Key, Store, Written};
 
-use crate::BenchError;
-use crate::contender::{Client, Contender};
 use crate::peers::etcd_key::EtcdKey;
-use crate::process::Process;
 
 /// A record that one connection writes repeatedly.
 pub(crate) trait Record {

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use tenure_bench::BenchError;
+use tenure_bench::contender::{Client, Contender};
+use tenure_bench::process::Process;
 use tenure_store::StoreUrl;
 use zookeeper_client::{Acls, Client as Session, CreateMode, Error};
 
 use super::writes::failed;
-use crate::BenchError;
-use crate::contender::{Client, Contender};
-use crate::process::Process;
 
 /// The parent of a node for each lock, which is the parent of a node for each waiter.
 const ROOT: &str = "/native";

@@ -3,6 +3,9 @@
 
 use http::uri::PathAndQuery;
 use prost::Message;
+use tenure_bench::BenchError;
+use tenure_bench::contender::{Client, Contender};
+use tenure_bench::process::Process;
 use tokio::sync::mpsc::{self, Sender};
 use tokio_stream::Stream;
 use tonic::client::Grpc;
@@ -11,9 +14,6 @@ use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 use super::etcd_messages::*;
-use crate::BenchError;
-use crate::contender::{Client, Contender};
-use crate::process::Process;
 
 /// The lease of a client lasts for the whole measurement.
 const LEASE_SECONDS: i64 = 3600;

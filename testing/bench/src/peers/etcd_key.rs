@@ -1,11 +1,11 @@
 //! etcd as a store of records: one key, written on condition of its revision.
 
+use tenure_bench::BenchError;
 use tonic::client::Grpc;
 use tonic::transport::Channel;
 
 use super::etcd::{connect, unary};
 use super::etcd_messages::*;
-use crate::BenchError;
 
 /// One key that is written on condition of its revision, by one connection.
 pub(crate) struct EtcdKey {

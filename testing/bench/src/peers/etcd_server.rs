@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::process::Command;
 
+use tenure_bench::BenchError;
+
 use super::etcd::Etcd;
 use super::launch::{Launched, free_address, place};
-use crate::BenchError;
 
 /// Starts this many members of one cluster, and waits until all of them listen.
 pub(crate) async fn start(

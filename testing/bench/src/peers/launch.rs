@@ -6,9 +6,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-
-use crate::BenchError;
-use crate::process::Process;
+use tenure_bench::BenchError;
+use tenure_bench::process::Process;
 
 /// How long a server may take until it listens.
 const LISTENING_MAX: Duration = Duration::from_secs(30);

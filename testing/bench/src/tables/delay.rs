@@ -3,12 +3,12 @@
 
 use std::time::{Duration, Instant};
 
+use tenure_bench::http::Server;
+use tenure_bench::spread::{Latency, Spread, median, micros};
+use tenure_bench::{BenchError, floor};
+
 use super::subscriber::Subscriber;
 use super::writer::Writer;
-use crate::BenchError;
-use crate::floor;
-use crate::http::Server;
-use crate::spread::{Latency, Spread, median, micros};
 
 /// How long rows are written before anything counts.
 const WARM_UP: Duration = Duration::from_millis(500);

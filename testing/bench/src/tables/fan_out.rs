@@ -5,15 +5,15 @@ use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
+use tenure_bench::BenchError;
+use tenure_bench::contender::Contender;
+use tenure_bench::spread::median;
+use tenure_bench::tenure::Tenure;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use super::subscriber::Subscriber;
 use super::writer::Writer;
-use crate::BenchError;
-use crate::contender::Contender;
-use crate::spread::median;
-use crate::tenure::Tenure;
 
 /// How long rows are written before anything counts.
 const WARM_UP: Duration = Duration::from_millis(500);

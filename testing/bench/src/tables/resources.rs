@@ -7,11 +7,11 @@ use sqlx::postgres::PgConnection;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection, SqliteJournalMode, SqliteSynchronous};
 use sqlx::{ConnectOptions, Executor};
 use tempfile::TempDir;
+use tenure_bench::BenchError;
 use tenure_rowlock::{Database, Engine, Rows};
 use tenure_store::{BadUrl, StoreUrl};
 
 use super::Plan;
-use crate::BenchError;
 use crate::databases::writes::failed;
 use crate::databases::{mysql, postgres};
 

@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use sqlx::query;
+use tenure_bench::BenchError;
+use tenure_bench::contender::{Client, Contender};
+use tenure_bench::cycles::{self, Cycles};
+use tenure_bench::process::Process;
 use tenure_rowlock::{AtomicKey, HeldRow, Rows, Take};
 
 use super::resources::{Connection, Ground};
-use crate::BenchError;
-use crate::contender::{Client, Contender};
-use crate::cycles::{self, Cycles};
 use crate::databases::writes::failed;
-use crate::process::Process;
 
 /// The holder that the plain statements write. It is as long as the id of an engine.
 const HOLDER: &str = "00000000-0000-4000-8000-000000000000";

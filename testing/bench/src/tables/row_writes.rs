@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tenure::{Revision, Table, Tenure};
+use tenure_bench::BenchError;
+use tenure_bench::contender::Contender;
+use tenure_bench::cycles::{self, Cycles};
+use tenure_bench::process::Process;
 
 use super::writer::VALUE_BYTES;
-use crate::BenchError;
-use crate::contender::Contender;
-use crate::cycles::{self, Cycles};
 use crate::databases::Subject;
 use crate::databases::overhead::by_own_client;
 use crate::databases::writes::{Record, Writes, failed};
-use crate::process::Process;
 
 /// Clients that write at the same time, each its own row.
 const CLIENTS: [usize; 2] = [1, 8];

@@ -2,9 +2,8 @@
 
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-
-use crate::BenchError;
-use crate::http::{Connection, Server, broken};
+use tenure_bench::BenchError;
+use tenure_bench::http::{Connection, Server, broken};
 
 /// Occurs once in each change of a stream.
 const CHANGE: &[u8] = b"\nevent: change\n";

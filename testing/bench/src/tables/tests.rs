@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tempfile::TempDir;
+use tenure_bench::Options;
 use tenure_server::{ApiKey, Config, Overrides, Service};
 use tokio::runtime::Runtime;
 
 use super::*;
-use crate::Options;
 
 const KEY: &str = "a-key-for-tests-only";
 /// A stall can cover a whole period, so that nothing is counted. Then the next period is used.

@@ -2,9 +2,8 @@
 
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderName, HeaderValue, Method};
-
-use crate::BenchError;
-use crate::http::{Connection, Request, Server};
+use tenure_bench::BenchError;
+use tenure_bench::http::{Connection, Request, Server};
 
 /// Above the rows.
 const ROWS: &str = "/v1/tables/bench/rows";

@@ -3,9 +3,11 @@
 
 use std::process::{Command, Stdio};
 
+use tenure_bench::{BenchError, on_own_thread};
+
 use super::{Match, start_redis};
 use crate::markdown::table;
-use crate::{BenchError, on_own_thread, own_server, setting};
+use crate::{own_server, setting};
 
 /// How a user starts this benchmark.
 const COMMAND: &str = "cargo xtask bench --clients";

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
+use tenure_bench::contender::Contender;
+use tenure_bench::cycles::{self, Cycles, WARM_UP};
+use tenure_bench::hand_over::{self, HandOver};
+use tenure_bench::process::Process;
+use tenure_bench::spread::{median, micros};
+use tenure_bench::{BenchError, Options, on_own_thread};
 use tokio::time::sleep;
 
 use super::{Match, start_redis};
-use crate::contender::Contender;
-use crate::cycles::{self, Cycles, WARM_UP};
-use crate::hand_over::{self, HandOver};
 use crate::library::Library;
 use crate::markdown::{grouped, milliseconds, table};
-use crate::options::Options;
 use crate::peers::redis::MultiplexedRedis;
-use crate::process::Process;
-use crate::spread::{median, micros};
-use crate::{BenchError, on_own_thread, own_server, setting};
+use crate::{own_server, setting};
 
 /// How a user starts this benchmark.
 const COMMAND: &str = "cargo xtask bench --library";

@@ -4,19 +4,20 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
+use tenure_bench::contender::Contender;
+use tenure_bench::cycles::{self, Cycles};
+use tenure_bench::tenure::Tenure;
+use tenure_bench::{BenchError, on_own_thread};
 
 use super::{Match, start_redis};
 use crate::cluster::MEMBERS;
 use crate::cluster::members::{Together, until_serving};
 use crate::cluster::nodes::Nodes;
-use crate::contender::Contender;
-use crate::cycles::{self, Cycles};
 use crate::library::Library;
 use crate::markdown::{grouped, table};
+use crate::own_server;
 use crate::peers::etcd_server;
 use crate::peers::redis::MultiplexedRedis;
-use crate::tenure::Tenure;
-use crate::{BenchError, on_own_thread, own_server};
 
 /// Clients of most loads.
 const CLIENTS: usize = 64;
@@ -205,7 +206,7 @@ fn rows(clients: &str, servers: &[Measured]) -> Vec<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Latency;
+    use tenure_bench::Latency;
 
     fn round(per_second: f64, cpu_seconds: f64, max_us: f64) -> Cycles {
         let latency = Latency { p99_us: 2e3, max_us, ..Latency::default() };

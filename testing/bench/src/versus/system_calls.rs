@@ -4,11 +4,13 @@
 use std::io::Read;
 use std::process::{Command, Stdio};
 
+use tenure_bench::contender::Contender;
+use tenure_bench::tenure::Tenure;
+use tenure_bench::{BenchError, on_own_thread};
+
 use super::{Match, start_redis};
-use crate::contender::Contender;
 use crate::markdown::table;
-use crate::tenure::Tenure;
-use crate::{BenchError, batch, on_own_thread, own_server};
+use crate::{batch, own_server};
 
 const CLIENTS: [usize; 2] = [1, 64];
 const CYCLES: usize = 1_280;

@@ -2,11 +2,12 @@
 
 use std::fmt;
 
+use tenure_bench::cycles::Cycles;
+use tenure_bench::{Floor, HandOver, Waiting};
+
 use super::Comparison;
-use crate::cycles::Cycles;
 use crate::idle_programs::PROGRAMS;
 use crate::markdown::{grouped, list, milliseconds, optional, table};
-use crate::{Floor, HandOver, Waiting};
 
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

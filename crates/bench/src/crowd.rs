@@ -44,7 +44,7 @@ pub struct Waiting {
 
 /// Holds `locks` locks, and returns how much the memory of each server process has grown. Call it inside a `LocalSet`,
 /// and before anything has made the memory grow and shrink.
-pub(crate) async fn hold(
+pub async fn hold(
     tenure: &Tenure,
     processes: &[Process],
     locks: usize,
@@ -61,7 +61,7 @@ pub(crate) async fn hold(
 }
 
 /// Lets `waiters` clients wait for one lock, and releases another one. Call it inside a `LocalSet`.
-pub(crate) async fn wait(tenure: &Tenure, waiters: usize) -> Result<Waiting, BenchError> {
+pub async fn wait(tenure: &Tenure, waiters: usize) -> Result<Waiting, BenchError> {
     let mut holder = tenure.client("bench/crowd").await?;
     holder.acquire().await?;
     let crowd = gather(tenure, waiters).await?;

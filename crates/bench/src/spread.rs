@@ -6,17 +6,19 @@ use serde::Serialize;
 
 /// Durations of one kind, sorted.
 #[derive(Debug, Default)]
-pub(crate) struct Spread {
+pub struct Spread {
     sorted: Vec<Duration>,
 }
 
 impl Spread {
-    pub(crate) fn of(mut durations: Vec<Duration>) -> Self {
+    /// Sorts the durations.
+    pub fn of(mut durations: Vec<Duration>) -> Self {
         durations.sort_unstable();
         Self { sorted: durations }
     }
 
-    pub(crate) fn count(&self) -> usize {
+    /// The number of durations.
+    pub fn count(&self) -> usize {
         self.sorted.len()
     }
 
@@ -27,7 +29,8 @@ impl Spread {
         self.sorted.get(index).copied().unwrap_or_default()
     }
 
-    pub(crate) fn summary(&self) -> Latency {
+    /// The percentiles that reports show.
+    pub fn summary(&self) -> Latency {
         Latency {
             p50_us: micros(self.percentile(0.5)),
             p99_us: micros(self.percentile(0.99)),
@@ -52,7 +55,7 @@ pub struct Latency {
 
 impl Latency {
     /// The median of each figure over several runs.
-    pub(crate) fn median(runs: &[Self]) -> Self {
+    pub fn median(runs: &[Self]) -> Self {
         let of = |figure: fn(&Self) -> f64| median(runs.iter().map(figure).collect());
         Self {
             p50_us: of(|run| run.p50_us),
@@ -64,7 +67,7 @@ impl Latency {
 }
 
 /// The middle value; 0 of nothing.
-pub(crate) fn median(mut values: Vec<f64>) -> f64 {
+pub fn median(mut values: Vec<f64>) -> f64 {
     values.sort_unstable_by(f64::total_cmp);
     match values.len() {
         0 => 0.0,
@@ -73,7 +76,8 @@ pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     }
 }
 
-pub(crate) fn micros(duration: Duration) -> f64 {
+/// A duration in microseconds.
+pub fn micros(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e6
 }
 

@@ -22,18 +22,19 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// How much of an unexpected response is shown.
 const SHOWN_BYTES_MAX: usize = 300;
 
-pub(crate) type Request = http::Request<Full<Bytes>>;
+/// A request with its whole body.
+pub type Request = http::Request<Full<Bytes>>;
 
 /// The server, and what all requests to it have in common.
 #[derive(Debug, Clone)]
-pub(crate) struct Server {
+pub struct Server {
     address: SocketAddr,
     headers: HeaderMap,
 }
 
 impl Server {
     /// Finds the server of the options.
-    pub(crate) fn find(options: &Options) -> Result<Self, BenchError> {
+    pub fn find(options: &Options) -> Result<Self, BenchError> {
         let url = &options.url;
         let wrong = |why| BenchError::Url { url: url.clone(), why };
         let host = url
@@ -53,7 +54,8 @@ impl Server {
         Ok(Self { address, headers })
     }
 
-    pub(crate) fn get(&self, path: &str) -> Request {
+    /// A GET request.
+    pub fn get(&self, path: &str) -> Request {
         let mut request = Request::default();
         *request.uri_mut() = path.parse().expect("the paths of this crate are valid");
         *request.headers_mut() = self.headers.clone();
@@ -61,7 +63,7 @@ impl Server {
     }
 
     /// A POST request with a JSON body.
-    pub(crate) fn post(&self, path: &str, body: impl Into<Bytes>) -> Request {
+    pub fn post(&self, path: &str, body: impl Into<Bytes>) -> Request {
         let mut request = self.get(path);
         *request.method_mut() = Method::POST;
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -70,7 +72,7 @@ impl Server {
     }
 
     /// Opens a connection.
-    pub(crate) async fn connect(&self) -> Result<Connection, BenchError> {
+    pub async fn connect(&self) -> Result<Connection, BenchError> {
         let connect = async {
             let stream = TcpStream::connect(self.address).await?;
             stream.set_nodelay(true)?;
@@ -87,27 +89,19 @@ impl Server {
 
 /// A kept-alive connection. Dropping it closes it.
 #[derive(Debug)]
-pub(crate) struct Connection {
+pub struct Connection {
     sender: SendRequest<Full<Bytes>>,
     tasks: JoinSet<()>,
 }
 
 impl Connection {
     /// Sends a request, and returns the body of the response, which must have this status.
-    pub(crate) async fn expect(
-        &mut self,
-        request: Request,
-        status: u16,
-    ) -> Result<Bytes, BenchError> {
+    pub async fn expect(&mut self, request: Request, status: u16) -> Result<Bytes, BenchError> {
         read(self.begin(request, status).await?).await
     }
 
     /// Like [`expect`](Self::expect), but does not read the body, which may be endless.
-    pub(crate) async fn begin(
-        &mut self,
-        request: Request,
-        status: u16,
-    ) -> Result<Incoming, BenchError> {
+    pub async fn begin(&mut self, request: Request, status: u16) -> Result<Incoming, BenchError> {
         let (method, path) = (request.method().clone(), request.uri().clone());
         let (head, body) = self.ask(request).await?.into_parts();
         if head.status == status {
@@ -118,13 +112,13 @@ impl Connection {
     }
 
     /// Sends a request, and waits for the head of the response.
-    pub(crate) async fn ask(&mut self, request: Request) -> Result<Response<Incoming>, BenchError> {
+    pub async fn ask(&mut self, request: Request) -> Result<Response<Incoming>, BenchError> {
         self.sender.ready().await.map_err(broken)?;
         self.sender.send_request(request).await.map_err(broken)
     }
 
     /// Sends a request, and does not wait for the response.
-    pub(crate) async fn send(&mut self, request: Request) -> Result<(), BenchError> {
+    pub async fn send(&mut self, request: Request) -> Result<(), BenchError> {
         self.sender.ready().await.map_err(broken)?;
         let response = self.sender.send_request(request);
         // hyper closes the connection if nothing waits for the response.
@@ -134,12 +128,12 @@ impl Connection {
 }
 
 /// Parses the JSON body of the response to `doing`.
-pub(crate) fn parse<T: DeserializeOwned>(doing: &str, body: &[u8]) -> Result<T, BenchError> {
+pub fn parse<T: DeserializeOwned>(doing: &str, body: &[u8]) -> Result<T, BenchError> {
     serde_json::from_slice(body).map_err(|_| BenchError::answer(doing, shown(body)))
 }
 
 /// The error for a connection that has failed.
-pub(crate) fn broken(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> BenchError {
+pub fn broken(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> BenchError {
     BenchError::io("reading an answer")(io::Error::other(error))
 }
 

@@ -7,16 +7,16 @@ const TICKS_PER_SECOND: u32 = 100;
 
 /// A process on this machine, by its id.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Process(pub(crate) u32);
+pub struct Process(pub u32);
 
 impl Process {
     /// Processor time used so far, in user mode and in the kernel. `None` if there is no such process.
-    pub(crate) fn cpu_time(self) -> Option<Duration> {
+    pub fn cpu_time(self) -> Option<Duration> {
         cpu_time(&std::fs::read_to_string(format!("/proc/{}/stat", self.0)).ok()?)
     }
 
     /// Memory in use now, in bytes. `None` if there is no such process.
-    pub(crate) fn resident_bytes(self) -> Option<u64> {
+    pub fn resident_bytes(self) -> Option<u64> {
         resident_bytes(&std::fs::read_to_string(format!("/proc/{}/status", self.0)).ok()?)
     }
 }

@@ -12,7 +12,7 @@ use crate::error::BenchError;
 use crate::spread::{Latency, Spread, median};
 
 /// Clients that compete for the lock.
-pub(crate) const WAITERS: usize = 32;
+pub const WAITERS: usize = 32;
 /// How long the clients run before anything counts: the first grants happen while others still connect.
 const WARM_UP: Duration = Duration::from_millis(500);
 
@@ -29,7 +29,7 @@ pub struct HandOver {
 
 impl HandOver {
     /// The median of each figure over several runs.
-    pub(crate) fn median(runs: &[Self]) -> Self {
+    pub fn median(runs: &[Self]) -> Self {
         let latencies: Vec<Latency> = runs.iter().map(|run| run.latency).collect();
         Self {
             waiters: WAITERS,
@@ -47,10 +47,7 @@ struct Relay {
 }
 
 /// Passes one lock between clients for `period`. Call it inside a `LocalSet`.
-pub(crate) async fn run<C: Contender>(
-    contender: &C,
-    period: Duration,
-) -> Result<HandOver, BenchError> {
+pub async fn run<C: Contender>(contender: &C, period: Duration) -> Result<HandOver, BenchError> {
     let mut clients = Vec::new();
     for _ in 0..WAITERS {
         clients.push(contender.client("bench/relay").await?);

@@ -29,12 +29,13 @@ pub enum BenchError {
 
 impl BenchError {
     /// For `map_err`: adds what was tried.
-    pub(crate) fn io(doing: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
+    pub fn io(doing: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
         let doing = doing.into();
         |source| Self::Io { doing, source }
     }
 
-    pub(crate) fn answer(doing: impl Into<String>, answer: impl Into<String>) -> Self {
+    /// The error for an unexpected response.
+    pub fn answer(doing: impl Into<String>, answer: impl Into<String>) -> Self {
         Self::Answer { doing: doing.into(), answer: answer.into() }
     }
 }

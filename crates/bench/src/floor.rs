@@ -39,7 +39,7 @@ pub struct Floor {
 
 impl Floor {
     /// The median of each figure over several rounds.
-    pub(crate) fn median(rounds: &[Self]) -> Self {
+    pub fn median(rounds: &[Self]) -> Self {
         let syncs: Option<Vec<f64>> = rounds.iter().map(|round| round.fdatasync_us).collect();
         Self {
             round_trip_us: median(rounds.iter().map(|round| round.round_trip_us).collect()),
@@ -52,7 +52,7 @@ impl Floor {
 }
 
 /// Call it inside a `LocalSet`.
-pub(crate) async fn measure(
+pub async fn measure(
     server: &Server,
     disk: Option<&Path>,
     period: Duration,
@@ -107,7 +107,7 @@ impl Client for IdleClient {
 }
 
 /// Measures a request without any work, over a kept-alive connection.
-pub(crate) async fn round_trip(server: &Server) -> Result<Duration, BenchError> {
+pub async fn round_trip(server: &Server) -> Result<Duration, BenchError> {
     let mut connection = server.connect().await?;
     let request = server.get(NOTHING);
     let mut durations = Vec::with_capacity(TRIES);
@@ -120,7 +120,7 @@ pub(crate) async fn round_trip(server: &Server) -> Result<Duration, BenchError> 
 }
 
 /// Measures one `fdatasync` after a small write into a file whose blocks already exist.
-pub(crate) fn fdatasync(disk: &Path) -> std::io::Result<Duration> {
+pub fn fdatasync(disk: &Path) -> std::io::Result<Duration> {
     let path = disk.join(format!("fdatasync-{}", std::process::id()));
     let mut file = File::create(&path)?;
     // Removed at once, so that nothing is left behind, whatever happens.

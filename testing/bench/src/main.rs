@@ -4,8 +4,8 @@ use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use tenure_bench::versus::{self, Match};
-use tenure_bench::{cluster, databases, idle_programs, page, scale, tables};
+use tenure_versus::versus::{self, Match};
+use tenure_versus::{cluster, databases, idle_programs, page, scale, tables};
 
 const USAGE: &str =
     "usage: tenure-versus PROGRAM [URL...] [--write | BENCHMARK] [--quick] [--leader-kills N]";

@@ -10,13 +10,15 @@ use crate::process::Process;
 
 /// A running server of ours.
 #[derive(Debug, Clone)]
-pub(crate) struct Tenure {
-    pub(crate) server: Server,
+pub struct Tenure {
+    /// Its address and key.
+    pub server: Server,
     process: Option<Process>,
 }
 
 impl Tenure {
-    pub(crate) fn find(options: &Options) -> Result<Self, BenchError> {
+    /// Finds the server of the options.
+    pub fn find(options: &Options) -> Result<Self, BenchError> {
         Ok(Self { server: Server::find(options)?, process: options.server_pid.map(Process) })
     }
 }
@@ -41,7 +43,7 @@ impl Contender for Tenure {
 
 /// One connection and its lock.
 #[derive(Debug)]
-pub(crate) struct TenureClient {
+pub struct TenureClient {
     connection: Connection,
     server: Server,
     lock: String,
@@ -74,7 +76,7 @@ impl Client for TenureClient {
 }
 
 /// Requests a lock that is free.
-pub(crate) fn acquire(server: &Server, lock: &str) -> Request {
+pub fn acquire(server: &Server, lock: &str) -> Request {
     server.post(&format!("/v1/locks/{lock}/acquire"), r#"{"ttl":3600}"#)
 }
 
@@ -84,12 +86,12 @@ fn acquire_in_turn(server: &Server, lock: &str) -> Request {
 }
 
 /// Releases a lock.
-pub(crate) fn release(server: &Server, lock: &str, lease: &str) -> Request {
+pub fn release(server: &Server, lock: &str, lease: &str) -> Request {
     server.post(&format!("/v1/locks/{lock}/release"), format!(r#"{{"lease":"{lease}"}}"#))
 }
 
 /// The lease in a grant.
-pub(crate) fn lease(grant: &[u8]) -> Result<String, BenchError> {
+pub fn lease(grant: &[u8]) -> Result<String, BenchError> {
     #[derive(Deserialize)]
     struct Grant {
         lease: String,

@@ -6,7 +6,8 @@ use crate::error::BenchError;
 use crate::process::Process;
 
 /// A running lock server.
-pub(crate) trait Contender {
+#[expect(async_fn_in_trait, reason = "all loads run on one thread")]
+pub trait Contender {
     /// One connection to it.
     type Client: Client + 'static;
 
@@ -23,7 +24,8 @@ pub(crate) trait Contender {
 }
 
 /// A client with one connection and one lock.
-pub(crate) trait Client {
+#[expect(async_fn_in_trait, reason = "all loads run on one thread")]
+pub trait Client {
     /// Acquires the lock, which is free.
     async fn acquire(&mut self) -> Result<(), BenchError>;
 

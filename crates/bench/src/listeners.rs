@@ -28,11 +28,7 @@ pub struct Beside {
 }
 
 /// Runs cycles without the streams and beside them, in turns, and returns the medians. Call it inside a `LocalSet`.
-pub(crate) async fn run(
-    tenure: &Tenure,
-    period: Duration,
-    rounds: usize,
-) -> Result<Beside, BenchError> {
+pub async fn run(tenure: &Tenure, period: Duration, rounds: usize) -> Result<Beside, BenchError> {
     let (mut alone, mut beside) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
         alone.push(cycles::run(tenure, CLIENTS, period).await?.per_second);

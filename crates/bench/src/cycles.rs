@@ -12,7 +12,7 @@ use crate::error::BenchError;
 use crate::spread::{Latency, Spread, median};
 
 /// How long the clients run before anything counts.
-pub(crate) const WARM_UP: Duration = Duration::from_millis(500);
+pub const WARM_UP: Duration = Duration::from_millis(500);
 /// The size of a batch of cycles whose processor time is reported.
 const CPU_CYCLES: f64 = 10_000.0;
 
@@ -31,7 +31,7 @@ pub struct Cycles {
 
 impl Cycles {
     /// The median of each figure over several runs of one kind.
-    pub(crate) fn median(runs: &[Self]) -> Self {
+    pub fn median(runs: &[Self]) -> Self {
         let latencies: Vec<Latency> = runs.iter().map(|run| run.latency).collect();
         let cpu: Option<Vec<f64>> = runs.iter().map(|run| run.cpu_seconds_per_10000).collect();
         Self {
@@ -44,7 +44,7 @@ impl Cycles {
 }
 
 /// Runs `clients` clients for `period` after a warm-up. Call it inside a `LocalSet`.
-pub(crate) async fn run<C: Contender>(
+pub async fn run<C: Contender>(
     contender: &C,
     clients: usize,
     period: Duration,
