@@ -4,10 +4,13 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use chrono::{DateTime, Datelike, Timelike, Utc};
+use jiff::SignedDuration;
+use jiff::civil::{Date, DateTime, Time, datetime};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tenure_core::WallTime;
 use utoipa::ToSchema;
+
+const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 
 /// A date and time. It is written as RFC 3339 in UTC, to the millisecond, and read with any offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, ToSchema)]
@@ -25,20 +28,16 @@ impl FromStr for Timestamp {
     fn from_str(text: &str) -> Result<Self, NotTimestamp> {
         // A `+` in a query arrives as a space.
         let with_plus = text.rsplit_once(' ').map(|(time, offset)| format!("{time}+{offset}"));
-        let parse = |text| DateTime::parse_from_rfc3339(text).ok();
-        let time = parse(text).or_else(|| parse(with_plus.as_deref()?)).ok_or(NotTimestamp)?;
-        Ok(Timestamp(WallTime(u64::try_from(time.timestamp_millis()).unwrap_or(0))))
+        let since_epoch = parse_rfc_3339(text).or_else(|| parse_rfc_3339(&with_plus?));
+        let millis = since_epoch.ok_or(NotTimestamp)?.as_millis();
+        Ok(Timestamp(WallTime(u64::try_from(millis).unwrap_or(0))))
     }
 }
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = i64::try_from(self.0.0).ok().and_then(DateTime::from_timestamp_millis);
-        let time = time.unwrap_or(DateTime::<Utc>::MAX_UTC).naive_utc();
-        let (year, month, day) = (time.year(), time.month(), time.day());
-        let (hour, minute, second) = (time.hour(), time.minute(), time.second());
-        let millis = self.0.0 % 1000;
-        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
+        // RFC 3339 ends with the year 9999.
+        write!(f, "{:.3}Z", EPOCH.saturating_add(Duration::from_millis(self.0.0)))
     }
 }
 
@@ -77,6 +76,42 @@ pub fn today() -> WallTime {
     WallTime::of(SystemTime::now())
 }
 
+/// The time since 1970. Checks the syntax itself, because jiff also accepts other forms of ISO 8601, and rejects long
+/// fractions and the last day of 9999.
+fn parse_rfc_3339(text: &str) -> Option<SignedDuration> {
+    let (date, rest) = take::<Date>(text, "0000-00-00")?;
+    let (time, rest) = take::<Time>(rest.strip_prefix(['T', 't', ' '])?, "00:00")?;
+    // 60 is a leap second.
+    let (second, rest) = take::<i64>(rest.strip_prefix(':')?, "00").filter(|it| it.0 <= 60)?;
+    let (millis, rest) = rest.strip_prefix('.').map_or(Some((0, rest)), take_millis)?;
+    let local = date.to_datetime(time).duration_since(EPOCH);
+    Some(local + SignedDuration::from_millis(second * 1000 + millis) - parse_offset(rest)?)
+}
+
+fn parse_offset(text: &str) -> Option<SignedDuration> {
+    if text.eq_ignore_ascii_case("Z") {
+        return Some(SignedDuration::ZERO);
+    }
+    let (offset, rest) = take::<Time>(text.strip_prefix(['+', '-', '\u{2212}'])?, "00:00")?;
+    let offset = offset.duration_since(Time::MIN);
+    rest.is_empty().then(|| if text.starts_with('+') { offset } else { -offset })
+}
+
+/// Parses the beginning of a text, and returns the rest. In `shape`, `0` stands for any digit.
+fn take<'a, T: FromStr>(text: &'a str, shape: &str) -> Option<(T, &'a str)> {
+    let (head, rest) = text.split_at_checked(shape.len())?;
+    let found = head.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte });
+    found.eq(shape.bytes()).then_some((head.parse().ok()?, rest))
+}
+
+/// Parses the digits of a fraction, and returns the rest.
+fn take_millis(text: &str) -> Option<(i64, &str)> {
+    let (digits, rest) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    let millis =
+        digits.bytes().zip([100, 10, 1]).map(|(digit, unit)| i64::from(digit - b'0') * unit);
+    (!digits.is_empty()).then(|| (millis.sum(), rest))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -104,5 +139,45 @@ mod tests {
             assert_eq!(text.parse(), Ok(Timestamp(WallTime(3_600_000))), "{text}");
         }
         assert_eq!("03:12".parse::<Timestamp>(), Err(NotTimestamp));
+    }
+
+    #[test]
+    fn all_of_rfc_3339_is_read() {
+        let cases = [
+            ("1970-01-01t00:00:01.5Z", 1_500),
+            ("1970-01-01T00:00:01.2349999999999Z", 1_234),
+            ("1970-01-01T00:00:60Z", 60_000),
+            ("1969-12-31T23:00:00-01:30", 1_800_000),
+            ("1969-12-31T23:59:59Z", 0),
+            ("9999-12-31T23:59:59.999Z", 253_402_300_799_999),
+        ];
+        for (text, millis) in cases {
+            assert_eq!(text.parse(), Ok(Timestamp(WallTime(millis))), "{text}");
+        }
+    }
+
+    #[test]
+    fn other_forms_are_rejected() {
+        let texts = [
+            "2026-12-26T03:12Z",
+            "2026-12-26T03:12:00",
+            "20261226T031200Z",
+            "2026-02-30T03:12:00Z",
+            "2026-12-26T03:12:61Z",
+            "2026-12-26T03:12:00.Z",
+            "2026-12-26T03:12:00,5Z",
+            "2026-12-26T03:12:00+0100",
+            "2026-12-26T03:12:00+24:00",
+            "2026-12-26T03:12:00+01:00[Europe/Berlin]",
+            "2026-12-2ä03:12:00Z",
+        ];
+        for text in texts {
+            assert_eq!(text.parse::<Timestamp>(), Err(NotTimestamp), "{text}");
+        }
+    }
+
+    #[test]
+    fn date_after_the_year_9999_is_written_as_its_end() {
+        assert_eq!(Timestamp(WallTime(u64::MAX)).to_string(), "9999-12-31T23:59:59.999Z");
     }
 }

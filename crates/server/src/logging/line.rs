@@ -1,9 +1,11 @@
 //! The format of log lines.
 
 use std::fmt::{self, Write};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use serde_json::Value;
+use tenure_api::Timestamp;
+use tenure_core::WallTime;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::fmt::format::Writer;
@@ -40,10 +42,9 @@ where
 }
 
 fn json(now: SystemTime, level: Level, name: Value, fields: &Fields) -> String {
-    let level = level.as_str().to_lowercase();
+    let (stamp, level) = (Timestamp(WallTime::of(now)), level.as_str().to_lowercase());
     // In this order, for people; a map would sort the names.
-    let mut line =
-        format!("{{\"ts\":\"{}\",\"level\":\"{level}\",\"event\":{name}", timestamp(now));
+    let mut line = format!("{{\"ts\":\"{stamp}\",\"level\":\"{level}\",\"event\":{name}");
     for (field, value) in &fields.0 {
         // Writing to a String cannot fail.
         let _ = write!(line, ",{}:{value}", Value::from(field.as_str()));
@@ -53,7 +54,7 @@ fn json(now: SystemTime, level: Level, name: Value, fields: &Fields) -> String {
 }
 
 fn text(now: SystemTime, level: Level, name: &Value, fields: &Fields) -> String {
-    let stamp = timestamp(now);
+    let stamp = Timestamp(WallTime::of(now)).to_string();
     let time = stamp.get(11..23).unwrap_or(&stamp);
     let mut line = format!("{time} {level:<5} {}", bare(name));
     for (field, value) in &fields.0 {
@@ -116,42 +117,11 @@ impl Visit for Fields {
     }
 }
 
-/// `2026-11-20T16:40:02.114Z`.
-fn timestamp(now: SystemTime) -> String {
-    let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let (days, seconds) = (since.as_secs() / 86_400, since.as_secs() % 86_400);
-    let (year, month, day) = date(days);
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    let millis = since.subsec_millis();
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
-}
-
-/// Year, month and day of a day since 1970 (Hinnant, "chrono-compatible low-level date algorithms": the year begins in
-/// March, so that the leap day comes last).
-fn date(days_since_1970: u64) -> (u64, u64, u64) {
-    let days = days_since_1970 + 719_468;
-    let (era, of_era) = (days / 146_097, days % 146_097);
-    let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let march_month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * march_month + 2) / 5 + 1;
-    let month = if march_month < 10 { march_month + 3 } else { march_month - 9 };
-    (year_of_era + era * 400 + u64::from(month <= 2), month, day)
-}
-
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
-
-    #[test]
-    fn days_become_dates() {
-        assert_eq!(date(0), (1970, 1, 1));
-        assert_eq!(date(59), (1970, 3, 1));
-        assert_eq!(date(11_016), (2000, 2, 29));
-        assert_eq!(date(20_777), (2026, 11, 20));
-    }
 
     #[test]
     fn both_formats_begin_with_the_event() {
