@@ -120,7 +120,8 @@ def _rust(source: Path, out: Path) -> sbom.Lists:
         original, crate = source / "crates" / name, workspace / "crates" / name
         shutil.copytree(original / "src", crate / "src")
         _copy(source, LICENSES, crate)
-        manifest = (original / "Cargo.toml").read_text()
+        # A feature must not name a dependency of the tests, which are left out.
+        manifest = (original / "Cargo.toml").read_text().replace(', "tenure-stand-ins/servers"', "")
         (crate / "Cargo.toml").write_text(_without_tables(manifest, "[dev-dependencies]", "[[test]]"))
     (workspace / "Cargo.toml").write_text(_publishable((source / "Cargo.toml").read_text()))
     shutil.copy(source / "Cargo.lock", workspace)

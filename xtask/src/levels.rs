@@ -1,4 +1,4 @@
-//! The three levels of tests: `test`, `ci` and `ci --all`. They share one build.
+//! The three levels of tests: `test`, `ci` and `ci --all`.
 
 mod selection;
 
@@ -28,6 +28,15 @@ pub(crate) enum Level {
     All,
 }
 
+/// What is compiled for a level.
+#[derive(Clone, Copy)]
+pub(crate) enum Build {
+    /// Only what [`Level::Test`] runs.
+    Quick,
+    /// The whole workspace.
+    Full,
+}
+
 /// The jobs of a level.
 struct Plan {
     /// One after the other.
@@ -40,20 +49,26 @@ struct Plan {
 ///
 /// # Errors
 /// If a tool is missing or a check fails.
-pub(crate) fn run(root: &Path, level: Level) -> Outcome {
+pub(crate) fn run(root: &Path, level: Level, build: Build) -> Outcome {
     let started = Instant::now();
     if level != Level::Test {
         tools::provide(&level.tools())?;
         lint::check(root)?;
     }
-    let programs = rust_tests::build(root)?;
+    let programs = match build {
+        Build::Quick => rust_tests::build_quickly(root)?,
+        Build::Full => rust_tests::build(root)?,
+    };
     let scratch = scratch::create_in_memory()?;
     let rust = RustJobs::select(level, programs, scratch.as_ref().map(|it| it.path()))?;
-    let count = format!("{} of {} Rust tests", rust.selected, rust.total);
+    let count = rust.selected;
     let outcome = Plan::new(root, level, rust).run(level);
     println!("\nLeft out:\n{}\n", level.left_out());
     outcome?;
-    println!("All passed, among them {count}, in {} minutes.", minutes(started.elapsed()));
+    println!(
+        "All passed, among them {count} Rust tests, in {} minutes.",
+        minutes(started.elapsed())
+    );
     Ok(())
 }
 
@@ -93,8 +108,8 @@ impl Level {
 
     fn left_out(self) -> String {
         let test = "  cargo xtask test       rules, log, routes, library and `tenure lock`, without databases";
-        let ci = "  cargo xtask ci         linters, real databases, the other commands of `tenure`, five clients,\n\
-                  \x20                        Redis port, dashboard";
+        let ci = "  cargo xtask ci         linters, unit tests, real databases, the other commands of `tenure`,\n\
+                  \x20                        five clients, Redis port, dashboard";
         let all = "  cargo xtask ci --all   packages, newest databases, OpenStack, all seeds, Python 3.10,\n\
                    \x20                        all Redis lock libraries, compatibility, tests of the test suites";
         let others = "  cargo xtask alone, bench, clusters, cross, deny, flakes, fuzz, release and torture: see CONTRIBUTING.md";
@@ -155,7 +170,6 @@ struct RustJobs {
     simulation: Vec<Job>,
     others: Vec<Job>,
     selected: usize,
-    total: usize,
 }
 
 impl RustJobs {
@@ -169,8 +183,7 @@ impl RustJobs {
         let mut jobs = RustJobs::default();
         for program in programs {
             let mut tests = program.list()?;
-            jobs.total += tests.len();
-            tests.retain(|test| selection::includes(level, &program.package, test));
+            tests.retain(|test| selection::includes(level, &program, test));
             jobs.selected += tests.len();
             if tests.is_empty() {
                 continue;

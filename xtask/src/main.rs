@@ -38,14 +38,15 @@ mod version;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use levels::Level;
+use levels::{Build, Level};
 
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
   demo [--listen ADDRESS]   build a small program, start a server and take a lock; the server runs until Ctrl-C
   test                      test rules, log, routes, library and `tenure lock`; needs only Rust and a C compiler
-  ci                        run linters, and test real databases, five clients, Redis port and dashboard; installs what it needs
+  test --full-build         the same tests, from the build that `ci` uses
+  ci                        run linters and unit tests; test real databases, five clients, Redis port and dashboard; installs tools
   ci --all                  both, and packages, newest databases, OpenStack, compatibility, all seeds, and each `--all` below
   tools                     install what `ci` needs, or name all that is missing
   flakes [RUNS] [NAME...]   run the Rust tests ten times, or this often, on busy processors; or only these, or `--skip NAME`
@@ -98,9 +99,10 @@ fn main() -> ExitCode {
     let owned: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = owned.iter().map(String::as_str).collect();
     let outcome = match arguments.as_slice() {
-        ["test"] => levels::run(&root(), Level::Test),
-        ["ci"] => levels::run(&root(), Level::Ci),
-        ["ci", "--all"] => levels::run(&root(), Level::All),
+        ["test"] => levels::run(&root(), Level::Test, Build::Quick),
+        ["test", "--full-build"] => levels::run(&root(), Level::Test, Build::Full),
+        ["ci"] => levels::run(&root(), Level::Ci, Build::Full),
+        ["ci", "--all"] => levels::run(&root(), Level::All, Build::Full),
         ["tools"] => tools::provide(&Level::Ci.tools()),
         ["flakes", rest @ ..] => flakes::run(&root(), rest),
         ["fuzz", rest @ ..] => fuzz::run(&root(), rest),

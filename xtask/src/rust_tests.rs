@@ -1,7 +1,7 @@
 //! Builds the Rust tests, and makes jobs of them.
 //!
-//! There is one build, with the features of the whole workspace. A selection of packages would have other features, and
-//! cargo would compile most dependencies again for it.
+//! There are two builds. All commands share the full one, because each selection of packages has other features, and cargo
+//! would compile most dependencies again for it. The quick one is for `cargo xtask test` alone.
 
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
@@ -34,23 +34,50 @@ pub(crate) const TOOLS: &[Tool] = &[
 
 pub(crate) const SIMULATION: &str = "tenure-sim";
 
+/// `cargo xtask test` builds the integration tests of these packages, without their default features.
+pub(crate) const QUICK_PACKAGES: [&str; 8] = [
+    "tenure",
+    "tenure-api",
+    "tenure-cli",
+    "tenure-core",
+    "tenure-database",
+    "tenure-log",
+    "tenure-server",
+    SIMULATION,
+];
+
+const INCREMENTAL: &str = "CARGO_INCREMENTAL";
+
 /// How many tests of a program run at once, for each processor. Most wait for much of their time.
 const TESTS_PER_PROCESSOR: usize = 2;
 
 /// A program that cargo has built from tests.
+#[derive(Default)]
 pub(crate) struct TestProgram {
     pub(crate) package: String,
     /// Its source, such as `src/lib.rs`.
-    source: String,
-    path: PathBuf,
+    pub(crate) source: String,
+    pub(crate) path: PathBuf,
     /// The directory of the package, which tests expect as their working directory.
-    directory: PathBuf,
+    pub(crate) directory: PathBuf,
 }
 
 /// Builds all test programs, and with them the program `tenure` and the examples.
 pub(crate) fn build(root: &Path) -> Result<Vec<TestProgram>, String> {
-    let format = "--message-format=json-render-diagnostics";
-    let mut build = cargo(root, &["test", "--locked", "--workspace", "--no-run", format]);
+    run_build(cargo(root, &["test", "--workspace"]))
+}
+
+/// Builds only the integration tests of [`QUICK_PACKAGES`], and a program `tenure` without databases and Redis port.
+pub(crate) fn build_quickly(root: &Path) -> Result<Vec<TestProgram>, String> {
+    let mut build = cargo(root, &["test", "--test", "all", "--no-default-features"]);
+    build.args(QUICK_PACKAGES.iter().flat_map(|package| ["--package", package]));
+    // Incremental data makes the first build slower.
+    build.env(INCREMENTAL, std::env::var_os(INCREMENTAL).unwrap_or("0".into()));
+    run_build(build)
+}
+
+fn run_build(mut build: Command) -> Result<Vec<TestProgram>, String> {
+    build.args(["--locked", "--no-run", "--message-format=json-render-diagnostics"]);
     let built = build.stderr(Stdio::inherit()).output().map_err(|error| error.to_string())?;
     if !built.status.success() {
         return Err(command_line(&build));

@@ -2,6 +2,7 @@
 //!
 //! A rule is a pure function of the [`Tree`]; only [`Tree::read`] does I/O.
 
+mod database_tests;
 mod dependencies;
 mod drivers;
 mod prose;
@@ -22,7 +23,7 @@ type Finding = String;
 
 type Rule = fn(&Tree) -> Vec<Finding>;
 
-const RULES: [(&str, Rule); 15] = [
+const RULES: [(&str, Rule); 16] = [
     ("source files are short, no file is big", rules::large_files),
     ("no unfinished work", rules::unfinished_work),
     ("no clock, random numbers or I/O in core", rules::impure_core),
@@ -37,6 +38,7 @@ const RULES: [(&str, Rule); 15] = [
     ("pages have one title and no broken link", prose::broken_pages),
     ("no table cell is a paragraph", prose::long_cells),
     ("type names are unique in a crate", rules::repeated_types),
+    ("`cargo xtask test` needs no driver", database_tests::misplaced),
     ("tests do not sleep", sleeps::fixed_sleeps),
 ];
 

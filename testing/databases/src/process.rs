@@ -93,7 +93,7 @@ impl Server {
         command: impl FnOnce(&Path) -> Result<Command, ServerError>,
     ) -> Result<Self, ServerError> {
         if std::env::var_os(NO_DATABASES).is_some() {
-            let remedy = "leave this test to `cargo xtask ci`, in xtask/src/levels/selection.rs";
+            let remedy = "move this test into the module `databases` of its test program";
             return Err(ServerError::new("`cargo xtask test` starts no database", remedy));
         }
         let failed = |error| ServerError::new("creating a server's directory", error);

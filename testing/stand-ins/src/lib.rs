@@ -5,6 +5,8 @@
 //! its `comparison` module sends each request of the conformance suite to both, and returns a [`Comparison`]. The program of
 //! this crate does that for a URL.
 
+#![cfg(feature = "servers")]
+
 pub mod ramcloud;
 pub mod rethinkdb;
 

@@ -1,7 +1,9 @@
 //! Tests each rule with files that break it, and with similar ones that do not.
 
 use super::tree::{Crate, File, Tree};
-use super::{Finding, dependencies, drivers, prose, rules, sleeps, version};
+use super::{
+    Finding, database_tests, dependencies, drivers, prose, rules, sleeps, version,
+};
 
 fn tree(files: &[(&str, &str)]) -> Tree {
     let files = files.iter().map(|(path, text)| File {
@@ -82,6 +84,34 @@ fn driver_without_tests_is_found() {
         &drivers::untested_drivers(&unlisted),
         &["crates/store/src/drivers.rs: no drivers found"],
     );
+}
+
+#[test]
+fn test_that_needs_a_driver_is_found_outside_its_module() {
+    let url = "fn a() {}\nconnect(\"sqlite:locks.db\");\n";
+    let condition = "#[cfg(feature = \"databases\")]\n";
+    let mut tree = tree(&[
+        ("crates/tenure/tests/all/main.rs", &format!("{condition}mod databases;\n")),
+        ("crates/tenure/tests/all/databases/a.rs", url),
+        ("crates/tenure/tests/all/note.rs", "\"redis:a\""),
+        ("crates/store/tests/all/a.rs", url),
+        ("crates/tenure/tests/all/url.rs", url),
+        ("crates/tenure/tests/all/import.rs", "use crate::databases::Database;"),
+        ("crates/tenure/tests/all/other.rs", &format!("{condition}mod other;\n")),
+        ("crates/tenure/tests/all/always.rs", "mod databases;\n"),
+    ]);
+    tree.crates = tree_with_crate("tenure", "crates/tenure", &[]).crates;
+    let places = ["url.rs:2:", "import.rs:1:", "other.rs:1:", "always.rs:1:"];
+    let places = places.map(|place| format!("crates/tenure/tests/all/{place}"));
+    assert_findings(&database_tests::misplaced(&tree), &places.each_ref().map(String::as_str));
+}
+
+#[test]
+fn test_of_another_command_is_found_without_its_condition() {
+    let text = "\n#[cfg(feature = \"databases\")]\nmod guard;\nmod lock;\nmod new;\nmod server;\n";
+    let findings = database_tests::misplaced(&tree(&[("crates/cli/tests/all/main.rs", text)]));
+    assert_findings(&findings, &["crates/cli/tests/all/main.rs: put"]);
+    assert!(findings[0].contains("`mod new;`"), "{findings:?}");
 }
 
 #[test]

@@ -2,14 +2,16 @@
 
 use rustix::process::Signal;
 
+use crate::lock::{contention, stopping};
 use crate::server::{Process, SUPERVISOR, Server, eventually, is_running, kill};
+use crate::{exits, terminal};
 
 /// Runs a test of another module with the portable supervisor.
 macro_rules! repeat {
     ($($module:ident::$test:ident,)*) => {$(
         #[test]
         fn $test() {
-            with_portable_supervisor(crate::$module::$test);
+            with_portable_supervisor($module::$test);
         }
     )*};
 }

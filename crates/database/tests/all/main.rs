@@ -1,11 +1,16 @@
-//! Tests with one coordinator and with several. Those in `faults` use real databases and the real clock. All others use
+//! Tests with one coordinator and with several. Those in `databases` use real ones and the real clock. All others use
 //! a store in memory and the paused clock of tokio, which jumps to the next timer whenever all tasks wait.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![cfg_attr(
+    not(feature = "databases"),
+    allow(dead_code, reason = "some code is for the tests on databases")
+)]
 
 mod checkpoints;
+#[cfg(feature = "databases")]
+mod databases;
 mod delays;
-mod faults;
 mod faulty_store;
 mod fixture;
 mod foreign_records;

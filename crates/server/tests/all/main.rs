@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+#[cfg(feature = "databases")]
+mod databases;
 mod doubledutch;
 mod fixture;
 #[path = "../../src/fuzz.rs"]

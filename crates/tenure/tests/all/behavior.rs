@@ -10,26 +10,32 @@ mod resources;
 mod tables;
 mod views;
 
-/// Defines one test for each behaviour on each backend.
+/// Defines one test for each behaviour on each backend. Backends in brackets need the driver of a database.
 macro_rules! behaviors {
-    ($group:ident on $($world:ident),+: $list:tt) => {
+    ($group:ident on $($world:ident),* $([$($database:ident),+])?: $list:tt) => {
         mod $group {
-            $( behaviors!(@in $world $list); )+
+            $( behaviors!(@in $world, crate::world::World::$world, $list); )*
+            $(
+                #[cfg(feature = "databases")]
+                mod databases {
+                    $( behaviors!(@in $database, crate::databases::$database, $list); )+
+                }
+            )?
         }
     };
-    (@in $world:ident { $($module:ident::$name:ident,)+ }) => {
+    (@in $world:ident, $start:path, { $($module:ident::$name:ident,)+ }) => {
         mod $world {
             $(
                 #[tokio::test]
                 async fn $name() {
-                    crate::behavior::$module::$name(crate::world::World::$world().await).await;
+                    crate::behavior::$module::$name($start().await).await;
                 }
             )+
         }
     };
 }
 
-behaviors!(everywhere on embedded, server, server_over_a_store, sqlite, etcd, rethinkdb, ramcloud: {
+behaviors!(everywhere on embedded, server, server_over_a_store [sqlite, etcd, rethinkdb, ramcloud]: {
     acquire::a_lock_has_one_holder_and_rising_tokens,
     acquire::a_failed_try_returns_the_holder,
     acquire::a_timeout_returns_the_holder,
@@ -77,12 +83,12 @@ behaviors!(everywhere on embedded, server, server_over_a_store, sqlite, etcd, re
     messages::invalid_messages_and_topics_are_rejected,
 });
 
-behaviors!(through_databases on postgres, redis, redis_cluster, nats: {
+behaviors!(through_databases on [postgres, redis, redis_cluster, nats]: {
     messages::messages_reach_all_subscribers_in_order,
     messages::topics_can_be_added_and_removed_during_a_subscription,
 });
 
-behaviors!(one_owner on embedded, server, server_over_a_store, sqlite, postgres, etcd: {
+behaviors!(one_owner on embedded, server, server_over_a_store [sqlite, postgres, etcd]: {
     resources::all_programs_see_each_status_of_a_resource,
     resources::a_resource_has_one_owner_at_a_time,
     resources::a_dead_owner_cannot_commit_work_that_was_taken_over,
@@ -91,18 +97,18 @@ behaviors!(one_owner on embedded, server, server_over_a_store, sqlite, postgres,
     resources::a_cancelled_begin_leaves_no_owner,
 });
 
-behaviors!(paused_engines on server, server_over_a_store, sqlite, postgres: {
+behaviors!(paused_engines on server, server_over_a_store [sqlite, postgres]: {
     resources::a_program_that_was_paused_past_its_ttl_has_lost_its_work,
 });
 
-behaviors!(in_order on embedded, server, server_over_a_store, sqlite, etcd, postgres, redis, rethinkdb, ramcloud: {
+behaviors!(in_order on embedded, server, server_over_a_store [sqlite, etcd, postgres, redis, rethinkdb, ramcloud]: {
     changes::changes_contain_the_previous_value_if_requested,
     changes::a_row_that_changes_its_topic_is_deleted_from_the_old_one,
     changes::a_dispatcher_misses_nothing_over_restarts,
     changes::a_copy_follows_concurrent_writers,
 });
 
-behaviors!(shared_cursors on embedded, server, server_over_a_store, sqlite, etcd, postgres, redis, ramcloud: {
+behaviors!(shared_cursors on embedded, server, server_over_a_store [sqlite, etcd, postgres, redis, ramcloud]: {
     views::the_feed_continues_from_a_cursor,
     tables::changes_continue_a_list_of_rows,
     changes::a_consumer_continues_at_its_last_commit,
@@ -110,11 +116,11 @@ behaviors!(shared_cursors on embedded, server, server_over_a_store, sqlite, etcd
 });
 
 // RethinkDB stores no changes, so a cursor is valid only in the process that issued it.
-behaviors!(local_cursors on rethinkdb: {
+behaviors!(local_cursors on [rethinkdb]: {
     changes::a_consumer_in_another_process_continues_after_a_resync,
 });
 
-behaviors!(several_programs on server, sqlite: {
+behaviors!(several_programs on server [sqlite]: {
     views::a_task_that_is_running_at_the_limit_of_close_is_stopped,
 });
 
@@ -122,11 +128,11 @@ behaviors!(over_a_log on embedded, server: {
     views::an_invalid_cursor_is_rejected,
 });
 
-behaviors!(over_a_database on server_over_a_store, sqlite, etcd: {
+behaviors!(over_a_database on server_over_a_store [sqlite, etcd]: {
     views::an_unknown_cursor_is_a_gap,
 });
 
-behaviors!(without_a_server on sqlite, etcd: {
+behaviors!(without_a_server on [sqlite, etcd]: {
     owners::a_deadlock_of_two_programs_ends_with_a_timeout,
 });
 

@@ -9,22 +9,20 @@ use rcgen::{
 };
 use tempfile::TempDir;
 use tenure::{Attempt, Connect, ConnectError, LossReason, Tenure, Whose};
-use tenure_server::StoreText;
 
-use crate::drain::clients_move;
-use crate::world::{Database, KEY, Server, soon};
+use crate::world::{KEY, Server, soon};
 
 /// The certificate authority and the certificates it has signed, as files.
-struct Files {
-    ca: PathBuf,
-    cert: PathBuf,
-    key: PathBuf,
+pub(crate) struct Files {
+    pub(crate) ca: PathBuf,
+    pub(crate) cert: PathBuf,
+    pub(crate) key: PathBuf,
     client_cert: PathBuf,
     client_key: PathBuf,
 }
 
 impl Files {
-    fn write(dir: &TempDir) -> Self {
+    pub(crate) fn write(dir: &TempDir) -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
@@ -64,16 +62,6 @@ fn start() -> (Server, Files) {
     (server, files)
 }
 
-/// Another encrypted server, over a database.
-fn start_over(database: &Database, files: &Files) -> Server {
-    Server::start_in(tempfile::tempdir().unwrap(), "", |overrides| {
-        (overrides.data, overrides.durability) = (None, None);
-        overrides.store = Some(StoreText(database.url.clone()));
-        overrides.tls_cert = Some(files.cert.clone());
-        overrides.tls_key = Some(files.key.clone());
-    })
-}
-
 fn connect(server: &Server) -> Connect {
     Tenure::at(&server.url().replace("http:", "https:")).retry(Duration::from_millis(300))
 }
@@ -98,20 +86,6 @@ async fn a_server_of_a_trusted_authority_is_used_encrypted() {
     }
     drop(holder);
     tenure.close().await.unwrap();
-}
-
-#[tokio::test]
-async fn an_encrypted_server_that_drains_ends_soon_because_its_clients_move_to_another() {
-    let (dir, database) = (tempfile::tempdir().unwrap(), Database::sqlite());
-    let files = Files::write(&dir);
-    let (first, second) = (start_over(&database, &files), start_over(&database, &files));
-    let connect_to = |url: &str| Tenure::at(url).api_key(KEY).ca(&files.ca);
-    let encrypted = |server: &Server| server.direct_url().replace("http:", "https:");
-    let [first_url, second_url] = [&first, &second].map(encrypted);
-    let operator = connect_to(&first_url).connect().await.unwrap();
-    let observer = connect_to(&second_url).connect().await.unwrap();
-    let both = format!("{first_url},{second_url}");
-    clients_move(&first, operator, &observer, || connect_to(&both)).await;
 }
 
 #[tokio::test]

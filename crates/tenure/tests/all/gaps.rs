@@ -4,13 +4,13 @@ use tenure::api::KeyRequest;
 use tenure::{Op, Tenure};
 
 use crate::behavior::changes::{Follower, write_much};
-use crate::world::{Database, Server, soon};
+use crate::world::{Server, soon};
 
 /// Number of disconnections and restarts.
 const ROUNDS: u64 = 6;
 
 /// Writes rows while clients are disconnected, by a cut of the network and by a restart in turn.
-async fn a_copy_follows(mut server: Server) {
+pub(crate) async fn a_copy_follows(mut server: Server) {
     let tenure = server.client().await;
     let mut follower = Follower::of(&tenure.table("t"));
     soon(follower.copy.complete()).await.unwrap();
@@ -45,30 +45,6 @@ fn spawn_writer(tenure: &Tenure, writer: u64) -> tokio::task::JoinHandle<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_survives_disconnections_and_restarts() {
     a_copy_follows(Server::start("disk")).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_follows_any_server_over_sqlite() {
-    let database = Database::sqlite();
-    a_copy_follows(Server::start_over(&database.url)).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_follows_any_server_over_postgres() {
-    let database = Database::postgres();
-    a_copy_follows(Server::start_over(&database.url)).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_follows_any_server_over_redis() {
-    let database = Database::redis();
-    a_copy_follows(Server::start_over(&database.url)).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_follows_any_server_over_etcd() {
-    let database = Database::etcd();
-    a_copy_follows(Server::start_over(&database.url)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,11 +2,16 @@
 //! scripted failures.
 
 #![cfg(test)]
+#![cfg_attr(
+    not(feature = "databases"),
+    allow(dead_code, reason = "some code is for the tests on databases")
+)]
 
 mod behavior;
 mod closing;
+#[cfg(feature = "databases")]
+mod databases;
 mod downloads;
-mod drain;
 mod encrypted;
 mod failover;
 mod gaps;

@@ -1,7 +1,5 @@
 //! Messages during outages: gaps are reported, and no message is repeated or invented.
 
-mod databases;
-
 use serde_json::{Value, json};
 use tenure::testing;
 use tenure::{Error, PublishError, Subscription, Tenure, TopicEvent};
@@ -10,7 +8,7 @@ use crate::behavior::messages::message;
 use crate::world::{KEY, Server, soon};
 
 /// The topics of which messages may be missing.
-async fn gap(subscription: &mut Subscription) -> Vec<String> {
+pub(crate) async fn gap(subscription: &mut Subscription) -> Vec<String> {
     match soon(subscription.next()).await.expect("it goes on").unwrap() {
         TopicEvent::Recovered { topics } => topics.iter().map(ToString::to_string).collect(),
         message => panic!("a gap comes before {message:?}"),

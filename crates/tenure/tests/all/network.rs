@@ -1,12 +1,11 @@
 //! Outages of the network and of servers.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tenure::api::ActionName;
 use tenure::{Code, ConnectError, Error, Grant, LossReason, State, Tenure, Whose, WriteError};
-use tenure_test_databases::free_port;
 
-use crate::world::{Database, KEY, Server, soon, until, watch};
+use crate::world::{KEY, Server, soon, until, watch};
 
 #[tokio::test]
 async fn a_request_whose_answer_was_lost_on_the_network_is_granted_once() {
@@ -236,16 +235,6 @@ async fn an_unreachable_server_is_tried_until_the_retry_limit() {
 }
 
 #[tokio::test]
-async fn an_unreachable_database_is_tried_until_the_timeout() {
-    let (begun, at_most) = (Instant::now(), Duration::from_millis(400));
-    let url = format!("redis://127.0.0.1:{}", free_port());
-    let refused = soon(Tenure::at(&url).connect_timeout(at_most).connect()).await.unwrap_err();
-    assert!(matches!(refused, ConnectError::Unreachable(_)), "{refused:?}");
-    // The last delay may be as long as all before it.
-    assert!(begun.elapsed() > at_most / 4, "{:?}", begun.elapsed());
-}
-
-#[tokio::test]
 async fn the_next_server_of_the_url_is_used_when_the_first_is_gone() {
     let (mut first, second) = (Server::start("memory"), Server::start("memory"));
     first.stop();
@@ -267,22 +256,6 @@ async fn a_server_that_refuses_the_key_is_skipped() {
     soon(tenure.lock("a").acquire()).await.unwrap().release().await.unwrap();
     let both = Tenure::at(&strange.url()).api_key(KEY).connect().await;
     assert!(both.is_err(), "a key that all servers refuse is wrong");
-}
-
-#[tokio::test]
-async fn locks_are_renewed_at_the_next_server_when_the_first_freezes() {
-    let database = Database::sqlite();
-    let (first, second) = (Server::start_over(&database.url), Server::start_over(&database.url));
-    let url = format!("{},{}", first.url(), second.url());
-    let connect = Tenure::at(&url).api_key(KEY).session_ttl(Duration::from_secs(12));
-    let tenure = connect.connect().await.unwrap();
-    let grant = tenure.lock("a").acquire().await.unwrap();
-    // It accepts requests, but its answers never arrive.
-    first.proxy.slow_answers(Duration::from_secs(3600));
-    for _ in 0..3 {
-        assert!(matches!(soon(grant.renewed()).await, State::Held { .. }));
-    }
-    soon(tenure.lock("b").acquire()).await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test]

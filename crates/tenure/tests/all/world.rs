@@ -1,19 +1,13 @@
 //! Backends for tests.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{LazyLock, mpsc};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use tempfile::TempDir;
 use tenure::testing::{self, Script};
 use tenure::{Connect, Cursor, Event, RETRY_DEFAULT, Tenure, api};
 use tenure_server::{Config, Overrides, Service, StoreText};
-use tenure_test_databases::etcd::Etcd;
-use tenure_test_databases::nats::Nats;
-use tenure_test_databases::postgres::Postgres;
-use tenure_test_databases::redis::{Cluster, Redis};
-use tokio::runtime::Runtime;
 
 use crate::proxy::Proxy;
 
@@ -29,47 +23,8 @@ pub(crate) struct World {
     pub(crate) server: Option<Server>,
     /// What it reports in `GET /v1`: `log` or `database`.
     pub(crate) backend: &'static str,
-    database: Option<Database>,
-}
-
-/// A separate part of a real database, for programs and servers.
-pub(crate) struct Database {
-    pub(crate) url: String,
-    _file: Option<TempDir>,
-    _server: Option<Redis>,
-}
-
-impl Database {
-    pub(crate) fn sqlite() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let url = format!("sqlite:{}", dir.path().join("locks.db").display());
-        Database { _file: Some(dir), ..Self::at(url) }
-    }
-
-    /// One etcd for all tests of the process.
-    pub(crate) fn etcd() -> Self {
-        static ETCD: LazyLock<Etcd> = LazyLock::new(|| Etcd::start(1).unwrap());
-        static PLACES: AtomicU64 = AtomicU64::new(0);
-        let place = PLACES.fetch_add(1, Ordering::Relaxed);
-        Self::at(format!("etcd://{}/world-{place}", ETCD.addresses()))
-    }
-
-    pub(crate) fn postgres() -> Self {
-        static POSTGRES: LazyLock<Postgres> = LazyLock::new(|| Postgres::start(&[]).unwrap());
-        let (login, port) = (POSTGRES.login(), POSTGRES.port);
-        let database = POSTGRES.fresh_database().unwrap();
-        Self::at(format!("postgres://{login}@127.0.0.1:{port}/{database}"))
-    }
-
-    pub(crate) fn redis() -> Self {
-        let redis = Redis::start(&[]).unwrap();
-        let url = format!("redis://127.0.0.1:{}", redis.port);
-        Database { _server: Some(redis), ..Self::at(url) }
-    }
-
-    fn at(url: String) -> Self {
-        Database { url, _file: None, _server: None }
-    }
+    /// The URL of a database that several programs use. Dropping it removes the data.
+    pub(crate) database: Option<Box<dyn AsRef<str> + Send + Sync>>,
 }
 
 impl World {
@@ -91,72 +46,11 @@ impl World {
         World { tenure: server.client().await, server: Some(server), backend, database: None }
     }
 
-    /// A database file that several programs use.
-    pub(crate) async fn sqlite() -> Self {
-        Self::in_database(Database::sqlite()).await
-    }
-
-    pub(crate) async fn etcd() -> Self {
-        Self::in_database(Database::etcd()).await
-    }
-
-    pub(crate) async fn postgres() -> Self {
-        Self::in_database(Database::postgres()).await
-    }
-
-    pub(crate) async fn redis() -> Self {
-        Self::in_database(Database::redis()).await
-    }
-
-    pub(crate) async fn redis_cluster() -> Self {
-        static CLUSTER: LazyLock<Cluster> = LazyLock::new(|| Cluster::start().unwrap());
-        Self::in_part_of(&cluster_url(&CLUSTER)).await
-    }
-
-    pub(crate) async fn nats() -> Self {
-        static NATS: LazyLock<Nats> = LazyLock::new(|| Nats::start().unwrap());
-        Self::in_part_of(&nats_url(&NATS)).await
-    }
-
-    pub(crate) async fn rethinkdb() -> Self {
-        Self::in_stand_in(tenure_stand_ins::rethinkdb::test_url()).await
-    }
-
-    pub(crate) async fn ramcloud() -> Self {
-        Self::in_stand_in(tenure_stand_ins::ramcloud::test_url()).await
-    }
-
-    /// Stand-ins have their own runtime, because a test may block its own. The URL may be that of a real server.
-    async fn in_stand_in(
-        url: impl Future<Output = std::io::Result<String>> + Send + 'static,
-    ) -> Self {
-        static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
-        static PATHS: AtomicU64 = AtomicU64::new(0);
-        let path =
-            format!("world_{}_{}", std::process::id(), PATHS.fetch_add(1, Ordering::Relaxed));
-        let url = RUNTIME.spawn(url).await.unwrap().unwrap();
-        Self::in_database(Database::at(format!("{url}/{path}"))).await
-    }
-
-    /// A prefix of its own in a database that other tests use, too.
-    async fn in_part_of(url: &str) -> Self {
-        static PARTS: AtomicU64 = AtomicU64::new(0);
-        let part = PARTS.fetch_add(1, Ordering::Relaxed);
-        let join = if url.contains('?') { '&' } else { '?' };
-        let url = format!("{url}{join}prefix=world-{part}.");
-        Self::in_database(Database::at(url)).await
-    }
-
-    async fn in_database(database: Database) -> Self {
-        let tenure = connect(&database.url).await;
-        World { tenure, server: None, backend: "database", database: Some(database) }
-    }
-
     /// Another program with scripted failures, whose session expires soon without keep-alives.
     pub(crate) async fn scripted(&self, ttl: Duration) -> (Tenure, Script) {
         let connect = match (&self.server, &self.database) {
             (Some(server), _) => server.connect(),
-            (None, Some(database)) => Tenure::at(&database.url),
+            (None, Some(database)) => Tenure::at((**database).as_ref()),
             (None, None) => panic!("only one program can use an embedded log"),
         };
         testing::with(connect.session_ttl(ttl)).await.unwrap()
@@ -166,33 +60,15 @@ impl World {
     pub(crate) async fn another(&self) -> Tenure {
         match (&self.server, &self.database) {
             (Some(server), _) => server.client().await,
-            (None, Some(database)) => connect(&database.url).await,
+            (None, Some(database)) => connect((**database).as_ref()).await,
             (None, None) => self.tenure.clone(),
         }
     }
 }
 
 /// On a busy machine, the end of a wait can take longer than the default allows.
-async fn connect(url: &str) -> Tenure {
+pub(crate) async fn connect(url: &str) -> Tenure {
     Tenure::at(url).wait_allowance(RETRY_DEFAULT).connect().await.unwrap()
-}
-
-pub(crate) fn postgres_url(postgres: &Postgres) -> String {
-    let (login, database) = (postgres.login(), postgres.fresh_database().unwrap());
-    format!("postgres://{login}@127.0.0.1:{}/{database}?timeout=2", postgres.port)
-}
-
-pub(crate) fn redis_url(redis: &Redis) -> String {
-    format!("redis://127.0.0.1:{}?timeout=2", redis.port)
-}
-
-pub(crate) fn cluster_url(cluster: &Cluster) -> String {
-    let nodes = cluster.nodes.iter().map(|node| format!("127.0.0.1:{}", node.port));
-    format!("redis://{}?cluster=1&timeout=2", nodes.collect::<Vec<_>>().join(","))
-}
-
-pub(crate) fn nats_url(nats: &Nats) -> String {
-    format!("nats://127.0.0.1:{}?timeout=2", nats.port)
 }
 
 /// A server behind a proxy, on a thread of its own.

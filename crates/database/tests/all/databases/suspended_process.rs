@@ -137,7 +137,7 @@ struct Helper {
 impl Helper {
     fn start(url: &str, own: &str) -> Self {
         let mut process = Process::new(std::env::current_exe().unwrap());
-        process.args(["--exact", "faults::suspended_process::suspended_process", "--nocapture"]);
+        process.args(["--exact", "databases::suspended_process::suspended_process", "--nocapture"]);
         process.env(URL, url).env(OWN, own).stdout(Stdio::piped()).stdin(Stdio::null());
         let mut child = process.spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap());

@@ -16,7 +16,7 @@ macro_rules! test_over {
                 $(
                     #[tokio::test(flavor = "multi_thread")]
                     async fn $test() {
-                        super::$test(crate::faults::servers::$database()).await;
+                        super::$test(crate::databases::servers::$database()).await;
                     }
                 )+
             }

@@ -9,9 +9,10 @@ use tenure_test_databases::nats::Nats;
 use tenure_test_databases::postgres::Postgres;
 use tenure_test_databases::redis::{Cluster, Redis};
 
-use super::gap;
+use super::{cluster_url, nats_url, postgres_url, redis_url};
 use crate::behavior::messages::message;
-use crate::world::{cluster_url, nats_url, postgres_url, redis_url, soon};
+use crate::messages::gap;
+use crate::world::soon;
 
 /// Enough topics for each shard to have some.
 const TOPICS: usize = 100;

@@ -4,15 +4,18 @@ use std::time::Duration;
 
 use tenure::api::ActionName;
 use tenure::{Connect, State, Tenure};
+use tenure_server::StoreText;
 
-use crate::world::{Database, KEY, Server, soon, until, wait_until, watch};
+use super::Database;
+use crate::encrypted::Files;
+use crate::world::{KEY, Server, soon, until, wait_until, watch};
 
 /// Longer than any test, so a server ends only because no client needs it.
 const DRAIN: Option<Duration> = Some(Duration::from_secs(3600));
 
 /// Drains a server, and expects that it ends soon and that all grants and waits of its clients go on at another one,
 /// which `observer` is connected to.
-pub(crate) async fn clients_move(
+async fn clients_move(
     server: &Server,
     operator: Tenure,
     observer: &Tenure,
@@ -80,4 +83,28 @@ async fn a_draining_server_does_not_stay_for_a_waiter() {
         wait_until(async || server.has_ended()).await;
         waiting.abort();
     }
+}
+
+/// An encrypted server over a database.
+fn start_encrypted(database: &Database, files: &Files) -> Server {
+    Server::start_in(tempfile::tempdir().unwrap(), "", |overrides| {
+        (overrides.data, overrides.durability) = (None, None);
+        overrides.store = Some(StoreText(database.url.clone()));
+        overrides.tls_cert = Some(files.cert.clone());
+        overrides.tls_key = Some(files.key.clone());
+    })
+}
+
+#[tokio::test]
+async fn an_encrypted_server_that_drains_ends_soon_because_its_clients_move_to_another() {
+    let (dir, database) = (tempfile::tempdir().unwrap(), Database::sqlite());
+    let files = Files::write(&dir);
+    let (first, second) = (start_encrypted(&database, &files), start_encrypted(&database, &files));
+    let connect_to = |url: &str| Tenure::at(url).api_key(KEY).ca(&files.ca);
+    let encrypted = |server: &Server| server.direct_url().replace("http:", "https:");
+    let [first_url, second_url] = [&first, &second].map(encrypted);
+    let operator = connect_to(&first_url).connect().await.unwrap();
+    let observer = connect_to(&second_url).connect().await.unwrap();
+    let both = format!("{first_url},{second_url}");
+    clients_move(&first, operator, &observer, || connect_to(&both)).await;
 }
