@@ -39,6 +39,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use levels::{Build, Level};
+use step::Outcome;
 
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
@@ -91,9 +92,6 @@ usage: cargo xtask COMMAND
   torture [--histories N] [--fault NAME] [--kills N] [--power-cuts N] ...
                             inject faults into real nodes and check the guarantees; `--help` lists all options
 ";
-
-/// The result of a command or step. The error is the message for the terminal.
-pub(crate) type Outcome = Result<(), String>;
 
 fn main() -> ExitCode {
     let owned: Vec<String> = std::env::args().skip(1).collect();

@@ -8,7 +8,7 @@ use tenure_test_databases::{Database, Running, ServerError, mysql};
 use crate::clusters::{self, Row};
 use crate::step::{program_path, run_command, text_of};
 use crate::tools::{self, GO, MICROMAMBA, Tool, version_in};
-use crate::{Outcome, python, rust_tests};
+use crate::{Outcome, rust_tests};
 
 pub(crate) const TOOLS: &[Tool] = &[GO, MICROMAMBA];
 /// The argument by which this program runs itself, with the programs of one database first on the search path.
@@ -139,7 +139,7 @@ fn single(name: &str) -> Result<Running, ServerError> {
 fn install(database: &Newest, directory: &Path) -> Result<PathBuf, String> {
     let prefix = directory.join("installed");
     let command = match database.source {
-        Source::CondaForge(package) => python::conda_create(&prefix, package),
+        Source::CondaForge(package) => tools::conda_create(&prefix, package),
         Source::GoModule(module) => {
             let mut go = Command::new("go");
             go.args(["install", module]).current_dir(directory);

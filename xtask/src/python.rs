@@ -151,18 +151,10 @@ fn find_interpreter(version: &str) -> Result<PathBuf, String> {
              {name}-venv and {name}-dev), or install micromamba, which gets it from conda-forge"
         ));
     }
-    let create = conda_create(&prefix, &format!("python={version}"));
+    let create = tools::conda_create(&prefix, &format!("python={version}"));
     println!("{}", command_line(&create));
     run_command(create)?;
     Ok(installed)
-}
-
-/// The command that installs a package of conda-forge in a new directory.
-pub(crate) fn conda_create(prefix: &Path, package: &str) -> Command {
-    let mut create = Command::new("micromamba");
-    create.args(["create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]);
-    create.arg("--prefix").arg(prefix).arg(package);
-    create
 }
 
 fn create_environment_of(python: &Path, environment: &Path) -> Outcome {

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::{fs, io};
 
-use crate::Outcome;
+/// The result of a command or step. The error is the message for the terminal.
+pub(crate) type Outcome = Result<(), String>;
 
 /// A cargo command in the root directory. Uses the cargo that started this program, and so the same toolchain.
 pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {

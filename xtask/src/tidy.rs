@@ -16,10 +16,8 @@ mod tests;
 use std::path::Path;
 
 use crate::{Outcome, version};
+use tree::Finding;
 pub(crate) use tree::Tree;
-
-/// The place of a problem, and how to correct it.
-type Finding = String;
 
 type Rule = fn(&Tree) -> Vec<Finding>;
 

@@ -1,13 +1,12 @@
 //! What the tests need besides Rust. Installs what Debian has, and names everything else that is missing at once.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use tenure_test_databases::{Database, install, install_missing, is_root, missing};
 
 use crate::Outcome;
-use crate::python::conda_create;
 use crate::step::{program_path, run_command};
 
 /// Something that a command needs on this machine.
@@ -181,6 +180,14 @@ fn lacks_package(package: &str) -> bool {
 
 fn has_apt() -> bool {
     !missing("apt-get")
+}
+
+/// The command that installs a package of conda-forge in a new directory.
+pub(crate) fn conda_create(prefix: &Path, package: &str) -> Command {
+    let mut create = Command::new("micromamba");
+    create.args(["create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]);
+    create.arg("--prefix").arg(prefix).arg(package);
+    create
 }
 
 fn can_become_root() -> bool {

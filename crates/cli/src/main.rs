@@ -30,6 +30,7 @@ mod multicall;
 mod output;
 mod parent_process;
 mod sentinel;
+mod server_health;
 mod service_key;
 mod supervised_command;
 

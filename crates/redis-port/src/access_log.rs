@@ -7,7 +7,6 @@ use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::reply::Reply;
-use crate::session::Step;
 
 /// The longest name of a command or an error that is shown. An API key is longer.
 const WORD_BYTES_MAX: usize = 15;
@@ -29,11 +28,12 @@ impl AccessLine {
         Box::new(AccessLine { key, address, began: Instant::now(), command, locks, code })
     }
 
-    pub(crate) fn set_command(&mut self, name: &[u8], step: &Result<Step, Error>) {
+    pub(crate) fn set_command(&mut self, name: &[u8]) {
         self.command = shown_word(name);
-        if let Ok(Step::Job(job)) = step {
-            self.locks = Some(Vec::from_iter(job.names().iter().map(LockName::as_str)).join(" "));
-        }
+    }
+
+    pub(crate) fn set_locks(&mut self, names: &[LockName]) {
+        self.locks = Some(Vec::from_iter(names.iter().map(LockName::as_str)).join(" "));
     }
 
     pub(crate) fn set_result(&mut self, result: &Result<Reply, Error>) {

@@ -9,7 +9,7 @@ use tenure_service::Identity;
 
 use crate::Port;
 use crate::error::{Error, shown};
-use crate::job::{Call, Job, Program, Watch, Work};
+use crate::job::{Call, Job, Program, QUEUED_BYTES_MAX, Watch, Work};
 use crate::keys::Database;
 use crate::reply::Reply;
 use crate::request::{UpperCase, integer};
@@ -20,7 +20,6 @@ use crate::verb::Verb;
 
 /// The commands of one transaction. They run without a pause.
 const QUEUED_WORDS_MAX: usize = 4_096;
-pub(crate) const QUEUED_BYTES_MAX: usize = 256 << 10;
 const QUEUED_SCRIPTS_MAX: usize = 16;
 
 #[derive(Default)]

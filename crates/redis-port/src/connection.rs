@@ -184,7 +184,10 @@ impl Connection<'_> {
         let protocol = self.session.protocol();
         let mut access = self.client.access_line(self.session.secret());
         if let Some(line) = &mut access {
-            line.set_command(&name, &step);
+            line.set_command(&name);
+            if let Ok(Step::Job(job)) = &step {
+                line.set_locks(job.names());
+            }
         }
         let response = move |result| Response { result, name, protocol, reserved_bytes, access };
         let result = match step {

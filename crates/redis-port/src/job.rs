@@ -23,7 +23,7 @@ use crate::reply::Reply;
 use crate::scan::{KEYS_MAX, Scan};
 use attempts::Attempts;
 pub(crate) use pacing::Pacing;
-pub(crate) use program::{Call, Program, Watch};
+pub(crate) use program::{Call, Program, QUEUED_BYTES_MAX, Watch};
 
 pub(crate) struct Job {
     identity: Arc<Identity>,

@@ -1,7 +1,9 @@
 //! The server's configuration: flags have precedence over the environment, the file and the defaults.
 
 mod duration;
+mod error;
 mod file;
+mod overrides;
 mod resolve;
 
 use std::collections::BTreeMap;
@@ -14,7 +16,8 @@ use tenure_log::Durability;
 use tenure_store::StoreUrl;
 
 pub use duration::parse_duration;
-pub use resolve::{ConfigError, Overrides};
+pub use error::ConfigError;
+pub use overrides::Overrides;
 
 /// The default configuration file.
 pub(crate) const FILE: &str = "/etc/tenure/tenure.toml";

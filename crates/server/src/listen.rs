@@ -4,6 +4,7 @@ mod access_log;
 mod connection_tracker;
 mod cors;
 mod http1;
+mod limits;
 mod malformed_requests;
 mod monitored_stream;
 #[cfg_attr(not(feature = "redis-port"), path = "listen/no_redis.rs")]
@@ -42,10 +43,11 @@ use crate::tls::Tls;
 
 use connection_tracker::{ConnectionPermit, ExceededLimit};
 pub(crate) use connection_tracker::{ConnectionTracker, descriptors_for_connections};
+use limits::{CLOSE_TIMEOUT, HEAD_BYTES_MAX, HEADERS_MAX};
 use monitored_stream::{ByteStream, MonitoredStream};
 pub(crate) use redis::RedisPort;
 use responder::Responder;
-use shared_socket::SharedSocket;
+use shared_socket::{IncomingStream, SharedSocket};
 pub(crate) use stall::StallDetector;
 use stall::{Presence, STALL_MIN};
 pub(crate) use startup_responder::respond_while_starting;
@@ -56,17 +58,11 @@ use unread_stream::UnreadStream;
 /// would be reset.
 const BACKLOG_MAX: u32 = 4096;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Header fields of one request; more are rejected with 431.
-const HEADERS_MAX: usize = 100;
-/// Bytes of one request's head; a longer one is rejected with 431.
-const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// Concurrent requests of one HTTP/2 connection. If waiting acquires reached the limit, they would block the client's
 /// own renewals, so it is far above what one process waits for.
 const STREAMS_MAX: u32 = 1024;
 /// Delay after a failed accept, so that the loop does not spin while the system has no descriptors left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Time that a connection has to finish its responses after it was asked to close.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// TCP keep-alive: a silent client is probed after this time …
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(20);
 /// … at this interval …
@@ -240,11 +236,6 @@ impl Listener {
     }
 }
 
-enum IncomingStream {
-    Tcp(TcpStream, SocketAddr),
-    Unix(UnixStream),
-}
-
 /// Like [`TcpListener::bind`], but with a longer queue of connections.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = match address {
@@ -398,7 +389,8 @@ async fn serve_http(
     presence: Presence,
 ) {
     let state = permit.state();
-    let responder = Responder::new(context, peer, presence, state.clone());
+    let responder =
+        Responder::new(context.app.clone(), context.router.clone(), peer, presence, state.clone());
     let unread = {
         let mut serving = pin!(http1::serve(stream, &responder));
         tokio::select! {

@@ -29,8 +29,6 @@ use crate::text::IntoText;
 pub const SESSION_TTL_DEFAULT: Duration = Duration::from_secs(15);
 /// How long calls are repeated if the backend cannot be reached, unless [`Connect::retry`] sets it.
 pub const RETRY_DEFAULT: Duration = Duration::from_secs(10);
-/// How long [`Tenure::close`] and [`Session::close`](crate::Session::close) take at most.
-pub const CLOSE_LIMIT_DEFAULT: Duration = Duration::from_secs(10);
 /// The default of [`Connect::wait_allowance`].
 const WAIT_ALLOWANCE_MIN: Duration = Duration::from_secs(1);
 #[doc(hidden)]

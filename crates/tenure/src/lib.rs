@@ -98,7 +98,7 @@ pub use backup::Backup;
 pub use changes::{ChangeStream, Changes, Consumer, Cursor, DispatchError, Event};
 #[allow(deprecated, reason = "programs may use the old name")]
 pub use connect::PATIENCE_DEFAULT;
-pub use connect::{CLOSE_LIMIT_DEFAULT, Connect, RETRY_DEFAULT, SESSION_TTL_DEFAULT};
+pub use connect::{Connect, RETRY_DEFAULT, SESSION_TTL_DEFAULT};
 pub use election::{Election, Leader, Leaders, Leadership};
 pub use error::{
     AcquireError, ConnectError, Cycle, Error, Force, GrantError, Held, Loss, LossReason, Refusal,
@@ -118,7 +118,7 @@ pub use resources::{
     Resources, Work, WorkError,
 };
 pub use run_outcome::RunOutcome;
-pub use session::Session;
+pub use session::{CLOSE_LIMIT_DEFAULT, Session};
 pub use stop::Stop;
 pub use table::{Entry, Expected, Row, Rows, Sync, Table, TableCopy, Tables, WriteError};
 pub use tenure::Tenure;

@@ -9,13 +9,15 @@ use std::time::Duration;
 use tenure_core::SessionId;
 use tokio::sync::oneshot;
 
-use crate::connect::CLOSE_LIMIT_DEFAULT;
 use crate::error::{Error, SessionEnd};
 use crate::internal::cleanup::{CleanupTask, GiveUpAt, PendingSessionEnd};
 use crate::internal::client::closing::unconfirmed;
 use crate::internal::lease::{SessionState, keeper};
 use crate::internal::open_work::OpenWork;
 use crate::internal::{ClientHandle, nesting};
+
+/// How long [`Tenure::close`](crate::Tenure::close) and [`Session::close`] take at most.
+pub const CLOSE_LIMIT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// A lifetime that several grants and rows share; see [`Tenure::session`](crate::Tenure::session). All locks that
 /// were acquired [in it](crate::Request::in_session) are released when it ends. The library keeps it alive until the

@@ -11,7 +11,7 @@ use tenure_core::{LockName, Permits, RequestId};
 
 use crate::admin::Admin;
 use crate::changes::Changes;
-use crate::connect::{CLOSE_LIMIT_DEFAULT, Connect};
+use crate::connect::Connect;
 use crate::election::Election;
 use crate::error::{ConnectError, Error, GrantError, Loss, Refusal};
 use crate::grant::handle::GrantHandle;
@@ -25,7 +25,7 @@ use crate::owner::Owner;
 use crate::raw::Raw;
 use crate::request::{Request, Wanted};
 use crate::resources::Resources;
-use crate::session::Session;
+use crate::session::{CLOSE_LIMIT_DEFAULT, Session};
 use crate::table::{Row, Table, Tables};
 use crate::text::IntoText;
 use crate::topics::Topics;

@@ -139,7 +139,7 @@ pub(super) fn is_test(path: &str) -> bool {
 /// Lines before the test module at the end of a file.
 pub(super) fn lines_without_tests(text: &str) -> usize {
     let lines: Vec<&str> = text.lines().collect();
-    let tests =
-        lines.windows(2).position(|pair| pair[0] == "#[cfg(test)]" && pair[1].ends_with('{'));
+    let is_for_tests = |line: &str| line == "#[cfg(test)]" || line.starts_with("#[cfg(all(test,");
+    let tests = lines.windows(2).position(|pair| is_for_tests(pair[0]) && pair[1].ends_with('{'));
     tests.unwrap_or(lines.len())
 }

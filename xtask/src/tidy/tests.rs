@@ -1,9 +1,7 @@
 //! Tests each rule with files that break it, and with similar ones that do not.
 
 use super::tree::{Crate, File, Tree};
-use super::{
-    Finding, database_tests, dependencies, drivers, prose, rules, sleeps, version,
-};
+use super::{Finding, database_tests, dependencies, drivers, prose, rules, sleeps, version};
 
 fn tree(files: &[(&str, &str)]) -> Tree {
     let files = files.iter().map(|(path, text)| File {

@@ -1,4 +1,4 @@
-//! The files and crates of the working tree, as input for the rules.
+//! The files and crates of the working tree, as input for the rules, and their output.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,6 +7,9 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::step::{cargo, read_output};
+
+/// The place of a problem, and how to correct it.
+pub(super) type Finding = String;
 
 #[derive(Debug, Default)]
 pub(crate) struct Tree {

@@ -7,11 +7,11 @@ use clap::Subcommand;
 use tenure::config::DEFAULT_URL;
 use tenure_api::ClusterStatus;
 
-use super::health::{self, NotReady};
 use crate::arguments::Global;
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::output::{Cell, Style};
+use crate::server_health::{self, NotReady};
 
 /// Show or change the nodes of a cluster; back up or restore its state
 #[derive(Subcommand, Debug)]
@@ -114,7 +114,7 @@ async fn show_status(connection: &Connection, status: &ClusterStatus) -> Result<
     }
     // The server knows why there is no leader: which nodes are down, and how many are needed.
     let url = connection.settings().url.as_deref().unwrap_or(DEFAULT_URL);
-    match health::ready_server(connection, url).await? {
+    match server_health::ready_server(connection, url).await? {
         Err(NotReady::Reported(why)) => out.cells(&[Cell::new(why, Style::Alert)]),
         Ok(_) | Err(NotReady::NoAnswer(_)) => Ok(()),
     }

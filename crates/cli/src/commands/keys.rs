@@ -10,11 +10,11 @@ use tenure_api::{InfoKey, KeyRequest, KeySecret, KeyView, RoleName, Seconds};
 use tenure_core::{KeyName, Prefix};
 use tenure_server::{Config, Overrides};
 
-use super::health;
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
 use crate::output::{self, Cell, Columns, Output, Row, Style, clean, format_duration, shell_word};
+use crate::server_health;
 
 /// Longest key read for `hash`.
 const KEY_BYTES_MAX: u64 = 4096;
@@ -146,7 +146,7 @@ pub(crate) fn run(arguments: KeysCommand, global: &Global) -> Result<(), Failure
                     rows.splice(..0, configured(connection, Some(own).filter(|_| !is_created)));
                 }
                 out.list(COLUMNS, &rows)?;
-                if health::is_on_this_machine(connection) {
+                if server_health::is_on_this_machine(connection) {
                     return Ok(());
                 }
                 out.print_hint(
@@ -204,7 +204,7 @@ fn row(key: &KeyView) -> Row {
 /// file of a server on this machine.
 fn configured(connection: &Connection, own: Option<InfoKey>) -> Vec<Row> {
     let mut rows = Vec::new();
-    let config = health::is_on_this_machine(connection).then(|| {
+    let config = server_health::is_on_this_machine(connection).then(|| {
         let config = std::env::var_os("TENURE_CONFIG").filter(|path| !path.is_empty());
         Config::load(&Overrides { config: config.map(PathBuf::from), ..Overrides::default() })
     });

@@ -10,11 +10,11 @@ use tenure_api::{ClusterStatus, Info, Stats};
 use tokio::time::timeout;
 
 use super::cluster::members;
-use super::health::{self, NotReady};
 use crate::arguments::Global;
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::output::{Cell, Output, Style, count, format_duration};
+use crate::server_health::{self, NotReady};
 
 /// Show the state of a server: node, durability, readiness, counts, longest queues
 ///
@@ -101,7 +101,7 @@ fn check_versions(status: &ClusterStatus) -> Result<(), Failure> {
 async fn explain(connection: &Connection, url: &str, error: Error) -> Failure {
     if connection.uses_server()
         && matches!(error, Error::Unavailable { .. })
-        && let Ok(Err(NotReady::Reported(why))) = health::ready_server(connection, url).await
+        && let Ok(Err(NotReady::Reported(why))) = server_health::ready_server(connection, url).await
     {
         return not_ready(url, &why);
     }
@@ -122,7 +122,7 @@ async fn connect(
         let ready = tenure.admin().ready().await.map(|()| url.to_owned());
         return Ok((tenure, ready.map_err(|error| NotReady::NoAnswer(error.to_string()))));
     }
-    let ready = health::ready_server(connection, url).await?;
+    let ready = server_health::ready_server(connection, url).await?;
     Ok((connection.client(ready.as_deref().unwrap_or(url)).connect().await?, ready))
 }
 

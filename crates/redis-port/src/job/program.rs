@@ -6,13 +6,15 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use tenure_core::{LockName, limits};
 
-use crate::commands::QUEUED_BYTES_MAX;
 use crate::error::{Error, Reason};
 use crate::keys::{Auxiliary, Database, Entry};
 use crate::reply::Reply;
 use crate::script::{RESULT_BYTES_MAX, Script};
 use crate::transaction::Transaction;
 use crate::verb::Verb;
+
+/// Bytes of the commands of one transaction.
+pub(crate) const QUEUED_BYTES_MAX: usize = 256 << 10;
 
 /// The words of `EVAL` before its keys.
 const SCRIPT_WORDS: usize = 3;

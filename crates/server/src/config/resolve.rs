@@ -7,7 +7,6 @@ mod redis;
 mod syntax_error;
 mod zmq;
 
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,9 +15,10 @@ use tenure_core::{FormatVersion, limits};
 use tenure_log::Durability;
 use tenure_store::{PathResolver, StoreUrl};
 
+use super::error::{ConfigError, value};
 use super::{
-    ApiKey, Config, ConnectionLimits, DATA, DoubleDutch, FILE, Listen, LogConfig, LogFormat, PORT,
-    Settings, StoreText, TlsFiles, file, parse_duration,
+    ApiKey, Config, ConnectionLimits, DATA, DoubleDutch, FILE, Listen, LogConfig, LogFormat,
+    Overrides, PORT, Settings, StoreText, TlsFiles, file, parse_duration,
 };
 use crate::files::{is_absent, read_text};
 use keys::keys;
@@ -34,104 +34,6 @@ const UNSUPPORTED: [(&str, &str, &str); 3] = [
     ("backend", "advertise", "forwarding between servers over a database"),
     ("limits", "rows", "tables"),
 ];
-
-/// The values of flags and environment; `None` if not set.
-#[derive(Clone, Debug, Default)]
-pub struct Overrides {
-    /// `--config`. An empty path: no file, not even the default one.
-    pub config: Option<PathBuf>,
-    /// `--listen`, each.
-    pub listen: Option<Vec<String>>,
-    /// `--admin-listen`.
-    pub admin_listen: Option<String>,
-    /// `--redis-listen`, each.
-    pub redis_listen: Option<Vec<String>>,
-    /// `--redis-sentinel`.
-    pub redis_sentinel: Option<String>,
-    /// `--redis-advertise`.
-    pub redis_advertise: Option<String>,
-    /// `--data`: a log in this directory, even if environment or file name a database.
-    pub data: Option<PathBuf>,
-    /// `TENURE_DATA`, which clients read, too: the directory of the log, if no database is configured.
-    pub default_data: Option<PathBuf>,
-    /// `--store`, `TENURE_STORE`.
-    pub store: Option<StoreText>,
-    /// `--epoch`.
-    pub epoch: Option<u64>,
-    /// `--format-version`.
-    pub format_version: Option<u64>,
-    /// `--durability`.
-    pub durability: Option<String>,
-    /// `--api-key` or `--api-key-file`.
-    pub api_key: Option<ApiKey>,
-    /// `--tls-cert`.
-    pub tls_cert: Option<PathBuf>,
-    /// `--tls-key`.
-    pub tls_key: Option<PathBuf>,
-    /// `--client-ca`.
-    pub client_ca: Option<PathBuf>,
-    /// `--insecure`.
-    pub insecure: Option<bool>,
-    /// `--node-id`.
-    pub node_id: Option<u64>,
-    /// `--peer-listen`.
-    pub peer_listen: Option<String>,
-    /// `--peers`: `NUMBER=HOST:PORT`, each.
-    pub peers: Option<Vec<String>>,
-    /// `--peer-secret` or `--peer-secret-file`.
-    pub peer_secret: Option<ApiKey>,
-    /// `--accepted-peer-secret-file`.
-    pub accepted_peer_secret_file: Option<PathBuf>,
-    /// `--drain`.
-    pub drain: Option<String>,
-    /// `--log-level`.
-    pub log_level: Option<String>,
-    /// `--exit-with-stdin`.
-    pub exit_with_stdin: bool,
-    /// The server's name.
-    pub name: Option<String>,
-    /// `$CREDENTIALS_DIRECTORY`, where systemd puts secrets; a file `api-key` in it is the key.
-    pub credentials: Option<PathBuf>,
-    /// Whether the DoubleDutch routes are served.
-    pub doubledutch: Option<bool>,
-    /// Whether DoubleDutch's `/status` shows tokens.
-    pub status_tokens: Option<bool>,
-    /// Whether weak keys only cause a warning, as in DoubleDutch.
-    pub weak_keys: bool,
-}
-
-/// Why a configuration cannot be used; exit status 64.
-#[derive(Debug, thiserror::Error)]
-pub enum ConfigError {
-    /// The file cannot be read.
-    #[error("cannot read {}: {error}", path.display())]
-    Unreadable {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        error: io::Error,
-    },
-    /// The file is invalid.
-    #[error("{}: {why}", path.display())]
-    Syntax {
-        /// The file.
-        path: PathBuf,
-        /// Where and why.
-        why: String,
-    },
-    /// A value cannot be used.
-    #[error("{what}: {why}")]
-    Value {
-        /// Which flag or key.
-        what: String,
-        /// What is wrong, and what would be right.
-        why: String,
-    },
-}
-
-fn value(what: impl Into<String>, why: impl Into<String>) -> ConfigError {
-    ConfigError::Value { what: what.into(), why: why.into() }
-}
 
 impl Config {
     /// Loads the configuration: `overrides` have precedence over the file that they name (or

@@ -24,8 +24,8 @@ use http_body_util::BodyExt;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::timeout;
 
-use super::CLOSE_TIMEOUT;
 use super::connection_tracker::ConnectionState;
+use super::limits::CLOSE_TIMEOUT;
 use super::monitored_stream::ByteStream;
 use super::responder::Responder;
 use super::unread_stream::UnreadStream;

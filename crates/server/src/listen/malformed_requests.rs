@@ -3,8 +3,8 @@
 
 use tenure_api::BadReason;
 
+use super::limits::{HEAD_BYTES_MAX, HEADERS_MAX};
 use super::responder::error_bytes;
-use super::{HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::error::{self, Error};
 
 /// A response that is being sent in place of one of hyper's.

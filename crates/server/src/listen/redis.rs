@@ -12,9 +12,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::connection_tracker::{ConnectionPermit, ConnectionState, InProgress};
+use super::limits::CLOSE_TIMEOUT;
 use super::monitored_stream::{ByteStream, MonitoredStream};
 use super::stall::Presence;
-use super::{CLOSE_TIMEOUT, Listener, Purpose, ServerContext};
+use super::{Listener, Purpose, ServerContext};
 use crate::app::App;
 use crate::config::RedisConfig;
 use crate::identity::{Identity, NotIdentified, Peer};

@@ -19,14 +19,13 @@ use tenure_core::Unready;
 use tokio::time::{Instant, timeout};
 use tower::Service as _;
 
-use super::ServerContext;
 use super::access_log::AccessLine;
 use super::connection_tracker::{ConnectionState, ExceededLimit};
 use super::cors;
+use super::limits::{HEAD_BYTES_MAX, HEADERS_MAX};
 use super::response_body::ResponseBody;
 use super::stall::Presence;
 use super::unread_body::UnreadBodySlot;
-use super::{HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::app::App;
 use crate::doubledutch::answer::{Endpoint, set_server_header};
 use crate::error::{self, Error};
@@ -76,12 +75,12 @@ impl Responder {
     }
 
     pub(super) fn new(
-        context: &ServerContext,
+        app: App,
+        router: axum::Router,
         peer: Peer,
         presence: Presence,
         state: Arc<ConnectionState>,
     ) -> Self {
-        let (app, router) = (context.app.clone(), context.router.clone());
         let stats = ConnectionStats::new(app.metrics.clone());
         let unread_body = UnreadBodySlot::default();
         let upgrade = Mutex::default();

@@ -1,6 +1,7 @@
 //! A socket whose end can be observed while TLS or hyper own it, and before its last bytes have been read.
 
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
@@ -8,9 +9,14 @@ use std::task::{Context, Poll};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::net::{TcpStream, UnixStream};
 
-use super::IncomingStream;
 use super::monitored_stream::Duplex;
+
+pub(super) enum IncomingStream {
+    Tcp(TcpStream, SocketAddr),
+    Unix(UnixStream),
+}
 
 pub(super) struct SharedSocket(Arc<Mutex<IncomingStream>>);
 

@@ -25,8 +25,8 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error as SocketError, Message};
 
-use super::CLOSE_TIMEOUT;
 use super::connection_tracker::InProgress;
+use super::limits::CLOSE_TIMEOUT;
 use super::responder::Responder;
 use crate::error::Error;
 use crate::routes::Upgrade;

@@ -1,5 +1,6 @@
 //! A request on its way to its handler.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -13,7 +14,6 @@ use tenure_api::BadReason;
 use tenure_core::{LockName, RequestId, Role, SessionHandle, Unready};
 
 use super::reply::{self, Format};
-use super::router::Names;
 use crate::app::App;
 use crate::body;
 use crate::doubledutch::query::redact;
@@ -23,6 +23,9 @@ use crate::logging;
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 const TENURE_SESSION: &str = "tenure-session";
+
+/// Where the names of a route are in a path, still encoded. A route has at most two.
+pub(super) type Names = [Range<usize>; 2];
 
 /// A request whose route is known.
 pub(super) struct Call {

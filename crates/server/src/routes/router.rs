@@ -6,7 +6,6 @@
 
 use std::convert::Infallible;
 use std::future::ready;
-use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -18,7 +17,7 @@ use parking_lot::Mutex;
 use tenure_api::Code;
 use tower::Service;
 
-use super::call::Call;
+use super::call::{Call, Names};
 use super::reply::{self, Format};
 use super::{NAMES_WITH_SLASHES, ROUTES};
 use crate::app::App;
@@ -34,9 +33,6 @@ const NO_ROUTE: &str = "none";
 /// A function that answers the requests of a route and method.
 pub(super) type Handler = fn(Call) -> HandlerFuture;
 pub(super) type HandlerFuture = BoxFuture<'static, Result<Response, Error>>;
-
-/// Where the names of a route are in a path, still encoded. A route has at most two.
-pub(super) type Names = [Range<usize>; 2];
 
 /// A path with its methods.
 pub(super) struct Route {

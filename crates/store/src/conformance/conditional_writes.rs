@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Fixture, Violation, bytes, ensure, revision_of};
+use super::fixture::{Fixture, Violation, bytes, ensure, revision_of};
 use crate::{Expected, Found, Key, Revision, Store, Written};
 
 /// Concurrent writers.

@@ -1,6 +1,6 @@
 //! Lists return all keys with a prefix, in order and in pages.
 
-use super::{Fixture, Violation, bytes, ensure};
+use super::fixture::{Fixture, Violation, bytes, ensure};
 use crate::{Key, Page, Prefix, Store};
 
 /// In byte order.

@@ -1,6 +1,6 @@
 //! The revision of a key increases with every write, for ever. Fencing tokens are derived from it.
 
-use super::{Fixture, Violation, bytes, ensure, revision_of};
+use super::fixture::{Fixture, Violation, bytes, ensure, revision_of};
 use crate::{Expected, Found, Revision, Written};
 
 /// Larger numbers would make fencing tokens that do not fit into a JSON number.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 
-use super::{Fixture, Violation, bytes, ensure, wait_for};
+use super::fixture::{Fixture, Violation, bytes, ensure, wait_for};
 use crate::{Event, MESSAGE_BYTES_MAX, Store, StoreError, Topic};
 
 pub(super) async fn a_message_reaches_every_subscriber(fixture: &Fixture) -> Result<(), Violation> {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Fixture, Violation, bytes, ensure, revision_of};
+use super::fixture::{Fixture, Violation, bytes, ensure, revision_of};
 use crate::{Expected, KEY_BYTES_MAX, Key, StoreError};
 
 /// Names with a special meaning in shells, queries, patterns, paths or protocols.

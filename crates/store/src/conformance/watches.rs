@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 
+use super::fixture::{Fixture, Violation, bytes, ensure, revision_of, wait_for};
 use super::lists::full_page;
-use super::{Fixture, Violation, bytes, ensure, revision_of, wait_for};
 use crate::{Change, Cursor, Expected, Key, Prefix, Revision, WatchError, Written};
 
 /// Concurrent writers. Each has a key of its own, and all share one more.

@@ -34,15 +34,12 @@ use crate::{
     WatchError, Written,
 };
 
-/// The default port for clients.
-const PORT: u16 = 28015;
-
 /// Facts about the driver.
 pub(super) const INFO: DriverInfo = DriverInfo {
     driver: "rethinkdb",
     database: "RethinkDB",
     examples: &["rethinkdb://user:password@host1,host2:28015/database"],
-    port: Some(PORT),
+    port: Some(client::PORT),
     options: &["timeout", "tls", "ca", "cert", "key"],
     oldest: "2.3",
     tested: "only a stand-in, no real server",

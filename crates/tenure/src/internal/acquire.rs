@@ -2,7 +2,8 @@
 //! stops waiting.
 
 mod attempts;
-pub(super) mod batches;
+pub(super) mod backlog;
+mod batches;
 
 use std::sync::Arc;
 use std::time::Duration;

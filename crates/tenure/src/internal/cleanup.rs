@@ -11,9 +11,9 @@ use tenure_core::{Lease, LockName, RequestId, SessionHandle};
 use tenure_runtime::Moment;
 use tokio::sync::{mpsc, oneshot};
 
-use super::Client;
 use super::calls::{EndSession, Release};
 use super::lease::{HeldGrant, SessionState};
+use super::{Client, Failure};
 use crate::error::{Error, Refusal};
 
 pub(crate) mod row;
@@ -100,12 +100,17 @@ impl GiveUpAt {
     }
 }
 
+/// Whether a task is repeated after this attempt; `None`: it was successful.
+fn must_repeat(give_up_at: &GiveUpAt, failure: Option<&Failure>, now: Moment) -> bool {
+    !give_up_at.is_reached(now) && failure.is_some_and(|failure| !failure.is_definitive())
+}
+
 impl PendingSessionEnd {
     /// Makes one attempt, and returns what has to be repeated.
     async fn end(self, client: &Client) -> Option<CleanupTask> {
         let body = EndSessionRequest { session: Some(self.session), reason: None };
         let failure = client.send(&EndSession { id: self.session.id, body }).await.err();
-        worker::must_repeat(&self.give_up_at, failure.as_ref(), client.now())
+        must_repeat(&self.give_up_at, failure.as_ref(), client.now())
             .then_some(CleanupTask::EndSession(self))
     }
 }

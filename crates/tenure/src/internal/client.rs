@@ -3,6 +3,7 @@
 pub(crate) mod closing;
 mod sending;
 mod sessions;
+mod start;
 mod streams;
 
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use tenure_core::Note;
 use tenure_runtime::{Moment, Runtime};
 use tokio::sync::{Mutex, watch};
 
-use super::acquire::batches::Batches;
+use super::acquire::backlog::Batches;
 use super::cleanup::Cleanup;
 use super::inline::InlineCalls;
 use super::lease::SessionState;
@@ -77,46 +78,6 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Makes a client, and starts its tasks.
-    pub(crate) fn start(
-        runtime: Arc<dyn Runtime>,
-        router: Arc<Router>,
-        namespace: Namespace,
-        options: ClientOptions,
-    ) -> Arc<Self> {
-        let (cleanup, tasks) = Cleanup::new();
-        let client = Arc::new(Client {
-            names: UniqueNames::new(runtime.random()),
-            runtime,
-            namespace,
-            options,
-            cleanup,
-            inline_calls: InlineCalls::default(),
-            work: Arc::default(),
-            batches: Batches::default(),
-            #[cfg(feature = "testing")]
-            faults: Default::default(),
-            router,
-            session: Mutex::default(),
-            sessions: WeakList::default(),
-            session_failure: parking_lot::Mutex::default(),
-            close_result: watch::Sender::default(),
-            is_closed: watch::Sender::default(),
-        });
-        let own = client.clone();
-        client.runtime.spawn(Box::pin(async move {
-            let mut is_closed = own.is_closed.subscribe();
-            tokio::select! {
-                biased;
-                _ = is_closed.changed() => {}
-                () = own.router.probe_when_due() => {}
-                () = own.inline_calls.move_when_due(&*own.runtime) => {}
-                () = super::cleanup::run(&own, tasks) => {}
-            }
-        }));
-        client
-    }
-
     pub(crate) fn now(&self) -> Moment {
         self.runtime.now()
     }

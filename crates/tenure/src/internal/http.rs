@@ -4,6 +4,7 @@ mod backup;
 mod dns;
 mod events;
 mod failure;
+mod limits;
 mod message;
 pub(crate) mod paths;
 mod plain_request;
@@ -35,13 +36,9 @@ use super::retry::Backoff;
 use super::thread::Running;
 use super::timeouts::ANSWER_MAX;
 use crate::error::Refusal;
-use plain_request::with_sources;
 use pools::{Pool, Pools};
+use unsent::with_sources;
 
-/// The largest response.
-const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The interval of pings on connections that carry many calls.
-const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// Longest delay of a response to a plain request. It has a TCP connection of its own, which a load balancer may have
 /// led to a silent node while probes reach another one.
 const PLAIN_HOLD_MAX: Duration = Duration::from_secs(5);

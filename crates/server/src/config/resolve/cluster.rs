@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use super::{ConfigError, Overrides, value};
-use crate::config::{ApiKey, ClusterConfig, PeerSecret, file};
+use crate::config::error::{ConfigError, value};
+use crate::config::{ApiKey, ClusterConfig, Overrides, PeerSecret, file};
 use crate::keys::read_first_line;
 
 /// Shortest secret, in characters: 128 random bits in hexadecimal digits.

@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use tenure_core::{KeyName, Prefix, Quota, limits};
 use tenure_service::role_named;
 
-use super::{ConfigError, value};
 use crate::certificate_name::CertificateName;
+use crate::config::error::{ConfigError, value};
 use crate::config::{KeyConfig, file};
 use crate::keys::is_path_segment;
 

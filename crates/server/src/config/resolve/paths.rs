@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use tenure_store::PathResolver;
 
-use super::{ConfigError, Overrides, value};
-use crate::config::{ApiKey, DATA, StoreText, file};
+use crate::config::error::{ConfigError, value};
+use crate::config::{ApiKey, DATA, Overrides, StoreText, file};
 
 /// Replaces the paths in flags and file, and returns warnings. A setting that is overridden causes none.
 pub(super) fn resolve(

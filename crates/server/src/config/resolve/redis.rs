@@ -1,7 +1,8 @@
 //! The configuration of the Redis port.
 
-use super::{ConfigError, Overrides, address, value};
-use crate::config::{RedisConfig, file};
+use super::address;
+use crate::config::error::{ConfigError, value};
+use crate::config::{Overrides, RedisConfig, file};
 
 pub(super) fn resolve(
     flags: &Overrides,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use tenure_core::TableName;
 
-use super::{ConfigError, value};
+use crate::config::error::{ConfigError, value};
 use crate::config::{ZmqConfig, file};
 
 /// The socket, if the file has an address for it. `insecure` allows addresses other than loopback.

@@ -18,7 +18,7 @@ use tenure_api::{BadReason, Code};
 use super::{OpenBody, Part, REQUESTS_MAX};
 use crate::error::{self, Error};
 use crate::files::without_byte_order_mark;
-use crate::listen::{HEAD_BYTES_MAX, HEADERS_MAX};
+use crate::listen::limits::{HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::routes;
 
 /// The header fields of responses that are left out, because they are about caches and the body of an HTTP response.

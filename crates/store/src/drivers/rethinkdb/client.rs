@@ -14,12 +14,14 @@ use tokio_rustls::TlsConnector;
 
 use super::connection::{Query, ReqlConnection, Socket, Transport};
 use super::error::ReqlError;
+use super::login;
 use super::queries::Queries;
-use super::{PORT, login};
 use crate::drivers::single_flight::SingleFlight;
 use crate::drivers::{options, tls_config};
 use crate::{BadUrl, StoreUrl};
 
+/// The default port for clients.
+pub(super) const PORT: u16 = 28015;
 /// Interval between checks of the connection while a changefeed is silent.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// A server that expects TLS stays silent. The error must come before callers give up.

@@ -1,47 +1,16 @@
 //! Sends the requests for a lock in the order of their callers. For each lock, one call is in flight; the requests that
 //! come meanwhile go together in the next one.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use tenure_api::{AcquireRequest, AcquireResult, Grant, SessionAcquireRequest};
 use tenure_core::{LockName, SessionHandle};
-use tenure_runtime::Moment;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
+use super::backlog::{Backlog, Reply, Unsent};
 use crate::internal::calls::AcquireInSession;
 use crate::internal::failover::LATE;
 use crate::internal::{Client, Failure};
-
-/// Most locks in the requests of one call, unless it has only one request. That also bounds its size.
-const BATCH_LOCKS_MAX: usize = 256;
-/// Most calls in flight, for all locks. Further ones wait here, where no time limit for a response runs.
-const BATCHES_MAX: usize = 512;
-
-/// The result of a request, whose names have the URL's prefix, and when it was sent.
-type Reply = (Result<Grant, Failure>, Moment);
-
-/// The unsent requests of a client, by their first lock.
-pub(crate) struct Batches {
-    backlogs: Mutex<HashMap<LockName, Backlog>>,
-    permits: Semaphore,
-}
-
-#[derive(Default)]
-struct Backlog {
-    /// The callers that are not in the server's queue yet. One that has no request ready delays those after it.
-    ordered: BTreeMap<u64, Option<Box<Unsent>>>,
-    /// Requests whose order does not matter any more.
-    repeated: VecDeque<Unsent>,
-    is_sending: bool,
-}
-
-struct Unsent {
-    session: SessionHandle,
-    body: AcquireRequest,
-    reply: oneshot::Sender<Reply>,
-}
 
 /// A caller's position among those of one lock, which it keeps through failed attempts.
 pub(super) struct Position {
@@ -49,12 +18,6 @@ pub(super) struct Position {
     name: LockName,
     /// `None`: later callers do not wait for this one any more.
     number: Option<u64>,
-}
-
-impl Default for Batches {
-    fn default() -> Self {
-        Batches { backlogs: Mutex::default(), permits: Semaphore::new(BATCHES_MAX) }
-    }
 }
 
 impl Position {
@@ -89,28 +52,6 @@ impl Position {
 impl Drop for Position {
     fn drop(&mut self) {
         self.leave();
-    }
-}
-
-impl Backlog {
-    fn is_ready(&self) -> bool {
-        !self.repeated.is_empty() || self.ordered.values().next().is_some_and(Option::is_some)
-    }
-
-    /// Removes the next requests, which belong to one session.
-    fn take_batch(&mut self) -> Vec<Unsent> {
-        let (mut session, mut locks) = (None, 0);
-        let mut fits = |next: &Unsent| {
-            let is_first = session.is_none();
-            locks += next.body.locks.as_ref().map_or(1, Vec::len);
-            *session.get_or_insert(next.session) == next.session
-                && (is_first || locks <= BATCH_LOCKS_MAX)
-        };
-        let repeated = std::iter::from_fn(|| self.repeated.pop_front_if(|next| fits(next)));
-        let mut batch: Vec<_> = repeated.filter(|unsent| !unsent.reply.is_closed()).collect();
-        let ordered = self.ordered.values_mut().map_while(|slot| slot.take_if(|next| fits(next)));
-        batch.extend(ordered.map(|unsent| *unsent));
-        batch
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_core::{Condition, Revision};
 use tenure_runtime::Moment;
 
-use super::GiveUpAt;
+use super::{GiveUpAt, must_repeat};
 use crate::internal::Client;
 use crate::internal::calls::{DeleteRow, PutRow};
 
@@ -44,6 +44,6 @@ impl UncertainRow {
             }
             Err(failure) => Some(failure),
         };
-        super::worker::must_repeat(&self.give_up_at, failure.as_ref(), client.now()).then_some(self)
+        must_repeat(&self.give_up_at, failure.as_ref(), client.now()).then_some(self)
     }
 }

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use tenure_api::{FinishJobRequest, JobOutcome, ReleaseRequest, RenewRequest};
 use tenure_core::{Lease, LockName, Note, RequestId, SessionHandle};
 
-use super::worker::must_repeat;
-use super::{CleanupTask, GiveUpAt, PendingSessionEnd};
+use super::{CleanupTask, GiveUpAt, PendingSessionEnd, must_repeat};
 use crate::error::{LossReason, SessionEnd};
 use crate::internal::calls::{FinishJob, Release, Renew};
 use crate::internal::lease::SessionState;

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use tenure_api::{Code, ManyResult, ReleaseRequest};
 use tenure_core::Lease;
-use tenure_runtime::Moment;
 use tokio::sync::mpsc;
 
 use super::work::AbandonedWork;
-use super::{CleanupTask, GiveUpAt, PendingRelease};
+use super::{CleanupTask, PendingRelease, must_repeat};
 use crate::internal::calls::{Release, ReleaseMany};
 use crate::internal::retry::Backoff;
 use crate::internal::{Client, Failure};
@@ -161,16 +160,14 @@ async fn run_single(client: &Client, task: CleanupTask) -> Option<CleanupTask> {
     must_repeat(give_up_at, failure.as_ref(), client.now()).then_some(task)
 }
 
-/// Whether a task is repeated after this attempt; `None`: it was successful.
-pub(super) fn must_repeat(give_up_at: &GiveUpAt, failure: Option<&Failure>, now: Moment) -> bool {
-    !give_up_at.is_reached(now) && failure.is_some_and(|failure| !failure.is_definitive())
-}
-
 #[cfg(test)]
 mod tests {
+    use tenure_runtime::Moment;
+
     use super::*;
     use crate::error::{LossReason, Refusal};
     use crate::internal::Denied;
+    use crate::internal::cleanup::GiveUpAt;
 
     fn unavailable() -> Failure {
         Failure::unavailable("gone")

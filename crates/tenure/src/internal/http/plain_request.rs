@@ -7,8 +7,10 @@ use reqwest::header::{CONTENT_TYPE, LOCATION};
 use tenure_runtime::Runtime;
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::limits::ANSWER_BYTES_MAX;
 use super::pools::{Pool, Pools};
-use super::{ANSWER_BYTES_MAX, HttpAnswer, HttpCall, failure, unsent};
+use super::unsent::{self, with_sources};
+use super::{HttpAnswer, HttpCall, failure};
 use crate::internal::Failure;
 use crate::internal::arrival::Arrival;
 use crate::internal::call_kind::SMALL_BYTES_MAX;
@@ -138,20 +140,4 @@ fn from_server(sent: reqwest::Result<Response>, server: &str) -> Result<Response
     } else {
         Ok(response)
     }
-}
-
-/// The error with its causes: the outermost one says only that a request failed.
-pub(super) fn with_sources(error: &reqwest::Error) -> String {
-    let mut text = String::new();
-    let mut cause: Option<&dyn std::error::Error> = Some(error);
-    while let Some(error) = cause {
-        let one = error.to_string();
-        if !text.contains(&one) {
-            let colon = if text.is_empty() { "" } else { ": " };
-            text.push_str(colon);
-            text.push_str(&one);
-        }
-        cause = error.source();
-    }
-    text
 }

@@ -11,8 +11,9 @@ use tenure_runtime::Runtime;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::dns::Resolver;
+use super::limits::PING_INTERVAL;
 use super::websocket::{WebSocket, WebSocketSlot};
-use super::{Credentials, HttpCall, PING_INTERVAL, unsent};
+use super::{Credentials, HttpCall, unsent};
 use crate::internal::call_kind::CallKind;
 use crate::internal::thread::Running;
 use crate::internal::{Failure, logging};

@@ -6,8 +6,23 @@ use std::time::Duration;
 
 use rustls::{AlertDescription, CertificateError};
 
-use super::with_sources;
 use crate::internal::{Failure, Obstacle};
+
+/// The error with its causes: the outermost one says only that a request failed.
+pub(super) fn with_sources(error: &reqwest::Error) -> String {
+    let mut text = String::new();
+    let mut cause: Option<&dyn std::error::Error> = Some(error);
+    while let Some(error) = cause {
+        let one = error.to_string();
+        if !text.contains(&one) {
+            let colon = if text.is_empty() { "" } else { ": " };
+            text.push_str(colon);
+            text.push_str(&one);
+        }
+        cause = error.source();
+    }
+    text
+}
 
 /// Without a connection the request was not executed; after that it may have been.
 pub(super) fn failure(error: &reqwest::Error, server: &str) -> Failure {

@@ -26,8 +26,9 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 pub(super) use slot::WebSocketSlot;
 
+use super::limits::{ANSWER_BYTES_MAX, PING_INTERVAL};
 use super::pools::{Pool, Pools};
-use super::{ANSWER_BYTES_MAX, HttpAnswer, HttpCall, PING_INTERVAL};
+use super::{HttpAnswer, HttpCall};
 use crate::internal::Failure;
 use crate::internal::timeouts::ANSWER_MAX;
 use pending::{Pending, Received};

@@ -10,7 +10,8 @@ use tokio_tungstenite::tungstenite::Message;
 use super::messages::{Outgoing, ResponseEvent};
 use super::unread_parts::{self, PartReceiver, PartSender};
 use crate::internal::Failure;
-use crate::internal::http::{HttpAnswer, HttpCall, PING_INTERVAL, failure};
+use crate::internal::http::limits::PING_INTERVAL;
+use crate::internal::http::{HttpAnswer, HttpCall, failure};
 
 type Response = Result<Received, Failure>;
 /// A response, and its caller.

@@ -1,0 +1,37 @@
+//! Errors in a configuration.
+
+use std::io;
+use std::path::PathBuf;
+
+/// Why a configuration cannot be used; exit status 64.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// The file cannot be read.
+    #[error("cannot read {}: {error}", path.display())]
+    Unreadable {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        error: io::Error,
+    },
+    /// The file is invalid.
+    #[error("{}: {why}", path.display())]
+    Syntax {
+        /// The file.
+        path: PathBuf,
+        /// Where and why.
+        why: String,
+    },
+    /// A value cannot be used.
+    #[error("{what}: {why}")]
+    Value {
+        /// Which flag or key.
+        what: String,
+        /// What is wrong, and what would be right.
+        why: String,
+    },
+}
+
+pub(super) fn value(what: impl Into<String>, why: impl Into<String>) -> ConfigError {
+    ConfigError::Value { what: what.into(), why: why.into() }
+}
