@@ -14,7 +14,7 @@
 //!
 //! # How the parts work together
 //!
-//! These types are the wire format, and those of `tenure-core` are the stored format. They are separate so that either
+//! These types are the wire format, and `tenure-core` has the rules and the stored format. They are separate so that either
 //! can change without the other. A request passes through them in this order:
 //!
 //! 1. The server reads it into a type that ends in `Request` or `Query`. There is one module for each subject: `lock`,

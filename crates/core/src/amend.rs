@@ -5,15 +5,16 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::answer::Refusal;
+use crate::attributes::Attributes;
 use crate::id::Token;
 use crate::text::{LockName, Note};
 use crate::time::Time;
 
-/// Replaces the note of a grant of one lock, and its Redis value and details by those in the attributes. The token stays.
+/// Replaces the note of a grant of one lock, and its Redis value and details. The token stays.
 ///
 /// The lease changes, too. So each command that was decided on the earlier value is refused as lost, even if that value
 /// has returned.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Amend {
     /// The lock.
     pub name: LockName,
@@ -25,6 +26,8 @@ pub struct Amend {
     pub note: Note,
     /// The new TTL. The grant must have one of its own.
     pub ttl: NewTtl,
+    /// The new Redis value and details.
+    pub attributes: Attributes,
 }
 
 impl Amend {
@@ -63,7 +66,7 @@ impl NewTtl {
 
 /// Extends a grant of one lock, whatever its lease is now. A [`Renew`](crate::Renew) could fail again and again while the holder
 /// amends the grant.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RenewByToken {
     /// The lock.
     pub name: LockName,
@@ -71,4 +74,6 @@ pub struct RenewByToken {
     pub token: Token,
     /// The new TTL. The grant must have one of its own.
     pub ttl: Duration,
+    /// Added to the attributes of the grant.
+    pub attributes: Attributes,
 }

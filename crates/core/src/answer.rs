@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::command::Claim;
+use crate::claim::Claim;
 use crate::id::{Lease, Permits, Revision, SessionHandle, SessionId, TicketId, Token};
 use crate::job::StartAnswer;
 use crate::row::{Ids, RowWritten};

@@ -1,13 +1,9 @@
 //! Optional data of a request, which stays with its grant, its changes and its history entry.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use crate::command::Command;
-use crate::job::Start;
 use crate::purpose::{Purpose, RunEnd};
 use crate::sections::{Sections, sections};
-use crate::text::{Note, Owner};
 
 sections! {
     /// Optional data of a request and its grant. A plain lock has none.
@@ -22,8 +18,7 @@ sections! {
         4 => redis_value: Option<Arc<[u8]>>,
         /// Whether Redis clients see no TTL. A new TTL ends that.
         5 => has_no_ttl: bool,
-        /// Makes an acquire of one exclusive lock the start of a job. It is not stored.
-        6 => start: Option<Box<Start>>,
+        // 6 is the start of a job in a stored command.
         /// Whether the grant was for a run that its client never began.
         7 => has_not_begun: bool,
         /// What the Redis port stores beside the value, in its own encoding. A plain string has none.
@@ -77,97 +72,4 @@ pub struct RedisKey {
     pub has_no_ttl: bool,
     /// See [`Attributes::redis_details`].
     pub details: Option<Arc<[u8]>>,
-}
-
-/// Finds the attributes of grants that were stored before [`SECTIONS`](crate::FormatVersion::SECTIONS). The default finds
-/// none. No rule depends on the results, and they never enter the state of a machine.
-#[derive(Clone, Copy, Debug)]
-pub struct MarkReader {
-    /// The purpose, by the owner.
-    pub purpose: fn(&Owner) -> Option<Purpose>,
-    /// The reported end of a run, by the last note.
-    pub outcome: fn(&Note) -> Option<RunEnd>,
-    /// The Redis key, by the hash of the lease, the note and the TTL.
-    pub redis_key: fn(&[u8; 32], &Note, Duration) -> Option<RedisKey>,
-    /// Whether the Redis port has made the lease with this hash, in any format version.
-    pub is_redis_lease: fn(&[u8; 32]) -> bool,
-}
-
-impl Default for MarkReader {
-    fn default() -> Self {
-        MarkReader {
-            purpose: |_| None,
-            outcome: |_| None,
-            redis_key: |_, _, _| None,
-            is_redis_lease: |_| false,
-        }
-    }
-}
-
-impl MarkReader {
-    /// The attributes of an election or a job; `None` for any other owner.
-    pub fn attributes(&self, owner: &Owner, note: Option<&Note>) -> Option<Attributes> {
-        let purpose = Some((self.purpose)(owner)?);
-        Some(Attributes { purpose, outcome: note.and_then(self.outcome), ..Attributes::default() })
-    }
-}
-
-impl Command {
-    /// This command with these attributes in place of its own. Without any, it is a plain command.
-    #[must_use]
-    pub fn with(self, attributes: Attributes) -> Self {
-        let (command, _) = self.into_parts();
-        if attributes.is_empty() {
-            return command;
-        }
-        Command::With { command: Box::new(command), attributes: Box::new(attributes) }
-    }
-
-    /// The command without its attributes. Match on this to find the kind of a command.
-    pub fn plain(&self) -> &Command {
-        match self {
-            Command::With { command, .. } => command,
-            plain => plain,
-        }
-    }
-
-    /// Like [`Self::plain`], to change the command and keep its attributes.
-    pub fn plain_mut(&mut self) -> &mut Command {
-        match self {
-            Command::With { command, .. } => command,
-            plain => plain,
-        }
-    }
-
-    /// The reverse of [`Self::with`].
-    pub fn into_parts(self) -> (Command, Attributes) {
-        match self {
-            Command::With { command, attributes } => (*command, *attributes),
-            plain => (plain, Attributes::default()),
-        }
-    }
-}
-
-/// Encodes the command in a [`Command::With`]. Another `With` is rejected, because deep nesting would overflow the stack.
-pub(crate) mod inner_command {
-    use serde::{Deserialize, Deserializer, Serializer, de, ser};
-
-    use crate::command::Command;
-
-    /// The position of `With` in `Command`.
-    const WITH: u32 = 28;
-
-    pub(crate) fn serialize<S: Serializer>(inner: &Command, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_bytes(&postcard::to_stdvec(inner).map_err(ser::Error::custom)?)
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
-        from: D,
-    ) -> Result<Box<Command>, D::Error> {
-        let bytes = <&[u8]>::deserialize(from)?;
-        if postcard::from_bytes(bytes) == Ok(WITH) {
-            return Err(de::Error::custom("a command has attributes twice"));
-        }
-        postcard::from_bytes(bytes).map_err(de::Error::custom)
-    }
 }

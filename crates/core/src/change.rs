@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::answer::{Answer, Granted, Refusal, SessionEnd};
 use crate::attributes::Attributes;
-use crate::command::Claim;
+use crate::claim::Claim;
 use crate::id::{Revision, SessionId, TicketId, Token};
 use crate::limits;
 use crate::purpose::RunEnd;

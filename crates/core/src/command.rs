@@ -1,23 +1,27 @@
-//! The commands that the machine executes. The log stores them, so each holds all data that its execution
-//! needs: the caller, and random bits for new secrets. The time is stored once for each batch.
+//! The commands that the machine executes. Each holds all data that its execution needs: the caller, and random bits
+//! for new secrets. The time is given once for each batch.
+//!
+//! [`stored`](crate::stored) decides how a command is encoded. The values in its fields are encoded by position, so a type
+//! with `Serialize` cannot change.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::amend::{Amend, RenewByToken};
-use crate::attributes::{Attributes, inner_command};
-use crate::id::{
-    Lease, LeaseRecord, Permits, SessionHandle, SessionId, SessionSecret, TicketId, Token, Weight,
-};
-use crate::job::JobCommand;
+use crate::attributes::Attributes;
+use crate::caller::{Caller, Quota};
+use crate::claim::Claim;
+use crate::id::{LeaseRecord, Permits, SessionHandle, SessionId, SessionSecret, TicketId, Token};
+use crate::job::{JobCommand, Start};
+use crate::purpose::Purpose;
 use crate::row::{TakeIds, WriteRow};
+use crate::stored::format::FormatVersion;
 use crate::text::{KeyName, LockName, Note, Owner, Prefix, Reason, RequestId, TableName};
 use crate::time::{Time, WallTime};
-use crate::version::FormatVersion;
 
 /// Commands that are stored and applied together, with the time at which the batch was closed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     /// Machine time of all commands in the batch. If the machine's time is later already, that counts.
     pub now: Time,
@@ -35,7 +39,7 @@ impl Batch {
 }
 
 /// One command.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Does nothing except advance the time, which ends what is due.
     Tick,
@@ -122,15 +126,6 @@ pub enum Command {
         /// cluster another node may have delivered the grant.
         gives_back: bool,
     },
-    /// Acquires locks in a session of its own while another session, which waits for the result, holds the
-    /// locks of the lease `under`. A command under `tenure lock` that takes further locks does this. Deadlock
-    /// detection includes the waiting session.
-    AcquireUnder {
-        /// The request.
-        acquire: Box<Acquire>,
-        /// Hash of the lease of the outer locks. An ended lease is ignored.
-        under: [u8; 32],
-    },
     /// Sets the TTL of a grant, also if the grant then ends earlier.
     Shorten(Box<Shorten>),
     /// Ends the delay of a lock that is not held.
@@ -140,16 +135,7 @@ pub enum Command {
         /// The new version. A lower one than the current is ignored.
         to: FormatVersion,
     },
-    /// A command with attributes, made by [`Command::with`].
-    With {
-        /// An acquire gives the attributes to a new ticket; a renewal, shortening or amendment adds them to its grant.
-        /// Other commands ignore them.
-        #[serde(with = "inner_command")]
-        command: Box<Command>,
-        /// The attributes.
-        attributes: Box<Attributes>,
-    },
-    /// Finishes a run, allows a rerun or removes a job. A start is an acquire with [`Attributes::start`].
+    /// Finishes a run, allows a rerun or removes a job. A start is an acquire with [`Acquire::start`].
     Job(Box<JobCommand>),
     /// Changes the note, the lease and the TTL of a grant.
     Amend(Box<Amend>),
@@ -158,67 +144,28 @@ pub enum Command {
 }
 
 impl Command {
-    /// An acquire, optionally under the locks of the lease `under`.
-    pub fn acquire(acquire: Box<Acquire>, under: Option<Lease>) -> Self {
-        match under {
-            Some(lease) => Command::AcquireUnder { acquire, under: lease.hash() },
-            None => Command::Acquire(acquire),
+    /// The attributes, if this kind of command has any.
+    pub fn attributes(&self) -> Option<&Attributes> {
+        match self {
+            Command::Acquire(acquire) => Some(&acquire.attributes),
+            Command::Renew(renew) => Some(&renew.attributes),
+            Command::Shorten(shorten) => Some(&shorten.attributes),
+            Command::Amend(amend) => Some(&amend.attributes),
+            Command::RenewByToken(renew) => Some(&renew.attributes),
+            _ => None,
         }
     }
-}
 
-/// The client on whose behalf a command is executed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Caller {
-    /// The API key's name.
-    pub key: KeyName,
-    /// The key's quota, if it has one.
-    pub quota: Option<Box<Quota>>,
-}
-
-impl Caller {
-    /// A caller without a quota.
-    pub fn new(key: KeyName) -> Self {
-        Caller { key, quota: None }
-    }
-}
-
-/// Most locks, waiting requests and sessions that one API key may have at once.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Quota {
-    /// Most locks held.
-    pub held_max: Option<u32>,
-    /// Most requests waiting.
-    pub waiting_max: Option<u32>,
-    /// Most sessions open.
-    pub sessions_max: Option<u32>,
-}
-
-/// How a request wants to hold one lock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Claim {
-    /// Exclusively.
-    Exclusive,
-    /// Together with other shared holders.
-    Shared,
-    /// A number of permits of a semaphore. One permit of one is [`Claim::Exclusive`]; [`Claim::permits`]
-    /// converts it.
-    Permits {
-        /// The total permits of the semaphore.
-        permits: Permits,
-        /// The permits that the request takes.
-        weight: Weight,
-    },
-}
-
-impl Claim {
-    /// Takes `weight` of `permits`. A semaphore with one permit is a plain exclusive lock. `None` if `weight`
-    /// exceeds `permits`.
-    pub fn permits(permits: Permits, weight: Weight) -> Option<Self> {
-        if permits == Permits::ONE && weight == Weight::ONE {
-            return Some(Claim::Exclusive);
+    /// Like [`Self::attributes`], to change them.
+    pub fn attributes_mut(&mut self) -> Option<&mut Attributes> {
+        match self {
+            Command::Acquire(acquire) => Some(&mut acquire.attributes),
+            Command::Renew(renew) => Some(&mut renew.attributes),
+            Command::Shorten(shorten) => Some(&mut shorten.attributes),
+            Command::Amend(amend) => Some(&mut amend.attributes),
+            Command::RenewByToken(renew) => Some(&mut renew.attributes),
+            _ => None,
         }
-        (weight.get() <= permits.get()).then_some(Claim::Permits { permits, weight })
     }
 }
 
@@ -260,7 +207,7 @@ pub enum RequestName {
 }
 
 /// Acquires one or several locks, all or none.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acquire {
     /// The client that sends the request.
     pub caller: Caller,
@@ -285,6 +232,13 @@ pub struct Acquire {
     pub request: RequestName,
     /// The lease that the grant will have. The caller generates it from random bits.
     pub lease: LeaseRecord,
+    /// Hash of the lease with which another session holds locks while it waits for this request, as `tenure lock` does
+    /// for its command. Deadlock detection includes that session. An ended lease is ignored.
+    pub under: Option<[u8; 32]>,
+    /// The attributes of a new ticket.
+    pub attributes: Attributes,
+    /// Makes an acquire of one exclusive lock the start of a job.
+    pub start: Option<Box<Start>>,
 }
 
 /// What is renewed or released.
@@ -297,7 +251,7 @@ pub enum Target {
 }
 
 /// Extends a grant, or a session with all its grants. Never shortens.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Renew {
     /// The client that sends the request.
     pub caller: Caller,
@@ -309,10 +263,12 @@ pub struct Renew {
     pub ttl: Option<Duration>,
     /// A new note; `None`: keep the current one.
     pub note: Option<Note>,
+    /// Added to the attributes of the grant.
+    pub attributes: Attributes,
 }
 
 /// Lets a grant with a TTL of its own end `ttl` from now, earlier or later than before. Its token stays.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shorten {
     /// A lock of the grant.
     pub name: LockName,
@@ -323,10 +279,12 @@ pub struct Shorten {
     /// The deadline that the client has read. With another one the command is refused, so that a late copy cannot
     /// undo a renewal.
     pub if_expires_at: Time,
+    /// Added to the attributes of the grant.
+    pub attributes: Attributes,
 }
 
 /// Releases a grant, some of its locks, or everything that a session holds.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
     /// The client that sends the request.
     pub caller: Caller,
@@ -342,7 +300,7 @@ pub struct Release {
 
 /// Cancels a request. The effect does not depend on the order of arrival: a waiting request leaves the queue,
 /// a grant is released, and a request that has not arrived yet is refused when it does.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cancel {
     /// The client that sends the request. Request ids are looked up in the scope of its API key.
     pub caller: Caller,
@@ -355,7 +313,7 @@ pub struct Cancel {
 }
 
 /// The connection of a waiting request broke, or its response was sent without the grant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Detach {
     /// The ticket of the request.
     pub ticket: TicketId,
@@ -365,7 +323,7 @@ pub struct Detach {
 }
 
 /// Changes the mode of a held plain lock.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Convert {
     /// The client that sends the request.
     pub caller: Caller,
@@ -380,7 +338,7 @@ pub struct Convert {
 }
 
 /// Moves a grant to another process, with a new lease and higher tokens. The lock is never free in between.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HandOver {
     /// The client that sends the request: the process that takes the grant over.
     pub caller: Caller,
@@ -398,7 +356,7 @@ pub struct HandOver {
 }
 
 /// Asks holders to release soon. Their grants stay.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecallHolders {
     /// The operator.
     pub caller: Caller,
@@ -441,7 +399,7 @@ impl NameScope {
 }
 
 /// Ends a grant by order of an operator.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Break {
     /// The operator.
     pub caller: Caller,
@@ -456,7 +414,7 @@ pub struct Break {
 }
 
 /// Like a [`Break`] without a token, but refused if the lock is held.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndDelay {
     /// The operator.
     pub caller: Caller,
@@ -469,7 +427,7 @@ pub struct EndDelay {
 }
 
 /// Changes the number of permits of a busy semaphore, until it is idle.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resize {
     /// The operator.
     pub caller: Caller,
@@ -480,7 +438,7 @@ pub struct Resize {
 }
 
 /// Opens a session.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenSession {
     /// The client that sends the request.
     pub caller: Caller,
@@ -495,7 +453,7 @@ pub struct OpenSession {
 }
 
 /// Ends a session.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndSession {
     /// The client that sends the request.
     pub caller: Caller,
@@ -572,6 +530,11 @@ impl Acquire {
         matches!(self.request, RequestName::Client(_))
     }
 
+    /// Whether it is the start of a job, or may stand for one.
+    pub fn is_of_job(&self) -> bool {
+        self.start.is_some() || self.attributes.purpose == Some(Purpose::Job)
+    }
+
     /// An exclusive request for one plain lock that does not wait, with the API key `local` and a constant
     /// lease. For tests and examples: real callers generate a random lease.
     pub fn exclusive(name: &str, ttl: Duration) -> Self {
@@ -588,6 +551,9 @@ impl Acquire {
             note: None,
             request: RequestName::Unnamed,
             lease: LeaseRecord::Plain(crate::Lease::from_random([0; 32])),
+            under: None,
+            attributes: Attributes::default(),
+            start: None,
         }
     }
 }

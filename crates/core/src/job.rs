@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::answer::{Granted, Holder, OperatorAction};
-use crate::command::Caller;
+use crate::caller::Caller;
 use crate::id::{SessionHandle, SessionId, TicketId, Token};
 use crate::purpose::RunEnd;
 use crate::sections::Sections;
@@ -232,7 +232,7 @@ impl Job {
     }
 }
 
-/// Makes an acquire the start of a job, as its [attribute](crate::Attributes::start).
+/// Makes an acquire the start of a job, as its [`start`](crate::Acquire::start).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Start {
     /// The schedule as this client has it.
@@ -313,7 +313,7 @@ pub enum Warning {
 }
 
 /// A command about a job that has been started before.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobCommand {
     /// The job.
     pub name: LockName,

@@ -40,20 +40,28 @@
 //!   ([`Machine::open`]), applies a batch, and writes the result of [`Machine::close`].
 //!
 //! The rules of rows and of [`resource`]s are pure functions of one stored row, and need no machine.
-//! Commands and state are stored, so their encoding must not change: `tests/written` has samples of it. New data goes
-//! into [`Sections`], such as the [`Attributes`] of a grant.
+//!
+//! # Earlier versions
+//!
+//! The rules know only today's commands and state. [`stored`] translates them from and to the bytes of each format version.
+//! `earlier` interprets what older clients and data express in other ways, such as [`marks`]. New data goes into
+//! [`Sections`], such as the [`Attributes`] of a grant.
 
 pub mod job;
 pub mod limits;
 pub mod resource;
+pub mod stored;
 
 mod amend;
 mod answer;
 mod attributes;
 mod backend;
+mod caller;
 mod change;
+mod claim;
 mod command;
 mod confusable;
+mod earlier;
 mod id;
 mod machine;
 mod message;
@@ -64,7 +72,6 @@ mod sections;
 mod text;
 mod time;
 mod unanswered;
-mod version;
 mod view;
 
 /// Version of the rules. All nodes must compute the same state from one log, so nodes with different versions
@@ -77,39 +84,42 @@ pub use answer::{
     Lost, LostGrant, LostReason, OperatorAction, Queued, Recall, RecalledGrant, Refusal, Released,
     Renewed, SessionEnd, SessionEnded, SessionOpened,
 };
-pub use attributes::{Attributes, MarkReader, RedisKey};
+pub use attributes::{Attributes, RedisKey};
 pub use backend::{Event, Reply};
+pub use caller::{Caller, Quota};
 pub use change::{
     Action, Applied, Change, LockChange, PreviousRow, RowAction, RowChange, SessionFilter, Settled,
 };
+pub use claim::Claim;
 pub use command::{
-    Acquire, Batch, Break, Caller, Cancel, Claim, Command, Convert, Detach, EndDelay, EndSession,
-    EndedBy, HandOver, KeyRecord, Life, NameScope, OldSecret, OpenSession, Quota, RecallHolders,
-    Release, Renew, RequestName, Resize, Role, Shorten, Target, Want,
+    Acquire, Batch, Break, Cancel, Command, Convert, Detach, EndDelay, EndSession, EndedBy,
+    HandOver, KeyRecord, Life, NameScope, OldSecret, OpenSession, RecallHolders, Release, Renew,
+    RequestName, Resize, Role, Shorten, Target, Want,
 };
 pub use confusable::confusable_hint;
+pub use earlier::marks;
 pub use id::{
     Lease, LeaseKey, LeaseRecord, Permits, RequestKey, Revision, SessionHandle, SessionId,
     SessionSecret, TicketId, Token, Weight, lease_key,
 };
 pub use machine::Machine;
 pub use machine::single_record::{AttachedSession, Deadline, Participant, owner_hash_in_session};
-pub use machine::snapshot::BadSnapshot;
 pub use machine::state::sequences::Sequences;
 pub use message::{Backlog, ListenerEvent, Message, MessageData};
-pub use purpose::{CANDIDATE, JOB, Purpose, RunEnd};
+pub use purpose::{Purpose, RunEnd};
 pub use row::{
     Condition, IdCounter, Ids, Put, Row, RowDecision, RowName, RowValue, RowWritten, TakeIds,
     WriteRow,
 };
 pub use search::Search;
 pub use sections::Sections;
+pub use stored::format::{FormatVersion, Requirement};
+pub use stored::state::BadSnapshot;
 pub use text::{
     BadText, KeyName, LockName, Note, Owner, Prefix, Reason, RequestId, RowKey, TableName, Topic,
 };
 pub use time::{Time, WallTime};
 pub use unanswered::{SubmitError, Superseded, Unready};
-pub use version::FormatVersion;
 pub use view::{
     FirstHolder, FoundLock, GrantView, HistoryEntry, HolderView, HolderWait, LockKind, LockState,
     LockView, Occupancy, Page, RowView, RowsPage, RowsView, ScanPart, SessionView, Sort, Stats,

@@ -13,7 +13,6 @@ mod deadlock;
 mod end;
 mod expiry;
 mod hand_over;
-mod history_keys;
 mod inspection;
 mod jobs;
 mod listeners;
@@ -26,20 +25,19 @@ mod renew;
 mod request;
 mod session;
 pub(crate) mod single_record;
-pub(crate) mod snapshot;
+mod snapshot;
 pub(crate) mod state;
 mod tables;
 mod view;
 
 use crate::answer::{Answer, OperatorAction};
-use crate::attributes::{Attributes, MarkReader};
 use crate::change::{Action, Applied, Change, LockChange, Settled};
 use crate::command::{Batch, Command};
 use crate::id::{Revision, TicketId, Token, lease_key};
 use crate::limits;
+use crate::stored::format::FormatVersion;
 use crate::text::{KeyName, LockName, Reason};
 use crate::time::Time;
-use crate::version::FormatVersion;
 use checks::{RuleResult, invalid};
 use state::extensions::Extensions;
 use state::lock::Lock;
@@ -57,7 +55,6 @@ pub struct Machine {
     tables: Tables,
     extensions: Extensions,
     format: FormatVersion,
-    marks: MarkReader,
     index: Index,
     /// The result of the current batch so far.
     applied: Applied,
@@ -91,23 +88,19 @@ impl Machine {
         let mut answers = Vec::with_capacity(batch.commands.len());
         for command in &batch.commands {
             self.raise_format(command.version());
-            answers.push(self.execute(command, None).unwrap_or_else(Answer::Refused));
+            answers.push(self.execute(command).unwrap_or_else(Answer::Refused));
         }
         let applied = std::mem::take(&mut self.applied);
         Applied { answers, ..applied }
     }
 
-    fn execute(
-        &mut self,
-        command: &Command,
-        attributes: Option<&Attributes>,
-    ) -> RuleResult<Answer> {
+    fn execute(&mut self, command: &Command) -> RuleResult<Answer> {
         match command {
             Command::Tick | Command::RaiseFormat { .. } => Ok(Answer::Done),
             Command::NewTerm => Ok(self.begin_term()),
             Command::RaiseEpoch { epoch } => self.raise_epoch(*epoch),
-            Command::Acquire(acquire) => self.acquire(acquire, None, attributes),
-            Command::Renew(renew) => self.renew(renew, attributes),
+            Command::Acquire(acquire) => self.acquire(acquire),
+            Command::Renew(renew) => self.renew(renew),
             Command::Release(release) => self.release(release),
             Command::Cancel(cancel) => self.cancel(cancel),
             Command::Detach(detach) => Ok(self.detach(*detach)),
@@ -131,15 +124,11 @@ impl Machine {
             Command::Absent { tickets, within, gives_back } => {
                 Ok(self.mark_absent(tickets, *within, *gives_back))
             }
-            Command::AcquireUnder { acquire, under } => {
-                self.acquire_under(acquire, under, attributes)
-            }
-            Command::Shorten(shorten) => self.shorten(shorten, attributes),
-            Command::Amend(amend) => self.amend(amend, attributes),
-            Command::RenewByToken(renew) => self.renew_by_token(renew, attributes),
+            Command::Shorten(shorten) => self.shorten(shorten),
+            Command::Amend(amend) => self.amend(amend),
+            Command::RenewByToken(renew) => self.renew_by_token(renew),
             Command::EndDelay(end) => self.end_only_delay(end),
             Command::Job(command) => self.change_job(command),
-            Command::With { command, attributes } => self.execute(command, Some(attributes)),
         }
     }
 

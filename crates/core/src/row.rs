@@ -7,7 +7,7 @@ use arcstr::ArcStr;
 use serde::{Deserialize, Serialize};
 
 use crate::answer::Refusal;
-use crate::command::Caller;
+use crate::caller::Caller;
 use crate::id::{RequestKey, Revision, SessionHandle, SessionId};
 use crate::limits;
 use crate::text::{BadText, RequestId, RowKey, TableName, Topic};
@@ -154,7 +154,7 @@ pub enum Put {
 }
 
 /// Writes or deletes a row.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteRow {
     /// The client that sends the request.
     pub caller: Caller,
@@ -243,7 +243,7 @@ impl WriteRow {
 }
 
 /// Takes unique ids from the counter of a table.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TakeIds {
     /// The client that sends the request.
     pub caller: Caller,

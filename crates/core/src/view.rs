@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::answer::{Ended, Holder, Recall};
 use crate::attributes::{Attributes, RedisKey};
-use crate::command::Claim;
+use crate::claim::Claim;
 use crate::id::{Lease, Permits, Revision, SessionId, Token};
 use crate::purpose::{Purpose, RunEnd};
 use crate::row::{Row, RowValue};

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tenure_core::{FormatVersion, MarkReader, SubmitError, Unready, WallTime, limits};
+use tenure_core::{FormatVersion, SubmitError, Unready, WallTime, limits};
 use tenure_runtime::{Moment, Runtime};
 use tenure_store::{Found, Key, Reads, Store, StoreError};
 
@@ -28,7 +28,6 @@ pub(crate) struct Context {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) scope: Scope,
-    pub(crate) marks: MarkReader,
     /// When records need their next [checkpoint](crate::checkpoint).
     pub(crate) checkpoints: Timers,
     pub(crate) checkpoint_interval_min: Duration,
@@ -59,7 +58,6 @@ impl Context {
         store: Arc<dyn Store>,
         runtime: Arc<dyn Runtime>,
         scope: Scope,
-        marks: MarkReader,
         settings: Settings,
     ) -> Self {
         let capabilities = store.capabilities();
@@ -72,7 +70,6 @@ impl Context {
             store,
             runtime,
             scope,
-            marks,
             checkpoints: Timers::default(),
             checkpoint_interval_min: settings.checkpoint_interval_min,
             injected_bug: settings.injected_bug,

@@ -45,8 +45,8 @@ pub(crate) struct Coordinator {
 
 impl Coordinator {
     pub(crate) fn new(options: Options, settings: Settings) -> Self {
-        let Options { store, marks, scope, runtime, observer, .. } = options;
-        let context = Arc::new(Context::new(store, runtime, scope, marks, settings));
+        let Options { store, scope, runtime, observer, .. } = options;
+        let context = Arc::new(Context::new(store, runtime, scope, settings));
         let timers = Arc::new(Timers::default());
         let feed = Arc::new(Feed::new(settings.changes_kept));
         let sessions = Arc::new(Sessions::new(context.clone(), timers.clone()));

@@ -58,7 +58,6 @@ pub fn inspect(key: &str, value: &[u8]) -> Option<Inspected> {
         token_floor: 0,
         initial_time: tenure_core::Time::ZERO,
         first_ticket: 0,
-        marks: Default::default(),
         seen_at: Moment::default(),
         age: std::time::Duration::ZERO,
         read_at: Moment::default(),

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{Change, FormatVersion, MarkReader};
+use tenure_core::{Change, FormatVersion};
 use tenure_runtime::Runtime;
 use tenure_store::Store;
 
@@ -20,8 +20,6 @@ pub type Observer = Arc<dyn Fn(&[Change]) + Send + Sync>;
 pub struct Options {
     /// The database.
     pub store: Arc<dyn Store>,
-    /// Shows the elections, jobs and Redis keys of formats without sections.
-    pub marks: MarkReader,
     /// Which records are observed.
     pub scope: Scope,
     /// Clock, random numbers and tasks.

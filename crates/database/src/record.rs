@@ -6,7 +6,7 @@ use tenure_core::{FormatVersion, Sections};
 use tenure_store::Key;
 
 /// The version of a database that was never raised.
-pub(crate) const BASE_FORMAT: FormatVersion = FormatVersion::END_DELAY;
+pub(crate) const BASE_FORMAT: FormatVersion = FormatVersion::FIRST_OF_RECORDS;
 /// The first byte of a record of [`BASE_FORMAT`]. Later versions have their number there.
 const BASE_FORMAT_BYTE: u8 = 1;
 /// Bytes above this are not taken for a version: they begin the text of another program.

@@ -238,7 +238,7 @@ impl Watcher {
     fn changes_of(&self, row: &Row) -> Vec<Change> {
         let Some(value) = &row.value else { return vec![] };
         if row.key.as_str().starts_with(LOCKS) {
-            let mut changes = lock_changes(value, &self.context.marks);
+            let mut changes = lock_changes(value);
             self.locks.add_outer_locks(&mut changes);
             return changes;
         }

@@ -220,13 +220,8 @@ fn in_memory(options: Options) -> Result<NodeParts, OpenError> {
     let snapshots = Snapshots::Memory(Mutex::default());
     // There are no files to make a copy from.
     let files = StateFiles { snapshots, log: store.clone(), in_place_records_max: usize::MAX };
-    let state_machine = StateMachine::new(
-        AppliedState::default().with_marks(options.marks),
-        feed,
-        monitor,
-        options.observer,
-        files,
-    );
+    let state_machine =
+        StateMachine::new(AppliedState::default(), feed, monitor, options.observer, files);
     let snapshot_log_bytes = options.snapshot_log_bytes;
     Ok(NodeParts {
         store,
@@ -273,8 +268,7 @@ fn on_disk(
     let newest = found.newest.map(|newest| newest.meta);
     let snapshots = Snapshots::on_disk(disk, identity.log, newest);
     let files = StateFiles { snapshots, log: store.clone(), in_place_records_max };
-    let state_machine =
-        StateMachine::new(state.with_marks(options.marks), feed, monitor, options.observer, files);
+    let state_machine = StateMachine::new(state, feed, monitor, options.observer, files);
     let (state_machine, snapshot_log_bytes) = (Arc::new(state_machine), options.snapshot_log_bytes);
     let (stamp, cluster) = (log.stamp, options.cluster);
     Ok(NodeParts {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{Change, FormatVersion, MarkReader};
+use tenure_core::{Change, FormatVersion};
 
 use crate::cluster::config::Cluster;
 use crate::versions::Program;
@@ -25,8 +25,6 @@ pub struct Options {
     pub changes_kept: Duration,
     /// How many changes are kept, approximately. The default is 1,000,000.
     pub changes_max: usize,
-    /// Shows the elections, jobs and Redis keys of formats without sections.
-    pub marks: MarkReader,
     /// Called for every change.
     pub observer: Option<Observer>,
     /// The cluster that the node belongs to. Needs a log on disk.
@@ -63,7 +61,6 @@ impl Options {
             snapshot_log_bytes: 64 << 20,
             changes_kept: Duration::from_secs(3600),
             changes_max: 1_000_000,
-            marks: MarkReader::default(),
             observer: None,
             cluster: None,
             program: Program::default(),

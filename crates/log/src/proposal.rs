@@ -1,6 +1,6 @@
 //! A batch on its way through the log: the commands for the state machine, and their encoding for the disk.
 
-use tenure_core::{Batch, Command, FormatVersion, Time, WallTime};
+use tenure_core::{Batch, Command, FormatVersion, Time};
 
 use crate::wal::record::Origin;
 
@@ -20,10 +20,8 @@ pub(crate) struct Proposal {
 impl Proposal {
     /// Encodes a batch of this process.
     pub(crate) fn new(batch: Batch) -> Self {
-        let encoded = "plain data can be encoded";
-        let head = (batch.now, batch.wall);
-        let mut body = postcard::to_extend(&head, Vec::with_capacity(256)).expect(encoded);
-        body = postcard::to_extend(&batch.commands, body).expect(encoded);
+        let body = postcard::to_extend(&batch, Vec::with_capacity(256));
+        let body = body.expect("plain data can be encoded");
         Proposal { batch, body, is_local: true, origin: None }
     }
 
@@ -40,13 +38,10 @@ impl Proposal {
     /// Decodes a batch. An error describes what is invalid.
     pub(crate) fn decode(body: &[u8]) -> Result<Self, String> {
         let wrong = |error| format!("not a batch of this version: {error}");
-        type Content = (Time, WallTime, Vec<Command>);
-        let ((now, wall, commands), rest) =
-            postcard::take_from_bytes::<Content>(body).map_err(wrong)?;
+        let (batch, rest) = postcard::take_from_bytes(body).map_err(wrong)?;
         if !rest.is_empty() {
             return Err(format!("there are {} extra bytes after a batch", rest.len()));
         }
-        let batch = Batch { now, wall, commands };
         Ok(Proposal { batch, body: body.to_vec(), is_local: false, origin: None })
     }
 }
@@ -70,7 +65,7 @@ pub(crate) fn stamp(body: &[u8]) -> Result<Time, String> {
 mod tests {
     use std::time::Duration;
 
-    use tenure_core::Acquire;
+    use tenure_core::{Acquire, WallTime};
 
     use super::*;
 

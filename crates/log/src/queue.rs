@@ -486,15 +486,9 @@ pub(crate) fn approximate_bytes(command: &Command) -> usize {
     const TICKET_BYTES: usize = 4;
     /// With the longest schedule and host, or the longest reason.
     const JOB_BYTES: usize = 1_280;
-    match command {
-        Command::Acquire(acquire) | Command::AcquireUnder { acquire, .. } => {
-            BASE_BYTES + acquire_bytes(acquire)
-        }
-        Command::With { command, attributes } => {
-            approximate_bytes(command)
-                + attributes.redis_value.as_deref().map_or(0, <[u8]>::len)
-                + attributes.redis_details.as_deref().map_or(0, <[u8]>::len)
-                + attributes.start.as_ref().map_or(0, |_| JOB_BYTES)
+    let fields = match command {
+        Command::Acquire(acquire) => {
+            BASE_BYTES + acquire_bytes(acquire) + acquire.start.as_ref().map_or(0, |_| JOB_BYTES)
         }
         Command::Amend(amend) => BASE_BYTES + amend.name.as_str().len() + amend.note.as_str().len(),
         Command::Job(job) => JOB_BYTES + job.name.as_str().len(),
@@ -508,7 +502,13 @@ pub(crate) fn approximate_bytes(command: &Command) -> usize {
         Command::Cancel(cancel) => BASE_BYTES + names_bytes(cancel.names.iter()),
         Command::Release(release) => BASE_BYTES + names_bytes(release.names.iter()),
         _ => BASE_BYTES,
-    }
+    };
+    fields + command.attributes().map_or(0, attribute_bytes)
+}
+
+fn attribute_bytes(attributes: &tenure_core::Attributes) -> usize {
+    let parts = [&attributes.redis_value, &attributes.redis_details];
+    parts.into_iter().flatten().map(|bytes| bytes.len()).sum()
 }
 
 fn row_bytes(write: &WriteRow) -> usize {

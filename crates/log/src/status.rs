@@ -108,13 +108,11 @@ impl HealthFlags {
 fn grows_state(command: &Command) -> bool {
     match command {
         Command::Acquire(_)
-        | Command::AcquireUnder { .. }
         | Command::OpenSession(_)
         | Command::PutKey(_)
         | Command::MakeTable { .. }
         | Command::TakeIds(_) => true,
         Command::WriteRow(write) => write.put != Put::Nothing,
-        Command::With { command, .. } => grows_state(command),
         Command::Tick
         | Command::NewTerm
         | Command::RaiseEpoch { .. }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use sha2::{Digest, Sha256};
+pub(crate) use tenure_core::marks::NO_TTL;
 use tenure_core::{FirstHolder, Holder, KeyName, LockName, Occupancy, Time, Token, limits};
-pub(crate) use tenure_service::marks::NO_TTL;
 
 use crate::error::Error;
 pub(crate) use value::{Field, Latch, Member, Value, checked};

@@ -33,8 +33,6 @@
 //! [`Runtime`](tenure_runtime::Runtime). Changes are read with a [`Subscription`], and [`Messages`] passes messages to
 //! their listeners. Resources are rows that `resources.rs` reads and writes conditionally, so they work on any backend.
 
-pub mod marks;
-
 mod backend;
 mod error;
 mod feed;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tenure_core::{Answer, Command, FormatVersion, Lease, Refusal, SubmitError, WallTime};
+use tenure_core::{Answer, Command, FormatVersion, Lease, Refusal, WallTime};
 use tenure_runtime::Runtime;
 
 use crate::backend::Backend;
@@ -59,11 +59,18 @@ impl Service {
     }
 
     /// Submits a command to the backend, and shows it and its answer to the host.
-    pub(crate) async fn execute(&self, command: Command) -> Result<Reply, SubmitError> {
+    ///
+    /// Only the leader or the record knows whether the format version is high enough. If not, the backend executes a
+    /// [`Command::Tick`] in its place, because older programs must be able to read the log. That becomes an error here.
+    pub(crate) async fn execute(&self, command: Command) -> Result<Reply, Error> {
         self.host.submitting(&command);
+        let requirement = command.requirement();
         let reply = self.backend.submit_unboxed(command).await;
         self.host.answered(reply.as_ref().map(|reply| &reply.answer));
-        reply
+        match (reply?, requirement) {
+            (Reply { answer: Answer::Done, .. }, Some(unmet)) => Err(Error::format_too_low(unmet)),
+            (reply, _) => Ok(reply),
+        }
     }
 
     /// Carries out a command that never waits.

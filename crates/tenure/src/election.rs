@@ -86,7 +86,7 @@ impl Election {
         let name = self.name.clone().map_err(Error::from)?;
         let request = Request::new(&self.client, [Wanted::exclusive(name)]).note(value);
         loop {
-            let owner = Owner::new(&self.client.names, tenure_core::CANDIDATE);
+            let owner = Owner::new(&self.client.names, tenure_core::marks::CANDIDATE);
             match request.clone().owner(&owner).acquire().await {
                 Err(AcquireError::Other(error)) if is_outage(&error) => {
                     logging::log(move || tracing::warn!(event = "campaign_failed", %error));

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join};
 use tenure_api::{JobStart, Seconds, StartJobRequest};
-use tenure_core::{BadText, JOB, Lease, LockName, Note};
+use tenure_core::marks::JOB;
+use tenure_core::{BadText, Lease, LockName, Note};
 use tokio::sync::mpsc;
 
 use crate::config::host_name;

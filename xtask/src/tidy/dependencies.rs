@@ -97,7 +97,8 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 20] = [
 ];
 
 /// External dependencies of `tenure-core`. None may read a clock, draw random numbers or do I/O.
-const CORE_PACKAGES: [&str; 6] = ["arcstr", "hashbrown", "postcard", "serde", "sha2", "thiserror"];
+const CORE_PACKAGES: [&str; 7] =
+    ["arcstr", "hashbrown", "percent-encoding", "postcard", "serde", "sha2", "thiserror"];
 
 /// A second TLS library can make a program panic at start, and doubles the security updates.
 const FORBIDDEN_PACKAGES: [&str; 4] = ["ring", "openssl-sys", "native-tls", "bincode"];

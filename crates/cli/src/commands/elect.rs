@@ -74,8 +74,10 @@ async fn lead(connection: &Connection, arguments: ElectArgs) -> Result<(), Failu
         on_recall: None,
         at_most: None,
     };
-    let mut options =
-        AcquireOptions { owner_label: Some(tenure_core::CANDIDATE), ..AcquireOptions::default() };
+    let mut options = AcquireOptions {
+        owner_label: Some(tenure_core::marks::CANDIDATE),
+        ..AcquireOptions::default()
+    };
     if let Some(value) = value {
         options.note = value;
     }

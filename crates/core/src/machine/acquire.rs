@@ -12,8 +12,10 @@ use super::state::ticket_set::TicketSet;
 use super::{Attribution, Machine, Mode};
 use crate::answer::{Answer, Granted, Refusal};
 use crate::attributes::Attributes;
+use crate::caller::Caller;
 use crate::change::Action;
-use crate::command::{Acquire, Caller, Claim, Life, RequestName, Want};
+use crate::claim::Claim;
+use crate::command::{Acquire, Life, RequestName, Want};
 use crate::id::{Permits, SessionHandle, TicketId, Weight, lease_key};
 use crate::limits;
 use crate::text::{KeyName, LockName};
@@ -23,21 +25,28 @@ use crate::time::Time;
 const TOKENS_RESERVED: u64 = 1 << 30;
 
 impl Machine {
-    /// Executes a request. `parent` is the grant of another session that waits for this one.
-    pub(super) fn acquire(
+    pub(super) fn acquire(&mut self, request: &Acquire) -> RuleResult<Answer> {
+        let parent = self.parent_of(request);
+        let earlier_changes = self.applied.changes.len();
+        let answer = self.grant_or_enqueue(request, parent)?;
+        if let Some(parent) = parent {
+            self.nest(&answer, parent, earlier_changes);
+        }
+        Ok(answer)
+    }
+
+    /// `parent` is the grant of another session that waits for this request.
+    fn grant_or_enqueue(
         &mut self,
         request: &Acquire,
         parent: Option<TicketId>,
-        attributes: Option<&Attributes>,
     ) -> RuleResult<Answer> {
         check_shape(request)?;
         if let Life::Session(handle) = &request.life {
             self.check_session(handle)?;
         }
         let identity = match self.find_request(request)? {
-            Ok(answer) if attributes.is_some_and(|given| given.start.is_some()) => {
-                return self.repeat_start(answer);
-            }
+            Ok(answer) if request.start.is_some() => return self.repeat_start(answer),
             Ok(answer) => return Ok(answer),
             Err(identity) => identity,
         };
@@ -52,13 +61,11 @@ impl Machine {
             request.wants.iter().map(|want| (&want.name, want.claim)).collect();
         let free = wants.iter().all(|(name, claim)| self.is_available(name, *claim, None));
         self.check_bounds(request, free)?;
-        if let Some(attributes) = attributes
-            && let Some(start) = self.start_of(request, attributes)
-        {
-            return self.start_job((request, owner, identity), attributes, &start);
+        if let Some(start) = self.start_of(request) {
+            return self.start_job(request, owner, identity, &start);
         }
         if free {
-            let granted = self.grant_new(request, owner, identity, attributes);
+            let granted = self.grant_new(request, owner, identity, &request.attributes);
             return Ok(Answer::Granted(Box::new(granted)));
         }
         if request.wait.is_zero() {
@@ -67,7 +74,7 @@ impl Machine {
         if let Some(cycle) = self.cycle_of(request, &owner, parent) {
             return refuse(Refusal::Deadlock(cycle));
         }
-        Ok(self.enqueue_new(request, owner, identity, attributes))
+        Ok(self.enqueue_new(request, owner, identity))
     }
 
     /// A semaphore that was resized to one permit takes an exclusive claim as one permit, because clients
@@ -92,7 +99,7 @@ impl Machine {
         request: &Acquire,
         owner: OwnerName,
         identity: RequestIdentity,
-        attributes: Option<&Attributes>,
+        attributes: &Attributes,
     ) -> Granted {
         let id = self.create_ticket(request, owner, identity, None);
         self.store_attributes(id, attributes);
@@ -105,11 +112,10 @@ impl Machine {
         request: &Acquire,
         owner: OwnerName,
         identity: RequestIdentity,
-        attributes: Option<&Attributes>,
     ) -> Answer {
         let until = self.state.now + request.wait;
         let id = self.create_ticket(request, owner, identity, Some(until));
-        self.store_attributes(id, attributes);
+        self.store_attributes(id, &request.attributes);
         for want in &request.wants {
             let lock = self.lock_mut(&want.name);
             let first = lock.queue_length() == 0;

@@ -3,30 +3,19 @@
 use super::Machine;
 use super::state::lock::{Lock, PastGrant};
 use super::state::ticket::{Ticket, TicketLife};
-use crate::answer::Ended;
-use crate::attributes::{Attributes, MarkReader, RedisKey};
+use crate::attributes::{Attributes, RedisKey};
+use crate::earlier::{marks, runs};
 use crate::id::{LeaseRecord, TicketId};
 use crate::purpose::Purpose;
 use crate::text::LockName;
 
 impl Machine {
-    /// Sets the reader for grants without stored attributes. It looks at every lock once.
-    pub fn set_mark_reader(&mut self, marks: MarkReader) {
-        self.marks = marks;
-        let is_run = |(_, id)| self.purpose(id, self.ticket(id)) == Some(Purpose::Job);
-        let is_job = |lock: &Lock| self.last_run(lock).is_some() || lock.holders().any(is_run);
-        let jobs = self.state.locks.iter().filter(|(_, lock)| is_job(lock));
-        self.index.job_locks = jobs.map(|(name, _)| name.clone()).collect();
-    }
-
-    /// See [`Self::set_mark_reader`].
-    pub fn mark_reader(&self) -> MarkReader {
-        self.marks
-    }
-
     /// Stores the attributes of a new ticket.
-    pub(super) fn store_attributes(&mut self, id: TicketId, given: Option<&Attributes>) {
-        let Some(mut attributes) = given.cloned() else { return };
+    pub(super) fn store_attributes(&mut self, id: TicketId, given: &Attributes) {
+        if given.is_empty() {
+            return;
+        }
+        let mut attributes = given.clone();
         if attributes.purpose == Some(Purpose::Election) {
             attributes.has_other_lock |= self.has_other_lock(id, self.ticket(id));
         }
@@ -37,14 +26,14 @@ impl Machine {
     pub(super) fn update_attributes(
         &mut self,
         id: TicketId,
-        given: Option<&Attributes>,
+        given: &Attributes,
         reset: impl FnOnce(&mut Attributes),
     ) {
         let all = &mut self.extensions.ticket_attributes;
         if let Some(stored) = all.get_mut(&id) {
             reset(stored);
         }
-        if let Some(given) = given {
+        if !given.is_empty() {
             all.entry(id).or_default().merge(given);
         }
     }
@@ -77,8 +66,8 @@ impl Machine {
 
     /// The attributes that the changes of a ticket have.
     pub(super) fn shown_attributes(&self, id: TicketId, ticket: &Ticket) -> Option<Attributes> {
-        stored_or_marked(self.stored_attributes(id), || {
-            let marked = self.marks.attributes(ticket.named_owner()?, ticket.note.as_ref())?;
+        marks::stored_or_marked(self.stored_attributes(id), || {
+            let marked = marks::of_grant(ticket.named_owner()?, ticket.note.as_ref())?;
             let has_other_lock = marked.is_standby() && self.has_other_lock(id, ticket);
             Some(Attributes { has_other_lock, ..marked })
         })
@@ -86,7 +75,7 @@ impl Machine {
 
     pub(super) fn past_attributes(&self, past: &PastGrant) -> Option<Attributes> {
         let stored = self.extensions.history_attributes.get(&past.token);
-        stored_or_marked(stored, || self.marks.attributes(&past.owner, past.note.as_ref()))
+        marks::stored_or_marked(stored, || marks::of_grant(&past.owner, past.note.as_ref()))
     }
 
     pub(super) fn purpose(&self, id: TicketId, ticket: &Ticket) -> Option<Purpose> {
@@ -101,26 +90,7 @@ impl Machine {
 
     /// The last grant of a lock, if it was a run of a scheduled job.
     pub(super) fn last_run<'a>(&self, lock: &'a Lock) -> Option<&'a PastGrant> {
-        let has_begun = |past: &&PastGrant| {
-            self.extensions.history_attributes.get(&past.token).is_none_or(|it| !it.has_not_begun)
-        };
-        let last = lock.history().rfind(has_begun)?;
-        if self.was_run(last) { Some(last) } else { self.run_extended_by(lock, last) }
-    }
-
-    /// The run that was handed over to a grant which then expired. A client that exits during a run does that, so that the
-    /// lock stays held until its process has ended.
-    pub(super) fn run_extended_by<'a>(
-        &self,
-        lock: &'a Lock,
-        past: &PastGrant,
-    ) -> Option<&'a PastGrant> {
-        if past.ended != Ended::Expired {
-            return None;
-        }
-        let previous = lock.history().rfind(|other| other.token < past.token)?;
-        let is_handed_over = previous.ended == Ended::HandedOver && previous.note == past.note;
-        (is_handed_over && self.was_run(previous)).then_some(previous)
+        runs::last_run(lock, &self.extensions.history_attributes)
     }
 
     pub(super) fn redis_key(&self, id: TicketId, ticket: &Ticket) -> Option<RedisKey> {
@@ -133,14 +103,10 @@ impl Machine {
                 })
             }
             (_, LeaseRecord::Hashed(lease), TicketLife::Own { ttl, .. }) => {
-                (self.marks.redis_key)(lease, ticket.note.as_ref()?, ttl.get())
+                marks::redis_key(lease, ticket.note.as_ref()?, ttl.get())
             }
             _ => None,
         }
-    }
-
-    fn was_run(&self, past: &PastGrant) -> bool {
-        self.past_attributes(past).is_some_and(|it| it.purpose == Some(Purpose::Job))
     }
 
     fn stored_attributes(&self, id: TicketId) -> Option<&Attributes> {
@@ -151,18 +117,4 @@ impl Machine {
         let owned = ticket.persistent_owner().and_then(|owner| self.index.owners.get(&owner));
         owned.is_some_and(|owned| owned.held.iter().any(|held| held != id))
     }
-}
-
-/// A grant from before the format was raised has no stored purpose, but a renewal may have stored other attributes.
-fn stored_or_marked(
-    stored: Option<&Attributes>,
-    marked: impl FnOnce() -> Option<Attributes>,
-) -> Option<Attributes> {
-    let Some(mut stored) = stored.and_then(Attributes::for_history) else { return marked() };
-    if stored.purpose.is_none()
-        && let Some(marked) = marked()
-    {
-        stored.merge(&marked);
-    }
-    Some(stored)
 }

@@ -6,7 +6,7 @@
 //! search reaches a holder with the owner of the new request, waiting would close a cycle. There was no cycle
 //! before, so searches from new requests find all of them.
 //!
-//! If the request was sent under the locks of another session ([`Command::AcquireUnder`](crate::Command)),
+//! If the request was sent under the locks of another session ([`Acquire::under`]),
 //! that session waits, too. Its owner counts as an owner of the request.
 //!
 //! A holder of a semaphore blocks a claim only if the claim would not fit after all other holders have
@@ -22,7 +22,8 @@ use super::state::lock::Lock;
 use super::state::ticket::{OwnerKey, OwnerName};
 use super::state::ticket_set::TicketSet;
 use crate::answer::{Cycle, CycleMember};
-use crate::command::{Acquire, Claim};
+use crate::claim::Claim;
+use crate::command::Acquire;
 use crate::id::TicketId;
 use crate::text::{LockName, Owner};
 

@@ -15,7 +15,6 @@ use crate::limits;
 use crate::purpose::Purpose;
 use crate::text::LockName;
 use crate::time::Time;
-use crate::version::FormatVersion;
 
 impl Machine {
     /// Why the lease is not valid any more.
@@ -171,7 +170,7 @@ impl Machine {
             wall: self.state.wall,
             by: attribution.by.cloned(),
             reason: attribution.reason.cloned(),
-            key: (self.format >= FormatVersion::HISTORY_KEYS).then(|| ticket.key.clone()),
+            key: self.format.has_history_keys().then(|| ticket.key.clone()),
         }
     }
 

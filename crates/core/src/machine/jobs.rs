@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::checks::{RuleResult, invalid, limit, refuse};
 use super::state::lock::PastGrant;
@@ -13,21 +12,18 @@ use super::{Attribution, Machine};
 use crate::answer::{Answer, Ended, OperatorAction, Refusal};
 use crate::attributes::Attributes;
 use crate::change::Action;
-use crate::command::{Acquire, Cancel, Claim, EndDelay, Want};
+use crate::claim::Claim;
+use crate::command::{Acquire, Cancel, EndDelay, Want};
+use crate::earlier::{marks, once};
 use crate::id::{RequestKey, TicketId, Token};
 use crate::job::rule::Attempt;
 use crate::job::{
-    Finish, Job, JobAction, JobCommand, NamedJob, Period, RunKind, RunResult, Schedule, Start,
-    StartAnswer, UsedPeriod, Warning,
+    Finish, Job, JobAction, JobCommand, NamedJob, RunKind, RunResult, Start, StartAnswer, Warning,
 };
 use crate::limits;
-use crate::purpose::{JOB, Purpose, RunEnd};
+use crate::purpose::{Purpose, RunEnd};
 use crate::text::{LockName, Note, Reason};
 use crate::time::Time;
-use crate::version::FormatVersion;
-
-/// A client that cancels an acquire with `at_least` within this time has not received its grant.
-const UNDELIVERED_MAX: Duration = Duration::from_secs(15);
 
 impl Machine {
     /// One job.
@@ -46,33 +42,25 @@ impl Machine {
         self.index.other_jobs = count;
     }
 
-    /// The start that an acquire stands for. Earlier clients send only the purpose and `at_least`.
-    pub(super) fn start_of<'a>(
-        &self,
-        request: &Acquire,
-        attributes: &'a Attributes,
-    ) -> Option<Cow<'a, Start>> {
+    /// The start that an acquire has, or stands for.
+    pub(super) fn start_of<'a>(&self, request: &'a Acquire) -> Option<Cow<'a, Start>> {
         let [Want { name, claim: Claim::Exclusive }] = &request.wants[..] else { return None };
-        if let Some(start) = &attributes.start {
-            return Some(Cow::Borrowed(start));
+        match &request.start {
+            Some(start) => Some(Cow::Borrowed(start)),
+            None => once::start_of(request, self.format)
+                .filter(|_| self.has_room_for(name, once::JOBS_MAX))
+                .map(Cow::Owned),
         }
-        let is_start = self.format >= FormatVersion::JOBS
-            && attributes.purpose == Some(Purpose::Job)
-            && !request.at_least.is_zero()
-            && request.wait.is_zero()
-            && request.lock_delay.is_zero()
-            && self.has_room_for(name, limits::JOBS_MAX / 2);
-        is_start
-            .then(|| Cow::Owned(Start::new(Schedule::Every(interval_of(request.at_least)), None)))
     }
 
     pub(super) fn start_job(
         &mut self,
-        (request, owner, identity): (&Acquire, OwnerName, RequestIdentity),
-        attributes: &Attributes,
+        request: &Acquire,
+        owner: OwnerName,
+        identity: RequestIdentity,
         start: &Start,
     ) -> RuleResult<Answer> {
-        let (name, is_explicit) = (&request.wants[0].name, attributes.start.is_some());
+        let (name, is_explicit) = (&request.wants[0].name, request.start.is_some());
         if !self.has_room_for(name, limits::JOBS_MAX) {
             return refuse(limit("jobs", limits::JOBS_MAX as u64));
         }
@@ -85,9 +73,10 @@ impl Machine {
             .jobs
             .remove(name)
             .map_or_else(|| Job::new(&attempt), Arc::unwrap_or_clone);
-        self.adopt_delay(name, &mut job);
-        // An earlier client cannot send a calendar, so its interval does not contradict one.
-        let declares = is_explicit || matches!(job.declared.schedule, Schedule::Every(_));
+        if let Some((past, opens_at)) = self.delaying_grant(name) {
+            once::adopt_delay(&mut job, past, opens_at);
+        }
+        let declares = is_explicit || once::declares_schedule(&job);
         let changed = if declares { job.declare(&attempt) } else { None };
         let warning = job.check_date(&attempt).or(changed);
         let is_free =
@@ -95,8 +84,8 @@ impl Machine {
         let answer = match job.kind_of(&attempt).filter(|_| is_free) {
             Some(kind) => {
                 let stored =
-                    Attributes { purpose: Some(Purpose::Job), start: None, ..attributes.clone() };
-                let grant = self.grant_new(request, owner, identity, Some(&stored));
+                    Attributes { purpose: Some(Purpose::Job), ..request.attributes.clone() };
+                let grant = self.grant_new(request, owner, identity, &stored);
                 if kind == RunKind::Scheduled {
                     self.extensions.periods_end =
                         self.extensions.periods_end.max(attempt.now.end_time());
@@ -113,7 +102,7 @@ impl Machine {
         if is_explicit {
             Ok(Answer::Start(Box::new(answer)))
         } else {
-            self.answer_as_acquire(name, answer)
+            Ok(once::answer_as_acquire(answer, || self.held_by(name)))
         }
     }
 
@@ -153,22 +142,16 @@ impl Machine {
         if self.active_ticket(name) != Some(id) {
             return;
         }
-        let ticket = self.ticket(id);
-        // Earlier clients report a failure in a renewal, and success by the release.
-        let is_earlier_client = ticket.cold.as_ref().is_some_and(|cold| !cold.at_least.is_zero());
         let reported = self.extensions.ticket_attributes.get(&id).and_then(|stored| stored.outcome);
-        let outcome = match (reported, ended) {
-            (Some(end), _) => Some(RunResult::Reported(end)),
-            (None, Ended::Released) if is_earlier_client => {
+        let ticket = self.ticket(id);
+        let outcome = match reported {
+            Some(end) => Some(RunResult::Reported(end)),
+            None if once::has_finished(ticket, ended) => {
                 Some(RunResult::Reported(RunEnd::Finished))
             }
-            (None, Ended::Cancelled)
-                if is_earlier_client && ticket.held_for(self.state.now) < UNDELIVERED_MAX =>
-            {
-                None
-            }
-            _ if attribution.reason.is_some() => Some(RunResult::Broken),
-            _ => Some(RunResult::Lost),
+            None if once::has_not_begun(ticket, ended, self.state.now) => None,
+            None if attribution.reason.is_some() => Some(RunResult::Broken),
+            None => Some(RunResult::Lost),
         };
         self.record_outcome(id, name, outcome, attribution.reason.map(Reason::as_str));
     }
@@ -213,12 +196,8 @@ impl Machine {
         let id = self.active_ticket(name).expect("a run without an end is active");
         let detail = detail.as_ref().map(Note::as_str);
         self.record_outcome(id, name, end.map(RunResult::Reported), detail);
-        if let Some(note) = &mut self.ticket_mut(id).note {
-            match end {
-                Some(RunEnd::Failed(exit_status)) => *note = note.failed(exit_status),
-                Some(RunEnd::Stopped) => *note = note.stopped(detail.unwrap_or("by its client")),
-                Some(RunEnd::Finished) | None => {}
-            }
+        if let Some((note, end)) = self.ticket_mut(id).note.as_mut().zip(end) {
+            marks::mark_end(note, end, detail);
         }
         let ended = if end.is_some() { Ended::Released } else { Ended::Cancelled };
         self.end_and_grant_next(id, ended, Attribution::default());
@@ -241,7 +220,7 @@ impl Machine {
             Some(outcome) => job.end(outcome, detail, date, held),
             None => job.undo(),
         }
-        self.update_attributes(id, None, |stored| match outcome {
+        self.update_attributes(id, &Attributes::default(), |stored| match outcome {
             Some(RunResult::Reported(end)) => stored.outcome = Some(end),
             Some(RunResult::Broken | RunResult::Lost) => stored.outcome = Some(RunEnd::Stopped),
             None => stored.has_not_begun = true,
@@ -288,31 +267,6 @@ impl Machine {
         self.active_ticket(name).map_or(Ok(()), |_| refuse(Refusal::Held(self.held_by(name))))
     }
 
-    fn answer_as_acquire(&self, name: &LockName, answer: StartAnswer) -> RuleResult<Answer> {
-        let skipped = match answer.result {
-            Ok((grant, _)) => return Ok(Answer::Granted(Box::new(grant))),
-            Err(skipped) => skipped,
-        };
-        let mut held = self.held_by(name);
-        if held.holders.is_empty() && !skipped.due_in.is_zero() {
-            (held.opens_in, held.retry_after) = (skipped.due_in, skipped.due_in);
-        }
-        refuse(Refusal::Held(held))
-    }
-
-    /// Turns the delay of a run that the job does not know, such as one from before the format was raised, into a period.
-    fn adopt_delay(&self, name: &LockName, job: &mut Job) {
-        let Some((past, opens_at)) = self.delaying_grant(name) else { return };
-        if past.token > job.last_token && past.owner.as_str().split('-').next() == Some(JOB) {
-            let date = past.wall.before(past.held);
-            let period =
-                Period::of_interval(date, interval_of(past.held + opens_at.since(past.at)));
-            let time = Time::ZERO + past.at.since(Time::ZERO).saturating_sub(past.held);
-            job.use_period(UsedPeriod { period, date, time });
-            job.last_token = past.token;
-        }
-    }
-
     /// Whether only the `at_least` of a run keeps the lock unavailable. That applies to plain requests, and not to starts.
     fn has_delay_of(&self, name: &LockName, job: &Job) -> bool {
         self.delaying_grant(name).is_some_and(|(past, _)| past.token == job.last_token)
@@ -339,9 +293,4 @@ impl Machine {
     fn job_mut(&mut self, name: &LockName) -> Option<&mut Job> {
         self.extensions.jobs.get_mut(name).map(Arc::make_mut)
     }
-}
-
-/// The reverse of [`due_after`](crate::job::due_after), to the nearest millisecond.
-fn interval_of(at_least: Duration) -> Duration {
-    Duration::from_millis(u64::try_from((at_least.as_micros() + 450) / 900).unwrap_or(u64::MAX))
 }

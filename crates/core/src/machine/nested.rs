@@ -1,41 +1,35 @@
 //! Requests under the locks of another session, which waits for their result.
 
 use super::Machine;
-use super::checks::RuleResult;
 use super::state::ticket::OwnerKey;
 use crate::answer::Answer;
-use crate::attributes::Attributes;
 use crate::change::Change;
 use crate::command::Acquire;
 use crate::id::TicketId;
 use crate::text::LockName;
 
 impl Machine {
-    pub(super) fn acquire_under(
-        &mut self,
-        request: &Acquire,
-        under: &[u8; 32],
-        attributes: Option<&Attributes>,
-    ) -> RuleResult<Answer> {
-        let parent = self.ticket_of_lease(under).filter(|id| self.ticket(*id).is_granted());
-        let earlier_changes = self.applied.changes.len();
-        let answer = self.acquire(request, parent, attributes)?;
-        let id = match &answer {
+    /// The grant under which a request is sent, if it is still held.
+    pub(super) fn parent_of(&self, request: &Acquire) -> Option<TicketId> {
+        self.ticket_of_lease(request.under.as_ref()?).filter(|id| self.ticket(*id).is_granted())
+    }
+
+    /// Puts the ticket of an answer under its parent, also in the changes that follow `earlier_changes`.
+    pub(super) fn nest(&mut self, answer: &Answer, parent: TicketId, earlier_changes: usize) {
+        let id = match answer {
             Answer::Granted(granted) => Some(granted.ticket),
             Answer::Start(start) => start.result.as_ref().ok().map(|(granted, _)| granted.ticket),
             Answer::Queued(queued) => Some(queued.ticket),
             _ => None,
         };
-        if let Some((id, parent)) = id.zip(parent) {
-            self.extensions.nested.insert(id, parent);
-            let outer = self.outer_lock(id);
-            for change in &mut self.applied.changes[earlier_changes..] {
-                if let Change::Lock(change) = change {
-                    change.under.clone_from(&outer);
-                }
+        let Some(id) = id else { return };
+        self.extensions.nested.insert(id, parent);
+        let outer = self.outer_lock(id);
+        for change in &mut self.applied.changes[earlier_changes..] {
+            if let Change::Lock(change) = change {
+                change.under.clone_from(&outer);
             }
         }
-        Ok(answer)
     }
 
     /// The first lock of the grant under which a ticket was requested, while that is held.

@@ -10,7 +10,7 @@ use super::state::ticket::{MaybeTime, PASSED_OVER, TicketLife};
 use super::{Attribution, Machine};
 use crate::answer::{Ended, HeldBy, Holder, Queued};
 use crate::change::{Action, Change, Settled};
-use crate::command::Claim;
+use crate::claim::Claim;
 use crate::id::TicketId;
 use crate::text::LockName;
 

@@ -11,17 +11,13 @@ use crate::amend::{Amend, NewTtl, RenewByToken};
 use crate::answer::{Answer, OperatorAction, Recall, Refusal, Renewed};
 use crate::attributes::Attributes;
 use crate::command::{Renew, Shorten, Target};
+use crate::earlier::marks;
 use crate::id::{LeaseRecord, SessionId, TicketId, lease_key};
-use crate::limits;
 use crate::text::LockName;
 use crate::time::Time;
 
 impl Machine {
-    pub(super) fn renew(
-        &mut self,
-        renew: &Renew,
-        attributes: Option<&Attributes>,
-    ) -> RuleResult<Answer> {
+    pub(super) fn renew(&mut self, renew: &Renew) -> RuleResult<Answer> {
         if let Some(ttl) = renew.ttl {
             check_ttl(ttl)?;
         }
@@ -34,17 +30,13 @@ impl Machine {
             }
             Target::Lease(hash) => {
                 let id = self.held_by_lease(hash, renew.name.as_ref())?;
-                self.renew_ticket(id, renew, attributes)
+                self.renew_ticket(id, renew)
             }
         }
     }
 
-    pub(super) fn shorten(
-        &mut self,
-        shorten: &Shorten,
-        attributes: Option<&Attributes>,
-    ) -> RuleResult<Answer> {
-        let Shorten { ref name, ref lease, ttl, if_expires_at } = *shorten;
+    pub(super) fn shorten(&mut self, shorten: &Shorten) -> RuleResult<Answer> {
+        let Shorten { ref name, ref lease, ttl, if_expires_at, ref attributes } = *shorten;
         check_ttl(ttl)?;
         let id = self.held_by_lease(lease, Some(name))?;
         let TicketLife::Own { expires_at, .. } = self.ticket(id).life else {
@@ -58,11 +50,7 @@ impl Machine {
         Ok(self.confirm_renewal(id, ttl, expires_in))
     }
 
-    pub(super) fn amend(
-        &mut self,
-        amend: &Amend,
-        attributes: Option<&Attributes>,
-    ) -> RuleResult<Answer> {
+    pub(super) fn amend(&mut self, amend: &Amend) -> RuleResult<Answer> {
         if let Some(ttl) = amend.ttl.duration() {
             check_ttl(ttl)?;
         }
@@ -89,28 +77,25 @@ impl Machine {
         let ticket = self.ticket_mut(id);
         (ticket.lease, ticket.note) =
             (LeaseRecord::Hashed(amend.new_lease), Some(amend.note.clone()));
-        // By the TTL, because a grant from before the format had sections has not stored it.
-        let has_no_ttl = ttl == limits::TTL_MAX;
-        let attributes = attributes.map(|given| Attributes { has_no_ttl, ..given.clone() });
-        self.update_attributes(id, attributes.as_ref(), |stored| {
+        // By the TTL, because a grant from before the format had sections has not stored it. A command
+        // without attributes stores none.
+        let has_no_ttl = ttl == marks::NO_TTL && !amend.attributes.is_empty();
+        let attributes = Attributes { has_no_ttl, ..amend.attributes.clone() };
+        self.update_attributes(id, &attributes, |stored| {
             (stored.redis_value, stored.redis_details) = (None, None);
             (stored.outcome, stored.has_no_ttl) = (None, false);
         });
         Ok(self.confirm_renewal(id, ttl, expires_in))
     }
 
-    pub(super) fn renew_by_token(
-        &mut self,
-        renew: &RenewByToken,
-        attributes: Option<&Attributes>,
-    ) -> RuleResult<Answer> {
+    pub(super) fn renew_by_token(&mut self, renew: &RenewByToken) -> RuleResult<Answer> {
         check_ttl(renew.ttl)?;
         let id = self.ticket_of_token(&renew.name, renew.token);
         let Some(id) = id else { return refuse(Refusal::Lost(self.lost(&[0; 32]))) };
         if self.ticket(id).session().is_some() {
             return Err(ttl_of_session());
         }
-        self.update_attributes(id, attributes, |stored| stored.has_no_ttl = false);
+        self.update_attributes(id, &renew.attributes, |stored| stored.has_no_ttl = false);
         let (ttl, expires_in) = self.extend_grant(id, renew.ttl);
         Ok(self.confirm_renewal(id, ttl, expires_in))
     }
@@ -135,12 +120,7 @@ impl Machine {
         held.ok_or_else(|| Box::new(Refusal::Lost(self.lost_for_lock(hash, name))))
     }
 
-    fn renew_ticket(
-        &mut self,
-        id: TicketId,
-        renew: &Renew,
-        attributes: Option<&Attributes>,
-    ) -> RuleResult<Answer> {
+    fn renew_ticket(&mut self, id: TicketId, renew: &Renew) -> RuleResult<Answer> {
         let (ttl, expires_in) = match self.ticket(id).life {
             TicketLife::Session(session) => {
                 reject_ttl(renew)?;
@@ -151,7 +131,7 @@ impl Machine {
         if let Some(note) = &renew.note {
             self.ticket_mut(id).note = Some(note.clone());
         }
-        self.update_attributes(id, attributes, |stored| {
+        self.update_attributes(id, &renew.attributes, |stored| {
             stored.outcome = stored.outcome.filter(|_| renew.note.is_none());
             stored.has_no_ttl &= renew.ttl.is_none();
         });

@@ -9,6 +9,7 @@ use super::state::requests::{
 use super::{Attribution, Machine};
 use crate::answer::{Answer, Ended, Refusal};
 use crate::command::{Acquire, HandOver, Life, RequestName};
+use crate::earlier::marks;
 use crate::id::{RequestKey, SessionId, TicketId, Token};
 use crate::text::{KeyName, LockName, RequestId};
 
@@ -193,7 +194,7 @@ impl Machine {
     /// No client of the Redis port sees a request id, so its grants get one that costs no hash and names no request.
     pub(super) fn request_id_of_grant(&self, id: TicketId) -> RequestId {
         let ticket = self.ticket(id);
-        if ticket.cold.is_none() && (self.marks.is_redis_lease)(&ticket.lease.hash()) {
+        if ticket.cold.is_none() && marks::is_redis_lease(&ticket.lease.hash()) {
             return RequestId::generated(format_args!("{GENERATED_ID_PREFIX}unused"));
         }
         self.request_id(id)

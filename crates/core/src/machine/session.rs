@@ -12,8 +12,9 @@ use crate::answer::{
     Answer, Ended, KeptAlive, OperatorAction, RecalledGrant, Refusal, SessionEnd, SessionEnded,
     SessionOpened,
 };
+use crate::caller::Caller;
 use crate::change::{Change, Settled};
-use crate::command::{Caller, EndSession, EndedBy, NameScope, OpenSession, RequestName};
+use crate::command::{EndSession, EndedBy, NameScope, OpenSession, RequestName};
 use crate::id::{RequestKey, Revision, SessionHandle, SessionId, TicketId};
 use crate::limits;
 

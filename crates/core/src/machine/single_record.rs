@@ -12,23 +12,23 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::acquire::{owner_key_of, owner_name};
-use super::snapshot::{BadSnapshot, decode_with_sections, encode, take_or_default};
 use super::state::State;
 use super::state::deadlines::{Due, NamedDeadline};
 use super::state::lock::Lock;
 use super::state::requests::{RequestState, request_key};
 use super::state::sequences::Sequences;
 use super::state::session::Session;
-use super::state::ticket::{OwnerKey, PASSED_OVER, TicketLife};
+use super::state::ticket::{OwnerKey, PASSED_OVER, TicketLife, owner_of_session};
 use super::{Attribution, Machine, Mode};
 use crate::answer::{Ended, Granted, RecalledGrant, Refusal, SessionEnd};
 use crate::change::Settled;
 use crate::command::{Acquire, RequestName};
 use crate::id::{LeaseKey, RequestKey, SessionId, SessionSecret, TicketId, Token, lease_key};
 use crate::limits;
+use crate::stored::format::FormatVersion;
+use crate::stored::state::{BadSnapshot, Content, decode_record, encode_record};
 use crate::text::{KeyName, LockName, Note, Owner, RequestId};
 use crate::time::{Time, WallTime};
-use crate::version::FormatVersion;
 use crate::view::Usage;
 
 /// Most ended requests and most ended leases that a record remembers.
@@ -89,7 +89,7 @@ impl Acquire {
 
 /// The [`Participant::owner_hash`] of an owner as a change or a view names it.
 pub fn owner_hash_in_session(session: SessionId, owner: &Owner) -> RequestKey {
-    match owner.as_str().parse() == Ok(session) {
+    match *owner == owner_of_session(session) {
         true => OwnerKey::Session(session).owner_hash(),
         false => OwnerKey::InSession(session, owner.clone()).owner_hash(),
     }
@@ -118,22 +118,15 @@ impl Machine {
     pub fn new_single_record(floor: u64, tickets_from: u32) -> Self {
         let tickets_made = u64::from(tickets_from);
         let state = State { tickets_made, grants: floor, revision: floor, ..State::default() };
-        // A record stores no commands, so all versions without sections are the same for it.
-        let format = FormatVersion::END_DELAY;
+        let format = FormatVersion::FIRST_OF_RECORDS;
         Machine { mode: Mode::SingleRecord, state, format, ..Machine::default() }
     }
 
     /// Reads a record. `now` is the machine time at which it was written.
     pub fn open(now: Time, body: &[u8]) -> Result<Self, BadSnapshot> {
-        let mut machine = Machine::new_single_record(0, 0);
-        // Without sections, a record begins with the time zero; with them, with its format version.
-        if body.first() == Some(&0) {
-            let (state, rest) = postcard::take_from_bytes(body)?;
-            (machine.state, machine.extensions.shortenings) = (state, take_or_default(rest)?.0);
-        } else {
-            (machine.format, machine.state, machine.extensions) = decode_with_sections(body)?;
-            machine.restore_history_keys()?;
-        }
+        let Content { format, state, extensions, .. } = decode_record(body)?;
+        let mode = Mode::SingleRecord;
+        let mut machine = Machine { mode, format, state, extensions, ..Machine::default() };
         machine.state.now = now;
         machine.build_indexes();
         Ok(machine)
@@ -146,7 +139,6 @@ impl Machine {
         for name in names {
             self.trim_history(&name, limits::RECORD_HISTORY_MAX);
         }
-        let sections = self.stored_sections();
         let Machine { state, extensions, format, .. } = self;
         state.requests.keep_last(ENDED_IDS_KEPT_MAX);
         state.ended_leases.keep_last(ENDED_IDS_KEPT_MAX);
@@ -154,12 +146,7 @@ impl Machine {
         state.idle.clear();
         let (now, wall) = (state.now, state.wall);
         (state.now, state.wall) = (Time::ZERO, WallTime::default());
-        let body = match extensions.shortenings {
-            _ if *format >= FormatVersion::SECTIONS => encode(&(format, &state, sections)),
-            0 => encode(state),
-            // At the end, where programs that do not know the number ignore it.
-            count => encode(&(&state, count)),
-        };
+        let body = encode_record(*format, state, extensions);
         (state.now, state.wall) = (now, wall);
         body
     }

@@ -37,7 +37,7 @@ use ticket_set::TicketSet;
 /// The content of a snapshot, together with tables and extensions. It is encoded by position, so neither it nor a type
 /// in it can gain a field.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct State {
+pub(crate) struct State {
     pub(super) now: Time,
     pub(super) wall: WallTime,
     pub(super) epoch: u64,
@@ -46,7 +46,7 @@ pub(super) struct State {
     pub(super) revision: u64,
     pub(super) tickets_made: u64,
     pub(super) sessions_made: u64,
-    pub(super) locks: PackedMap<LockName, Lock>,
+    pub(crate) locks: PackedMap<LockName, Lock>,
     pub(super) tickets: PackedMap<TicketId, Ticket>,
     pub(super) upgrades: BTreeMap<TicketId, Upgrade>,
     pub(super) sessions: BTreeMap<SessionId, Session>,

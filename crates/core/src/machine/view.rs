@@ -6,7 +6,8 @@ use super::Machine;
 use super::state::lock::{Kind, Lock, PastGrant};
 use super::state::ticket::{Ticket, TicketLife};
 use crate::answer::Queued;
-use crate::command::Claim;
+use crate::claim::Claim;
+use crate::earlier::runs;
 use crate::id::{LeaseRecord, Permits, SessionId, TicketId, Token};
 use crate::limits;
 use crate::purpose::Purpose;
@@ -27,7 +28,9 @@ impl Machine {
         view.queue = self.waiter_views(name, lock);
         view.history = lock.history().rev().map(|past| self.history_entry(past)).collect();
         for (entry, past) in view.history.iter_mut().zip(lock.history().rev()) {
-            if let Some(run) = self.run_extended_by(lock, past) {
+            if let Some(run) =
+                runs::run_extended_by(lock, past, &self.extensions.history_attributes)
+            {
                 entry.attributes = self.past_attributes(run).unwrap_or_default();
             }
         }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tenure_core::*;
 
+use crate::attributes::with;
+
 const TTL: Duration = Duration::from_secs(10);
 
 fn name() -> LockName {
@@ -30,8 +32,8 @@ fn acquire(ttl: Duration) -> Command {
 /// From this lease to the next.
 fn amend(lease: u8, ttl: NewTtl) -> Command {
     let note = Note::new("new").expect("valid note");
-    let amend = Amend { name: name(), lease: [lease; 32], new_lease: [lease + 1; 32], note, ttl };
-    Command::Amend(Box::new(amend)).with(key("new", None))
+    let (lease, new_lease, attributes) = ([lease; 32], [lease + 1; 32], key("new", None));
+    Command::Amend(Box::new(Amend { name: name(), lease, new_lease, note, ttl, attributes }))
 }
 
 fn renew_by_token(token: u64) -> Command {
@@ -39,6 +41,7 @@ fn renew_by_token(token: u64) -> Command {
         name: name(),
         token: Token::new(token),
         ttl: 3 * TTL,
+        attributes: Attributes::default(),
     }))
 }
 
@@ -75,7 +78,7 @@ fn value_and_details_are_replaced_with_each_kind_of_ttl() {
         (NewTtl::AtLeast(2 * TTL), 2 * TTL),
         (exactly, TTL / 2),
     ] {
-        let machine = after(vec![acquire(TTL).with(key("old", Some("1"))), amend(0, new)]);
+        let machine = after(vec![with(acquire(TTL), key("old", Some("1"))), amend(0, new)]);
         let FirstHolder { token, redis_key, expires_in, .. } = holder(&machine);
         let expected = RedisKey { value: b"new"[..].into(), has_no_ttl: false, details: None };
         assert_eq!((token, redis_key, expires_in), (Token::new(1), Some(expected), ttl));
@@ -85,9 +88,16 @@ fn value_and_details_are_replaced_with_each_kind_of_ttl() {
 
 #[test]
 fn command_that_has_read_an_earlier_value_is_refused() {
-    let mut machine = after(vec![acquire(TTL).with(key("new", None)), amend(0, NewTtl::Keep)]);
+    let mut machine = after(vec![with(acquire(TTL), key("new", None)), amend(0, NewTtl::Keep)]);
     let (caller, target) = (Acquire::exclusive("a", TTL).caller, Target::Lease([0; 32]));
-    let renew = Renew { caller: caller.clone(), name: None, target, ttl: None, note: None };
+    let renew = Renew {
+        caller: caller.clone(),
+        name: None,
+        target,
+        ttl: None,
+        note: None,
+        attributes: Attributes::default(),
+    };
     let release = Release { caller, name: None, target, names: vec![], request: None };
     for late in [
         amend(0, NewTtl::Keep),
@@ -123,10 +133,10 @@ fn key_without_stored_attributes_stays_without_a_ttl() {
 fn earlier_formats_get_a_command_that_does_nothing() {
     for version in (1..FormatVersion::AMEND.get()).map(FormatVersion::new) {
         for new in
-            [acquire(TTL).with(key("v", Some("1"))), amend(0, NewTtl::Keep), renew_by_token(1)]
+            [with(acquire(TTL), key("v", Some("1"))), amend(0, NewTtl::Keep), renew_by_token(1)]
         {
-            let older = new.for_version(version);
-            assert!(older.version() <= version && *older.plain() == Command::Tick, "{older:?}");
+            assert_eq!(new.requirement().map(|it| it.version), Some(FormatVersion::AMEND));
+            assert_eq!(new.for_version(version), Command::Tick);
         }
     }
 }

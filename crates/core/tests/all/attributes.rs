@@ -18,13 +18,25 @@ fn acquire(number: u8, lock: &str, owner: &str) -> Command {
 fn renew(number: u8, ttl: Option<Duration>, note: Option<Note>) -> Command {
     let (caller, target) =
         (Acquire::exclusive("a", TTL).caller, Target::Lease(lease(number).hash()));
-    Command::Renew(Box::new(Renew { caller, name: None, target, ttl, note }))
+    Command::Renew(Box::new(Renew {
+        caller,
+        name: None,
+        target,
+        ttl,
+        note,
+        attributes: Attributes::default(),
+    }))
 }
 
 fn release(number: u8) -> Command {
     let (caller, target) =
         (Acquire::exclusive("a", TTL).caller, Target::Lease(lease(number).hash()));
     Command::Release(Box::new(Release { caller, name: None, target, names: vec![], request: None }))
+}
+
+pub(crate) fn with(mut command: Command, attributes: Attributes) -> Command {
+    *command.attributes_mut().expect("the command has attributes") = attributes;
+    command
 }
 
 fn of(purpose: Purpose) -> Attributes {
@@ -47,8 +59,8 @@ fn name() -> LockName {
 fn standby_is_the_same_in_queue_grant_change_and_history() {
     for (owner, is_standby) in [("leader", false), ("other", true)] {
         let mut machine = Machine::new();
-        let leader = acquire(1, "election", "leader").with(of(Purpose::Election));
-        let waiter = acquire(3, "a", owner).with(of(Purpose::Election));
+        let leader = with(acquire(1, "election", "leader"), of(Purpose::Election));
+        let waiter = with(acquire(3, "a", owner), of(Purpose::Election));
         apply(&mut machine, vec![leader, acquire(2, "a", "worker"), waiter]);
         let in_queue = machine.lock(&name()).queue[0].is_standby;
         let applied = apply(&mut machine, vec![release(2), release(1), release(3)]);
@@ -70,8 +82,8 @@ fn outcome_stays_until_the_next_note() {
     let stopped = Attributes { outcome: Some(RunEnd::Stopped), ..Attributes::default() };
     for (note, end) in [(None, RunEnd::Stopped), (Note::new("again").ok(), RunEnd::Finished)] {
         let mut machine = Machine::new();
-        let run = acquire(1, "a", "cron").with(of(Purpose::Job));
-        apply(&mut machine, vec![run, renew(1, None, None).with(stopped.clone())]);
+        let run = with(acquire(1, "a", "cron"), of(Purpose::Job));
+        apply(&mut machine, vec![run, with(renew(1, None, None), stopped.clone())]);
         apply(&mut machine, vec![renew(1, None, note), release(1)]);
         assert_eq!(machine.lock(&name()).last_run.and_then(|past| past.run()), Some(end));
     }
@@ -87,17 +99,17 @@ fn redis_key_has_no_ttl_until_it_gets_one() {
     };
     let no_ttl = Attributes { has_no_ttl: true, ..Attributes::default() };
     let key = Attributes { redis_value: Some([].into()), ..no_ttl.clone() };
-    assert!(has_no_ttl_after(acquire(1, "a", "port").with(key)));
+    assert!(has_no_ttl_after(with(acquire(1, "a", "port"), key)));
     assert!(has_no_ttl_after(renew(1, None, None)));
     assert!(!has_no_ttl_after(renew(1, Some(TTL), None)));
-    assert!(has_no_ttl_after(renew(1, Some(TTL), None).with(no_ttl)));
+    assert!(has_no_ttl_after(with(renew(1, Some(TTL), None), no_ttl)));
 }
 
 #[test]
 fn unknown_attribute_reaches_the_history() {
     let (mut machine, mut later) = (Machine::new(), Attributes::default());
     later.unknown.put(900, &7_u64);
-    apply(&mut machine, vec![acquire(1, "a", "cron").with(later.clone())]);
+    apply(&mut machine, vec![with(acquire(1, "a", "cron"), later.clone())]);
     apply(&mut machine, vec![release(1)]);
     assert_eq!(machine.lock(&name()).history[0].attributes, later);
 }
@@ -106,7 +118,7 @@ fn unknown_attribute_reaches_the_history() {
 fn attributes_are_removed_with_their_history_entry() {
     let after = |mut machine: Machine, first: Attributes, later_grants: usize| {
         machine.raise_format(FormatVersion::SECTIONS);
-        let mut commands = vec![acquire(0, "a", "cron").with(first), release(0)];
+        let mut commands = vec![with(acquire(0, "a", "cron"), first), release(0)];
         let later = (1..).take(later_grants);
         commands.extend(later.flat_map(|number| [acquire(number, "a", "cron"), release(number)]));
         machine.apply(&Batch::at(Time::ZERO, commands));
@@ -125,17 +137,9 @@ fn attributes_are_removed_with_their_history_entry() {
 #[test]
 fn format_without_sections_gets_the_plain_command() {
     let plain = acquire(1, "a", "cron");
-    let run = plain.clone().with(of(Purpose::Job));
+    let run = with(plain.clone(), of(Purpose::Job));
     assert_eq!(run.clone().for_version(FormatVersion::SECTIONS), run);
     assert_eq!(run.for_version(FormatVersion::END_DELAY), plain);
-    assert_eq!(plain.clone().with(Attributes::default()), plain);
-}
-
-#[test]
-fn nested_attributes_are_not_decoded() {
-    let command = Box::new(Command::Tick.with(of(Purpose::Job)));
-    let nested = postcard::to_stdvec(&Command::With { command, attributes: Box::default() });
-    assert!(postcard::from_bytes::<Command>(&nested.expect("it is plain data")).is_err());
 }
 
 #[test]

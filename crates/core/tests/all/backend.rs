@@ -52,7 +52,6 @@ impl Backend {
             Storage::Log => Machine::new(),
             Storage::Record => Machine::new_single_record(0, 0),
         };
-        machine.set_mark_reader(crate::marks::READER);
         machine.raise_format(format);
         let stored = if storage == Storage::Log { machine.snapshot() } else { machine.close() };
         let (sessions, sequences) = (1..1 + RECORD_SESSIONS, BTreeMap::new());
@@ -82,7 +81,6 @@ impl Backend {
         self.batches += 1;
         if self.batches.is_multiple_of(BATCHES_PER_RESTART) {
             self.machine = Machine::restore(&self.stored).expect("it was just written");
-            self.machine.set_mark_reader(crate::marks::READER);
         }
         applied
     }
@@ -143,7 +141,6 @@ impl Backend {
 
     fn open(&self, written_at: Time, now: Time, sessions: Range<u64>) -> Machine {
         let mut machine = Machine::open(written_at, &self.stored).expect("it was just written");
-        machine.set_mark_reader(crate::marks::READER);
         machine.raise_format(self.format);
         for id in sessions {
             machine.attach_session(&attached(id), now);

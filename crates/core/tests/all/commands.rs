@@ -242,6 +242,7 @@ impl Known {
             target: self.target(pick),
             ttl: pick.of(&[None, Some(1), Some(20)]).map(Duration::from_secs),
             note: None,
+            attributes: Attributes::default(),
         }
     }
 
@@ -251,7 +252,13 @@ impl Known {
             Some((name, lease, deadline)) => (name.clone(), lease.hash(), *deadline),
             None => (name("a"), self.lease(pick), Time::ZERO),
         };
-        Shorten { name, lease, ttl: span(pick, &[0, 1, 1, 3, 20]), if_expires_at }
+        Shorten {
+            name,
+            lease,
+            ttl: span(pick, &[0, 1, 1, 3, 20]),
+            if_expires_at,
+            attributes: Attributes::default(),
+        }
     }
 
     fn target(&self, pick: &mut Picker<'_>) -> Target {

@@ -1,44 +1,73 @@
-//! Reads marks as `tenure-service` does.
+//! Samples whose format stores only marks show the same jobs, elections and Redis keys as those with attributes.
 
-use std::time::Duration;
+use tenure_core::{
+    Batch, FormatVersion, LockName, Machine, Occupancy, Page, Purpose, RedisKey, RunEnd, Time,
+};
 
-use tenure_core::*;
+use crate::stored_formats::sample;
 
-pub(crate) const READER: MarkReader = MarkReader { purpose, outcome, redis_key, is_redis_lease };
+const WRITERS: [&str; 3] = ["2237261f", "fff79699", "format-5"];
 
-fn purpose(owner: &Owner) -> Option<Purpose> {
-    match owner.as_str().split('-').next()? {
-        "candidate" => Some(Purpose::Election),
-        "once" => Some(Purpose::Job),
-        _ => None,
-    }
+fn name(text: &str) -> LockName {
+    LockName::new(text).expect("valid lock name")
 }
 
-fn outcome(note: &Note) -> Option<RunEnd> {
-    let mark = note.as_str().split(':').next()?;
-    match mark.strip_prefix("failed, exit status ") {
-        Some(status) => Some(RunEnd::Failed(status.parse().ok())),
-        None if mark == "failed" => Some(RunEnd::Failed(None)),
-        None => mark.starts_with("stopped, ").then_some(RunEnd::Stopped),
-    }
-}
-
-fn is_redis_lease(lease: &[u8; 32]) -> bool {
-    lease.ends_with(b"no lease: named.")
-}
-
-fn redis_key(lease: &[u8; 32], note: &Note, ttl: Duration) -> Option<RedisKey> {
-    let encoded = note.as_str().strip_prefix("redis:").filter(|_| is_redis_lease(lease))?;
-    let value = percent_decode(encoded.as_bytes()).into();
-    Some(RedisKey { value, has_no_ttl: ttl == limits::TTL_MAX, details: None })
-}
-
-fn percent_decode(text: &[u8]) -> Vec<u8> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    if let [b'%', high, low, rest @ ..] = text
-        && let Some((high, low)) = digit(high).zip(digit(low))
+/// The state of a sample: replayed, restored, and restored again after the format was raised.
+fn machines(writer: &str) -> [Machine; 3] {
+    let mut replayed = Machine::new();
+    for batch in
+        postcard::from_bytes::<Vec<Batch>>(&sample(writer, "batches")).expect("the sample is valid")
     {
-        return [vec![(high * 16 + low) as u8], percent_decode(rest)].concat();
+        replayed.apply(&batch);
     }
-    text.split_first().map_or(vec![], |(byte, rest)| [vec![*byte], percent_decode(rest)].concat())
+    let restore = |bytes: Vec<u8>| Machine::restore(&bytes).expect("the sample is valid");
+    let mut raised = replayed.clone();
+    raised.raise_format(FormatVersion::LATEST);
+    [replayed, restore(sample(writer, "snapshot")), restore(raised.snapshot())]
+}
+
+fn assert_runs(machine: &Machine) {
+    let runs = Vec::from_iter(machine.lock(&name("job")).history.iter().map(|past| past.run()));
+    assert_eq!(runs, [Some(RunEnd::Failed(Some(3))), Some(RunEnd::Finished)]);
+}
+
+fn assert_redis_key(machine: &Machine, lock: &str, has_no_ttl: bool) {
+    let Occupancy::Held(holder) = machine.occupancy(&name(lock)) else { panic!("{lock} is free") };
+    assert_eq!(
+        holder.redis_key,
+        Some(RedisKey { value: b"v\xff"[..].into(), has_no_ttl, details: None })
+    );
+}
+
+#[test]
+fn every_format_shows_the_same_jobs_and_elections() {
+    for machine in WRITERS.into_iter().flat_map(machines) {
+        assert_runs(&machine);
+        let jobs = machine.locks(&Page { jobs: true, ..Page::by_name("", "", 9) });
+        assert_eq!(Vec::from_iter(jobs.iter().map(|job| job.name.as_str())), ["job", "running"]);
+        let (election, outer) = (machine.lock(&name("election")), machine.lock(&name("outer")));
+        assert_eq!((election.purpose, election.standby), (Some(Purpose::Election), 1));
+        assert_eq!((outer.purpose, outer.queue[0].is_standby), (None, false), "the leader waits");
+    }
+}
+
+#[test]
+fn every_format_shows_the_same_redis_keys() {
+    for machine in ["fff79699", "format-5"].into_iter().flat_map(machines) {
+        assert_redis_key(&machine, "key", true);
+        assert_redis_key(&machine, "shortened", false);
+    }
+}
+
+#[test]
+fn every_format_shows_the_same_record() {
+    for writer in WRITERS {
+        let machine =
+            Machine::open(Time::ZERO, &sample(writer, "record")).expect("the sample is valid");
+        assert_runs(&machine);
+        assert!(machine.has_job() && machine.lock(&name("job")).queue[0].is_standby, "{writer}");
+        if writer != "2237261f" {
+            assert_redis_key(&machine, "job", false);
+        }
+    }
 }

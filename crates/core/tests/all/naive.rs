@@ -198,9 +198,7 @@ impl Naive {
             | Command::WriteRow(_)
             | Command::MakeTable { .. }
             | Command::DropTable { .. }
-            | Command::AcquireUnder { .. }
             | Command::EndDelay(_)
-            | Command::With { .. }
             | Command::Job(_)
             | Command::Amend(_)
             | Command::RenewByToken(_)

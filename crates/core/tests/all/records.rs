@@ -83,7 +83,8 @@ fn record_counts_shortenings_where_older_programs_ignore_them() {
     let (name, lease) = (acquire.wants[0].name.clone(), acquire.lease.hash());
     apply(&mut machine, NOW, vec![acquire]);
     let before = machine.close();
-    let shorten = Shorten { name, lease, ttl: TTL, if_expires_at: NOW + TTL };
+    let shorten =
+        Shorten { name, lease, ttl: TTL, if_expires_at: NOW + TTL, attributes: Default::default() };
     machine.apply(&Batch::at(NOW, vec![Command::Shorten(Box::new(shorten))]));
     let body = machine.close();
     assert_eq!(body, [before, vec![1]].concat());

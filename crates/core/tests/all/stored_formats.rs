@@ -23,7 +23,7 @@ use tenure_core::{BadSnapshot, Batch, FormatVersion, LockName, Machine, Sections
 const WRITERS: [&str; 7] =
     [".", "2237261f", "fff79699", "format-5", "format-6", "format-7", "format-8"];
 
-fn sample(writer: &str, file: &str) -> Vec<u8> {
+pub(crate) fn sample(writer: &str, file: &str) -> Vec<u8> {
     let path = format!("{}/tests/written/{writer}/{file}", env!("CARGO_MANIFEST_DIR"));
     std::fs::read(path).expect("the sample exists")
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tenure_core::{Answer, Command, LockName, SubmitError, Unready};
+use tenure_core::{Acquire, Answer, Command, LockName, SubmitError, Unready};
 
 use crate::coordinator::Coordinator;
 use crate::locks::outcome::Reply;
@@ -15,25 +15,8 @@ impl Coordinator {
         if self.context.health.is_outdated() {
             return Err(SubmitError::Unavailable(Unready::StoreRefused));
         }
-        // The format of the record decides about the attributes: it can be higher than this coordinator knows yet.
-        let (command, attributes) = command.into_parts();
         let answer = match command {
-            Command::With { .. } => unreachable!("a command has attributes only once"),
-            Command::AcquireUnder { acquire, under } => {
-                self.locks.note_nesting(&acquire, &under).await?;
-                return Box::pin(self.submit(Command::Acquire(acquire).with(attributes))).await;
-            }
-            Command::Acquire(acquire) if acquire.wants.len() == 1 => {
-                let name = acquire.wants[0].name.clone();
-                let attributes = self.locks.with_other_locks(&acquire, attributes);
-                return self
-                    .locks
-                    .submit_to_lock(&name, Command::Acquire(acquire).with(attributes))
-                    .await;
-            }
-            Command::Acquire(acquire) => {
-                return self.locks.acquire_several(*acquire, attributes).await;
-            }
+            Command::Acquire(acquire) => return self.acquire(acquire).await,
             Command::Convert(_)
             | Command::Recall(_)
             | Command::Break(_)
@@ -42,12 +25,12 @@ impl Coordinator {
             | Command::RenewByToken(_)
             | Command::Resize(_) => {
                 let name = lock_of_command(&command).clone();
-                return self.locks.submit_to_lock(&name, command.with(attributes)).await;
+                return self.locks.submit_to_lock(&name, command).await;
             }
             Command::HandOver(hand_over) => return self.hand_over(*hand_over).await,
-            Command::Renew(renew) => self.renew(*renew, attributes).await?,
-            Command::Shorten(shorten) => self.shorten(*shorten, attributes).await?,
-            Command::Amend(amend) => self.amend(amend, attributes).await?,
+            Command::Renew(renew) => self.renew(*renew).await?,
+            Command::Shorten(shorten) => self.shorten(*shorten).await?,
+            Command::Amend(amend) => self.amend(amend).await?,
             Command::Release(release) => self.release(*release).await?,
             Command::Cancel(cancel) => self.cancel(*cancel).await?,
             Command::OpenSession(open) => self.sessions.open(&open).await?,
@@ -70,6 +53,20 @@ impl Coordinator {
             | Command::Absent { .. } => Answer::Done,
         };
         Ok(Reply::done(answer))
+    }
+
+    /// The rules see one record, so what concerns other locks is looked up here.
+    async fn acquire(self: &Arc<Self>, mut acquire: Box<Acquire>) -> Result<Reply, SubmitError> {
+        if let Some(under) = acquire.under.take() {
+            self.locks.note_nesting(&acquire, &under).await?;
+        }
+        self.locks.note_other_locks(&mut acquire);
+        match &acquire.wants[..] {
+            [want] => {
+                self.locks.submit_to_lock(&want.name.clone(), Command::Acquire(acquire)).await
+            }
+            _ => self.locks.acquire_several(*acquire).await,
+        }
     }
 }
 

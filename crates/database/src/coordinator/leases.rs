@@ -1,13 +1,16 @@
 //! Commands that concern all locks of a grant: by lease or request id, one lock after the other.
+//!
+//! Redis clients know keys, and no grants: for their leases, a lock that has ended does not affect the others.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_core::marks::is_redis_lease;
 use tenure_core::{
-    Amend, Answer, Attributes, Cancel, Command, Granted, HandOver, LeaseRecord, LockName,
-    LostReason, Occupancy, Refusal, Release, Released, Renew, Renewed, SessionHandle, Shorten,
-    SubmitError, Target, Time, lease_key,
+    Amend, Answer, Cancel, Command, Granted, HandOver, LeaseRecord, LockName, LostReason,
+    Occupancy, Refusal, Release, Released, Renew, Renewed, SessionHandle, Shorten, SubmitError,
+    Target, Time, lease_key,
 };
 
 use crate::answers::{partial_error, refused, unknown_lease};
@@ -50,11 +53,7 @@ impl Coordinator {
         Ok(lease_locks.min_by_key(Vec::len).unwrap_or(known))
     }
 
-    pub(crate) async fn renew(
-        self: &Arc<Self>,
-        renew: Renew,
-        attributes: Attributes,
-    ) -> Result<Answer, SubmitError> {
+    pub(crate) async fn renew(self: &Arc<Self>, renew: Renew) -> Result<Answer, SubmitError> {
         let hash = match renew.target {
             Target::Session(handle) => return self.renew_session(&renew, &handle).await,
             Target::Lease(hash) => hash,
@@ -64,12 +63,12 @@ impl Coordinator {
         for name in with_named_first(names, renew.name.as_ref()) {
             let part = Renew { name: Some(name.clone()), ..renew.clone() };
             let sent_at = self.context.now();
-            match self.locks.renew_one(part, attributes.clone(), self.take_over(hash)).await? {
+            match self.locks.renew_one(part, take_over(hash)).await? {
                 Answer::Renewed(renewed) => {
                     remaining.add(sent_at, renewed.expires_in);
                     whole = Some(merge_renewals(whole, renewed));
                 }
-                _ if whole.is_some() && self.is_redis_lease(&hash) => {}
+                _ if whole.is_some() && is_redis_lease(&hash) => {}
                 other => {
                     // The lock may have been released meanwhile. Then the records no longer list it.
                     let names = self.names_of_lease(renew.name.as_ref(), &hash).await?;
@@ -85,11 +84,7 @@ impl Coordinator {
     }
 
     /// Shortens one lock after the other. Each record has its own deadline, so those of the other locks are read first.
-    pub(crate) async fn shorten(
-        self: &Arc<Self>,
-        shorten: Shorten,
-        attributes: Attributes,
-    ) -> Result<Answer, SubmitError> {
+    pub(crate) async fn shorten(self: &Arc<Self>, shorten: Shorten) -> Result<Answer, SubmitError> {
         let mut parts = vec![shorten.clone()];
         for (name, if_expires_at) in self.other_locks(&shorten.name, &shorten.lease).await? {
             parts.push(Shorten { name, if_expires_at, ..shorten.clone() });
@@ -97,8 +92,8 @@ impl Coordinator {
         let (mut whole, mut remaining) = (None, RemainingTtl::default());
         for part in parts {
             let (name, sent_at) = (part.name.clone(), self.context.now());
-            let command = Command::Shorten(Box::new(part)).with(attributes.clone());
-            let reply = self.locks.submit_step(&name, command, self.take_over(shorten.lease)).await;
+            let command = Command::Shorten(Box::new(part));
+            let reply = self.locks.submit_step(&name, command, take_over(shorten.lease)).await;
             match reply.map_err(|error| partial_error(error, whole.is_some()))?.answer {
                 Answer::Renewed(renewed) => {
                     remaining.add(sent_at, renewed.expires_in);
@@ -112,17 +107,12 @@ impl Coordinator {
         Ok(answer.map_or_else(unknown_lease, Answer::Renewed))
     }
 
-    pub(crate) async fn amend(
-        self: &Arc<Self>,
-        amend: Box<Amend>,
-        attributes: Attributes,
-    ) -> Result<Answer, SubmitError> {
+    pub(crate) async fn amend(self: &Arc<Self>, amend: Box<Amend>) -> Result<Answer, SubmitError> {
         if !self.other_locks(&amend.name, &amend.lease).await?.is_empty() {
             return Ok(refused(Amend::SEVERAL_LOCKS));
         }
-        let (name, step) = (amend.name.clone(), self.take_over(amend.new_lease));
-        let command = Command::Amend(amend).with(attributes);
-        Ok(self.locks.submit_step(&name, command, step).await?.answer)
+        let (name, step) = (amend.name.clone(), take_over(amend.new_lease));
+        Ok(self.locks.submit_step(&name, Command::Amend(amend), step).await?.answer)
     }
 
     /// The held locks of a lease besides `name`, with their deadlines.
@@ -135,22 +125,12 @@ impl Coordinator {
         for other in self.names_of_lease(Some(name), lease).await? {
             if other != *name
                 && let Occupancy::Held(holder) = self.locks.occupancy(&other).await?
-                && (holder.hashed_lease == Some(*lease) || !self.is_redis_lease(lease))
+                && (holder.hashed_lease == Some(*lease) || !is_redis_lease(lease))
             {
                 others.push((other, holder.expires_at));
             }
         }
         Ok(others)
-    }
-
-    /// Redis clients know keys, and no grants: a lock that has ended does not affect the others.
-    fn is_redis_lease(&self, lease: &[u8; 32]) -> bool {
-        (self.context.marks.is_redis_lease)(lease)
-    }
-
-    /// Only a Redis client can use a grant that was not delivered to it.
-    fn take_over(&self, lease: [u8; 32]) -> Option<MultiLockStep> {
-        self.is_redis_lease(&lease).then_some(MultiLockStep::TakeOver(lease))
     }
 
     async fn renew_session(
@@ -191,8 +171,7 @@ impl Coordinator {
             }
             _ => None,
         };
-        let is_of_redis =
-            matches!(&release.target, Target::Lease(hash) if self.is_redis_lease(hash));
+        let is_of_redis = matches!(&release.target, Target::Lease(hash) if is_redis_lease(hash));
         let (mut whole, mut lost) = (None, None);
         for name in wanted {
             let names = release.names.iter().filter(|one| **one == name).cloned().collect();
@@ -320,6 +299,11 @@ impl Coordinator {
         });
         Ok(Reply::done(answer))
     }
+}
+
+/// Only a Redis client can use a grant that was not delivered to it.
+fn take_over(lease: [u8; 32]) -> Option<MultiLockStep> {
+    is_redis_lease(&lease).then_some(MultiLockStep::TakeOver(lease))
 }
 
 /// Puts the lock that the client named first. If it does not belong to the lease, nothing is changed.

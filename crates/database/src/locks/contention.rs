@@ -28,7 +28,7 @@ impl EntryState {
     /// Whether the pending commands only join the queue of a contended lock. They can be written with the next release here:
     /// a write of their own would conflict with the hand-overs of other coordinators.
     pub(super) fn may_defer(&self, now: Moment) -> bool {
-        let will_wait = |pending: &PendingCommand| match pending.command.plain() {
+        let will_wait = |pending: &PendingCommand| match &pending.command {
             // Others could be waiting for a client that has this lock, or an earlier one of several.
             Command::Acquire(acquire) if acquire.reentrant || pending.step.is_some() => false,
             Command::Acquire(acquire) => acquire.wait >= DEFERRED_WAIT_MIN,

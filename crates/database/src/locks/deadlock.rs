@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use tenure_core::{
-    Acquire, Answer, Attributes, Claim, Command, Cycle, CycleMember, LockName, Participant,
-    Refusal, RequestKey, SubmitError,
+    Acquire, Answer, Claim, Command, Cycle, CycleMember, LockName, Participant, Refusal,
+    RequestKey, SubmitError,
 };
 use tenure_runtime::Moment;
 
@@ -42,8 +42,7 @@ impl Locks {
     ) -> BTreeMap<usize, Cycle> {
         let mut cycles = BTreeMap::new();
         for (index, (pending, answer)) in pending.iter().zip(&decision.answers).enumerate() {
-            let (Command::Acquire(acquire), Answer::Queued(queued)) =
-                (pending.command.plain(), answer)
+            let (Command::Acquire(acquire), Answer::Queued(queued)) = (&pending.command, answer)
             else {
                 continue;
             };
@@ -130,19 +129,14 @@ impl Locks {
     }
 
     /// Adds whether a candidate holds another lock. The rules cannot know that, because they see one record.
-    pub(crate) fn with_other_locks(
-        &self,
-        acquire: &Acquire,
-        mut attributes: Attributes,
-    ) -> Attributes {
-        if attributes.is_standby()
+    pub(crate) fn note_other_locks(&self, acquire: &mut Acquire) {
+        if acquire.attributes.is_standby()
             && let Some(owner) = acquire.owner_hash()
         {
             let is_other = |name: &LockName| acquire.wants.iter().all(|want| want.name != *name);
-            attributes.has_other_lock =
+            acquire.attributes.has_other_lock =
                 self.held_by(&owner, &Default::default()).iter().any(is_other);
         }
-        attributes
     }
 
     fn held_by(&self, owner_hash: &RequestKey, planned: &PlannedParticipants) -> Vec<LockName> {

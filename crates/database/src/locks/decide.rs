@@ -51,7 +51,7 @@ pub(crate) struct BatchInput {
 impl BatchInput {
     /// Whether the owner of a request acquires several locks in this batch.
     fn acquires_several_for(&self, asked: &Acquire) -> bool {
-        self.steps.iter().any(|(index, step)| match (step, self.commands[*index].plain()) {
+        self.steps.iter().any(|(index, step)| match (step, &self.commands[*index]) {
             (MultiLockStep::Acquire(_, names), Command::Acquire(part)) => {
                 names.len() > 1 && part.owner_hash() == asked.owner_hash()
             }
@@ -152,7 +152,7 @@ fn adapt_command(
         machine.leases_of_owner(asked).any(has) || input.acquires_several_for(asked)
     };
     let mut command = command.clone();
-    match command.plain_mut() {
+    match &mut command {
         Command::Acquire(asked) if asked.reentrant && has_several(asked) => asked.reentrant = false,
         Command::Detach(detach)
             if detach.returning && machine.is_granted(detach.ticket) == Some(true) =>
@@ -183,7 +183,7 @@ fn start_grace_periods(machine: &mut Machine, commands: &[Command], answers: &[A
 
 /// The request of a command that may be queued.
 pub(crate) fn acquire_of(command: &Command) -> Option<&Acquire> {
-    match command.plain() {
+    match command {
         Command::Acquire(acquire) => Some(acquire),
         _ => None,
     }

@@ -128,7 +128,7 @@ impl RecordMetadata {
     ) {
         for (index, step) in steps {
             if let MultiLockStep::Acquire(_, names) = step
-                && let Command::Acquire(asked) = commands[*index].plain()
+                && let Command::Acquire(asked) = &commands[*index]
                 && let (Life::Session(session), RequestName::Client(request)) =
                     (asked.life, &asked.request)
                 && names.first() != asked.wants.first().map(|want| &want.name)

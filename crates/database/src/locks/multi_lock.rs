@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tenure_core::marks::is_redis_lease;
 use tenure_core::{
     Acquire, Answer, Attributes, Command, Granted, Life, LockName, Queued, Refusal, Renew,
     RequestId, RequestName, SessionHandle, Settled, SubmitError, Superseded, Target, limits,
@@ -27,7 +28,6 @@ const UNDO_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 struct MultiLockAcquire {
     request: Acquire,
-    attributes: Attributes,
     /// Whether the client chose the request id. Then it can repeat the request, also at another coordinator.
     is_named: bool,
     /// The number of this attempt.
@@ -49,7 +49,6 @@ impl Locks {
     pub(crate) async fn acquire_several(
         self: &Arc<Self>,
         acquire: Acquire,
-        attributes: Attributes,
     ) -> Result<Reply, SubmitError> {
         let mut names: Vec<LockName> = acquire.wants.iter().map(|want| want.name.clone()).collect();
         names.sort();
@@ -64,7 +63,6 @@ impl Locks {
         let request = self.with_request_id(acquire);
         let until = self.context.now() + request.wait;
         let acquire = MultiLockAcquire {
-            attributes: self.with_other_locks(&request, attributes),
             request,
             is_named,
             attempt: self.context.runtime.random() >> 1,
@@ -127,11 +125,11 @@ impl Locks {
     ) -> Result<Result<Answer, (usize, Reply)>, SubmitError> {
         // A Redis client that repeats its request elsewhere finds its value in all keys, and begins to work. So nothing is
         // undone once the last lock may have been written.
-        let is_of_redis = (self.context.marks.is_redis_lease)(&acquire.lease());
+        let is_of_redis = is_redis_lease(&acquire.lease());
         for index in from..acquire.names.len() {
             let part = acquire.part(index, self.context.now());
             let name = &acquire.names[index];
-            let command = Command::Acquire(Box::new(part)).with(acquire.attributes.clone());
+            let command = Command::Acquire(Box::new(part));
             match self.submit_step(name, command, Some(acquire.acquire_step())).await {
                 Ok(Reply { answer: Answer::Granted(granted), .. }) => acquire.add_grant(*granted),
                 Ok(reply @ Reply { answer: Answer::Queued(_), .. }) => {
@@ -188,10 +186,11 @@ impl Locks {
                 target: Target::Lease(lease),
                 ttl: None,
                 note: None,
+                attributes: Attributes::default(),
             };
             let step = delivers.then_some(MultiLockStep::Deliver(acquire.attempt, lease));
             let sent_at = self.context.now();
-            match self.renew_one(renew, Attributes::default(), step).await? {
+            match self.renew_one(renew, step).await? {
                 Answer::Renewed(renewed) => remaining.add(sent_at, renewed.expires_in),
                 Answer::Refused(refusal) => return Ok(Err(refusal)),
                 _ => {}

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tenure_core::{
-    Attributes, Change, FormatVersion, LockName, MarkReader, Sections, Time, WallTime,
-};
+use tenure_core::{Attributes, Change, FormatVersion, LockName, Sections, Time, WallTime, marks};
 use tenure_store::Key;
 
 use crate::locks::metadata::RecordMetadata;
@@ -79,14 +77,14 @@ impl LockRecord {
 }
 
 /// What the write of a lock's record changed. Nothing if the record cannot be read.
-pub(crate) fn lock_changes(value: &[u8], marks: &MarkReader) -> Vec<Change> {
+pub(crate) fn lock_changes(value: &[u8]) -> Vec<Change> {
     let Ok(mut record) = LockRecord::decode(value) else { return Vec::new() };
     let mut stored: BTreeMap<usize, Attributes> =
         record.sections.take(CHANGE_ATTRIBUTES).unwrap_or_default();
     for (index, change) in record.changes.iter_mut().enumerate() {
         change.set_time(Some(record.wall));
         if let Change::Lock(change) = change {
-            let marked = || marks.attributes(change.owner.as_ref()?, change.note.as_ref());
+            let marked = || marks::of_grant(change.owner.as_ref()?, change.note.as_ref());
             change.attributes = stored.remove(&index).or_else(marked).map(Box::new);
         }
     }
@@ -133,24 +131,23 @@ mod tests {
     fn change_has_its_stored_attributes_or_else_those_of_its_marks() {
         let change = |purpose: Option<Purpose>| {
             Change::Lock(LockChange {
-                owner: Owner::new("a").ok(),
+                owner: Owner::new(marks::JOB).ok(),
                 at: Some(WallTime(8)),
                 attributes: purpose.map(|_| Box::new(Attributes { purpose, ..Default::default() })),
                 ..LockChange::new(Revision(1), LockName::new("a").unwrap(), Action::Granted)
             })
         };
         let (job, election) = (Some(Purpose::Job), Some(Purpose::Election));
-        let marks = MarkReader { purpose: |_| Some(Purpose::Job), ..MarkReader::default() };
         let beginning = (Authors::default(), Time::ZERO, WallTime(8), vec![change(None)]);
         let old = encode(&(beginning, RecordMetadata::default(), "body"));
-        assert_eq!(lock_changes(&old, &marks), [change(job)]);
+        assert_eq!(lock_changes(&old), [change(job)]);
         let mut record = LockRecord::decode(&old).unwrap();
         record.changes.push(change(election));
         record.sections.put(900, &7);
-        assert_eq!(lock_changes(&record.encode(), &marks), [change(job), change(election)]);
+        assert_eq!(lock_changes(&record.encode()), [change(job), change(election)]);
         let mut next = LockRecord::decode(&record.encode()).unwrap();
         next.changes = vec![change(None), change(None)];
-        assert_eq!(lock_changes(&next.encode(), &marks), [change(job), change(job)]);
+        assert_eq!(lock_changes(&next.encode()), [change(job), change(job)]);
         assert_eq!(LockRecord::decode(&next.encode()).unwrap().sections.take(900), Ok(7));
     }
 }

@@ -68,7 +68,6 @@ impl Locks {
             token_floor: 0,
             initial_time,
             first_ticket,
-            marks: self.context.marks,
             seen_at,
             age,
             read_at,

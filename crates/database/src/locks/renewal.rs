@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{Answer, Attributes, Command, LockName, Renew, SessionId, SubmitError, Target};
+use tenure_core::{Answer, Command, LockName, Renew, SessionId, SubmitError, Target};
 use tenure_runtime::Moment;
 
 use crate::answers::unknown_lease;
@@ -16,14 +16,13 @@ impl Locks {
     pub(crate) async fn renew_one(
         self: &Arc<Self>,
         renew: Renew,
-        attributes: Attributes,
         step: Option<MultiLockStep>,
     ) -> Result<Answer, SubmitError> {
         let (Some(name), Target::Lease(hash)) = (renew.name.clone(), renew.target) else {
             return Ok(unknown_lease());
         };
         self.extend_session_of_lease(&name, &hash).await?;
-        let command = Command::Renew(Box::new(renew)).with(attributes);
+        let command = Command::Renew(Box::new(renew));
         self.submit_step(&name, command, step).await.map(|reply| reply.answer)
     }
 

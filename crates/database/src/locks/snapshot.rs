@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tenure_core::job::Job;
 use tenure_core::{
-    Deadline, FormatVersion, KeyName, LeaseKey, LockName, Machine, MarkReader, Participant,
-    RequestKey, SessionId, TicketId, Time, Usage,
+    Deadline, FormatVersion, KeyName, LeaseKey, LockName, Machine, Participant, RequestKey,
+    SessionId, TicketId, Time, Usage,
 };
 use tenure_runtime::Moment;
 use tenure_store::Expected;
@@ -36,7 +36,6 @@ pub(crate) struct RecordSnapshot {
     pub(crate) initial_time: Time,
     /// The first ticket of a new record. Random, too.
     pub(crate) first_ticket: u32,
-    pub(crate) marks: MarkReader,
     /// When the record was seen. Its logical time was `now` at this moment or earlier.
     pub(crate) seen_at: Moment,
     /// How old the record was, by date. Only shown to people, because dates may be wrong.
@@ -50,7 +49,6 @@ impl RecordSnapshot {
     pub(crate) fn open(&self) -> Result<Machine, BadRecord> {
         let Some(record) = &self.record else { return Ok(self.empty_machine()) };
         let mut machine = Machine::open(record.now, &record.body)?;
-        machine.set_mark_reader(self.marks);
         machine.raise_format(self.format);
         machine.raise_floor(self.token_floor);
         Ok(machine)
@@ -59,7 +57,6 @@ impl RecordSnapshot {
     /// The state machine of a record that does not exist yet.
     fn empty_machine(&self) -> Machine {
         let mut machine = Machine::new_single_record(self.token_floor, self.first_ticket);
-        machine.set_mark_reader(self.marks);
         machine.raise_format(self.format);
         machine
     }

@@ -85,7 +85,7 @@ impl Locks {
             match row {
                 Some(Ok(row)) if lock_of(&row.key).as_ref() == Some(&entry.name) => {
                     let value = row.value.as_deref().unwrap_or_default();
-                    for change in lock_changes(value, &self.context.marks) {
+                    for change in lock_changes(value) {
                         self.sessions.note_lost_grant(&change);
                     }
                     self.observe_record(entry, row.value, row.revision);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tenure_core::job::JobAction;
 use tenure_core::{
-    Answer, Command, DeniedBy, Life, Machine, Refusal, SessionHandle, SessionId, Settled,
+    Acquire, Answer, Command, DeniedBy, Life, Machine, Refusal, SessionHandle, SessionId, Settled,
     SubmitError, Target, Unready, limits,
 };
 use tenure_runtime::Moment;
@@ -21,7 +21,7 @@ use crate::answers::refused;
 use crate::context::{REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
-use crate::locks::decide::{BatchInput, BatchResult, decide};
+use crate::locks::decide::{BatchInput, BatchResult, acquire_of, decide};
 use crate::locks::entry::{LockEntry, PendingCommand, WorkItems};
 use crate::locks::outcome::Reply;
 use crate::locks::snapshot::RecordSnapshot;
@@ -48,8 +48,7 @@ struct CommandBatch {
 impl CommandBatch {
     /// Rejects new acquires because the record is full. Returns whether there were any.
     fn reject_acquires(&mut self) -> bool {
-        let is_new =
-            |pending: &mut PendingCommand| matches!(pending.command.plain(), Command::Acquire(_));
+        let is_new = |pending: &mut PendingCommand| matches!(pending.command, Command::Acquire(_));
         let newcomers: Vec<PendingCommand> = self.pending.extract_if(.., is_new).collect();
         let any = !newcomers.is_empty();
         for reply in newcomers.into_iter().filter_map(|pending| pending.reply) {
@@ -70,7 +69,7 @@ impl CommandBatch {
 
     /// Whether a command may wait whose owner may hold other locks.
     fn may_deadlock(&self) -> bool {
-        self.pending.iter().any(|pending| match pending.command.plain() {
+        self.pending.iter().any(|pending| match &pending.command {
             Command::Acquire(acquire) => !acquire.wait.is_zero() && acquire.owner_hash().is_some(),
             _ => false,
         })
@@ -265,7 +264,7 @@ impl Locks {
         at: Moment,
     ) -> BatchResult {
         let wall = self.context.wall();
-        if input.commands.iter().any(|command| matches!(command, Command::With { .. })) {
+        if input.commands.iter().filter_map(acquire_of).any(Acquire::is_of_job) {
             machine.set_other_jobs(self.index.lock().jobs.len());
         }
         if !batch.may_deadlock() {
@@ -282,7 +281,7 @@ impl Locks {
         }
         let mut input = input.clone();
         for index in cycles.keys() {
-            if let Command::Acquire(acquire) = input.commands[*index].plain_mut() {
+            if let Command::Acquire(acquire) = &mut input.commands[*index] {
                 acquire.wait = Duration::ZERO;
             }
         }
@@ -296,7 +295,7 @@ impl Locks {
 
 /// For each command the session whose grant it renews by a lease.
 fn renewed_sessions(machine: &Machine, input: &BatchInput) -> Vec<Option<SessionId>> {
-    let session = |command: &Command| match command.plain() {
+    let session = |command: &Command| match command {
         Command::Renew(renew) => match &renew.target {
             Target::Lease(hash) => machine.session_of_lease(hash),
             Target::Session(_) => None,
@@ -323,7 +322,7 @@ fn granted_sessions(decision: &BatchResult, renewed: &[Option<SessionId>]) -> BT
 
 /// The session that a command belongs to.
 pub(crate) fn session_of_command(command: &Command) -> Option<SessionHandle> {
-    let life = match command.plain() {
+    let life = match command {
         Command::Acquire(acquire) => Some(acquire.life),
         Command::HandOver(hand_over) => hand_over.life,
         Command::Cancel(cancel) => return cancel.session,

@@ -80,7 +80,14 @@ async fn extension_after_a_checkpoint_gets_the_whole_ttl_and_causes_no_further_o
     sleep(35 * SECOND).await;
     writes.store(0, Relaxed);
     let end = Instant::now() + MINUTE;
-    let renew = Renew { caller: caller(), name: None, target, ttl: None, note: None };
+    let renew = Renew {
+        caller: caller(),
+        name: None,
+        target,
+        ttl: None,
+        note: None,
+        attributes: Default::default(),
+    };
     first.submit(Command::Renew(Box::new(renew))).await.unwrap();
     first.submit(Command::KeepAlive { session }).await.unwrap();
     sleep(MINUTE / 3 + 2 * SECOND).await;

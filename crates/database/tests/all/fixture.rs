@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tenure_core::{
     Acquire, Answer, Caller, Claim, Command, Granted, KeyName, Lease, LeaseRecord, Life, LockName,
-    MarkReader, OpenSession, Queued, Refusal, Release, RequestId, RequestName, SessionHandle,
-    SessionSecret, Settled, Target, Want,
+    OpenSession, Queued, Refusal, Release, RequestId, RequestName, SessionHandle, SessionSecret,
+    Settled, Target, Want,
 };
 use tenure_database::{Database, OpenError, Options, Outcome, Reply, Scope};
 use tenure_runtime::{Runtime, TokioRuntime};
@@ -23,9 +23,6 @@ pub(crate) const LATENCY: Duration = Duration::from_millis(1);
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(120);
 /// The interval between two checks of a condition.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
-
-/// The hash of a lease of the Redis port. Others differ in the first byte.
-pub(crate) const REDIS_LEASE: [u8; 32] = [7; 32];
 
 struct Latency;
 
@@ -61,10 +58,6 @@ pub(crate) async fn try_coordinator(
         store: store.clone(),
         scope,
         runtime,
-        marks: MarkReader {
-            is_redis_lease: |lease| lease[1..] == REDIS_LEASE[1..],
-            ..MarkReader::default()
-        },
         observer: None,
         format_version: None,
     })

@@ -20,15 +20,7 @@ const REFUSED: Option<SubmitError> = Some(SubmitError::Unavailable(Unready::Stor
 async fn start_with(store: &Arc<dyn Store>, format: FormatVersion) -> Result<Database, OpenError> {
     let (store, runtime) = (store.clone(), Arc::new(TokioRuntime::current()));
     let (scope, format_version) = (Scope::All, Some(format));
-    Database::open(Options {
-        store,
-        scope,
-        runtime,
-        marks: Default::default(),
-        observer: None,
-        format_version,
-    })
-    .await
+    Database::open(Options { store, scope, runtime, observer: None, format_version }).await
 }
 
 fn key(text: &str) -> Key {

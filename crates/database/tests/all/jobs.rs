@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use tenure_core::job::{JobAction, JobCommand, Schedule, Start};
-use tenure_core::{Answer, Attributes, Command, LockName, OperatorAction, Reason};
+use tenure_core::{Acquire, Answer, Command, LockName, OperatorAction, Reason};
 use tenure_database::Scope;
 use tenure_store::{Found, Key};
 use tokio::time::sleep;
@@ -18,8 +18,7 @@ async fn record_is_kept_until_its_job_is_removed() {
     let store = store();
     let server = coordinator(&store, Scope::All).await;
     let start = Some(Box::new(Start::new(Schedule::Every(Duration::from_secs(1)), None)));
-    let command = Command::Acquire(Box::new(lasting("a", Duration::ZERO)))
-        .with(Attributes { start, ..Attributes::default() });
+    let command = Command::Acquire(Box::new(Acquire { start, ..lasting("a", Duration::ZERO) }));
     let Answer::Start(started) = server.submit(command).await.unwrap().answer else {
         panic!("not a start")
     };

@@ -59,6 +59,7 @@ async fn renewed_grant_stays() {
             target: Target::Lease(held.lease.expect("it is known").hash()),
             ttl: None,
             note: None,
+            attributes: Default::default(),
         };
         let renewed =
             coordinator.submit(Command::Renew(Box::new(renew))).await.expect("is answered");
@@ -231,7 +232,14 @@ async fn holder_can_renew_although_the_record_is_full() {
     };
     assert!(matches!(&limit, Answer::Refused(why) if matches!(**why, Refusal::Limit(_))));
     let target = Target::Lease(held.lease.unwrap().hash());
-    let renew = Renew { caller: caller(), name: None, target, ttl: None, note: None };
+    let renew = Renew {
+        caller: caller(),
+        name: None,
+        target,
+        ttl: None,
+        note: None,
+        attributes: Default::default(),
+    };
     let renew = one.submit(Command::Renew(Box::new(renew)));
     let (renewed, refused) = tokio::join!(renew, submit_acquire(&one, big()));
     assert!(matches!(renewed.unwrap().answer, Answer::Renewed(_)));

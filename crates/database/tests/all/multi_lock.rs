@@ -44,7 +44,14 @@ async fn release_all(coordinator: &Database, lease: Lease) -> Answer {
 /// The number of locks that a renewal renews.
 async fn renew(coordinator: &Database, lease: Lease) -> usize {
     let target = Target::Lease(lease.hash());
-    let renew = Renew { caller: caller(), name: None, target, ttl: Some(LONG), note: None };
+    let renew = Renew {
+        caller: caller(),
+        name: None,
+        target,
+        ttl: Some(LONG),
+        note: None,
+        attributes: Default::default(),
+    };
     match coordinator.submit(Command::Renew(Box::new(renew))).await.unwrap().answer {
         Answer::Renewed(renewed) => renewed.locks.len(),
         other => panic!("not renewed: {other:?}"),

@@ -14,6 +14,7 @@ use tenure_store::{Store, StoreError};
 use crate::faulty_store::{WriteFault, with_write_faults};
 use crate::fixture::*;
 
+const REDIS_LEASE: [u8; 32] = *b"any random bytesno lease: named.";
 const TARGET: Target = Target::Lease(REDIS_LEASE);
 
 fn acquire_both() -> Command {
@@ -28,6 +29,7 @@ fn renew(lock: &str) -> Command {
         target: TARGET,
         ttl: Some(LONG),
         note: None,
+        attributes: Default::default(),
     }))
 }
 
@@ -40,6 +42,7 @@ fn amend(lock: &str) -> Command {
         new_lease,
         note,
         ttl: NewTtl::Keep,
+        attributes: Default::default(),
     }))
 }
 

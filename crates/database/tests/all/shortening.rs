@@ -21,7 +21,8 @@ async fn holder(coordinator: &Database, lock: &str) -> FirstHolder {
 async fn shorten(coordinator: &Database, granted: &Granted, ttl: Duration) {
     let (lease, if_expires_at) =
         (granted.lease.unwrap().hash(), holder(coordinator, "a").await.expires_at);
-    let shorten = Shorten { name: name("a"), lease, ttl, if_expires_at };
+    let shorten =
+        Shorten { name: name("a"), lease, ttl, if_expires_at, attributes: Default::default() };
     let answer = coordinator.submit(Command::Shorten(Box::new(shorten))).await.unwrap().answer;
     assert!(matches!(&answer, Answer::Renewed(it) if it.locks == granted.locks), "{answer:?}");
 }
@@ -50,8 +51,14 @@ async fn deadline_that_returns_after_a_shortening_is_counted_anew() {
     let shortened = holder(&second, "a").await;
     let to_first_deadline = shortened.expires_in + granted.expires_at.since(shortened.expires_at);
     let target = Target::Lease(granted.lease.unwrap().hash());
-    let renew =
-        Renew { caller: caller(), name: None, target, ttl: Some(to_first_deadline), note: None };
+    let renew = Renew {
+        caller: caller(),
+        name: None,
+        target,
+        ttl: Some(to_first_deadline),
+        note: None,
+        attributes: Default::default(),
+    };
     second.submit(Command::Renew(Box::new(renew))).await.unwrap();
     assert_eq!(holder(&second, "a").await.expires_at, granted.expires_at);
     sleep(ttl * 3 / 4).await;

@@ -116,7 +116,14 @@ async fn all_locks_of_a_new_grant_are_renewed() {
     for name in [Some(name("a")), None] {
         let (lagging, _, new) = after_new_grant(&["a", "b"]).await;
         let target = Target::Lease(new.lease.unwrap().hash());
-        let renew = Renew { caller: caller(), name, target, ttl: None, note: None };
+        let renew = Renew {
+            caller: caller(),
+            name,
+            target,
+            ttl: None,
+            note: None,
+            attributes: Default::default(),
+        };
         let answer = lagging.submit(Command::Renew(Box::new(renew))).await.unwrap().answer;
         assert!(matches!(&answer, Answer::Renewed(it) if it.locks.len() == 2), "{answer:?}");
     }

@@ -125,6 +125,7 @@ pub(crate) struct ForwardedBatch {
     /// Identifies the batch when it is applied.
     pub(crate) id: BatchId,
     /// The commands.
+    #[serde(with = "tenure_core::stored::commands")]
     pub(crate) commands: Vec<Command>,
 }
 

@@ -20,8 +20,8 @@ pub(super) fn reply(answer: Answer, waiters: &mut Waiters, monitor: &Monitor) ->
 
 /// Whether a client that missed the reply can repeat the request and keep its queue position. That needs a request id.
 pub(super) fn can_be_repeated(command: &Command) -> bool {
-    match command.plain() {
-        Command::Acquire(acquire) | Command::AcquireUnder { acquire, .. } => acquire.is_named(),
+    match command {
+        Command::Acquire(acquire) => acquire.is_named(),
         _ => true,
     }
 }

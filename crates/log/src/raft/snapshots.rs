@@ -98,7 +98,6 @@ impl StateMachine {
     pub(super) fn install(&self, files: &StateFiles, meta: Meta, bytes: Vec<u8>) -> io::Result<()> {
         let snapshot = Snapshot { meta: meta.received(), state: Arc::new(bytes) };
         let state = AppliedState::restore(&snapshot).map_err(io::Error::other)?;
-        let state = state.with_marks(self.state.read().machine.mark_reader());
         self.store_snapshot(files, &snapshot)?;
         self.install_state(state);
         Ok(())

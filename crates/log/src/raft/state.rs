@@ -1,7 +1,7 @@
 //! The state machine's data as of one log entry, and its conversion to and from snapshots.
 
 use openraft::{LogId, SnapshotMeta, StoredMembership};
-use tenure_core::{BadSnapshot, Machine, MarkReader};
+use tenure_core::{BadSnapshot, Machine};
 
 use super::types::{entry_id, log_id, members, membership};
 use crate::injected_bug::{InjectedBug, has_bug};
@@ -28,11 +28,6 @@ impl AppliedState {
             applied: snapshot.meta.last.map(log_id),
             membership: StoredMembership::new(from.map(log_id), membership(members)),
         })
-    }
-
-    pub(crate) fn with_marks(mut self, marks: MarkReader) -> Self {
-        self.machine.set_mark_reader(marks);
-        self
     }
 
     /// The metadata of a snapshot of this state.

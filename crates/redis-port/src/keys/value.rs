@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
+use tenure_core::marks::{REDIS_VALUE_BYTES_MAX, is_redis_value};
 use tenure_service::NamedValue;
-use tenure_service::marks::{REDIS_VALUE_BYTES_MAX, is_redis_value};
 
 use crate::error::Error;
 

@@ -401,7 +401,6 @@ async fn open_log(
         Durability::Disk => tenure_log::Options::disk(&config.data),
         Durability::Memory => tenure_log::Options::memory(),
     };
-    options.marks = tenure_service::marks::READER;
     options.cluster = config.cluster.as_ref().zip(peers).map(|(cluster, transport)| Cluster {
         node: cluster.node,
         peers: cluster.peers.clone(),
@@ -432,7 +431,6 @@ async fn open_database(
     let store = metrics.timed(tenure_store::open(url).await?);
     let options = tenure_database::Options {
         store,
-        marks: tenure_service::marks::READER,
         format_version: config.format_version,
         scope: Scope::All,
         runtime: Arc::new(SystemRuntime::current()),

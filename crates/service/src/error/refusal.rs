@@ -2,7 +2,8 @@
 
 use tenure_api::{BadReason, Code, CycleMember, LostName, Problem, Seconds, SessionEndName};
 use tenure_core::{
-    Cycle, Ended, HeldBy, Holder, Lost, LostReason, OperatorAction, Refusal, SessionEnd,
+    Cycle, Ended, HeldBy, Holder, Lost, LostReason, OperatorAction, Refusal, Requirement,
+    SessionEnd,
 };
 
 use super::{Error, RETRY_UNAVAILABLE};
@@ -68,6 +69,18 @@ impl Error {
             | Refusal::NotFound { .. } => {}
         }
         error
+    }
+
+    /// The error for a request that needs a higher format version than the stored data has.
+    pub(crate) fn format_too_low(unmet: Requirement) -> Self {
+        let Requirement { what, version } = unmet;
+        let mut detail = format!(
+            "{what} needs format version {version}: upgrade all servers, then start them with --format-version {version} (see: tenure cluster status)"
+        );
+        if unmet == Requirement::END_DELAY {
+            detail.push_str("; `tenure break NAME --any` also ends a delay, and any grant");
+        }
+        Self::with_detail(Code::NotSupported, detail)
     }
 }
 

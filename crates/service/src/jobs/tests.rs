@@ -168,10 +168,9 @@ impl Server {
             start::read_start(&client.request, limits::TTL_MAX, WallTime(self.date)).unwrap();
         let (life, request) =
             (Life::Session(client.session), RequestName::Client(client.request_id.clone()));
-        let attributes =
-            Attributes { start: Some(Box::new(start.clone())), ..Attributes::default() };
-        let command = Command::Acquire(Box::new(Acquire { life, request, ..self.acquire() }))
-            .with(attributes);
+        let acquire =
+            Acquire { life, request, start: Some(Box::new(start.clone())), ..self.acquire() };
+        let command = Command::Acquire(Box::new(acquire));
         match self.apply(Some(client.session), command) {
             Answer::Start(answer) => {
                 client.response = start::response(&name(), &start.schedule, *answer)

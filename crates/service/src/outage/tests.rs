@@ -62,7 +62,6 @@ impl Server {
             format_version: None,
             scope: Scope::All,
             runtime: Arc::new(TokioRuntime::current()),
-            marks: Default::default(),
             observer: None,
         };
         let backend = Arc::new(Database::open(options).await.unwrap());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_api::{AcquireRequest, BadReason, Grant, Mode, Wanted};
-use tenure_core::{Acquire, Claim, LeaseRecord, Life, Want, Weight, limits};
+use tenure_core::{Acquire, Claim, LeaseRecord, Life, Want, Weight, limits, marks};
 
 use super::fields::{GRANT_TTL_DEFAULT, HOLD_MAX, at_most, life, permits, request_name};
 use super::queue::{AcquireOutcome, Hold};
@@ -19,7 +19,7 @@ impl Service {
         request: AcquireRequest,
     ) -> BoxFuture<'a, Result<Grant, Error>> {
         Box::pin(async move {
-            let (is_list, under) = (request.locks.is_some(), request.under);
+            let is_list = request.locks.is_some();
             let hold = at_most("hold", request.hold, HOLD_MAX)?;
             let hold =
                 Hold { at_most: hold.unwrap_or_else(|| self.host.hold()), client_returns: true };
@@ -29,7 +29,7 @@ impl Service {
                 want.name.check_new().map_err(|why| Error::text("name", &why))?;
             }
             let claim = acquire.wants[0].claim;
-            let outcome = self.run_acquire(identity, acquire, under, hold).await;
+            let outcome = self.run_acquire(identity, acquire, hold).await;
             match outcome.map_err(|error| error.with_request_id(id.clone()))? {
                 AcquireOutcome::Granted { granted, since_request, is_repeated: repeated } => {
                     self.host.count(CountedEvent::Granted(&granted));
@@ -59,9 +59,8 @@ impl Service {
     ) -> BoxFuture<'a, Result<AcquireOutcome, Error>> {
         Box::pin(async move {
             let hold = Hold { at_most: Duration::MAX, client_returns: false };
-            let under = request.under;
             let acquire = command(identity, request, lease)?;
-            self.run_acquire(identity, acquire, under, hold).await
+            self.run_acquire(identity, acquire, hold).await
         })
     }
 }
@@ -82,6 +81,7 @@ fn command(
         wants,
         life: life.unwrap_or(Life::Own(default_ttl)),
         wait: at_most("wait", request.wait, limits::WAIT_MAX)?.unwrap_or_default(),
+        attributes: marks::of_acquire(request.owner.as_ref()),
         owner: request.owner,
         reentrant: request.reentrant.unwrap_or(false),
         lock_delay: at_most("lock_delay", request.lock_delay, limits::LOCK_DELAY_MAX)?
@@ -90,6 +90,8 @@ fn command(
         note: request.note,
         request: request_name(request.request_id),
         lease,
+        under: request.under.map(|lease| lease.hash()),
+        start: None,
     }))
 }
 

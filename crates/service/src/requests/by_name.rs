@@ -7,14 +7,13 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_api::{Code, Seconds};
 use tenure_core::{
-    Acquire, Amend, Answer, Attributes, Claim, Command, FormatVersion, LeaseRecord, Life, LockName,
-    NewTtl, Note, Occupancy, Refusal, Release, Renew, RenewByToken, RequestName, ScanPart, Shorten,
-    SubmitError, Target, Time, Token, Unready, Want, limits,
+    Acquire, Amend, Answer, Attributes, Claim, Command, LeaseRecord, Life, LockName, NewTtl, Note,
+    Occupancy, Refusal, Release, Renew, RenewByToken, RequestName, ScanPart, Shorten, SubmitError,
+    Target, Time, Token, Unready, Want, limits, marks,
 };
 
 use super::fields::ttl;
 use crate::host::CountedEvent;
-use crate::marks;
 use crate::service::unexpected;
 use crate::{Error, Freshness, Identity, Service};
 
@@ -32,7 +31,7 @@ pub struct NamedGrant {
 pub struct NamedValue {
     /// Names the holder, and is shown as its note.
     pub value: Arc<[u8]>,
-    /// See [`Attributes::redis_details`]. They need [`FormatVersion::AMEND`].
+    /// See [`Attributes::redis_details`]. They need the format version [`AMEND`](tenure_core::FormatVersion::AMEND).
     pub details: Option<Arc<[u8]>>,
 }
 
@@ -126,8 +125,11 @@ impl Service {
                 note: Some(note),
                 request: self.request_that_is_not_released(),
                 lease: LeaseRecord::Hashed(marks::redis_lease(self.random_bytes())),
+                under: None,
+                attributes,
+                start: None,
             };
-            match self.execute(Command::Acquire(Box::new(acquire)).with(attributes)).await?.answer {
+            match self.execute(Command::Acquire(Box::new(acquire))).await?.answer {
                 Answer::Granted(granted) => {
                     self.host.count(CountedEvent::Granted(&granted));
                     Ok(Ok(()))
@@ -139,7 +141,6 @@ impl Service {
                         other => Err(Error::refusal(other, identity)),
                     }
                 }
-                Answer::Done => Err(needs_format("this kind of key", FormatVersion::AMEND)),
                 other => Err(unexpected(&other)),
             }
         })
@@ -165,15 +166,15 @@ impl Service {
         Box::pin(async move {
             let ttl = ttl(Some(Seconds(new_ttl)), identity)?;
             let (name, target) = (names.first().cloned(), Target::Lease(lease));
-            let renew = Renew { caller: identity.caller(), name, target, ttl, note: None };
-            let renew = Command::Renew(Box::new(renew)).with(marks::of_redis_ttl(new_ttl));
-            let answer = self.execute(renew).await?.answer;
+            let (caller, attributes) = (identity.caller(), marks::of_redis_ttl(new_ttl));
+            let renew = Renew { caller, name, target, ttl, note: None, attributes };
+            let answer = self.execute(Command::Renew(Box::new(renew))).await?.answer;
             self.has_new_ttl(identity, &names, answer)
         })
     }
 
     /// Like [`Self::renew_by_name`], for a grant whose value may have changed since it was read. The caller has checked
-    /// that it belongs to this API key. Needs [`FormatVersion::AMEND`].
+    /// that it belongs to this API key. Needs the format version [`AMEND`](tenure_core::FormatVersion::AMEND).
     pub fn renew_by_token<'a>(
         &'a self,
         identity: &'a Identity,
@@ -183,12 +184,10 @@ impl Service {
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             ttl(Some(Seconds(new_ttl)), identity)?;
-            let renew = Box::new(RenewByToken { name: name.clone(), token, ttl: new_ttl });
-            let renew = Command::RenewByToken(renew).with(marks::of_redis_ttl(new_ttl));
-            match self.execute(renew).await?.answer {
-                Answer::Done => Err(needs_format("this extension", FormatVersion::AMEND)),
-                answer => self.has_new_ttl(identity, &[name], answer),
-            }
+            let attributes = marks::of_redis_ttl(new_ttl);
+            let renew = RenewByToken { name: name.clone(), token, ttl: new_ttl, attributes };
+            let answer = self.execute(Command::RenewByToken(Box::new(renew))).await?.answer;
+            self.has_new_ttl(identity, &[name], answer)
         })
     }
 
@@ -208,11 +207,10 @@ impl Service {
             };
             let (note, attributes) = value.into_parts()?;
             let new_lease = marks::redis_lease(self.random_bytes());
-            let amend = Amend { name: name.clone(), lease, new_lease, note, ttl: new_ttl };
-            match self.execute(Command::Amend(Box::new(amend)).with(attributes)).await?.answer {
-                Answer::Done => Err(needs_format("changing a value", FormatVersion::AMEND)),
-                answer => self.has_new_ttl(identity, &names, answer),
-            }
+            let amend =
+                Amend { name: name.clone(), lease, new_lease, note, ttl: new_ttl, attributes };
+            let answer = self.execute(Command::Amend(Box::new(amend))).await?.answer;
+            self.has_new_ttl(identity, &names, answer)
         })
     }
 
@@ -231,12 +229,10 @@ impl Service {
                 let detail = "locks that were acquired together can only be shortened together";
                 return Err(Error::with_detail(Code::BadRequest, detail));
             }
-            let shorten = Shorten { name: names[0].clone(), lease, ttl: new_ttl, if_expires_at };
-            let shorten = Command::Shorten(Box::new(shorten)).with(marks::of_redis_ttl(new_ttl));
-            match self.execute(shorten).await?.answer {
-                Answer::Done => Err(needs_format("shortening a lock", FormatVersion::SHORTEN)),
-                answer => self.has_new_ttl(identity, &names, answer),
-            }
+            let (name, attributes) = (names[0].clone(), marks::of_redis_ttl(new_ttl));
+            let shorten = Shorten { name, lease, ttl: new_ttl, if_expires_at, attributes };
+            let answer = self.execute(Command::Shorten(Box::new(shorten))).await?.answer;
+            self.has_new_ttl(identity, &names, answer)
         })
     }
 
@@ -298,14 +294,6 @@ fn has_changed(answer: Answer, identity: &Identity) -> Result<(), Error> {
         },
         other => Err(unexpected(&other)),
     }
-}
-
-/// The error for [`Answer::Done`]: the backend has written an older command, which does nothing.
-fn needs_format(what: &str, version: FormatVersion) -> Error {
-    let detail = format!(
-        "{what} needs format version {version}: upgrade all servers, then start them with --format-version {version} (see: tenure cluster status)"
-    );
-    Error::with_detail(Code::NotSupported, detail)
 }
 
 /// The failure of a read, whose outcome is never unknown.

@@ -9,7 +9,7 @@ use tenure_api::{
 };
 use tenure_core::{
     Answer, Cancel, Command, Convert, HandOver, Lease, LeaseRecord, LockName, Refusal, Release,
-    Renew, SessionHandle, Target, limits,
+    Renew, SessionHandle, Target, limits, marks,
 };
 
 use super::acquire::claim_of_mode;
@@ -17,7 +17,6 @@ use super::fields::{HOLD_MAX, at_most, life, request_name, ttl};
 use super::queue::{AcquireOutcome, Hold};
 use crate::error::code_of;
 use crate::host::CountedEvent;
-use crate::marks;
 use crate::service::unexpected;
 use crate::{Error, Identity, Reply, Service};
 
@@ -148,8 +147,7 @@ impl Service {
     ) -> Result<tenure_core::Released, Error> {
         let release = Command::Release(Box::new(release(identity, request, lock, target)));
         let submitted = self.execute(release).await;
-        let reply = submitted
-            .map_err(|error| Error::from(error).with_request_id(request.request_id.clone()))?;
+        let reply = submitted.map_err(|error| error.with_request_id(request.request_id.clone()))?;
         self.released(identity, reply.answer)
     }
 
@@ -172,7 +170,7 @@ impl Service {
             request: id.clone(),
         };
         let submitted = self.execute(Command::Cancel(Box::new(cancel))).await;
-        let reply = submitted.map_err(|error| Error::from(error).with_request_id(Some(id)))?;
+        let reply = submitted.map_err(|error| error.with_request_id(Some(id)))?;
         self.released(identity, reply.answer).map(Released::from)
     }
 
@@ -327,7 +325,7 @@ impl Service {
             };
             let submitted = self.execute(Command::HandOver(Box::new(hand_over))).await;
             let with_id = |error: Error| error.with_request_id(id.clone());
-            let Reply { answer, .. } = submitted.map_err(|error| with_id(error.into()))?;
+            let Reply { answer, .. } = submitted.map_err(with_id)?;
             match answer {
                 Answer::Granted(granted) => Ok(Grant::of_one(*granted, Duration::ZERO)),
                 Answer::Refused(refusal) => Err(with_id(Error::refusal(*refusal, identity))),
@@ -377,8 +375,9 @@ fn renewal(
     target: Target,
 ) -> Result<Command, Error> {
     let ttl = ttl(request.ttl, identity)?;
-    let renew = Renew { caller: identity.caller(), name, target, ttl, note: request.note.clone() };
-    Ok(Command::Renew(Box::new(renew)).with(marks::of_renewal(request.note.as_ref())))
+    let (caller, note) = (identity.caller(), request.note.clone());
+    let attributes = marks::of_renewal(note.as_ref());
+    Ok(Command::Renew(Box::new(Renew { caller, name, target, ttl, note, attributes })))
 }
 
 fn release(

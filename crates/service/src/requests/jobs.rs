@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_api::{
-    BadReason, Code, FinishJobRequest, JobFinish, JobOutcome, JobPlan, JobRemoval, JobRerun,
-    JobStart, JobStateName, JobView, Jobs, JobsQuery, PlanJobRequest, RerunJobRequest,
-    StartJobRequest,
+    BadReason, FinishJobRequest, JobFinish, JobOutcome, JobPlan, JobRemoval, JobRerun, JobStart,
+    JobStateName, JobView, Jobs, JobsQuery, PlanJobRequest, RerunJobRequest, StartJobRequest,
 };
 use tenure_core::job::{Finish, Job, JobAction, JobCommand, NamedJob};
 use tenure_core::{
-    Acquire, Answer, Attributes, Claim, Command, FormatVersion, LeaseRecord, Life, LockName, Note,
-    OperatorAction, Reason, RequestName, RunEnd, Want, limits,
+    Acquire, Answer, Attributes, Claim, Command, LeaseRecord, Life, LockName, Note, OperatorAction,
+    Reason, RequestName, Requirement, RunEnd, Want, limits,
 };
 
 use super::fields::{page_limit, visible_prefixes};
@@ -60,14 +59,12 @@ impl Service {
                     request.request_id.ok_or_else(|| Error::missing("request_id"))?,
                 ),
                 lease: LeaseRecord::Plain(self.new_lease()),
+                under: request.under.map(|lease| lease.hash()),
+                attributes: Attributes::default(),
+                start: Some(Box::new(start)),
             });
-            let attributes = Attributes { start: Some(Box::new(start)), ..Attributes::default() };
-            let answer = match self
-                .submit(identity, Command::acquire(acquire, request.under).with(attributes))
-                .await?
-            {
+            let answer = match self.submit(identity, Command::Acquire(acquire)).await? {
                 Answer::Start(answer) => *answer,
-                Answer::Done => return Err(format_too_low()),
                 other => return Err(unexpected(&other)),
             };
             if let Ok((granted, _)) = &answer.result {
@@ -242,24 +239,18 @@ impl Service {
         identity.must_cover(&name)?;
         match self.submit(identity, Command::Job(Box::new(JobCommand { name, action }))).await? {
             Answer::JobChanged { is_accepted } => Ok(is_accepted),
-            // The backend has written an older command in its place.
-            Answer::Done => Err(format_too_low()),
             other => Err(unexpected(&other)),
         }
     }
 
     fn require_jobs(&self) -> Result<(), Error> {
-        if self.format_version() >= FormatVersion::JOBS {
+        if self.format_version() >= Requirement::JOBS.version {
             return Ok(());
         }
+        let too_low = || Error::format_too_low(Requirement::JOBS);
         // A node that is not ready may not know the version yet.
-        Err(self.backend.status().reason.map_or_else(format_too_low, Error::unavailable))
+        Err(self.backend.status().reason.map_or_else(too_low, Error::unavailable))
     }
-}
-
-fn format_too_low() -> Error {
-    let detail = "jobs need format version 6: upgrade all servers, then start them with --format-version 6 (see: tenure cluster status)";
-    Error::with_detail(Code::NotSupported, detail)
 }
 
 fn check_name(identity: &Identity, name: &LockName) -> Result<(), Error> {

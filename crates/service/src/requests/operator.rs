@@ -3,16 +3,13 @@
 
 use futures::future::BoxFuture;
 use tenure_api::{
-    BreakAnswer, BreakRequest, Code, RecallAnswer, RecallRequest, ResizeAnswer, ResizeRequest,
+    BreakAnswer, BreakRequest, RecallAnswer, RecallRequest, ResizeAnswer, ResizeRequest,
 };
 use tenure_core::{Answer, Break, Command, EndDelay, LockName, RecallHolders, Resize, limits};
 
 use super::fields::{at_most, permits};
 use crate::service::unexpected;
 use crate::{Error, Identity, Service};
-
-const DELAY_NOT_SUPPORTED: &str = "`delay` needs format version 4 (see: tenure cluster status); \
-    `tenure break NAME --any` also ends a delay, and any grant";
 
 impl Service {
     /// Requests that holders release a lock soon. Ends no grant.
@@ -69,8 +66,6 @@ impl Service {
                 Answer::Broken { broken, next_granted, opened } => {
                     Ok(BreakAnswer { broken, next_granted, opened })
                 }
-                // The cluster has written an older command in its place.
-                Answer::Done => Err(Error::with_detail(Code::NotSupported, DELAY_NOT_SUPPORTED)),
                 other => Err(unexpected(&other)),
             }
         })

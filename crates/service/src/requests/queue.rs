@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use tenure_api::Code;
 use tenure_core::{
-    Acquire, Answer, Caller, Claim, Command, Granted, Lease, LeaseRecord, Queued, Refusal, Release,
-    RequestName, Settled, SubmitError, Superseded, Target, Unready,
+    Acquire, Answer, Caller, Claim, Command, Granted, LeaseRecord, Queued, Refusal, Release,
+    RequestName, Settled, Superseded, Target, Unready,
 };
 
 use crate::backend::Backend;
 use crate::error::Error;
 use crate::host::{CountedEvent, Host};
 use crate::identity::{Identity, NotIdentified, Unauthenticated};
-use crate::marks;
 use crate::reply::{Outcome, Reply};
 use crate::service::{Service, unexpected};
 
@@ -57,13 +57,12 @@ pub enum AcquireOutcome {
 }
 
 impl Service {
-    /// Acquires locks, for an owner that holds the locks of the lease `under` meanwhile. A request without an id of its
-    /// client that is dropped before its response leaves the queue, and gives back what it may have been granted.
+    /// Acquires locks. A request without an id of its client that is dropped before its response leaves the queue, and
+    /// gives back what it may have been granted.
     pub(super) async fn run_acquire(
         &self,
         identity: &Identity,
         acquire: Box<Acquire>,
-        under: Option<Lease>,
         hold: Hold,
     ) -> Result<AcquireOutcome, Error> {
         self.refuse_while_draining()?;
@@ -73,9 +72,8 @@ impl Service {
         // The client of a named request can cancel it, or get the same grant again.
         let mut release = (!is_named)
             .then(|| ReleaseOnDrop::new(&*self.backend, acquire.caller.clone(), acquire.lease));
-        let attributes = marks::of_acquire(acquire.owner.as_ref());
-        let submitted = self.execute(Command::acquire(acquire, under).with(attributes)).await;
-        if !matches!(submitted, Err(SubmitError::Unknown)) {
+        let submitted = self.execute(Command::Acquire(acquire)).await;
+        if !submitted.as_ref().is_err_and(|error| error.code == Code::Unknown) {
             release.iter_mut().for_each(ReleaseOnDrop::disarm);
         }
         let Reply { answer, outcome } = submitted?;

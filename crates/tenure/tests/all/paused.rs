@@ -35,7 +35,6 @@ pub(crate) async fn service() -> Service {
         store,
         scope: Scope::All,
         runtime: runtime(),
-        marks: Default::default(),
         observer: None,
         format_version: None,
     };

@@ -39,14 +39,7 @@ impl Engine {
     /// Opens one in the runtime of the caller.
     pub(super) async fn open(store: Arc<dyn Store>, scope: Scope) -> Result<Self, BenchError> {
         let runtime = Arc::new(SystemRuntime::current());
-        let options = Options {
-            store,
-            scope,
-            runtime,
-            marks: Default::default(),
-            observer: None,
-            format_version: None,
-        };
+        let options = Options { store, scope, runtime, observer: None, format_version: None };
         Database::open(options).await.map(Engine).map_err(failed)
     }
 }

@@ -64,7 +64,13 @@ impl Client {
         };
         let read = self.deployment.visit(&self.node, server, patience, read).await;
         let Ok(Some(Occupancy::Held(holder))) = read else { return };
-        let shorten = Shorten { name, lease: lease.hash(), ttl, if_expires_at: holder.expires_at };
+        let shorten = Shorten {
+            name,
+            lease: lease.hash(),
+            ttl,
+            if_expires_at: holder.expires_at,
+            attributes: Default::default(),
+        };
         let command = Command::Shorten(Box::new(shorten));
         if let Ok(Answer::Renewed(renewed)) =
             self.deployment.ask(&self.node, server, patience, command).await

@@ -48,7 +48,7 @@ impl Host for RequestHost {
 
     fn submitting(&self, command: &Command) {
         let checker = &self.deployment.checker;
-        *self.subject.lock() = match command.plain() {
+        *self.subject.lock() = match command {
             Command::Acquire(acquire) => {
                 let owner = acquire.owner.as_ref().expect("the library names an owner").to_string();
                 let RequestName::Client(id) = &acquire.request else {

@@ -83,7 +83,6 @@ impl EngineFactory for Databases {
                 Scope::Own => tenure_database::Scope::Own,
             },
             runtime: Arc::new(node),
-            marks: Default::default(),
             observer: None,
         };
         let settings = Settings {

@@ -11,9 +11,6 @@ use crate::sections::sections;
 use crate::text::LockName;
 use crate::time::Time;
 
-/// The tag of the API keys of history entries. In memory, they are in the entries.
-pub(crate) const HISTORY_KEYS: u32 = 7;
-
 sections! {
     /// The part of the state that can gain fields.
     pub(crate) struct Extensions {
@@ -26,6 +23,6 @@ sections! {
         5 => jobs: BTreeMap<LockName, Arc<Job>>,
         /// The latest end of a job's period. As a deadline it keeps machine time running, which reveals a date that was set back.
         6 => periods_end: Time,
-        // 7 is `HISTORY_KEYS`.
+        // 7 has the API keys of history entries: see `stored/state.rs`.
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::answer::Ended;
-use crate::command::Claim;
+use crate::claim::Claim;
 use crate::id::{Permits, TicketId, Token};
 use crate::limits;
 use crate::text::{KeyName, Note, Owner, Reason};
@@ -320,7 +320,7 @@ pub(crate) struct PastGrant {
     pub(crate) wall: WallTime,
     pub(crate) by: Option<KeyName>,
     pub(crate) reason: Option<Reason>,
-    /// The API key that acquired it. `history_keys.rs` stores it.
+    /// The API key that acquired it. `stored/state.rs` stores it.
     #[serde(skip)]
     pub(crate) key: Option<KeyName>,
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::lock::Lock;
 use super::requests::RequestIdentity;
 use crate::answer::OperatorAction;
-use crate::command::Claim;
+use crate::claim::Claim;
 use crate::id::{LeaseRecord, RequestKey, SessionId, TicketId, Token};
 use crate::text::{KeyName, LockName, Note, Owner, RequestId};
 use crate::time::Time;
@@ -235,12 +235,17 @@ impl Ticket {
     pub(crate) fn display_owner(&self, id: TicketId) -> Owner {
         match (&self.owner, self.session()) {
             (OwnerName::Named(owner), _) => owner.clone(),
-            (OwnerName::Session, Some(session)) => Owner::generated(format_args!("{session}")),
+            (OwnerName::Session, Some(session)) => owner_of_session(session),
             (OwnerName::Session | OwnerName::Fresh, _) => {
                 Owner::generated(format_args!("o-{}", id.0))
             }
         }
     }
+}
+
+/// How a session is shown as the owner of its tickets.
+pub(crate) fn owner_of_session(session: SessionId) -> Owner {
+    Owner::generated(format_args!("{session}"))
 }
 
 /// An owner in its scope: a session or an API key.

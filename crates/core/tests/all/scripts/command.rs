@@ -44,7 +44,6 @@ impl World {
         let mut acquire = Acquire::exclusive("unused", Duration::from_secs(1));
         acquire.wants = wants;
         acquire.lease = LeaseRecord::Plain(self.draw_lease(&label));
-        let mut under = None;
         while let Some(word) = words.next() {
             match word.as_str() {
                 "ttl" => acquire.life = Life::Own(words.seconds("ttl")?),
@@ -57,19 +56,12 @@ impl World {
                 "note" => acquire.note = Some(text(Note::new, words.word("note")?)?),
                 "id" => acquire.request = self.request_name(words)?,
                 "key" => acquire.caller.key = text(KeyName::new, words.word("key")?)?,
-                "under" => under = Some(self.lease(&words.word("a label")?)?.hash()),
+                "under" => acquire.under = Some(self.lease(&words.word("a label")?)?.hash()),
                 "hashed" => acquire.lease = LeaseRecord::Hashed(acquire.lease.hash()),
                 _ => quota(&mut acquire.caller, &word, words)?,
             }
         }
-        let acquire = Box::new(acquire);
-        Ok((
-            label,
-            match under {
-                Some(under) => Command::AcquireUnder { acquire, under },
-                None => Command::Acquire(acquire),
-            },
-        ))
+        Ok((label, Command::Acquire(Box::new(acquire))))
     }
 
     fn request_name(&mut self, words: &mut Words) -> Read<RequestName> {
@@ -95,12 +87,28 @@ impl World {
         let ttl = words.seconds("ttl")?;
         words.expect("if")?;
         let if_expires_at = Time::ZERO + words.seconds("a deadline")?;
-        Ok((label, Command::Shorten(Box::new(Shorten { name, lease, ttl, if_expires_at }))))
+        Ok((
+            label,
+            Command::Shorten(Box::new(Shorten {
+                name,
+                lease,
+                ttl,
+                if_expires_at,
+                attributes: Attributes::default(),
+            })),
+        ))
     }
 
     fn renew(&mut self, words: &mut Words) -> Read<(String, Command)> {
         let (label, target) = self.target(words)?;
-        let mut renew = Renew { caller: caller(), name: None, target, ttl: None, note: None };
+        let mut renew = Renew {
+            caller: caller(),
+            name: None,
+            target,
+            ttl: None,
+            note: None,
+            attributes: Attributes::default(),
+        };
         while let Some(word) = words.next() {
             match word.as_str() {
                 "ttl" => renew.ttl = Some(words.seconds("ttl")?),

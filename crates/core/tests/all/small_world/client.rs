@@ -121,7 +121,14 @@ impl Client {
                 Some(session) => Command::KeepAlive { session },
                 None => {
                     let (ttl, note) = (None, None);
-                    Command::Renew(Box::new(Renew { caller, name, target, ttl, note }))
+                    Command::Renew(Box::new(Renew {
+                        caller,
+                        name,
+                        target,
+                        ttl,
+                        note,
+                        attributes: Default::default(),
+                    }))
                 }
             },
             Message::Cancel => Command::Cancel(Box::new(Cancel {

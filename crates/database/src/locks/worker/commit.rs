@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{Action, Answer, Change, MarkReader, SubmitError, Unready};
+use tenure_core::{Action, Answer, Change, SubmitError, Unready};
 use tenure_runtime::Moment;
 use tenure_store::{Expected, Revision};
 
@@ -65,7 +65,7 @@ impl Locks {
                 } else {
                     at
                 };
-                let written = own_snapshot(record, revision, at, self.context.marks);
+                let written = own_snapshot(record, revision, at);
                 self.observe(entry, written, decision.summary.clone());
                 self.report_write(&decision);
                 self.sessions.record_lost_grants(&decision.changes).await;
@@ -223,12 +223,7 @@ impl Locks {
 }
 
 /// The snapshot of a record that was written here. Its times count from `at`, like the validity of its grants.
-fn own_snapshot(
-    record: Arc<LockRecord>,
-    revision: Revision,
-    at: Moment,
-    marks: MarkReader,
-) -> RecordSnapshot {
+fn own_snapshot(record: Arc<LockRecord>, revision: Revision, at: Moment) -> RecordSnapshot {
     RecordSnapshot {
         expected: Expected::Revision(revision),
         format: record.format,
@@ -237,7 +232,6 @@ fn own_snapshot(
         token_floor: 0,
         initial_time: tenure_core::Time::ZERO,
         first_ticket: 0,
-        marks,
         seen_at: at,
         age: Duration::ZERO,
         read_at: at,

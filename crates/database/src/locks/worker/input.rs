@@ -56,7 +56,7 @@ impl Locks {
     /// Adapts the quota of a command to rules that see only one lock: subtracts what the API key uses at other locks.
     fn with_remaining_quota(&self, entry: &LockEntry, command: &Command) -> Command {
         let mut command = command.clone();
-        let caller = match command.plain_mut() {
+        let caller = match &mut command {
             Command::Acquire(acquire) => &mut acquire.caller,
             Command::HandOver(hand_over) => &mut hand_over.caller,
             _ => return command,

@@ -250,6 +250,7 @@ impl StressTest {
             target: Target::Lease(granted.lease.expect("it is known").hash()),
             ttl: None,
             note: None,
+            attributes: Default::default(),
         };
         let begun = system_time();
         match self.coordinator().submit(Command::Renew(Box::new(renew))).await.ok()?.answer {

@@ -97,7 +97,14 @@ async fn keep_alive(coordinator: &Database, session: SessionHandle) -> Validity 
 async fn renew(coordinator: &Database, held: &Granted) -> Validity {
     let target = Target::Lease(held.lease.expect("it is known").hash());
     let named = Some(held.locks[0].name.clone());
-    let renew = Renew { caller: caller(), name: named, target, ttl: None, note: None };
+    let renew = Renew {
+        caller: caller(),
+        name: named,
+        target,
+        ttl: None,
+        note: None,
+        attributes: Default::default(),
+    };
     let sent = system_time();
     match coordinator.submit(Command::Renew(Box::new(renew))).await?.answer {
         Answer::Renewed(renewed) => Ok(Some(sent + renewed.expires_in)),

@@ -47,7 +47,13 @@ async fn cluster_that_restarts_without_a_node_keeps_its_format() {
         restart(&mut nodes, &[1, 2]).await;
         assert_eq!(format(&nodes, 2).await, version);
         let (lease, ttl) = (acquire("l0", 0).lease.hash(), Duration::from_secs(1));
-        let shorten = Shorten { name: name("l0"), lease, ttl, if_expires_at: Time::ZERO };
+        let shorten = Shorten {
+            name: name("l0"),
+            lease,
+            ttl,
+            if_expires_at: Time::ZERO,
+            attributes: Default::default(),
+        };
         let reply = nodes.log(2).submit(Command::Shorten(Box::new(shorten))).await.unwrap();
         assert_eq!(
             reply.answer,

@@ -18,9 +18,9 @@ fn daily_jobs() -> impl Iterator<Item = (Server, StartJobRequest)> {
 /// The daily start of a client that knows only `at_least`. Returns its request if it is granted.
 fn start_as_earlier_client(server: &mut Server) -> Option<Acquire> {
     let (owner, at_least) = (Owner::new("once-1").ok(), Duration::from_millis(DAY / 10 * 9));
-    let acquire = Acquire { owner, at_least, ..server.acquire() };
-    let command = Command::Acquire(Box::new(acquire.clone()))
-        .with(crate::marks::of_acquire(acquire.owner.as_ref()));
+    let attributes = tenure_core::marks::of_acquire(owner.as_ref());
+    let acquire = Acquire { owner, at_least, attributes, ..server.acquire() };
+    let command = Command::Acquire(Box::new(acquire.clone()));
     let answer = server.apply(None, command.for_version(server.machine.format()));
     matches!(answer, Answer::Granted(_)).then_some(acquire)
 }

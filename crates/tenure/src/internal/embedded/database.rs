@@ -48,7 +48,6 @@ impl Embedded {
 async fn open(url: &StoreUrl, runtime: Arc<dyn Runtime>) -> Result<Database, ConnectError> {
     let options = Options {
         store: tenure_store::open(url).await?,
-        marks: tenure_service::marks::READER,
         format_version: None,
         scope: Scope::Own,
         runtime,

@@ -18,11 +18,10 @@ impl Embedded {
         directory: Option<PathBuf>,
     ) -> BoxFuture<'static, Result<Self, ConnectError>> {
         Box::pin(async move {
-            let mut options = match directory {
+            let options = match directory {
                 Some(path) => options_for(full_path(&path)?),
                 None => Options::memory(),
             };
-            options.marks = tenure_service::marks::READER;
             let log = Log::open(options).await.map_err(not_opened)?;
             Ok(Embedded::over(Service::in_process(Arc::new(log))))
         })

@@ -1,0 +1,77 @@
+//! The number of a format version. `versions.rs` has the table of what each adds.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The version of commands and stored data. A program reads all versions up to its [`LATEST`](Self::LATEST). The version
+/// of a log or a database only rises, and nothing of a later version is written to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct FormatVersion(u64);
+
+impl FormatVersion {
+    /// What every program knows.
+    pub const FIRST: Self = FormatVersion(1);
+    /// Adds nested requests and absent waiters.
+    pub const NESTING: Self = FormatVersion(2);
+    /// Adds shortening a grant.
+    pub const SHORTEN: Self = FormatVersion(3);
+    /// Adds ending only a delay.
+    pub const END_DELAY: Self = FormatVersion(4);
+    /// Adds attributes and tagged sections.
+    pub const SECTIONS: Self = FormatVersion(5);
+    /// Adds jobs.
+    pub const JOBS: Self = FormatVersion(6);
+    /// Adds Redis keys whose value changes, or is no plain string.
+    pub const AMEND: Self = FormatVersion(7);
+    /// Adds [`HistoryEntry::key`](crate::HistoryEntry::key).
+    pub const HISTORY_KEYS: Self = FormatVersion(8);
+    /// The highest version that this program knows.
+    pub const LATEST: Self = Self::HISTORY_KEYS;
+
+    /// The lowest version of the record of a lock. It stores no commands, so all versions without sections are the same for it.
+    pub const FIRST_OF_RECORDS: Self = Self::END_DELAY;
+
+    /// The version with this number, which may be that of a later program.
+    pub const fn new(number: u64) -> Self {
+        FormatVersion(number)
+    }
+
+    /// Its number.
+    pub const fn get(self) -> u64 {
+        self.0
+    }
+
+    pub(crate) fn has_history_keys(self) -> bool {
+        self >= Self::HISTORY_KEYS
+    }
+}
+
+impl Default for FormatVersion {
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
+
+impl fmt::Display for FormatVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Something that a client can request only from a format version on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Requirement {
+    /// What is requested, as the subject of a message.
+    pub what: &'static str,
+    /// The first version that has it.
+    pub version: FormatVersion,
+}
+
+impl Requirement {
+    /// Of everything about jobs.
+    pub const JOBS: Self = Requirement { what: "a job", version: FormatVersion::JOBS };
+    /// Of an operator's request to end the delay of a lock, and no grant.
+    pub const END_DELAY: Self =
+        Requirement { what: "ending only a delay", version: FormatVersion::END_DELAY };
+}

@@ -1,0 +1,146 @@
+//! Format versions: what each adds, and what becomes of a command in a version that lacks it.
+//!
+//! | version | commands | state | rules |
+//! | ---: | --- | --- | --- |
+//! | 2 | [`under`](crate::Acquire::under), [`Command::Absent`] | nested requests | |
+//! | 3 | [`Command::Shorten`] | | |
+//! | 4 | [`Command::EndDelay`] | | |
+//! | 5 | [`Attributes`], [`Command::RaiseFormat`] | sections | |
+//! | 6 | [`start`](crate::Acquire::start), [`Command::Job`] | jobs | an acquire of an earlier client can be a start |
+//! | 7 | [`Command::Amend`], [`Command::RenewByToken`], [`Attributes::redis_details`] | | |
+//! | 8 | | the API keys of history entries | an ended grant keeps its API key |
+
+use std::time::Duration;
+
+use super::format::{FormatVersion, Requirement};
+use crate::attributes::Attributes;
+use crate::caller::Caller;
+use crate::command::{Command, EndDelay, NameScope, Shorten};
+use crate::text::{KeyName, LockName, Reason};
+use crate::time::Time;
+
+impl Command {
+    /// The version without which a client's command cannot be executed; `None` if every version can execute it.
+    ///
+    /// Below that version, [`Self::for_version`] makes it a [`Command::Tick`]. Only then is its answer
+    /// [`Answer::Done`](crate::Answer::Done).
+    pub fn requirement(&self) -> Option<Requirement> {
+        let needs = |what, version| Some(Requirement { what, version });
+        let has_details = self.attributes().is_some_and(|it| it.redis_details.is_some());
+        match self {
+            Command::Amend(_) => needs("changing a value", FormatVersion::AMEND),
+            Command::RenewByToken(_) => needs("this extension", FormatVersion::AMEND),
+            _ if has_details => needs("this kind of key", FormatVersion::AMEND),
+            Command::Job(_) => Some(Requirement::JOBS),
+            Command::Acquire(acquire) => acquire.start.as_ref().map(|_| Requirement::JOBS),
+            Command::EndDelay(_) => Some(Requirement::END_DELAY),
+            Command::Shorten(_) => needs("shortening a lock", FormatVersion::SHORTEN),
+            Command::Tick
+            | Command::NewTerm
+            | Command::RaiseEpoch { .. }
+            | Command::Renew(_)
+            | Command::Release(_)
+            | Command::Cancel(_)
+            | Command::Detach(_)
+            | Command::Convert(_)
+            | Command::HandOver(_)
+            | Command::Recall(_)
+            | Command::Break(_)
+            | Command::Resize(_)
+            | Command::OpenSession(_)
+            | Command::KeepAlive { .. }
+            | Command::EndSession(_)
+            | Command::PutKey(_)
+            | Command::RemoveKey { .. }
+            | Command::WriteRow(_)
+            | Command::MakeTable { .. }
+            | Command::DropTable { .. }
+            | Command::TakeIds(_)
+            | Command::AnnounceListeners { .. }
+            | Command::Absent { .. }
+            | Command::RaiseFormat { .. } => None,
+        }
+    }
+
+    /// The first version that stores all of this command. A machine that executes it has at least that version afterwards.
+    pub fn version(&self) -> FormatVersion {
+        // No client is refused for these parts: a lower version does without them.
+        let optional = match self {
+            Command::RaiseFormat { to } => FormatVersion::SECTIONS.max(*to),
+            _ if self.attributes().is_some_and(|it| !it.is_empty()) => FormatVersion::SECTIONS,
+            Command::Acquire(acquire) if acquire.under.is_some() => FormatVersion::NESTING,
+            Command::Absent { .. } => FormatVersion::NESTING,
+            _ => FormatVersion::FIRST,
+        };
+        self.requirement().map_or(optional, |required| optional.max(required.version))
+    }
+
+    /// This command without the optional parts that a version lacks. If the version cannot store the rest, a
+    /// [`Command::Tick`].
+    #[must_use]
+    pub fn for_version(mut self, version: FormatVersion) -> Self {
+        if self.requirement().is_some_and(|required| required.version > version) {
+            return Command::Tick;
+        }
+        if let Some(attributes) = self.attributes_mut()
+            && version < FormatVersion::SECTIONS
+        {
+            *attributes = Attributes::default();
+        }
+        if let Command::Acquire(acquire) = &mut self
+            && version < FormatVersion::NESTING
+        {
+            acquire.under = None;
+        }
+        if self.version() <= version { self } else { Command::Tick }
+    }
+
+    /// A command that only raises the format version. Versions without [`Command::RaiseFormat`] get their newest command,
+    /// with arguments that match nothing.
+    pub fn raise_format(to: FormatVersion) -> Self {
+        const WORD: &str = "format";
+        let name = LockName::new(WORD).expect("a word is a name");
+        match to {
+            FormatVersion::FIRST => Command::Tick,
+            FormatVersion::NESTING => {
+                Command::Absent { tickets: Vec::new(), within: Duration::ZERO, gives_back: false }
+            }
+            FormatVersion::SHORTEN => Command::Shorten(Box::new(Shorten {
+                name,
+                lease: [0; 32],
+                ttl: Duration::ZERO,
+                if_expires_at: Time::ZERO,
+                attributes: Attributes::default(),
+            })),
+            FormatVersion::END_DELAY => Command::EndDelay(Box::new(EndDelay {
+                caller: Caller::new(KeyName::new(WORD).expect("a word is a name")),
+                scope: NameScope::Under(Vec::new()),
+                name,
+                reason: Reason::new(WORD).expect("a word is a reason"),
+            })),
+            to => Command::RaiseFormat { to },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Acquire, Batch, Machine};
+
+    #[test]
+    fn raising_the_format_changes_nothing_else_and_survives_a_snapshot() {
+        let second = Duration::from_secs(1);
+        let delayed = Acquire { lock_delay: 9 * second, ..Acquire::exclusive("format", second) };
+        let (mut machine, now) = (Machine::new(), Time::ZERO + 2 * second);
+        machine.apply(&Batch::at(Time::ZERO, vec![Command::Acquire(Box::new(delayed))]));
+        machine.apply(&Batch::at(now, vec![Command::Tick]));
+        for version in (1..=FormatVersion::LATEST.get()).map(FormatVersion::new) {
+            let mut expected = machine.clone();
+            expected.raise_format(version);
+            machine.apply(&Batch::at(now, vec![Command::raise_format(version), Command::Tick]));
+            assert_eq!(machine.snapshot(), expected.snapshot(), "{version}");
+            assert_eq!(Machine::restore(&machine.snapshot()).unwrap().format(), version);
+        }
+    }
+}
