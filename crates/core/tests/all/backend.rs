@@ -20,6 +20,17 @@ pub(crate) enum Storage {
     Record,
 }
 
+impl Storage {
+    /// Its formats, in rising order.
+    pub(crate) fn formats(self) -> Vec<FormatVersion> {
+        let first = match self {
+            Storage::Log => FormatVersion::FIRST,
+            Storage::Record => FormatVersion::FIRST_OF_RECORDS,
+        };
+        (first.get()..=FormatVersion::LATEST.get()).map(FormatVersion::new).collect()
+    }
+}
+
 /// What a backend does beside a batch. All but the first are for records. Pins store it, so new variants go to the end.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Operation {

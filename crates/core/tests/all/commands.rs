@@ -1,475 +1,272 @@
-//! Random commands. Each is made from a few small numbers, so that failing examples can be shrunk. They refer
-//! to existing leases, tickets and sessions.
+//! Random batches of all commands. Most commands refer to grants, tickets, sessions and jobs that exist.
+//!
+//! Each enum is drawn with [`variant!`], so a variant without a generator does not compile.
 
-use std::time::Duration;
+/// Draws a variant of an enum from lines of the form `pattern, weight => value;`. The patterns must cover the enum.
+macro_rules! variant {
+    ($draw:ident, $type:ty { $($pattern:pat, $weight:expr => $value:expr;)+ }) => {{
+        const _: fn(&$type) = |value| match value {
+            $($pattern => {})+
+        };
+        let lines: &[(&str, u64, &dyn Fn() -> $type)] = &[$((stringify!($pattern), $weight, &|| {
+            let value = $value;
+            assert!(matches!(value, $pattern), "{value:?} is no {}", stringify!($pattern));
+            value
+        }),)+];
+        $draw.line(lines)
+    }};
+}
+
+mod clock;
+mod grants;
+mod jobs;
+mod operators;
+mod requests;
+mod tables;
+mod values;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
 use tenure_core::*;
 
-/// The random numbers from which one command is made.
-pub(crate) type Seed = [u8; 12];
-
-/// What later commands can refer to.
-#[derive(Default)]
-pub(crate) struct Known {
-    leases: Vec<Lease>,
-    tickets: Vec<TicketId>,
-    sessions: Vec<SessionHandle>,
-    requests: Vec<Acquire>,
-    /// The first lock, the lease and the first deadline of each grant.
-    grants: Vec<(LockName, Lease, Time)>,
-    leases_made: u64,
-    /// Whether to include commands that version 1 of the command set did not have.
-    every_version: bool,
-}
-
-/// Uses one number after the other.
-struct Picker<'a> {
-    seed: &'a Seed,
-    at: usize,
-}
-
-impl Picker<'_> {
-    fn below(&mut self, sides: usize) -> usize {
-        let byte = self.seed[self.at % self.seed.len()];
-        // Numbers are used again with rotated bits, so twelve are enough.
-        let turned =
-            byte.rotate_left(u32::try_from(self.at / self.seed.len()).expect("few throws"));
-        self.at += 1;
-        usize::from(turned) % sides
-    }
-
-    fn of<T: Clone>(&mut self, choices: &[T]) -> T {
-        choices[self.below(choices.len())].clone()
-    }
-
-    /// An element, more often one of the latest. `None` if there is none.
-    fn one<T: Copy>(&mut self, choices: &[T]) -> Option<T> {
-        let place = self.below(256);
-        // The latest ones are most likely to exist still.
-        choices.len().checked_sub(1).map(|last| choices[last - place.min(255) % choices.len()])
-    }
-}
+use crate::backend::{Operation, Storage};
+pub(crate) use values::name;
 
 pub(crate) const NAMES: [&str; 3] = ["a", "b", "pool"];
 pub(crate) const KEYS: [&str; 2] = ["ci", "local"];
+pub(crate) const TABLES: [&str; 2] = ["t", "u"];
+
+/// What the commands of a run are like.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Plan {
+    pub(crate) storage: Storage,
+    pub(crate) focus: Focus,
+    /// Whether some values are such as no client would send.
+    pub(crate) is_hostile: bool,
+}
+
+/// The subject of most commands of a run. An even mix seldom gets far into any rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Focus {
+    Locks,
+    Jobs,
+    RedisKeys,
+    Everything,
+}
+
+impl Focus {
+    pub(crate) const ALL: [Focus; 4] =
+        [Focus::Locks, Focus::Jobs, Focus::RedisKeys, Focus::Everything];
+}
+
+impl Plan {
+    pub(crate) fn new(storage: Storage, focus: Focus) -> Self {
+        Plan { storage, focus, is_hostile: false }
+    }
+}
+
+pub(crate) struct Generator {
+    plan: Plan,
+    known: Known,
+    now: Time,
+    wall: WallTime,
+    /// The patterns of all enums that were drawn.
+    pub(crate) variants: RefCell<BTreeSet<&'static str>>,
+    /// The patterns that each command of the last batch has.
+    pub(crate) drawn: Vec<Vec<&'static str>>,
+}
+
+/// What later commands can refer to, oldest first. It may have ended.
+#[derive(Default)]
+struct Known {
+    commands: Vec<Command>,
+    requests: Vec<Acquire>,
+
+    leases: Vec<[u8; 32]>,
+    tickets: Vec<TicketId>,
+    sessions: Vec<SessionHandle>,
+    /// From answers, so some are generated.
+    request_ids: Vec<RequestId>,
+    waits_until: Vec<WallTime>,
+}
+
+/// The source of one command, or of the rest of a batch.
+struct Draw<'a> {
+    random: &'a Cell<u64>,
+    generator: &'a Generator,
+    plan: Plan,
+    known: &'a Known,
+    machine: &'a Machine,
+    drawn: RefCell<Vec<&'static str>>,
+}
+
+impl Generator {
+    pub(crate) fn new(plan: Plan) -> Self {
+        let (known, variants, drawn) = Default::default();
+        Generator { plan, known, now: Time::ZERO, wall: clock::FIRST_DATE, variants, drawn }
+    }
+
+    /// The next batch for this machine. Its commands may be of any format.
+    pub(crate) fn draw(&mut self, machine: &Machine, seed: u64) -> (Batch, Vec<Operation>) {
+        let random = Cell::new(seed);
+        (self.now, self.wall) = self.source(machine, &random).clocks();
+        let source = self.source(machine, &random);
+        let (count, operations) = (source.of(&[1, 1, 1, 2, 2, 4]), source.operations());
+        let mut commands = Vec::new();
+        self.drawn.clear();
+        for _ in 0..count {
+            let source = self.source(machine, &random);
+            let (command, drawn) = (source.command(), source.drawn.take());
+            self.drawn.push(drawn);
+            self.known.add(&command);
+            commands.push(command);
+        }
+        (Batch { now: self.now, wall: self.wall, commands }, operations)
+    }
+
+    /// Remembers the ids in the result of a batch.
+    pub(crate) fn learn(&mut self, applied: &Applied) {
+        let known = &mut self.known;
+        for answer in &applied.answers {
+            match answer {
+                Answer::Granted(it) => known.add_ticket(it.ticket, &it.request),
+                Answer::Queued(it) => known.add_ticket(it.ticket, &it.request),
+                Answer::Opened(it) => known.sessions.push(it.session),
+                Answer::Start(it) => match &it.result {
+                    Ok((it, _)) => known.add_ticket(it.ticket, &it.request),
+                    Err(it) => known.waits_until.extend(it.wait.map(|wait| wait.until)),
+                },
+                _ => {}
+            }
+        }
+    }
+
+    fn source<'a>(&'a self, machine: &'a Machine, random: &'a Cell<u64>) -> Draw<'a> {
+        let (plan, known, drawn) = (self.plan, &self.known, RefCell::default());
+        Draw { random, generator: self, plan, known, machine, drawn }
+    }
+}
 
 impl Known {
-    /// Includes commands of every version.
-    pub(crate) fn with_every_version() -> Self {
-        Known { every_version: true, ..Known::default() }
-    }
-
-    /// Remembers the ids in an answer.
-    pub(crate) fn record(&mut self, answer: &Answer) {
-        match answer {
-            Answer::Granted(granted) => {
-                self.tickets.push(granted.ticket);
-                let first = granted.locks[0].name.clone();
-                self.grants.extend(granted.lease.map(|lease| (first, lease, granted.expires_at)));
+    fn add(&mut self, command: &Command) {
+        match command {
+            Command::Acquire(acquire) => {
+                self.leases.push(acquire.lease.hash());
+                self.requests.push((**acquire).clone());
             }
-            Answer::Queued(queued) => self.tickets.push(queued.ticket),
-            Answer::Opened(opened) => self.sessions.push(opened.session),
+            Command::HandOver(hand_over) => self.leases.push(hand_over.new_lease.hash()),
+            Command::Amend(amend) => self.leases.push(amend.new_lease),
             _ => {}
         }
+        self.commands.push(command.clone());
     }
 
-    pub(crate) fn command(&mut self, seed: &Seed) -> Command {
-        let mut pick = Picker { seed, at: 0 };
-        match pick.below(32) {
-            0..=10 => {
-                let acquire = self.acquire(&mut pick);
-                self.requests.push(acquire.clone());
-                Command::Acquire(Box::new(acquire))
+    fn add_ticket(&mut self, ticket: TicketId, request: &RequestId) {
+        self.tickets.push(ticket);
+        self.request_ids.push(request.clone());
+    }
+}
+
+impl Draw<'_> {
+    fn command(&self) -> Command {
+        self.one_in(8).then(|| self.repetition()).flatten().unwrap_or_else(|| self.new_command())
+    }
+
+    fn new_command(&self) -> Command {
+        let (locks, jobs) = (self.weight(Focus::Locks), self.weight(Focus::Jobs));
+        let jobs = if self.machine.format() >= FormatVersion::JOBS { jobs } else { 1 };
+        let (redis, rest) = (self.weight(Focus::RedisKeys), self.weight(Focus::Everything));
+        // A database has records of their own for these.
+        let is_log = self.plan.storage == Storage::Log;
+        let (log, whole) = (u64::from(is_log), u64::from(is_log || self.plan.is_hostile));
+        let lacks_session = u64::from(self.machine.session_count() < 2);
+        let held = if self.machine.stats().held > 0 { 3 } else { 1 };
+        variant!(self, Command {
+            Command::Tick, 3 => Command::Tick;
+            Command::NewTerm, 4 * whole => Command::NewTerm;
+            Command::RaiseEpoch { .. }, 2 * whole => self.raise_epoch();
+            Command::RaiseFormat { .. }, 2 * whole => self.raise_format();
+            Command::Acquire(_), 200 + 10 * jobs => Command::Acquire(self.acquire().into());
+            Command::Renew(_), 10 * held => Command::Renew(self.renew().into());
+            Command::Shorten(_), redis * held => Command::Shorten(self.shorten().into());
+            Command::Amend(_), 2 * redis * held => Command::Amend(self.amend().into());
+            Command::RenewByToken(_), redis * held => Command::RenewByToken(self.renew_by_token().into());
+            Command::Release(_), 20 * held => Command::Release(self.release().into());
+            Command::Cancel(_), 20 => Command::Cancel(self.cancel().into());
+            Command::Convert(_), locks * held => Command::Convert(self.convert().into());
+            Command::HandOver(_), 5 * held => Command::HandOver(self.hand_over().into());
+            Command::Detach(_), 2 * locks => Command::Detach(self.detach());
+            Command::AnnounceListeners { .. }, locks => self.announce_listeners();
+            Command::Absent { .. }, 3 * locks => self.absent();
+            Command::Recall(_), 3 * held => Command::Recall(self.recall().into());
+            Command::Break(_), 12 => Command::Break(self.break_grants().into());
+            Command::EndDelay(_), 4 + jobs => Command::EndDelay(self.end_delay().into());
+            Command::Resize(_), 2 * locks => Command::Resize(self.resize().into());
+            Command::OpenSession(_), (8 + 80 * lacks_session) * log => self.open_session();
+            Command::KeepAlive { .. }, 12 * whole => Command::KeepAlive { session: self.session() };
+            Command::EndSession(_), 8 * whole => Command::EndSession(self.end_session().into());
+            Command::Job(_), 5 * jobs * (held + 1) => Command::Job(self.job_command().into());
+            Command::PutKey(_), 2 * rest * whole => Command::PutKey(self.key_record().into());
+            Command::RemoveKey { .. }, rest * whole => self.remove_key();
+            Command::WriteRow(_), 10 * rest * whole => Command::WriteRow(self.write_row().into());
+            Command::MakeTable { .. }, rest * whole => Command::MakeTable { table: self.table() };
+            Command::DropTable { .. }, rest * whole => Command::DropTable { table: self.table() };
+            Command::TakeIds(_), 2 * rest * whole => Command::TakeIds(self.take_ids().into());
+        })
+    }
+
+    /// An earlier command again. An acquire has a new lease, as real retries do, and sometimes the id of an answer.
+    fn repetition(&self) -> Option<Command> {
+        let mut command = self.recent(&self.known.commands)?;
+        match &mut command {
+            Command::Acquire(acquire) if !self.one_in(8) => {
+                acquire.lease = self.new_lease();
+                if let Some(id) = self.recent(&self.known.request_ids).filter(|_| self.one_in(6)) {
+                    acquire.request = RequestName::Client(id);
+                }
             }
-            11 | 12 => self.retry(&mut pick),
-            14 if self.every_version => Command::Shorten(Box::new(self.shorten(&mut pick))),
-            13 | 14 => Command::Renew(Box::new(self.renew(&mut pick))),
-            15..=18 => Command::Release(Box::new(self.release(&mut pick))),
-            19 => Command::Cancel(Box::new(self.cancel(&mut pick))),
-            20 | 21 => self.detach(&mut pick),
-            22 | 23 => Command::Convert(Box::new(self.convert(&mut pick))),
-            24 => Command::HandOver(Box::new(self.hand_over(&mut pick))),
-            25 => operate(&mut pick),
-            26 => Command::Resize(Box::new(Resize {
-                caller: caller(&mut pick),
-                name: name("pool"),
-                permits: pick.of(&[1, 2, 3, 5].map(|n| Permits::new(n).expect("small enough"))),
-            })),
-            27 | 28 => Command::OpenSession(Box::new(self.open(&mut pick))),
-            29 => Command::KeepAlive { session: self.session(&mut pick) },
-            30 => Command::EndSession(Box::new(self.end(&mut pick))),
-            _ => pick.of(&[Command::NewTerm, Command::Tick]),
+            Command::TakeIds(take) if self.one_in(2) => take.count = 2,
+            _ => {}
+        }
+        Some(command)
+    }
+
+    fn operations(&self) -> Vec<Operation> {
+        if self.plan.storage == Storage::Log || !self.one_in(3) {
+            return vec![];
+        }
+        let operator = SessionEnd::Broken(self.operator());
+        let end = self.of(&[SessionEnd::Expired, SessionEnd::Closed, operator]);
+        vec![self.of(&[
+            Operation::ReplaceSession(end),
+            Operation::ForceDeadline(self.of(&[0, 0, 1, 2])),
+            Operation::ExtendGrace(self.ticket()),
+            Operation::MarkPresent(self.ticket()),
+            Operation::Undo(self.ticket()),
+            Operation::Collect(self.ticket()),
+        ])]
+    }
+
+    /// The factor for the commands of a subject.
+    fn weight(&self, subject: Focus) -> u64 {
+        match self.plan.focus {
+            focus if focus == subject => 10,
+            Focus::Everything => 4,
+            _ => u64::from(subject != Focus::Everything),
         }
     }
 
-    fn table_command(&mut self, pick: &mut Picker<'_>) -> Command {
-        let table = TableName::new(pick.of(&["t", "u"])).expect("valid table name");
-        let request = RequestId::new(pick.of(&["request-1", "request-2", "short"])).ok();
-        let caller = caller(pick);
-        match pick.below(8) {
-            0 => Command::MakeTable { table },
-            1 => Command::DropTable { table },
-            2 => {
-                let count = pick.of(&[0, 1, limits::IDS_MAX, u64::MAX]);
-                Command::TakeIds(Box::new(TakeIds { caller, table, count, request }))
+    fn line<T>(&self, lines: &[(&'static str, u64, &dyn Fn() -> T)]) -> T {
+        self.generator.variants.borrow_mut().extend(lines.iter().map(|(pattern, ..)| pattern));
+        let mut left = self.below(lines.iter().map(|(_, weight, _)| weight).sum());
+        for (pattern, weight, make) in lines {
+            if left < *weight {
+                self.drawn.borrow_mut().push(pattern);
+                return make();
             }
-            _ => {
-                let key = RowKey::new(pick.of(&["a", "b"])).expect("valid row key");
-                let revision = Revision(pick.of(&[0, 1, 2, 5, u64::MAX]));
-                let conditions = [Condition::Absent, Condition::Present, Condition::At(revision)];
-                let session = (pick.below(2) == 0).then(|| self.session(pick));
-                let value = RowValue::new(pick.of(&["1", "2"])).expect("short enough");
-                let value = Put::Value { value, topic: None, session };
-                Command::WriteRow(Box::new(WriteRow {
-                    caller,
-                    name: RowName::new(table, key).expect("short enough"),
-                    condition: pick.of(&conditions),
-                    put: pick.of(&[value, Put::Nothing]),
-                    request,
-                }))
-            }
+            left -= weight;
         }
+        unreachable!("the number is below the sum of the weights")
     }
-
-    /// A command with values that no client would send.
-    pub(crate) fn extreme_command(&mut self, seed: &Seed) -> Command {
-        let mut pick = Picker { seed, at: 3 };
-        let extremes = [Duration::ZERO, Duration::from_micros(1), Duration::MAX, limits::TTL_MAX];
-        match pick.below(12) {
-            8..=11 => self.table_command(&mut pick),
-            0 => Command::RaiseEpoch { epoch: pick.of(&[0, 1, 127, 128, u64::MAX]) },
-            1 => Command::PutKey(Box::new(key_record(&mut pick, &extremes))),
-            2 => {
-                let key = KeyName::new(pick.of(&KEYS)).expect("valid key name");
-                Command::RemoveKey { name: key.clone(), by: key }
-            }
-            3 => Command::Detach(Detach {
-                ticket: TicketId(pick.of(&[0, 1, 2, u64::MAX])),
-                returning: pick.below(2) == 0,
-            }),
-            4 => {
-                let mut renew = self.renew(&mut pick);
-                renew.ttl = Some(pick.of(&extremes));
-                Command::Renew(Box::new(renew))
-            }
-            _ => Command::Acquire(Box::new(self.extreme_acquire(&mut pick, &extremes))),
-        }
-    }
-
-    fn extreme_acquire(&mut self, pick: &mut Picker<'_>, extremes: &[Duration]) -> Acquire {
-        let mut acquire = self.acquire(pick);
-        match pick.below(6) {
-            0 => acquire.life = Life::Own(pick.of(extremes)),
-            1 => acquire.wait = pick.of(extremes),
-            2 => acquire.lock_delay = pick.of(extremes),
-            3 => acquire.at_least = pick.of(extremes),
-            4 => {
-                let numbers = 0..pick.of(&[0, 1, 256, 257]);
-                let want = |n: u32| Want { name: name(&format!("{n}")), claim: Claim::Shared };
-                acquire.wants = numbers.map(want).collect();
-            }
-            _ => {
-                let most = (Permits::new(limits::PERMITS_MAX), Weight::new(limits::PERMITS_MAX));
-                let (Some(permits), Some(weight)) = most else {
-                    unreachable!("the most are allowed")
-                };
-                let permits = pick.of(&[permits, Permits::ONE]);
-                acquire.wants =
-                    vec![Want { name: name("pool"), claim: Claim::Permits { permits, weight } }];
-            }
-        }
-        acquire
-    }
-
-    fn new_lease(&mut self) -> Lease {
-        self.leases_made += 1;
-        let mut seed = [0; 32];
-        seed[..8].copy_from_slice(&self.leases_made.to_le_bytes());
-        let lease = Lease::from_random(seed);
-        self.leases.push(lease);
-        lease
-    }
-
-    fn lease(&self, pick: &mut Picker<'_>) -> [u8; 32] {
-        pick.one(&self.leases).map_or([7; 32], |lease| lease.hash())
-    }
-
-    fn session(&self, pick: &mut Picker<'_>) -> SessionHandle {
-        let unknown =
-            SessionHandle { id: SessionId(999), secret: SessionSecret::from_random([9; 32]) };
-        pick.one(&self.sessions).unwrap_or(unknown)
-    }
-
-    fn life(&self, pick: &mut Picker<'_>) -> Life {
-        match self.sessions.is_empty() || pick.below(2) == 0 {
-            true => Life::Own(span(pick, &[2, 5, 10, 100])),
-            false => Life::Session(self.session(pick)),
-        }
-    }
-
-    fn acquire(&mut self, pick: &mut Picker<'_>) -> Acquire {
-        let mut acquire = Acquire::exclusive("unused", Duration::from_secs(1));
-        acquire.wants = wants(pick);
-        acquire.caller = caller(pick);
-        acquire.life = self.life(pick);
-        acquire.wait = span(pick, &[0, 1, 3, 10, 50]);
-        acquire.owner = pick.of(&[None, None, Some("x"), Some("y")]).map(owner);
-        acquire.reentrant = pick.below(3) == 0;
-        acquire.lock_delay = span(pick, &[0, 0, 0, 2]);
-        acquire.at_least = span(pick, &[0, 0, 0, 4]);
-        acquire.request = request(pick);
-        acquire.lease = LeaseRecord::Plain(self.new_lease());
-        if pick.below(8) == 0 {
-            let quota = Quota { held_max: Some(2), waiting_max: Some(1), sessions_max: Some(1) };
-            acquire.caller.quota = Some(Box::new(quota));
-        }
-        acquire
-    }
-
-    /// A retry of an earlier request. It has a new lease, as real retries do.
-    fn retry(&mut self, pick: &mut Picker<'_>) -> Command {
-        let places: Vec<usize> = (0..self.requests.len()).collect();
-        let Some(place) = pick.one(&places) else { return Command::Tick };
-        let mut retry = self.requests[place].clone();
-        retry.lease = LeaseRecord::Plain(self.new_lease());
-        Command::Acquire(Box::new(retry))
-    }
-
-    fn renew(&mut self, pick: &mut Picker<'_>) -> Renew {
-        Renew {
-            caller: caller(pick),
-            name: pick.of(&[None, None, None, Some("a")]).map(name),
-            target: self.target(pick),
-            ttl: pick.of(&[None, Some(1), Some(20)]).map(Duration::from_secs),
-            note: None,
-            attributes: Attributes::default(),
-        }
-    }
-
-    fn shorten(&self, pick: &mut Picker<'_>) -> Shorten {
-        let latest = self.grants.iter().rev().nth(pick.of(&[0, 0, 1, 2]));
-        let (name, lease, if_expires_at) = match latest {
-            Some((name, lease, deadline)) => (name.clone(), lease.hash(), *deadline),
-            None => (name("a"), self.lease(pick), Time::ZERO),
-        };
-        Shorten {
-            name,
-            lease,
-            ttl: span(pick, &[0, 1, 1, 3, 20]),
-            if_expires_at,
-            attributes: Attributes::default(),
-        }
-    }
-
-    fn target(&self, pick: &mut Picker<'_>) -> Target {
-        match pick.below(6) {
-            0 => Target::Session(self.session(pick)),
-            _ => Target::Lease(self.lease(pick)),
-        }
-    }
-
-    fn release(&mut self, pick: &mut Picker<'_>) -> Release {
-        Release {
-            caller: caller(pick),
-            target: self.target(pick),
-            name: pick.of(&[None, None, None, Some("a")]).map(name),
-            names: pick
-                .of(&[vec![], vec![], vec!["a"], vec!["b", "a"]])
-                .into_iter()
-                .map(name)
-                .collect(),
-            request: pick.of(&[None, Some("release-1"), Some("release-2")]).map(id),
-        }
-    }
-
-    fn cancel(&mut self, pick: &mut Picker<'_>) -> Cancel {
-        let RequestName::Client(request) = request(pick) else {
-            return Cancel { request: id("request-0"), ..self.cancel_of(pick) };
-        };
-        Cancel { request, ..self.cancel_of(pick) }
-    }
-
-    fn cancel_of(&self, pick: &mut Picker<'_>) -> Cancel {
-        Cancel {
-            caller: caller(pick),
-            names: pick
-                .of(&[vec!["a"], vec!["b"], vec!["pool"], vec!["b", "a"], vec![]])
-                .into_iter()
-                .map(name)
-                .collect(),
-            session: pick.of(&[true, false]).then(|| self.session(pick)),
-            request: id("request-0"),
-        }
-    }
-
-    fn detach(&mut self, pick: &mut Picker<'_>) -> Command {
-        let ticket = pick.one(&self.tickets).unwrap_or(TicketId(77));
-        if self.every_version && pick.below(3) > 0 {
-            let (tickets, within) = (vec![ticket], span(pick, &[0, 2, 2, 10]));
-            return Command::Absent { tickets, within, gives_back: pick.below(2) == 0 };
-        }
-        if pick.below(2) == 0 {
-            return Command::AnnounceListeners { tickets: vec![ticket], open: pick.below(2) == 0 };
-        }
-        Command::Detach(Detach { ticket, returning: pick.below(2) == 0 })
-    }
-
-    fn convert(&mut self, pick: &mut Picker<'_>) -> Convert {
-        Convert {
-            caller: caller(pick),
-            name: pick.of(&["a", "b", "a", "pool"].map(name)),
-            lease: self.lease(pick),
-            to: pick.of(&[Claim::Exclusive, Claim::Exclusive, Claim::Shared]),
-            wait: span(pick, &[10, 2, 0]),
-        }
-    }
-
-    fn hand_over(&mut self, pick: &mut Picker<'_>) -> HandOver {
-        HandOver {
-            caller: caller(pick),
-            name: pick.of(&[None, None, Some("a"), Some("a")]).map(name),
-            lease: self.lease(pick),
-            life: match pick.below(2) {
-                0 => None,
-                _ => Some(self.life(pick)),
-            },
-            request: request(pick),
-            new_lease: LeaseRecord::Plain(self.new_lease()),
-        }
-    }
-
-    fn open(&mut self, pick: &mut Picker<'_>) -> OpenSession {
-        self.leases_made += 1;
-        let mut seed = [1; 32];
-        seed[..8].copy_from_slice(&self.leases_made.to_le_bytes());
-        OpenSession {
-            caller: caller(pick),
-            ttl: span(pick, &[3, 10, 100]),
-            note: None,
-            request: request(pick),
-            secret: SessionSecret::from_random(seed),
-        }
-    }
-
-    fn end(&mut self, pick: &mut Picker<'_>) -> EndSession {
-        let handle = self.session(pick);
-        let by = match pick.below(3) {
-            0 => EndedBy::Operator {
-                reason: Reason::new("gone").expect("valid reason"),
-                scope: scope(pick),
-            },
-            1 => EndedBy::Itself(SessionSecret::from_random([3; 32])),
-            _ => EndedBy::Itself(handle.secret),
-        };
-        EndSession { caller: caller(pick), id: handle.id, by }
-    }
-}
-
-fn key_record(pick: &mut Picker<'_>, extremes: &[Duration]) -> KeyRecord {
-    let name = KeyName::new(pick.of(&KEYS)).expect("valid key name");
-    KeyRecord {
-        by: name.clone(),
-        name,
-        sha256: [0; 32],
-        old: pick
-            .of(&[true, false])
-            .then(|| OldSecret { sha256: [1; 32], good_for: pick.of(extremes) }),
-        roles: vec![Role::Lock],
-        prefixes: vec![],
-        ttl_max: None,
-        quota: Quota::default(),
-        requests_per_second: None,
-        expires_in: pick.of(&[true, false]).then(|| pick.of(extremes)),
-    }
-}
-
-fn operate(pick: &mut Picker<'_>) -> Command {
-    let (caller, name) = (caller(pick), pick.of(&NAMES.map(name)));
-    let reason = Reason::new("why not").expect("valid reason");
-    let token = pick.of(&[None, None, Some(1), Some(2)]).map(Token::new);
-    match pick.below(3) {
-        0 => {
-            let within = Duration::from_secs(5);
-            Command::Recall(Box::new(RecallHolders { caller, name, within, reason, token }))
-        }
-        _ => {
-            let scope = scope(pick);
-            Command::Break(Box::new(Break { caller, scope, name, reason, token }))
-        }
-    }
-}
-
-/// All names in most cases.
-fn scope(pick: &mut Picker<'_>) -> NameScope {
-    let prefixes = pick.of(&[vec![], vec![], vec!["a"], vec!["b", "po"]]);
-    NameScope::of(
-        &prefixes.into_iter().map(|p| Prefix::new(p).expect("is one")).collect::<Vec<_>>(),
-    )
-}
-
-/// The kinds match in most cases: `a` and `b` are plain locks, `pool` is a semaphore with three permits.
-fn wants(pick: &mut Picker<'_>) -> Vec<Want> {
-    let names = pick.of(&[
-        vec![0],
-        vec![0],
-        vec![1],
-        vec![2],
-        vec![2],
-        vec![0, 1],
-        vec![1, 2],
-        vec![1, 0, 2],
-    ]);
-    let odd = pick.below(24) == 0;
-    let mut want = |place: &usize| {
-        let is_pool = (*place == 2) != odd;
-        let size = pick.of(&[3, 3, 3, 2, 1]);
-        let claim = match is_pool {
-            true => permits(size, pick.of(&[1, 1, 2])),
-            false => pick.of(&[Claim::Exclusive, Claim::Shared]),
-        };
-        Want { name: name(NAMES[*place]), claim }
-    };
-    names.iter().map(&mut want).collect()
-}
-
-fn permits(size: u32, weight: u32) -> Claim {
-    let (Some(permits), Some(weight)) = (Permits::new(size), Weight::new(weight)) else {
-        unreachable!("both are small")
-    };
-    Claim::permits(permits, weight).unwrap_or(Claim::Exclusive)
-}
-
-fn request(pick: &mut Picker<'_>) -> RequestName {
-    let text = pick.of(&[
-        "",
-        "seq-0001",
-        "request-9",
-        "request-0",
-        "request-1",
-        "seq-0001",
-        "seq-0002",
-        "seq-0004",
-    ]);
-    if text.is_empty() { RequestName::Unnamed } else { RequestName::Client(id(text)) }
-}
-
-fn span(pick: &mut Picker<'_>, seconds: &[u64]) -> Duration {
-    Duration::from_secs(pick.of(seconds))
-}
-
-fn caller(pick: &mut Picker<'_>) -> Caller {
-    let key = pick.of(&["local", "local", "local", "ci"]);
-    Caller::new(KeyName::new(key).expect("valid key name"))
-}
-
-pub(crate) fn name(text: &str) -> LockName {
-    LockName::new(text).expect("valid name")
-}
-
-fn owner(text: &str) -> Owner {
-    Owner::new(text).expect("valid owner")
-}
-
-fn id(text: &str) -> RequestId {
-    RequestId::new(text).expect("valid request id")
 }

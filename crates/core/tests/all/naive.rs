@@ -1,14 +1,27 @@
 //! A second, simple implementation of the rules with lists and without indexes.
 //!
-//! Its answers are text, so that a difference to the machine is easy to read.
+//! Its answers are text, so that a difference to the machine is easy to read. It has no estimates of waiting times, no
+//! members of a deadlock, and none of the limits that `bounds.rs` tests.
 
 mod acquire;
+mod attributes;
 mod convert;
+mod deadlock;
 mod due;
 mod end;
+mod feed;
+mod history;
+mod jobs;
+mod keys;
+mod listeners;
 mod operate;
+mod release;
+mod renew;
+mod schedule;
 mod session;
+mod tables;
 mod text;
+mod views;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,10 +29,15 @@ use std::time::Duration;
 use tenure_core::*;
 
 pub(crate) use text::{answer_text, outcome_text};
+pub(crate) use views::Views;
 
 #[derive(Default)]
 pub(crate) struct Naive {
     now: Time,
+    date: WallTime,
+    format: FormatVersion,
+    epoch: u64,
+    revision: u64,
     tokens: u64,
     tickets_made: u64,
     sessions_made: u64,
@@ -30,6 +48,18 @@ pub(crate) struct Naive {
     locks: Vec<Lock>,
     seen: Vec<KnownRequest>,
     ended_leases: Vec<EndedLease>,
+    /// Locks to remove after a day, in the order in which they are looked at.
+    idle: Vec<(Time, LockName)>,
+    jobs: Vec<schedule::Job>,
+    /// The latest end of the period of a run.
+    periods_end: Time,
+    keys: Vec<keys::Key>,
+    /// When the old secrets of expired keys would have ended. The machine still asks for a tick then, which does nothing.
+    unused_secret_ends: Vec<(KeyName, Time)>,
+    tables: Vec<tables::Table>,
+    /// The highest id of all dropped tables.
+    last_dropped_id: u64,
+    changes: Vec<Change>,
     settled: Vec<(TicketId, String)>,
     /// The operator whose command is being executed.
     force: Option<OperatorAction>,
@@ -42,7 +72,14 @@ struct Ticket {
     key: KeyName,
     owner: OwnerName,
     life: Lifetime,
-    lease: [u8; 32],
+    lease: LeaseRecord,
+    note: Option<Note>,
+    attributes: Attributes,
+    /// The grant under which it was requested.
+    parent: Option<TicketId>,
+    recalls: Vec<(LockName, Time, OperatorAction)>,
+    /// The upgrades that it got after a wait.
+    upgraded: Vec<(LockName, TicketId)>,
     arrived: Time,
     granted: Option<Time>,
     wait_until: Time,
@@ -115,6 +152,9 @@ struct Lock {
     opens: Time,
     /// Whether a delay has not ended yet.
     opening: bool,
+    idle_since: Option<Time>,
+    /// With the time of their end, oldest first.
+    history: Vec<(Time, HistoryEntry)>,
 }
 
 /// A request id in its scope.
@@ -156,21 +196,30 @@ struct EndedLease {
 type ModelAnswer = Result<String, String>;
 
 impl Naive {
-    /// The answers and the outcomes of waiting requests, as text.
-    pub(crate) fn apply(&mut self, batch: &Batch) -> (Vec<String>, Vec<(TicketId, String)>) {
-        self.now = self.now.max(batch.now);
+    pub(crate) fn new(format: FormatVersion) -> Self {
+        Naive { format, ..Naive::default() }
+    }
+
+    /// The answers and the outcomes of waiting requests as text, and the changes.
+    pub(crate) fn apply(
+        &mut self,
+        batch: &Batch,
+    ) -> (Vec<String>, Vec<(TicketId, String)>, Vec<Change>) {
+        (self.now, self.date) = (self.now.max(batch.now), batch.wall);
         self.process_deadlines();
+        self.remove_idle_locks();
         let answers = batch.commands.iter().map(|command| {
+            self.format = self.format.max(command.version());
             let answer = self.execute(command);
             answer.unwrap_or_else(|refusal| format!("refused: {refusal}"))
         });
         let answers = answers.collect();
-        (answers, std::mem::take(&mut self.settled))
+        (answers, std::mem::take(&mut self.settled), std::mem::take(&mut self.changes))
     }
 
     fn execute(&mut self, command: &Command) -> ModelAnswer {
         match command {
-            Command::Tick => Ok("done".into()),
+            Command::Tick | Command::RaiseFormat { .. } => Ok("done".into()),
             Command::NewTerm => Ok(self.begin_term()),
             Command::Acquire(acquire) => self.acquire(acquire),
             Command::Renew(renew) => self.renew(renew),
@@ -184,26 +233,23 @@ impl Naive {
             }
             Command::Convert(convert) => self.convert(convert),
             Command::HandOver(hand_over) => self.hand_over(hand_over),
-            Command::Recall(recall) => {
-                Ok(format!("recalled {}", self.holders_with(&recall.name, recall.token).len()))
-            }
+            Command::Recall(recall) => self.recall(recall),
             Command::Break(breaking) => self.break_grants(breaking),
             Command::Resize(resize) => self.resize(resize),
             Command::OpenSession(open) => self.open_session(open),
             Command::KeepAlive { session } => self.keep_alive(session),
             Command::EndSession(end) => self.end_session(end),
-            Command::RaiseEpoch { .. }
-            | Command::PutKey(_)
-            | Command::RemoveKey { .. }
-            | Command::WriteRow(_)
-            | Command::MakeTable { .. }
-            | Command::DropTable { .. }
-            | Command::EndDelay(_)
-            | Command::Job(_)
-            | Command::Amend(_)
-            | Command::RenewByToken(_)
-            | Command::RaiseFormat { .. }
-            | Command::TakeIds(_) => Err("is not in the model".into()),
+            Command::RaiseEpoch { epoch } => self.raise_epoch(*epoch),
+            Command::PutKey(record) => Ok(self.put_key(record)),
+            Command::RemoveKey { name, .. } => self.remove_key(name),
+            Command::WriteRow(write) => self.write_row(write),
+            Command::MakeTable { table } => Ok(self.make_table(table)),
+            Command::DropTable { table } => Ok(self.drop_table(table)),
+            Command::TakeIds(take) => self.take_ids(take),
+            Command::EndDelay(end) => self.end_only_delay(end),
+            Command::Job(command) => self.change_job(command),
+            Command::Amend(amend) => self.amend(amend),
+            Command::RenewByToken(renew) => self.renew_by_token(renew),
         }
     }
 
@@ -291,6 +337,10 @@ impl Naive {
         self.locks.iter().find(|lock| lock.name == *name)
     }
 
+    fn lock_mut(&mut self, name: &LockName) -> Option<&mut Lock> {
+        self.locks.iter_mut().find(|lock| lock.name == *name)
+    }
+
     fn opens(&self, name: &LockName) -> Time {
         self.lock(name).map_or(Time::ZERO, |lock| lock.opens)
     }
@@ -333,7 +383,14 @@ impl Naive {
         }
         let mut touched: Vec<LockName> = names.to_vec();
         while let Some(id) = self.next_at(&touched) {
+            let first = self.changes.len();
             self.grant(id);
+            // Its session tells from this that the request has waited.
+            for change in &mut self.changes[first..] {
+                if let Change::Lock(LockChange { session: Some(_), micros, .. }) = change {
+                    *micros = (*micros).max(1);
+                }
+            }
             touched.extend(self.ticket(id).parts.iter().map(|part| part.name.clone()));
             let text = self.describe_grant(id);
             self.settled.push((id, text));
@@ -373,6 +430,7 @@ impl Naive {
         if let Lifetime::Own { ttl, until } = &mut ticket.life {
             *until = now + *ttl;
         }
+        self.report_each(id, Action::Granted);
     }
 
     fn next_token(&mut self) -> Token {
@@ -411,27 +469,6 @@ impl Naive {
         }
     }
 
-    /// The visible state of a lock: holders and queue.
-    pub(crate) fn summary(&self, name: &LockName) -> String {
-        let holders: Vec<String> = self
-            .holders(name)
-            .iter()
-            .map(|(token, id, claim)| {
-                format!("{token} {claim:?} {}", self.until(*id).since(self.now).as_micros())
-            })
-            .collect();
-        let upgrade = self.upgrade_at(name).map(|upgrade| (upgrade.arrived, Claim::Exclusive));
-        let queued =
-            self.queue(name).into_iter().map(|(id, claim)| (self.ticket(id).arrived, claim));
-        let queue: Vec<String> = upgrade
-            .into_iter()
-            .chain(queued)
-            .map(|(at, claim)| format!("{claim:?} {}", self.now.since(at).as_micros()))
-            .collect();
-        let opens = self.opens(name).since(self.now).as_micros();
-        format!("{name}: holders {holders:?} queue {queue:?} opens {opens}")
-    }
-
     /// Whether no waiter could be granted now.
     pub(crate) fn has_no_grantable_waiter(&self) -> bool {
         let waiting = self.tickets.iter().filter(|ticket| ticket.granted.is_none());
@@ -454,6 +491,25 @@ impl Naive {
         usage
     }
 
+    fn held_for(&self, id: TicketId) -> Duration {
+        self.now.since(self.ticket(id).granted.unwrap_or(self.now))
+    }
+
+    fn ttl(&self, id: TicketId) -> Duration {
+        match self.ticket(id).life {
+            Lifetime::Own { ttl, .. } => ttl,
+            Lifetime::Session(session) => {
+                self.session(session).expect("a ticket's session lives").ttl
+            }
+        }
+    }
+
+    /// Refuses a lease that a ticket has.
+    fn check_unused(&self, lease: [u8; 32]) -> Result<(), String> {
+        let is_used = self.tickets.iter().any(|ticket| ticket.lease.hash() == lease);
+        if is_used { Err("invalid lease".into()) } else { Ok(()) }
+    }
+
     fn until(&self, id: TicketId) -> Time {
         match self.ticket(id).life {
             Lifetime::Own { until, .. } => until,
@@ -461,6 +517,28 @@ impl Naive {
                 self.session(session).expect("a ticket's session lives").until
             }
         }
+    }
+}
+
+impl Ticket {
+    fn part(&self, name: &LockName) -> &Part {
+        self.parts.iter().find(|part| part.name == *name).expect("the ticket has the lock")
+    }
+
+    fn session(&self) -> Option<SessionId> {
+        match self.life {
+            Lifetime::Session(id) => Some(id),
+            Lifetime::Own { .. } => None,
+        }
+    }
+
+    fn shown_owner(&self) -> Owner {
+        let text = match (&self.owner, self.session()) {
+            (OwnerName::Named(owner), _) => owner.to_string(),
+            (OwnerName::Session, Some(session)) => session.to_string(),
+            _ => format!("o-{}", self.id.0),
+        };
+        Owner::new(text).expect("valid owner")
     }
 }
 

@@ -7,9 +7,15 @@
 //! | `format-N` | commands of this format, on the log's machine and, from format 4 on, on a single record |
 //! | `rising-to-N` | the same, while the format rises step by step |
 //! | `lowered-from-N` | commands of this format, with the digests of `for_version` for each lower one |
+//! | `rare-cases` | short runs, each for a branch of the rules of formats 1 to 8 that the others miss |
+//!
+//! For a new format, [`WRITE_PINS`] adds its three files.
 
 mod encoding;
+mod writer;
 
+use std::fs::File;
+use std::io::Write;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -19,6 +25,7 @@ use crate::backend::{Backend, Operation, Storage};
 
 /// The first format with the pins `rising-to-N` and `lowered-from-N`.
 const FIRST_WITH_TRANSITIONS: u64 = 8;
+const WRITE_PINS: &str = "TENURE_WRITE_PINS=1 cargo test -p tenure-core new_pins";
 /// What the numbers of a [`Digest`] stand for.
 const PARTS: [&str; 5] = ["versions", "answers", "changes", "state", "views"];
 
@@ -62,10 +69,37 @@ fn commands_for_lower_formats_have_their_pinned_results() {
     }
 }
 
+#[test]
+fn rare_cases_have_their_pinned_results() {
+    check("rare-cases");
+}
+
+/// Writes only files that do not exist.
+#[test]
+fn new_pins_can_be_replayed() {
+    for (pin, runs) in writer::pins() {
+        let bytes = postcard::to_stdvec(&runs).expect("it is plain data");
+        check_runs(&pin, &bytes);
+        if std::env::var_os("TENURE_WRITE_PINS").is_some() && !path(&pin).exists() {
+            let written = File::create_new(path(&pin)).and_then(|mut file| file.write_all(&bytes));
+            written.expect("a new pin can be written");
+        }
+    }
+}
+
+fn path(pin: &str) -> PathBuf {
+    PathBuf::from_iter([env!("CARGO_MANIFEST_DIR"), "tests", "pins", pin])
+}
+
 fn check(pin: &str) {
-    let path = PathBuf::from_iter([env!("CARGO_MANIFEST_DIR"), "tests", "pins", pin]);
-    let bytes = std::fs::read(path).unwrap_or_else(|error| panic!("the pin {pin}: {error}"));
-    let runs: Vec<Run> = postcard::from_bytes(&bytes).expect("a pin is readable");
+    let bytes = std::fs::read(path(pin)).unwrap_or_else(|error| {
+        panic!("the pin {pin}: {error}; for a new format, run `{WRITE_PINS}`")
+    });
+    check_runs(pin, &bytes);
+}
+
+fn check_runs(pin: &str, bytes: &[u8]) {
+    let runs: Vec<Run> = postcard::from_bytes(bytes).expect("a pin is readable");
     assert!(!runs.is_empty(), "{pin} is empty");
     for (number, run) in runs.iter().enumerate() {
         for (format, digests) in &run.results {

@@ -1,22 +1,46 @@
-//! Acquires, retries and deadlocks.
+//! Acquires and retries.
 
 use super::*;
 
 impl Naive {
     pub(super) fn acquire(&mut self, request: &Acquire) -> ModelAnswer {
+        let parent = request.under.and_then(|lease| self.granted_by(&lease));
+        let first = self.changes.len();
+        let (id, answer) = self.acquire_under(request, parent)?;
+        if let Some((id, parent)) = id.zip(parent) {
+            let ticket = self.ticket_mut(id);
+            ticket.parent = ticket.parent.or(Some(parent).filter(|parent| *parent < id));
+            let (outer, owner) = (self.outer_lock(id), self.ticket(id).shown_owner());
+            for change in &mut self.changes[first..] {
+                if let Change::Lock(change) = change
+                    && (change.owner.as_ref() == Some(&owner)
+                        || std::env::var_os("STRICT").is_none())
+                {
+                    change.under.clone_from(&outer);
+                }
+            }
+        }
+        Ok(answer)
+    }
+
+    /// Returns the ticket of the request, if it has one, and the answer.
+    fn acquire_under(
+        &mut self,
+        request: &Acquire,
+        parent: Option<TicketId>,
+    ) -> Result<(Option<TicketId>, String), String> {
         check_shape(request)?;
         if let Life::Session(handle) = &request.life {
             self.check_session(handle)?;
         }
-        let scope = scope_of(request);
-        let body = body_of(request);
-        if let RequestName::Client(text) = &request.request {
-            let Some(scope) = &scope else { return Err("request finished Over None".into()) };
-            if let Some(answer) = self.answer_to_retry(text, scope, &body)? {
-                return Ok(answer);
-            }
+        if let Some((id, text)) = self.retried_ticket(request)? {
+            self.client_returned(id);
+            let answer = self.describe_ticket(id, text);
+            let answer =
+                if request.start.is_some() { self.repeat_start(id, &answer)? } else { answer };
+            return Ok((Some(id), answer));
         }
-        let mut request = request.clone();
+        let (body, mut request) = (body_of(request), request.clone());
         for want in &mut request.wants {
             if want.claim == Claim::Exclusive && self.resized(&want.name) == Some(1) {
                 want.claim = Claim::Permits { permits: Permits::ONE, weight: Weight::ONE };
@@ -24,35 +48,53 @@ impl Naive {
         }
         let requester = owner_of_request(&request);
         if let Some(id) = self.reentrant_ticket(&request, requester.as_ref())? {
-            return Ok(self.reenter(id, &request, scope, body));
+            return Ok((Some(id), self.reenter(id, &request, scope_of(&request), body)));
         }
         self.check_kinds(&request)?;
         let free = request.wants.iter().all(|want| self.is_available(&want.name, want.claim, None));
-        if self.tickets.iter().any(|ticket| ticket.lease == request.lease.hash()) {
-            return Err("invalid lease".into());
-        }
+        self.check_unused(request.lease.hash())?;
         self.check_quota(&request.caller, request.wants.len(), free)?;
+        if let Some(start) = self.start_of(&request) {
+            return self.start_job(&request, body, &start);
+        }
         if !free && request.wait.is_zero() {
             return Err(format!("held {}", self.blocked(&request.wants, None, 0)));
         }
-        if !free
-            && requester
-                .as_ref()
-                .is_some_and(|requester| self.closes_cycle(requester, &request.wants, None))
-        {
+        let owners = [self.owners_from(parent), Vec::from_iter(requester)].concat();
+        if !free && self.closes_cycle(&owners, &request.wants, None) {
             return Err("deadlock".into());
         }
-        Ok(self.admit(&request, scope, body, free))
+        let id = self.admit(&request, body, free);
+        Ok((Some(id), self.describe_ticket(id, None)))
     }
 
-    fn admit(
-        &mut self,
-        request: &Acquire,
-        scope: Option<Scope>,
-        body: String,
-        free: bool,
-    ) -> String {
-        let id = self.next_ticket();
+    /// The ticket of a retry, and the id that its client chose.
+    fn retried_ticket<'a>(
+        &self,
+        request: &'a Acquire,
+    ) -> Result<Option<(TicketId, Option<&'a RequestId>)>, String> {
+        let RequestName::Client(text) = &request.request else { return Ok(None) };
+        if let Some(scope) = scope_of(request) {
+            return Ok(self.ticket_of_retry(&scope, &body_of(request))?.map(|id| (id, Some(text))));
+        }
+        let id = self.ticket_of_generated_id(text).ok_or(finished(Ended::Over, None))?;
+        let names = BTreeSet::from_iter(request.wants.iter().map(|want| want.name.clone()));
+        let is_same = names == BTreeSet::from_iter(self.names_of(id));
+        if is_same { Ok(Some((id, None))) } else { Err("request id reused".into()) }
+    }
+
+    pub(super) fn ticket_of_generated_id(&self, text: &RequestId) -> Option<TicketId> {
+        let has_it = |it: &&Ticket| {
+            let secret = RequestKey::of(&[b"request", &it.lease.hash(), &it.id.0.to_le_bytes()]);
+            it.text.is_none()
+                && (it.ids.is_empty() || it.ids.contains(&Scope::Made))
+                && text.as_str() == format!("srv-{}-{}", it.id.0, secret.letters())
+        };
+        self.tickets.iter().find(has_it).map(|ticket| ticket.id)
+    }
+
+    pub(super) fn admit(&mut self, request: &Acquire, body: String, free: bool) -> TicketId {
+        let (id, scope) = (self.next_ticket(), scope_of(request));
         for want in &request.wants {
             self.take_kind(want);
         }
@@ -61,10 +103,7 @@ impl Naive {
             claim: want.claim,
             token: Token::default(),
         });
-        let text = match &request.request {
-            RequestName::Client(text) => Some(text.clone()),
-            RequestName::Unnamed => None,
-        };
+        let text = if let RequestName::Client(text) = &request.request { Some(text) } else { None };
         self.tickets.push(Ticket {
             id,
             parts: parts.collect(),
@@ -78,7 +117,12 @@ impl Naive {
                 Life::Session(handle) => Lifetime::Session(handle.id),
                 Life::Own(ttl) => Lifetime::Own { ttl, until: Time::ZERO },
             },
-            lease: request.lease.hash(),
+            lease: request.lease,
+            note: request.note.clone(),
+            attributes: request.attributes.clone(),
+            parent: None,
+            recalls: vec![],
+            upgraded: vec![],
             arrived: self.now,
             granted: None,
             wait_until: self.now + request.wait,
@@ -87,7 +131,7 @@ impl Naive {
             passed_over: false,
             depth: 0,
             ids: scope.iter().cloned().collect(),
-            text,
+            text: text.cloned(),
             lock_delay: request.lock_delay,
             at_least: request.at_least,
         });
@@ -95,11 +139,13 @@ impl Naive {
             self.use_number(&scope);
             self.remember(scope, Some(body), State::Lifetime(id));
         }
+        self.note_other_lock(id);
         if free {
-            self.grant(id);
-            return self.describe_grant(id);
+            self.grant(id)
+        } else {
+            self.report_each(id, Action::Queued)
         }
-        self.describe_queued(id)
+        id
     }
 
     /// An unused lock takes the kind of its next request.
@@ -109,12 +155,20 @@ impl Naive {
         match self.locks.iter_mut().find(|lock| lock.name == want.name) {
             Some(lock) if idle => {
                 lock.permits = permits;
-                lock.resized = None;
+                (lock.resized, lock.idle_since) = (None, None);
             }
             Some(_) => {}
             None => {
                 let (name, opens) = (want.name.clone(), Time::ZERO);
-                self.locks.push(Lock { name, permits, resized: None, opens, opening: false });
+                self.locks.push(Lock {
+                    name,
+                    permits,
+                    resized: None,
+                    opens,
+                    opening: false,
+                    idle_since: None,
+                    history: vec![],
+                });
             }
         }
     }
@@ -127,13 +181,12 @@ impl Naive {
         }
     }
 
-    /// The answer to a retry; `None` for a new request.
-    pub(super) fn answer_to_retry(
-        &mut self,
-        text: &RequestId,
+    /// `None` for a new request.
+    pub(super) fn ticket_of_retry(
+        &self,
         scope: &Scope,
         body: &str,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<TicketId>, String> {
         if let Some(seen) = self.seen(scope) {
             let (state, same) = (seen.state, seen.body.as_deref() == Some(body));
             let was_cancelled = matches!(state, State::Over(Ended::Cancelled, None, _));
@@ -141,7 +194,7 @@ impl Naive {
                 return Err("request id reused".into());
             }
             return match state {
-                State::Lifetime(id) => Ok(Some(self.repeat_answer(id, text))),
+                State::Lifetime(id) => Ok(Some(id)),
                 State::Over(ended, token, _) => Err(finished(ended, token)),
                 State::Opened(_) => Err("request id reused".into()),
             };
@@ -156,14 +209,6 @@ impl Naive {
 
     fn number_used(&self, id: SessionId, number: u64) -> bool {
         self.session(id).is_some_and(|session| session.used.contains(&number))
-    }
-
-    fn repeat_answer(&mut self, id: TicketId, text: &RequestId) -> String {
-        self.client_returned(id);
-        if self.ticket(id).granted.is_none() {
-            return self.describe_queued(id);
-        }
-        self.describe_grant_as(id, Some(text))
     }
 
     /// The ticket with which the owner already holds one of the locks, if it may re-enter.
@@ -265,91 +310,15 @@ impl Naive {
             .map(|want| want.name.clone())
             .collect();
         let Some(first) = blocked.first() else { return "by no holder".into() };
-        let tokens: Vec<Token> = self.holders(first).iter().map(|(token, ..)| *token).collect();
+
         let queue = self.queue_length(first) - own;
-        text::describe_blockers(&tokens, &blocked, queue, self.opens(first).since(self.now))
+        text::describe_blockers(
+            &self.shown_holders(first),
+            &blocked,
+            queue,
+            self.opens(first).since(self.now),
+        )
     }
-
-    /// Whether waiting for these locks would mean, directly or through others, to wait for the requester's own
-    /// grants.
-    pub(super) fn closes_cycle(
-        &self,
-        requester: &OwnerId,
-        wants: &[Want],
-        own: Option<TicketId>,
-    ) -> bool {
-        let holds = |requester: &OwnerId| {
-            self.tickets.iter().any(|t| t.granted.is_some() && self.owner_of(t) == *requester)
-        };
-        if !holds(requester) {
-            return false;
-        }
-        let mut reached: Vec<TicketId> = vec![];
-        let mut work: Vec<(Option<TicketId>, Vec<Want>, Option<TicketId>)> =
-            vec![(None, wants.to_vec(), own)];
-        while let Some((waiter, wants, own)) = work.pop() {
-            for want in &wants {
-                for blocker in self.waits_for(want, waiter, own) {
-                    let waits = match blocker {
-                        Blocker::Holder(other) if other == *requester => return true,
-                        Blocker::Holder(other) => self.waits_of(&other),
-                        Blocker::Ahead(id) => vec![id],
-                    };
-                    for id in
-                        waits.into_iter().filter(|id| !reached.contains(id)).collect::<Vec<_>>()
-                    {
-                        reached.push(id);
-                        work.push(self.wait(id));
-                    }
-                }
-            }
-        }
-        false
-    }
-
-    /// What a request waits for at one lock: holders that leave too little room, and all earlier waiters.
-    fn waits_for(
-        &self,
-        want: &Want,
-        waiter: Option<TicketId>,
-        own: Option<TicketId>,
-    ) -> Vec<Blocker> {
-        let in_the_way =
-            |claim: &Claim| weight(*claim) + weight(want.claim) > self.capacity(&want.name);
-        let holders = self.holders(&want.name);
-        let holders = holders.iter().filter(|(_, id, claim)| Some(*id) != own && in_the_way(claim));
-        let mut blockers: Vec<Blocker> =
-            holders.map(|(_, id, _)| Blocker::Holder(self.owner_of(self.ticket(*id)))).collect();
-        if own.is_none() {
-            blockers.extend(self.upgrade_at(&want.name).map(|upgrade| Blocker::Ahead(upgrade.id)));
-            let ahead = self.queue(&want.name);
-            let ahead = ahead.iter().filter(|(id, _)| waiter.is_none_or(|waiter| *id < waiter));
-            blockers.extend(ahead.map(|(id, _)| Blocker::Ahead(*id)));
-        }
-        blockers
-    }
-
-    /// All tickets and upgrades for which an owner waits.
-    fn waits_of(&self, requester: &OwnerId) -> Vec<TicketId> {
-        let tickets =
-            self.tickets.iter().filter(|t| t.granted.is_none() && self.owner_of(t) == *requester);
-        let upgrades =
-            self.upgrades.iter().filter(|u| self.owner_of(self.ticket(u.ticket)) == *requester);
-        tickets.map(|ticket| ticket.id).chain(upgrades.map(|upgrade| upgrade.id)).collect()
-    }
-
-    fn wait(&self, id: TicketId) -> (Option<TicketId>, Vec<Want>, Option<TicketId>) {
-        if let Some(upgrade) = self.upgrades.iter().find(|upgrade| upgrade.id == id) {
-            let want = Want { name: upgrade.name.clone(), claim: Claim::Exclusive };
-            return (Some(id), vec![want], Some(upgrade.ticket));
-        }
-        (Some(id), wants_of(self.ticket(id)), None)
-    }
-}
-
-enum Blocker {
-    Holder(OwnerId),
-    Ahead(TicketId),
 }
 
 pub(super) fn wants_of(ticket: &Ticket) -> Vec<Want> {
@@ -384,7 +353,7 @@ fn owner_of_request(request: &Acquire) -> Option<OwnerId> {
 }
 
 /// `None` for a request without an id, or with a generated one.
-fn scope_of(request: &Acquire) -> Option<Scope> {
+pub(super) fn scope_of(request: &Acquire) -> Option<Scope> {
     let RequestName::Client(text) = &request.request else { return None };
     if text.as_str().starts_with("srv-") {
         return None;

@@ -1,6 +1,7 @@
 //! Conversions and hand-overs.
 
 use super::acquire::{check_ttl, scope};
+use super::text::describe_release;
 use super::*;
 
 impl Naive {
@@ -13,12 +14,11 @@ impl Naive {
             return Err("invalid mode".into());
         }
         self.ticket_mut(id).grace_until = None;
-        let has = self.claim_at(id, &convert.name);
+        let has = self.ticket(id).part(&convert.name).claim;
         match (has, convert.to) {
             (_, Claim::Permits { .. }) => Err("invalid mode".into()),
             (Claim::Exclusive, Claim::Shared) => {
-                self.set(id, &convert.name, Claim::Shared, None);
-                self.grant_waiters(std::slice::from_ref(&convert.name));
+                self.downgrade(id, &convert.name);
                 Ok(self.describe_grant(id))
             }
             (Claim::Shared, Claim::Exclusive) => self.upgrade(id, convert),
@@ -31,9 +31,27 @@ impl Naive {
         }
     }
 
-    fn claim_at(&self, id: TicketId, name: &LockName) -> Claim {
-        let parts = &self.ticket(id).parts;
-        parts.iter().find(|part| part.name == *name).expect("the ticket holds the lock").claim
+    fn downgrade(&mut self, id: TicketId, name: &LockName) {
+        self.set(id, name, Claim::Shared, None);
+        self.ticket_mut(id).upgraded.retain(|(upgraded, _)| upgraded != name);
+        self.grant_waiters(std::slice::from_ref(name));
+    }
+
+    /// `None` if this is not the id of an upgrade of a grant that exists.
+    pub(super) fn cancel_upgrade(&mut self, text: &RequestId) -> Option<String> {
+        let upgrade = TicketId(text.as_str().split(['.', '-']).nth(2)?.parse().ok()?);
+        let has_it = |it: &&Ticket| {
+            let secret = RequestKey::of(&[b"upgrade", &it.lease.hash(), &upgrade.0.to_le_bytes()]);
+            text.as_str() == format!("srv-{}.{}-{}", it.id.0, upgrade.0, secret.letters())
+        };
+        let Ticket { id, depth, upgraded, .. } = self.tickets.iter().find(has_it)?.clone();
+        if self.upgrades.iter().any(|waiting| waiting.id == upgrade) {
+            self.abandon(upgrade);
+        } else if let Some((name, _)) = upgraded.iter().find(|(_, by)| *by == upgrade && depth == 1)
+        {
+            self.downgrade(id, name);
+        }
+        Some(describe_release(false, true, depth, self.held_for(id), &[]))
     }
 
     fn set(&mut self, id: TicketId, name: &LockName, claim: Claim, token: Option<Token>) {
@@ -42,6 +60,7 @@ impl Naive {
             parts.iter_mut().find(|part| part.name == *name).expect("the ticket holds the lock");
         part.claim = claim;
         part.token = token.unwrap_or(part.token);
+        self.report(id, name, Action::Converted);
     }
 
     pub(super) fn can_be_exclusive(&self, name: &LockName) -> bool {
@@ -74,9 +93,9 @@ impl Naive {
         if convert.wait.is_zero() {
             return Err(format!("held {}", self.others(id, name)));
         }
-        let requester = self.owner_of(self.ticket(id));
+
         let want = Want { name: name.clone(), claim: Claim::Exclusive };
-        if self.closes_cycle(&requester, &[want], Some(id)) {
+        if self.closes_cycle(&self.owners_from(Some(id)), &[want], Some(id)) {
             return Err("deadlock".into());
         }
         let upgrade_id = self.next_ticket();
@@ -88,6 +107,7 @@ impl Naive {
             wait_until: self.now + convert.wait,
             grace_until: None,
         });
+        self.report(id, name, Action::Queued);
         Ok(self.describe_upgrade(upgrade_id))
     }
 
@@ -101,12 +121,8 @@ impl Naive {
 
     /// The holders that block an upgrade, as text.
     pub(super) fn others(&self, id: TicketId, name: &LockName) -> String {
-        let others: Vec<Token> = self
-            .holders(name)
-            .into_iter()
-            .filter(|(_, other, _)| *other != id)
-            .map(|(token, ..)| token)
-            .collect();
+        let mut others = self.shown_holders(name);
+        others.retain(|holder| holder.token != self.ticket(id).part(name).token);
         let opens = self.opens(name).since(self.now);
         text::describe_blockers(&others, std::slice::from_ref(name), self.queue_length(name), opens)
     }
@@ -120,6 +136,7 @@ impl Naive {
         let Some(place) = self.upgrades.iter().position(can_be_granted) else { return };
         let upgrade = self.upgrades.remove(place);
         self.become_exclusive(upgrade.ticket, name);
+        self.ticket_mut(upgrade.ticket).upgraded.push((name.clone(), upgrade.id));
         let text = self.describe_grant(upgrade.ticket);
         self.settled.push((upgrade.id, text));
     }
@@ -144,8 +161,9 @@ impl Naive {
             }
             let names = hand_over.name.iter().cloned().collect();
             let scope = scope(&hand_over.caller.key, session, names, text);
-            if let Some(answer) = self.answer_to_retry(text, &scope, &body)? {
-                return Ok(answer);
+            if let Some(id) = self.ticket_of_retry(&scope, &body)? {
+                self.client_returned(id);
+                return Ok(self.describe_ticket(id, Some(text)));
             }
             named = Some((text.clone(), scope));
         }
@@ -153,10 +171,7 @@ impl Naive {
         if self.ticket(old).key != hand_over.caller.key {
             self.check_quota(&hand_over.caller, self.ticket(old).parts.len(), true)?;
         }
-        let new_lease = hand_over.new_lease.hash();
-        if self.tickets.iter().any(|ticket| ticket.lease == new_lease) {
-            return Err("invalid lease".into());
-        }
+        self.check_unused(hand_over.new_lease.hash())?;
         let id = self.move_grant(old, hand_over);
         if let Some((text, scope)) = named {
             self.use_number(&scope);
@@ -179,7 +194,9 @@ impl Naive {
             (None, life) => life,
         };
         successor.key = hand_over.caller.key.clone();
-        successor.lease = hand_over.new_lease.hash();
+        successor.lease = hand_over.new_lease;
+        (successor.attributes, successor.parent) = (Attributes::default(), None);
+        successor.upgraded = vec![];
         successor.owner = match hand_over.life {
             Some(Life::Session(_)) => OwnerName::Session,
             _ => OwnerName::Fresh,
@@ -189,8 +206,14 @@ impl Naive {
         successor.text = None;
         successor.grace_until = None;
         let names: Vec<LockName> = successor.parts.iter().map(|part| part.name.clone()).collect();
+        let by = Some(hand_over.caller.key.clone());
         for name in &names {
             self.end_upgrade(old, name, Ended::HandedOver);
+            self.end_run(old, name, Ended::HandedOver);
+            self.add_to_history(old, name, Ended::HandedOver, by.clone());
+        }
+        for name in &names {
+            self.report_by(old, name, Action::HandedOver, by.clone(), None);
         }
         for part in &mut successor.parts {
             self.tokens += 1;
@@ -199,6 +222,7 @@ impl Naive {
         self.forget(old, Ended::HandedOver);
         let id = successor.id;
         self.tickets.push(successor);
+        self.report_each(id, Action::Granted);
         self.grant_waiters(&names);
         id
     }

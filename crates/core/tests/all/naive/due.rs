@@ -10,6 +10,7 @@ enum Due {
     Grant(TicketId),
     Leave(TicketId),
     Opens(LockName),
+    Key(KeyName),
     Wait(TicketId),
 }
 
@@ -24,7 +25,8 @@ impl Naive {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        self.all_due().into_iter().min().map(|(at, _)| at)
+        let ticks = self.unused_secret_ends.iter().map(|(_, at)| *at).chain([self.periods_end]);
+        self.all_due().into_iter().map(|(at, _)| at).chain(ticks.filter(|at| *at > self.now)).min()
     }
 
     fn all_due(&self) -> Vec<(Time, Due)> {
@@ -43,6 +45,9 @@ impl Naive {
             due.push((upgrade.wait_until, Due::Wait(upgrade.id)));
             due.extend(upgrade.grace_until.map(|at| (at, Due::Leave(upgrade.id))));
         }
+        due.extend(
+            self.keys.iter().filter_map(|key| Some((key.deadlines().min()?, Due::Key(key.name())))),
+        );
         let opening = self.locks.iter().filter(|lock| lock.opening);
         due.extend(opening.map(|lock| (lock.opens, Due::Opens(lock.name.clone()))));
         due
@@ -61,6 +66,7 @@ impl Naive {
                 self.grant_waiters(&names);
             }
             Due::Leave(id) => self.abandon(id),
+            Due::Key(name) => self.expire_key(&name),
             Due::Wait(id) => self.time_out(id),
             Due::Opens(name) => {
                 let lock = self.locks.iter_mut().find(|lock| lock.name == name);

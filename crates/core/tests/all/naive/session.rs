@@ -28,7 +28,7 @@ impl Naive {
             return Err(format!("limit sessions {max}"));
         }
         self.sessions_made += 1;
-        let id = SessionId(self.sessions_made);
+        let id = SessionId((self.epoch << limits::TOKEN_BITS) + self.sessions_made);
         self.sessions.push(Session {
             id,
             handle: SessionHandle { id, secret: open.secret },
@@ -72,7 +72,16 @@ impl Naive {
             format!("{name} {token}{}", text::describe_operator(force.as_ref()))
         });
         let lost: Vec<String> = lost.collect();
-        Ok(format!("kept alive {} lost {lost:?}", session.ttl.as_micros()))
+        let ttl = session.ttl.as_micros();
+        let mut own =
+            Vec::from_iter(self.tickets.iter().filter(|it| it.session() == Some(handle.id)));
+        own.sort_by_key(|ticket| ticket.id);
+        let parts = own.iter().flat_map(|ticket| ticket.parts.iter().map(|part| (ticket.id, part)));
+        let recalled = Vec::from_iter(parts.filter_map(|(id, Part { name, token, .. })| {
+            let recall = self.recall_of(id, Some(name))?;
+            Some(RecalledGrant { name: name.clone(), token: *token, recall })
+        }));
+        Ok(format!("kept alive {ttl} lost {lost:?} {recalled:?}"))
     }
 
     pub(super) fn end_session(&mut self, end: &EndSession) -> ModelAnswer {
@@ -89,7 +98,7 @@ impl Naive {
         let Some(session) = self.session(end.id) else {
             return match self.end_of(end.id) {
                 SessionEnd::Unknown => Err("not found session".into()),
-                _ => Ok("session ended 0 0".into()),
+                _ => Ok("session ended 0 0 0".into()),
             };
         };
         let how = match &end.by {
@@ -102,11 +111,11 @@ impl Naive {
                 reason: reason.clone(),
             }),
         };
-        let (released, cancelled) = self.close(end.id, how);
-        Ok(format!("session ended {released} {cancelled}"))
+        let (released, cancelled, rows) = self.close(end.id, how);
+        Ok(format!("session ended {released} {cancelled} {rows}"))
     }
 
-    pub(super) fn close(&mut self, id: SessionId, how: SessionEnd) -> (usize, usize) {
+    pub(super) fn close(&mut self, id: SessionId, how: SessionEnd) -> (usize, usize, usize) {
         let ended = match &how {
             SessionEnd::Closed => Ended::Released,
             _ => Ended::SessionEnded,
@@ -114,7 +123,8 @@ impl Naive {
         if let SessionEnd::Broken(force) = &how {
             self.force = Some(force.clone());
         }
-        let counts = self.end_tickets_of(id, ended, &format!("session ended {how:?}"));
+        let (released, cancelled) =
+            self.end_tickets_of(id, ended, &format!("session ended {how:?}"));
         self.force = None;
         let place =
             self.sessions.iter().position(|session| session.id == id).expect("the session is open");
@@ -122,7 +132,10 @@ impl Naive {
         if let Some(scope) = session.opened_by {
             self.end_request(&scope, Ended::SessionEnded, None);
         }
+        let rows = self.delete_rows(|_, row| row.session == Some(id));
+        let revision = self.next_revision();
+        self.changes.push(Change::SessionEnded { revision, id, reason: how.clone() });
         self.ended_sessions.push((id, how));
-        counts
+        (released, cancelled, rows)
     }
 }

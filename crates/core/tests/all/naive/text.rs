@@ -1,6 +1,7 @@
 //! Describes answers as text, both those of the model and those of the machine.
 
-use super::end::describe_release;
+use tenure_core::job::{StartAnswer, Warning};
+
 use super::*;
 
 impl Naive {
@@ -8,19 +9,41 @@ impl Naive {
         self.describe_grant_as(id, None)
     }
 
+    /// A grant or a place in the queue.
+    pub(super) fn describe_ticket(&self, id: TicketId, text: Option<&RequestId>) -> String {
+        match self.ticket(id).granted {
+            Some(_) => self.describe_grant_as(id, text),
+            None => self.describe_queued(id),
+        }
+    }
+
     /// A grant, with the request id of the current request.
     pub(super) fn describe_grant_as(&self, id: TicketId, text: Option<&RequestId>) -> String {
         let ticket = self.ticket(id);
-        let text = text.or(ticket.text.as_ref());
-        let waited = ticket.granted.expect("it is granted").since(ticket.arrived);
-        describe_grant(
-            id,
-            &parts(&ticket.parts),
-            self.until(id).since(self.now),
-            waited,
-            ticket.depth,
-            text,
-        )
+        let lock =
+            |it: &Part| GrantedLock { name: it.name.clone(), claim: it.claim, token: it.token };
+        let generated = RequestId::new("srv-generated").expect("valid request id");
+        granted_text(&Granted {
+            ticket: id,
+            locks: ticket.parts.iter().map(lock).collect(),
+            lease: ticket.lease.plain(),
+            owner: ticket.shown_owner(),
+            session: ticket.session(),
+            request: text.or(ticket.text.as_ref()).cloned().unwrap_or(generated),
+            ttl: self.ttl(id),
+            expires_at: self.until(id),
+            now: self.now,
+            waited: ticket.granted.expect("it is granted").since(ticket.arrived),
+            depth: ticket.depth,
+            was_standby: self.is_candidate_without_lock(id),
+        })
+    }
+
+    /// The refusal for an unavailable lock. An `opens_in` other than zero replaces its delay.
+    pub(super) fn describe_held(&self, name: &LockName, opens_in: Duration) -> String {
+        let opens_in = if opens_in.is_zero() { self.opens(name).since(self.now) } else { opens_in };
+        let (holders, names) = (self.shown_holders(name), std::slice::from_ref(name));
+        format!("held {}", describe_blockers(&holders, names, self.queue_length(name), opens_in))
     }
 
     pub(super) fn describe_queued(&self, id: TicketId) -> String {
@@ -35,19 +58,6 @@ impl Naive {
         let left = ticket.wait_until.since(self.now).as_micros();
         format!("queued {} {place} of {length} waited {waited} left {left}", id.0)
     }
-}
-
-fn describe_grant(
-    id: TicketId,
-    parts: &str,
-    left: Duration,
-    waited: Duration,
-    depth: u32,
-    text: Option<&RequestId>,
-) -> String {
-    let text = text.map_or("made", RequestId::as_str);
-    let (left, waited) = (left.as_micros(), waited.as_micros());
-    format!("granted {} {parts} left {left} waited {waited} depth {depth} id {text}", id.0)
 }
 
 pub(super) fn parts(parts: &[Part]) -> String {
@@ -74,10 +84,11 @@ pub(crate) fn answer_text(answer: &Answer) -> String {
             queued.wait_left.as_micros()
         ),
         Answer::Renewed(renewed) => format!(
-            "renewed {} {} {}",
+            "renewed {} {} {} {:?}",
             parts(&locks(&renewed.locks)),
             renewed.ttl.as_micros(),
-            renewed.expires_in.as_micros()
+            renewed.expires_in.as_micros(),
+            renewed.recall
         ),
         Answer::Released(Released { released, cancelled, depth, held_for, locks: ended }) => {
             describe_release(*released, *cancelled, *depth, *held_for, &locks(ended))
@@ -94,23 +105,24 @@ pub(crate) fn answer_text(answer: &Answer) -> String {
                 format!("{} {}{force}", lost.name, lost.token)
             });
             let lost: Vec<String> = lost.collect();
-            format!("kept alive {} lost {lost:?}", kept.ttl.as_micros())
+            format!("kept alive {} lost {lost:?} {:?}", kept.ttl.as_micros(), kept.recalled)
         }
         Answer::SessionEnded(ended) => {
-            format!("session ended {} {}", ended.released, ended.cancelled)
+            format!("session ended {} {} {}", ended.released, ended.cancelled, ended.rows)
         }
         Answer::Recalled { asked } => format!("recalled {asked}"),
-        Answer::Broken { broken, next_granted, .. } => {
-            format!("broken {broken} next {next_granted}")
+        Answer::Broken { broken, next_granted, opened } => {
+            format!("broken {broken} next {next_granted} opened {opened}")
         }
         Answer::Resized { permits, granted } => {
             format!("resized {} granted {granted}", permits.get())
         }
-        Answer::Written(_)
-        | Answer::TableMade { .. }
-        | Answer::TableDropped { .. }
-        | Answer::Ids(_) => panic!("the model has no tables"),
-        Answer::Start(_) | Answer::JobChanged { .. } => panic!("the model has no jobs"),
+        Answer::Written(it) => format!("written {} created {}", it.revision.0, it.created),
+        Answer::TableMade { created } => format!("table made {created}"),
+        Answer::TableDropped { deleted } => format!("table dropped {deleted}"),
+        Answer::Ids(ids) => format!("ids {} from {}", ids.count, ids.first),
+        Answer::Start(start) => start_text(start),
+        Answer::JobChanged { is_accepted } => format!("job changed {is_accepted}"),
         Answer::Refused(refusal) => format!("refused: {}", refusal_text(refusal)),
     }
 }
@@ -123,15 +135,35 @@ pub(crate) fn outcome_text(settled: &Settled) -> String {
 }
 
 fn granted_text(granted: &Granted) -> String {
-    let made = granted.request.as_str().starts_with("srv-");
-    describe_grant(
-        granted.ticket,
-        &parts(&locks(&granted.locks)),
-        granted.expires_in(),
-        granted.waited,
-        granted.depth,
-        Some(&granted.request).filter(|_| !made),
+    let Granted { ticket, owner, session, ttl, waited, depth, was_standby, .. } = granted;
+    let (parts, left) = (parts(&locks(&granted.locks)), granted.expires_in());
+    let id = Some(granted.request.as_str()).filter(|id| !id.starts_with("srv-"));
+    let lease = granted.lease.as_ref().map(Lease::as_str);
+    format!(
+        "granted {} {parts} to {owner} {session:?} {lease:?} ttl {ttl:?} left {left:?} waited {waited:?} \
+         depth {depth} id {id:?} standby {was_standby}",
+        ticket.0
     )
+}
+
+fn start_text(answer: &StartAnswer) -> String {
+    let warning = match &answer.warning {
+        Some(Warning::OtherSchedule(other)) => {
+            describe_other_schedule(&other.schedule, other.host.as_ref())
+        }
+        Some(warning) => format!("{warning:?}"),
+        None => String::new(),
+    };
+    match &answer.result {
+        Ok((granted, run)) => {
+            format!("started {} {:?} {warning}", granted_text(granted), schedule::Run::of(run))
+        }
+        Err(skipped) => format!("{skipped:?} {warning}"),
+    }
+}
+
+pub(super) fn describe_other_schedule(schedule: &job::Schedule, host: Option<&Note>) -> String {
+    format!("OtherSchedule {schedule:?} {host:?}")
 }
 
 fn refusal_text(refusal: &Refusal) -> String {
@@ -170,9 +202,9 @@ fn refusal_text(refusal: &Refusal) -> String {
         Refusal::NotFound { what } => format!("not found {what}"),
         Refusal::Limit(denied) => format!("limit {} {}", denied.limit, denied.max),
         Refusal::DuplicateName(name) => format!("named twice {name}"),
-        Refusal::RowExists { .. } | Refusal::RowAbsent | Refusal::RowConflict { .. } => {
-            panic!("the model has no tables")
-        }
+        Refusal::RowExists { revision } => format!("row exists {}", revision.0),
+        Refusal::RowAbsent => "row absent".into(),
+        Refusal::RowConflict { revision } => format!("row conflict {}", revision.0),
         Refusal::Invalid { field, .. } => format!("invalid {field}"),
     }
 }
@@ -182,19 +214,32 @@ pub(super) fn describe_operator(force: Option<&OperatorAction>) -> String {
 }
 
 fn held_text(held: &HeldBy) -> String {
-    let tokens: Vec<Token> = held.holders.iter().map(|holder| holder.token).collect();
-    describe_blockers(&tokens, &held.blocked_by, held.queue_length, held.opens_in)
+    describe_blockers(&held.holders, &held.blocked_by, held.queue_length, held.opens_in)
 }
 
 /// What blocks a request. Which lock it is does not matter if nothing blocks it.
 pub(super) fn describe_blockers(
-    tokens: &[Token],
+    holders: &[Holder],
     blocked: &[LockName],
     queue: usize,
     opens: Duration,
 ) -> String {
-    if tokens.is_empty() && queue == 0 && opens.is_zero() {
+    if holders.is_empty() && queue == 0 && opens.is_zero() {
         return "by no holder".into();
     }
-    format!("by {tokens:?} {blocked:?} queue {queue} opens {}", opens.as_micros())
+    format!("by {holders:?} {blocked:?} queue {queue} opens {}", opens.as_micros())
+}
+
+pub(super) fn describe_release(
+    released: bool,
+    cancelled: bool,
+    depth: u32,
+    held: Duration,
+    locks: &[Part],
+) -> String {
+    let locks = text::parts(locks);
+    format!(
+        "released {released} cancelled {cancelled} depth {depth} held {} {locks}",
+        held.as_micros()
+    )
 }

@@ -1,0 +1,454 @@
+//! When a job is due, and the record of its runs. Of the machine's rule it uses only the types of commands and answers.
+
+use tenure_core::job::{
+    JobState, Period, RunKind, RunResult, Schedule, SkipReason, Skipped, Start, Wait,
+};
+
+use super::*;
+
+const SKEW: Duration = Duration::from_secs(60);
+const WAITER_TIMEOUT: Duration = Duration::from_secs(30);
+const SUCCESS: RunResult = RunResult::Reported(RunEnd::Finished);
+
+#[derive(Clone)]
+pub(super) struct Job {
+    pub(super) name: LockName,
+    /// The last ended grant that it knows.
+    pub(super) last_token: Token,
+    /// The schedule of the latest start, and the one before it.
+    declared: Declared,
+    replaced: Option<Declared>,
+    has_alternated: bool,
+    progress: Progress,
+    /// With the requests of their starts, newest first.
+    runs: Vec<(Option<Scope>, Run)>,
+    /// The ticket of the run, when it hangs, and the progress without it.
+    active: Option<(TicketId, Option<WallTime>, Progress)>,
+    last_success: Option<WallTime>,
+    skips: Vec<(Option<Scope>, WallTime, Option<Note>, SkipReason)>,
+    waiter: Option<(SessionId, WallTime)>,
+}
+
+#[derive(Clone)]
+struct Declared {
+    schedule: Schedule,
+    host: Option<Note>,
+    expires: WallTime,
+}
+
+#[derive(Clone, Default)]
+struct Progress {
+    /// The last two scheduled runs.
+    latest: Option<Moment>,
+    earlier: Option<Moment>,
+    done: Period,
+    retries: u32,
+    may_rerun: bool,
+    rerun_request: Option<(OperatorAction, WallTime)>,
+}
+
+/// A start by both clocks, and its period.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Moment {
+    period: Period,
+    date: WallTime,
+    time: Time,
+}
+
+pub(super) struct Attempt<'a> {
+    start: &'a Start,
+    pub(super) now: Moment,
+    request: Option<Scope>,
+    /// Set if the client can be asked to start again.
+    session: Option<SessionId>,
+}
+
+/// The public fields of a [`job::Run`].
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Run {
+    pub(super) token: Token,
+    kind: RunKind,
+    host: Option<Note>,
+    scheduled_at: Option<WallTime>,
+    started_at: WallTime,
+    due_since: Option<WallTime>,
+    pub(super) end: Option<(RunResult, Duration)>,
+    detail: Option<Note>,
+}
+
+impl Run {
+    pub(super) fn of(run: &job::Run) -> Self {
+        let job::Run {
+            token, kind, host, scheduled_at, started_at, due_since, end, detail, ..
+        } = run.clone();
+        Run { token, kind, host, scheduled_at, started_at, due_since, end, detail }
+    }
+}
+
+impl Moment {
+    pub(super) fn end_time(&self) -> Time {
+        self.time + self.period.ends.since(self.date)
+    }
+
+    /// Whether neither clock has left its period.
+    fn lasts_until(&self, now: Moment) -> bool {
+        now.date >= self.date.before(length(&self.period).max(SKEW))
+            && now.date < self.period.ends
+            && now.time < self.end_time()
+    }
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn new(
+        start: &'a Start,
+        (date, time): (WallTime, Time),
+        request: Option<Scope>,
+        session: Option<SessionId>,
+    ) -> Result<Self, String> {
+        let period = match start.schedule {
+            Schedule::Every(every) => period_from(date, every),
+            Schedule::Calendar { .. } => start.period.ok_or("invalid schedule")?,
+        };
+        let date = WallTime(date.0.min(period.ends.0.saturating_sub(1)).max(period.begins.0));
+        Ok(Attempt { start, now: Moment { period, date, time }, request, session })
+    }
+
+    fn shares_period_with(&self, run: &Moment) -> bool {
+        match self.start.period {
+            Some(period) => period.begins <= run.date && run.date < period.ends,
+            None => run.lasts_until(self.now),
+        }
+    }
+
+    fn declared(&self) -> Declared {
+        let Start { schedule, host, .. } = self.start.clone();
+        Declared { schedule, host, expires: overdue_at(&self.now.period) }
+    }
+}
+
+impl Job {
+    /// Its first run is expected at once.
+    pub(super) fn new(name: &LockName, first: &Attempt<'_>) -> Self {
+        let Moment { period, date, .. } = first.now;
+        let (begins, ends) = (period.begins.before(length(&period)), period.begins);
+        let done =
+            Period { begins, scheduled_at: begins, ends, next_at: date, next_ends: period.ends };
+        Job {
+            name: name.clone(),
+            last_token: Token::default(),
+            declared: first.declared(),
+            replaced: None,
+            has_alternated: false,
+            progress: Progress { done, ..Progress::default() },
+            runs: vec![],
+            active: None,
+            last_success: None,
+            skips: vec![],
+            waiter: None,
+        }
+    }
+
+    pub(super) fn ticket(&self) -> Option<TicketId> {
+        self.active.as_ref().map(|(ticket, ..)| *ticket)
+    }
+
+    pub(super) fn has_calendar(&self) -> bool {
+        matches!(self.declared.schedule, Schedule::Calendar { .. })
+    }
+
+    pub(super) fn runs(&self) -> Vec<Run> {
+        self.runs.iter().map(|(_, run)| run.clone()).collect()
+    }
+
+    pub(super) fn latest_run(&self) -> &Run {
+        &self.runs[0].1
+    }
+
+    pub(super) fn run_of(&self, scope: &Scope) -> Option<&Run> {
+        self.runs.iter().find(|(request, _)| request.as_ref() == Some(scope)).map(|(_, run)| run)
+    }
+
+    pub(super) fn due_from(&self) -> WallTime {
+        if self.progress.may_rerun { WallTime(0) } else { self.progress.done.ends }
+    }
+
+    /// The warning while machines disagree.
+    pub(super) fn conflict(&self, date: WallTime) -> Option<String> {
+        let other = self.replaced.as_ref().filter(|it| self.has_alternated && date < it.expires)?;
+        Some(text::describe_other_schedule(&other.schedule, other.host.as_ref()))
+    }
+
+    /// The delay of an unknown run becomes a period.
+    pub(super) fn adopt(&mut self, past: &HistoryEntry, now: Time, opens: Time) {
+        let token = past.token.expect("a past grant has one");
+        if token > self.last_token && attributes::purpose_of(&past.owner) == Some(Purpose::Job) {
+            let time = Time::ZERO + (now.since(Time::ZERO) - past.ended_ago - past.held);
+            let date = past.at.before(past.held);
+            self.use_period(Moment {
+                period: period_from(date, interval_of(opens.since(time))),
+                date,
+                time,
+            });
+            self.last_token = token;
+        }
+    }
+
+    /// Returns the warning.
+    pub(super) fn declare(&mut self, attempt: &Attempt<'_>) -> Option<String> {
+        let (before, date) = (self.declared.clone(), attempt.now.date);
+        self.declared = attempt.declared();
+        if before.schedule == attempt.start.schedule {
+            return self.conflict(date);
+        }
+        let is_back = |it: &Declared| it.schedule == attempt.start.schedule && date < it.expires;
+        self.has_alternated = self.replaced.as_ref().is_some_and(is_back);
+        self.runs.iter_mut().for_each(|(_, run)| run.due_since = None);
+        let warning = text::describe_other_schedule(&before.schedule, before.host.as_ref());
+        self.replaced = Some(before);
+        Some(warning)
+    }
+
+    pub(super) fn doubt_about_date(&self, attempt: &Attempt<'_>) -> Option<String> {
+        let (latest, now, done) = (self.progress.latest?, attempt.now, self.done_by(attempt));
+        let passed = now.time.since(latest.time);
+        let is_slow = now.date.after(SKEW + passed / 1000) < latest.date.after(passed);
+        if is_slow
+            || done.is_some_and(|it| it.date > latest.date || it.date >= now.period.next_ends)
+        {
+            return Some("ClockWentBack".into());
+        }
+        let has_waited = now.date.since(done?.date) >= length(&now.period);
+        let is_skipped = attempt.start.period.is_none() && self.kind_of(attempt).is_none();
+        (has_waited && is_skipped).then(|| "LongerInterval".into())
+    }
+
+    /// Why a start runs if the lock is free.
+    pub(super) fn kind_of(&self, attempt: &Attempt<'_>) -> Option<RunKind> {
+        let result = self.runs.first().and_then(|(_, run)| run.end).map(|(result, _)| result);
+        let has_failed = result.is_some_and(|it| it != SUCCESS && it != RunResult::Broken);
+        match self.done_by(attempt) {
+            None if attempt.start.is_rerun && attempt.start.period.is_none() => {
+                Some(RunKind::Rerun)
+            }
+            None => Some(RunKind::Scheduled),
+            Some(_) if attempt.start.is_rerun || self.progress.may_rerun => Some(RunKind::Rerun),
+            Some(_) => (has_failed && self.has_retry_for(attempt)).then_some(RunKind::Retry),
+        }
+    }
+
+    pub(super) fn begin(
+        &mut self,
+        attempt: &Attempt<'_>,
+        kind: RunKind,
+        id: TicketId,
+        token: Token,
+    ) {
+        self.follow_schedule(attempt);
+        let (before, Moment { period, date, .. }) = (self.progress.clone(), attempt.now);
+        match kind {
+            RunKind::Scheduled => self.use_period(attempt.now),
+            RunKind::Rerun => self.progress.may_rerun = false,
+            RunKind::Retry => self.progress.retries += 1,
+        }
+        // A run under a wrong date must not cost a later period its own.
+        self.progress.earlier.take_if(|it| match attempt.start.period {
+            Some(_) => {
+                kind == RunKind::Scheduled && (period.ends..period.next_ends).contains(&it.date)
+            }
+            None => it.date > date,
+        });
+        let known = [before.latest, before.earlier].into_iter().flatten().map(|it| it.period);
+        let past = known.chain([before.done]).filter(|it| it.begins < period.begins);
+        let gap_from = past.map(|it| it.ends).max().filter(|ends| *ends < period.begins);
+        let run = Run {
+            token,
+            kind,
+            host: attempt.start.host.clone(),
+            scheduled_at: attempt.start.period.map(|period| period.scheduled_at),
+            started_at: date,
+            due_since: gap_from.filter(|_| kind == RunKind::Scheduled),
+            end: None,
+            detail: None,
+        };
+        self.runs.insert(0, (attempt.request.clone(), run));
+        self.runs.truncate(limits::JOB_RUNS_MAX);
+        let limit = Some(attempt.start.hung_after.unwrap_or(length(&period)));
+        let hung_at = limit.filter(|limit| !limit.is_zero()).map(|limit| date.after(limit));
+        (self.active, self.waiter) = (Some((id, hung_at, before)), None);
+    }
+
+    /// Also returns whether the period ends without a run.
+    pub(super) fn skip(&mut self, attempt: &Attempt<'_>, holders: Vec<Holder>) -> (Skipped, bool) {
+        self.follow_schedule(attempt);
+        let (done, date) = (self.done_by(attempt), attempt.now.date);
+        let reason = match (&self.active, self.kind_of(attempt)) {
+            (Some(_), _) => SkipReason::Running,
+            (None, Some(_)) => SkipReason::Held,
+            (None, None) => SkipReason::Done,
+        };
+        let until = self.ask_to_wait(attempt);
+        let held_for = holders.first().map_or(Duration::ZERO, |holder| holder.held_for);
+        let wait = until.and_then(|until| {
+            let (left, millis) = (until.since(date), Duration::from_millis);
+            let pause =
+                (held_for / 4).max(millis(500)).min(left / 4).clamp(millis(100), millis(10_000));
+            (pause * 2 < left).then_some(Wait { retry_after: pause, until })
+        });
+        let is_counted =
+            self.skips.last().is_some_and(|(last, ..)| last.is_some() && *last == attempt.request);
+        if let Some((wait, session)) = wait.zip(attempt.session) {
+            self.waiter = Some((session, wait.until.min(date.after(WAITER_TIMEOUT))));
+        } else if !is_counted {
+            self.skips.push((attempt.request.clone(), date, attempt.start.host.clone(), reason));
+        }
+        let ran_at = self.runs.first().map(|(_, run)| run.started_at).or(done.map(|it| it.date));
+        let due_in = if done.is_some() { self.due_from().since(date) } else { Duration::ZERO };
+        let skipped =
+            Skipped { reason, holders, ran_ago: ran_at.map(|at| date.since(at)), due_in, wait };
+        (skipped, done.is_none() && until.is_some() && wait.is_none())
+    }
+
+    /// Without a result, the run has not begun and does not count.
+    pub(super) fn end(
+        &mut self,
+        token: Token,
+        result: Option<RunResult>,
+        detail: Option<String>,
+        date: WallTime,
+        held: Duration,
+    ) {
+        let (.., before) = self.active.take().expect("it runs");
+        self.last_token = token;
+        let Some(result) = result else {
+            self.progress = before;
+            self.runs.remove(0);
+            return;
+        };
+        let run = &mut self.runs[0].1;
+        run.end = Some((result, held.max(date.since(run.started_at))));
+        run.detail = detail.map(|text| Note::cleaned_to(&text, limits::JOB_DETAIL_BYTES_MAX));
+        self.last_success = (result == SUCCESS).then_some(date).or(self.last_success);
+    }
+
+    /// Returns whether the job was not due.
+    pub(super) fn allow_rerun(&mut self, date: WallTime) -> bool {
+        let was_done = date < self.due_from();
+        self.progress.may_rerun = true;
+        was_done
+    }
+
+    /// Whether the same request came in the last five minutes. Remembers a new one.
+    pub(super) fn is_repeated_rerun(&mut self, request: OperatorAction, date: WallTime) -> bool {
+        let last = &mut self.progress.rerun_request;
+        let is_same =
+            last.as_ref().is_some_and(|(it, at)| *it == request && date.since(*at).as_secs() < 300);
+        if !is_same {
+            *last = Some((request, date));
+        }
+        is_same
+    }
+
+    pub(super) fn shown(&self, date: WallTime) -> views::ShownJob {
+        views::ShownJob {
+            name: self.name.clone(),
+            schedule: (self.declared.schedule.clone(), self.declared.host.clone()),
+            conflict: self.conflict(date),
+            state: self.state(date),
+            done: self.progress.done,
+            runs: self.runs(),
+            last_success: self.last_success,
+            skipped: self.skips.len() as u64,
+            last_skip: self.skips.last().cloned().map(|(_, at, host, reason)| (at, host, reason)),
+        }
+    }
+
+    fn state(&self, date: WallTime) -> JobState {
+        let (done, last) = (&self.progress.done, self.runs.first().map(|(_, run)| run));
+        let is_made_up = last.is_some_and(|run| {
+            let is_recent = run.started_at <= date && date.since(run.started_at) < length(done);
+            run.kind == RunKind::Rerun && run.started_at >= done.ends && is_recent
+        });
+        let is_late = date >= overdue_at(done) || done.begins.since(date) > length(done) + SKEW;
+        match (&self.active, last.and_then(|run| run.end)) {
+            (Some((_, Some(hung_at), _)), _) if date >= *hung_at => JobState::Hung,
+            (Some(_), _) => JobState::Running,
+            _ if is_late && !is_made_up && !length(done).is_zero() => JobState::Overdue,
+            (None, Some((result, _))) if result != SUCCESS => JobState::Failed,
+            (None, _) => JobState::Ok,
+        }
+    }
+
+    /// The scheduled run because of which a start is not due.
+    fn done_by(&self, attempt: &Attempt<'_>) -> Option<Moment> {
+        let now = attempt.now;
+        let latest = self.progress.latest.filter(|run| {
+            let is_just_ahead = now.period.ends <= run.date && run.date <= now.date.after(SKEW);
+            attempt.shares_period_with(run)
+                || attempt.start.period.is_some() && is_just_ahead
+                || self.conflict(now.date).is_some() && run.lasts_until(now)
+        });
+        latest.or(self.progress.earlier.filter(|run| attempt.shares_period_with(run)))
+    }
+
+    fn has_retry_for(&self, attempt: &Attempt<'_>) -> bool {
+        self.done_by(attempt) == self.progress.latest
+            && self.progress.retries < attempt.start.retries
+            && self.runs.first().is_some_and(|(_, run)| run.kind != RunKind::Rerun)
+    }
+
+    /// Until when a client starts again. One client waits at a time.
+    fn ask_to_wait(&mut self, attempt: &Attempt<'_>) -> Option<WallTime> {
+        let (start, date, done) = (attempt.start, attempt.now.date, self.done_by(attempt));
+        let running = self.active.as_ref().map(|_| self.latest_run());
+        let may_get_a_run = match done {
+            None => {
+                start.period.is_some() || running.is_some_and(|run| run.kind != RunKind::Scheduled)
+            }
+            Some(_) => {
+                running.is_some_and(|run| run.host != start.host) && self.has_retry_for(attempt)
+            }
+        };
+        let would_wait = may_get_a_run && attempt.session.is_some() && !start.is_rerun;
+        let takes_over = would_wait && done.is_none() && start.waits_until.is_none();
+        self.waiter = self.waiter.filter(|(session, until)| {
+            let is_expected = date < *until && until.since(date) <= WAITER_TIMEOUT + SKEW;
+            is_expected && !takes_over && Some(*session) != attempt.session
+        });
+        let ends = done.unwrap_or(attempt.now).period.ends;
+        (would_wait && self.waiter.is_none()).then(|| ends.min(start.waits_until.unwrap_or(ends)))
+    }
+
+    /// The next run is expected by the calendar of the latest start.
+    fn follow_schedule(&mut self, attempt: &Attempt<'_>) {
+        if let Some(run) = self.done_by(attempt) {
+            self.progress.done = match attempt.start.period {
+                Some(period) if attempt.shares_period_with(&run) => period,
+                _ => run.period,
+            };
+        }
+    }
+
+    fn use_period(&mut self, run: Moment) {
+        let (latest, earlier) = (Some(run), self.progress.latest);
+        self.progress = Progress { latest, earlier, done: run.period, ..Progress::default() };
+    }
+}
+
+/// An earlier client sends nine tenths of its interval.
+pub(super) fn interval_of(at_least: Duration) -> Duration {
+    Duration::from_millis((at_least.as_secs_f64() * 10_000.0 / 9.0).round() as u64)
+}
+
+fn period_from(begins: WallTime, every: Duration) -> Period {
+    let (ends, next_at) = (begins.after(every * 9 / 10), begins.after(every));
+    Period { begins, scheduled_at: begins, ends, next_at, next_ends: ends.after(every) }
+}
+
+fn length(period: &Period) -> Duration {
+    period.next_at.since(period.scheduled_at)
+}
+
+/// After half of the next period, or an hour.
+fn overdue_at(period: &Period) -> WallTime {
+    period.next_at.after(Duration::from_secs(3600).min(period.next_ends.since(period.ends) / 2))
+}
