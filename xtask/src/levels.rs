@@ -128,6 +128,9 @@ impl Plan {
             let queue = Queue { jobs: others, at_once: processors() };
             return Plan { queues: vec![queue], background: simulation };
         }
+        if let Some(percent) = level.seeds_percent() {
+            simulation = crate::seeds::vary(simulation, root, percent);
+        }
         let with_all = |command| match level {
             Level::All => Job::xtask(&[command, "--all"]),
             _ => Job::xtask(&[command]),

@@ -28,6 +28,7 @@ mod redis_port;
 mod release;
 mod rust_tests;
 mod scratch;
+mod seeds;
 mod servers;
 mod step;
 mod tidy;

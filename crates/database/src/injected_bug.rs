@@ -64,4 +64,12 @@ pub enum InjectedBug {
         expect(dead_code, reason = "the crate tenure-service has this bug")
     )]
     BeginsAgain,
+    /// A request is refused as a deadlock by cached records.
+    TrustsOldCycles,
+    /// The value of a Redis key is replaced although it has changed since it was read.
+    #[cfg_attr(
+        not(feature = "injected-bugs"),
+        expect(dead_code, reason = "the crate tenure-service has this bug")
+    )]
+    AmendsAnyValue,
 }

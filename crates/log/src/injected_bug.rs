@@ -47,6 +47,8 @@ pub enum InjectedBug {
     IgnoresLogIds,
     /// Lets a node with an old list of members reject the replacement of one of them.
     RejectsReplacements,
+    /// Lets a new node that replays the log take the vote of an earlier node with its id.
+    TrustsOldMemberLists,
 }
 
 /// Whether the bug is injected: by the simulation, or into a real node by `testing/torture`.

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use tenure_core::resource::Begin;
+use tenure_core::{LockName, Occupancy};
 use tenure_database::{Database, InjectedBug};
 
 use crate::Backend;
@@ -13,6 +14,15 @@ impl dyn Backend {
         match self.has_bug(InjectedBug::BeginsAgain) {
             true => Cow::Owned(Begin { request: None, ..begin.clone() }),
             false => Cow::Borrowed(begin),
+        }
+    }
+
+    /// The lease that was read, or the present one of the lock if the backend has that bug.
+    pub(crate) fn lease_with_bug(&self, name: &LockName, read: [u8; 32]) -> [u8; 32] {
+        let database = self.downcast_ref().filter(|_| self.has_bug(InjectedBug::AmendsAnyValue));
+        match database.map(|database: &Database| database.observed_occupancy(name)) {
+            Some(Occupancy::Held(holder)) => holder.hashed_lease.unwrap_or(read),
+            _ => read,
         }
     }
 

@@ -28,7 +28,7 @@ use crate::text::IntoText;
 pub struct Once<'a> {
     client: &'a Arc<ClientHandle>,
     name: Result<LockName, Refusal>,
-    body: StartJobRequest,
+    pub(crate) body: StartJobRequest,
     ttl: Option<Duration>,
     note: Option<Result<Note, Refusal>>,
 }
@@ -168,7 +168,7 @@ impl<'a> Once<'a> {
         let (client, name, mut body) = (self.client.clone(), self.name?, self.body);
         body.note = self.note.transpose()?.or_else(|| client.options.note.clone());
         body.owner = Some(client.names.owner(JOB));
-        body.host = Some(Note::cleaned(&host_name()));
+        body.host.get_or_insert_with(|| Note::cleaned(&host_name()));
         let outer = nesting::outer_grants(body.under.and_then(|lease| client.work.find(lease)));
         let start = Start {
             client: Arc::clone(&**client),

@@ -13,7 +13,7 @@ use crate::internal::router::Router;
 use crate::internal::simulated::SimulatedConnection;
 pub use crate::internal::simulated::{Link, LinkError, ServerTask};
 use crate::internal::{Namespace, url};
-use crate::{Connect, ConnectError, RETRY_DEFAULT, Tenure};
+use crate::{Connect, ConnectError, Note, Once, RETRY_DEFAULT, Tenure};
 
 /// The servers of a URL.
 pub trait Network: Send + Sync + 'static {
@@ -56,4 +56,10 @@ pub async fn embed(
     let router =
         Router::new(runtime.clone(), Connection::Embedded(Embedded::over(service)), 1, None);
     settings.start(runtime, None, router, Namespace::new(url::no_prefix()), RETRY_DEFAULT).await
+}
+
+/// Starts a job as if on the machine with this name, and not on the real one.
+pub fn on_host<'a>(mut once: Once<'a>, host: &str) -> Once<'a> {
+    once.body.host = Some(Note::cleaned(host));
+    once
 }

@@ -4,11 +4,15 @@
 //! to hold. It gets each commit at the moment it happens. It keeps the first violation, which ends the run.
 
 mod belief;
+mod deadlock;
 mod fairness;
+mod jobs;
 mod liveness;
 mod promise;
+mod redis_keys;
 mod request;
 mod resources;
+mod state;
 mod tables;
 mod token;
 mod violation;
@@ -19,7 +23,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tenure::Loss;
 use tenure_core::{
-    Action, Answer, Command, LockName, Owner, RowChange, RowName, RowView, SessionEnd, SessionId,
+    Action, Answer, Command, LockName, RowChange, RowName, RowView, SessionEnd, SessionId,
     SubmitError, Token,
 };
 
@@ -30,19 +34,20 @@ use crate::deployment::operation::{ResourceOperation, ResourceResult};
 use crate::deployment::table_state::TableState;
 use crate::engine::record::{Inspected, LockRecord, RecordDecoder, RowRecord};
 use crate::store::Commit;
-use crate::world::World;
-use belief::Beliefs;
-use liveness::Liveness;
-use promise::Promises;
-use request::Requests;
-use resources::Resources;
-use tables::Tables;
-use token::Tokens;
-use violation::{Finding, violated};
+use crate::world::{Clock, World};
+use deadlock::Deadlocks;
+use jobs::Jobs;
+use redis_keys::RedisKeys;
+use state::CheckerState;
+use violation::violated;
 
+pub(crate) use deadlock::Detection;
+pub(crate) use jobs::{JOB_PERIOD, JobRequest};
+pub(crate) use redis_keys::{KeyContent, KeyHistory, KeyWrite};
 pub(crate) use request::RequestKey;
 pub(crate) use resources::OperationId;
 pub(crate) use tables::SubmissionId;
+pub(crate) use violation::Finding;
 
 /// The checker of one run; clones share it.
 #[derive(Clone)]
@@ -50,28 +55,6 @@ pub struct Checker {
     world: World,
     decoder: Arc<dyn RecordDecoder>,
     state: Arc<Mutex<CheckerState>>,
-}
-
-#[derive(Default)]
-struct CheckerState {
-    locks: BTreeMap<String, LockRecord>,
-    /// When each lock became free; `None` while it is held, waited for or kept closed by a delay. All others were
-    /// always free.
-    free_since: BTreeMap<String, Option<u64>>,
-    sessions: BTreeMap<SessionId, SessionEnd>,
-    beliefs: Beliefs,
-    liveness: Liveness,
-    tokens: Tokens,
-    promises: Promises,
-    requests: Requests,
-    tables: Tables,
-    resources: Resources,
-    /// By lock and token of a transferred grant: the owner that requested it.
-    original_owners: BTreeMap<(String, Token), Owner>,
-    /// Whether a request for several locks gets all of them in one write.
-    all_at_once: bool,
-    loses_writes: bool,
-    violation: Option<Violation>,
 }
 
 impl Checker {
@@ -98,6 +81,39 @@ impl Checker {
     /// From now on requests for several locks must get all of them in one write, or none.
     pub(crate) fn expect_all_at_once(&self) {
         self.state.lock().all_at_once = true;
+    }
+
+    /// From now on clients start jobs, at servers with these clocks. Views may be this many microseconds old.
+    pub(crate) fn expect_jobs(&self, clocks: Vec<Clock>, reads_behind: u64) {
+        self.state.lock().jobs = Some(Jobs::new(clocks, reads_behind));
+    }
+
+    /// From now on clients nest locks.
+    pub(crate) fn expect_deadlocks(&self, detection: Detection) {
+        self.state.lock().deadlocks = Some(Deadlocks::new(detection));
+    }
+
+    /// From now on clients use Redis keys.
+    pub(crate) fn expect_redis_keys(&self) {
+        self.state.lock().redis_keys = Some(RedisKeys::new());
+    }
+
+    /// Reports something about a job, with the true time, if the clients of this run start jobs.
+    pub(crate) fn check_jobs(&self, check: impl FnOnce(&mut Jobs, u64) -> Finding) {
+        self.check(|state, now| state.jobs.as_mut().map_or(Ok(()), |it| check(it, now)));
+    }
+
+    /// Reports something about a request, if the clients of this run nest locks.
+    pub(crate) fn check_deadlocks(&self, check: impl FnOnce(&mut Deadlocks, u64) -> Finding) {
+        self.check(|state, now| state.deadlocks.as_mut().map_or(Ok(()), |it| check(it, now)));
+    }
+
+    /// Reports something about a Redis key.
+    pub(crate) fn check_key(&self, key: &str, check: impl FnOnce(&mut KeyHistory, u64) -> Finding) {
+        self.check(|state, now| {
+            let keys = state.redis_keys.as_mut().expect("the run has Redis keys");
+            check(keys.entry(key.to_owned()).or_default(), now)
+        });
     }
 
     /// All locks that one write changed have been reported.
@@ -229,7 +245,12 @@ impl Checker {
         self.state.lock().beliefs.end(name, token);
     }
 
-    /// The same for all locks that a client holds in a session.
+    /// A client no longer relies on a grant, whatever it learns later.
+    pub fn give_up(&self, name: &str, token: u64) {
+        self.state.lock().beliefs.excuse(name, token);
+    }
+
+    /// A client no longer believes that it holds the locks of a session.
     pub fn disbelieve_session(&self, session: SessionId) {
         self.world.log(|| format!("disbelieves {session}"));
         self.state.lock().beliefs.end_session(session);
@@ -249,7 +270,7 @@ impl Checker {
     pub fn unanswered(&self, owner: &str, error: SubmitError) {
         self.count_unanswered(error);
         if error != SubmitError::Unknown {
-            self.check(|state, _| state.requests.did_not_happen(owner));
+            self.check(|state, _| state.check_requests(|it| it.did_not_happen(owner)));
         }
     }
 
@@ -269,7 +290,7 @@ impl Checker {
     pub fn promised(&self, owner: &str, name: &str, token: u64, until: u64) {
         self.check(|state, _| {
             state.tokens.returned(owner, name, token)?;
-            state.requests.returned(owner, name, token)?;
+            state.check_requests(|it| it.returned(owner, name, token))?;
             state.promises.grant(name, token, until)
         });
     }
@@ -377,161 +398,6 @@ impl Checker {
             state.violation = Some(violation.clone());
             drop(state);
             self.world.log(|| format!("VIOLATION {violation}"));
-        }
-    }
-}
-
-impl CheckerState {
-    fn lock_written(&mut self, name: &str, mut record: LockRecord, now: u64) -> Finding {
-        if self.loses_writes {
-            return self.tokens.granted(name, &record);
-        }
-        self.restore_original_owners(name, &mut record);
-        let before = self.locks.remove(name).unwrap_or_default();
-        let seen = (|| {
-            fairness::weights_fit(name, &record)?;
-            self.tokens.committed(name, &before, &record)?;
-            self.requests.committed(name, &before, &record)?;
-            fairness::queue_is_kept(name, &before, &record)?;
-            if !self.waits_for_all(&record) {
-                fairness::no_lock_is_left_free(name, &record)?;
-            }
-            self.ended(name, &before, &record, now)?;
-            self.note_idle_grants(name, &before, &record, now)
-        })();
-        let is_free = record.holders.is_empty() && record.queue.is_empty() && !record.is_shut;
-        let was_free = before.holders.is_empty() && before.queue.is_empty() && !before.is_shut;
-        // If the lock was granted and released in one write, a refusal in between was correct.
-        let was_granted = record.changes.iter().any(|change| change.action == Action::Granted);
-        if !is_free {
-            self.free_since.insert(name.to_owned(), None);
-        } else if !was_free || was_granted {
-            self.free_since.insert(name.to_owned(), Some(now));
-        }
-        self.locks.insert(name.to_owned(), record);
-        seen
-    }
-
-    /// Replaces the new owner of a transferred grant by the owner that requested it.
-    fn restore_original_owners(&mut self, name: &str, record: &mut LockRecord) {
-        let mut handing_over = None;
-        for change in &mut record.changes {
-            let Some(token) = change.token else { continue };
-            let key = (name.to_owned(), token);
-            if let Some(first) = handing_over.take() {
-                self.original_owners.insert(key.clone(), first);
-            }
-            if let Some(first) = self.original_owners.get(&key) {
-                change.owner = Some(first.clone());
-            }
-            if change.action == Action::HandedOver {
-                handing_over.clone_from(&change.owner);
-            }
-        }
-        for holder in &mut record.holders {
-            if let Some(first) = self.original_owners.get(&(name.to_owned(), holder.token)) {
-                holder.owner = first.clone();
-            }
-        }
-    }
-
-    /// A new grant is idle until its client learns of it. A transferred one is not: it may be meant to wait for the next
-    /// process.
-    fn note_idle_grants(
-        &mut self,
-        name: &str,
-        before: &LockRecord,
-        after: &LockRecord,
-        now: u64,
-    ) -> Finding {
-        for new in after.holders.iter().filter(|holder| !before.has_token(holder.token)) {
-            if !self.original_owners.contains_key(&(name.to_owned(), new.token)) {
-                self.liveness.idle_begins(name, new.token.get(), now);
-            }
-        }
-        let mut gone = before.holders.iter().filter(|holder| !after.has_token(holder.token));
-        gone.try_for_each(|holder| self.liveness.idle_ends(name, holder.token.get(), now))
-    }
-
-    /// Whether the first waiter gets several locks at once, or none.
-    fn waits_for_all(&self, record: &LockRecord) -> bool {
-        let first = record.queue.first();
-        self.all_at_once && first.is_some_and(|w| self.requests.is_of_many(w.owner.as_str()))
-    }
-
-    /// Checks that no request waits for several locks although it could have all of them.
-    fn no_locks_are_left_free(&self) -> Finding {
-        for (name, record) in self.locks.iter().filter(|(_, record)| self.waits_for_all(record)) {
-            let owner = &record.queue[0].owner;
-            let waits = |record: &&LockRecord| record.queue.iter().any(|w| w.owner == *owner);
-            let is_next = |record: &LockRecord| {
-                record.queue[0].owner == *owner && fairness::could_be_granted(record)
-            };
-            if self.locks.values().filter(waits).all(is_next) {
-                let who = owner.as_str();
-                return violated(
-                    "G5",
-                    format!("{who} waits for `{name}` although it could have all its locks"),
-                );
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks that no client still believes in the grants that have ended.
-    fn ended(&mut self, name: &str, before: &LockRecord, after: &LockRecord, now: u64) -> Finding {
-        // This includes grants that were made and broken in one write.
-        for broken in after.changes.iter().filter(|change| change.action == Action::Broken) {
-            if let Some(token) = broken.token {
-                self.beliefs.excuse(name, token.get());
-            }
-        }
-        for gone in before.holders.iter().filter(|holder| !after.has_token(holder.token)) {
-            let token = gone.token.get();
-            let change = after.changes.iter().rev().find(|change| {
-                change.token == Some(gone.token)
-                    && !matches!(change.action, Action::Granted | Action::Queued)
-            });
-            // A transfer or a break may end a grant while its old holder still believes in it.
-            let forced = change.is_some_and(|change| {
-                change.is_forced || matches!(change.action, Action::Broken | Action::HandedOver)
-            });
-            // An upgrade replaces the token, but its client holds the lock all the time.
-            let is_upgraded = after.changes.iter().any(|change| {
-                change.action == Action::Converted
-                    && change.owner.as_ref() == Some(&gone.owner)
-                    && change.token != Some(gone.token)
-            });
-            if forced || is_upgraded {
-                self.beliefs.excuse(name, token);
-                continue;
-            }
-            self.beliefs.has_no_believer(name, token, now)?;
-            if change.is_some_and(|change| change.action == Action::Expired) {
-                self.promises.grant_ran_out(name, token, now)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn session_ended(&mut self, id: SessionId, end: &SessionEnd, now: u64) -> Finding {
-        if self.sessions.insert(id, end.clone()).is_some() {
-            return Ok(());
-        }
-        self.tables.session_ended(id, now);
-        self.resources.session_ended(id);
-        match end {
-            SessionEnd::Broken(_) => {
-                self.beliefs.excuse_session(id);
-                Ok(())
-            }
-            SessionEnd::Expired => {
-                self.promises.session_ran_out(id, now)?;
-                self.beliefs.session_has_no_believer(id, now)
-            }
-            SessionEnd::Closed | SessionEnd::Unknown => {
-                self.beliefs.session_has_no_believer(id, now)
-            }
         }
     }
 }

@@ -1,12 +1,16 @@
-//! A client. It takes locks with the Rust library; or it writes rows, works on resources, or follows the changes of either.
+//! A client. It takes locks or starts jobs with the Rust library; or it uses Redis keys, writes rows, works on resources, or
+//! follows the changes of rows.
 //!
 //! The clients of rows and resources send commands themselves. They repeat requests that got no response, and count the
 //! lifetime of a session by their own clock from when they sent the request, as `docs/guarantees.md` says.
 
 mod changes;
+mod jobs;
 mod lock_task;
 mod locks;
+mod nested_locks;
 mod raw_lease;
+mod redis_keys;
 mod resources;
 mod rows;
 
@@ -31,10 +35,13 @@ use crate::deployment::{Deployment, Url, caller, sure};
 use crate::world::Node;
 
 /// Every bug that can be injected into the library.
-pub const LIBRARY_BUGS: [LibraryBug; 3] = [
+pub const LIBRARY_BUGS: [LibraryBug; 6] = [
     LibraryBug::KeepsItsConnection,
     LibraryBug::WaitsForEachServer,
     LibraryBug::KeepsOldValidityAfterUpgrade,
+    LibraryBug::OmitsOuterLease,
+    LibraryBug::ForgetsStoppedRuns,
+    LibraryBug::HidesFailedRuns,
 ];
 
 /// Attempts of one request before a client stops.
@@ -49,7 +56,7 @@ pub struct Client {
     pub node: Node,
     /// The servers that it uses.
     pub deployment: Deployment,
-    /// How it reaches them. Only clients of locks use the load balancer.
+    /// How it reaches them. Only the library uses the load balancer.
     pub url: Url,
     /// The limits of its lock tasks.
     pub limits: TaskLimits,
@@ -65,6 +72,12 @@ pub enum WorkloadKind {
     /// It takes locks.
     #[default]
     Locks,
+    /// It takes locks under other locks.
+    NestedLocks,
+    /// It starts scheduled jobs.
+    Jobs,
+    /// It sets, changes and deletes Redis keys.
+    RedisKeys,
     /// It writes rows.
     Rows,
     /// It works on resources.
@@ -125,6 +138,9 @@ impl Client {
         let workload = self.journal.lock().workload;
         match workload {
             WorkloadKind::Locks => self.take_locks().await,
+            WorkloadKind::NestedLocks => self.nest_locks().await,
+            WorkloadKind::Jobs => self.start_jobs().await,
+            WorkloadKind::RedisKeys => self.use_redis_keys().await,
             WorkloadKind::Rows => self.keep_rows().await,
             WorkloadKind::Resources => self.work_on_resources().await,
             WorkloadKind::Changes => self.follow_changes().await,

@@ -4,6 +4,7 @@ mod balancer;
 mod connection;
 mod host;
 pub(crate) mod operation;
+mod redis_keys;
 mod resources;
 pub(crate) mod table_state;
 mod tables;
@@ -27,7 +28,9 @@ use balancer::Balancer;
 use host::RequestHost;
 
 pub use connection::Url;
+pub(crate) use host::OUTER_OWNER_PREFIX;
 pub use operation::{ResourceAction, ResourceOperation};
+pub(crate) use redis_keys::{KeyAction, KeyCommand};
 
 /// Connects clients and servers; clones share it.
 #[derive(Clone)]
@@ -194,7 +197,7 @@ impl Deployment {
     ) -> Result<Answer, SubmitError> {
         let deployment = self.clone();
         let answering = move |node: Node, backend: Arc<dyn Backend>| async move {
-            let host = RequestHost::new(deployment, node);
+            let host = RequestHost::new(deployment, node, backend.format_version());
             host.submitting(&command);
             let answer = backend.submit(command).await.map(|reply| reply.answer);
             host.answered(answer.as_ref());

@@ -8,10 +8,12 @@ pub(crate) mod record;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use tenure_core::FormatVersion;
 use tenure_service::Backend;
 
-pub use cluster::{CLUSTER_BUGS, Clusters};
-pub use database::{Databases, LOCK_BUGS, RESOURCE_BUGS, TABLE_BUGS};
+pub(crate) use cluster::OLDEST_FORMAT;
+pub use cluster::{CLUSTER_BUGS, Clusters, Founder};
+pub use database::{Databases, LOCK_BUGS, NESTING_BUGS, REDIS_KEY_BUGS, RESOURCE_BUGS, TABLE_BUGS};
 pub use record::{
     ChangeRecord, HolderRecord, Inspected, LockRecord, RecordDecoder, RowContent, RowRecord,
     WaiterRecord,
@@ -32,6 +34,9 @@ pub trait EngineFactory: RecordDecoder {
         store: SimStore,
         scope: Scope,
     ) -> BoxFuture<'static, Option<Arc<dyn Backend>>>;
+
+    /// Engines that start from now on have this format version, unless their data has a higher one.
+    fn set_format(&self, format: FormatVersion);
 
     /// A run begins on this thread.
     fn enter(&self, _world: &World, _checker: &Checker) {}

@@ -36,6 +36,8 @@ struct State {
     cut: BTreeSet<(u64, u64)>,
     /// Nodes with all links cut.
     silent: BTreeSet<u64>,
+    /// The same, each for a limited time.
+    isolated: BTreeSet<u64>,
     /// Whether all links are cut.
     is_dark: bool,
     slow: Duration,
@@ -93,6 +95,17 @@ impl Network {
         self.0.state.lock().silent = nodes;
     }
 
+    /// Cuts all links of a node for a while, whatever happens to the other links meanwhile.
+    pub fn isolate(&self, node: u64, span: Duration) {
+        self.0.world.log(|| format!("node {node} is isolated for {span:?}"));
+        self.0.state.lock().isolated.insert(node);
+        let network = self.clone();
+        self.0.world.spawn(async move {
+            network.0.world.sleep(span).await;
+            network.0.state.lock().isolated.remove(&node);
+        });
+    }
+
     /// Cuts all links, or opens those again that are not cut individually.
     pub fn darken(&self, is_dark: bool) {
         self.0.world.log(|| format!("all links are cut: {is_dark}"));
@@ -132,8 +145,8 @@ impl Network {
 
     fn is_cut(&self, from: u64, to: u64) -> bool {
         let state = self.0.state.lock();
-        let is_silent = state.silent.contains(&from) || state.silent.contains(&to);
-        state.is_dark || is_silent || state.cut.contains(&(from, to))
+        let is_silent = |node| state.silent.contains(&node) || state.isolated.contains(&node);
+        state.is_dark || is_silent(from) || is_silent(to) || state.cut.contains(&(from, to))
     }
 
     /// Transports what is sent until there is nothing left.
@@ -193,8 +206,10 @@ struct NodeTransport {
 impl Transport for NodeTransport {
     fn open(&self, address: &str) -> Opening {
         let (network, from) = (self.network.clone(), self.node);
-        let to: u64 = address.parse().expect("the address of a node is its id");
+        let to = address.parse::<u64>();
         Box::pin(async move {
+            // The address of a node is its id. A single node has none.
+            let to = to.map_err(|_| io::ErrorKind::InvalidInput)?;
             network.travel(from, to).await;
             network.travel(to, from).await;
             let (there, back) = (network.pipe(from, to), network.pipe(to, from));

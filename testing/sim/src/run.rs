@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::check::{Checker, Violation};
+use crate::check::{Checker, Detection, Violation};
 use crate::client::{Client, ClientJournal, WorkloadKind, tables_of_resources, tables_of_rows};
 use crate::deployment::{ClientNetwork, Deployment, Url};
 use crate::engine::{EngineFactory, Scope};
@@ -43,9 +43,9 @@ pub struct Report {
     pub trace: Vec<String>,
 }
 
-/// Runs a seed with the engines of `factory`.
-pub fn run(seed: u64, factory: Arc<dyn EngineFactory>, plan: &Plan, traced: bool) -> Report {
-    let world = World::new(seed, traced);
+/// Runs a seed.
+pub fn run(seed: u64, plan: &Plan, traced: bool) -> Report {
+    let (world, factory) = (World::new(seed, traced), plan.engines());
     let checker = Checker::new(world.clone(), factory.clone());
     match plan.faults {
         FaultLevel::None => checker.expect_punctuality(),
@@ -91,12 +91,12 @@ struct RunState {
     clients: Vec<Arc<Mutex<Client>>>,
     /// Whether there are faults now.
     faults_enabled: Arc<Mutex<bool>>,
-    /// Whether the last node that lost its disk has its vote again. `None`: no node has lost one.
+    /// Whether all nodes vote, after the last lost disk or the growth of the cluster. `None`: there was neither.
     is_healed: Arc<Mutex<Option<bool>>>,
     lasts: Duration,
     /// The run must not end before this true time, because until then no node can reach another one.
     dark_until: Duration,
-    tables: bool,
+    drawn: plan::Drawn,
     faults: Faults,
 }
 
@@ -121,8 +121,6 @@ impl RunState {
         if let Some(interval) = drawn.balancer {
             deployment.start_balancer(interval);
         }
-        let behind = u64::try_from(faults.stale_by.as_micros()).expect("a span of a run");
-        checker.expect_reads_behind(behind);
         let mut state = RunState {
             world,
             checker,
@@ -135,15 +133,43 @@ impl RunState {
             is_healed: Arc::default(),
             lasts: drawn.lasts,
             dark_until: drawn.blackout.map_or(Duration::ZERO, |at| at + plan::BLACKOUT),
-            tables: drawn.tables,
+            drawn: drawn.clone(),
             faults,
         };
+        state.prepare();
         for number in 0..state.scopes.len() {
             state.start_server(number);
         }
         state.add_clients(&drawn);
         nemesis::start(&state, &drawn);
         state
+    }
+
+    /// Tells the engines and the checker what they must know before the first server starts.
+    fn prepare(&self) {
+        let behind = u64::try_from(self.faults.stale_by.as_micros()).expect("a span of a run");
+        self.checker.expect_reads_behind(behind);
+        if let Some((format, _)) = self.drawn.upgrade {
+            self.factory.set_format(format);
+        }
+        if let Some(founder) = self.drawn.founder {
+            self.factory.cluster().expect("only a cluster grows").begin_with(founder);
+        }
+        match self.drawn.workload {
+            WorkloadKind::Jobs => {
+                let clock = |server| self.deployment.server(server).lock().node.clock();
+                self.checker.expect_jobs((0..self.scopes.len()).map(clock).collect(), behind);
+            }
+            WorkloadKind::NestedLocks => {
+                self.checker.expect_deadlocks(match (self.factory.cluster(), self.drawn.level) {
+                    (Some(_), _) => Detection::Complete,
+                    (None, FaultLevel::None) => Detection::AtOneServer,
+                    (None, _) => Detection::Optional,
+                });
+            }
+            WorkloadKind::RedisKeys => self.checker.expect_redis_keys(),
+            _ => {}
+        }
     }
 
     /// Adds the clients of the servers, and one client in each program with its own engine.
@@ -157,9 +183,11 @@ impl RunState {
                 _ => self.world.add_node(&format!("client {number}"), drawn.clock(&self.world)),
             };
             let rest = drawn.long_rest.map(|until| (drawn.tasks / 2, until));
-            let workload = drawn.workload(&self.world, number);
-            let followed =
-                if drawn.resources { tables_of_resources() } else { tables_of_rows().collect() };
+            let workload = drawn.workload_of(&self.world, number);
+            let followed = match drawn.workload {
+                WorkloadKind::Resources => tables_of_resources(),
+                _ => tables_of_rows().collect(),
+            };
             let journal = ClientJournal {
                 workload,
                 followed,
@@ -201,7 +229,10 @@ impl RunState {
             return self.checker.report("G5", format!("clients never came to rest: {journals:?}"));
         }
         self.last_lives_end();
-        if self.tables { self.tables_are_settled() } else { self.locks_are_free() }
+        if self.drawn.workload == WorkloadKind::Jobs {
+            self.jobs_run();
+        }
+        if self.drawn.has_tables() { self.tables_are_settled() } else { self.locks_are_free() }
     }
 
     /// Waits until delayed writes have arrived and abandoned grants have expired. In a cluster nothing is delayed for

@@ -14,6 +14,7 @@ use tenure_core::{
 };
 use tenure_runtime::Moment;
 
+use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::decide::BatchResult;
 use crate::locks::entry::PendingCommand;
@@ -70,7 +71,7 @@ impl Locks {
         for name in locks_of_cycles(decision) {
             let Some(entry) = self.known_entry(&name) else { continue };
             let read_at = entry.state.lock().snapshot.as_ref().map(|snapshot| snapshot.read_at);
-            if read_at < newest {
+            if read_at < newest && !self.context.has(InjectedBug::TrustsOldCycles) {
                 self.snapshot(&entry, newest).await?;
                 reread = true;
             }

@@ -9,6 +9,7 @@ use openraft::metrics::RaftServerMetrics;
 use tokio::sync::watch;
 
 use super::handshake::{NodeInfo, rejected};
+use crate::injected_bug::{InjectedBug, has_bug};
 use crate::raft::types::entry_id;
 use crate::runtime::random;
 use crate::status::Health;
@@ -77,6 +78,7 @@ impl MembershipView {
     pub(super) fn has_vote(&self) -> bool {
         // Earlier versions did not store the log id of a single node. Unlike its replacement, that node follows no other.
         let is_own = |own: Member| own.log == self.log || own.log == 0 && !self.follows_another();
+        let is_own = |own| is_own(own) || has_bug(InjectedBug::TrustsOldMemberLists);
         self.member(self.node).is_some_and(is_own) && self.voters().contains(&self.node)
     }
 

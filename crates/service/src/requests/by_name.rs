@@ -205,6 +205,8 @@ impl Service {
             let [name] = &names[..] else {
                 return Err(Error::refusal(Amend::SEVERAL_LOCKS, identity));
             };
+            #[cfg(feature = "injected-bugs")]
+            let lease = self.backend.lease_with_bug(name, lease);
             let (note, attributes) = value.into_parts()?;
             let new_lease = marks::redis_lease(self.random_bytes());
             let amend =

@@ -102,7 +102,7 @@ impl Beliefs {
         )
     }
 
-    /// An operator ended a grant, or it was replaced by one with a new token.
+    /// An operator ended a grant, it was replaced by one with a new token, or its client has given it up.
     pub(super) fn excuse(&mut self, name: &str, token: u64) {
         self.end(name, token);
         self.excused.insert((name.to_owned(), token));

@@ -26,8 +26,7 @@ impl Client {
     pub(super) async fn take_locks(&self) {
         loop {
             self.take_long_rest().await;
-            let ttl = self.with_rng(|rng| self.limits.ttl(rng));
-            let tenure = self.deployment.connect(&self.node, self.url, ttl, self.bug).await;
+            let tenure = self.connect().await;
             while self.end_of_due_rest().is_none()
                 && let Some(task) = self.next_task()
             {
@@ -49,6 +48,12 @@ impl Client {
         self.journal.lock().is_done = true;
     }
 
+    /// Connects the library, with a random TTL for its session.
+    pub(super) async fn connect(&self) -> Tenure {
+        let ttl = self.with_rng(|rng| self.limits.ttl(rng));
+        self.deployment.connect(&self.node, self.url, ttl, self.bug).await
+    }
+
     /// Returns the task from its journal, or a new one.
     fn next_task(&self) -> Option<LockTask> {
         let written_down = self.journal.lock().task.clone();
@@ -62,7 +67,7 @@ impl Client {
     }
 
     /// Returns `None` if the task ends early.
-    async fn use_grant(&self, tenure: &Tenure, mut task: LockTask) -> Option<()> {
+    pub(super) async fn use_grant(&self, tenure: &Tenure, mut task: LockTask) -> Option<()> {
         let mut request = tenure.locks(task.wants.iter().map(wanted));
         if task.life == GrantLifetime::Renewed {
             request = request.ttl(task.ttl);
@@ -72,10 +77,10 @@ impl Client {
         // A pending future must not keep anything of a grant in effect after its conversion or its end.
         let _renewed = grant.renewed();
         if task.converts {
-            grant = self.hold(&task, grant, task.holds_for / 4).await?;
+            self.hold(&task.wants, &grant, task.holds_for / 4).await?;
             grant = self.convert(&mut task, grant).await?;
         }
-        grant = self.hold(&task, grant, task.holds_for).await?;
+        self.hold(&task.wants, &grant, task.holds_for).await?;
         match task.ending {
             Ending::Release => self.release(grant).await,
             Ending::GiveUp => self.give_back(grant.tokens()),
@@ -110,16 +115,16 @@ impl Client {
     }
 
     /// Holds a grant for a while, and reports each change of its state. Returns `None` if it was lost.
-    async fn hold(&self, task: &LockTask, grant: Grant, span: Duration) -> Option<Grant> {
+    pub(super) async fn hold(&self, wants: &[Want], grant: &Grant, span: Duration) -> Option<()> {
         let end = self.node.now() + micros(span);
         let mut lost = pin!(grant.lost());
         let loss = loop {
-            let valid_until = match self.report_state(task, &grant) {
+            let valid_until = match self.report_state(wants, grant) {
                 Ok(valid_until) => valid_until,
                 Err(loss) => break loss,
             };
             if self.node.now() >= end {
-                return Some(grant);
+                return Some(());
             }
             tokio::select! {
                 biased;
@@ -137,31 +142,31 @@ impl Client {
         self.note_loss(grant.tokens(), &loss);
         // A response that arrives late must not bring the grant back.
         self.pause().await;
-        let _ = self.report_state(task, &grant);
+        let _ = self.report_state(wants, grant);
         None
     }
 
     /// Believes what `Grant::state` says. Returns until when the grant is valid, by the client's clock.
-    fn report_state(&self, task: &LockTask, grant: &Grant) -> Result<u64, Loss> {
+    fn report_state(&self, wants: &[Want], grant: &Grant) -> Result<u64, Loss> {
         let for_sure = match grant.state() {
             State::Held { for_sure } | State::Jeopardy { for_sure } => for_sure,
             State::Lost(loss) => return Err(loss),
             other => panic!("a new state of grants: {other:?}"),
         };
         let until = self.node.now() + micros(for_sure);
-        self.believe(task, grant.tokens(), grant.session().map(|session| session.id), until);
+        self.believe(wants, grant.tokens(), grant.session().map(|session| session.id), until);
         Ok(until)
     }
 
-    /// Believes to hold the locks of a task until its own clock shows `until`.
+    /// Believes to hold these locks until its own clock shows `until`.
     pub(super) fn believe(
         &self,
-        task: &LockTask,
+        wants: &[Want],
         tokens: &Tokens,
         session: Option<tenure::SessionId>,
         until: u64,
     ) {
-        for want in &task.wants {
+        for want in wants {
             self.deployment.checker.believe(Belief {
                 client: self.number,
                 name: want.name.as_str().to_owned(),
@@ -197,7 +202,7 @@ impl Client {
         None
     }
 
-    async fn release(&self, grant: Grant) {
+    pub(super) async fn release(&self, grant: Grant) {
         let (tokens, mut lost) = (grant.tokens().clone(), grant.lost().boxed());
         self.give_back(&tokens);
         match grant.release().await {
@@ -226,7 +231,7 @@ impl Client {
         }
         self.pause().await;
         let grant = self.note_result(&tokens, tenure.resume(handle).await)?;
-        let grant = self.hold(task, grant, task.holds_for / 4).await?;
+        self.hold(&task.wants, &grant, task.holds_for / 4).await?;
         self.release(grant).await;
         Some(())
     }
@@ -252,7 +257,7 @@ impl Client {
         None
     }
 
-    fn note_loss(&self, tokens: &Tokens, loss: &Loss) {
+    pub(super) fn note_loss(&self, tokens: &Tokens, loss: &Loss) {
         self.deployment.world.count("grants lost");
         self.log(|| format!("learns: {loss}"));
         self.deployment.checker.lost(self.number, tokens, loss);
@@ -264,7 +269,7 @@ impl Client {
         self.deployment.checker.call_failed(self.number, error);
     }
 
-    fn log(&self, line: impl FnOnce() -> String) {
+    pub(super) fn log(&self, line: impl FnOnce() -> String) {
         self.deployment.world.log(|| format!("client {} {}", self.number, line()));
     }
 }

@@ -21,7 +21,7 @@ impl Client {
         let tokens: Tokens = grant.tokens().into_iter().collect();
         // The attempt that was answered was not sent before the call began.
         let until = began + sure(grant.since_request.get()) + micros(grant.valid_for.get());
-        self.believe(task, &tokens, None, until);
+        self.believe(&task.wants, &tokens, None, until);
         self.node.sleep(task.holds_for).await;
         // From here on the client must not repeat the request after a crash: its release may still be on the way.
         self.journal.lock().task = None;
@@ -76,7 +76,7 @@ impl Client {
             self.deployment.ask(&self.node, server, patience, command).await
         {
             self.deployment.world.count("grants shortened");
-            self.believe(task, tokens, None, began + sure(renewed.expires_in));
+            self.believe(&task.wants, tokens, None, began + sure(renewed.expires_in));
             self.node.sleep(task.holds_for / 4).await;
         }
     }
@@ -90,7 +90,7 @@ impl Client {
     ) {
         let began = self.node.now();
         if let Ok(renewed) = tenure.raw().renew(lease, Some(task.ttl), None).await {
-            self.believe(task, tokens, None, began + micros(renewed.valid_for.get()));
+            self.believe(&task.wants, tokens, None, began + micros(renewed.valid_for.get()));
             self.node.sleep(task.holds_for).await;
         }
     }

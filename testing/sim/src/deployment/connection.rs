@@ -96,7 +96,8 @@ impl Link for Connection {
             let Addresses { deployment, client, .. } = connection.addresses;
             let at_server = deployment.clone();
             let serve = move |node: Node, backend: Arc<dyn Backend>| {
-                let host = Arc::new(RequestHost::new(at_server, node.clone()));
+                let host =
+                    Arc::new(RequestHost::new(at_server, node.clone(), backend.format_version()));
                 work(Service::with_runtime(backend, host, Arc::new(node)))
             };
             deployment.exchange(&client, to, serve).await.map_err(|why| match why {

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tenure_core::job::{RunKind, StartAnswer};
 use tenure_core::{
-    Answer, Command, Granted, GrantedLock, Life, Refusal, RequestName, SessionEnd, SessionId,
-    SubmitError,
+    Answer, Command, FormatVersion, Granted, GrantedLock, Life, Note, Refusal, RequestName,
+    SessionEnd, SessionId, SubmitError,
 };
 use tenure_service::{CountedEvent, Host};
 
@@ -13,12 +14,18 @@ use super::{Deployment, sure};
 use crate::check::{RequestKey, SubmissionId};
 use crate::world::Node;
 
+/// Begins the note of a nested request, before the owner of its outer lock. So the checker knows that lock even if the
+/// library or the server loses it.
+pub(crate) const OUTER_OWNER_PREFIX: &str = "under ";
+
 /// The host of one request.
 pub(super) struct RequestHost {
     deployment: Deployment,
     node: Node,
     /// When the request arrived, in true time.
     arrived: u64,
+    /// The format version that its server had then.
+    format: FormatVersion,
     subject: Mutex<Subject>,
 }
 
@@ -27,7 +34,7 @@ pub(super) struct RequestHost {
 enum Subject {
     Acquire {
         owner: String,
-        /// The lock, if it is only one.
+        /// The lock, if it is only one. `None` also for the start of a job, which a free lock can refuse.
         lock: Option<String>,
     },
     /// An acquire in the queue, which had waited for this long when this request arrived.
@@ -61,10 +68,17 @@ impl Host for RequestHost {
                 let key = RequestKey { session, id: id.as_str().to_owned() };
                 checker.submitted(&owner, key, acquire.wants.len());
                 let lock = match acquire.wants.as_slice() {
-                    [only] => Some(only.name.as_str().to_owned()),
+                    [only] if acquire.at_least.is_zero() => Some(only.name.as_str().to_owned()),
                     _ => None,
                 };
+                if let Some(lock) = &lock {
+                    self.report_nesting(&owner, lock, acquire.note.as_ref());
+                }
                 Subject::Acquire { owner, lock }
+            }
+            Command::Break(breaking) => {
+                checker.check_jobs(|jobs, _| jobs.rerun_allowed(breaking.name.as_str()));
+                Subject::Other
             }
             Command::KeepAlive { session } => Subject::KeepAlive(session.id),
             Command::Cancel(cancel) => Subject::Cancel(RequestKey {
@@ -80,6 +94,11 @@ impl Host for RequestHost {
         self.log(|| format!("answers {answer:?}"));
         let checker = &self.deployment.checker;
         let subject = self.subject.lock().clone();
+        if let Subject::Acquire { owner, .. } = &subject
+            && answer != Err(&SubmitError::Unknown)
+        {
+            checker.check_deadlocks(|it, now| it.answered(owner, now));
+        }
         match (subject, answer) {
             (Subject::Table(id), _) => checker.table_command_answered(id, answer),
             (Subject::Acquire { owner, .. }, Err(error)) => checker.unanswered(&owner, *error),
@@ -101,9 +120,15 @@ impl Host for RequestHost {
 
 impl RequestHost {
     /// The host of a request that arrives at this node now.
-    pub(super) fn new(deployment: Deployment, node: Node) -> Self {
+    pub(super) fn new(deployment: Deployment, node: Node, format: FormatVersion) -> Self {
         let arrived = deployment.world.now();
-        RequestHost { deployment, node, arrived, subject: Mutex::new(Subject::Other) }
+        RequestHost { deployment, node, arrived, format, subject: Mutex::new(Subject::Other) }
+    }
+
+    fn report_nesting(&self, owner: &str, lock: &str, note: Option<&Note>) {
+        let outer = note.and_then(|note| note.as_str().strip_prefix(OUTER_OWNER_PREFIX));
+        let server = (self.node.id(), self.format);
+        self.deployment.checker.check_deadlocks(|it, _| it.submitted(owner, lock, outer, server));
     }
 
     fn report(&self, subject: Subject, answer: &Answer) {
@@ -119,6 +144,16 @@ impl RequestHost {
                 if matches!(**refusal, Refusal::Held(_)) =>
             {
                 checker.refused(&owner, &lock, self.arrived);
+            }
+            (Subject::Acquire { owner, .. }, Answer::Refused(refusal)) => {
+                if let Refusal::Deadlock(cycle) = &**refusal {
+                    let is_own = cycle.members.len() == 1;
+                    world.count(if is_own { "deadlocks of one client" } else { "deadlocks" });
+                    checker.check_deadlocks(|it, _| it.refused(&owner, self.arrived));
+                }
+            }
+            (Subject::Acquire { owner, .. }, Answer::Start(start)) => {
+                self.report_start(&owner, start)
             }
             (_, Answer::Granted(granted)) => {
                 self.report_renewal(&granted.locks, granted.expires_in())
@@ -145,6 +180,19 @@ impl RequestHost {
             }
             _ => {}
         }
+    }
+
+    fn report_start(&self, owner: &str, start: &StartAnswer) {
+        let Ok((granted, run)) = &start.result else { return };
+        self.report_grant(owner, granted, Duration::ZERO);
+        self.deployment.world.count(match run.kind {
+            RunKind::Scheduled if run.scheduled_at.is_some() => "runs by a calendar",
+            RunKind::Scheduled => "runs by an interval",
+            RunKind::Rerun => "reruns",
+            RunKind::Retry => "retries",
+        });
+        let job = granted.locks[0].name.as_str();
+        self.deployment.checker.check_jobs(|jobs, _| jobs.granted(job, run));
     }
 
     /// `since`: how long after the arrival of the request the grant was made.

@@ -1,6 +1,6 @@
 //! The replicated log in a simulated runtime: nodes with their own disks, connected by an unreliable network.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::store::SimStore;
 use crate::world::{Node, NodeId, World};
 
 /// Every bug that can be injected into a cluster.
-pub const CLUSTER_BUGS: [InjectedBug; 18] = [
+pub const CLUSTER_BUGS: [InjectedBug; 19] = [
     InjectedBug::AcknowledgesUnsynced,
     InjectedBug::CommitsUnwritten,
     InjectedBug::ForgetsVotes,
@@ -42,6 +42,7 @@ pub const CLUSTER_BUGS: [InjectedBug; 18] = [
     InjectedBug::HidesGaps,
     InjectedBug::IgnoresLogIds,
     InjectedBug::RejectsReplacements,
+    InjectedBug::TrustsOldMemberLists,
 ];
 
 /// The size of a log segment: so small that a run has several.
@@ -55,9 +56,21 @@ const REPLACEMENT_ID_OFFSET: u64 = 10;
 /// The longest normal delay of a message between nodes.
 const MESSAGE_DELAY_MAX: Duration = Duration::from_millis(12);
 /// The oldest program that a node may run. The checks of waiting clients need its commands.
-const OLDEST_FORMAT: FormatVersion = FormatVersion::NESTING;
+pub(crate) const OLDEST_FORMAT: FormatVersion = FormatVersion::NESTING;
 /// How often a node starts without an upgrade to the latest program.
 const OLDER_PROGRAMS_PER_MILLE: u64 = 300;
+
+/// The longest time for which a node is cut off during its replay: enough for an election and some grants.
+const REPLAY_CUT_MAX: Duration = Duration::from_secs(8);
+
+/// How the first node starts, if a cluster begins as one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Founder {
+    /// Without the settings of a cluster. It gets them later, and invites its peers.
+    SingleNode,
+    /// With itself as its only peer. An operator adds the others.
+    ClusterOfOne,
+}
 
 /// The nodes of one run.
 pub struct Clusters {
@@ -73,9 +86,23 @@ struct ClusterState {
     checker: Checker,
     network: Network,
     members: Members,
+    settings: Arc<Mutex<Settings>>,
 }
 
 type Members = Arc<Mutex<BTreeMap<NodeId, Member>>>;
+
+/// What a run has chosen for its nodes.
+#[derive(Default)]
+struct Settings {
+    /// The program of the nodes that start; `None`: a random one for each.
+    format: Option<FormatVersion>,
+    /// `None`: node 1 lists all peers, as the others do.
+    founder: Option<Founder>,
+    /// Whether nodes take no snapshots, so that a new one replays the whole log.
+    keeps_whole_log: bool,
+    /// The nodes that are cut off when they apply their next entry.
+    replays_to_cut: BTreeSet<NodeId>,
+}
 
 /// The id, the disk and the program of a node.
 #[derive(Clone)]
@@ -109,7 +136,10 @@ impl EngineFactory for Clusters {
     fn enter(&self, world: &World, checker: &Checker) {
         let history = EntryHistory::new(checker.clone());
         let members = Members::default();
+        let (network, settings) = (Network::new(world.clone(), MESSAGE_DELAY_MAX), Arc::default());
         let runtime = ClusterRuntime {
+            network: network.clone(),
+            settings: Arc::clone(&settings),
             world: world.clone(),
             checker: checker.clone(),
             members: members.clone(),
@@ -120,9 +150,14 @@ impl EngineFactory for Clusters {
         *self.state.lock() = Some(ClusterState {
             world: world.clone(),
             checker: checker.clone(),
-            network: Network::new(world.clone(), MESSAGE_DELAY_MAX),
+            network,
             members,
+            settings,
         });
+    }
+
+    fn set_format(&self, format: FormatVersion) {
+        self.state().settings.lock().format = Some(format);
     }
 
     fn cluster(&self) -> Option<&Clusters> {
@@ -148,15 +183,20 @@ impl EngineFactory for Clusters {
 impl ClusterState {
     async fn open(&self, node: &Node, size: u64) -> Option<Arc<dyn Backend>> {
         let Member { number, disk, format_max } = self.after_crash(node.id());
-        let cluster = Cluster {
-            node: number,
-            peers: (1..=size).chain([number]).map(|node| (node, node.to_string())).collect(),
-            transport: Arc::new(self.network.of(number)),
+        let (founder, keeps_whole_log) = {
+            let settings = self.settings.lock();
+            (settings.founder.filter(|_| number == 1), settings.keeps_whole_log)
         };
+        let known = if founder.is_some() { 1 } else { size };
+        let cluster = (founder != Some(Founder::SingleNode)).then(|| Cluster {
+            node: number,
+            peers: (1..=known).chain([number]).map(|node| (node, node.to_string())).collect(),
+            transport: Arc::new(self.network.of(number)),
+        });
         let options = Options {
-            snapshot_log_bytes: SNAPSHOT_LOG_BYTES,
+            snapshot_log_bytes: if keeps_whole_log { 1 << 30 } else { SNAPSHOT_LOG_BYTES },
             changes_max: CHANGES_KEPT,
-            cluster: Some(cluster),
+            cluster,
             program: Program { version: None, format_max },
             ..Options::disk("simulated")
         };
@@ -176,14 +216,17 @@ impl ClusterState {
 
     /// Returns a node after a crash: any part of its unsynced data may be lost, and its program may be a later one.
     fn after_crash(&self, id: NodeId) -> Member {
-        let mut members = self.members.lock();
+        let (mut members, settings) = (self.members.lock(), self.settings.lock());
+        // A node that joins later must know the version that the first one has reached by then.
+        let joins_later = settings.founder.is_some() && id.0 > 0;
         let member = members.entry(id).or_insert_with(|| Member {
             // The nodes of the cluster are the first that a run adds.
             number: id.0 as u64 + 1,
             disk: FaultDisk::default(),
-            format_max: OLDEST_FORMAT,
+            format_max: if joins_later { FormatVersion::LATEST } else { OLDEST_FORMAT },
         });
-        member.format_max = member.format_max.max(self.random_format());
+        member.format_max =
+            member.format_max.max(settings.format.unwrap_or_else(|| self.random_format()));
         member.disk = member.disk.after_crash(|| self.world.with_rng(|rng| rng.chance(500)));
         member.clone()
     }
@@ -212,8 +255,30 @@ impl Clusters {
         number
     }
 
+    /// Lets the cluster begin as one node.
+    pub fn begin_with(&self, founder: Founder) {
+        let state = self.state();
+        let mut settings = state.settings.lock();
+        settings.founder = Some(founder);
+        settings.keeps_whole_log = state.world.with_rng(|rng| rng.chance(700));
+    }
+
+    /// From its next start on, node 1 lists all peers.
+    pub fn give_founder_its_peers(&self) {
+        self.state().settings.lock().founder = None;
+    }
+
+    /// Cuts a new node off from all others for a while, once it has begun to replay the log.
+    pub fn cut_off_replay(&self, id: NodeId) {
+        self.state().settings.lock().replays_to_cut.insert(id);
+    }
+
     /// Gives a node another disk, and the latest program, for its next start. Returns the disk that it had.
     pub fn swap_disk(&self, id: NodeId, disk: FaultDisk) -> FaultDisk {
+        if self.number(id) == 1 {
+            // With an empty disk and itself as its only peer, it would form a second cluster.
+            self.give_founder_its_peers();
+        }
         let member = Member { number: self.number(id), disk, format_max: FormatVersion::LATEST };
         self.state().members.lock().insert(id, member).expect("the node has run").disk
     }
@@ -223,6 +288,8 @@ struct ClusterRuntime {
     world: World,
     checker: Checker,
     members: Members,
+    network: Network,
+    settings: Arc<Mutex<Settings>>,
     history: EntryHistory,
     has_bug: Option<InjectedBug>,
 }
@@ -267,6 +334,11 @@ impl Simulation for ClusterRuntime {
         if format > known {
             let what = format!("node {} knows format version {known}, and got {format}", id.0 + 1);
             self.checker.report("G4", what);
+        }
+        if self.settings.lock().replays_to_cut.remove(&id) {
+            self.world.count("replays cut off");
+            let span = self.world.with_rng(|rng| rng.span(Duration::ZERO, REPLAY_CUT_MAX));
+            self.network.isolate(self.members.lock()[&id].number, span);
         }
         if self.history.has_raised(format) {
             self.world.count("format versions raised");

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use tenure_core::{Row, RowKey, RowName, TableName};
+use parking_lot::Mutex;
+use tenure_core::{FormatVersion, Row, RowKey, RowName, TableName};
 use tenure_database::{Database, InjectedBug, Options, Settings};
 use tenure_service::Backend;
 
@@ -58,17 +59,39 @@ pub const RESOURCE_BUGS: [InjectedBug; 8] = [
     InjectedBug::SkipsAfterReconnect,
 ];
 
+/// Every bug that can be injected into nested locks.
+pub const NESTING_BUGS: [InjectedBug; 1] = [InjectedBug::TrustsOldCycles];
+
+/// Every bug that can be injected into Redis keys.
+pub const REDIS_KEY_BUGS: [InjectedBug; 3] = [
+    InjectedBug::AmendsAnyValue,
+    InjectedBug::EndsWithoutWaiting,
+    InjectedBug::TakesUnknownForFailure,
+];
+
 /// Changes that an engine keeps for readers of the feed: so few that some fall behind.
 const CHANGES_KEPT: usize = 12;
 
 /// Starts engines of `tenure-database`, all with the same injected bug or with none.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug)]
 pub struct Databases {
-    /// The injected bug.
-    pub injected_bug: Option<InjectedBug>,
+    injected_bug: Option<InjectedBug>,
+    /// `None`: the latest.
+    format: Mutex<Option<FormatVersion>>,
+}
+
+impl Databases {
+    /// Creates the factory of one run.
+    pub fn new(injected_bug: Option<InjectedBug>) -> Self {
+        Databases { injected_bug, format: Mutex::default() }
+    }
 }
 
 impl EngineFactory for Databases {
+    fn set_format(&self, format: FormatVersion) {
+        *self.format.lock() = Some(format);
+    }
+
     fn open(
         &self,
         node: Node,
@@ -77,7 +100,7 @@ impl EngineFactory for Databases {
     ) -> BoxFuture<'static, Option<Arc<dyn Backend>>> {
         let options = Options {
             store: Arc::new(store),
-            format_version: None,
+            format_version: *self.format.lock(),
             scope: match scope {
                 Scope::All => tenure_database::Scope::All,
                 Scope::Own => tenure_database::Scope::Own,

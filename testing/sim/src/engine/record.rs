@@ -111,6 +111,11 @@ pub struct ChangeRecord {
 }
 
 impl LockRecord {
+    /// Whether it has no holder, no waiter and no delay.
+    pub fn is_free(&self) -> bool {
+        self.holders.is_empty() && self.queue.is_empty() && !self.is_shut
+    }
+
     /// Whether a holder has this token.
     pub fn has_token(&self, token: Token) -> bool {
         self.holders.iter().any(|holder| holder.token == token)

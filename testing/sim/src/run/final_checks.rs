@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tenure::{AcquireError, Error, LossReason, Permits, ReleaseError, Tenure, Weight};
 
 use super::RunState;
-use crate::client::{LOCKS, POOL};
+use crate::client::{Client, LOCKS, POOL};
 use crate::deployment::Url;
 use crate::world::{Clock, World};
 
@@ -21,7 +21,7 @@ const SETTLED_MAX: Duration = Duration::from_secs(60);
 const HEALED_MAX: Duration = Duration::from_secs(180);
 
 impl RunState {
-    /// Checks that the last node that lost its disk gets its vote again, and that all nodes are ready then.
+    /// Checks that the last node that is new or lost its disk gets its vote, and that all nodes are ready then.
     pub(super) fn cluster_is_healed(&self) {
         if self.is_healed.lock().is_none() {
             return;
@@ -31,9 +31,31 @@ impl RunState {
         let failed = || self.checker.violation().is_some();
         self.run_for(HEALED_MAX, || failed() || has_vote() && unready().is_none());
         if !has_vote() {
-            self.checker.report("G5", "a node that lost its disk was never added".to_owned());
+            self.checker.report("G5", "a node with an empty disk was never added".to_owned());
         } else if let Some(server) = unready() {
             self.checker.report("G5", format!("server {server} never became ready"));
+        }
+    }
+
+    /// Checks that each job runs again.
+    pub(super) fn jobs_run(&self) {
+        let node = self.world.add_node("the last client", Clock::TRUE);
+        let any = self.clients[0].lock().clone();
+        let client =
+            Client { number: self.clients.len(), node: node.clone(), url: Url::All, ..any };
+        let found = Arc::new(Mutex::new(None));
+        let result = found.clone();
+        node.spawn(Box::pin(async move {
+            let stuck = client.find_stuck_job().await;
+            *result.lock() = Some(stuck);
+        }));
+        self.run_for(20 * PROBE_MAX, || {
+            self.checker.violation().is_some() || found.lock().is_some()
+        });
+        match found.lock().take() {
+            Some(None) => {}
+            Some(Some(job)) => self.checker.report("jobs", format!("`{job}` never runs again")),
+            None => self.checker.report("jobs", "a start after the faults never ends".to_owned()),
         }
     }
 

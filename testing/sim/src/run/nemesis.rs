@@ -1,10 +1,12 @@
 //! The nemesis: tasks of the world that cause crashes and outages, and act as operators.
 
+mod growth;
 mod lost_disks;
 mod members;
 mod minority;
 mod partitions;
 pub(super) mod silence;
+mod upgrade;
 
 use std::time::Duration;
 
@@ -52,6 +54,12 @@ pub(super) fn start(state: &RunState, drawn: &Drawn) {
     }
     if let Some(longest) = drawn.failovers {
         lose_writes(state, drawn.clone(), longest);
+    }
+    if let Some((_, at)) = drawn.upgrade {
+        upgrade::begin_at(state, at);
+    }
+    if let Some(founder) = drawn.founder {
+        growth::grow(state, founder);
     }
     if let Some(longest) = drawn.changes {
         members::change(state, drawn.clone(), longest);
@@ -188,7 +196,7 @@ fn interfere(state: &RunState, drawn: Drawn, longest: Duration) {
             if !*faults_enabled.lock() {
                 return;
             }
-            let command = if drawn.tables {
+            let command = if drawn.has_tables() {
                 let client = world.with_rng(|rng| rng.pick(&clients).clone());
                 let session = client.lock().journal.lock().session;
                 let Some(session) = session else { continue };

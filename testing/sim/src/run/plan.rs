@@ -1,16 +1,23 @@
 //! What the seed determines before a run begins.
 
+use std::sync::Arc;
 use std::time::Duration;
+
+use tenure_core::FormatVersion;
 
 use crate::client::{LibraryBug, TaskLimits, WorkloadKind};
 use crate::deployment::ClientNetwork;
-use crate::engine::Scope;
+use crate::engine::{
+    ClusterBug, Clusters, Databases, EngineFactory, Founder, InjectedBug, OLDEST_FORMAT, Scope,
+};
 use crate::rng::Rng;
 use crate::store::Faults;
 use crate::world::{Clock, Pauses, World};
 
 /// How long a cluster has no majority in a blackout.
 pub(super) const BLACKOUT: Duration = Duration::from_secs(600);
+/// The latest time at which a clock starts, in microseconds.
+const CLOCK_OFFSET_MAX: u64 = 1_000_000_000_000;
 
 /// Which faults a run has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,12 +48,16 @@ pub struct Plan {
     pub operators: bool,
     /// Whether some clients request several locks at once.
     pub many: bool,
-    /// Whether clients write rows and follow their changes, instead of taking locks.
-    pub tables: bool,
-    /// Whether the rows that they write are resources.
-    pub resources: bool,
+    /// What clients do. Beside those of rows and resources, others follow the changes.
+    pub workload: WorkloadKind,
     /// The number of nodes of one cluster; `None` for servers over a database.
     pub nodes: Option<usize>,
+    /// Whether the cluster begins as one node.
+    pub grows: bool,
+    /// The bug that is injected into the database engine.
+    pub database_bug: Option<InjectedBug>,
+    /// The bug that is injected into the nodes of a cluster.
+    pub cluster_bug: Option<ClusterBug>,
     /// The bug that is injected into the library.
     pub library_bug: Option<LibraryBug>,
 }
@@ -61,9 +72,11 @@ impl Default for Plan {
             faults: FaultLevel::All,
             operators: true,
             many: true,
-            tables: false,
-            resources: false,
+            workload: WorkloadKind::Locks,
             nodes: None,
+            grows: false,
+            database_bug: None,
+            cluster_bug: None,
             library_bug: None,
         }
     }
@@ -78,8 +91,7 @@ pub(super) struct Drawn {
     pub(super) tasks: u32,
     pub(super) limits: TaskLimits,
     pub(super) library_bug: Option<LibraryBug>,
-    pub(super) tables: bool,
-    pub(super) resources: bool,
+    pub(super) workload: WorkloadKind,
     pub(super) lasts: Duration,
     /// When half of the tasks are done, no client does anything until then: longer than anything idle is stored.
     pub(super) long_rest: Option<Duration>,
@@ -106,49 +118,75 @@ pub(super) struct Drawn {
     pub(super) lost_disks: Option<Duration>,
     /// When the nodes of a cluster lose each other for ten minutes.
     pub(super) blackout: Option<Duration>,
+    /// The format version at the beginning, and when the upgrade to the latest begins.
+    pub(super) upgrade: Option<(FormatVersion, Duration)>,
+    /// Set if the cluster begins as one node.
+    pub(super) founder: Option<Founder>,
     clocks_apart: u64,
+    /// How much the clocks differ at the beginning at most, in microseconds.
+    dates_apart: u64,
 }
 
 impl Plan {
+    /// The options of the program `tenure-sim` for this plan, without those for injected bugs.
+    pub fn options(&self) -> String {
+        let flags = [
+            (self.workload == WorkloadKind::NestedLocks, "--nested"),
+            (self.workload == WorkloadKind::Jobs, "--jobs"),
+            (self.workload == WorkloadKind::RedisKeys, "--redis-keys"),
+            (self.workload == WorkloadKind::Rows, "--tables"),
+            (self.workload == WorkloadKind::Resources, "--resources"),
+            (self.faults == FaultLevel::None, "--calm"),
+            (self.faults == FaultLevel::Minority, "--minority"),
+            (self.stale_reads, "--stale"),
+            (self.lost_writes, "--lost-writes"),
+            (self.lost_disks, "--lost-disks"),
+            (self.grows, "--growing"),
+            (!self.many, "--single"),
+        ];
+        let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, it)| it.to_owned());
+        let cluster = self.nodes.map(|nodes| format!("--cluster {nodes}"));
+        flags.chain(cluster).collect::<Vec<_>>().join(" ")
+    }
+
+    pub(super) fn engines(&self) -> Arc<dyn EngineFactory> {
+        match self.nodes {
+            Some(nodes) => Arc::new(Clusters::new(nodes as u64, self.cluster_bug)),
+            None => Arc::new(Databases::new(self.database_bug)),
+        }
+    }
+
     pub(super) fn draw(&self, rng: &mut Rng) -> Drawn {
         let seconds = Duration::from_secs;
         let (has_faults, is_minority) =
             (self.faults == FaultLevel::All, self.faults == FaultLevel::Minority);
         let scopes = self.draw_scopes(rng);
-        let mut faults = if has_faults { Faults::draw(rng) } else { Faults::none() };
-        if self.stale_reads {
-            faults.stale_by = rng.span(Duration::from_millis(50), seconds(8));
-        }
-        if self.tables {
-            // A feed is only as complete as the watch of the database.
-            faults.swallowed = 0;
-        }
+        let (faults, has_tables) = (self.draw_store_faults(rng), has_tables(self.workload));
         let every = |rng: &mut Rng, spans: [u64; 3]| {
             let drawn = *rng.pick(&spans);
             (has_faults && drawn > 0).then(|| seconds(drawn))
         };
         // Not in a cluster: its nodes exchange so many messages meanwhile that the run would take too long, and they
         // store nothing idle for a limited time.
-        let can_rest = self.nodes.is_none() && !is_minority && !self.lost_writes;
+        let can_rest =
+            self.nodes.is_none() && !is_minority && !self.lost_writes && !self.needs_formats();
         let long_rest = (can_rest && rng.chance(80)).then(|| seconds(3 * 3600));
         let can_black_out = has_faults && self.nodes.is_some();
         let blackout = (can_black_out && rng.chance(30)).then(|| rng.span(seconds(5), seconds(40)));
         let dark = if blackout.is_some() { BLACKOUT } else { Duration::ZERO };
         let one_in = if has_faults { *rng.pick(&[0, 200, 1_000, 4_000]) } else { 0 };
         // Health checks during a long rest would take most of the steps.
-        let is_balanced = !self.tables && long_rest.is_none() && rng.chance(400);
+        let is_balanced = !has_tables && long_rest.is_none() && rng.chance(400);
         // Two operators would lose the disks of a majority.
         let can_change = self.nodes > Some(1) && !self.lost_disks;
         Drawn {
             level: self.faults,
             scopes,
             clients: usize::try_from(rng.between(2, 5)).expect("a few"),
-            tasks: u32::try_from(rng.between(3, 8)).expect("a few")
-                * if self.tables || is_minority { 3 } else { 1 },
+            tasks: u32::try_from(rng.between(3, 8)).expect("a few") * self.tasks_factor(),
             limits: self.task_limits(),
             library_bug: self.library_bug,
-            tables: self.tables,
-            resources: self.resources,
+            workload: self.workload,
             lasts: seconds(if is_minority { 60 } else { 90 })
                 + long_rest.unwrap_or_default()
                 + dark,
@@ -162,7 +200,7 @@ impl Plan {
                 ClientNetwork::good()
             },
             balancer: is_balanced.then(|| rng.span(Duration::from_millis(500), seconds(2))),
-            silences: if self.tables { None } else { every(rng, [0, 0, 30]) },
+            silences: if has_tables { None } else { every(rng, [0, 0, 30]) },
             failovers: self.lost_writes.then_some(seconds(10)),
             crashes: every(rng, [0, 15, 40]),
             client_crashes: every(rng, [0, 0, 20]),
@@ -170,7 +208,46 @@ impl Plan {
             changes: if can_change { every(rng, [0, 15, 40]) } else { None },
             lost_disks: self.lost_disks.then_some(seconds(6)),
             operators: if self.operators { every(rng, [0, 0, 10]) } else { None },
+            upgrade: (has_faults && self.needs_formats()).then(|| draw_upgrade(rng)).flatten(),
+            founder: self.grows.then(|| *rng.pick(&[Founder::SingleNode, Founder::ClusterOfOne])),
             clocks_apart: self.clocks_apart,
+            dates_apart: self.draw_dates_apart(rng),
+        }
+    }
+
+    /// Whether the requests of the clients depend on the format version. These clients take no long rest.
+    fn needs_formats(&self) -> bool {
+        use WorkloadKind::{Jobs, NestedLocks, RedisKeys};
+        matches!(self.workload, NestedLocks | Jobs | RedisKeys)
+    }
+
+    fn tasks_factor(&self) -> u32 {
+        match self.workload {
+            _ if self.faults == FaultLevel::Minority => 3,
+            WorkloadKind::Locks | WorkloadKind::NestedLocks => 1,
+            WorkloadKind::Jobs | WorkloadKind::RedisKeys => 2,
+            WorkloadKind::Rows | WorkloadKind::Resources | WorkloadKind::Changes => 3,
+        }
+    }
+
+    fn draw_store_faults(&self, rng: &mut Rng) -> Faults {
+        let mut faults =
+            if self.faults == FaultLevel::All { Faults::draw(rng) } else { Faults::none() };
+        if self.stale_reads {
+            faults.stale_by = rng.span(Duration::from_millis(50), Duration::from_secs(8));
+        }
+        if has_tables(self.workload) {
+            // A feed is only as complete as the watch of the database.
+            faults.swallowed = 0;
+        }
+        faults
+    }
+
+    /// Only jobs depend on dates. They allow for a difference of a minute.
+    fn draw_dates_apart(&self, rng: &mut Rng) -> u64 {
+        match self.workload {
+            WorkloadKind::Jobs => *rng.pick(&[1, 1, 500_000, 10_000_000]),
+            _ => CLOCK_OFFSET_MAX,
         }
     }
 
@@ -200,23 +277,26 @@ impl Drawn {
         self.scopes.iter().filter(|scope| **scope == Scope::All).count()
     }
 
+    pub(super) fn has_tables(&self) -> bool {
+        has_tables(self.workload)
+    }
+
     /// What a client does. Of those without an engine of their own, the first writes and the second reads.
-    pub(super) fn workload(&self, world: &World, number: usize) -> WorkloadKind {
-        let writer = if self.resources { WorkloadKind::Resources } else { WorkloadKind::Rows };
+    pub(super) fn workload_of(&self, world: &World, number: usize) -> WorkloadKind {
         let programs = self.scopes.iter().filter(|scope| **scope == Scope::Own).count();
         match number.checked_sub(programs) {
-            _ if !self.tables => WorkloadKind::Locks,
-            Some(0) => writer,
+            _ if !self.has_tables() => self.workload,
+            Some(0) => self.workload,
             Some(1) => WorkloadKind::Changes,
             _ if world.with_rng(|rng| rng.chance(300)) => WorkloadKind::Changes,
-            _ => writer,
+            _ => self.workload,
         }
     }
 
     /// A clock that starts at a random time and runs at a rate within the limits of this run.
     pub(super) fn clock(&self, world: &World) -> Clock {
         world.with_rng(|rng| {
-            let offset = rng.below(1_000_000_000_000);
+            let offset = CLOCK_OFFSET_MAX - self.dates_apart + rng.below(self.dates_apart);
             let (slowest, fastest) = (1_000_000 - self.clocks_apart, 1_000_000 + self.clocks_apart);
             // A safety margin that is too small fails at the ends of the range.
             let rate = match rng.below(4) {
@@ -227,4 +307,16 @@ impl Drawn {
             Clock { offset, rate }
         })
     }
+}
+
+fn has_tables(workload: WorkloadKind) -> bool {
+    matches!(workload, WorkloadKind::Rows | WorkloadKind::Resources)
+}
+
+/// Returns `None` for a run without an upgrade by an operator.
+fn draw_upgrade(rng: &mut Rng) -> Option<(FormatVersion, Duration)> {
+    let first =
+        FormatVersion::new(rng.between(OLDEST_FORMAT.get(), FormatVersion::LATEST.get() - 1));
+    let at = rng.span(Duration::from_secs(1), Duration::from_secs(20));
+    rng.chance(600).then_some((first, at))
 }

@@ -1,40 +1,28 @@
 //! Runs the log and its consensus on a simulated network, with simulated disks and clocks.
 
-use std::ops::Range;
-use std::sync::Arc;
+use tenure_sim::client::WorkloadKind;
+use tenure_sim::engine::{CLUSTER_BUGS, ClusterBug};
+use tenure_sim::{FaultLevel, Plan};
 
-use tenure_sim::engine::{CLUSTER_BUGS, ClusterBug, Clusters};
-use tenure_sim::{FaultLevel, Plan, Report};
+use crate::runs::{
+    all_are_frequent, all_happen, all_hold, all_repeat, count, is_found, none_happens,
+};
 
-use crate::seeds::{all_happen, all_hold_by, run_all_by, seeds};
+/// Seeds within which each bug must be found: some need a rare fault.
+const SEEDS_MAX: u64 = 2_400;
 
 fn plan(nodes: usize) -> Plan {
     Plan { nodes: Some(nodes), ..Plan::default() }
 }
 
-fn run_all(seeds: u64, plan: &Plan) -> Vec<Report> {
-    run_all_of(0..seeds, plan, None)
-}
-
-fn run_all_of(seeds: Range<u64>, plan: &Plan, injected_bug: Option<ClusterBug>) -> Vec<Report> {
-    let nodes = plan.nodes.expect("a cluster") as u64;
-    run_all_by(seeds, plan, || Arc::new(Clusters::new(nodes, injected_bug)))
-}
-
-#[track_caller]
-fn all_hold(reports: &[Report], plan: &Plan, options: &str) {
-    let nodes = plan.nodes.expect("a cluster");
-    let options = format!("{options}--cluster {nodes} ");
-    all_hold_by(reports, plan, &options, || Arc::new(Clusters::new(nodes as u64, None)));
+fn growing() -> Plan {
+    Plan { grows: true, lost_disks: true, ..plan(3) }
 }
 
 #[test]
 fn locks_in_a_cluster_survive_faults() {
-    let plan = plan(3);
-    let reports = run_all(seeds(1_200), &plan);
-    all_hold(&reports, &plan, "");
     all_happen(
-        &reports,
+        &all_hold(1_200, &plan(3)),
         &[
             "cancels",
             "client crashes",
@@ -70,18 +58,13 @@ fn locks_in_a_cluster_survive_faults() {
 
 #[test]
 fn locks_among_five_nodes_survive_faults() {
-    let plan = plan(5);
-    all_hold(&run_all(seeds(200), &plan), &plan, "");
+    all_hold(200, &plan(5));
 }
 
 #[test]
 fn nodes_that_lost_their_disks_join_under_the_same_id() {
-    let reports = [(3, 100), (5, 50)].map(|(nodes, all)| {
-        let plan = Plan { lost_disks: true, ..plan(nodes) };
-        let reports = run_all(seeds(all), &plan);
-        all_hold(&reports, &plan, "--lost-disks ");
-        reports
-    });
+    let reports = [(3, 100), (5, 50)]
+        .map(|(nodes, all)| all_hold(all, &Plan { lost_disks: true, ..plan(nodes) }));
     all_happen(
         &reports.concat(),
         &[
@@ -98,77 +81,66 @@ fn nodes_that_lost_their_disks_join_under_the_same_id() {
 }
 
 #[test]
+fn single_node_grows_into_a_cluster_and_loses_its_disk() {
+    let reports = all_hold(50, &growing());
+    all_are_frequent(&reports, &["replays cut off"]);
+    all_happen(
+        &reports,
+        &["clusters grown by additions", "clusters grown by invitation", "disks of node 1 lost"],
+    );
+}
+
+#[test]
+fn single_node_grows_into_five_that_are_replaced() {
+    all_hold(10, &Plan { grows: true, ..plan(5) });
+}
+
+#[test]
 fn tables_in_a_cluster_survive_faults() {
-    let plan = Plan { tables: true, ..plan(3) };
-    all_hold(&run_all(seeds(400), &plan), &plan, "--tables ");
+    all_hold(400, &Plan { workload: WorkloadKind::Rows, ..plan(3) });
 }
 
 #[test]
 fn resources_in_a_cluster_survive_faults() {
-    let plan = Plan { tables: true, resources: true, ..plan(3) };
-    all_hold(&run_all(seeds(200), &plan), &plan, "--resources ");
+    all_hold(200, &Plan { workload: WorkloadKind::Resources, ..plan(3) });
 }
 
 #[test]
 fn cluster_without_faults_returns_no_errors() {
-    let plan = Plan { faults: FaultLevel::None, ..plan(3) };
-    let reports = run_all(seeds(100), &plan);
-    all_hold(&reports, &plan, "--calm ");
-    let refused = |report: &&Report| {
-        let errors = ["answered unavailable", "answered unknown"];
-        errors.iter().any(|what| report.counts.contains_key(what))
-    };
-    let first = reports.iter().find(refused);
-    assert!(first.is_none(), "{:?}", first.map(|report| (report.seed, &report.counts)));
+    let reports = all_hold(100, &Plan { faults: FaultLevel::None, ..plan(3) });
+    none_happens(&reports, &["answered unavailable", "answered unknown"]);
     // Even without faults, one message in two hundred takes as long as the shortest sessions live.
-    let count = |what| reports.iter().filter_map(|report| report.counts.get(what)).sum::<u64>();
-    let (lost, opened) = (count("sessions lost") + count("grants lost"), count("sessions"));
+    let lost = count(&reports, "sessions lost") + count(&reports, "grants lost");
+    let opened = count(&reports, "sessions");
     assert!(100 * lost < opened, "{lost} losses in {opened} sessions");
 }
 
 #[test]
 fn seed_determines_the_run_of_a_cluster() {
-    let plan = plan(3);
-    let (once, again) = (run_all(seeds(40), &plan), run_all(seeds(40), &plan));
-    for (one, two) in once.iter().zip(&again) {
-        assert_eq!(one.fingerprint, two.fingerprint, "seed {}", one.seed);
-        assert_eq!(one.counts, two.counts, "seed {}", one.seed);
-    }
+    all_repeat(40, &plan(3));
 }
-
-/// Seeds that are run at once to find a bug …
-const SEEDS_AT_ONCE: u64 = 60;
-/// … and how often that is repeated: some bugs need a rare fault.
-const ROUNDS_MAX: u64 = 40;
 
 #[test]
 fn injected_bugs_in_a_cluster_are_found() {
-    let missed: Vec<_> = CLUSTER_BUGS.into_iter().filter(|bug| !is_found(*bug)).collect();
-    assert!(missed.is_empty(), "not found in {} seeds: {missed:?}", SEEDS_AT_ONCE * ROUNDS_MAX);
+    let is_missed = |bug: &ClusterBug| {
+        !is_found(SEEDS_MAX, &Plan { cluster_bug: Some(*bug), ..plan_for(*bug) }, "")
+    };
+    let missed: Vec<_> = CLUSTER_BUGS.into_iter().filter(is_missed).collect();
+    assert!(missed.is_empty(), "not found in {SEEDS_MAX} seeds: {missed:?}");
 }
 
-fn is_found(bug: ClusterBug) -> bool {
+fn plan_for(bug: ClusterBug) -> Plan {
     use ClusterBug::{AcceptsBatchesTwice, HidesGaps, ReadsStaleState, ReadsWithoutMajority};
-    let tables =
-        matches!(bug, HidesGaps | ReadsStaleState | ReadsWithoutMajority | AcceptsBatchesTwice);
-    // This bug only delays expiry. With faults, an expiry may be late anyway.
-    let faults = if bug == ClusterBug::NeverTicks { FaultLevel::None } else { FaultLevel::All };
-    let plan = match bug {
+    match bug {
+        HidesGaps | ReadsStaleState | ReadsWithoutMajority | AcceptsBatchesTwice => {
+            Plan { workload: WorkloadKind::Rows, ..plan(3) }
+        }
+        // This bug only delays expiry. With faults, an expiry may be late anyway.
+        ClusterBug::NeverTicks => Plan { faults: FaultLevel::None, ..plan(3) },
         ClusterBug::IgnoresLogIds => Plan { lost_disks: true, ..plan(3) },
         // Of three nodes, none can miss a replacement.
         ClusterBug::RejectsReplacements => Plan { lost_disks: true, ..plan(5) },
-        _ => Plan { tables, faults, ..plan(3) },
-    };
-    (0..ROUNDS_MAX).any(|round| {
-        let seeds = round * SEEDS_AT_ONCE..(round + 1) * SEEDS_AT_ONCE;
-        let mut reports = run_all_of(seeds, &plan, Some(bug));
-        reports.retain(|report| report.violation.is_some());
-        let Some(first) = reports.first() else { return false };
-        let (seed, found) = (first.seed, reports.len());
-        println!(
-            "{bug:?}: first {seed}, {found} of {SEEDS_AT_ONCE}: {}",
-            first.violation.as_ref().expect("it was looked for")
-        );
-        true
-    })
+        ClusterBug::TrustsOldMemberLists => growing(),
+        _ => plan(3),
+    }
 }

@@ -1,17 +1,13 @@
 //! The checks can fail: they find each bug that can be injected into the database engine.
 
-use std::sync::Arc;
-
-use tenure_sim::engine::{Databases, InjectedBug, LOCK_BUGS, RESOURCE_BUGS, TABLE_BUGS};
+use tenure_sim::engine::{InjectedBug, LOCK_BUGS, REDIS_KEY_BUGS, RESOURCE_BUGS, TABLE_BUGS};
 use tenure_sim::{FaultLevel, Plan};
 
-use crate::resources;
-use crate::seeds::run_all_by;
+use crate::runs::is_found;
+use crate::{nested_locks, redis_keys, resources, tables};
 
-/// Seeds that are run at once to find a bug …
-const SEEDS_AT_ONCE: u64 = 25;
-/// … and how often that is repeated.
-const ROUNDS_MAX: u64 = 10;
+/// Seeds within which each bug must be found.
+const SEEDS_MAX: u64 = 260;
 
 #[test]
 fn injected_bugs_in_locks_are_found() {
@@ -30,7 +26,7 @@ fn injected_bugs_in_locks_are_found() {
 fn injected_bugs_in_tables_are_found() {
     all_are_found(&TABLE_BUGS, |bug| {
         let stale_reads = bug == InjectedBug::TrustsOldReads;
-        Plan { tables: true, stale_reads, ..Plan::default() }
+        Plan { stale_reads, ..tables::plan() }
     });
 }
 
@@ -39,17 +35,24 @@ fn injected_bugs_in_resources_are_found() {
     all_are_found(&RESOURCE_BUGS, |_| resources::plan());
 }
 
-#[track_caller]
-fn all_are_found(bugs: &[InjectedBug], plan: impl Fn(InjectedBug) -> Plan) {
-    let missed: Vec<_> = bugs.iter().filter(|bug| !is_found(**bug, &plan(**bug))).collect();
-    assert!(missed.is_empty(), "not found in {} seeds: {missed:?}", SEEDS_AT_ONCE * ROUNDS_MAX);
+#[test]
+fn injected_bugs_in_nested_locks_are_found() {
+    // The cached record of a cycle is rarely outdated at the moment of a request.
+    let plan =
+        Plan { database_bug: Some(InjectedBug::TrustsOldCycles), ..nested_locks::plan(None) };
+    assert!(is_found(2000, &plan, "but there is none"));
 }
 
-fn is_found(bug: InjectedBug, plan: &Plan) -> bool {
-    (0..ROUNDS_MAX).any(|round| {
-        let seeds = round * SEEDS_AT_ONCE..(round + 1) * SEEDS_AT_ONCE;
-        let reports = run_all_by(seeds, plan, || Arc::new(Databases { injected_bug: Some(bug) }));
-        let first = reports.into_iter().find_map(|report| Some((report.seed, report.violation?)));
-        first.inspect(|(seed, violation)| println!("{bug:?}: first {seed}: {violation}")).is_some()
-    })
+#[test]
+fn injected_bugs_in_redis_keys_are_found() {
+    all_are_found(&REDIS_KEY_BUGS, |_| redis_keys::plan(None));
+}
+
+#[track_caller]
+fn all_are_found(bugs: &[InjectedBug], plan: impl Fn(InjectedBug) -> Plan) {
+    let is_missed = |bug: &&InjectedBug| {
+        !is_found(SEEDS_MAX, &Plan { database_bug: Some(**bug), ..plan(**bug) }, "")
+    };
+    let missed: Vec<_> = bugs.iter().filter(is_missed).collect();
+    assert!(missed.is_empty(), "not found in {SEEDS_MAX} seeds: {missed:?}");
 }

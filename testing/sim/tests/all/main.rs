@@ -2,7 +2,11 @@
 
 mod cluster;
 mod injected_bug;
+mod jobs;
 mod liveness;
+mod nested_locks;
+mod redis_keys;
 mod resources;
+mod runs;
 mod seeds;
 mod tables;

@@ -108,6 +108,11 @@ impl Report {
         match &self.run {
             RunId::Start { name, session, request } => {
                 let mut body = finish_request(&self.outcome);
+                #[cfg(feature = "simulation")]
+                crate::internal::injected_bug::change_report(
+                    client.options.injected_bug,
+                    &mut body,
+                );
                 (body.session, body.request_id) = (Some(*session), Some(request.clone()));
                 let answer = client.send(&FinishJob { name: name.clone(), body }).await?;
                 if answer.recorded { Ok(()) } else { Err(Denied::Lost(LossReason::Unknown).into()) }

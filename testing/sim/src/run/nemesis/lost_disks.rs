@@ -34,9 +34,12 @@ pub(super) fn repeat(state: &RunState, drawn: Drawn, longest: Duration) {
         factory: state.factory.clone(),
         lost: 0,
         lagging: 0,
+        has_grown: drawn.founder.is_some(),
     };
     state.world.spawn(async move {
-        while (0..servers).any(|server| loss.deployment.backend(server).is_none()) {
+        while (0..servers).any(|server| loss.deployment.backend(server).is_none())
+            || *is_healed.lock() == Some(false)
+        {
             world.sleep(RETRY_DELAY).await;
         }
         loop {
@@ -44,7 +47,7 @@ pub(super) fn repeat(state: &RunState, drawn: Drawn, longest: Duration) {
             if !*faults_enabled.lock() {
                 return;
             }
-            loss.lost = loss.below(servers);
+            loss.lost = if loss.has_grown && loss.one_in(2) { 0 } else { loss.below(servers) };
             loss.lagging = (loss.lost + 1 + loss.below(servers - 1)) % servers;
             *is_healed.lock() = Some(false);
             loss.run().await;
@@ -62,6 +65,8 @@ struct DiskLoss {
     lost: usize,
     /// The server that misses entries before that, and among five also the new list of members.
     lagging: usize,
+    /// Whether the log begins with member lists in which node 1 is alone.
+    has_grown: bool,
 }
 
 impl DiskLoss {
@@ -69,6 +74,9 @@ impl DiskLoss {
         self.cut_off([self.lagging]);
         self.wait_up_to(SITUATION_MAX).await;
         let old_disk = self.lose_disk().await;
+        if self.has_grown {
+            self.cluster().cut_off_replay(self.deployment.server(self.lost).lock().node.id());
+        }
         if self.one_in(2) {
             self.leave_with_lagging_node().await;
         }

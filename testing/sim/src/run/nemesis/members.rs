@@ -16,11 +16,13 @@ pub(super) fn change(state: &RunState, drawn: Drawn, longest: Duration) {
     let (world, deployment, store) =
         (state.world.clone(), state.deployment.clone(), state.store.clone());
     let (factory, faults_enabled) = (state.factory.clone(), state.faults_enabled.clone());
+    let is_healed = state.is_healed.clone();
     state.world.spawn(async move {
         let cluster = factory.cluster().expect("there is one to be changed");
-        // A cluster can only be changed after it has started.
+        // A cluster can only be changed after it has started and grown.
         while (0..deployment.servers())
             .any(|place| deployment.server(place).lock().engine.is_none())
+            || *is_healed.lock() == Some(false)
         {
             world.sleep(RETRY_DELAY).await;
         }
@@ -53,7 +55,7 @@ pub(super) fn change(state: &RunState, drawn: Drawn, longest: Duration) {
 }
 
 /// Repeats a change until it has been made.
-async fn retry(deployment: &Deployment, change: ClusterChange) {
+pub(super) async fn retry(deployment: &Deployment, change: ClusterChange) {
     while !ask(deployment, change.clone()).await {
         deployment.world.sleep(RETRY_DELAY).await;
     }
