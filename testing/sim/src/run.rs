@@ -4,6 +4,7 @@
 mod final_checks;
 mod nemesis;
 mod plan;
+mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,9 +16,10 @@ use crate::client::{Client, ClientJournal, WorkloadKind, tables_of_resources, ta
 use crate::deployment::{ClientNetwork, Deployment, Url};
 use crate::engine::{EngineFactory, Scope};
 use crate::log_capture::LogCapture;
-use crate::store::{Faults, SimStore};
+use crate::store::SimStore;
 use crate::world::{Node, Pauses, World};
 use parking_lot::Mutex;
+use state::{RunState, start_server};
 
 pub use plan::{FaultLevel, Plan};
 
@@ -78,26 +80,6 @@ pub fn run(seed: u64, plan: &Plan, traced: bool) -> Report {
         simulated: Duration::from_micros(world.now()),
         trace: world.trace(),
     }
-}
-
-/// Everything of one run.
-struct RunState {
-    world: World,
-    checker: Checker,
-    store: SimStore,
-    deployment: Deployment,
-    factory: Arc<dyn EngineFactory>,
-    scopes: Vec<Scope>,
-    clients: Vec<Arc<Mutex<Client>>>,
-    /// Whether there are faults now.
-    faults_enabled: Arc<Mutex<bool>>,
-    /// Whether all nodes vote, after the last lost disk or the growth of the cluster. `None`: there was neither.
-    is_healed: Arc<Mutex<Option<bool>>>,
-    lasts: Duration,
-    /// The run must not end before this true time, because until then no node can reach another one.
-    dark_until: Duration,
-    drawn: plan::Drawn,
-    faults: Faults,
 }
 
 impl RunState {
@@ -262,26 +244,4 @@ impl RunState {
             client.lock().journal.lock().tasks_left = 0;
         }
     }
-}
-
-/// Starts an engine on a server's node, and repeats that until the database allows it.
-fn start_server(
-    deployment: &Deployment,
-    store: &SimStore,
-    factory: &Arc<dyn EngineFactory>,
-    number: usize,
-    scope: Scope,
-) {
-    let node = deployment.server(number).lock().node.clone();
-    let (deployment, store, factory) = (deployment.clone(), store.clone(), factory.clone());
-    node.clone().spawn(Box::pin(async move {
-        loop {
-            if let Some(engine) = factory.open(node.clone(), store.clone(), scope).await {
-                deployment.world.log(|| format!("server {number} is up"));
-                deployment.server(number).lock().engine = Some(engine);
-                return;
-            }
-            node.sleep(Duration::from_millis(500)).await;
-        }
-    }));
 }

@@ -4,22 +4,16 @@ mod growth;
 mod lost_disks;
 mod members;
 mod minority;
+mod operator;
 mod partitions;
 pub(super) mod silence;
 mod upgrade;
 
 use std::time::Duration;
 
-use tenure_core::{
-    Break, Command, EndSession, EndedBy, LockName, NameScope, Reason, RecallHolders, SessionId,
-};
-
 use super::plan::{Drawn, FaultLevel};
-use super::{RunState, start_server};
-use crate::client::{LOCKS, POOL, lock};
-use crate::deployment::{Deployment, caller};
+use super::state::{RunState, crash, rest, start_server};
 use crate::engine::Scope;
-use crate::world::{Clock, World};
 
 /// The longest that a server is down.
 const DOWN_MAX: Duration = Duration::from_secs(8);
@@ -68,18 +62,8 @@ pub(super) fn start(state: &RunState, drawn: &Drawn) {
         lost_disks::repeat(state, drawn.clone(), longest);
     }
     if let Some(longest) = drawn.operators {
-        interfere(state, drawn.clone(), longest);
+        operator::interfere(state, drawn.clone(), longest);
     }
-}
-
-/// Waits for a while; while all clients rest, up to a hundred times as long.
-async fn rest(world: &World, drawn: &Drawn, longest: Duration) {
-    let resting = Duration::from_micros(world.now()) > Duration::from_secs(90)
-        && drawn
-            .long_rest
-            .is_some_and(|until| Duration::from_micros(world.now()) + longest * 100 < until);
-    let times = if resting { 100 } else { 1 };
-    world.sleep(world.with_rng(|rng| rng.span(Duration::ZERO, longest * times))).await;
 }
 
 fn crash_servers(state: &RunState, drawn: Drawn, longest: Duration) {
@@ -103,21 +87,6 @@ fn crash_servers(state: &RunState, drawn: Drawn, longest: Duration) {
             deployment.server(number).lock().is_restarting = false;
         }
     });
-}
-
-/// Crashes a server with everything on it, unless it is being restarted already.
-fn crash(deployment: &Deployment, number: usize) -> bool {
-    let (engine, node) = {
-        let mut server = deployment.server(number).lock();
-        if std::mem::replace(&mut server.is_restarting, true) {
-            return false;
-        }
-        (server.engine.take(), server.node.clone())
-    };
-    let next = node.crash();
-    drop(engine);
-    deployment.server(number).lock().node = next;
-    true
 }
 
 /// Crashes clients on their own nodes, and programs together with their engine.
@@ -183,52 +152,4 @@ fn cut_off(state: &RunState, drawn: Drawn, longest: Duration) {
             world.sleep(span).await;
         }
     });
-}
-
-/// An operator breaks and recalls grants. Where there are tables, it ends sessions.
-fn interfere(state: &RunState, drawn: Drawn, longest: Duration) {
-    let (world, deployment) = (state.world.clone(), state.deployment.clone());
-    let (faults_enabled, clients) = (state.faults_enabled.clone(), state.clients.clone());
-    let operator = state.world.add_node("the operator", Clock::TRUE);
-    state.world.spawn(async move {
-        loop {
-            rest(&world, &drawn, longest).await;
-            if !*faults_enabled.lock() {
-                return;
-            }
-            let command = if drawn.has_tables() {
-                let client = world.with_rng(|rng| rng.pick(&clients).clone());
-                let session = client.lock().journal.lock().session;
-                let Some(session) = session else { continue };
-                end_session(session.id)
-            } else {
-                let names: [&str; 3] = [LOCKS[0], LOCKS[1], POOL.0];
-                let (name, breaks) = world.with_rng(|rng| (*rng.pick(&names), rng.chance(500)));
-                if breaks { break_one(lock(name)) } else { recall(lock(name)) }
-            };
-            let servers = deployment.servers() as u64;
-            let to = usize::try_from(world.with_rng(|rng| rng.below(servers))).expect("a few");
-            // The outcome does not matter: the operator continues later.
-            let _ = deployment.ask(&operator, to, Duration::from_secs(5), command).await;
-        }
-    });
-}
-
-fn reason() -> Reason {
-    Reason::new("because").expect("a short text")
-}
-
-fn break_one(name: LockName) -> Command {
-    let (caller, scope, reason, token) = (caller(), NameScope::All, reason(), None);
-    Command::Break(Box::new(Break { caller, scope, name, reason, token }))
-}
-
-fn recall(name: LockName) -> Command {
-    let (caller, within, reason, token) = (caller(), Duration::from_secs(1), reason(), None);
-    Command::Recall(Box::new(RecallHolders { caller, name, within, reason, token }))
-}
-
-fn end_session(id: SessionId) -> Command {
-    let by = EndedBy::Operator { reason: reason(), scope: NameScope::All };
-    Command::EndSession(Box::new(EndSession { caller: caller(), id, by }))
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use tenure_log::ClusterChange;
 
 use super::members::retry;
-use super::{RunState, crash, recall, start_server};
+use super::operator::recall;
+use super::{RunState, crash, start_server};
 use crate::client::lock;
 use crate::deployment::Deployment;
 use crate::engine::{Founder, Scope};
