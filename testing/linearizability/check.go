@@ -27,8 +27,11 @@ func partitions(calls []call) []partition {
 			rows[o.Key] = append(rows[o.Key], c)
 		case o.RedisKey != "":
 			redisKeys[o.RedisKey] = append(redisKeys[o.RedisKey], c)
-		case o.Session != "":
+		case o.Session != "" || c.Answer.kind == "Opened":
 			sessions = append(sessions, c)
+		}
+		for _, part := range c.updatesAsCalls() {
+			locks[part.Operation.Lock] = append(locks[part.Operation.Lock], part)
 		}
 	}
 	var result []partition

@@ -25,6 +25,9 @@ var (
 	cancel     = variant{"Cancel", fields{Lock: "x", Request: "a"}}
 	keepAlive  = variant{"KeepAlive", fields{Session: "s"}}
 	endSession = variant{"EndSession", fields{Session: "s"}}
+	open       = variant{kind: "OpenSession"}
+	opened     = variant{"Opened", fields{Session: "s", Promised: 100}}
+	wait       = variant{"Wait", fields{Session: "s"}}
 	get        = variant{"Get", fields{RedisKey: "k"}}
 	read       = variant{"Read", fields{Key: "k"}}
 
@@ -35,6 +38,7 @@ var (
 	// The grant is valid until 100.
 	aHolds    = at(0, a, granted(5))
 	aHoldsTwo = at(0, acquire("a", 2, 3), granted(5))
+	aQueues   = []call{at(0, open, opened), at(10, inSession, waiting)}
 	aSets     = at(0, swap("", "a"), done)
 	aCreates  = at(0, put("a", absent), written(5))
 )
@@ -86,6 +90,17 @@ var cases = []struct {
 		at(50, keepAlive, unknown), at(50, keepAlive, prolonged),
 	},
 	{"grant outlives its session", []call{at(0, inSession, granted(5)), at(20, endSession, done)}, at(40, b, granted(6)), at(40, b, held)},
+	{"delivery under a holder", append(aQueues, at(0, b, granted(4))), at(95, wait, delivers("a", 5)), at(30, wait, delivers("a", 5))},
+	{"delivery of another request", aQueues, at(30, wait, delivers("a", 5)), at(30, wait, delivers("b", 5))},
+	{"second token of a delivery", append(aQueues, at(30, wait, delivers("a", 5))), at(50, wait, delivers("a", 5)), at(50, wait, delivers("a", 6))},
+	{"early expiry of a delivery", append(aQueues, at(30, wait, delivers("a", 5))), at(95, b, granted(6)), at(85, b, granted(6))},
+	{
+		"forgotten keep-alive of a delivery", append(aQueues, at(30, wait, delivers("a", 5)), at(120, b, granted(6))),
+		at(50, keepAlive, unknown), at(50, keepAlive, prolonged),
+	},
+	{"delivery after a cancellation", append(aQueues, at(30, cancel, done), at(60, wait, delivers("a", 5))), at(40, b, granted(6)), at(40, b, granted(4))},
+	{"early loss of a delivery", append(aQueues, at(30, wait, delivers("a", 5))), at(95, wait, loses(5)), at(50, wait, loses(5))},
+	{"early end of a session", append(aQueues, at(30, wait, delivers("a", 5))), at(95, wait, lost), at(50, wait, lost)},
 	{"too many permits", []call{aHoldsTwo}, at(20, acquire("b", 1, 3), granted(6)), at(20, acquire("b", 2, 3), granted(6))},
 	{
 		"refusal of a free permit", []call{aHoldsTwo, at(40, acquire("b", 1, 3), held), at(200, waiter, granted(6))},
@@ -188,6 +203,14 @@ func value(text string) variant {
 
 func found(revision int64, by string) variant {
 	return variant{"Found", fields{Revision: revision, Value: rowValue{By: by}}}
+}
+
+func delivers(request string, token int64) variant {
+	return variant{"Updates", fields{Granted: []update{{"x", request, token}}}}
+}
+
+func loses(token int64) variant {
+	return variant{"Updates", fields{Lost: []update{{Lock: "x", Token: token}}}}
 }
 
 func granted(token int64) variant    { return variant{"Granted", fields{Token: token, Promised: 100}} }

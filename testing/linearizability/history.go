@@ -41,6 +41,14 @@ type fields struct {
 	Token, Expects, Revision          int64
 	Value                             rowValue
 	Holders                           []holder
+	// What the wait of a session reports.
+	Granted, Lost []update
+}
+
+// An update is a grant that a session has got or lost. A lost one has no request.
+type update struct {
+	Lock, Request string
+	Token         int64
 }
 
 type holder struct {
@@ -57,12 +65,12 @@ type history struct {
 // An unknown kind is an error, so that a renamed one does not go unchecked.
 var (
 	operationKinds = []string{
-		"Acquire", "Renew", "Release", "Cancel", "Inspect", "OpenSession", "KeepAlive", "EndSession",
+		"Acquire", "Renew", "Release", "Cancel", "Inspect", "OpenSession", "KeepAlive", "Wait", "EndSession",
 		"Write", "Read", "AllocateIds", "ReadChanges", "Get", "Swap",
 	}
 	answerKinds = []string{
 		"Granted", "Waiting", "Prolonged", "Opened", "Done", "Holders", "Written", "Found", "Allocated", "Changes",
-		"Lost", "Refused", "Unavailable", "Unknown", "Unsent", "Invalid",
+		"Updates", "Lost", "Refused", "Unavailable", "Unknown", "Unsent", "Invalid",
 	}
 )
 
@@ -111,6 +119,22 @@ func (v *variant) UnmarshalJSON(text []byte) error {
 func (c call) isValid() bool {
 	return slices.Contains(operationKinds, c.Operation.kind) && slices.Contains(answerKinds, c.Answer.kind) &&
 		c.Sent <= c.Ended && (c.Operation.kind != "Acquire" || c.Operation.Weight > 0)
+}
+
+// updatesAsCalls splits the response to a session's wait into a call about one lock for each update.
+func (c call) updatesAsCalls() (parts []call) {
+	add := func(u update, answer variant) {
+		part := c
+		part.Operation, part.Answer = variant{"Wait", fields{Lock: u.Lock, Request: u.Request, Token: u.Token}}, answer
+		parts = append(parts, part)
+	}
+	for _, u := range c.Answer.Granted {
+		add(u, variant{"Delivered", fields{Token: u.Token}})
+	}
+	for _, u := range c.Answer.Lost {
+		add(u, variant{kind: "Lost"})
+	}
+	return parts
 }
 
 // isUnknown reports whether the call may have been executed, or may be at any later time.

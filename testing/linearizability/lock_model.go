@@ -44,6 +44,11 @@ func holds(r *request, token int64) rule[lock] {
 	return func(l lock) (lock, bool) { return l, l.isHeldBy(r, token) }
 }
 
+// wasGranted also allows a grant that has ended, because a session's wait reports what its node knows, and can repeat it.
+func wasGranted(r *request, token int64) rule[lock] {
+	return func(l lock) (lock, bool) { return l, r != nil && l.phases[r.index] != notGranted && r.token == token }
+}
+
 func hasEnded(r *request) rule[lock] {
 	return func(l lock) (lock, bool) { return l, l.phases[r.index] == ended }
 }

@@ -38,6 +38,13 @@ func collectRequests(calls, sessionCalls []call) *lockRequests {
 		}
 	}
 	for _, c := range calls {
+		if r := rs.of(c); r != nil && c.Answer.kind == "Delivered" {
+			r.addGrant(c, c.Answer.Token)
+			r.validUntil = max(r.validUntil, firstValidity(r.session, sessionCalls))
+			rs.byToken[c.Answer.Token] = r
+		}
+	}
+	for _, c := range calls {
 		for _, h := range c.Answer.Holders {
 			if r := rs.byName[h.Request]; r != nil {
 				r.addGrant(c, h.Token)
@@ -53,6 +60,16 @@ func collectRequests(calls, sessionCalls []call) *lockRequests {
 		}
 	}
 	return rs
+}
+
+// firstValidity returns until when the opening of a session has promised that it lasts, and with it each delivered grant.
+func firstValidity(session string, sessionCalls []call) int64 {
+	for _, c := range sessionCalls {
+		if c.Answer.kind == "Opened" && c.Answer.Session == session {
+			return c.Sent + c.Answer.Promised
+		}
+	}
+	return 0
 }
 
 // of returns the request that a call is about, or nil.

@@ -42,6 +42,8 @@ func lockObservation(c call, requests *lockRequests) (step[lock], bool) {
 	switch r, answer := requests.of(c), c.Answer; {
 	case answer.kind == "Holders":
 		return during(c, fmt.Sprintf("holders are %v", answer.Holders), hasHolders(answer.Holders, requests.byName)), true
+	case answer.kind == "Delivered":
+		return during(c, fmt.Sprintf("deliver %d to %s", answer.Token, c.Operation.Request), wasGranted(r, answer.Token)), true
 	case r == nil:
 	case answer.kind == "Granted":
 		return during(c, fmt.Sprintf("%s holds %d", r.name, answer.Token), holds(r, answer.Token)), true

@@ -20,11 +20,12 @@ const TOOLS: [(&str, &str); 6] = [
 ];
 
 /// Bugs of `crates/log/src/injected_bug.rs` that Porcupine must find in real nodes, and the fault that shows each.
-const INJECTED_BUGS: [(&str, &str); 4] = [
+const INJECTED_BUGS: [(&str, &str); 5] = [
     ("RunsClockFast", "kill-one"),
     ("ReadsStaleState", "pause"),
     ("ReadsWithoutMajority", "pause"),
     ("ReportsUnknownAsFailed", "pause-others"),
+    ("MixesSessions", "pause"),
 ];
 
 /// Passes all arguments to `tenure-torture`, also `--help`.

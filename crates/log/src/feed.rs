@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tenure_core::{Change, Revision, SessionFilter, WallTime};
 use tokio::sync::{mpsc, watch};
 
+use crate::injected_bug::{InjectedBug, has_bug};
 use crate::runtime::Instant;
 
 pub use cursor::{Cursor, InvalidCursor};
@@ -117,7 +118,10 @@ impl Subscription {
         let mut changes = ring.after(self.at.revision, &mut self.position);
         self.at = changes.last().map_or(end, |(cursor, _)| *cursor);
         if let Some(session) = &self.session {
-            changes.retain(|(_, change)| session.filter.matches(change));
+            let mixes = has_bug(InjectedBug::MixesSessions);
+            changes.retain(|(_, change)| {
+                session.filter.matches(change) || mixes && change.session_of_ended_wait().is_some()
+            });
         }
         Some(Event::Changes(changes))
     }

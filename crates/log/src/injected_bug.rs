@@ -43,6 +43,8 @@ pub enum InjectedBug {
     ReadsStaleState,
     /// Does not notify the readers of the feed of changes that were skipped by a snapshot.
     HidesGaps,
+    /// Gives a session's wait that is behind in the feed also the grants of other sessions.
+    MixesSessions,
     /// Knows a node by its id alone, so that one with an empty disk keeps its vote.
     IgnoresLogIds,
     /// Lets a node with an old list of members reject the replacement of one of them.

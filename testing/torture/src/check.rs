@@ -8,36 +8,12 @@ mod grants;
 mod minority;
 mod queue;
 mod rows;
+mod session_wait;
+mod violation;
 
-use std::fmt;
-
-use crate::history::{Answer, Call, Event, History, Span, Subject, TimedEvent};
+use crate::history::{Answer, Call, Event, History, Operation, Span, Subject, TimedEvent};
 use grants::Grants;
-
-/// A broken guarantee, and the calls that prove it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
-    /// The number of the guarantee, such as `G5`.
-    pub promise: String,
-    /// What happened instead.
-    pub what: String,
-    /// The calls, formatted.
-    pub calls: Vec<String>,
-}
-
-impl Violation {
-    fn new(promise: &str, what: impl Into<String>, calls: &[&Call]) -> Self {
-        let calls = calls.iter().map(ToString::to_string).collect();
-        Violation { promise: promise.to_owned(), what: what.into(), calls }
-    }
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.promise, self.what)?;
-        self.calls.iter().try_for_each(|call| write!(f, "\n    {call}"))
-    }
-}
+pub use violation::Violation;
 
 /// Returns all violations in a history.
 pub fn find_violations(history: &History) -> Vec<Violation> {
@@ -46,6 +22,7 @@ pub fn find_violations(history: &History) -> Vec<Violation> {
     violations.extend(queue::served_in_the_end(&grants));
     violations.extend(feed::violations(history, &grants));
     violations.extend(queue::wake_ups(history));
+    violations.extend(session_wait::missing_updates(history, &grants));
     violations.extend(rows::updates(history));
     violations.extend(rows::numbers(history));
     violations.extend(minority::answers(history));
@@ -77,6 +54,8 @@ pub struct Counts {
     pub expired: usize,
     /// Grants to clients that had waited in a queue.
     pub contended: usize,
+    /// Grants that the wait of a session delivered.
+    pub delivered: usize,
     /// Calls that were rejected with 503, or could not connect.
     pub refused: usize,
     /// Calls with an unknown outcome.
@@ -92,8 +71,11 @@ pub struct Counts {
 impl Counts {
     /// Counts the events of a history.
     pub fn of(history: &History) -> Self {
-        let count =
-            |is: fn(&Answer) -> bool| history.calls.iter().filter(|call| is(&call.answer)).count();
+        // Clients abandon some waits of sessions on purpose, so those do not show that a fault had an effect.
+        let is_wait = |call: &Call| matches!(call.operation, Operation::Wait { .. });
+        let count = |is: fn(&Answer) -> bool| {
+            history.calls.iter().filter(|call| !is_wait(call) && is(&call.answer)).count()
+        };
         let changes = feed::changes(history);
         let ended = |word| changes.iter().filter(|change| change.action == word).count();
         let contended = changes.iter().filter(|change| {
@@ -107,6 +89,7 @@ impl Counts {
             leaders: events(|event| matches!(event, Event::Leader { .. })).saturating_sub(1),
             expired: ended("expired"),
             contended: contended.count(),
+            delivered: history.calls.iter().map(|call| call.delivered().len()).sum(),
             refused: count(|a| matches!(a, Answer::Unavailable { .. } | Answer::Unsent)),
             unknown: count(|a| matches!(a, Answer::Unknown { .. })),
             effects: events(|event| matches!(event, Event::Effect { .. })),
@@ -130,6 +113,9 @@ impl Counts {
         }
         if self.contended < expired_min {
             return Some(format!("{} contended", self.contended));
+        }
+        if self.delivered == 0 {
+            return Some("no session's wait delivered a grant".to_owned());
         }
         let felt = if is_silent { 0 } else { self.leaders + self.refused + self.unknown };
         (felt + self.effects == 0).then(|| "the fault had no effect".to_owned())
@@ -169,5 +155,7 @@ fn grants_per_second(history: &History) -> f64 {
     let grants = history.calls.iter().filter(|call| matches!(call.answer, Answer::Granted { .. }));
     let lost: u64 = ill.iter().map(|(since, until)| (*until - *since).0).sum();
     let healthy = end.0.saturating_sub(lost).max(1);
-    grants.filter(is_healthy).count() as f64 * 1e6 / healthy as f64
+    let delivered: usize =
+        history.calls.iter().filter(is_healthy).map(|call| call.delivered().len()).sum();
+    (grants.filter(is_healthy).count() + delivered) as f64 * 1e6 / healthy as f64
 }

@@ -7,6 +7,7 @@ mod locks;
 mod observer;
 mod reader;
 mod rows;
+mod session_wait;
 mod sessions;
 
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::history::{Answer, Operation, Span};
+use crate::history::{Answer, Operation, Route, Span};
 use crate::http_client::{HttpClient, RESPONSE_TIME_MAX};
 
 /// Locks that all clients compete for.
@@ -26,7 +27,8 @@ const LOCKS: u64 = 8;
 const SEMAPHORES: u64 = 2;
 const PERMITS: u32 = 3;
 const LOCK_CLIENTS: u32 = 10;
-const SESSION_CLIENTS: u32 = 3;
+/// The route of each client that takes locks in sessions. The libraries use that of the lock only with older servers.
+const SESSION_CLIENTS: [Route; 4] = [Route::Lock, Route::Session, Route::Session, Route::Session];
 const ROW_CLIENTS: u32 = 2;
 const FEED_CLIENTS: u32 = 2;
 /// After this time, every second client abandons a call. Otherwise all would soon wait for a paused node.
@@ -75,7 +77,7 @@ impl Clients {
         };
         let mut writing: Vec<_> =
             (0..LOCK_CLIENTS).map(|_| runtime.spawn(next().take_locks())).collect();
-        writing.extend((0..SESSION_CLIENTS).map(|_| runtime.spawn(next().live_in_sessions())));
+        writing.extend(SESSION_CLIENTS.map(|route| runtime.spawn(next().live_in_sessions(route))));
         writing.extend((0..ROW_CLIENTS).map(|_| runtime.spawn(next().write_rows())));
         writing.push(runtime.spawn(next().observe()));
         writing.push(runtime.spawn(next().create_rows()));
@@ -128,9 +130,18 @@ impl Client {
 
     async fn call_any_node(&mut self, operation: Operation) -> Answer {
         let node = self.any_node();
+        self.http.call_within(self.patience(), self.number, node, operation).await
+    }
+
+    fn patience(&self) -> Duration {
         let is_patient = self.number.is_multiple_of(2) || self.is_over();
-        let patience = if is_patient { RESPONSE_TIME_MAX } else { SHORT_PATIENCE };
-        self.http.call_within(patience, self.number, node, operation).await
+        if is_patient { RESPONSE_TIME_MAX } else { SHORT_PATIENCE }
+    }
+
+    /// The same client, for calls that run beside its others. They must need no request id.
+    fn fork(&mut self) -> Client {
+        let (http, shared, rng) = (self.http.clone(), self.shared.clone(), self.rng.fork());
+        Client { number: self.number, http, rng, request_count: 0, shared }
     }
 
     /// Repeats a call at random nodes until its outcome is known. The call must be safe to repeat.
@@ -173,10 +184,22 @@ impl Client {
         wait: Span,
         ttl: Span,
     ) -> Operation {
-        let (permits, weight) =
-            if number < SEMAPHORES { (PERMITS, self.rng.u32(1..PERMITS)) } else { (1, 1) };
+        let (permits, weight) = self.any_permits_and_weight(number);
         let (lock, request) = (lock(number), self.new_request());
-        Operation::Acquire { lock, request, session, wait, ttl, permits, weight }
+        Operation::Acquire {
+            lock,
+            request,
+            session,
+            wait,
+            ttl,
+            permits,
+            weight,
+            route: Route::Lock,
+        }
+    }
+
+    fn any_permits_and_weight(&mut self, lock: u64) -> (u32, u32) {
+        if lock < SEMAPHORES { (PERMITS, self.rng.u32(1..PERMITS)) } else { (1, 1) }
     }
 
     fn any_span(&mut self, least: u64, most: u64) -> Span {

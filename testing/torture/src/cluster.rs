@@ -31,8 +31,8 @@ const CHANGE_MAX: Duration = Duration::from_secs(30);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the nodes are asked for the leader.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The format version of the old program. The new one keeps to it while both are in use.
-const OLD_FORMAT_VERSION: u64 = 4;
+/// The format version of the last programs that do not report theirs.
+const UNREPORTED_FORMAT_VERSION: u64 = 4;
 
 /// How the nodes are set up.
 #[derive(Clone, Debug)]
@@ -110,7 +110,7 @@ impl Cluster {
         let is_turn_of_old = !(number + self.nodes[&number].starts).is_multiple_of(2);
         let (program, format_version) = match &self.site.old_program {
             Some(old) if is_turn_of_old => (old, None),
-            Some(_) => (&self.site.program, Some(OLD_FORMAT_VERSION)),
+            Some(old) => (&self.site.program, Some(highest_format_version(old)?)),
             None => (&self.site.program, None),
         };
         let mut command = match &self.network {
@@ -133,12 +133,13 @@ impl Cluster {
         self.site.old_program = None;
     }
 
-    /// Waits until each node reports a format version that the old program does not have.
+    /// Waits until each node reports the format version of the new program.
     pub(crate) fn await_new_format(&self) -> Result<(), Error> {
+        let newest = highest_format_version(&self.site.program)?;
         let is_raised = |node: &u64| {
             let status =
                 self.block_on(self.http.look(*node, Method::GET, "/v1/cluster", Value::Null));
-            status.and_then(|status| status["format_version"].as_u64()) > Some(OLD_FORMAT_VERSION)
+            status.and_then(|status| status["format_version"].as_u64()) == Some(newest)
         };
         let begun = Instant::now();
         while !self.nodes.keys().all(is_raised) {
@@ -286,4 +287,11 @@ pub(crate) fn killed_with_us(program: &Path) -> Command {
 pub(crate) fn free_addresses() -> Addresses {
     let free = || format!("127.0.0.1:{}", free_port());
     Addresses { clients: free(), peers: free() }
+}
+
+fn highest_format_version(program: &Path) -> Result<u64, Error> {
+    let output = Command::new(program).args(["version", "--json"]).output();
+    let output = output.map_err(|error| Error::new(program.display().to_string(), error))?;
+    let version: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    Ok(version["format_version_max"].as_u64().unwrap_or(UNREPORTED_FORMAT_VERSION))
 }

@@ -11,7 +11,7 @@ use crate::cluster::disk::{Disk, Kind};
 use crate::cluster::node::Node;
 use crate::cluster::{free_addresses, killed_with_us};
 use crate::error::Error;
-use crate::history::{Answer, Operation, Row, Span};
+use crate::history::{Answer, Operation, Route, Row, Span};
 use crate::http_client::HttpClient;
 
 /// Clients that work when the node dies.
@@ -207,6 +207,7 @@ impl CheckingClient {
                 wait: Span(0),
                 permits: 1,
                 weight: 1,
+                route: Route::Lock,
                 ttl: LONG_TTL,
             };
             let Answer::Granted { token, .. } = self.call(&http, acquire).await else {
@@ -275,6 +276,7 @@ impl CheckingClient {
             wait: Span(0),
             permits: 1,
             weight: 1,
+            route: Route::Lock,
             ttl: LONG_TTL,
         };
         match self.call(http, acquire).await {

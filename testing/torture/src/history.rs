@@ -51,6 +51,7 @@ pub enum Operation {
         ttl: Span,
         permits: u32,
         weight: u32,
+        route: Route,
     },
     /// Renew a grant.
     Renew { lock: String, token: u64 },
@@ -64,6 +65,8 @@ pub enum Operation {
     OpenSession { ttl: Span },
     /// Keep a session alive.
     KeepAlive { session: String },
+    /// Wait for the updates of a session after a cursor.
+    Wait { session: String, after: String },
     /// End a session.
     EndSession { session: String },
     /// Write a row. `expects` is the revision that it must have; `None` means that it must not exist.
@@ -74,6 +77,51 @@ pub enum Operation {
     AllocateIds { request: String, count: u64 },
     /// Read the changes after a cursor.
     ReadChanges { after: String },
+}
+
+/// How an acquire is sent, and how its client learns of a grant after a wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Route {
+    /// The lock's `acquire`, which holds back its response.
+    Lock,
+    /// The session's `acquire`, and then [`Operation::Wait`]. Each entry of an HTTP request is a call. They are
+    /// recorded in their order, with the same times.
+    Session,
+}
+
+/// What a session's wait reports.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Updates {
+    /// Grants of requests that have waited.
+    pub granted: Vec<DeliveredGrant>,
+    /// Requests that no longer wait, and must be sent again.
+    pub changed: Vec<String>,
+    /// Grants that the session has lost.
+    pub lost: Vec<LostGrant>,
+    /// Where the next wait continues.
+    pub cursor: String,
+    /// Whether updates are missing.
+    pub resync: bool,
+}
+
+/// A grant in [`Updates`]. It is valid as long as its session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeliveredGrant {
+    /// The lock.
+    pub lock: String,
+    /// The request of this session that has the grant's request id.
+    pub request: String,
+    /// Its token.
+    pub token: u64,
+}
+
+/// A loss in [`Updates`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostGrant {
+    /// The lock.
+    pub lock: String,
+    /// The token of the grant.
+    pub token: u64,
 }
 
 /// The content of a row.
@@ -104,8 +152,10 @@ pub enum Answer {
     Waiting,
     /// A grant or a session was extended.
     Prolonged { promised: Span },
-    /// A session was opened.
-    Opened { session: String, promised: Span },
+    /// A session was opened. A server without the session's wait returns no cursor.
+    Opened { session: String, promised: Span, cursor: Option<String> },
+    /// The response to a session's wait.
+    Updates(Updates),
     /// A grant was released, a request cancelled or a session ended. `released`: a lock was held until then.
     Done { released: bool },
     /// The holders of the lock.
@@ -247,6 +297,16 @@ impl From<Duration> for Span {
 impl From<Span> for Duration {
     fn from(span: Span) -> Self {
         Duration::from_micros(span.0)
+    }
+}
+
+impl Call {
+    /// The grants that it delivers, if it is a session's wait.
+    pub fn delivered(&self) -> &[DeliveredGrant] {
+        match &self.answer {
+            Answer::Updates(updates) => &updates.granted,
+            _ => &[],
+        }
     }
 }
 

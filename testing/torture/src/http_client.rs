@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use parking_lot::RwLock;
 use reqwest::{Client, Method, Response};
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use crate::history::{Answer, Call, Operation, Recorder};
 use messages::{Request, Secrets, text};
@@ -69,6 +70,17 @@ impl HttpClient {
         node: u64,
         operation: Operation,
     ) -> Answer {
+        self.call_for_at_most(hold(&operation) + patience, client, node, operation).await
+    }
+
+    /// Like [`HttpClient::call`], but closes the connection after `limit`, even if the node may still hold the request.
+    pub(crate) async fn call_for_at_most(
+        &self,
+        limit: Duration,
+        client: u32,
+        node: u64,
+        operation: Operation,
+    ) -> Answer {
         let Request { method, path, headers, body } = self.secrets.request(&operation);
         let sent = self.recorder.now();
         let exchange = async {
@@ -77,11 +89,35 @@ impl HttpClient {
                 Err(answer) => answer,
             }
         };
-        let answer = tokio::time::timeout(hold(&operation) + patience, exchange).await;
-        let answer = answer.unwrap_or_else(|_| Answer::Unknown { why: "abandoned".to_owned() });
+        let answer = timeout(limit, exchange).await.unwrap_or_else(|_| abandoned());
         let ended = self.recorder.now();
         self.recorder.call(Call { client, node, sent, ended, operation, answer: answer.clone() });
         answer
+    }
+
+    /// Sends acquires in one request to their session's route, and records a call for each. Returns their answers.
+    pub(crate) async fn acquire_in_session(
+        &self,
+        patience: Duration,
+        client: u32,
+        node: u64,
+        session: &str,
+        acquires: Vec<Operation>,
+    ) -> Vec<Answer> {
+        let Request { method, path, headers, body } =
+            self.secrets.batch_request(session, &acquires);
+        let sent = self.recorder.now();
+        let exchange = async {
+            let response = self.send(node, method, &path, &headers, body).await?;
+            self.secrets.understand_batch(&acquires, response).await
+        };
+        let answers = timeout(patience, exchange).await.unwrap_or_else(|_| Err(abandoned()));
+        let answers = answers.unwrap_or_else(|answer| vec![answer; acquires.len()]);
+        let ended = self.recorder.now();
+        for (operation, answer) in acquires.into_iter().zip(answers.clone()) {
+            self.recorder.call(Call { client, node, sent, ended, operation, answer });
+        }
+        answers
     }
 
     /// Calls a node without recording it. Returns `None` unless the response is a success.
@@ -157,9 +193,13 @@ fn hold(operation: &Operation) -> Duration {
     let hold = Duration::from_secs_f64(HOLD_SECONDS);
     match operation {
         Operation::Acquire { wait, .. } => hold.min((*wait).into()),
-        Operation::ReadChanges { .. } => hold,
+        Operation::Wait { .. } | Operation::ReadChanges { .. } => hold,
         _ => Duration::ZERO,
     }
+}
+
+fn abandoned() -> Answer {
+    Answer::Unknown { why: "abandoned".to_owned() }
 }
 
 fn failure(error: &reqwest::Error) -> Answer {

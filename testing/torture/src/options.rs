@@ -8,7 +8,7 @@ use crate::fault::Fault;
 
 /// Injects faults into clusters of real nodes, and checks the guarantees
 ///
-/// Each history has its own cluster in its own network namespaces, with nineteen clients and one kind of fault,
+/// Each history has its own cluster in its own network namespaces, with twenty clients and one kind of fault,
 /// several times. Porcupine checks that it is linearizable, and further checks cover queues and the feed. A history
 /// in which too little happened is void: it does not count, and is repeated with another seed.
 ///
@@ -22,7 +22,7 @@ pub struct Options {
     /// Path of the program `tenure` [default: the one next to this program]
     #[arg(long, value_name = "PATH")]
     pub program: Option<PathBuf>,
-    /// A program with format version 4: nodes change between the two at each restart, and end with an upgrade
+    /// An earlier program: nodes change between the two at each restart, and end with an upgrade
     #[arg(long, value_name = "PATH", conflicts_with_all = ["kills", "power_cuts"])]
     pub old_program: Option<PathBuf>,
     /// Give all nodes this bug of crates/log/src/injected_bug.rs, and succeed as soon as Porcupine rejects a history

@@ -68,7 +68,10 @@ fn in_order(reader: &Reader) -> Vec<Violation> {
     let between = |pair: &[(&Change, &Call)]| {
         reader.gaps.iter().any(|gap| gap.sent >= pair[0].1.sent && gap.sent < pair[1].1.sent)
     };
-    let steps = reader.received.windows(2).filter(|pair| place(pair[0].0) >= place(pair[1].0));
+    let steps = reader
+        .received
+        .windows(2)
+        .filter(|pair| position(&pair[0].0.cursor) >= position(&pair[1].0.cursor));
     let steps = steps.filter(|pair| !between(pair));
     let what = |pair: &[(&Change, &Call)]| {
         format!("change {} came after {}", pair[1].0.cursor, pair[0].0.cursor)
@@ -76,9 +79,9 @@ fn in_order(reader: &Reader) -> Vec<Violation> {
     steps.map(|pair| Violation::new("G7", what(pair), &[pair[0].1, pair[1].1])).collect()
 }
 
-/// The position of a change; a cursor is `epoch-number`.
-fn place(change: &Change) -> Option<(u64, u64)> {
-    let (epoch, number) = change.cursor.split_once('-')?;
+/// The position in the feed; a cursor is `epoch-number`.
+pub(super) fn position(cursor: &str) -> Option<(u64, u64)> {
+    let (epoch, number) = cursor.split_once('-')?;
     Some((epoch.parse().ok()?, number.parse().ok()?))
 }
 
@@ -140,7 +143,11 @@ fn acknowledged<'h>(grants: &Grants<'h>) -> Vec<(Fact<'h>, &'h Call)> {
         };
         Some((fact, *call))
     });
-    facts.collect()
+    let delivered = grants.calls.iter().flat_map(|call| {
+        let grants = call.delivered().iter();
+        grants.map(|grant| (Fact::Granted { lock: &grant.lock, token: grant.token }, *call))
+    });
+    facts.chain(delivered).collect()
 }
 
 /// Requests of which every attempt was rejected as not executed.

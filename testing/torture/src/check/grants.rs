@@ -8,9 +8,7 @@ use crate::history::{Answer, Call, Event, History, Moment, Operation};
 #[derive(Debug)]
 pub(super) struct Grant<'h> {
     pub(super) request: &'h str,
-    /// When it was first requested.
-    pub(super) asked: Moment,
-    /// The first response that contained it.
+    /// A response that contained it.
     pub(super) response: &'h Call,
 }
 
@@ -39,17 +37,22 @@ impl<'h> Grants<'h> {
         grants.calm = calm.map(|noted| noted.at);
         for call in grants.calls.clone() {
             grants.add_attempt(call);
+            for grant in call.delivered() {
+                grants.add_grant(&grant.lock, grant.token, &grant.request, call);
+            }
         }
         grants
     }
 
     fn add_attempt(&mut self, call: &'h Call) {
         let Operation::Acquire { lock, request, .. } = &call.operation else { return };
-        let known = self.requests.entry(request).or_default();
-        known.attempts.push(call);
-        let asked = known.attempts[0].sent;
-        let Answer::Granted { token, .. } = call.answer else { return };
-        let grant = Grant { request, asked, response: call };
-        self.locks.entry(lock).or_default().entry(token).or_insert(grant);
+        self.requests.entry(request).or_default().attempts.push(call);
+        if let Answer::Granted { token, .. } = call.answer {
+            self.add_grant(lock, token, request, call);
+        }
+    }
+
+    fn add_grant(&mut self, lock: &'h str, token: u64, request: &'h str, response: &'h Call) {
+        self.locks.entry(lock).or_default().entry(token).or_insert(Grant { request, response });
     }
 }

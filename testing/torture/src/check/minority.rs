@@ -39,9 +39,9 @@ fn alone(history: &History) -> Vec<(u64, Moment, Moment)> {
     spans
 }
 
-/// The feed only returns what the node already knows.
+/// The feed and a session's wait only return what the node already knows.
 fn needs_a_majority(operation: &Operation) -> bool {
-    !matches!(operation, Operation::ReadChanges { .. })
+    !matches!(operation, Operation::ReadChanges { .. } | Operation::Wait { .. })
 }
 
 fn is_yes(answer: &Answer) -> bool {

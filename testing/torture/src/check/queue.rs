@@ -1,15 +1,18 @@
 //! Checks the order of waiters: G5.
 
 use std::collections::{HashMap, HashSet};
+use std::ptr;
 
 use super::Violation;
 use super::feed::changes;
-use super::grants::{Grants, Request};
-use crate::history::{Answer, Call, Change, History, Moment, Operation, Span, Subject};
+use super::grants::{Grant, Grants, Request};
+use crate::history::{Answer, Call, Change, History, Moment, Operation, Route, Span, Subject};
 
 /// A disconnected waiter keeps its position for ten seconds. One second less, because the clocks of client and server
 /// differ.
 const POSITION_KEPT: Span = Span::seconds(9);
+/// A waiter in a session can be passed two seconds after its client has disconnected; less a margin for the clocks.
+const PASSED_AFTER: Span = Span::millis(1_900);
 /// How long the first waiter may take without a fault, with some time for a busy machine.
 const SERVED_MAX: Span = Span::millis(15_500);
 
@@ -20,16 +23,25 @@ struct Waiter<'h> {
     granted: &'h Call,
 }
 
-/// G5: a request that was queued before another one was sent is granted first.
+/// G5: a request that was queued before another one was sent is granted first. So is an earlier entry of one request to a
+/// session's `acquire`.
 pub(super) fn places(grants: &Grants) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (lock, of_lock) in &grants.locks {
-        let requests = of_lock.values().map(|grant| (grant, &grants.requests[grant.request]));
-        let waiters: Vec<Waiter> = requests.filter_map(|(_, request)| patient(request)).collect();
-        for waiter in &waiters {
+        let waiters = of_lock.iter().filter_map(|(token, grant)| {
+            let request = grants.requests.get(grant.request)?;
+            match request.attempts[0].operation {
+                Operation::Acquire { route: Route::Session, .. } => brief(request, *token, grant),
+                _ => patient(request),
+            }
+        });
+        for waiter in waiters {
+            let is_later = |grant: &&Grant| {
+                let request = grants.requests.get(grant.request);
+                request.is_some_and(|request| follows(request.attempts[0], waiter.response))
+            };
             // Tokens rise in the order of grants.
-            let passed = of_lock.range(..waiter.token).map(|(_, grant)| grant);
-            for grant in passed.filter(|grant| grant.asked > waiter.response.ended) {
+            for grant in of_lock.range(..waiter.token).map(|(_, grant)| grant).filter(is_later) {
                 let what =
                     format!("{lock}: {} passed {} in the queue", grant.request, waiter.token);
                 let calls = [waiter.response, waiter.granted, grant.response];
@@ -38,6 +50,13 @@ pub(super) fn places(grants: &Grants) -> Vec<Violation> {
         }
     }
     violations
+}
+
+/// Whether a call was executed after another one that has got a response.
+fn follows(later: &Call, earlier: &Call) -> bool {
+    let is_same_request = (later.client, later.sent) == (earlier.client, earlier.sent);
+    // Both are elements of `History::calls`, which has the entries of a request in their order.
+    later.sent > earlier.ended || is_same_request && ptr::from_ref(later) > ptr::from_ref(earlier)
 }
 
 /// G5: when a grant ends, the first waiter gets the lock at once. Except that a waiter in a session keeps its position for
@@ -80,6 +99,13 @@ fn unchecked_waiters(history: &History) -> HashSet<&str> {
         }
     }
     requests
+}
+
+/// A waiter of a session's wait that was granted before it could be passed. Clients do not see when it is absent.
+fn brief<'h>(request: &Request<'h>, token: u64, grant: &Grant<'h>) -> Option<Waiter<'h>> {
+    let response = request.attempts.iter().find(|call| call.answer == Answer::Waiting)?;
+    let is_brief = grant.response.ended - request.attempts[0].sent < PASSED_AFTER;
+    is_brief.then_some(Waiter { token, response, granted: grant.response })
 }
 
 fn patient<'h>(request: &Request<'h>) -> Option<Waiter<'h>> {

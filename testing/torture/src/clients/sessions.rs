@@ -3,23 +3,26 @@
 use std::time::{Duration, Instant};
 
 use super::Client;
-use crate::history::{Answer, Operation, Span};
+use crate::history::{Answer, Operation, Route, Span};
 
 /// Keep-alives within the TTL of a session.
-const KEEP_ALIVES_PER_TTL: u32 = 3;
+pub(super) const KEEP_ALIVES_PER_TTL: u32 = 3;
 
 impl Client {
-    pub(super) async fn live_in_sessions(mut self) {
+    pub(super) async fn live_in_sessions(mut self, route: Route) {
         while !self.is_over() {
             let ttl = self.any_span(2_000, 5_000);
             match self.call_any_node(Operation::OpenSession { ttl }).await {
-                Answer::Opened { session, .. } => self.live_in(session, ttl).await,
+                Answer::Opened { session, cursor: Some(cursor), .. } if route == Route::Session => {
+                    self.live_with_wait(session, cursor, ttl).await;
+                }
+                Answer::Opened { session, .. } => self.live_with_held_requests(session, ttl).await,
                 _ => self.pause().await,
             }
         }
     }
 
-    async fn live_in(&mut self, session: String, ttl: Span) {
+    async fn live_with_held_requests(&mut self, session: String, ttl: Span) {
         let mut kept_alive_at = Instant::now();
         for _ in 0..self.rng.u32(3..30) {
             if kept_alive_at.elapsed() > Duration::from(ttl) / KEEP_ALIVES_PER_TTL {
@@ -41,6 +44,10 @@ impl Client {
                 _ => {}
             }
         }
+        self.end_or_abandon(session).await;
+    }
+
+    pub(super) async fn end_or_abandon(&mut self, session: String) {
         if self.is_over() || self.rng.bool() {
             self.retry(Operation::EndSession { session }).await;
         }

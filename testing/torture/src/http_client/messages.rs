@@ -8,7 +8,9 @@ use reqwest::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 
 use super::{HOLD_SECONDS, TABLE, failure};
-use crate::history::{Answer, Change, Holder, Operation, Span, Subject};
+use crate::history::{
+    Answer, Change, DeliveredGrant, Holder, LostGrant, Operation, Span, Subject, Updates,
+};
 
 /// Leases and session handles from responses, by what they belong to. They never appear in the history.
 #[derive(Debug, Default)]
@@ -42,11 +44,10 @@ impl Secrets {
         let post = |path, body| Request { method: Method::POST, path, headers: Vec::new(), body };
         let get = |path, headers| Request { method: Method::GET, path, headers, body: Value::Null };
         match operation {
-            Operation::Acquire { lock, request, session, wait, ttl, permits, weight } => {
-                let mut body = json!({
-                    "wait": seconds(*wait), "hold": HOLD_SECONDS, "note": request, "request_id": id(request),
-                    "permits": permits, "weight": weight, "session": self.session(session),
-                });
+            Operation::Acquire { lock, session, ttl, .. } => {
+                let mut body = acquire_fields(operation);
+                body["hold"] = json!(HOLD_SECONDS);
+                body["session"] = json!(self.session(session));
                 body["ttl"] = json!(session.is_none().then(|| seconds(*ttl)));
                 post(format!("/v1/locks/{lock}/acquire"), body)
             }
@@ -69,6 +70,10 @@ impl Secrets {
             Operation::KeepAlive { session } => post(
                 format!("/v1/sessions/{session}/keepalive"),
                 json!({"session": self.secret(session)}),
+            ),
+            Operation::Wait { session, after } => post(
+                format!("/v1/sessions/{session}/wait"),
+                json!({"session": self.secret(session), "after": after, "hold": HOLD_SECONDS}),
             ),
             Operation::EndSession { session } => post(
                 format!("/v1/sessions/{session}/end"),
@@ -95,32 +100,50 @@ impl Secrets {
         }
     }
 
+    /// Returns the request to a session's `acquire`. The owner of each entry is its request, which `changed` then names.
+    pub(super) fn batch_request(&self, session: &str, acquires: &[Operation]) -> Request {
+        let entry = |acquire: &Operation| {
+            let mut entry = acquire_fields(acquire);
+            if let Operation::Acquire { lock, request, .. } = acquire {
+                (entry["name"], entry["owner"]) = (json!(lock), json!(request));
+            }
+            entry
+        };
+        let requests: Vec<Value> = acquires.iter().map(entry).collect();
+        Request {
+            method: Method::POST,
+            path: format!("/v1/sessions/{session}/acquire"),
+            headers: Vec::new(),
+            body: json!({"session": self.secret(session), "requests": requests}),
+        }
+    }
+
     /// Interprets the response to a call.
     pub(super) async fn understand(&self, operation: &Operation, response: Response) -> Answer {
-        let status = response.status();
         let revision = response.headers().get("etag").and_then(|tag| tag.to_str().ok());
         let revision = revision.and_then(|tag| tag.trim_matches('"').parse().ok());
-        let body: Value = match response.json().await {
-            Ok(body) => body,
-            Err(error) if error.is_decode() && status.is_success() => {
-                // An incomplete body and an invalid one cause the same error.
-                return Answer::Unknown { why: format!("no whole answer: {error}") };
+        match read_success(response).await {
+            Ok(body) => self.success(operation, &body, revision).unwrap_or_else(|| invalid(&body)),
+            Err(answer) => answer,
+        }
+    }
+
+    /// Interprets the response of a session's `acquire`: an answer for each entry, or one for all.
+    pub(super) async fn understand_batch(
+        &self,
+        acquires: &[Operation],
+        response: Response,
+    ) -> Result<Vec<Answer>, Answer> {
+        let body = read_success(response).await?;
+        let results = body["results"].as_array().filter(|results| results.len() == acquires.len());
+        let answer = |(acquire, result): (&Operation, &Value)| {
+            let status = result["error"]["status"].as_u64();
+            match status.and_then(|status| StatusCode::from_u16(status.try_into().ok()?).ok()) {
+                Some(status) => problem(status, &result["error"]),
+                None => self.success(acquire, &result["grant"], None).unwrap_or(invalid(result)),
             }
-            Err(error) => return failure(&error),
         };
-        if status.is_success() {
-            let understood = self.success(operation, &body, revision);
-            return understood.unwrap_or_else(|| Answer::Invalid { what: body.to_string() });
-        }
-        let (code, reason) = (text(&body["code"]), text(&body["reason"]));
-        match status {
-            StatusCode::CONFLICT if code == "waiting" => Answer::Waiting,
-            StatusCode::GONE => Answer::Lost { code, reason },
-            StatusCode::SERVICE_UNAVAILABLE => Answer::Unavailable { reason },
-            StatusCode::GATEWAY_TIMEOUT => Answer::Unknown { why: code },
-            status if status.is_client_error() => Answer::Refused { code },
-            _ => Answer::Invalid { what: format!("{status}: {body}") },
-        }
+        Ok(acquires.iter().zip(results.ok_or_else(|| invalid(&body))?).map(answer).collect())
     }
 
     fn success(
@@ -154,8 +177,10 @@ impl Secrets {
             Operation::OpenSession { .. } => {
                 let session = text(&body["id"]);
                 self.keep(session.clone(), &body["session"]);
-                Answer::Opened { session, promised: promised()? }
+                let cursor = body["cursor"].as_str().map(str::to_owned);
+                Answer::Opened { session, promised: promised()?, cursor }
             }
+            Operation::Wait { session, .. } => Answer::Updates(self.updates(session, body)?),
             Operation::Write { .. } => Answer::Written { revision: body["revision"].as_u64()? },
             Operation::Read { .. } => Answer::Found {
                 revision: revision?,
@@ -171,6 +196,67 @@ impl Secrets {
             },
         })
     }
+
+    /// Like the libraries, it finds the waiter of a grant by the request id alone.
+    fn updates(&self, session: &str, body: &Value) -> Option<Updates> {
+        let delivered = |grant: &Value| {
+            let (lock, token) = (grant["name"].as_str()?.to_owned(), grant["token"].as_u64()?);
+            self.keep(lease(&lock, token), &grant["lease"]);
+            let request = format!("{session}/{}", grant["request_id"].as_str()?);
+            Some(DeliveredGrant { lock, request, token })
+        };
+        let changed = |wait: &Value| wait["owner"].as_str().map(str::to_owned);
+        let lost = |grant: &Value| {
+            Some(LostGrant { lock: text(&grant["name"]), token: grant["token"].as_u64()? })
+        };
+        Some(Updates {
+            granted: body["granted"].as_array()?.iter().map(delivered).collect::<Option<_>>()?,
+            changed: body["changed"].as_array()?.iter().map(changed).collect::<Option<_>>()?,
+            lost: body["lost"].as_array()?.iter().map(lost).collect::<Option<_>>()?,
+            cursor: body["cursor"].as_str()?.to_owned(),
+            resync: body["resync"].as_bool()?,
+        })
+    }
+}
+
+/// The fields of an acquire that both routes have.
+fn acquire_fields(acquire: &Operation) -> Value {
+    let Operation::Acquire { request, wait, permits, weight, .. } = acquire else {
+        panic!("{acquire:?} is no acquire");
+    };
+    json!({
+        "wait": seconds(*wait), "note": request, "request_id": id(request), "permits": permits, "weight": weight,
+    })
+}
+
+/// The body of a successful response, or else the answer.
+async fn read_success(response: Response) -> Result<Value, Answer> {
+    let status = response.status();
+    match response.json().await {
+        Ok(body) if status.is_success() => Ok(body),
+        Ok(body) => Err(problem(status, &body)),
+        // An incomplete body and an invalid one cause the same error.
+        Err(error) if error.is_decode() && status.is_success() => {
+            Err(Answer::Unknown { why: format!("no whole answer: {error}") })
+        }
+        Err(error) => Err(failure(&error)),
+    }
+}
+
+fn problem(status: StatusCode, body: &Value) -> Answer {
+    let (code, reason) = (text(&body["code"]), text(&body["reason"]));
+    match status {
+        StatusCode::CONFLICT if code == "waiting" => Answer::Waiting,
+        StatusCode::GONE => Answer::Lost { code, reason },
+        StatusCode::SERVICE_UNAVAILABLE => Answer::Unavailable { reason },
+        StatusCode::GATEWAY_TIMEOUT => Answer::Unknown { why: code },
+        status if status.is_client_error() => Answer::Refused { code },
+        _ => Answer::Invalid { what: format!("{status}: {body}") },
+    }
+}
+
+fn invalid(body: &Value) -> Answer {
+    Answer::Invalid { what: body.to_string() }
 }
 
 fn holder(body: &Value) -> Option<Holder> {
@@ -199,9 +285,10 @@ fn lease(lock: &str, token: u64) -> String {
     format!("{lock}#{token}")
 }
 
-/// The request id for the server, which requires at least eight bytes.
+/// The request id for the server, which requires at least eight bytes. A request `SESSION/ID` has an id that is unique only
+/// in its session.
 fn id(request: &str) -> String {
-    format!("request-{request}")
+    request.split_once('/').map_or_else(|| format!("request-{request}"), |(_, id)| id.to_owned())
 }
 
 pub(super) fn text(value: &Value) -> String {

@@ -3,5 +3,6 @@
 mod feed;
 mod locks;
 mod rows;
+mod session_wait;
 mod void;
 mod written;

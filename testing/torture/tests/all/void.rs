@@ -3,7 +3,14 @@
 use tenure_torture::check::Counts;
 
 fn busy() -> Counts {
-    Counts { grants_per_second: 30.0, expired: 40, contended: 400, leaders: 2, ..Counts::default() }
+    Counts {
+        grants_per_second: 30.0,
+        expired: 40,
+        contended: 400,
+        delivered: 90,
+        leaders: 2,
+        ..Counts::default()
+    }
 }
 
 #[test]
@@ -17,6 +24,7 @@ fn quiet_history_is_void() {
         Counts { grants_per_second: 3.0, ..busy() },
         Counts { expired: 3, ..busy() },
         Counts { contended: 3, ..busy() },
+        Counts { delivered: 0, ..busy() },
         Counts { leaders: 0, ..busy() },
         Counts { unread: true, ..busy() },
     ];

@@ -2,7 +2,7 @@
 
 use tenure_torture::check::find_violations;
 use tenure_torture::history::{
-    Answer, Call, Change, Event, History, Moment, Operation, Row, Span, Subject, TimedEvent,
+    Answer, Call, Change, Event, History, Moment, Operation, Route, Row, Span, Subject, TimedEvent,
 };
 
 /// A history under construction.
@@ -84,6 +84,7 @@ pub(crate) fn waiting_for(request: &str, wait: u64) -> Operation {
         ttl: Span::seconds(1),
         permits: 1,
         weight: 1,
+        route: Route::Lock,
     }
 }
 
