@@ -2,9 +2,12 @@
 //!
 //! A rule is a pure function of the [`Tree`]; only [`Tree::read`] does I/O.
 
+mod cycles;
 mod database_tests;
 mod dependencies;
 mod drivers;
+mod imports;
+mod paths;
 mod prose;
 mod rules;
 mod sleeps;
@@ -21,12 +24,13 @@ pub(crate) use tree::Tree;
 
 type Rule = fn(&Tree) -> Vec<Finding>;
 
-const RULES: [(&str, Rule); 16] = [
+const RULES: [(&str, Rule); 17] = [
     ("source files are short, no file is big", rules::large_files),
     ("no unfinished work", rules::unfinished_work),
     ("no clock, random numbers or I/O in core", rules::impure_core),
     ("dependencies point inwards", dependencies::forbidden_dependencies),
     ("the product depends on no test code", dependencies::dependencies_on_test_code),
+    ("no long cycle of imports", cycles::long_cycles),
     ("no forbidden packages", dependencies::forbidden_packages),
     ("the code map lists every crate", prose::unlisted_crates),
     ("the code map lists every top-level folder", prose::unlisted_folders),

@@ -1,7 +1,9 @@
 //! Tests each rule with files that break it, and with similar ones that do not.
 
 use super::tree::{Crate, File, Tree};
-use super::{Finding, database_tests, dependencies, drivers, prose, rules, sleeps, version};
+use super::{
+    Finding, cycles, database_tests, dependencies, drivers, prose, rules, sleeps, version,
+};
 
 fn tree(files: &[(&str, &str)]) -> Tree {
     let files = files.iter().map(|(path, text)| File {
@@ -166,6 +168,66 @@ fn forbidden_package_is_found() {
         &dependencies::forbidden_packages(&Tree { packages, ..Tree::default() }),
         &["Cargo.toml: ring is forbidden"],
     );
+}
+
+/// The cycles of a crate in which `f1.rs` imports from `f2.rs`, and so on. `last` is the text of the last file.
+fn cycles_of_chain(files: usize, last: &str) -> Vec<Finding> {
+    let link = |number| format!("use crate::f{0}::Item{0};", number + 1);
+    let mut files: Vec<(String, String)> = (1..=files)
+        .map(|number| {
+            (
+                format!("a/src/f{number}.rs"),
+                if number < files { link(number) } else { last.to_owned() },
+            )
+        })
+        .collect();
+    let root = "mod f1; pub use f1::{First, inner::Inner as Renamed}; pub use other::Foreign;";
+    files.push(("a/src/lib.rs".to_owned(), root.to_owned()));
+    let files: Vec<_> = files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
+    cycles::long_cycles(&Tree { files: tree(&files).files, ..tree_with_crate("a", "a", &[]) })
+}
+
+#[test]
+fn cycle_of_more_than_five_files_is_found_with_its_imports() {
+    let last = "use crate::f1::LIMIT;";
+    assert_findings(&cycles_of_chain(5, last), &[]);
+    let findings = cycles_of_chain(6, last);
+    assert_findings(&findings, &["a/src/: 6 files import each other"]);
+    assert!(
+        findings[0].ends_with("f5.rs -> f6.rs: Item6\n  f6.rs -> f1.rs: LIMIT"),
+        "{findings:?}"
+    );
+}
+
+#[test]
+fn each_form_of_import_closes_a_cycle() {
+    let forms = [
+        "use super::f1::First;",
+        "use crate::{f9::Other, f1::{Trait as _,},};",
+        "use crate::f1::*;",
+        "use crate::f1::{self}; fn a() { f1::b() }",
+        "use crate::First;",
+        "use crate::Renamed;",
+        "pub(crate) use crate::f1::First; fn a(first: First) {}",
+        "fn a<'a>(b: &'a str) { c('\"', '\\'', \"\\\"//\", 0..crate::f1::LIMIT) }",
+    ];
+    for last in forms {
+        assert_findings(&cycles_of_chain(6, last), &["a/src/: 6 files"]);
+    }
+}
+
+#[test]
+fn comments_strings_tests_and_reexports_close_no_cycle() {
+    let forms = [
+        "/// See [`crate::f1::First`].\n/* crate::f1::First */",
+        "const A: [&str; 2] = [\"crate::f1::First\", r#\"\" crate::f1::First\"#];",
+        "#[cfg(test)]\nmod tests {\n    use crate::f1::First;\n}\n",
+        "pub use crate::f1::First;",
+        "use crate::Foreign; use other::f1::First;",
+    ];
+    for last in forms {
+        assert_findings(&cycles_of_chain(6, last), &[]);
+    }
 }
 
 #[test]
