@@ -17,14 +17,17 @@ impl Pytest {
     /// # Errors
     /// If a command fails, with its command line.
     pub(crate) fn install(root: &Path, name: &str) -> Result<Self, String> {
-        let suite = Pytest {
-            directory: root.join("testing").join(name),
-            environment: program_path(name, "python"),
-        };
+        let suite = Pytest::installed(root, name);
         python::create_environment(&suite.environment)?;
         suite.run_tool(&["pip", "install", "--quiet", "--upgrade", python::PIP])?;
         suite.run_tool(&["pip", "install", "--quiet", "--group", "dev"])?;
         Ok(suite)
+    }
+
+    /// The directory `testing/NAME`, whose tools have been installed.
+    pub(crate) fn installed(root: &Path, name: &str) -> Self {
+        let directory = root.join("testing").join(name);
+        Pytest { directory, environment: program_path(name, "python") }
     }
 
     /// Checks format, linter and types.
@@ -38,12 +41,7 @@ impl Pytest {
     pub(crate) fn test(&self, path: &str, options: &[&str]) -> Outcome {
         let mut pytest = self.module(&["pytest"]);
         pytest.arg(self.directory.join(path)).args(options);
-        pytest.env("TENURE_BIN", program_path("debug", "tenure"));
-        let scratch = scratch::create_in_memory()?;
-        if let Some(scratch) = &scratch {
-            pytest.env("TMPDIR", scratch.path());
-        }
-        run_command(pytest)
+        run_tests(pytest)
     }
 
     fn run_tool(&self, arguments: &[&str]) -> Outcome {
@@ -52,9 +50,18 @@ impl Pytest {
         run_command(command)
     }
 
-    fn module(&self, arguments: &[&str]) -> Command {
+    /// A command that runs a module with its Python.
+    pub(crate) fn module(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(self.environment.join("bin/python"));
         command.arg("-m").args(arguments);
         command
     }
+}
+
+/// Runs tests with the debug program, and with their temporary files in memory if there is enough.
+pub(crate) fn run_tests(mut tests: Command) -> Outcome {
+    tests.env("TENURE_BIN", program_path("debug", "tenure"));
+    let scratch = scratch::create_in_memory()?;
+    tests.envs(scratch.as_ref().map(|scratch| ("TMPDIR", scratch.path())));
+    run_command(tests)
 }

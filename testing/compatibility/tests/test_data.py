@@ -1,6 +1,7 @@
 """Each program opens the data of the other, until the format version is raised."""
 
 import json
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -10,10 +11,31 @@ from output import fields
 from shell import Shell, eventually
 
 LOG, SQLITE = "--data data", "--store sqlite:locks.db"
-HELD_BACK = "--format-version 4"
+# The format version of the last programs that do not report theirs.
+UNREPORTED_FORMAT_VERSION = 4
 DATA_OF_ANOTHER_VERSION = 65
 
 backends = pytest.mark.parametrize("backend", [LOG, SQLITE])
+
+
+def format_version(program: Path) -> int:
+    """The highest one that it has."""
+    printed = Shell(program, program.parent).run("tenure version --json").stdout
+    found = re.search(r'"format_version_max": *(\d+)', printed)
+    return int(found[1]) if found else UNREPORTED_FORMAT_VERSION
+
+
+def held_back(old: Path) -> str:
+    return f"--format-version {format_version(old)}"
+
+
+def assert_refused_only_if_newer(earlier: Shell, backend: str, version: int) -> None:
+    """`version`: the format version of the data."""
+    if version > format_version(earlier.program):
+        assert earlier.status_of_server(backend) == DATA_OF_ANOTHER_VERSION
+    else:
+        with earlier.serve(backend) as shell:
+            shell.output("tenure ls")
 
 
 class Content:
@@ -68,16 +90,17 @@ def test_old_program_can_return_until_the_version_is_raised(old: Path, new: Path
     earlier, present = Shell(old, tmp_path), Shell(new, tmp_path)
     with earlier.serve(backend) as shell:
         first = Content(shell, "first", old)
-    with present.serve(f"{backend} {HELD_BACK}") as shell:
+    with present.serve(f"{backend} {held_back(old)}") as shell:
         first.check(shell)
         second = Content(shell, "second", old)
     with earlier.serve(backend) as shell:
         first.check(shell)
         second.check(shell)
-    with present.serve(f"{backend} --format-version 5") as shell:
+    raised = min(format_version(old) + 1, format_version(new))
+    with present.serve(f"{backend} --format-version {raised}") as shell:
         first.check(shell)
         second.check(shell)
-    assert earlier.status_of_server(backend) == DATA_OF_ANOTHER_VERSION
+    assert_refused_only_if_newer(earlier, backend, raised)
     with present.serve(backend) as shell:
         first.check(shell)
 
@@ -97,10 +120,10 @@ def test_client_without_a_server_raises_no_version(old: Path, new: Path, tmp_pat
 
 
 @backends
-def test_old_program_refuses_new_data(old: Path, new: Path, tmp_path: Path, backend: str) -> None:
+def test_old_program_refuses_only_a_newer_format(old: Path, new: Path, tmp_path: Path, backend: str) -> None:
     with Shell(new, tmp_path).serve(backend) as shell:
         shell.output("tenure acquire a")
-    assert Shell(old, tmp_path).status_of_server(backend) == DATA_OF_ANOTHER_VERSION
+    assert_refused_only_if_newer(Shell(old, tmp_path), backend, format_version(new))
 
 
 def test_backups_work_in_both_directions_until_the_version_is_raised(old: Path, new: Path, tmp_path: Path) -> None:
@@ -109,7 +132,7 @@ def test_backups_work_in_both_directions_until_the_version_is_raised(old: Path, 
         first = Content(shell, "first", old)
         shell.output("tenure cluster backup old.backup")
     present.output("tenure cluster restore old.backup --data upgraded")
-    with present.serve(f"--data upgraded {HELD_BACK}") as shell:
+    with present.serve(f"--data upgraded {held_back(old)}") as shell:
         first.check(shell)
         second = Content(shell, "second", old)
         shell.output("tenure cluster backup held-back.backup")
@@ -120,4 +143,5 @@ def test_backups_work_in_both_directions_until_the_version_is_raised(old: Path, 
     with present.serve("--data returned") as shell:
         second.check(shell)
         shell.output("tenure cluster backup raised.backup")
-    assert earlier.run("tenure cluster restore raised.backup --data refused").returncode == DATA_OF_ANOTHER_VERSION
+    expected = DATA_OF_ANOTHER_VERSION if format_version(new) > format_version(old) else 0
+    assert earlier.run("tenure cluster restore raised.backup --data last").returncode == expected

@@ -11,7 +11,8 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::baseline::Baseline;
+use super::Extent;
+use super::baseline::{Baseline, read, with_other_version};
 use crate::Outcome;
 use crate::step::{at, cargo, program_path, run_command};
 
@@ -24,7 +25,8 @@ const PUBLIC_CRATES: [&str; 4] = ["tenure", "tenure_api", "tenure_guard", "tenur
 const INNER_CRATES: [&str; 2] = ["tenure_core", "tenure_store"];
 
 /// Fails for each change that would need a major version.
-pub(super) fn check(root: &Path, baseline: &Baseline) -> Outcome {
+pub(super) fn check(baseline: &Baseline, _: Extent) -> Outcome {
+    let root = &baseline.repository;
     let tool = install_tool(root)?;
     let (old, new) = (baseline.directory.join("api"), program_path("compatibility", "api"));
     if !old.exists() {
@@ -67,7 +69,7 @@ fn install_tool(root: &Path) -> Result<PathBuf, String> {
 fn document_baseline(root: &Path, baseline: &Baseline, output: &Path) -> Outcome {
     let source = baseline.extract("rust")?;
     let (manifest, unfinished) = (source.join("Cargo.toml"), source.join("api"));
-    let adapted = adapt_manifest(&read(&manifest)?, &read(&root.join("Cargo.toml"))?);
+    let adapted = adapt_manifest(baseline, &read(&manifest)?, &read(&root.join("Cargo.toml"))?);
     fs::write(&manifest, adapted).map_err(at(&manifest))?;
     document(&source, &unfinished)?;
     let public = PUBLIC_CRATES.iter().map(|name| read_json(&json_path(&unfinished, name)));
@@ -82,13 +84,11 @@ fn document_baseline(root: &Path, baseline: &Baseline, output: &Path) -> Outcome
     fs::rename(unfinished, output).map_err(at(output))
 }
 
-/// Lets the baseline share the target directory. With the present profiles, cargo reuses the dependencies. Without
-/// another version, it would take the baseline's crates for the present ones.
-fn adapt_manifest(old: &str, present: &str) -> String {
+/// Lets the baseline share the target directory. With the present profiles, cargo reuses the dependencies.
+fn adapt_manifest(baseline: &Baseline, old: &str, present: &str) -> String {
     let profiles =
         |manifest: &str| manifest.find("\n[profile.").expect("the workspace has profiles");
-    old[..profiles(old)].replacen("\nversion = \"", "\nversion = \"0.0.0-baseline.", 1)
-        + &present[profiles(present)..]
+    with_other_version(&old[..profiles(old)], baseline.name()) + &present[profiles(present)..]
 }
 
 /// Writes the JSON of each crate to a directory.
@@ -143,10 +143,6 @@ fn keep_reexported(inner: &mut Value, name: &str, public: &[Value]) -> Option<()
 
 fn json_path(directory: &Path, name: &str) -> PathBuf {
     directory.join(format!("{name}.json"))
-}
-
-fn read(path: &Path) -> Result<String, String> {
-    fs::read_to_string(path).map_err(at(path))
 }
 
 fn read_json(path: &Path) -> Result<Value, String> {

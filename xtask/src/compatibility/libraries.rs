@@ -1,0 +1,137 @@
+//! Runs the baseline's tests of public behaviour, with the examples of its pages, on the present libraries and server.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::baseline::{Baseline, EARLY_BUILD};
+use super::deselected::EARLY_PYTHON_TESTS;
+use super::{Extent, SUITE, install_suite};
+use crate::step::{at, program_path, read_output, remove_directory, run_command};
+use crate::{Outcome, python};
+
+pub(super) struct Library {
+    language: &'static str,
+    directory: &'static str,
+    /// A pattern of `find` for the files of its tests.
+    tests: &'static str,
+}
+
+pub(super) const RUST: Library =
+    Library { language: "rust", directory: "crates/tenure", tests: "./tests/*" };
+const PYTHON: Library = Library { language: "python", directory: "python", tests: "./tests/*" };
+const GO: Library = Library { language: "go", directory: "clients/go", tests: "*_test.go" };
+const TYPESCRIPT: Library =
+    Library { language: "typescript", directory: "clients/typescript", tests: "./tests/*" };
+const JAVA: Library =
+    Library { language: "java", directory: "clients/java", tests: "./src/test/*" };
+
+/// Files of Python's tests that install the package, need frameworks or databases, or interrupt it at each step.
+const SLOW_PYTHON_TESTS: [&str; 7] =
+    ["dragonflow", "frameworks", "interrupts", "package", "*recipes", "rowlock*", "tooz"];
+
+/// Finds the public tests for each library.
+pub(super) fn select_tests(baseline: &Baseline) -> Outcome {
+    [PYTHON, GO, TYPESCRIPT, JAVA].iter().try_for_each(|it| public_tests(baseline, it).map(drop))
+}
+
+/// A copy of the baseline without the private tests of a library.
+pub(super) fn public_tests(baseline: &Baseline, library: &Library) -> Result<PathBuf, String> {
+    let (suite, name) = (install_suite(baseline)?, format!("tests-{}", library.language));
+    baseline.make_once(&name, &baseline.suite_digest()?, |_| {
+        let mut remove = suite.module(&["public_tests", library.language]);
+        remove.arg(baseline.extract(&name)?.join(library.directory));
+        remove.current_dir(baseline.repository.join("testing").join(SUITE));
+        remove.env("GOFLAGS", "-buildvcs=false");
+        run_command(remove)
+    })
+}
+
+pub(super) fn test_python(baseline: &Baseline, extent: Extent) -> Outcome {
+    let package = with_present_library(baseline, &PYTHON)?;
+    let mut pytest = match extent {
+        Extent::All => python::prepare_pytest(&baseline.repository)?,
+        Extent::Quick => {
+            let mut pytest = install_suite(baseline)?.module(&["pytest", "--numprocesses=6"]);
+            pytest.args(SLOW_PYTHON_TESTS.map(|name| format!("--ignore-glob=*/test_{name}.py")));
+            pytest.args(["-k", "not ten_thousand"]).env("PYTHONPATH", package.join("src"));
+            pytest
+        }
+    };
+    if baseline.commit == EARLY_BUILD {
+        for (test, reason) in EARLY_PYTHON_TESTS {
+            println!("left out: {test}: {reason}");
+            pytest.args(["--deselect", test]);
+        }
+    }
+    run_in(&package, pytest)
+}
+
+pub(super) fn test_go(baseline: &Baseline, extent: Extent) -> Outcome {
+    let mut go = Command::new("go");
+    go.args(["test", "-vet=off", "-count=1", "-parallel=8"]).env("GOFLAGS", "-buildvcs=false");
+    if extent == Extent::Quick {
+        // They install the module.
+        go.arg("-skip=^TestPage");
+    }
+    go.args([".", "./tenuretest"]);
+    run_in(&with_present_library(baseline, &GO)?, go)
+}
+
+/// Also checks the types of the old tests against the present declarations.
+pub(super) fn test_typescript(baseline: &Baseline, extent: Extent) -> Outcome {
+    let package = with_present_library(baseline, &TYPESCRIPT)?;
+    if extent == Extent::Quick {
+        // It installs the package.
+        let installation = package.join("tests/package.test.ts");
+        fs::remove_file(&installation).map_err(at(&installation))?;
+    }
+    let test = "node --test --test-concurrency=4 --test-timeout=400000 --test-reporter=spec build/tests/*.test.js";
+    let recipes = "(cd recipes && npm ci --ignore-scripts --no-audit --no-fund)";
+    let mut shell = Command::new("sh");
+    shell.arg("-c").arg(match extent {
+        Extent::Quick => format!("node build.js && {test}"),
+        Extent::All => format!("node build.js && {recipes} && {test}"),
+    });
+    run_in(&package, shell)
+}
+
+pub(super) fn test_java(baseline: &Baseline, _: Extent) -> Outcome {
+    let mut maven = Command::new("mvn");
+    maven.args(["--batch-mode", "--no-transfer-progress", "-DfailIfNoTests", "test"]);
+    run_in(&with_present_library(baseline, &JAVA)?, maven)
+}
+
+/// Copies the baseline, and replaces all of a library but its public tests with the present files. Returns its directory.
+fn with_present_library(baseline: &Baseline, library: &Library) -> Result<PathBuf, String> {
+    let copy = baseline.directory.join(format!("run-{}", library.language));
+    remove_directory(&copy)?;
+    let mut cp = Command::new("cp");
+    cp.arg("-R").arg(public_tests(baseline, library)?).arg(&copy);
+    run_command(cp)?;
+    let (old, present) =
+        (copy.join(library.directory), baseline.repository.join(library.directory));
+    find(&old, &["!", "-path", library.tests, "-delete"])?;
+    let tests = find(&present, &["-path", library.tests])?;
+    for file in baseline.present_files(library.directory)? {
+        if !tests.lines().any(|test| test.strip_prefix("./") == Some(&file)) {
+            let target = old.join(&file);
+            fs::create_dir_all(target.parent().expect("it is in a directory"))
+                .map_err(at(&target))?;
+            fs::copy(present.join(&file), &target).map_err(at(&target))?;
+        }
+    }
+    Ok(old)
+}
+
+/// Runs `find` on the files in a directory.
+fn find(directory: &Path, expression: &[&str]) -> Result<String, String> {
+    let mut find = Command::new("find");
+    find.args([".", "-type", "f"]).args(expression).current_dir(directory);
+    read_output(find)
+}
+
+fn run_in(directory: &Path, mut tests: Command) -> Outcome {
+    tests.env("TENURE_BIN", program_path("debug", "tenure")).current_dir(directory);
+    run_command(tests)
+}
