@@ -40,7 +40,6 @@ struct Part {
 
 const BOTH: &[&str] = &[RELEASE, EARLY_BUILD];
 
-/// The drivers come first, because they take as long as all libraries together.
 const PARTS: &[Part] = &[
     Part { name: "drivers", check: drivers::test, is_quick: true, baselines: &[RELEASE] },
     Part { name: "rust", check: rust_workspace::test, is_quick: true, baselines: &[RELEASE] },
@@ -82,26 +81,22 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     }
 }
 
-/// Does all that needs only processor time, and keeps the results. So tests with time limits run beside no compiler.
+/// Does all that needs only processor time, and keeps the results. `ci` does this early, with a low priority.
 fn build(release: &Baseline) -> Outcome {
     rust_workspace::build(release)?;
     drivers::build(release)?;
     libraries::select_tests(release)
 }
 
+/// One at a time: the old tests need all processors to keep their time limits, which nobody can raise any more.
 fn run_as_jobs(extent: Extent) -> Outcome {
-    let (jobs, at_once): (Vec<Job>, _) = match extent {
-        // Both mostly wait.
-        Extent::Quick => {
-            let parts = PARTS.iter().filter(|part| part.is_quick);
-            (parts.map(|part| Job::xtask(&[SUITE, part.name])).collect(), 2)
-        }
-        Extent::All => {
-            (PARTS.iter().map(|part| Job::xtask(&[SUITE, "--all", part.name])).collect(), 1)
-        }
+    let job = |part: &Part| match extent {
+        Extent::Quick => part.is_quick.then(|| Job::xtask(&[SUITE, part.name])),
+        Extent::All => Some(Job::xtask(&[SUITE, "--all", part.name])),
     };
+    let jobs: Vec<Job> = PARTS.iter().filter_map(job).collect();
     let runner = Runner::new(SUITE, jobs.len())?;
-    runner.run(Queue { jobs, at_once });
+    runner.run(Queue { jobs, at_once: 1 });
     runner.finish()
 }
 

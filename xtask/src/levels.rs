@@ -81,14 +81,10 @@ impl Level {
             conformance::TOOLS,
             redis_port::TOOLS,
             dashboard::TOOLS,
-        ];
-        let more = [
-            redis_port::ALL_LIBRARIES_TOOLS,
-            openstack::TOOLS,
-            newest::TOOLS,
-            packages::TOOLS,
             compatibility::TOOLS,
         ];
+        let more =
+            [redis_port::ALL_LIBRARIES_TOOLS, openstack::TOOLS, newest::TOOLS, packages::TOOLS];
         match self {
             Level::Test => Vec::new(),
             Level::Ci => ci.concat(),
@@ -109,9 +105,9 @@ impl Level {
     fn left_out(self) -> String {
         let test = "  cargo xtask test       rules, log, routes, library and `tenure lock`, without databases";
         let ci = "  cargo xtask ci         linters, unit tests, real databases, the other commands of `tenure`,\n\
-                  \x20                        five clients, Redis port, dashboard";
+                  \x20                        five clients, Redis port, dashboard, programs of the last release";
         let all = "  cargo xtask ci --all   packages, newest databases, OpenStack, all seeds, Python 3.10,\n\
-                   \x20                        all Redis lock libraries, compatibility, tests of the test suites";
+                   \x20                        all Redis lock libraries, all of compatibility, tests of the test suites";
         let others = "  cargo xtask alone, bench, clusters, cross, deny, flakes, fuzz, release and torture: see CONTRIBUTING.md";
         match self {
             Level::Test => [ci, all].join("\n"),
@@ -142,15 +138,20 @@ impl Plan {
         // Each of these needs all processors to keep its time limits. `clients` builds the drivers for `conformance`.
         let mut alone =
             Vec::from(clients::LANGUAGES.map(|language| Job::xtask(&["clients", language])));
-        alone.extend(["conformance", "redis-port", "linearizability"].map(with_all));
+        alone.extend(
+            ["conformance", "redis-port", "linearizability", "compatibility"].map(with_all),
+        );
         if level == Level::All {
             simulation.push(Job::cargo(root, "simulation", ALL_SEEDS));
             in_pairs.extend([Job::xtask(&["openstack"]), Job::xtask(&["newest"])]);
-            alone.extend([Job::xtask(&["compatibility"]), Job::xtask(&["packages"])]);
+            alone.push(Job::xtask(&["packages"]));
         }
+        let mut background = lint::compiling_jobs(root);
+        background.push(Job::xtask(&["compatibility", "build"]));
+        background.extend(simulation);
         Plan {
             queues: vec![Queue { jobs: in_pairs, at_once: 2 }, Queue { jobs: alone, at_once: 1 }],
-            background: lint::compiling_jobs(root).into_iter().chain(simulation).collect(),
+            background,
         }
     }
 

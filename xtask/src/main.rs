@@ -48,8 +48,8 @@ usage: cargo xtask COMMAND
   demo [--listen ADDRESS]   build a small program, start a server and take a lock; the server runs until Ctrl-C
   test                      test rules, log, routes, library and `tenure lock`; needs only Rust and a C compiler
   test --full-build         the same tests, from the build that `ci` uses
-  ci                        run linters and unit tests; test real databases, five clients, Redis port and dashboard; installs tools
-  ci --all                  both, and packages, newest databases, OpenStack, compatibility, all seeds, and each `--all` below
+  ci                        run linters and unit tests; test databases, five clients, Redis port, dashboard, compatibility; installs tools
+  ci --all                  both, and packages, newest databases, OpenStack, all seeds, and each `--all` below
   tools                     install what `ci` needs, or name all that is missing
   flakes [RUNS] [NAME...]   run the Rust tests ten times, or this often, on busy processors; or only these, or `--skip NAME`
   fuzz [INPUTS]             give each parser of the server 100,000 changed inputs, or this many
@@ -59,7 +59,10 @@ usage: cargo xtask COMMAND
   conformance [--all]       test the clients and the command line under faults; --all also tests the suite itself
   conformance DRIVER...     test another client, by the command of its driver
   linearizability [--all]   test the checker of histories; --all also runs it on paused nodes, and on nodes with injected bugs
-  compatibility [PART...]   check against an earlier version from the git history: rust, programs, python, faults
+  compatibility [--all] [PART...]
+                            run the last release's drivers and tests with the present server and libraries; needs the git history;
+                            --all adds its slow tests, the Rust interface, output, data, mixed clusters and an early build
+  compatibility build       only compile what runs without --all
   openstack                 run the recipes for OpenStack in its own programs
   dashboard [--screenshots] check the dashboard: format, linter, types, and tests in Chromium; or take screenshots of it
   packages [PROGRAM]        make all packages from this program or the debug one, try them, and print their sizes
