@@ -8,6 +8,7 @@ VARYING = {
     "TIME": r"\d{4}-\d\d-\d\dT[\d:.]+Z",
     "ADDRESS": r"127\.0\.0\.1:\d+",
     "PROCESS": r"\S+@[\w.-]+:\d+",
+    "COMMIT": r"(?:(?<=commit )|(?<=\d\+))[0-9a-f]{8}\b",
     "SECRET": r"[\w-]{20,}",
     "DURATION": r"\b(\d+(\.\d+)?(ms|s|m|h|d))+\b",
     "RATE": r"\d+\.\d(?= (grants|releases|expiries))",
@@ -20,7 +21,7 @@ VARYING = {
 VARYING_FIELDS = {
     *("cursor", "owner", "since_request", "idle_for", "last_seen", "ended_ago", "held", "held_for", "waited"),
     *("expected_in", "expires_in", "opens_in", "valid_for", "wait_left", "within", "longest_wait", "oldest_wait"),
-    *("grants", "releases", "expiries", "revision"),
+    *("grants", "releases", "expiries", "revision", "commit"),
 }
 
 
