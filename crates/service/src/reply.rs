@@ -4,6 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use futures::future::BoxFuture;
 #[cfg(feature = "log")]
 use tenure_core::{Answer, TicketId};
 use tenure_core::{Queued, Settled, SubmitError, Superseded};
@@ -51,14 +52,16 @@ impl Outcome {
     }
 
     /// The request's current place; `None`: the request is settled, and the outcome resolves soon.
-    pub async fn place(&self) -> Result<Option<Queued>, SubmitError> {
+    /// The outcome can be awaited during this read.
+    pub fn place(&self) -> BoxFuture<'static, Result<Option<Queued>, SubmitError>> {
         match &self.0 {
             #[cfg(feature = "log")]
             BackendOutcome::Log { ticket, log, .. } => {
-                log.read(|machine| machine.place(*ticket)).await
+                let (ticket, log) = (*ticket, log.clone());
+                Box::pin(async move { log.read(|machine| machine.place(ticket)).await })
             }
             #[cfg(feature = "database")]
-            BackendOutcome::Database(outcome) => Box::pin(outcome.queue_position()).await,
+            BackendOutcome::Database(outcome) => Box::pin(outcome.queue_position()),
         }
     }
 }

@@ -38,6 +38,7 @@ pub struct Outcome {
 
 pub(crate) type Receiver = oneshot::Receiver<Result<Settled, Superseded>>;
 
+#[derive(Clone)]
 pub(crate) enum WaitTarget {
     /// A request in one queue. `is_named`: the client chose the request id, so it can always return.
     Lock { name: LockName, ticket: TicketId, generation: u64, is_named: bool },
@@ -51,6 +52,20 @@ pub(crate) struct MultiLockProgress {
     pub(crate) at: Mutex<(LockName, TicketId)>,
     /// Whether the client may return for the result.
     pub(crate) may_return: AtomicBool,
+}
+
+impl MultiLockProgress {
+    /// Between two locks the request is in no queue for a moment.
+    async fn queue_position(&self, locks: &Arc<Locks>) -> Result<Option<Queued>, SubmitError> {
+        for _ in 0..POSITION_READS_MAX {
+            let (name, ticket) = self.at.lock().clone();
+            if let Some(queued) = locks.queue_position(&name, ticket).await? {
+                return Ok(Some(queued));
+            }
+            locks.context.sleep(POSITION_READ_INTERVAL).await;
+        }
+        Ok(None)
+    }
 }
 
 impl Outcome {
@@ -78,26 +93,16 @@ impl Outcome {
     }
 
     /// The current queue position. `None`: the request is settled, and the outcome is about to resolve.
-    pub async fn queue_position(&self) -> Result<Option<Queued>, SubmitError> {
-        match &self.target {
-            WaitTarget::Lock { name, ticket, .. } => self.locks.queue_position(name, *ticket).await,
-            WaitTarget::Several(progress) => self.position_in_several(progress).await,
-        }
-    }
-
-    /// Between two locks the request is in no queue for a moment.
-    async fn position_in_several(
+    pub fn queue_position(
         &self,
-        progress: &MultiLockProgress,
-    ) -> Result<Option<Queued>, SubmitError> {
-        for _ in 0..POSITION_READS_MAX {
-            let (name, ticket) = progress.at.lock().clone();
-            if let Some(queued) = self.locks.queue_position(&name, ticket).await? {
-                return Ok(Some(queued));
+    ) -> impl Future<Output = Result<Option<Queued>, SubmitError>> + use<> {
+        let (locks, target) = (self.locks.clone(), self.target.clone());
+        async move {
+            match target {
+                WaitTarget::Lock { name, ticket, .. } => locks.queue_position(&name, ticket).await,
+                WaitTarget::Several(progress) => progress.queue_position(&locks).await,
             }
-            self.locks.context.sleep(POSITION_READ_INTERVAL).await;
         }
-        Ok(None)
     }
 
     /// Discards a grant of which no time is left. It is released if the client has no request id to return with. Only

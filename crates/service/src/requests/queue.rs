@@ -175,15 +175,21 @@ impl Service {
         outcome: &mut Outcome,
         first: &Queued,
     ) -> Result<Result<Settled, Superseded>, Queued> {
-        match outcome.place().await {
-            Ok(Some(place)) => Err(place),
-            // Settled at this very moment: the outcome is on its way, unless this node was just cut off.
-            Ok(None) => tokio::select! {
-                biased;
-                settled = outcome => Ok(settled),
-                () = self.runtime.sleep(SETTLE_SLACK) => Err(first.clone()),
-            },
-            Err(_) => Err(first.clone()),
+        let reading = outcome.place();
+        let latest = async {
+            match reading.await {
+                Ok(Some(place)) => return place,
+                // Settled at this very moment: the outcome is on its way, unless this node was just cut off.
+                Ok(None) => self.runtime.sleep(SETTLE_SLACK).await,
+                Err(_) => {}
+            }
+            first.clone()
+        };
+        // A grant must not wait for a slow read, because its time runs.
+        tokio::select! {
+            biased;
+            settled = outcome => Ok(settled),
+            place = latest => Err(place),
         }
     }
 }
@@ -241,3 +247,6 @@ impl Drop for AbandonedWait<'_> {
         self.host.count(CountedEvent::WaitAbandoned(&self.claim));
     }
 }
+
+#[cfg(all(test, feature = "database", feature = "log"))]
+mod tests;

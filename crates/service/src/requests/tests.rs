@@ -17,7 +17,7 @@ async fn service() -> Service {
     Service::in_process(Arc::new(log))
 }
 
-fn operator() -> Identity {
+pub(super) fn operator() -> Identity {
     Identity {
         name: KeyName::new("ops").expect("it is a key's name"),
         roles: vec![Role::Operator],
@@ -29,7 +29,7 @@ fn operator() -> Identity {
     }
 }
 
-fn acquire(name: &str) -> AcquireRequest {
+pub(super) fn acquire(name: &str) -> AcquireRequest {
     let name = LockName::new(name).expect("it is a lock's name");
     AcquireRequest { name: Some(name), ..AcquireRequest::default() }
 }
