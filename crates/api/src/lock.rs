@@ -332,7 +332,7 @@ pub struct LockView {
     pub latest_token: Option<Token>,
     /// The time until the lock can be acquired again (lock delay).
     pub opens_in: Seconds,
-    /// The holders, oldest grant first.
+    /// The holders, in the order of their tokens.
     pub holders: Vec<LockHolder>,
     /// The number of waiting requests, also of those that `queue` leaves out.
     pub queue_length: usize,

@@ -32,7 +32,7 @@ pub struct LockView {
     pub latest_token: Option<Token>,
     /// How long the lock stays unavailable because of a delay.
     pub opens_in: Duration,
-    /// The holders, oldest grant first.
+    /// The holders, in the order of their tokens.
     pub holders: Vec<HolderView>,
     /// The waiters in order.
     pub queue: Vec<WaiterView>,
@@ -57,13 +57,17 @@ pub struct LockView {
 }
 
 impl LockView {
+    /// The age of its oldest grant. That need not be the first, because a transfer keeps the age and raises the token.
+    pub fn oldest_hold(&self) -> Option<Duration> {
+        self.holders.iter().map(|view| view.holder.held_for).max()
+    }
+
     /// Whether a holder has held it twice as long as any past one, so that the past predicts nothing. A leader is never
     /// overdue.
     pub fn is_overdue(&self) -> bool {
-        let held = self.holders.first().map(|first| first.holder.held_for);
         let is_longer = |(held, past): (Duration, Duration)| held > (2 * past).max(OVERDUE_MIN);
         self.purpose != Some(Purpose::Election)
-            && held.zip(self.longest_hold).is_some_and(is_longer)
+            && self.oldest_hold().zip(self.longest_hold).is_some_and(is_longer)
     }
 }
 
@@ -112,7 +116,7 @@ pub enum Occupancy {
     Held(FirstHolder),
 }
 
-/// The oldest holder of a lock.
+/// The first holder of a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FirstHolder {
     /// Its token.

@@ -1,7 +1,6 @@
 //! One page of locks for several prefixes.
 
 use std::cmp::Reverse;
-use std::time::Duration;
 
 use tenure_core::{LockView, Page, Sort};
 
@@ -15,14 +14,10 @@ pub(crate) fn merged(page: &Page<'_>, pages: Vec<Vec<LockView>>) -> Vec<LockView
     match page.sort {
         Sort::Name => {}
         Sort::Waiters => locks.sort_by_key(|lock| Reverse(lock.queue_length)),
-        Sort::HeldFor => locks.sort_by_key(|lock| Reverse(oldest_hold(lock))),
+        Sort::HeldFor => locks.sort_by_key(|lock| Reverse(lock.oldest_hold())),
     }
     locks.truncate(page.limit);
     locks
-}
-
-fn oldest_hold(lock: &LockView) -> Duration {
-    lock.holders.iter().map(|held| held.holder.held_for).max().unwrap_or_default()
 }
 
 #[cfg(test)]

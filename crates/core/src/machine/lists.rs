@@ -95,8 +95,8 @@ impl Machine {
     }
 
     fn held_since(&self, name: &LockName) -> Option<Time> {
-        let (_, first) = self.known_lock(name).holders().next()?;
-        self.ticket(first).granted_at.get()
+        let holders = self.known_lock(name).holders();
+        holders.filter_map(|(_, id)| self.ticket(id).granted_at.get()).min()
     }
 }
 

@@ -58,7 +58,6 @@ fn check_stored(Backend { machine, stored, .. }: &Backend, storage: Storage, dat
 fn check_indexes(machine: &Machine) {
     let whole = Page::by_name("", "", usize::MAX);
     let all = machine.locks(&whole);
-    let age = |lock: &LockView| lock.holders.first().map(|first| first.holder.held_for);
     let holders = all.iter().flat_map(|lock| &lock.holders);
     let stats = machine.stats();
     assert_eq!(stats.grants, holders.clone().count());
@@ -88,7 +87,7 @@ fn check_indexes(machine: &Machine) {
             match sort {
                 Sort::Name => {}
                 Sort::Waiters => expected.sort_by_key(|lock| Reverse(lock.queue_length)),
-                Sort::HeldFor => expected.sort_by_key(|lock| Reverse(age(lock))),
+                Sort::HeldFor => expected.sort_by_key(|lock| Reverse(lock.oldest_hold())),
             }
             expected.truncate(page.limit);
             assert_eq!(machine.locks(&page), expected, "{page:?}");

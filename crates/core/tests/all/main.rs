@@ -7,6 +7,7 @@ mod backend;
 mod bounds;
 mod commands;
 mod hostile;
+mod lists;
 mod marks;
 mod naive;
 mod pins;

@@ -69,7 +69,7 @@ impl Ranking {
     /// Adds the present state of a lock.
     pub(super) fn add_lock(&mut self, lock: &LockView, range: Range, now: WallTime) {
         let began_in_time = |length: &Duration| range.reaches(now.before(*length));
-        let held = lock.holders.first().map(|first| first.holder.held_for).filter(began_in_time);
+        let held = lock.oldest_hold().filter(began_in_time);
         let waited = lock.longest_wait.filter(began_in_time);
         // A leader holds its lock for as long as an importer, and is worth more.
         let rank = match (waited, held) {

@@ -63,7 +63,7 @@ pub struct RowContent {
 /// A lock as it was committed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockRecord {
-    /// The holders, oldest grant first.
+    /// The holders, in the order of their tokens.
     pub holders: Vec<HolderRecord>,
     /// The waiters, next one first.
     pub queue: Vec<WaiterRecord>,
