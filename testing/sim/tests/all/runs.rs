@@ -8,6 +8,7 @@ use tenure_sim::{Plan, Report, run};
 
 /// Lines of the trace that a failure shows.
 const SHOWN: usize = 60;
+const AVERAGED_RUNS_MIN: usize = 10;
 
 /// Requires that no seed finds a violation. The first one that does shows the end of its trace, and how to replay it.
 ///
@@ -51,9 +52,13 @@ pub(crate) fn all_happen(reports: &[Report], must_happen: &[&str]) {
     }
 }
 
-/// Requires that each of these events happened once in four runs on average, whatever the share of the seeds is.
+/// Requires that each of these events happened once in four runs on average. Too few runs for an average must have half
+/// of them.
 #[track_caller]
 pub(crate) fn all_are_frequent(reports: &[Report], events: &[&str]) {
+    if reports.len() < AVERAGED_RUNS_MIN {
+        return all_happen(reports, events);
+    }
     let is_rare = |what: &&&str| 4 * count(reports, what) < reports.len() as u64;
     let rare: Vec<_> = events.iter().filter(is_rare).collect();
     assert!(rare.is_empty(), "{rare:?} happened too rarely in {} runs", reports.len());
