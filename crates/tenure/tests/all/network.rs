@@ -264,11 +264,13 @@ async fn a_response_of_another_program_is_reported() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move {
+        let hello = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 5\r\n\r\nhello";
+        // Lost responses to the first attempts must not hide the cause.
+        let mut answers = ["", "", ""].into_iter();
         while let Ok((mut client, _)) = listener.accept().await {
             let mut request = [0; 4096];
             let _read = client.read(&mut request).await;
-            let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nhello";
-            let _written = client.write_all(answer).await;
+            let _written = client.write_all(answers.next().unwrap_or(hello).as_bytes()).await;
         }
     });
     let refused = soon(Tenure::at(&url).api_key(KEY).connect()).await.unwrap_err();

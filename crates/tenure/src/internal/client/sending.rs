@@ -42,7 +42,8 @@ impl Client {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
-            may_have_happened |= failure.may_have_happened();
+            // Whether a read was executed does not matter, and must not hide the last failure.
+            may_have_happened |= failure.may_have_happened() && call.kind() != CallKind::Read;
             let next = self.now() + backoff.after(&failure, self.runtime.random());
             if !rule.allows(call.kind(), &failure, backoff.failures(), next < give_up_at) {
                 // Without a time limit only an answer ends the loop, and the caller wants it as it is.
