@@ -65,6 +65,7 @@ mod earlier;
 mod id;
 mod machine;
 mod message;
+mod overload;
 mod purpose;
 mod row;
 mod search;
@@ -106,6 +107,7 @@ pub use machine::Machine;
 pub use machine::single_record::{AttachedSession, Deadline, Participant, owner_hash_in_session};
 pub use machine::state::sequences::Sequences;
 pub use message::{Backlog, ListenerEvent, Message, MessageData};
+pub use overload::{ReachedLimit, ReachedLimits, Share, WorkClass};
 pub use purpose::{Purpose, RunEnd};
 pub use row::{
     Condition, IdCounter, Ids, Put, Row, RowDecision, RowName, RowValue, RowWritten, TakeIds,
