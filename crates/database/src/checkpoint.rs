@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use tenure_runtime::Moment;
 
+use crate::backlog::BACKLOG_JITTER;
 use crate::context::Context;
+use crate::timers::TimerSubject;
 
 /// Bounds of the time between a write and the next checkpoint.
 pub(crate) const CHECKPOINT_INTERVAL_MIN: Duration = Duration::from_secs(10);
@@ -19,6 +21,11 @@ pub(crate) struct Countdown {
 }
 
 impl Context {
+    pub(crate) fn schedule_checkpoint(&self, subject: TimerSubject, countdown: Option<Countdown>) {
+        let at = self.checkpoint_at(countdown).map(|at| at + self.jitter(BACKLOG_JITTER));
+        self.backlog.checkpoints.set_subject(subject, at);
+    }
+
     /// After half of the time, so that a client that renews after a third causes none. `None`: the time is too short.
     pub(crate) fn checkpoint_at(&self, countdown: Option<Countdown>) -> Option<Moment> {
         let Countdown { since, remaining } = countdown?;

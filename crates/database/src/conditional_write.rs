@@ -13,6 +13,7 @@ use crate::context::{Context, REQUEST_TIMEOUT};
 use crate::injected_bug::InjectedBug;
 use crate::options::Scope;
 use crate::record::Authorship;
+use crate::scheduler::is_overload;
 
 /// How long after a read that found no record a write may still assume that there is none.
 pub(crate) const ABSENCE_TRUSTED_FOR: Duration = Duration::from_secs(60);
@@ -82,6 +83,9 @@ impl Context {
                         return outcome;
                     }
                 }
+                Err(error) if is_overload(&error) && !unsettled => {
+                    return WriteOutcome::Failed(SubmitError::Unavailable(Unready::Overloaded));
+                }
                 // An earlier attempt may have been executed.
                 Err(StoreError::Refused(_)) if unsettled => return WriteOutcome::Unknown,
                 Err(StoreError::Full { is_unknown: false, .. }) if !unsettled => {
@@ -100,13 +104,10 @@ impl Context {
                 Err(StoreError::Unavailable(_) | StoreError::Full { .. }) => {}
             }
             if self.now().since(started_at) >= REQUEST_TIMEOUT {
-                let error = match unsettled {
-                    true => SubmitError::Unknown,
-                    false => {
-                        return WriteOutcome::Failed(SubmitError::Unavailable(Unready::StoreDown));
-                    }
-                };
-                on_timeout(error);
+                if !unsettled {
+                    return WriteOutcome::Failed(SubmitError::Unavailable(Unready::StoreDown));
+                }
+                on_timeout(SubmitError::Unknown);
             }
             if self.health.is_stopping() {
                 return if unsettled { WriteOutcome::Unknown } else { stopping_error() };
@@ -123,6 +124,9 @@ impl Context {
             (Some(floor), Some(value)) => self.store.write_above(key, value, expected, floor).await,
             (_, value) => self.store.write_if(key, value, expected).await,
         };
+        if written.as_ref().is_err_and(is_overload) {
+            return written;
+        }
         self.metrics.wrote(&written);
         self.note_response(&written);
         self.health.note_write(&written, expected == Expected::Absent);

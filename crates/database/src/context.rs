@@ -5,16 +5,17 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tenure_core::{FormatVersion, SubmitError, Unready, WallTime, limits};
+use tenure_core::{FormatVersion, ReachedLimits, SubmitError, Unready, WallTime, limits};
 use tenure_runtime::{Moment, Runtime};
-use tenure_store::{Found, Key, Reads, Store, StoreError};
+use tenure_store::{Found, Key, Reads, Store, StoreError, intercept};
 
+use crate::backlog::Backlog;
 use crate::injected_bug::InjectedBug;
 use crate::metrics::Metrics;
 use crate::options::{Scope, Settings};
 use crate::record::{Author, BASE_FORMAT, BadRecord};
+use crate::scheduler::{Scheduler, is_overload};
 use crate::status::Health;
-use crate::timers::Timers;
 
 /// How long a request is tried before its caller gets an error.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,11 +26,13 @@ const TOKENS_PER_REVISION: u64 = 16;
 
 /// The database and the runtime, with what is known of both.
 pub(crate) struct Context {
+    /// Its calls wait for their turn in the [`Scheduler`].
     pub(crate) store: Arc<dyn Store>,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) scope: Scope,
-    /// When records need their next [checkpoint](crate::checkpoint).
-    pub(crate) checkpoints: Timers,
+    pub(crate) backlog: Backlog,
+    pub(crate) reached: Arc<ReachedLimits>,
+    pub(crate) idle_locks_cached: usize,
     pub(crate) checkpoint_interval_min: Duration,
     pub(crate) injected_bug: Option<InjectedBug>,
     /// Largest record that the database accepts.
@@ -61,16 +64,20 @@ impl Context {
         settings: Settings,
     ) -> Self {
         let capabilities = store.capabilities();
+        let reached = Arc::new(ReachedLimits::default());
+        let scheduler = Scheduler::new(store.calls_max(), runtime.clone(), reached.clone());
         Context {
             reads_may_be_stale: capabilities.reads == Reads::MayBeStale,
             polls_busy_locks: capabilities.driver == "mysql",
             value_bytes_max: capabilities.value_bytes_max,
             writer: runtime.random(),
             health: Health::new(capabilities),
-            store,
+            store: intercept(store, Arc::new(scheduler)),
             runtime,
             scope,
-            checkpoints: Timers::default(),
+            backlog: Backlog::default(),
+            reached,
+            idle_locks_cached: settings.idle_locks_cached,
             checkpoint_interval_min: settings.checkpoint_interval_min,
             injected_bug: settings.injected_bug,
             metrics: Metrics::default(),
@@ -129,7 +136,9 @@ impl Context {
 
     pub(crate) async fn get(&self, key: &Key) -> Result<Found, StoreError> {
         let found = self.store.get(key).await;
-        self.metrics.read(found.is_ok());
+        if !found.as_ref().is_err_and(is_overload) {
+            self.metrics.read(found.is_ok());
+        }
         self.note_response(&found);
         found
     }
@@ -142,6 +151,9 @@ impl Context {
 
     /// Records whether the database answered a request.
     pub(crate) fn note_response<T>(&self, result: &Result<T, StoreError>) {
+        if result.as_ref().is_err_and(is_overload) {
+            return;
+        }
         let answered = matches!(result, Ok(_) | Err(StoreError::Refused(_)));
         let now = self.now();
         if !answered {
@@ -199,6 +211,7 @@ impl Context {
 /// The error for the caller of a request whose read failed.
 pub(crate) fn read_error(error: StoreError) -> SubmitError {
     SubmitError::Unavailable(match error {
+        _ if is_overload(&error) => Unready::Overloaded,
         StoreError::Refused(why) => {
             tracing::warn!(event = "read_refused", why);
             Unready::StoreRefused

@@ -4,6 +4,7 @@ mod api_keys;
 mod checkpoints;
 mod commands;
 mod leases;
+mod maintenance;
 mod sessions;
 mod views;
 
@@ -14,9 +15,13 @@ use crate::feed::Feed;
 use crate::locks::Locks;
 use crate::options::{Options, Settings};
 use crate::rows::Rows;
+use crate::scheduler::Lane;
 use crate::sessions::Sessions;
 use crate::timers::{TimerSubject, Timers};
 use crate::watcher::Watcher;
+
+/// Timers that are handled before other tasks can run.
+const TIMERS_AT_ONCE_MAX: usize = 64;
 
 /// All parts of a running database backend. Each owns its state and the mutexes around it.
 ///
@@ -26,9 +31,9 @@ use crate::watcher::Watcher;
 /// Where several mutexes are held, they are taken in this order:
 ///
 /// 1. In `Locks`: `planned`, `nesting`, `entries`, the state of one lock, `index`.
-/// 2. In `Sessions`: the `keep_alive_mutex` of one session, `entries`, the state of one session.
+/// 2. In `Sessions`: the `keep_alive_mutex` of one session, `entries`, the state of one session, `live`.
 /// 3. In `Rows`: the mutex of one key, then either `index` or `cache`.
-/// 4. `Timers`, `Feed`.
+/// 4. `Timers`, `Feed`, `Work`.
 ///
 /// A mutex of `Locks` is never held while a mutex of `Sessions` or `Rows` is taken, nor the other way round.
 /// `keep_alive_mutex` and the mutex of a key are held during a write to the database and are asynchronous. All others
@@ -48,7 +53,7 @@ impl Coordinator {
         let Options { store, scope, runtime, observer, .. } = options;
         let context = Arc::new(Context::new(store, runtime, scope, settings));
         let timers = Arc::new(Timers::default());
-        let feed = Arc::new(Feed::new(settings.changes_kept));
+        let feed = Arc::new(Feed::new(settings.changes_kept, &context.store));
         let sessions = Arc::new(Sessions::new(context.clone(), timers.clone()));
         let rows = Rows::new(context.clone(), timers.clone(), sessions.clone(), feed.clone());
         let rows = Arc::new(rows);
@@ -79,10 +84,11 @@ impl Coordinator {
     /// Handles locks and sessions when their timers expire. Never returns.
     pub(crate) async fn run_timers(self: Arc<Self>) {
         loop {
-            match self.timers.take_due(self.context.now()) {
-                Ok(due) => due.into_iter().for_each(|subject| self.handle_due(subject)),
-                Err(next) => self.timers.wait(next, &*self.context.runtime).await,
+            self.timers.wait(&*self.context.runtime).await;
+            for subject in self.timers.take_due(self.context.now(), TIMERS_AT_ONCE_MAX) {
+                self.handle_due(subject);
             }
+            tokio::task::yield_now().await;
         }
     }
 
@@ -91,7 +97,8 @@ impl Coordinator {
             TimerSubject::Lock(name) => self.locks.update_and_wake(&name, |_| ()),
             TimerSubject::Session(id) => {
                 let coordinator = self.clone();
-                self.context.spawn(async move { coordinator.check_session_end(id).await });
+                let check = async move { coordinator.check_session_end(id).await };
+                self.context.spawn(Lane::EXPIRY.run(check));
             }
         }
     }

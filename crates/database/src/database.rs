@@ -10,9 +10,9 @@ use futures::future::BoxFuture;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
     Command, FormatVersion, FoundLock, GrantView, Holder, HolderWait, KeyName, KeyRecord, LockName,
-    LockView, Occupancy, Page, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd,
-    SessionFilter, SessionHandle, SessionId, SessionView, Sort, Stats, SubmitError, TableName,
-    TableView, TablesView, Token, Usage, WallTime,
+    LockView, Occupancy, Page, ReachedLimit, RowName, RowView, RowsPage, RowsView, ScanPart,
+    Search, SessionEnd, SessionFilter, SessionHandle, SessionId, SessionReceiver, SessionView,
+    Sort, Stats, SubmitError, TableName, TableView, TablesView, Token, Usage, WallTime,
 };
 use tenure_store::{Cursor, Page as StorePage, Prefix, Store};
 use tokio::sync::watch;
@@ -24,6 +24,7 @@ use crate::injected_bug::InjectedBug;
 use crate::locks::outcome::Reply;
 use crate::metrics::Metrics;
 use crate::options::{Options, Scope, Settings};
+use crate::scheduler::Lane;
 use crate::sessions::SessionStatus;
 use crate::status::DatabaseStatus;
 
@@ -70,13 +71,13 @@ impl Database {
                 Scope::All => {
                     let from = coordinator.watcher.read_everything().await?;
                     coordinator.feed.restart(from.clone(), coordinator.context.wall());
-                    coordinator
-                        .context
-                        .spawn_until_stopped(coordinator.watcher.clone().watch_everything(from));
-                    coordinator
-                        .context
-                        .spawn_until_stopped(coordinator.watcher.clone().check_database());
-                    coordinator.context.spawn_until_stopped(coordinator.clone().run_checkpoints());
+                    let Coordinator { context, watcher, .. } = &*coordinator;
+                    let (watch, check) =
+                        (watcher.clone().watch_everything(from), watcher.clone().check_database());
+                    let maintenance = coordinator.clone().run_maintenance();
+                    context.spawn_until_stopped(Lane::RESYNC.run(watch));
+                    context.spawn_until_stopped(Lane::HEALTH.run(check));
+                    context.spawn_until_stopped(Lane::MAINTENANCE.run(maintenance));
                 }
                 Scope::Own => {
                     let prefix = Prefix::new("").expect("the empty prefix is one");
@@ -148,6 +149,11 @@ impl Database {
         })
     }
 
+    /// The number of jobs that were observed.
+    pub fn job_count(&self) -> usize {
+        self.coordinator.locks.job_count()
+    }
+
     /// The `max` locks with the longest queues.
     pub fn longest_queues(&self, max: usize) -> BoxFuture<'_, Result<Vec<LockView>, SubmitError>> {
         Box::pin(async move {
@@ -216,7 +222,7 @@ impl Database {
     pub fn session_count(&self) -> BoxFuture<'_, Result<usize, SubmitError>> {
         Box::pin(async move {
             self.coordinator.ensure_observed().await?;
-            Ok(self.coordinator.sessions.alive().len())
+            Ok(self.coordinator.sessions.count())
         })
     }
 
@@ -252,7 +258,7 @@ impl Database {
 
     /// The API keys that were created at run time.
     pub fn keys(&self) -> BoxFuture<'_, Result<Vec<KeyRecord>, SubmitError>> {
-        Box::pin(self.coordinator.keys())
+        Box::pin(Lane::API_KEYS.run(self.coordinator.keys()))
     }
 
     /// All grants in order of their tokens, as far as they were observed.
@@ -313,6 +319,16 @@ impl Database {
         self.coordinator.watcher.subscribe(after, None)
     }
 
+    /// Waits for a second at most until this server has observed the changes before a cursor of another server.
+    pub fn catch_up_to<'a>(&'a self, cursor: &'a Cursor) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Coordinator { context, feed, .. } = &*self.coordinator;
+            if context.scope == Scope::All {
+                feed.catch_up_to(cursor, &*context.runtime).await;
+            }
+        })
+    }
+
     /// The changes that took something from one session, after a cursor.
     pub fn session_changes(&self, filter: SessionFilter, after: Option<Cursor>) -> Subscription {
         self.coordinator.watcher.subscribe(after, Some(filter))
@@ -321,6 +337,11 @@ impl Database {
     /// Reports that the client of a session is connected: its waiters are no longer absent.
     pub fn mark_present(&self, session: SessionId) -> BoxFuture<'_, Result<(), SubmitError>> {
         Box::pin(self.coordinator.locks.mark_present(session))
+    }
+
+    /// Gets a signal whenever a waiter of the session may have become absent.
+    pub fn absences(&self, session: SessionId) -> SessionReceiver<()> {
+        self.coordinator.locks.index.lock().absences.subscribe(session)
     }
 
     /// Reports that the connection of a session's client broke. Never blocks.
@@ -373,7 +394,7 @@ impl Database {
         })
     }
 
-    /// The database itself. Messages do not pass through the coordinator.
+    /// The database itself, for messages. Its calls count as new work.
     pub fn store(&self) -> Arc<dyn Store> {
         self.coordinator.context.store.clone()
     }
@@ -393,6 +414,11 @@ impl Database {
         self.coordinator.context.health.watch()
     }
 
+    /// The limits that were reached since the last call.
+    pub fn take_reached_limits(&self) -> Vec<ReachedLimit> {
+        self.coordinator.context.reached.take()
+    }
+
     /// Measurements since the start.
     pub fn metrics(&self) -> &Metrics {
         &self.coordinator.context.metrics
@@ -407,7 +433,7 @@ impl Database {
     /// Rejects new commands and ends the background tasks. Waiters keep their queue positions in the records.
     /// A server first writes down how much of each TTL has passed, for 2 s at most.
     pub async fn stop(&self) {
-        self.coordinator.write_last_checkpoints().boxed().await;
+        Lane::MAINTENANCE.run(self.coordinator.write_last_checkpoints()).boxed().await;
         self.coordinator.stop();
     }
 }

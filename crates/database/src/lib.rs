@@ -26,6 +26,11 @@
 //! grant or session by a conditional write after a whole TTL. A renewal changes the record, so that write then conflicts.
 //! Clock, timers, random numbers and tasks all come from the [`Runtime`](tenure_runtime::Runtime) in the [`Options`].
 //!
+//! # Overload
+//!
+//! Each call of the database belongs to a *lane*: a class of work, an activity and an API key. The `scheduler` decides by lanes
+//! which call runs next, and a worker fills its batch from all lanes. Background work waits in the `backlog`.
+//!
 //! # Changes
 //!
 //! With [`Scope::All`], the coordinator of a server, the `watcher` follows all records. It updates the caches, wakes workers, and
@@ -40,6 +45,7 @@ compile_error!(
 );
 
 mod answers;
+mod backlog;
 mod checkpoint;
 mod conditional_write;
 mod context;
@@ -56,6 +62,7 @@ mod metrics;
 mod options;
 mod record;
 mod rows;
+mod scheduler;
 mod sessions;
 mod status;
 mod timers;

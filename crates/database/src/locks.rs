@@ -5,7 +5,9 @@ mod counts;
 mod deadlock;
 pub(crate) mod decide;
 pub(crate) mod entry;
+mod eviction;
 mod grant_dates;
+mod idle;
 mod index;
 mod lists;
 mod metadata;
@@ -14,11 +16,13 @@ pub(crate) mod multi_lock_step;
 mod nesting;
 mod observed_deadlines;
 pub(crate) mod outcome;
+mod pending;
 mod presence;
 pub(crate) mod record;
 mod record_reader;
 pub(crate) mod renewal;
 mod request_worker;
+mod resync;
 pub(crate) mod snapshot;
 mod views;
 mod watch;
@@ -26,20 +30,23 @@ mod worker;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tenure_core::{Command, LockName, SessionId, SubmitError, Unready};
+use tenure_core::{Command, LockName, SessionId, SubmitError, Target, Unready};
 use tokio::sync::oneshot;
 
 use crate::context::Context;
-use crate::locks::entry::{Disconnect, EntryState, LockEntry, PENDING_MAX, PendingCommand};
+use crate::locks::entry::{Disconnect, EntryState, LockEntry, PendingCommand};
 use crate::locks::index::LockIndex;
 use crate::locks::multi_lock_step::MultiLockStep;
 use crate::locks::outcome::Reply;
+use crate::locks::pending::PENDING_MAX;
 use crate::locks::request_worker::RequestWorker;
 use crate::locks::{deadlock::PlannedParticipants, nesting::OwnerNesting};
 use crate::options::Scope;
+use crate::scheduler::Lane;
 use crate::sessions::Sessions;
 use crate::timers::Timers;
 
@@ -54,6 +61,10 @@ pub(crate) struct Locks {
     sessions: Arc<Sessions>,
     entries: Mutex<BTreeMap<LockName, Arc<LockEntry>>>,
     pub(crate) index: Mutex<LockIndex>,
+    /// When each idle lock with an entry was last used.
+    cached: Timers<LockName>,
+    /// The number of the last resync.
+    resync: AtomicU32,
     planned: Mutex<PlannedParticipants>,
     nesting: Mutex<OwnerNesting>,
 }
@@ -66,6 +77,8 @@ impl Locks {
             sessions,
             entries: Mutex::default(),
             index: Mutex::default(),
+            cached: Timers::default(),
+            resync: AtomicU32::new(0),
             planned: Mutex::default(),
             nesting: Mutex::default(),
         }
@@ -114,18 +127,6 @@ impl Locks {
         entry
     }
 
-    /// Forgets an idle lock. Its record is read again when it is needed.
-    fn evict(&self, entry: &LockEntry) -> bool {
-        let mut state = entry.state.lock();
-        if !state.is_idle() {
-            return false;
-        }
-        let before = std::mem::take(&mut state.summary);
-        self.index.lock().update(&entry.name, &before, &state.summary);
-        self.timers.set(&entry.name, None);
-        true
-    }
-
     /// The entry of a lock, if there is one.
     pub(crate) fn known_entry(&self, name: &LockName) -> Option<Arc<LockEntry>> {
         self.entries.lock().get(name).cloned()
@@ -136,24 +137,9 @@ impl Locks {
         self.entries.lock().values().cloned().collect()
     }
 
-    /// Forgets an idle lock whose record was deleted.
-    pub(crate) fn forget_if_deleted(&self, name: &LockName) {
-        let mut entries = self.entries.lock();
-        let Some(entry) = entries.get(name) else { return };
-        let mut state = entry.state.lock();
-        let unused = state.is_idle();
-        let gone = state.last_snapshot().is_none_or(|snapshot| snapshot.record.is_none());
-        if unused && gone {
-            let before = std::mem::take(&mut state.summary);
-            self.index.lock().update(name, &before, &state.summary);
-            drop(state);
-            entries.remove(name);
-        }
-    }
-
     /// Starts the worker of a lock unless it is running. It works until there is nothing left to do.
     pub(crate) fn wake_worker(self: &Arc<Self>, entry: &Arc<LockEntry>) {
-        if entry.begin_work() {
+        if entry.begin_work(self.context.now()) {
             self.context.runtime.spawn(self.worker(entry));
         }
     }
@@ -174,6 +160,14 @@ impl Locks {
         self.timers.set(&entry.name, state.next_wakeup(self.context.scope == Scope::All));
     }
 
+    /// The lane in which a command waits for its lock and for the database.
+    pub(crate) fn lane_of(&self, command: &Command) -> Lane {
+        Lane::of_command(command, |target| match target {
+            Target::Lease(hash) => self.index.lock().has_lease(hash),
+            Target::Session(handle) => self.sessions.live.lock().key_of(handle.id).is_some(),
+        })
+    }
+
     /// Executes a command at one lock.
     pub(crate) async fn submit_to_lock(
         self: &Arc<Self>,
@@ -190,22 +184,24 @@ impl Locks {
         command: Command,
         step: Option<MultiLockStep>,
     ) -> Result<Reply, SubmitError> {
+        let lane = match (&command, &step) {
+            // It only makes the worker read or write the record, for the caller.
+            (Command::Tick, None) => Lane::current().unwrap_or(Lane::READ),
+            _ => self.lane_of(&command),
+        };
         let (sender, receiver) = oneshot::channel();
         let pending =
             PendingCommand { command, step, received_at: self.context.now(), reply: Some(sender) };
-        let (entry, accepted) = self.update(name, |state| match state.pending.len() {
-            PENDING_MAX.. => Err(SubmitError::Unavailable(Unready::Overloaded)),
-            _ => {
-                state.pending.push(pending);
-                Ok(())
-            }
-        });
-        accepted?;
+        let (entry, is_accepted) = self.update(name, |state| state.accept(lane, pending));
+        if !is_accepted {
+            self.context.reached.count("lock_commands", PENDING_MAX);
+            return Err(SubmitError::Unavailable(Unready::Overloaded));
+        }
         // In a server, the request of a slow client would delay the others that wait for the worker.
         let reply = if self.context.scope == Scope::All {
             self.wake_worker(&entry);
             receiver.await
-        } else if entry.begin_work() {
+        } else if entry.begin_work(self.context.now()) {
             RequestWorker::new(self.context.clone(), self.worker(&entry)).run_until(receiver).await
         } else {
             receiver.await

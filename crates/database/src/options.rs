@@ -12,6 +12,9 @@ use crate::checkpoint::CHECKPOINT_INTERVAL_MIN;
 use crate::feed::CHANGES_KEPT_MAX;
 use crate::injected_bug::InjectedBug;
 
+/// Idle locks whose decoded records a server keeps.
+const IDLE_LOCKS_CACHED_MAX: usize = 1_024;
+
 /// Receives changes as they are observed, in the order of each lock's record. It is called on a task of the backend
 /// and must not block.
 pub type Observer = Arc<dyn Fn(&[Change]) + Send + Sync>;
@@ -57,6 +60,8 @@ pub struct Settings {
     pub changes_kept: usize,
     /// The shortest time between a write and a periodic checkpoint.
     pub checkpoint_interval_min: Duration,
+    /// How many idle locks a server keeps decoded.
+    pub idle_locks_cached: usize,
     /// A bug to inject, so that the simulation can verify its checks.
     pub injected_bug: Option<InjectedBug>,
 }
@@ -66,6 +71,7 @@ impl Default for Settings {
         Settings {
             changes_kept: CHANGES_KEPT_MAX,
             checkpoint_interval_min: CHECKPOINT_INTERVAL_MIN,
+            idle_locks_cached: IDLE_LOCKS_CACHED_MAX,
             injected_bug: None,
         }
     }

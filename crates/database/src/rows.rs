@@ -244,13 +244,7 @@ impl Rows {
         let outcome =
             self.context.write_with_timeout(write, |bytes| author.authorship_in(bytes)).await;
         if let WriteOutcome::Written(revision) = outcome {
-            self.index.observe(
-                key,
-                revision,
-                &record,
-                self.context.now(),
-                self.context.row_revision_floor(revision.order()),
-            );
+            self.observe_decoded(key, revision, &record);
             let (expected, order) = (Expected::Revision(revision), revision.order());
             let seen = RowSnapshot { expected, order, record: Some(record), is_fresh: true };
             self.cache.remember(key, &seen);

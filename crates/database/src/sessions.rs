@@ -3,12 +3,13 @@
 mod creation;
 mod end;
 pub(crate) mod entry;
+mod index;
 mod keep_alive;
 mod lost_grants;
 pub(crate) mod record;
 mod views;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,12 +24,16 @@ use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::injected_bug::InjectedBug;
 use crate::options::Scope;
 use crate::record::{Author, Authorship};
+use crate::scheduler::is_overload;
 use crate::sessions::entry::{SessionEntry, SessionValidity, unknown_session, unmatchable_secret};
+use crate::sessions::index::LiveSessions;
 use crate::sessions::record::{SessionRecord, hash_of, session_key};
-use crate::timers::Timers;
+use crate::timers::{TimerSubject, Timers};
 
 /// How long other coordinators wait before they release the locks of an ended session.
 pub(crate) const RELEASE_DELAY: Duration = Duration::from_millis(500);
+/// Ended sessions that a program without a server remembers. It does not observe their deletion.
+const ENDED_KEPT_MAX: usize = 1_024;
 
 #[derive(Debug)]
 pub(crate) enum SessionStatus {
@@ -48,12 +53,21 @@ pub(crate) enum SessionError {
 pub(crate) struct Sessions {
     context: Arc<Context>,
     timers: Arc<Timers>,
-    entries: Mutex<HashMap<SessionId, Arc<SessionEntry>>>,
+    entries: Mutex<BTreeMap<SessionId, Arc<SessionEntry>>>,
+    pub(crate) live: Mutex<LiveSessions>,
+    /// Only without a server; the oldest first.
+    ended: Mutex<VecDeque<SessionId>>,
 }
 
 impl Sessions {
     pub(crate) fn new(context: Arc<Context>, timers: Arc<Timers>) -> Self {
-        Sessions { context, timers, entries: Mutex::default() }
+        Sessions {
+            context,
+            timers,
+            entries: Mutex::default(),
+            live: Mutex::default(),
+            ended: Mutex::default(),
+        }
     }
 
     pub(crate) fn entry(&self, id: SessionId) -> Arc<SessionEntry> {
@@ -70,33 +84,19 @@ impl Sessions {
         self.known(id).is_some_and(|entry| entry.state.lock().expires_at().is_some())
     }
 
-    /// The live sessions in order of their ids.
-    pub(crate) fn alive(&self) -> Vec<(SessionId, Arc<SessionEntry>)> {
-        let entries = self.entries.lock();
-        let is_alive = |entry: &Arc<SessionEntry>| {
-            let state = entry.state.lock();
-            state.row.as_ref().is_some_and(|(_, record)| record.ended.is_none())
-        };
-        let mut alive: Vec<_> = entries
-            .iter()
-            .filter(|(_, entry)| is_alive(entry))
-            .map(|(id, e)| (*id, e.clone()))
-            .collect();
-        alive.sort_by_key(|(id, _)| *id);
-        alive
+    /// The number of live sessions.
+    pub(crate) fn count(&self) -> usize {
+        self.live.lock().count()
     }
 
     /// The number of live sessions of an API key.
     pub(crate) fn count_of(&self, key: &KeyName) -> usize {
-        let has_key = |entry: &Arc<SessionEntry>| {
-            let state = entry.state.lock();
-            state.row.as_ref().is_some_and(|(_, record)| record.key == *key)
-        };
-        self.alive().iter().filter(|(_, entry)| has_key(entry)).count()
+        self.live.lock().count_of(key)
     }
 
-    pub(super) fn forget(&self, id: SessionId) {
+    fn forget(&self, id: SessionId) {
         self.entries.lock().remove(&id);
+        self.live.lock().remove(id);
     }
 
     /// Checks a session's handle. The inner error says how the session ended.
@@ -170,6 +170,7 @@ impl Sessions {
                 return Ok(state.row.clone());
             }
         }
+        let _unread = ForgetIfUnread { sessions: self, id };
         let (started_at, key) = (self.context.now(), session_key(id));
         loop {
             match self.context.get(&key).await {
@@ -197,8 +198,9 @@ impl Sessions {
                     self.forget(id);
                     return Ok(None);
                 }
-                Err(_)
-                    if self.context.now().since(started_at) < REQUEST_TIMEOUT
+                Err(error)
+                    if !is_overload(&error)
+                        && self.context.now().since(started_at) < REQUEST_TIMEOUT
                         && !self.context.health.is_stopping() =>
                 {
                     self.context.sleep(self.context.jitter(Duration::from_millis(50))).await;
@@ -270,11 +272,23 @@ impl Sessions {
         let entry = self.entry(id);
         let mut state = entry.state.lock();
         let had_ended = state.end().is_some();
-        if !state.observe(revision, record, self.context.now()) || self.context.scope == Scope::Own
-        {
+        let key = record.key.clone();
+        if !state.observe(revision, record, self.context.now()) {
             return;
         }
-        self.context.checkpoints.set_session(id, self.context.checkpoint_at(state.countdown()));
+        let has_ended = state.end().is_some();
+        match has_ended {
+            true => self.live.lock().remove(id),
+            false => self.live.lock().insert(id, key),
+        }
+        if self.context.scope == Scope::Own {
+            drop(state);
+            if has_ended && !had_ended {
+                self.remember_ended(id);
+            }
+            return;
+        }
+        self.context.schedule_checkpoint(TimerSubject::Session(id), state.countdown());
         let at = match state.expires_at() {
             Some(at) => at + self.context.jitter(Duration::from_millis(20)),
             None if had_ended => return,
@@ -284,10 +298,42 @@ impl Sessions {
         self.timers.set_session(id, Some(at));
     }
 
+    fn remember_ended(&self, id: SessionId) {
+        let mut ended = self.ended.lock();
+        ended.push_back(id);
+        if ended.len() > ENDED_KEPT_MAX
+            && let Some(oldest) = ended.pop_front()
+        {
+            drop(ended);
+            self.forget(oldest);
+        }
+    }
+
     /// The record of a session was deleted.
     pub(crate) fn observe_absent(&self, id: SessionId) {
         self.forget(id);
         self.timers.set_session(id, None);
+    }
+}
+
+/// Removes the entry of an unknown session whose read has failed or was cancelled. Clients can name any number of them.
+struct ForgetIfUnread<'a> {
+    sessions: &'a Sessions,
+    id: SessionId,
+}
+
+impl Drop for ForgetIfUnread<'_> {
+    fn drop(&mut self) {
+        let mut entries = self.sessions.entries.lock();
+        // Only the map and the reader have it.
+        let is_unread = |entry: &Arc<SessionEntry>| {
+            Arc::strong_count(entry) == 2 && entry.state.lock().row.is_none()
+        };
+        if entries.get(&self.id).is_some_and(is_unread)
+            && self.sessions.live.lock().key_of(self.id).is_none()
+        {
+            entries.remove(&self.id);
+        }
     }
 }
 

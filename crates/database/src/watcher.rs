@@ -24,6 +24,7 @@ use crate::meta::{META, meta_key};
 use crate::options::{Observer, Scope};
 use crate::rows::Rows;
 use crate::rows::record::change_of;
+use crate::scheduler::Lane;
 use crate::sessions::Sessions;
 use crate::sessions::record::{SESSIONS, SessionRecord, session_of};
 
@@ -76,7 +77,7 @@ impl SharedScan {
         let mut last = self.last.lock().await;
         if last.0 <= begun_before {
             let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
-            *last = (number, scan.await.map(drop).map_err(read_error));
+            *last = (number, Lane::SCAN.run(scan).await.map(drop).map_err(read_error));
         }
         last.1
     }
@@ -106,22 +107,20 @@ impl Watcher {
         session: Option<SessionFilter>,
     ) -> Subscription {
         let feed = &self.feed;
-        let now = feed.next_number();
-        let number = match &after {
-            None => Some(now),
-            Some(after) => feed.number_after(after),
-        };
-        let number = number.or(self.context.has(InjectedBug::SkipsAfterReconnect).then_some(now));
-        let observes = self.context.scope == Scope::All;
-        let direct = match (number, after) {
-            (Some(_), _) if observes => None,
-            (_, after) => {
-                let can_wait = session.is_some_and(|filter| !filter.with_waits);
-                let delay = if can_wait { SESSION_CHANGES_DELAY } else { Duration::ZERO };
-                Some(self.direct(after.unwrap_or_else(|| feed.end()), delay))
-            }
-        };
-        feed.subscription(number.unwrap_or_default(), direct, observes, session)
+        let after = after.unwrap_or_else(|| feed.end());
+        if self.context.scope == Scope::Own {
+            let can_wait = session.is_some_and(|filter| !filter.with_waits);
+            let delay = if can_wait { SESSION_CHANGES_DELAY } else { Duration::ZERO };
+            return feed.subscribe_directly(&self.context, self.direct(after, delay), session);
+        }
+        if let Some(filter) = session {
+            return feed.subscribe_session(filter, &after);
+        }
+        feed.subscribe(&after).unwrap_or_else(|| {
+            let skips = self.context.has(InjectedBug::SkipsAfterReconnect);
+            let (watcher, from) = (self.clone(), if skips { feed.end() } else { after });
+            feed.replay(&self.context, from, move |from| watcher.direct(from, Duration::ZERO))
+        })
     }
 
     /// Observes all that was written before this call, unless the list is stale.
@@ -188,6 +187,7 @@ impl Watcher {
             if !listed.more {
                 return Ok((cursor, test_revision));
             }
+            tokio::task::yield_now().await;
         }
     }
 
@@ -203,6 +203,7 @@ impl Watcher {
             self.context.sleep(self.context.jitter(RETRY_DELAY)).await;
             from = loop {
                 self.rows.index.begin_recount();
+                self.locks.begin_resync();
                 match self.read_everything().await {
                     Ok(cursor) => break cursor,
                     Err(_) => self.context.sleep(self.context.jitter(RETRY_DELAY)).await,
@@ -212,11 +213,7 @@ impl Watcher {
             if !self.context.has(InjectedBug::HidesGaps) {
                 self.feed.restart(from.clone(), self.context.wall());
             }
-            // The list does not contain records that were deleted meanwhile.
-            for entry in self.locks.known_entries() {
-                entry.state.lock().reread_at = Some(self.context.now());
-                self.locks.wake_worker(&entry);
-            }
+            self.locks.end_resync().await;
         }
     }
 
@@ -255,10 +252,12 @@ impl Watcher {
     }
 
     /// Passes a record to the part that it belongs to.
-    fn observe_record(self: &Arc<Self>, key: &Key, value: Option<Bytes>, revision: Revision) {
+    pub(crate) fn observe_record(&self, key: &Key, value: Option<Bytes>, revision: Revision) {
+        if value.is_none() {
+            self.context.backlog.cancel_deletion(key.clone(), revision.order());
+        }
         if let Some(name) = lock_of(key) {
-            let entry = self.locks.entry(&name);
-            self.locks.observe_record(&entry, value, revision);
+            self.locks.observe_record(&name, value, revision);
         } else if key.as_str().starts_with(SESSIONS)
             && let Some(id) = session_of(key)
         {
@@ -272,6 +271,8 @@ impl Watcher {
                 META => self.context.observe_meta(&value),
                 _ => self.rows.observe_row(key, &value, revision),
             }
+        } else {
+            self.rows.index.forget_tombstone(key, revision);
         }
     }
 
@@ -315,7 +316,7 @@ impl Watcher {
         }
     }
 
-    /// Checks regularly whether the database responds and accepts writes, and deletes old records of deleted rows. Never returns.
+    /// Checks regularly whether the database responds and accepts writes. Never returns.
     pub(crate) async fn check_database(self: Arc<Self>) {
         loop {
             self.context.sleep(self.context.jitter(PING_INTERVAL)).await;
@@ -336,7 +337,6 @@ impl Watcher {
             {
                 self.context.health.report_refusing();
             }
-            self.rows.delete_tombstones().await;
         }
     }
 

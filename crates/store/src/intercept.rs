@@ -11,6 +11,7 @@ use crate::capabilities::Capabilities;
 use crate::cursor::Cursor;
 use crate::error::{StoreError, WatchError};
 use crate::key::{Key, Prefix, Topic};
+use crate::position::Position;
 use crate::revision::Expected;
 use crate::store::{Change, Event, Found, Listed, Page, Store, Written};
 
@@ -76,6 +77,10 @@ impl<I: Interceptor> Store for Intercepted<I> {
         self.store.capabilities()
     }
 
+    fn calls_max(&self) -> usize {
+        self.store.calls_max()
+    }
+
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {
         let request = Request::Get(key);
         self.interceptor.inspect(request);
@@ -123,6 +128,10 @@ impl<I: Interceptor> Store for Intercepted<I> {
         let request = Request::List(prefix);
         self.interceptor.inspect(request);
         self.interceptor.execute(request, || self.store.list(prefix, page.clone())).await
+    }
+
+    fn position(&self, cursor: &Cursor) -> Position {
+        self.store.position(cursor)
     }
 
     fn watch(

@@ -10,7 +10,11 @@ use crate::capabilities::Capabilities;
 use crate::cursor::Cursor;
 use crate::error::{StoreError, WatchError};
 use crate::key::{Key, Prefix, Topic};
+use crate::position::Position;
 use crate::revision::{Expected, Revision};
+
+/// See [`Store::calls_max`]. Enough to keep a distant database busy, and few enough that a further call waits only briefly there.
+const MULTIPLEXED_CALLS_MAX: usize = 128;
 
 /// A key-value store with conditional writes. Each sentence here is checked by
 /// [`conformance`](mod@crate::conformance).
@@ -34,6 +38,12 @@ use crate::revision::{Expected, Revision};
 pub trait Store: Send + Sync + 'static {
     /// What the database supports, and what it guarantees with its present settings.
     fn capabilities(&self) -> Capabilities;
+
+    /// How many reads, writes and messages the driver serves at once, beside its watches; at least 1. Further calls wait in the
+    /// order of their arrival, so a caller with priorities holds them back. The default is for drivers without a pool.
+    fn calls_max(&self) -> usize {
+        MULTIPLEXED_CALLS_MAX
+    }
 
     /// Reads a key. Never returns [`StoreError::Unknown`].
     async fn get(&self, key: &Key) -> Result<Found, StoreError>;
@@ -96,6 +106,12 @@ pub trait Store: Send + Sync + 'static {
         // Databases that send changes by themselves gain nothing from a delay.
         let _ = delay;
         self.watch(prefix, from)
+    }
+
+    /// Makes a cursor comparable. The position of each change of a watch includes those before it. With the default, a server
+    /// cannot find a cursor among the changes in its memory.
+    fn position(&self, cursor: &Cursor) -> Position {
+        Position::opaque(cursor)
     }
 
     /// Sends a message to the present subscribers, at most once.

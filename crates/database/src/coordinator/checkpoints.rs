@@ -1,6 +1,5 @@
 //! Writes [checkpoints](crate::checkpoint): now and then, and before a stop. One that fails only lets a TTL last longer.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
@@ -10,10 +9,6 @@ use crate::coordinator::Coordinator;
 use crate::options::Scope;
 use crate::timers::TimerSubject;
 
-/// The delay after each periodic checkpoint, which leaves the database to the clients.
-const CHECKPOINT_DELAY: Duration = Duration::from_millis(10);
-/// Lets servers begin at different times, so that usually only one of them writes.
-const CHECKPOINT_JITTER: Duration = Duration::from_millis(500);
 /// How long checkpoints delay a stop, and how many are written at once.
 const STOP_DELAY_MAX: Duration = Duration::from_secs(2);
 const STOP_WRITES_MAX: usize = 32;
@@ -21,22 +16,6 @@ const STOP_WRITES_MAX: usize = 32;
 const ELAPSED_MIN: Duration = Duration::from_secs(1);
 
 impl Coordinator {
-    /// Never returns.
-    pub(crate) async fn run_checkpoints(self: Arc<Self>) {
-        let timers = &self.context.checkpoints;
-        loop {
-            match timers.take_due(self.context.now()) {
-                Ok(due) => {
-                    self.context.sleep(self.context.jitter(CHECKPOINT_JITTER)).await;
-                    for subject in due {
-                        self.write_checkpoint_if_due(subject).await;
-                    }
-                }
-                Err(next) => timers.wait(next, &*self.context.runtime).await,
-            }
-        }
-    }
-
     /// Begins with the records that would lose the most time.
     pub(crate) async fn write_last_checkpoints(&self) {
         if self.context.scope == Scope::Own || !self.context.health.status().ready {
@@ -47,7 +26,8 @@ impl Coordinator {
             .known_entries()
             .into_iter()
             .map(|entry| TimerSubject::Lock(entry.name.clone()));
-        let sessions = self.sessions.alive().into_iter().map(|(id, _)| TimerSubject::Session(id));
+        let sessions =
+            self.sessions.live.lock().page(None, usize::MAX).into_iter().map(TimerSubject::Session);
         let mut subjects: Vec<_> =
             locks.chain(sessions).filter_map(|it| Some((self.countdown(&it)?.since, it))).collect();
         let now = self.context.now();
@@ -62,15 +42,15 @@ impl Coordinator {
         }
     }
 
-    async fn write_checkpoint_if_due(&self, subject: TimerSubject) {
+    pub(super) async fn write_checkpoint_if_due(&self, subject: TimerSubject) {
         let now = self.context.now();
         if self.context.checkpoint_at(self.countdown(&subject)).is_none_or(|at| at > now) {
             return;
         }
         // For the case of a failure. The next state of the record replaces this timer.
-        self.context.checkpoints.set_subject(subject.clone(), Some(now + CHECKPOINT_INTERVAL_MIN));
+        let retry_at = now + CHECKPOINT_INTERVAL_MIN;
+        self.context.backlog.checkpoints.set_subject(subject.clone(), Some(retry_at));
         self.write_checkpoint(subject).await;
-        self.context.sleep(CHECKPOINT_DELAY).await;
     }
 
     fn countdown(&self, subject: &TimerSubject) -> Option<Countdown> {

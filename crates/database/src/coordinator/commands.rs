@@ -15,6 +15,10 @@ impl Coordinator {
         if self.context.health.is_outdated() {
             return Err(SubmitError::Unavailable(Unready::StoreRefused));
         }
+        self.locks.lane_of(&command).run(self.execute(command)).await
+    }
+
+    async fn execute(self: &Arc<Self>, command: Command) -> Result<Reply, SubmitError> {
         let answer = match command {
             Command::Acquire(acquire) => return self.acquire(acquire).await,
             Command::Convert(_)

@@ -34,9 +34,7 @@ impl Coordinator {
                 Some(name) if self.context.reads_may_be_stale => {
                     drop(self.locks.confirmed_snapshot(name).await?)
                 }
-                Some(name) => drop(
-                    self.locks.snapshot(&self.locks.entry(name), Some(self.context.now())).await?,
-                ),
+                Some(name) => drop(self.locks.refresh(name).await?),
                 None => self.watcher.catch_up_confirmed().await?,
             }
             known = self.locks.index.lock().locks_of_lease(hash);
@@ -46,11 +44,13 @@ impl Coordinator {
         }
         // Some locks of the lease may not have been observed here yet. Locks are only ever removed from a lease, so
         // the shortest list is the latest.
-        let lease_locks = known.iter().filter_map(|name| {
-            let entry = self.locks.known_entry(name)?;
-            entry.state.lock().summary.lease_locks.get(&lease_key(hash)).cloned()
-        });
-        Ok(lease_locks.min_by_key(Vec::len).unwrap_or(known))
+        let mut lists = Vec::new();
+        for name in &known {
+            if let Some(entry) = self.locks.decoded_entry(name).await? {
+                lists.extend(entry.state.lock().summary.lease_locks.get(&lease_key(hash)).cloned());
+            }
+        }
+        Ok(lists.into_iter().min_by_key(Vec::len).unwrap_or(known))
     }
 
     pub(crate) async fn renew(self: &Arc<Self>, renew: Renew) -> Result<Answer, SubmitError> {

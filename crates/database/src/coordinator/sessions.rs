@@ -17,6 +17,8 @@ use crate::sessions::{RELEASE_DELAY, SessionError, SessionStatus};
 
 /// Delay before an expired session whose end could not be written is checked again.
 const END_RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Delay before an ended session is checked for locks whose release has failed.
+const RELEASE_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 impl Coordinator {
     /// Extends a session, and returns what it lost and what it is asked to release.
@@ -30,7 +32,7 @@ impl Coordinator {
         Ok(Answer::KeptAlive(KeptAlive { ttl, lost, recalled }))
     }
 
-    /// Called by a timer: ends an expired session, releases the locks of an ended one, and deletes old records.
+    /// Called by a timer: ends an expired session, releases the locks of an ended one, and schedules its deletion.
     pub(crate) async fn check_session_end(self: &Arc<Self>, id: SessionId) {
         let entry = self.sessions.entry(id);
         let check_again_at = |at: Moment| self.timers.set_session(id, Some(at));
@@ -47,10 +49,13 @@ impl Coordinator {
             Ok(SessionStatus::Ended(..)) => {
                 let names = self.locks.index.lock().locks_of_session(id);
                 names.iter().for_each(|name| self.locks.update_and_wake(name, |_| ()));
+                if !names.is_empty() {
+                    check_again_at(self.context.now() + self.context.jitter(RELEASE_RETRY_DELAY));
+                }
                 self.rows.end_rows_of(id).await;
                 // If rows are left, a timer is set for them. The record is deleted after that.
                 if self.rows.count_of(id) == 0 {
-                    self.sessions.delete_ended(id, &entry).await;
+                    self.sessions.schedule_deletion(id, &entry);
                 }
             }
         }

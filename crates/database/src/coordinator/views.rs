@@ -27,9 +27,8 @@ impl Coordinator {
         limit: usize,
     ) -> Result<Vec<SessionView>, SubmitError> {
         self.ensure_observed().await?;
-        let alive = self.sessions.alive().into_iter();
-        let wanted = alive.filter(|(id, _)| after.is_none_or(|after| *id > after)).take(limit);
-        Ok(wanted.filter_map(|(id, _)| self.session_with_locks(id)).collect())
+        let ids = self.sessions.live.lock().page(after, limit);
+        Ok(ids.into_iter().filter_map(|id| self.session_with_locks(id)).collect())
     }
 
     pub(crate) async fn session_view(
@@ -51,7 +50,7 @@ impl Coordinator {
 
     pub(crate) async fn stats(&self) -> Result<Stats, SubmitError> {
         self.ensure_observed().await?;
-        let (sessions, rows) = (self.sessions.alive().len(), self.rows.count());
+        let (sessions, rows) = (self.sessions.count(), self.rows.count());
         Ok(Stats { sessions, rows, ..self.locks.index.lock().counts.stats(self.context.now()) })
     }
 

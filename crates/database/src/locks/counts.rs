@@ -19,7 +19,7 @@ type Since = i64;
 pub(crate) struct RecordCounts {
     grants: u32,
     waiters: u32,
-    has_job: bool,
+    pub(super) has_job: bool,
     /// When the oldest grant and the oldest wait began. Relative to the write until [`Self::set_origin`] is called.
     held_since: Since,
     waiting_since: Option<Since>,

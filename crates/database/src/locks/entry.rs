@@ -1,11 +1,12 @@
 //! What a coordinator keeps of one lock: the last state of its record, waiting commands and connected clients.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::{
-    Acquire, Command, Deadline, LockName, Settled, SubmitError, Superseded, TicketId,
+    Acquire, Command, Deadline, LockName, Settled, SubmitError, Superseded, TicketId, WorkClass,
 };
 use tenure_runtime::Moment;
 use tokio::sync::oneshot;
@@ -15,16 +16,14 @@ use crate::locks::decide::{Listener, is_sessionless};
 use crate::locks::multi_lock_step::MultiLockStep;
 use crate::locks::observed_deadlines::ObservedDeadlines;
 use crate::locks::outcome::Reply;
+use crate::locks::pending::PendingQueue;
 use crate::locks::snapshot::{RecordSnapshot, RecordSummary};
+use crate::scheduler::{Activity, Lane, Work};
 use crate::status::Health;
 
-/// Most commands that wait for one record. Further ones are rejected as overload.
-pub(crate) const PENDING_MAX: usize = 10_000;
 /// How much earlier than here another coordinator may end a wait, in addition to 2 % of it: the clocks of both may be
 /// wrong by 1 %.
 const TIMEOUT_TOLERANCE: Duration = Duration::from_millis(500);
-/// Most commands that share one write.
-pub(crate) const BATCH_MAX: usize = 256;
 
 /// A command whose caller waits for the answer.
 #[derive(Debug)]
@@ -93,7 +92,11 @@ pub(crate) struct EntryState {
     pub(super) confirmed: Option<RecordSnapshot>,
     pub(crate) summary: RecordSummary,
     pub(crate) deadlines: ObservedDeadlines,
-    pub(crate) pending: Vec<PendingCommand>,
+    pub(crate) pending: PendingQueue<PendingCommand>,
+    /// The lanes for which the worker runs.
+    work: Option<Arc<Work>>,
+    /// The number of the last resync in or after which the record was seen.
+    pub(super) resync: u32,
     pub(crate) disconnects: Vec<Disconnect>,
     pub(crate) waiters: BTreeMap<TicketId, Waiter>,
     pub(crate) last_generation: u64,
@@ -110,8 +113,6 @@ pub(crate) struct EntryState {
     pub(crate) extend_grace_at: Option<Moment>,
     /// When the record must be read again, whatever was observed.
     pub(crate) reread_at: Option<Moment>,
-    /// When the record has been idle long enough to be deleted.
-    pub(crate) delete_at: Option<Moment>,
     /// Set after the database did not accept a write: nothing is tried before.
     pub(crate) retry_at: Option<Moment>,
     /// Whether a task watches this record alone, for the waiters of a program without a server.
@@ -131,25 +132,36 @@ impl LockEntry {
     }
 
     /// Records that there is work. Returns whether a worker must be started for it.
-    pub(crate) fn begin_work(&self) -> bool {
+    pub(crate) fn begin_work(&self, now: Moment) -> bool {
         let mut state = self.state.lock();
+        if let Some(work) = &state.work
+            && let Some(lane) = state.own_lane(now)
+        {
+            work.add_lane(&lane);
+        }
         state.dirty = true;
         !std::mem::replace(&mut state.worker_running, true)
     }
 
     /// Takes the next work. `None`: there is none, and the worker must end.
-    pub(crate) fn take_work(&self, now: Moment, health: &Health) -> Option<WorkItems> {
+    pub(crate) fn take_work(&self, now: Moment, health: &Health) -> Option<(Arc<Work>, WorkItems)> {
         let mut state = self.state.lock();
         if !std::mem::take(&mut state.dirty) {
-            state.worker_running = false;
+            (state.worker_running, state.work) = (false, None);
             return None;
         }
         // Read under the lock, so that a stop is not missed.
         let is_deferred = !health.is_stopping() && state.may_defer(now);
-        let count = if is_deferred { 0 } else { state.pending.len().min(BATCH_MAX) };
-        let commands = state.pending.drain(..count).collect();
-        state.dirty = count > 0 && !state.pending.is_empty();
-        Some(WorkItems { commands, disconnects: std::mem::take(&mut state.disconnects) })
+        let work = Work::new(state.pending.lanes());
+        // Without any other reason, the worker was woken by the end of a session.
+        if let Some(lane) = state.own_lane(now).or(state.pending.is_empty().then_some(Lane::EXPIRY))
+        {
+            work.add_lane(&lane);
+        }
+        state.work = Some(work.clone());
+        let commands = if is_deferred { Vec::new() } else { state.pending.take_batch() };
+        state.dirty = !is_deferred && !state.pending.is_empty();
+        Some((work, WorkItems { commands, disconnects: std::mem::take(&mut state.disconnects) }))
     }
 
     /// The connected clients that wait.
@@ -253,6 +265,27 @@ impl LockEntry {
 }
 
 impl EntryState {
+    /// Queues a command. False: its lane is full.
+    pub(super) fn accept(&mut self, lane: Lane, command: PendingCommand) -> bool {
+        if let Some(work) = &self.work {
+            work.add_lane(&lane);
+        }
+        self.pending.push(lane, command)
+    }
+
+    /// The lane of what the worker has to do besides commands.
+    fn own_lane(&self, now: Moment) -> Option<Lane> {
+        let Some(waiter) = self.waiters.values().next() else {
+            let ends_something =
+                !self.disconnects.is_empty() || self.deadlines.due(now).next().is_some();
+            return ends_something.then_some(Lane::EXPIRY);
+        };
+        let keeps_positions = self.extend_grace_at.is_some_and(|at| at <= now);
+        let class = if keeps_positions { WorkClass::Essential } else { WorkClass::New };
+        let key = waiter.request.as_ref().map(|request| request.caller.key.clone());
+        Some(Lane { class, activity: Activity::Waiters, key })
+    }
+
     /// The record must be read before the next decision.
     pub(crate) fn invalidate(&mut self) {
         self.previous = self.snapshot.take().or(self.previous.take());
@@ -299,7 +332,7 @@ impl EntryState {
         let waits = self.waiters.values().map(|waiter| waiter.until).min();
         let observed = observes_all || !self.waiters.is_empty();
         let deadlines = self.deadlines.next(|deadline| observed && !self.has_waiter_for(deadline));
-        let own = [self.extend_grace_at, self.reread_at, self.delete_at, self.deferred_until()];
+        let own = [self.extend_grace_at, self.reread_at, self.deferred_until()];
         let next = own.into_iter().chain([waits, deadlines]).flatten().min()?;
         Some(next.max(self.retry_at.unwrap_or_default()))
     }

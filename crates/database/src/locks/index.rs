@@ -4,16 +4,26 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use tenure_core::job::Job;
-use tenure_core::{KeyName, LeaseKey, LockName, RequestKey, SessionId, Usage, lease_key};
+use tenure_core::{
+    KeyName, LeaseKey, LockName, RequestKey, SessionId, SessionSignals, Usage, lease_key,
+};
 
 use crate::locks::counts::Counts;
+use crate::locks::idle::IdleLock;
 use crate::locks::snapshot::RecordSummary;
 
 #[derive(Debug, Default)]
 pub(crate) struct LockIndex {
-    leases: HashMap<LeaseKey, BTreeSet<LockName>>,
+    /// Each has a name; `None` is the bound of a search. Idle locks have leases, too, so there is no set for each.
+    leases: BTreeSet<(LeaseKey, Option<LockName>)>,
+    /// Such a lock has no entry, or one that has not read the record yet.
+    pub(super) idle: BTreeMap<LockName, IdleLock>,
+    /// The locks of each session at which some holder is asked to release.
+    recalls: HashMap<SessionId, BTreeSet<LockName>>,
     sessions: HashMap<SessionId, BTreeSet<LockName>>,
     absent_sessions: HashMap<SessionId, BTreeSet<LockName>>,
+    /// Signals a session at each change of a record in which it has an absent waiter.
+    pub(crate) absences: SessionSignals<()>,
     owners: HashMap<RequestKey, BTreeSet<LockName>>,
     usages: HashMap<KeyName, Usage>,
     pub(crate) counts: Counts,
@@ -27,7 +37,15 @@ impl LockIndex {
         before: &RecordSummary,
         after: &RecordSummary,
     ) {
-        update_keys(&mut self.leases, name, &before.leases, &after.leases);
+        for gone in before.leases.difference(&after.leases) {
+            self.leases.remove(&(*gone, Some(name.clone())));
+        }
+        for new in after.leases.difference(&before.leases) {
+            self.leases.insert((*new, Some(name.clone())));
+        }
+        let none = BTreeSet::new();
+        let recalled = [before, after].map(|it| if it.has_recalls { &it.sessions } else { &none });
+        update_keys(&mut self.recalls, name, recalled[0], recalled[1]);
         update_keys(&mut self.sessions, name, &before.sessions, &after.sessions);
         update_keys(
             &mut self.absent_sessions,
@@ -35,6 +53,7 @@ impl LockIndex {
             &before.absent_sessions,
             &after.absent_sessions,
         );
+        after.absent_sessions.iter().for_each(|session| self.absences.send(*session, ()));
         update_keys(&mut self.owners, name, &before.owners, &after.owners);
         if let Some(job) = &after.job {
             self.jobs.insert(name.clone(), job.clone());
@@ -81,7 +100,20 @@ impl LockIndex {
 
     /// The known locks of a lease.
     pub(crate) fn locks_of_lease(&self, hash: &[u8; 32]) -> Vec<LockName> {
-        self.leases.get(&lease_key(hash)).into_iter().flatten().cloned().collect()
+        self.names_of_lease(lease_key(hash)).cloned().collect()
+    }
+
+    pub(super) fn has_lease(&self, hash: &[u8; 32]) -> bool {
+        self.names_of_lease(lease_key(hash)).next().is_some()
+    }
+
+    pub(super) fn locks_with_recalls(&self, id: SessionId) -> Vec<LockName> {
+        self.recalls.get(&id).into_iter().flatten().cloned().collect()
+    }
+
+    fn names_of_lease(&self, lease: LeaseKey) -> impl Iterator<Item = &LockName> {
+        let found = self.leases.range((lease, None)..).take_while(move |(key, _)| *key == lease);
+        found.filter_map(|(_, name)| name.as_ref())
     }
 }
 

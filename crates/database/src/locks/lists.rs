@@ -11,7 +11,7 @@ use crate::locks::counts::is_under;
 /// Records that a search decodes at once.
 const SCANNED_MAX: usize = 100;
 /// Names that are copied at once, while commands wait for the mutex.
-const NAMES_MAX: usize = 256;
+pub(super) const NAMES_MAX: usize = 256;
 
 impl Locks {
     /// A page of the known locks. Decodes only the records that it shows.
@@ -23,9 +23,8 @@ impl Locks {
         };
         let is_ranked: BTreeSet<&LockName> = ranked.iter().collect();
         let others = self.names_of(page).filter(|name| !is_ranked.contains(name));
-        let entries =
-            ranked.iter().cloned().chain(others).filter_map(|name| self.known_entry(&name));
-        entries.filter_map(|entry| self.listed_view(&entry, page)).take(page.limit).collect()
+        let names = ranked.iter().cloned().chain(others);
+        names.filter_map(|name| self.listed_view(&name, page)).take(page.limit).collect()
     }
 
     /// The next part of a search of the known locks.
@@ -42,7 +41,7 @@ impl Locks {
     }
 
     /// The names that a page can have, in order.
-    fn names_of(&self, page: &Page<'_>) -> impl Iterator<Item = LockName> {
+    pub(super) fn names_of(&self, page: &Page<'_>) -> impl Iterator<Item = LockName> {
         let continues = page.sort == Sort::Name && page.after >= page.prefix;
         let mut after = Some(page.after.to_owned()).filter(|after| continues && !after.is_empty());
         let parts = std::iter::from_fn(move || {
@@ -52,9 +51,16 @@ impl Locks {
             } else if page.jobs {
                 self.index.lock().counts.jobs(from).take(NAMES_MAX).cloned().collect()
             } else {
-                let entries = self.entries.lock();
-                let names = entries.range::<str, _>((from, Bound::Unbounded)).map(|(name, _)| name);
-                names.take(NAMES_MAX).cloned().collect()
+                let (entries, range) = (self.entries.lock(), (from, Bound::Unbounded));
+                let index = self.index.lock();
+                let decoded = entries.range::<str, _>(range).map(|(name, _)| name).take(NAMES_MAX);
+                let idle = index.idle.range::<str, _>(range).map(|(name, _)| name);
+                let idle = idle.take(if page.held { 0 } else { NAMES_MAX });
+                BTreeSet::from_iter(decoded.chain(idle))
+                    .into_iter()
+                    .take(NAMES_MAX)
+                    .cloned()
+                    .collect()
             };
             after = Some(names.last()?.to_string());
             Some(names)

@@ -59,7 +59,7 @@ impl Locks {
         let Some(owner_hash) = acquire.owner_hash() else { return Ok(()) };
         if self.index.lock().locks_of_lease(under).is_empty() {
             for want in &acquire.wants {
-                self.snapshot(&self.entry(&want.name), Some(self.context.now())).await?;
+                self.refresh(&want.name).await?;
             }
         }
         let names = self.index.lock().locks_of_lease(under);

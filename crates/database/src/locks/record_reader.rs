@@ -1,13 +1,15 @@
 //! Reads records of locks, and keeps their last known state.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tenure_core::{Command, LockName, SubmitError, Unready};
+use tenure_core::{Command, LockName, SubmitError, Unready, long_timer};
 use tenure_runtime::Moment;
 use tenure_store::{Expected, Found, Revision, StoreError};
 
+use crate::backlog::BACKLOG_JITTER;
 use crate::context::{REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
@@ -17,12 +19,11 @@ use crate::locks::snapshot::{RecordSnapshot, RecordSummary};
 use crate::locks::worker::BACKOFF_MAX;
 use crate::options::Scope;
 use crate::record::BadRecord;
+use crate::scheduler::is_overload;
+use crate::timers::TimerSubject;
 
 /// How long an idle record is kept, for its request ids and its history.
 const IDLE_RETENTION: Duration = Duration::from_secs(3600);
-
-/// Spreads the deletion over time, so that not all coordinators attempt it at once.
-const IDLE_DELETION_JITTER: Duration = Duration::from_secs(1);
 
 impl Locks {
     pub(crate) async fn read_lock(
@@ -97,43 +98,106 @@ impl Locks {
         snapshot
     }
 
-    /// Stores a newer state of a record. Returns false if it is not newer.
+    /// Stores a state of a record if it is newer. For the worker, whose entry cannot be evicted.
     pub(crate) fn observe(
         &self,
         entry: &LockEntry,
         snapshot: RecordSnapshot,
+        summary: RecordSummary,
+    ) {
+        self.observe_in(&entry.name, &mut entry.state.lock(), snapshot, summary);
+    }
+
+    /// Stores a state that the worker has not read or written, and does what follows from it.
+    pub(super) fn observe_foreign(
+        self: &Arc<Self>,
+        name: &LockName,
+        snapshot: RecordSnapshot,
+        summary: RecordSummary,
+    ) -> Arc<LockEntry> {
+        self.sessions.check_later(&summary.sessions);
+        let (entry, wakes) = self.update(name, |state| {
+            self.observe_in(name, state, snapshot, summary) && !state.waiters.is_empty()
+        });
+        if wakes {
+            self.wake_worker(&entry);
+        } else {
+            self.set_timer(&entry);
+        }
+        self.finish_use(name);
+        entry
+    }
+
+    /// Returns false if the state is not newer.
+    fn observe_in(
+        &self,
+        name: &LockName,
+        state: &mut EntryState,
+        snapshot: RecordSnapshot,
         mut summary: RecordSummary,
     ) -> bool {
         summary.counts.set_origin(&snapshot);
-        let mut state = entry.state.lock();
-        let before = state.summary.clone();
+        let (before, order) = (state.summary.clone(), snapshot.order());
         if self.context.has(InjectedBug::CountsAnewWithEachRevision) {
             state.deadlines = Default::default();
         }
         if !state.observe(snapshot, summary) {
             return false;
         }
-        self.index.lock().update(&entry.name, &before, &state.summary);
-        state.delete_at = self.delete_at(&state);
+        state.resync = self.resync.load(Relaxed);
+        let mut index = self.index.lock();
+        let idle = index.idle.remove(name);
+        let before = idle.as_ref().map_or(before, |idle| idle.summary());
+        index.update(name, &before, &state.summary);
+        drop(index);
         if self.context.scope == Scope::All {
+            // Either the read was late, or the database has lost writes. Another read tells.
+            let went_back = idle.is_some_and(|idle| idle.order > order);
             self.context
-                .checkpoints
-                .set(&entry.name, self.context.checkpoint_at(state.countdown()));
+                .backlog
+                .rereads
+                .set_subject(name.clone(), went_back.then(|| self.context.now()));
+            self.context.schedule_checkpoint(TimerSubject::Lock(name.clone()), state.countdown());
+            if before.unused || state.summary.unused {
+                self.schedule_deletion(name, state);
+            }
         }
         true
     }
 
-    /// When an idle record may be deleted: there is no holder, waiter, delay or job, and a new record would start with
-    /// higher tokens.
-    fn delete_at(&self, state: &EntryState) -> Option<Moment> {
-        let snapshot = state.snapshot.as_ref().filter(|snapshot| snapshot.record.is_some())?;
-        let token_floor = self.context.token_floor(snapshot.order());
+    /// A record may be deleted if there is no holder, waiter, delay or job, and a new record would start with higher tokens.
+    fn schedule_deletion(&self, name: &LockName, state: &EntryState) {
+        let Some(snapshot) = &state.snapshot else { return };
         let is_disposable = state.summary.unused
             && state.summary.job.is_none()
-            && token_floor >= state.summary.tokens_used;
-        let may_delete = is_disposable && self.context.scope == Scope::All;
-        may_delete
-            .then(|| snapshot.seen_at + IDLE_RETENTION + self.context.jitter(IDLE_DELETION_JITTER))
+            && self.context.token_floor(snapshot.order()) >= state.summary.tokens_used;
+        let (backlog, key) = (&self.context.backlog, lock_key(name));
+        match snapshot.expected {
+            Expected::Revision(revision) if is_disposable => {
+                let kept = long_timer(IDLE_RETENTION) + self.context.jitter(BACKLOG_JITTER);
+                backlog.schedule_deletion(key, revision, snapshot.seen_at + kept);
+            }
+            _ => backlog.cancel_deletion(key, snapshot.order()),
+        }
+    }
+
+    /// The entry of a known lock. Reads the record if it is not decoded.
+    pub(crate) async fn decoded_entry(
+        self: &Arc<Self>,
+        name: &LockName,
+    ) -> Result<Option<Arc<LockEntry>>, SubmitError> {
+        let entry = self.known_entry(name);
+        let is_idle = self.index.lock().idle.contains_key(name);
+        if is_idle { self.refresh(name).await.map(Some) } else { Ok(entry) }
+    }
+
+    /// Reads a record, and returns its entry.
+    pub(crate) async fn refresh(
+        self: &Arc<Self>,
+        name: &LockName,
+    ) -> Result<Arc<LockEntry>, SubmitError> {
+        let (snapshot, summary) = self.read_with_retries(name).await?;
+        Ok(self.observe_foreign(name, snapshot, summary))
     }
 
     /// The state of a record, read at `newest` or later. `None`: any known state will do.
@@ -148,17 +212,24 @@ impl Locks {
         if let Some(snapshot) = known.filter(|snapshot| !is_stale(snapshot)) {
             return Ok(snapshot);
         }
+        let (snapshot, summary) = self.read_with_retries(&entry.name).await?;
+        self.observe(entry, snapshot.clone(), summary);
+        Ok(entry.state.lock().snapshot.clone().unwrap_or(snapshot))
+    }
+
+    async fn read_with_retries(
+        &self,
+        name: &LockName,
+    ) -> Result<(RecordSnapshot, RecordSummary), SubmitError> {
         let started_at = self.context.now();
         loop {
-            match self.read_lock(&entry.name).await {
-                Ok((snapshot, summary)) => {
-                    self.observe(entry, snapshot.clone(), summary);
-                    return Ok(entry.state.lock().snapshot.clone().unwrap_or(snapshot));
-                }
+            match self.read_lock(name).await {
+                Ok(read) => return Ok(read),
                 // The record cannot be decoded, however often it is read.
                 Err(error @ StoreError::Refused(_)) => return Err(read_error(error)),
-                Err(_)
-                    if self.context.now().since(started_at) < REQUEST_TIMEOUT
+                Err(error)
+                    if !is_overload(&error)
+                        && self.context.now().since(started_at) < REQUEST_TIMEOUT
                         && !self.context.health.is_stopping() =>
                 {
                     self.context.sleep(self.context.jitter(BACKOFF_MAX)).await;
@@ -173,6 +244,8 @@ impl Locks {
         self: &Arc<Self>,
         name: &LockName,
     ) -> Result<RecordSnapshot, SubmitError> {
+        // A server keeps an entry while a reader has it.
+        let _entry = self.entry(name);
         self.submit_to_lock(name, Command::Tick).await.map_err(|error| match error {
             // The write changes nothing for the caller.
             SubmitError::Unknown => SubmitError::Unavailable(Unready::StoreDown),

@@ -125,6 +125,11 @@ pub(crate) struct RecordSummary {
 }
 
 impl RecordSummary {
+    /// Whether the lock is unused, and not that of a job.
+    pub(super) fn is_idle(&self) -> bool {
+        self.unused && self.job.is_none() && !self.counts.has_job
+    }
+
     pub(crate) fn of(machine: &Machine, metadata: &RecordMetadata) -> Self {
         let parties = machine.participants();
         RecordSummary {

@@ -14,6 +14,7 @@ use crate::context::{read_error, unreadable_record};
 use crate::locks::Locks;
 use crate::locks::entry::LockEntry;
 use crate::locks::snapshot::RecordSnapshot;
+use crate::scheduler::Lane;
 use crate::sessions::SessionStatus;
 
 impl Locks {
@@ -56,17 +57,14 @@ impl Locks {
         machine_of_entry: impl Fn(&Self, &LockEntry) -> Option<Machine>,
     ) -> Result<Option<Machine>, SubmitError> {
         let (snapshot, summary) = self.read_lock(name).await.map_err(read_error)?;
-        let entry = self.entry(name);
-        self.observe(&entry, snapshot, summary);
+        let entry = self.observe_foreign(name, snapshot, summary);
         let sessions = entry.state.lock().summary.sessions.clone();
         for id in sessions {
             // Both are known now, whatever the status is.
             let (SessionStatus::Alive(_) | SessionStatus::Ended(..)) =
                 self.sessions.status(id).await?;
         }
-        let machine = machine_of_entry(self, &entry);
-        self.forget_if_deleted(name);
-        Ok(machine)
+        Ok(machine_of_entry(self, &entry))
     }
 
     /// Like [`Self::read_machine`], but never stale: for answers that clients act on.
@@ -74,9 +72,12 @@ impl Locks {
         self: &Arc<Self>,
         name: &LockName,
     ) -> Result<Option<Machine>, SubmitError> {
+        let is_held =
+            self.known_entry(name).is_some_and(|it| it.state.lock().summary.counts.is_held());
+        let lane = if is_held { Lane::HOLDER_READ } else { Lane::READ };
         match self.context.reads_may_be_stale {
-            true => Ok(self.machine_of_snapshot(&self.confirmed_snapshot(name).await?)),
-            false => self.read_machine(name, Self::machine_of).await,
+            true => Ok(self.machine_of_snapshot(&lane.run(self.confirmed_snapshot(name)).await?)),
+            false => lane.run(self.read_machine(name, Self::machine_of)).await,
         }
     }
 
@@ -114,6 +115,10 @@ impl Locks {
         jobs.map(|(name, job)| (name.clone(), job.clone())).collect()
     }
 
+    pub(crate) fn job_count(&self) -> usize {
+        self.index.lock().jobs.len()
+    }
+
     /// What a holder waits for, by the observed records: the closest links first.
     pub(crate) fn waits_of_holder(&self, name: &LockName, token: Token) -> Vec<HolderWait> {
         let machine = self.known_entry(name).and_then(|entry| self.machine_of(&entry));
@@ -148,8 +153,17 @@ impl Locks {
 
     /// The lock of a record, if a search finds it. Decodes the record only to search its clients.
     pub(super) fn found_lock(&self, name: &LockName, search: Option<&Search>) -> Option<FoundLock> {
-        let entry = self.known_entry(name)?;
-        if search.is_some_and(|search| !search.is_in(name.as_str())) {
+        let is_name_found = search.is_none_or(|search| search.is_in(name.as_str()));
+        let entry = self.known_entry(name);
+        if self.index.lock().idle.contains_key(name) {
+            return is_name_found.then(|| FoundLock {
+                name: name.clone(),
+                is_held: false,
+                waiters: 0,
+            });
+        }
+        let entry = entry.or_else(|| self.known_entry(name))?;
+        if !is_name_found {
             let machine = entry.state.lock().last_snapshot()?.open().ok()?;
             return machine.scan("", "", search).found.pop();
         }
@@ -168,6 +182,9 @@ impl Locks {
     }
 
     pub(crate) fn observed_occupancy(&self, name: &LockName) -> Occupancy {
+        if let Some(idle) = self.index.lock().idle.get(name) {
+            return idle.occupancy();
+        }
         self.observed_machine(name).map_or(Occupancy::Available, |machine| machine.occupancy(name))
     }
 
@@ -195,7 +212,12 @@ impl Locks {
     }
 
     /// A lock as a list shows it. `None` if the page does not have it.
-    pub(super) fn listed_view(&self, entry: &LockEntry, page: &Page<'_>) -> Option<LockView> {
+    pub(super) fn listed_view(&self, name: &LockName, page: &Page<'_>) -> Option<LockView> {
+        let entry = self.known_entry(name);
+        if let Some(idle) = self.index.lock().idle.get(name) {
+            return idle.view(name).filter(|_| !(page.held || page.waited || page.jobs));
+        }
+        let entry = &entry.or_else(|| self.known_entry(name))?;
         if page.held && !entry.state.lock().summary.counts.is_held() {
             return None;
         }
@@ -207,10 +229,8 @@ impl Locks {
 
     /// The grants that the holder is asked to release.
     pub(crate) fn recalled_of_session(&self, id: SessionId) -> Vec<RecalledGrant> {
-        let names = self.index.lock().locks_of_session(id);
-        let entries = names.iter().filter_map(|name| self.known_entry(name));
-        let recalled = entries.filter(|entry| entry.state.lock().summary.has_recalls);
-        let machines = recalled.filter_map(|entry| self.machine_of(&entry));
+        let names = self.index.lock().locks_with_recalls(id);
+        let machines = names.iter().filter_map(|name| self.observed_machine(name));
         machines.flat_map(|machine| machine.recalled_in(id)).collect()
     }
 
@@ -232,7 +252,7 @@ impl Locks {
         }
     }
 
-    /// All known grants in order of their tokens. Decodes every record.
+    /// All known grants in order of their tokens. Decodes every record that is in use.
     pub(crate) fn grants(&self) -> Vec<GrantView> {
         let mut grants: Vec<GrantView> = Vec::new();
         for entry in self.known_entries() {

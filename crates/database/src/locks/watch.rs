@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use tenure_core::LockName;
 use tenure_runtime::Moment;
 use tenure_store::{Change, Page, Prefix, Revision, WatchError};
 
@@ -24,30 +25,18 @@ impl Locks {
     /// Stores the new state of a record, and wakes the worker if clients wait here.
     pub(crate) fn observe_record(
         self: &Arc<Self>,
-        entry: &Arc<LockEntry>,
+        name: &LockName,
         value: Option<Bytes>,
         revision: Revision,
     ) {
-        // A write of this coordinator is known already.
-        let known = entry.state.lock().snapshot.as_ref().map(|snapshot| snapshot.order());
-        if known.is_some_and(|known| known >= revision.order()) {
+        if self.recognize(name, revision.order()) {
             return;
         }
-        let is_gone = value.is_none();
         // An event may have been delayed, so it does not count as a read.
         match self.snapshot_of(value, Ok(revision), Moment::default()) {
-            Ok((snapshot, summary)) => {
-                if !self.observe(entry, snapshot, summary) {
-                    return;
-                }
-            }
-            Err(error) => return drop(unreadable_record(error.at(&lock_key(&entry.name)))),
+            Ok((snapshot, summary)) => drop(self.observe_foreign(name, snapshot, summary)),
+            Err(error) => drop(unreadable_record(error.at(&lock_key(name)))),
         }
-        if is_gone {
-            return self.forget_if_deleted(&entry.name);
-        }
-        let waits = !entry.state.lock().waiters.is_empty();
-        if waits { self.wake_worker(entry) } else { self.set_timer(entry) }
     }
 
     /// Watches a single lock as long as clients of this program wait for it.
@@ -88,7 +77,7 @@ impl Locks {
                     for change in lock_changes(value) {
                         self.sessions.note_lost_grant(&change);
                     }
-                    self.observe_record(entry, row.value, row.revision);
+                    self.observe_record(&entry.name, row.value, row.revision);
                 }
                 Some(Ok(_)) => {}
                 Some(Err(WatchError::Resync)) | None => return,

@@ -92,16 +92,16 @@ enum BatchOutcome {
 impl Locks {
     /// Works until there is nothing left to do.
     pub(crate) async fn run_worker(self: Arc<Self>, entry: Arc<LockEntry>) {
-        while let Some(items) = entry.take_work(self.context.now(), &self.context.health) {
+        while let Some((work, items)) = entry.take_work(self.context.now(), &self.context.health) {
             if self.context.health.is_stopping() {
                 let stopping = SubmitError::Unavailable(Unready::Stopping);
                 items.commands.into_iter().for_each(|mut pending| pending.fail(stopping));
                 continue;
             }
-            self.process(&entry, items).await;
+            work.run(self.process(&entry, items)).await;
         }
         self.set_timer(&entry);
-        self.forget_if_deleted(&entry.name);
+        self.finish_use(&entry.name);
     }
 
     async fn process(self: &Arc<Self>, entry: &Arc<LockEntry>, items: WorkItems) {
@@ -114,9 +114,6 @@ impl Locks {
             (is_due(state.reread_at).then_some(started_at), is_due(state.extend_grace_at))
         };
         let mut batch = CommandBatch { pending, detaches, sessions, fresh_from, extend_grace };
-        if self.delete_if_idle(entry, &batch).await {
-            return;
-        }
         let mut backoff = BACKOFF_MIN;
         loop {
             batch.reject_stale(self.context.now());

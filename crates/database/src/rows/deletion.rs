@@ -3,16 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{Row, SessionId, SubmitError, Unready};
-use tenure_store::{Expected, Key, Revision};
+use tenure_core::{Row, SessionId, SubmitError, Unready, long_timer};
+use tenure_store::{Key, Revision};
 use tokio::sync::oneshot;
 
+use crate::backlog::BACKLOG_JITTER;
 use crate::conditional_write::WriteOutcome;
 use crate::context::unreadable_record;
 use crate::injected_bug::InjectedBug;
 use crate::options::Scope;
 use crate::rows::Rows;
 use crate::rows::record::{RowContent, RowRecord, row_of};
+use crate::scheduler::Lane;
 
 /// How long the record of a deleted row is kept. No creation from before the deletion can arrive later than that.
 const TOMBSTONE_RETENTION: Duration = Duration::from_secs(3600);
@@ -32,19 +34,34 @@ impl Rows {
             Ok(record) => record,
             Err(error) => return drop(unreadable_record(error.at(key))),
         };
-        self.index.observe(
-            key,
-            revision,
-            &record,
-            self.context.now(),
-            self.context.row_revision_floor(revision.order()),
-        );
+        self.observe_decoded(key, revision, &record);
         if let RowContent::Row(row) = &record.content
             && let Some(id) = row.session
             && self.context.scope == Scope::All
             && !self.sessions.is_alive(id)
         {
             self.timers.set_session(id, Some(self.context.now()));
+        }
+    }
+
+    /// Updates the index, and when the record is deleted.
+    pub(super) fn observe_decoded(&self, key: &Key, revision: Revision, record: &RowRecord) {
+        if !self.index.observe(key, revision, record) {
+            return;
+        }
+        let (context, order) = (&self.context, revision.order());
+        match record.content {
+            RowContent::Deleted { .. } if context.scope == Scope::Own => {
+                self.index.forget_tombstone(key, revision)
+            }
+            // A new row starts above this floor. The record can go only if that is not below the last revision.
+            RowContent::Deleted { revision: last, .. }
+                if last.0 <= context.row_revision_floor(order) =>
+            {
+                let kept = long_timer(TOMBSTONE_RETENTION) + context.jitter(BACKLOG_JITTER);
+                context.backlog.schedule_deletion(key.clone(), revision, context.now() + kept);
+            }
+            _ => context.backlog.cancel_deletion(key.clone(), order),
         }
     }
 
@@ -78,7 +95,7 @@ impl Rows {
         let (rows, (sender, receiver)) = (self.clone(), oneshot::channel());
         self.context.spawn(async move {
             // The caller may have disconnected.
-            let _ = sender.send(rows.end_rows_of(id).await);
+            let _ = sender.send(Lane::EXPIRY.run(rows.end_rows_of(id)).await);
         });
         receiver.await.unwrap_or_default()
     }
@@ -116,15 +133,5 @@ impl Rows {
             }
         }
         Err(SubmitError::Unavailable(Unready::Overloaded))
-    }
-
-    /// Deletes the records of rows that were deleted long ago.
-    pub(crate) async fn delete_tombstones(&self) {
-        while let Some((key, revision)) =
-            self.index.take_tombstone(self.context.now(), TOMBSTONE_RETENTION)
-        {
-            // Another server may have deleted it, or there is a new row.
-            let _ = self.context.store.write_if(&key, None, Expected::Revision(revision)).await;
-        }
     }
 }

@@ -1,19 +1,12 @@
-//! What is known of rows without reading them: their number, the rows of each session, and the records of deleted
-//! rows.
+//! What is known of rows without reading them: their number, and the rows of each session.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use parking_lot::Mutex;
 use tenure_core::{RequestKey, SessionId, TableName, TableView};
-use tenure_runtime::Moment;
 use tenure_store::{Key, Revision};
 
 use crate::rows::record::{RowContent, RowRecord, parts_of};
-
-/// Most records of deleted rows that are kept for later deletion. The oldest ones are left to the next start of a
-/// server.
-const TOMBSTONES_MAX: usize = 1_000_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct RowIndex {
@@ -26,25 +19,13 @@ struct KnownRows {
     /// Replaces `counts` after a read of all records, which lacks the rows that were lost or removed unnoticed.
     recount: Option<RowCounts>,
     bound: HashMap<SessionId, BTreeSet<Key>>,
-    /// Oldest first.
-    deleted: VecDeque<(Moment, Key, Revision)>,
-}
-
-impl KnownRows {
-    fn pop_tombstone(&mut self) -> Option<(Key, Revision)> {
-        let (_, key, revision) = self.deleted.pop_front()?;
-        if self.counts.newest.get(&hash_of(&key)) == Some(&(revision.order(), false)) {
-            self.counts.newest.remove(&hash_of(&key));
-        }
-        Some((key, revision))
-    }
 }
 
 #[derive(Debug, Default)]
 struct RowCounts {
     /// By the hash of each key: the newest revision, and whether the row exists in it. The watch, reads and responses to
     /// own writes arrive in any order.
-    newest: HashMap<u64, (u64, bool)>,
+    newest: BTreeMap<u64, (u64, bool)>,
     /// The number of rows in each table that has any.
     tables: HashMap<TableName, usize>,
 }
@@ -69,15 +50,8 @@ fn hash_of(key: &Key) -> u64 {
 }
 
 impl RowIndex {
-    /// Updates what is known of a row.
-    pub(super) fn observe(
-        &self,
-        key: &Key,
-        revision: Revision,
-        record: &RowRecord,
-        now: Moment,
-        revision_floor: u64,
-    ) {
+    /// Updates what is known of a row. Returns whether no later revision is known.
+    pub(super) fn observe(&self, key: &Key, revision: Revision, record: &RowRecord) -> bool {
         let known = &mut *self.known.lock();
         for counts in known.recount.iter_mut().chain([&mut known.counts]) {
             counts.set(key, revision.order(), matches!(record.content, RowContent::Row(_)));
@@ -88,20 +62,22 @@ impl RowIndex {
                     known.bound.entry(id).or_default().insert(key.clone());
                 }
             }
-            RowContent::Deleted { revision: last, session, .. } => {
+            RowContent::Deleted { session, .. } => {
                 if let Some(id) = session
                     && let Some(keys) = known.bound.get_mut(id)
                 {
                     keys.remove(key);
                 }
-                // A new row starts above this floor. The record can go only if that is not below the last revision.
-                if last.0 <= revision_floor {
-                    known.deleted.push_back((now, key.clone(), revision));
-                }
-                if known.deleted.len() > TOMBSTONES_MAX {
-                    known.pop_tombstone();
-                }
             }
+        }
+        known.counts.newest.get(&hash_of(key)).is_some_and(|(order, _)| *order == revision.order())
+    }
+
+    /// Forgets a deleted row, unless it was written after `revision`.
+    pub(crate) fn forget_tombstone(&self, key: &Key, revision: Revision) {
+        let (newest, hash) = (&mut self.known.lock().counts.newest, hash_of(key));
+        if newest.get(&hash).is_some_and(|(order, exists)| !exists && *order <= revision.order()) {
+            newest.remove(&hash);
         }
     }
 
@@ -149,13 +125,6 @@ impl RowIndex {
     /// Removes and returns the rows that are bound to a session.
     pub(super) fn take_rows_of(&self, id: SessionId) -> BTreeSet<Key> {
         self.known.lock().bound.remove(&id).unwrap_or_default()
-    }
-
-    /// Removes and returns the record of a row that was deleted at least `kept` ago.
-    pub(super) fn take_tombstone(&self, now: Moment, kept: Duration) -> Option<(Key, Revision)> {
-        let mut known = self.known.lock();
-        known.deleted.front().filter(|(seen, ..)| *seen + kept <= now)?;
-        known.pop_tombstone()
     }
 }
 

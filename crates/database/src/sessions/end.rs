@@ -1,43 +1,42 @@
-//! Ends sessions, and deletes the records of ended ones.
+//! Ends sessions, and schedules the deletion of their records.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tenure_core::{SessionEnd, SessionId};
+use tenure_core::{SessionEnd, SessionId, SubmitError, Unready, long_timer};
 use tenure_store::{Expected, Revision};
 
+use crate::backlog::BACKLOG_JITTER;
 use crate::conditional_write::WriteOutcome;
 use crate::injected_bug::InjectedBug;
+use crate::options::Scope;
 use crate::sessions::entry::SessionEntry;
 use crate::sessions::record::{SessionRecord, session_key};
 use crate::sessions::{RELEASE_DELAY, Sessions};
+use crate::timers::TimerSubject;
 
 /// How long the record of an ended session is kept, so that its client can learn the reason.
 const ENDED_RETENTION: Duration = Duration::from_secs(3600);
 
-const DELETE_RETRY_DELAY: Duration = Duration::from_secs(60);
-
 impl Sessions {
-    pub(crate) async fn delete_ended(&self, id: SessionId, entry: &SessionEntry) {
-        let (row, seen) = {
-            let state = entry.state.lock();
-            (state.row.clone(), state.seen)
-        };
-        let Some((revision, record)) = row else { return };
-        let deleted_at = seen + record.ttl + ENDED_RETENTION;
-        if self.context.now() < deleted_at {
-            return self
-                .timers
-                .set_session(id, Some(deleted_at + self.context.jitter(RELEASE_DELAY)));
+    /// Lets a server check those sessions of a lock that are not known to be alive. It may have seen their end before the lock.
+    pub(crate) fn check_later(&self, ids: &BTreeSet<SessionId>) {
+        let context = &self.context;
+        for id in ids.iter().filter(|id| context.scope == Scope::All && !self.is_alive(**id)) {
+            let at = context.now() + context.jitter(RELEASE_DELAY);
+            self.timers.update(TimerSubject::Session(*id), |timer| timer.or(Some((at, ()))));
         }
-        // Another coordinator may have deleted it, which the watcher observes.
-        let deleted =
-            self.context.store.write_if(&session_key(id), None, Expected::Revision(revision)).await;
-        if deleted.is_err() {
-            self.timers.set_session(
-                id,
-                Some(self.context.now() + self.context.jitter(DELETE_RETRY_DELAY)),
-            );
-        }
+    }
+
+    pub(crate) fn schedule_deletion(&self, id: SessionId, entry: &SessionEntry) {
+        let state = entry.state.lock();
+        let Some((revision, record)) = &state.row else { return };
+        let kept = long_timer(ENDED_RETENTION) + self.context.jitter(BACKLOG_JITTER);
+        self.context.backlog.schedule_deletion(
+            session_key(id),
+            *revision,
+            state.seen + record.ttl + kept,
+        );
     }
 
     /// Ends a session without a keep-alive for its TTL. This write and a keep-alive compete for one
@@ -75,6 +74,8 @@ impl Sessions {
                 self.observe(id, revision, record);
                 Some(end)
             }
+            // The write was never sent, and a new read would count the TTL again.
+            WriteOutcome::Failed(SubmitError::Unavailable(Unready::Overloaded)) => None,
             _ => {
                 let mut state = entry.state.lock();
                 if state.row.as_ref().is_some_and(|(known, _)| *known == revision) {

@@ -9,6 +9,7 @@ use tenure_store::{Expected, Revision};
 use crate::conditional_write::WriteOutcome;
 use crate::context::REQUEST_TIMEOUT;
 use crate::injected_bug::InjectedBug;
+use crate::scheduler::Lane;
 use crate::sessions::entry::{SessionEntry, SessionValidity, unmatchable_secret};
 use crate::sessions::record::SessionRecord;
 use crate::sessions::{SessionError, Sessions};
@@ -38,6 +39,15 @@ impl Sessions {
         &self,
         id: SessionId,
     ) -> Result<(Moment, Duration), SessionError> {
+        self.keep_alive_lane(id).run(self.write_keep_alive(id)).await
+    }
+
+    /// For all that holds the `keep_alive_mutex` of a session, because its keep-alives wait for that.
+    pub(super) fn keep_alive_lane(&self, id: SessionId) -> Lane {
+        Lane { key: self.live.lock().key_of(id).cloned(), ..Lane::KEEP_ALIVE }
+    }
+
+    async fn write_keep_alive(&self, id: SessionId) -> Result<(Moment, Duration), SessionError> {
         let requested_at = self.context.now();
         let entry = self.entry(id);
         let _guard = entry.keep_alive_mutex.lock().await;
@@ -53,6 +63,11 @@ impl Sessions {
                 return Err(SessionError::Ended(end));
             }
             let started_at = self.context.now();
+            // Requests that have waited share a keep-alive that began after their arrival.
+            let fresh = entry.state.lock().fresh_keep_alive(started_at);
+            if let Some(until) = fresh.filter(|until| *until > requested_at + record.ttl) {
+                return Ok((until, record.ttl));
+            }
             let raised = u64::from(!self.context.has(InjectedBug::KeepsAliveWithoutRaising));
             let keep_alives = record.keep_alives + raised;
             let next = record.with_keep_alives(self.context.author(), keep_alives);

@@ -26,28 +26,30 @@ impl Sessions {
     /// too. If this fails, those that observed the loss still report it.
     pub(crate) async fn record_lost_grants(&self, changes: &[Change]) {
         for (id, lost) in changes.iter().filter_map(lost_by) {
-            let entry = self.entry(id);
-            let _guard = entry.keep_alive_mutex.lock().await;
-            let started_at = self.context.now();
-            while self.context.now().since(started_at) < REQUEST_TIMEOUT {
-                let Ok(Some((revision, mut record))) = self.row(id, &entry).await else {
-                    break;
-                };
-                if record.ended.is_some() || record.lost.len() >= limits::LOST_GRANTS_MAX {
+            self.keep_alive_lane(id).run(self.record_lost_grant(id, lost)).await;
+        }
+    }
+
+    async fn record_lost_grant(&self, id: SessionId, lost: LostGrant) {
+        let entry = self.entry(id);
+        let _guard = entry.keep_alive_mutex.lock().await;
+        let started_at = self.context.now();
+        while self.context.now().since(started_at) < REQUEST_TIMEOUT {
+            let Ok(Some((revision, mut record))) = self.row(id, &entry).await else {
+                break;
+            };
+            if record.ended.is_some() || record.lost.len() >= limits::LOST_GRANTS_MAX {
+                break;
+            }
+            record.author = self.context.author();
+            record.lost.push((record.keep_alives, lost.clone()));
+            match self.write_record(id, &record, Expected::Revision(revision)).await {
+                WriteOutcome::Written(revision) => {
+                    self.observe(id, revision, record);
                     break;
                 }
-                record.author = self.context.author();
-                record.lost.push((record.keep_alives, lost.clone()));
-                match self.write_record(id, &record, Expected::Revision(revision)).await {
-                    WriteOutcome::Written(revision) => {
-                        self.observe(id, revision, record);
-                        break;
-                    }
-                    WriteOutcome::Overwritten | WriteOutcome::Conflict => {
-                        entry.state.lock().row = None
-                    }
-                    WriteOutcome::Failed(_) | WriteOutcome::Unknown => break,
-                }
+                WriteOutcome::Overwritten | WriteOutcome::Conflict => entry.state.lock().row = None,
+                WriteOutcome::Failed(_) | WriteOutcome::Unknown => break,
             }
         }
     }

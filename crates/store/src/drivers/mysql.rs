@@ -99,6 +99,10 @@ impl Tables for MySql {
         }
     }
 
+    fn connections_max(&self) -> usize {
+        self.options.connections_max
+    }
+
     fn id(&self) -> &str {
         &self.id
     }

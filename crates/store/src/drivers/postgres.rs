@@ -97,6 +97,10 @@ impl Tables for Postgres {
         }
     }
 
+    fn connections_max(&self) -> usize {
+        self.options.connections_max
+    }
+
     fn id(&self) -> &str {
         &self.id
     }

@@ -27,8 +27,8 @@ use writes::Writer;
 use crate::limits::check_size;
 use crate::{
     Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
-    MESSAGE_BYTES_MAX, OpenError, Page, Prefix, Reads, Store, StoreError, StoreUrl, Survives,
-    Topic, WatchError, Written,
+    MESSAGE_BYTES_MAX, OpenError, Page, Position, Prefix, Reads, Store, StoreError, StoreUrl,
+    Survives, Topic, WatchError, Written,
 };
 
 /// The default port of the coordinator.
@@ -83,6 +83,11 @@ impl Store for RamCloud {
         }
     }
 
+    fn calls_max(&self) -> usize {
+        // The others are left to watches.
+        cluster::CONNECTIONS_MAX - 2
+    }
+
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {
         let mut session = self.cluster.session(self.cluster.deadline()).await?;
         let (_, found) = rows::read(&mut session, key).await?;
@@ -102,6 +107,10 @@ impl Store for RamCloud {
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
         let mut session = self.cluster.session(self.cluster.deadline()).await?;
         Ok(rows::list(&mut session, prefix, &page).await?)
+    }
+
+    fn position(&self, cursor: &Cursor) -> Position {
+        Position::parse(cursor, ':')
     }
 
     fn watch(

@@ -82,6 +82,10 @@ impl Tables for Sqlite {
         }
     }
 
+    fn connections_max(&self) -> usize {
+        self.options.connections_max
+    }
+
     fn id(&self) -> &str {
         &self.id
     }

@@ -112,6 +112,8 @@ impl EngineFactory for Databases {
             changes_kept: CHANGES_KEPT,
             // So that the short TTLs of the simulation get checkpoints.
             checkpoint_interval_min: std::time::Duration::from_secs(1),
+            // So that some of its few locks are cached, and others are not.
+            idle_locks_cached: 1,
             injected_bug: self.injected_bug,
         };
         async move {

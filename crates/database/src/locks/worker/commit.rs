@@ -15,7 +15,6 @@ use crate::locks::decide::BatchResult;
 use crate::locks::entry::{LockEntry, PendingCommand};
 use crate::locks::record::{LockRecord, lock_key};
 use crate::locks::snapshot::RecordSnapshot;
-use crate::locks::worker::replies::REREAD_INTERVAL;
 use crate::locks::worker::{BatchOutcome, CommandBatch};
 use crate::record::{Author, Authorship};
 
@@ -131,9 +130,8 @@ impl Locks {
     fn fail_overdue(&self, entry: &LockEntry) {
         let now = self.context.now();
         let is_overdue =
-            |pending: &mut PendingCommand| now.since(pending.received_at) >= REQUEST_TIMEOUT;
-        let overdue: Vec<PendingCommand> =
-            entry.state.lock().pending.extract_if(.., is_overdue).collect();
+            |pending: &PendingCommand| now.since(pending.received_at) >= REQUEST_TIMEOUT;
+        let overdue = entry.state.lock().pending.take_while(is_overdue);
         let is_full = self.context.health.is_certainly_full();
         let reason = if is_full { Unready::StorageFull } else { Unready::StoreDown };
         let unavailable = SubmitError::Unavailable(reason);
@@ -184,41 +182,6 @@ impl Locks {
                 BatchOutcome::Again
             }
         }
-    }
-
-    /// Deletes a record that has been idle long enough. Returns whether this was all there was to do.
-    pub(super) async fn delete_if_idle(
-        self: &Arc<Self>,
-        entry: &Arc<LockEntry>,
-        batch: &CommandBatch,
-    ) -> bool {
-        let has_commands = !batch.pending.is_empty() || !batch.detaches.is_empty();
-        let expected = {
-            let state = entry.state.lock();
-            let is_due = state.delete_at.is_some_and(|at| at <= self.context.now());
-            state
-                .snapshot
-                .as_ref()
-                .filter(|_| is_due && !has_commands)
-                .map(|snapshot| snapshot.expected)
-        };
-        let Some(expected) = expected else { return false };
-        let key = lock_key(&entry.name);
-        let write = ConditionalWrite { key: &key, value: None, expected, floor: None };
-        let outcome =
-            self.context.write(write, |_| Authorship::NotOurs, |_| self.fail_overdue(entry)).await;
-        let mut state = entry.state.lock();
-        state.delete_at = match outcome {
-            WriteOutcome::Failed(_) => {
-                Some(self.context.now() + self.context.jitter(REREAD_INTERVAL))
-            }
-            // Whichever coordinator deleted it, the record is read again when it is needed.
-            _ => {
-                state.snapshot = None;
-                None
-            }
-        };
-        true
     }
 }
 

@@ -16,7 +16,7 @@ use crate::locks::worker::CommandBatch;
 use crate::options::Scope;
 
 /// How often a record with waiters is read, even if no change was observed: events may be lost.
-pub(super) const REREAD_INTERVAL: Duration = Duration::from_secs(1);
+const REREAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How much faster than this clock another one may run: each may be wrong by 1 %.
 const CLOCK_RATE_RATIO_MAX: f64 = 1.02;

@@ -16,7 +16,7 @@ use super::{INFO, PORT};
 use crate::drivers::options;
 use crate::{BadUrl, OpenError, StoreUrl};
 
-const CONNECTIONS_MAX: usize = 16;
+pub(super) const CONNECTIONS_MAX: usize = 16;
 const OPEN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const TABLE_NAME_BYTES_MAX: usize = 128;
 

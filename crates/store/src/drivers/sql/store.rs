@@ -16,8 +16,12 @@ use crate::cursor::Cursor;
 use crate::error::{StoreError, WatchError};
 use crate::key::{Key, Prefix, Topic};
 use crate::limits::{MESSAGE_BYTES_MAX, PAGE_ROWS_MAX, check_size};
+use crate::position::Position;
 use crate::revision::{Expected, Revision};
 use crate::store::{Change, Event, Found, Listed, Page, Store, Versioned, Written};
+
+/// Connections of the pool that are left to watches and trimming.
+const OWN_CONNECTIONS: usize = 2;
 
 /// A store made of tables. Clones of `Shared` keep it alive.
 pub(crate) struct SqlStore<T: Tables>(pub(crate) Arc<Shared<T>>);
@@ -64,6 +68,10 @@ impl<T: Tables> SqlStore<T> {
 impl<T: Tables> Store for SqlStore<T> {
     fn capabilities(&self) -> Capabilities {
         self.0.tables.capabilities()
+    }
+
+    fn calls_max(&self) -> usize {
+        self.0.tables.connections_max().saturating_sub(OWN_CONNECTIONS).max(1)
     }
 
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {
@@ -124,6 +132,10 @@ impl<T: Tables> Store for SqlStore<T> {
             |(key, revision, value)| Ok((partitions::key_of(key)?, versioned(revision, value)?));
         let rows = found.into_iter().take(limit).map(row).collect::<Result<_, StoreError>>()?;
         Ok(Listed { rows, more, cursor })
+    }
+
+    fn position(&self, cursor: &Cursor) -> Position {
+        Position::parse(cursor, ':')
     }
 
     fn watch(

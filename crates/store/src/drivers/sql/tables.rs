@@ -91,6 +91,9 @@ pub(crate) trait Tables: Send + Sync + Sized + 'static {
     /// See [`Store::announce_writes`](crate::Store::announce_writes).
     fn announce_writes(&self) {}
 
+    /// The size of the pool.
+    fn connections_max(&self) -> usize;
+
     /// The random id of the tables. Cursors of other tables are invalid.
     fn id(&self) -> &str;
 

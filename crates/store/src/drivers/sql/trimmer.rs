@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use super::tables::{Shared, Tables};
 use crate::drivers::options::jittered;
+use crate::long_timer::long_timer;
 
-/// Delay before the first round, so that a program that only takes a lock does not trim, and after a failed round.
+/// Delay before the first round, so that a program that only takes a lock does not trim, and after an unfinished round.
 const FIRST_ROUND: Duration = Duration::from_secs(5);
 /// Time between two rounds.
 const ROUND: Duration = Duration::from_secs(60);
-/// Most steps for each partition in one round, which limits the load.
+/// Most steps for each partition in one round, so that each gets its turn.
 const STEPS_MAX: usize = 100;
 
 /// Trims at intervals until the store is dropped. Several stores can trim one database.
@@ -18,15 +19,17 @@ pub(super) async fn trim<T: Tables>(shared: Weak<Shared<T>>) {
     let mut pause = FIRST_ROUND;
     loop {
         tokio::time::sleep(jittered(pause)).await;
-        pause = ROUND;
+        pause = long_timer(ROUND);
         // The last counter is that of the messages.
         for partition in 0..=T::PARTITIONS {
-            for _ in 0..STEPS_MAX {
+            for step in 1..=STEPS_MAX {
                 let Some(shared) = shared.upgrade() else { return };
+                let started_at = tokio::time::Instant::now();
                 match shared.tables.trim(partition).await {
-                    Ok(true) => {}
+                    // A step blocks the writes of its partition, which get as much time before the next.
+                    Ok(true) if step < STEPS_MAX => tokio::time::sleep(started_at.elapsed()).await,
                     Ok(false) => break,
-                    Err(_) => {
+                    Ok(true) | Err(_) => {
                         pause = FIRST_ROUND;
                         break;
                     }

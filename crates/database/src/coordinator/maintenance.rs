@@ -1,0 +1,95 @@
+//! The one loop that works off the [backlog](crate::backlog), in rounds of a limited size with a pause after each.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use tenure_store::{Expected, Key, Revision, Written};
+
+use crate::conditional_write::ConditionalWrite;
+use crate::coordinator::Coordinator;
+use crate::locks::record::lock_of;
+
+const ROUND_DELAY: Duration = Duration::from_millis(100);
+/// The delay after a round in which many deletions were in vain: another server does the same work, or the database is down.
+const BACKOFF_DELAY: Duration = Duration::from_millis(500);
+/// Delay before a failed deletion or read is repeated.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// The work of one round.
+const ROUND_CHECKPOINTS_MAX: usize = 10;
+const ROUND_REREADS_MAX: usize = 50;
+const ROUND_DELETIONS_MIN: usize = 50;
+const ROUND_DELETIONS_MAX: usize = 5_000;
+
+/// How many records a round deletes, and how many at once, if `added` were scheduled since the last one began. Twice as many go
+/// as come, so a backlog shrinks under any load.
+fn deletion_pace(added: usize) -> (usize, usize) {
+    let count = (ROUND_DELETIONS_MIN + 2 * added).min(ROUND_DELETIONS_MAX);
+    (count, count / ROUND_DELETIONS_MIN)
+}
+
+impl Coordinator {
+    /// Never returns.
+    pub(crate) async fn run_maintenance(self: Arc<Self>) {
+        let (backlog, runtime) = (&self.context.backlog, &*self.context.runtime);
+        let mut added = 0;
+        loop {
+            tokio::select! {
+                biased;
+                () = backlog.checkpoints.wait(runtime) => {}
+                () = backlog.rereads.wait(runtime) => {}
+                () = backlog.deletions.wait(runtime) => {}
+            }
+            let scheduled = backlog.deletions.count();
+            for subject in backlog.checkpoints.take_due(runtime.now(), ROUND_CHECKPOINTS_MAX) {
+                self.write_checkpoint_if_due(subject).await;
+            }
+            for name in backlog.rereads.take_due(runtime.now(), ROUND_REREADS_MAX) {
+                if self.locks.reread(&name).await.is_err() {
+                    backlog.rereads.set_subject(name, Some(runtime.now() + RETRY_DELAY));
+                }
+            }
+            let (tried, deleted) = self.delete_due_records(added).await;
+            let is_in_vain = 4 * deleted < 3 * tried;
+            runtime
+                .sleep(if is_in_vain { self.context.jitter(BACKOFF_DELAY) } else { ROUND_DELAY })
+                .await;
+            added = (backlog.deletions.count() + deleted).saturating_sub(scheduled);
+        }
+    }
+
+    /// Returns how many deletions were tried, and how many succeeded.
+    async fn delete_due_records(&self, added: usize) -> (usize, usize) {
+        let ((count, at_once), started_at) = (deletion_pace(added), self.context.now());
+        // Each is chosen at the last moment, when the deletions of other servers are known.
+        let due = std::iter::from_fn(|| {
+            self.context
+                .backlog
+                .deletions
+                .postpone_next(started_at, self.context.now() + RETRY_DELAY)
+        });
+        let deletions = due.take(count).map(|(key, revision)| self.delete_record(key, revision));
+        let results: Vec<bool> = stream::iter(deletions).buffer_unordered(at_once).collect().await;
+        (results.len(), results.iter().filter(|is_deleted| **is_deleted).count())
+    }
+
+    async fn delete_record(&self, key: Key, revision: Revision) -> bool {
+        let expected = Expected::Revision(revision);
+        let write = ConditionalWrite { key: &key, value: None, expected, floor: None };
+        let Ok(written) = self.context.send(&write).await else { return false };
+        self.context.backlog.cancel_deletion(key.clone(), revision.order());
+        match (written, lock_of(&key)) {
+            (Written::At(deletion), _) => self.watcher.observe_record(&key, None, deletion),
+            // Usually the watch reports the other write first, which cancels this read.
+            (Written::Conflict, Some(name)) => {
+                self.context
+                    .backlog
+                    .rereads
+                    .set_subject(name, Some(self.context.now() + RETRY_DELAY));
+            }
+            // Nothing depends on knowing an ended session or a deleted row.
+            (Written::Conflict, None) => self.watcher.observe_record(&key, None, revision),
+        }
+        written != Written::Conflict
+    }
+}

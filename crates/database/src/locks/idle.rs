@@ -1,0 +1,70 @@
+//! What a server keeps of a lock that is not in use: enough for lists, and to find it by an ended lease. All else needs a read.
+
+use std::time::Duration;
+
+use tenure_core::{
+    LeaseKey, LockKind, LockName, LockView, Machine, Occupancy, Page, Permits, Revision, Token,
+};
+
+use crate::locks::snapshot::{RecordSnapshot, RecordSummary};
+
+#[derive(Debug)]
+pub(super) struct IdleLock {
+    /// The revision of the record.
+    pub(super) order: u64,
+    /// The number of the last resync in or after which the record was seen.
+    pub(super) resync: u32,
+    /// False for a semaphore that keeps its size.
+    is_available: bool,
+    leases: Box<[LeaseKey]>,
+    /// `None`: the record has no lock, for example only a cancelled request.
+    listed: Option<ListedFields>,
+}
+
+/// The fields in which a list shows an idle lock differently from an unknown one.
+#[derive(Clone, Copy, Debug)]
+struct ListedFields {
+    kind: LockKind,
+    permits: Permits,
+    latest_token: Option<Token>,
+    revision: Revision,
+    longest_hold: Option<Duration>,
+}
+
+impl IdleLock {
+    pub(super) fn of(
+        name: &LockName,
+        snapshot: &RecordSnapshot,
+        summary: &RecordSummary,
+        resync: u32,
+    ) -> Self {
+        let machine = snapshot.open().unwrap_or_default();
+        let is_available = machine.occupancy(name) == Occupancy::Available;
+        let view = machine.locks(&Page::by_name("", "", 1)).pop();
+        let listed =
+            view.map(|LockView { kind, permits, latest_token, revision, longest_hold, .. }| {
+                ListedFields { kind, permits, latest_token, revision, longest_hold }
+            });
+        let leases = summary.leases.iter().copied().collect();
+        IdleLock { order: snapshot.order(), resync, is_available, leases, listed }
+    }
+
+    /// What it adds to the index.
+    pub(super) fn summary(&self) -> RecordSummary {
+        let leases = self.leases.iter().copied().collect();
+        RecordSummary { leases, unused: true, ..RecordSummary::default() }
+    }
+
+    pub(super) fn occupancy(&self) -> Occupancy {
+        match self.is_available {
+            true => Occupancy::Available,
+            false => Occupancy::Blocked { opens_in: Duration::ZERO },
+        }
+    }
+
+    pub(super) fn view(&self, name: &LockName) -> Option<LockView> {
+        let ListedFields { kind, permits, latest_token, revision, longest_hold } = self.listed?;
+        let unknown = Machine::default().lock(name);
+        Some(LockView { kind, permits, latest_token, revision, longest_hold, ..unknown })
+    }
+}
