@@ -15,6 +15,9 @@ const (
 	inFlightAllowance = time.Second
 	// timeoutNewsDelayMax is how long after the caller's wait the client asks for a result that was not reported.
 	timeoutNewsDelayMax = 300 * time.Millisecond
+	// cancellationDelayMax is how long a cancelled call waits until the server has ended its request, because the
+	// process may exit or be frozen next.
+	cancellationDelayMax = 250 * time.Millisecond
 	// keyRetriesMax gives the writer of a key file about a second to finish.
 	keyRetriesMax = 5
 )
@@ -43,9 +46,10 @@ type acquisition struct {
 	failure    error    // of the last attempt
 	failures   int      // in a row
 
-	done    chan struct{}
-	holding *holding
-	err     error
+	done      chan struct{}
+	withdrawn chan struct{} // closed when the last cancellation has ended; nil without one
+	holding   *holding
+	err       error
 }
 
 // A request is an acquisition under one ID, in one session. It can take several attempts.
@@ -61,8 +65,9 @@ type request struct {
 
 // result is that of one attempt.
 type result struct {
-	grant *wire.Grant
-	err   error
+	grant       *wire.Grant
+	err         error
+	isUncertain bool // another copy of the attempt has an unknown outcome
 }
 
 func (c *Client) acquire(ctx context.Context, names []string, options []LockOption) (*holding, error) {
@@ -85,6 +90,9 @@ func (c *Client) acquire(ctx context.Context, names []string, options []LockOpti
 		return nil, err
 	}
 	a.await()
+	if a.withdrawn != nil && errors.Is(a.err, context.Canceled) {
+		awaitBriefly(ctx, a.withdrawn, cancellationDelayMax)
+	}
 	if deadline, ok := ctx.Deadline(); ok && a.err != nil && !time.Now().Before(deadline) {
 		return nil, withCause(withCause(context.DeadlineExceeded, context.Cause(ctx)), a.err)
 	}
@@ -170,7 +178,7 @@ func (r *request) settleLocked(res result) {
 	if a.request != r {
 		return
 	}
-	r.isUncertain = r.isUncertain || mayHaveEffect(res.err)
+	r.isUncertain = r.isUncertain || res.isUncertain || mayHaveEffect(res.err)
 	switch rejection := detailsOf(res.err); {
 	case res.err == nil:
 		r.admitLocked(res.grant)
@@ -282,6 +290,7 @@ func (a *acquisition) requestInLocked(s *session) *request {
 		id := fmt.Sprintf("seq-%08d", a.client.requestCount)
 		a.request = &request{acquisition: a, session: s, id: id, owner: a.ownerPrefix + id}
 		s.requests[a.request.owner] = a.request
+		s.startNewsLocked()
 	}
 	return a.request
 }
@@ -306,7 +315,12 @@ func (r *request) mayHaveEffectLocked() bool { return r.isInFlight || r.isAccept
 func (r *request) cancelLocked() {
 	r.forgetLocked()
 	if a := r.acquisition; r.mayHaveEffectLocked() {
-		go r.session.cancelRequest(a.caller, r.id, a.names)
+		withdrawn := make(chan struct{})
+		a.withdrawn = withdrawn
+		go func() {
+			defer close(withdrawn)
+			r.session.cancelRequest(a.caller, r.id, a.names)
+		}()
 	}
 }
 

@@ -58,14 +58,8 @@ func New(options ...Option) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("tenure: %w", err)
 	}
-	log := newLogger(s.logger)
-	t, err := newTransport(s, log)
-	if err != nil {
-		return nil, fmt.Errorf("tenure: %w", err)
-	}
 	c := &Client{
-		transport:      t,
-		log:            log,
+		log:            newLogger(s.logger),
 		ttl:            s.ttl,
 		grace:          *s.grace,
 		connectTimeout: min(max(*s.connectTimeout, time.Second), forever),
@@ -75,6 +69,9 @@ func New(options ...Option) (*Client, error) {
 		outbox:         map[string][]*acquisition{},
 		holdings:       set[*holding]{},
 		runs:           set[*run]{},
+	}
+	if c.transport, err = newTransport(s, c.log, c.hasGrants); err != nil {
+		return nil, fmt.Errorf("tenure: %w", err)
 	}
 	c.closing, c.beginClose = context.WithCancel(context.Background())
 	c.closed, c.endClose = context.WithCancelCause(context.Background())
@@ -130,4 +127,10 @@ func withoutRepeats(names []string) []string {
 		}
 	}
 	return unique
+}
+
+func (c *Client) hasGrants() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.holdings) > 0
 }

@@ -66,6 +66,6 @@ func (r *request) sendAlone(ctx context.Context, kind callKind) result {
 		body.Hold = wire.SecondsOf(holdMax)
 	}
 	var grant wire.Grant
-	err := r.session.client.transport.send(ctx, call{kind: kind, path: "acquire", body: body}, &grant)
-	return result{grant: &grant, err: err}
+	isUncertain, err := r.session.client.transport.sendHedged(ctx, call{kind: kind, path: "acquire", body: body}, &grant)
+	return result{grant: &grant, err: err, isUncertain: isUncertain}
 }

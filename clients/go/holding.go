@@ -65,6 +65,8 @@ func newHoldingLocked(a *claim, s *session, grant *wire.Grant) *holding {
 		h.tokens[lock.Name] = lock.Token
 		s.holdings[lock] = h
 	}
+	s.grantCount++
+	s.startNewsLocked()
 	for _, outer := range h.outers {
 		h.watches = append(h.watches, context.AfterFunc(outer.ctx, func() { h.inheritNotice(outer) }))
 	}
@@ -227,6 +229,7 @@ func (h *holding) beginRelease(caller context.Context) error {
 		h.releaseErr = h.loss
 	}
 	close(h.unlocked)
+	h.session.grantCount--
 	h.stopLocked(context.Canceled)
 	h.leaveSessionLocked()
 	for _, stop := range h.watches {

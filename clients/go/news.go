@@ -17,18 +17,38 @@ type earlyNotice struct {
 	at     time.Time
 }
 
-// followNews runs the one long poll of the session. It reports grants, losses and recalls, and keeps the waiters
-// present.
+func (s *session) isIdleLocked() bool { return len(s.requests) == 0 && s.grantCount == 0 }
+
+// startNewsLocked follows each new request or grant.
+func (s *session) startNewsLocked() {
+	if !s.isFollowingNews && !s.hasOlderServer {
+		s.isFollowingNews = true
+		go s.followNews(s.cursor)
+	}
+}
+
+// nextCursor returns "" if the session needs no further wait.
+func (s *session) nextCursor() string {
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
+	if s.ctx.Err() != nil || s.isIdleLocked() {
+		s.isFollowingNews = false
+		return ""
+	}
+	return s.cursor
+}
+
+// followNews runs the one long poll of the session, until that is idle after a response. It reports grants, losses and
+// recalls, and keeps the waiters present.
 func (s *session) followNews(cursor string) {
-	failures := 0
-	for s.ctx.Err() == nil {
+	for failures := 0; cursor != ""; cursor = s.nextCursor() {
 		var news wire.News
 		body := wire.Wait{Session: s.secret, After: cursor, Hold: wire.SecondsOf(holdMax)}
 		err := s.client.transport.send(s.ctx, call{kind: heldCall, path: s.path + "/wait", body: body}, &news)
 		switch {
 		case err == nil:
 			s.applyNews(&news)
-			cursor, failures = news.Cursor, 0
+			failures = 0
 		case isRouteUnknown(err):
 			s.useOlderRoutes()
 			return
@@ -46,6 +66,8 @@ func (s *session) handleWaitError(err error) {
 	switch {
 	case codeOf(err) == "session_ended":
 		s.endLocked(err)
+	case isOverload(err):
+		s.resendAllLocked() // Only their own requests can bring the waiters their grants.
 	case isTemporary(err):
 	case s.client.transport.mayGetNewKey(err):
 		s.client.transport.recordOutage(err)
@@ -57,6 +79,7 @@ func (s *session) handleWaitError(err error) {
 func (s *session) applyNews(news *wire.News) {
 	s.client.mu.Lock()
 	defer s.client.mu.Unlock()
+	s.cursor = news.Cursor
 	s.applyNoticesLocked(news.Notices)
 	if s.hasOlderServer {
 		return // The waiters hold their own requests, whose leases can differ from those in the news.

@@ -91,19 +91,19 @@ func (h *holding) releaseWithNote(ctx context.Context, end wire.RunEnd) (err err
 }
 
 func (h *holding) renew(ctx context.Context, note string) error {
-	renewal := call{path: "renew", body: wire.Renew{Lease: h.lease, Note: shorten(note, noteBytesMax)}}
+	renewal := call{isEssential: true, path: "renew", body: wire.Renew{Lease: h.lease, Note: shorten(note, noteBytesMax)}}
 	return h.client.transport.repeat(ctx, renewal, &wire.KeptAlive{}, isTemporaryForRelease)
 }
 
 // concludeRun is the last step of Once, after which the program may exit.
 func (h *holding) concludeRun(caller context.Context) {
 	if h.isLostOrRecalled() { // After a loss, Unlock has not waited.
-		awaitBriefly(caller, h.released)
+		awaitBriefly(caller, h.released, inFlightAllowance)
 	}
 	if !hasHappened(h.released) {
 		h.client.log.warnAndWait(caller, "tenure: outcome not recorded yet", "name", h.name)
 	} else if h.run != nil {
-		awaitBriefly(caller, h.run.ended)
+		awaitBriefly(caller, h.run.ended, inFlightAllowance)
 	}
 }
 

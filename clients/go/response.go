@@ -78,6 +78,8 @@ func mayHaveEffect(err error) bool {
 
 func isRateLimit(err error) bool { return detailsOf(err).limit == "requests_per_second" }
 
+func isOverload(err error) bool { return detailsOf(err).Reason == "overloaded" }
+
 func isTemporary(err error) bool { return isFailure(err) || isRateLimit(err) }
 
 // isTemporaryForRelease is true more often, because the session would keep a lock whose release was given up.

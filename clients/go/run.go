@@ -69,7 +69,7 @@ func (r *run) start() (*holding, error) {
 		err = withCause(contextError(r.caller), err)
 	}
 	go r.end()
-	awaitBriefly(r.caller, r.ended)
+	awaitBriefly(r.caller, r.ended, inFlightAllowance)
 	return nil, err
 }
 
@@ -199,19 +199,19 @@ func (r *run) send(ctx context.Context, c call, response wire.Response) (isUncer
 	t := r.client.transport
 	ctx, cancel := context.WithDeadline(ctx, r.deadline)
 	defer cancel()
-	for failures := 0; ctx.Err() == nil && !t.trustsNoServer(last) && t.slots.take(ctx); failures++ {
+	for failures := 0; ctx.Err() == nil && !t.trustsNoServer(last) && t.slotsFor(c).take(ctx); failures++ {
 		// An attempt outlasts its caller. Otherwise short deadlines would never cause a move from a silent server.
-		_, err := isolate(ctx, func() (any, error) {
-			defer t.slots.give()
+		isCopyUncertain, err := isolate(ctx, func() (bool, error) {
+			defer t.slotsFor(c).give()
 			attempt, cancel := endingWith(context.WithoutCancel(ctx), r.client.closing)
 			defer cancel()
-			return nil, t.send(attempt, c, response)
+			return t.sendHedged(attempt, c, response)
 		})
 		if err == errNoResponse {
 			isUncertain = true
 			break
 		}
-		isUncertain, last = isUncertain || mayHaveEffect(err), err
+		isUncertain, last = isUncertain || isCopyUncertain || mayHaveEffect(err), err
 		if !isTemporary(err) && (!t.mayGetNewKey(err) || failures >= keyRetriesMax) {
 			return isUncertain, err
 		}
@@ -233,7 +233,7 @@ func (r *run) finish(ctx context.Context, end wire.RunEnd) error {
 
 func (r *run) finishCall(end wire.RunEnd) call {
 	body := wire.Finish{Session: r.body.Session, RequestID: r.body.RequestID, RunEnd: end}
-	return call{path: r.path + "/finish", body: body}
+	return call{isEssential: true, path: r.path + "/finish", body: body}
 }
 
 // end undoes a start whose job has not begun, and then ends the session.
@@ -259,8 +259,8 @@ func (r *run) end() {
 }
 
 // awaitBriefly outlasts the caller's cancellation, because the program may exit next.
-func awaitBriefly(caller context.Context, event <-chan struct{}) {
-	ctx, cancel := withDeadlineOnly(caller, inFlightAllowance)
+func awaitBriefly(caller context.Context, event <-chan struct{}, limit time.Duration) {
+	ctx, cancel := withDeadlineOnly(caller, limit)
 	defer cancel()
 	await(ctx, event)
 }

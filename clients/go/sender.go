@@ -84,7 +84,7 @@ func (s sender) sendNext(ctx context.Context) error {
 	}
 	ctx, cancel := endingWith(ctx, session.ctx)
 	defer cancel()
-	slots := s.client.transport.slots
+	slots := s.client.transport.newWorkSlots
 	if !slots.take(ctx) {
 		return nil
 	}
@@ -167,21 +167,21 @@ func (s *session) sendBatch(ctx context.Context, batch []*request) []result {
 	}
 	t, response := s.client.transport, wire.BatchResults{Expected: len(batch)}
 	route := t.route.Load()
-	err := t.send(ctx, call{path: s.path + "/acquire", body: body}, &response)
+	isUncertain, err := t.sendHedged(ctx, call{path: s.path + "/acquire", body: body}, &response)
 	if isRouteUnknown(err) {
 		s.useOlderRoutes()
 		err = &failure{cause: err}
 	}
 	if err != nil {
-		return slices.Repeat([]result{{err: err}}, len(batch))
+		return slices.Repeat([]result{{err: err, isUncertain: isUncertain}}, len(batch))
 	}
 	results := make([]result, len(batch))
 	for i, entry := range response.Results {
-		results[i].grant = entry.Grant
+		results[i] = result{grant: entry.Grant, isUncertain: isUncertain}
 		if entry.Error != nil {
 			results[i].err = errorOfProblem(entry.Error)
 		}
-		if isFailure(results[i].err) {
+		if t.mustMove(shortCall, results[i].err) {
 			t.move(route, fmt.Errorf("%s: %w", route.address, results[i].err))
 		}
 	}

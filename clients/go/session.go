@@ -24,16 +24,19 @@ type session struct {
 	cancellations semaphore
 	ttl, grace    time.Duration
 
-	hasOlderServer bool
-	isEndRequested bool      // by Close
-	renewedAt      time.Time // when the last successful request was sent
-	validUntil     time.Time // without the grace
-	failure        error     // of the last keep-alive
-	timer          *time.Timer
-	holdings       map[wire.GrantedLock]*holding // neither lost nor unlocked
-	requests       map[string]*request           // by owner
-	unconfirmed    set[*request]                 // granted while the session was not valid
-	earlyNotices   map[wire.GrantedLock]earlyNotice
+	hasOlderServer  bool
+	isFollowingNews bool
+	cursor          string    // of the next wait
+	isEndRequested  bool      // by Close
+	grantCount      int       // until they are unlocked, also lost ones
+	renewedAt       time.Time // when the last successful request was sent
+	validUntil      time.Time // without the grace
+	failure         error     // of the last keep-alive
+	timer           *time.Timer
+	holdings        map[wire.GrantedLock]*holding // neither lost nor unlocked
+	requests        map[string]*request           // by owner
+	unconfirmed     set[*request]                 // granted while the session was not valid
+	earlyNotices    map[wire.GrantedLock]earlyNotice
 }
 
 // An opening is an attempt to open a session, whose result all senders share.
@@ -87,6 +90,7 @@ func (c *Client) startSessionLocked(sent time.Time, opened wire.SessionOpened, t
 		ttl:            ttl,
 		grace:          grace,
 		hasOlderServer: opened.Cursor == "",
+		cursor:         opened.Cursor,
 		holdings:       map[wire.GrantedLock]*holding{},
 		requests:       map[string]*request{},
 		unconfirmed:    set[*request]{},
@@ -96,9 +100,6 @@ func (c *Client) startSessionLocked(sent time.Time, opened wire.SessionOpened, t
 	s.timer = time.AfterFunc(forever, s.watchValidity)
 	s.extendLocked(sent, opened.ValidFor.Duration())
 	go s.keepAlive()
-	if !s.hasOlderServer {
-		go s.followNews(opened.Cursor)
-	}
 	return s
 }
 
@@ -131,7 +132,8 @@ func (s *session) cancelRequest(caller context.Context, id string, names []strin
 }
 
 func (s *session) release(ctx context.Context, body wire.Release) error {
-	return s.client.transport.repeat(ctx, call{path: "release", body: body}, &wire.Released{}, isTemporaryForRelease)
+	release := call{isEssential: true, path: "release", body: body}
+	return s.client.transport.repeat(ctx, release, &wire.Released{}, isTemporaryForRelease)
 }
 
 // releaseContext has the caller's values, and lasts as long as the session. After the limit of Close, a release still

@@ -135,7 +135,7 @@ func (s *session) requestEnd(ctx context.Context) error {
 	c := s.client
 	ctx, cancel := context.WithTimeout(ctx, c.connectTimeout)
 	defer cancel()
-	end := call{path: s.path + "/end", body: wire.InSession{Session: s.secret}}
+	end := call{isEssential: true, path: s.path + "/end", body: wire.InSession{Session: s.secret}}
 	err := c.transport.repeat(ctx, end, &wire.SessionEnded{}, isTemporaryForRelease)
 	if err != nil && codeOf(err) != "session_ended" {
 		return withCause(ErrUnknown, err)

@@ -24,6 +24,8 @@ const (
 	responseBytesMax = 16 << 20
 	// shortCallsMax bounds the acquires and releases in flight, each of which needs a connection of HTTP/1.1.
 	shortCallsMax = 16
+	// newWorkCallsMax leaves the other connections to essential calls.
+	newWorkCallsMax = 12
 )
 
 type callKind int
@@ -31,26 +33,29 @@ type callKind int
 const (
 	shortCall     callKind = iota // the server responds at once
 	heldCall                      // the server holds the response back for holdMax
-	keepAliveCall                 // continues after a move, because the server may only be slow
+	keepAliveCall                 // its session sends the further copies
 	callKinds
 )
 
 // A call is an HTTP request: a POST if it has a body, otherwise a GET.
 type call struct {
-	kind callKind
-	path string // after "/v1/"
-	body any
+	kind        callKind
+	isEssential bool   // it ends a grant, a request or a session
+	path        string // after "/v1/"
+	body        any
 }
 
 // transport sends calls to the current address, and moves to the next after a failure.
 type transport struct {
-	addresses   []*url.URL
-	credentials *credentials
-	headers     *headers
-	proxy       func(*http.Request) (*url.URL, error)
-	wrap        func(*http.Transport) http.RoundTripper
-	log         *logger
-	slots       semaphore // for short calls
+	addresses    []*url.URL
+	credentials  *credentials
+	headers      *headers
+	proxy        func(*http.Request) (*url.URL, error)
+	wrap         func(*http.Transport) http.RoundTripper
+	log          *logger
+	slots        semaphore       // for short calls
+	newWorkSlots nestedSemaphore // for those that are not essential
+	hasGrants    func() bool
 
 	route          atomic.Pointer[route]
 	outage         atomic.Pointer[error]     // the last failure, unless Tenure has responded since
@@ -59,12 +64,14 @@ type transport struct {
 	isClosed       atomic.Bool
 }
 
-func newTransport(s *settings, log *logger) (*transport, error) {
+func newTransport(s *settings, log *logger, hasGrants func() bool) (*transport, error) {
 	addresses, err := parseURLs(s.urls)
 	if err != nil {
 		return nil, err
 	}
-	t := &transport{addresses: addresses, wrap: s.wrap, log: log, slots: make(semaphore, shortCallsMax)}
+	t := &transport{addresses: addresses, wrap: s.wrap, log: log, hasGrants: hasGrants}
+	t.slots = make(semaphore, shortCallsMax)
+	t.newWorkSlots = nestedSemaphore{part: make(semaphore, newWorkCallsMax), whole: t.slots}
 	if t.credentials, err = readCredentials(s, addresses); err != nil {
 		return nil, err
 	}
@@ -96,17 +103,32 @@ func (t *transport) repeat(ctx context.Context, c call, response wire.Response, 
 
 func (t *transport) sendInTurn(ctx context.Context, c call, response wire.Response) error {
 	if c.kind == shortCall {
-		if !t.slots.take(ctx) {
+		if !t.slotsFor(c).take(ctx) {
 			return &failure{cause: errNoResponse}
 		}
-		defer t.slots.give()
+		defer t.slotsFor(c).give()
 	}
 	return t.send(ctx, c, response)
 }
 
+func (t *transport) slotsFor(c call) limiter {
+	if c.isEssential {
+		return t.slots
+	}
+	return t.newWorkSlots
+}
+
 // send makes one attempt, and moves if it fails. Its error is a rejection or a failure.
 func (t *transport) send(ctx context.Context, c call, response wire.Response) error {
-	r, used := t.route.Load(), t.credentials.current.Load()
+	if c.kind == keepAliveCall {
+		return t.sendOn(ctx, t.route.Load(), c, response)
+	}
+	_, err := t.sendHedged(ctx, c, response)
+	return err
+}
+
+func (t *transport) sendOn(ctx context.Context, r *route, c call, response wire.Response) error {
+	used := t.credentials.current.Load()
 	raw, err := t.exchange(ctx, r, c, used.key)
 	if err == nil {
 		err = raw.decode(response)
@@ -116,7 +138,7 @@ func (t *transport) send(ctx context.Context, c call, response wire.Response) er
 	}
 	if isFailure(err) {
 		err = fmt.Errorf("%s: %w", r.address, err)
-		if ctx.Err() == nil {
+		if ctx.Err() == nil && t.mustMove(c.kind, err) {
 			t.move(r, err)
 		}
 	} else if codeOf(err) != "unauthenticated" {
@@ -137,7 +159,7 @@ func (t *transport) replaceCredentials(r *route, refused *identity) bool {
 	return current.key != refused.key
 }
 
-// exchange bounds an attempt by its time limit, and by the move from its route.
+// exchange bounds an attempt by its time limit.
 func (t *transport) exchange(ctx context.Context, r *route, c call, key string) (rawResponse, error) {
 	limit := responseDelayMax
 	if c.kind == heldCall {
@@ -145,10 +167,6 @@ func (t *transport) exchange(ctx context.Context, r *route, c call, key string) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	if c.kind != keepAliveCall {
-		stop := context.AfterFunc(r.ctx, cancel)
-		defer stop()
-	}
 	// A caller's transport may report neither event. Then each request counts as sent.
 	var needsConnection, hasConnection atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
@@ -205,6 +223,11 @@ func (c call) newRequest(ctx context.Context, address *url.URL) (*http.Request, 
 		return nil, err
 	}
 	return http.NewRequestWithContext(ctx, http.MethodPost, target, bytes.NewReader(body))
+}
+
+// mustMove keeps a holder at an overloaded server, which still renews its session but may refuse new connections.
+func (t *transport) mustMove(kind callKind, err error) bool {
+	return isFailure(err) && (!isOverload(err) || kind == keepAliveCall || kind == shortCall && !t.hasGrants())
 }
 
 // move leaves a route, unless another request has done so.
@@ -270,17 +293,3 @@ func (t *transport) close() {
 	t.isClosed.Store(true)
 	t.route.Load().closeIdleConnections()
 }
-
-// A semaphore serves its callers in order.
-type semaphore chan struct{}
-
-func (s semaphore) take(ctx context.Context) bool {
-	select {
-	case s <- struct{}{}:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
-func (s semaphore) give() { <-s }

@@ -180,3 +180,21 @@ func TestSeveralLocksAreGrantedAndLostTogether(t *testing.T) {
 	expectError(t, err, ErrLost)
 	s.awaitFree("b")
 }
+
+func TestCancelledCallWaitsAMomentForTheServer(t *testing.T) {
+	s, mayRelease := newServer(t), make(chan struct{})
+	must(s.client().Lock(background, "a"))
+	ctx, cancel := context.WithCancel(background)
+	waiter := startLock(ctx, s.client(intercept(func(r *http.Request) {
+		if isVerb(r, "release") {
+			<-mayRelease
+		}
+	})), "a")
+	s.awaitQueue("a", 1)
+	start := time.Now()
+	cancel()
+	expectError(t, receive(t, waiter).err, context.Canceled)
+	expect(t, time.Since(start) >= cancellationDelayMax, true)
+	close(mayRelease)
+	s.awaitQueue("a", 0)
+}

@@ -21,9 +21,10 @@ type session struct {
 // A ticket is what one request holds or waits for.
 type ticket struct {
 	wire.Acquire
-	session *session
-	token   uint64 // of all its locks; 0 while it waits
-	ended   string // why it has ended
+	session    *session
+	token      uint64 // of all its locks; 0 while it waits
+	ended      string // why it has ended
+	isReleased bool   // by its client, which then needs no news
 }
 
 func (t *ticket) lock(name string) *wire.Lock {

@@ -142,6 +142,7 @@ func (s *Server) release(session *session, id string) any {
 	if session.tickets[id] == nil { // The cancellation has overtaken its request.
 		session.tickets[id] = &ticket{}
 	}
+	session.tickets[id].isReleased = true
 	s.end(session.tickets[id], "released")
 	if session.tickets[id].ended == "broken" {
 		problem := newProblem(http.StatusGone, "lost")

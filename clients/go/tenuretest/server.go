@@ -129,7 +129,7 @@ func (s *Server) notifyHolders(name string, notify func(*ticket, wire.GrantedLoc
 	}
 	for _, t := range holders {
 		count := len(t.session.news)
-		isOver := func() bool { return t.session.newsRead >= count || t.session.hasEnded || s.isDown }
+		isOver := func() bool { return t.session.newsRead >= count || t.isReleased || t.session.hasEnded || s.isDown }
 		if !s.await(context.Background(), eventDelayMax, isOver) {
 			s.test.Errorf("tenuretest: a holder of %q has not read the notice", name)
 		}
