@@ -7,7 +7,7 @@ import type { RemoteBackend } from "./remote.js";
 import { LockRequest } from "./request.js";
 import { retryDelayMs } from "./servers.js";
 import type { Session } from "./session.js";
-import { after, type Cancel, pause } from "./waiting.js";
+import { after, type Cancel, CLEANUP_MAX_MS, pause, within } from "./waiting.js";
 import { calls, type Granted, HOLD_MS, type Rejection, type Reply, toError } from "./wire.js";
 
 /** After the end of a wait: for what is in flight. */
@@ -89,8 +89,15 @@ export class Acquisition {
       return holding;
     } finally {
       session.unregister(request);
-      if (!holding && request.needsCancellation) session.cancel(request.id, request.names);
+      if (!holding && request.needsCancellation) await this.#cancel(session, request);
     }
+  }
+
+  /** Only a caller that gives up waits for it. Otherwise the server ends the wait by itself. */
+  async #cancel(session: Session, { id, names }: LockRequest): Promise<void> {
+    const { aborted, reason } = this.#controller.signal;
+    const cancelled = session.cancel(id, names);
+    if (aborted && reason !== TIME_IS_OVER) await within(CLEANUP_MAX_MS, cancelled);
   }
 
   /** Returns nothing if the session has ended, and `waiting` only after the end of the caller's wait. */

@@ -3,13 +3,10 @@ import { types } from "node:util";
 import { demand } from "./arguments.js";
 import { type Grant, PublicGrant, releaseAfterWork } from "./grant.js";
 import type { Holding } from "./holding.js";
-import { inForeground, onAbort } from "./waiting.js";
+import { CLEANUP_MAX_MS, inForeground, onAbort } from "./waiting.js";
 
 /** Work under a lock. It must stop when the signal of the grant is aborted. */
 export type Block<T> = (grant: Grant) => T | PromiseLike<T>;
-
-/** A block that its caller has stopped still waits so long for the release, because the program may exit next. */
-const STOPPED_RELEASE_MAX_MS = 250;
 
 const enclosing = new AsyncLocalStorage<Holding[]>();
 const frameNames = new WeakMap<Holding, string>();
@@ -52,8 +49,7 @@ export function isAwaitedBy(holding: Holding): boolean {
 /** Runs a block, and then releases its grant. */
 export async function runBlock<T>(holding: Holding, block: Block<T>, signal: AbortSignal | undefined): Promise<T> {
   const unsubscribe = onAbort(signal, (reason) => holding.abort(reason));
-  const release = () =>
-    releaseAfterWork(holding, signal?.aborted ? AbortSignal.timeout(STOPPED_RELEASE_MAX_MS) : signal);
+  const release = () => releaseAfterWork(holding, signal?.aborted ? AbortSignal.timeout(CLEANUP_MAX_MS) : signal);
   try {
     if (holding.loss) throw holding.loss;
     const value = await inForeground(enclosing.run([...holding.outers, holding], nameFrame(holding, block)));

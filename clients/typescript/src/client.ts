@@ -13,6 +13,7 @@ import { type Block, demandBlock, runBlock } from "./blocks.js";
 import { campaign, followLeaders } from "./election.js";
 import type { Holder } from "./errors.js";
 import { type Grant, parseHandle, toWatchedGrant } from "./grant.js";
+import { recognizeInAllCopies } from "./instances.js";
 import { type Run, runOnce } from "./once.js";
 import { RemoteBackend } from "./remote.js";
 import { type ClientOptions, readSettings } from "./settings.js";
@@ -176,3 +177,5 @@ function sortArguments<T>(first: BlockOrOptions<T>, second: BlockOrOptions<T>): 
   demand(typeof options === "object" && options, "options must be an object");
   return [block as Block<T>, options];
 }
+
+recognizeInAllCopies({ Tenure });

@@ -56,7 +56,7 @@ export class Dispatcher {
       request.replies.put(outcome);
     }
     const failure = outcomes.find((outcome) => outcome.kind === "failed");
-    if (failure && failure.pauseMs === undefined) servers.move(moves, failure.error);
+    if (failure && servers.mustMove(failure)) servers.move(moves, failure.error);
     return failure;
   }
 

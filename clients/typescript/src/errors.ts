@@ -1,3 +1,5 @@
+import { recognizeInAllCopies } from "./instances.js";
+
 /** A grant, as other programs see it. */
 export type Holder = Readonly<{ token: number; session: string | null; note: string | null }>;
 /** One step of a deadlock, as the server reports it: the holder of `name` waits for `waits_for`. */
@@ -99,3 +101,15 @@ export class ClientClosedError extends TenureError {
 export class RequestError extends TenureError {
   override readonly name: string = "RequestError";
 }
+
+recognizeInAllCopies({
+  TenureError,
+  LockHeldError,
+  DeadlockError,
+  LockLostError,
+  StopRequestedError,
+  UnavailableError,
+  OutcomeUnknownError,
+  ClientClosedError,
+  RequestError,
+});

@@ -1,6 +1,7 @@
 import { demand } from "./arguments.js";
 import { Tenure } from "./client.js";
 import type { Holding } from "./holding.js";
+import { recognizeInAllCopies } from "./instances.js";
 import { MemoryBackend } from "./memory.js";
 import { type ClientOptions, readSettings } from "./settings.js";
 
@@ -33,3 +34,5 @@ export class FakeTenure extends Tenure {
     return holdings;
   }
 }
+
+recognizeInAllCopies({ FakeTenure });

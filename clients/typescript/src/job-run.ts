@@ -9,7 +9,7 @@ import { toRequestId } from "./request.js";
 import { retryDelayMs } from "./servers.js";
 import type { Session } from "./session.js";
 import type { Settings } from "./settings.js";
-import { after, type Cancel, inForeground, pause, within } from "./waiting.js";
+import { after, type Cancel, CLEANUP_MAX_MS, inForeground, pause, within } from "./waiting.js";
 import {
   type Call,
   calls,
@@ -62,7 +62,10 @@ export class JobRun implements Issuer {
       return holding;
     } finally {
       this.#cancelLimit?.();
-      if (!holding) await within(Infinity, this.#end(), this.#controller.signal).catch(() => {});
+      if (!holding) {
+        const ended = this.#end();
+        await within(Infinity, ended, this.#controller.signal).catch(() => within(CLEANUP_MAX_MS, ended));
+      }
     }
   }
 

@@ -1,16 +1,19 @@
 import { now } from "./clock.js";
 import { retryDelayMs } from "./servers.js";
 import type { Session } from "./session.js";
-import { detach, pause } from "./waiting.js";
-import { calls, lacksRoute, type News } from "./wire.js";
+import { detach, Mailbox, pause } from "./waiting.js";
+import { calls, lacksRoute, type News, type Outcome } from "./wire.js";
 
 /** How long a key may be refused before the waiters are told, because its file may be replaced late. */
 const REFUSAL_MAX_MS = 10_000;
 
-/** The one long poll of a session, which reports grants, ended waits, losses and recalls. */
+/** The one long poll of a session, which reports grants, ended waits, losses and recalls. An idle session has none. */
 export class NewsReader {
   readonly #session: Session;
+  readonly #wakeup = new Mailbox<true>();
   #cursor: string | undefined;
+  /** Whether a request is open that goes on after a move. */
+  #hasLastingPoll = false;
   #running: AbortController | undefined;
 
   constructor(session: Session) {
@@ -23,7 +26,9 @@ export class NewsReader {
     return this.#cursor !== undefined;
   }
 
+  /** Must follow each new request or grant. */
   start(): void {
+    this.#wakeup.put(true);
     if (this.#running) return;
     this.#running = new AbortController();
     const { signal } = this.#running;
@@ -45,22 +50,44 @@ export class NewsReader {
     let failures = 0;
     let refusedAt: number | undefined;
     while (this.#cursor !== undefined && !signal.aborted) {
-      const outcome = await this.#session.servers.send(calls.wait(this.#session.opened, this.#cursor), signal);
-      if (signal.aborted) return;
+      if (this.#session.isIdle) {
+        refusedAt = undefined;
+        await this.#wakeup.take(Infinity);
+        continue;
+      }
+      const outcome = await this.#poll(this.#cursor, signal);
+      if (!outcome || signal.aborted) continue;
       if (lacksRoute(outcome)) return this.markUnsupported();
       if (outcome.kind === "done") {
         failures = 0;
         refusedAt = undefined;
-        this.#deliver(outcome.body);
         continue;
       }
       if (outcome.kind === "rejected") {
         this.#session.noteRejection(outcome.rejection);
         refusedAt ??= now();
         if (now() > refusedAt + REFUSAL_MAX_MS) this.#session.wakeRequests();
+      } else if (outcome.isOverload) {
+        // Only their own requests can bring the waiters their grants.
+        this.#session.wakeRequests();
       }
       await pause(retryDelayMs(outcome.kind === "failed" ? outcome : {}, failures++));
     }
+  }
+
+  /** Delivers the news of one request. Returns nothing at a move; one request goes on, as its server may only be slow. */
+  #poll(cursor: string, signal: AbortSignal): Promise<Outcome<News> | undefined> {
+    const { servers, opened } = this.#session;
+    const isLasting = !this.#hasLastingPoll;
+    this.#hasLastingPoll = true;
+    return new Promise((resolve) => {
+      const onMove = isLasting ? () => resolve(undefined) : undefined;
+      void servers.send({ ...calls.wait(opened, cursor), onMove }, signal).then((outcome) => {
+        if (isLasting) this.#hasLastingPoll = false;
+        if (outcome.kind === "done" && !signal.aborted) this.#deliver(outcome.body);
+        resolve(outcome);
+      });
+    });
   }
 
   #deliver(news: News): void {

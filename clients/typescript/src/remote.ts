@@ -11,7 +11,7 @@ import { toRequestId } from "./request.js";
 import { retryDelayMs, Servers } from "./servers.js";
 import type { Session } from "./session.js";
 import type { Settings } from "./settings.js";
-import { after, pause, within } from "./waiting.js";
+import { after, CLEANUP_MAX_MS, pause, within } from "./waiting.js";
 import { type Call, calls, type Outcome, type Reply, toError, type View } from "./wire.js";
 
 /** The locks of real servers. */
@@ -114,7 +114,7 @@ export class RemoteBackend implements Backend {
       if (!holding) throw new LockLostError(name, session.ending);
       return holding;
     } catch (error) {
-      session.cancel(request_id, claim.names);
+      await within(CLEANUP_MAX_MS, session.cancel(request_id, claim.names));
       throw error;
     }
   }

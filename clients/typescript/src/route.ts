@@ -48,7 +48,7 @@ export class Route {
       cancels = [
         after(holdMs + RESPONSE_MAX_MS, () => fail("no response in time")),
         onAbort(signal, () => fail("the request was cancelled", 0)),
-        onAbort(holdMs > 0 ? this.#left.signal : undefined, () => fail("the client has moved", 0)),
+        onAbort(holdMs > 0 ? this.#left.signal : undefined, call.onMove ?? (() => fail("the client has moved", 0))),
       ];
     }).catch((error) => toFailure(error, request));
     for (const cancel of cancels) cancel();

@@ -10,6 +10,8 @@ const HEADERS = { "user-agent": "tenure-typescript", accept: "application/json",
 /** Sends requests to the current address, and moves to the next after a failure. */
 export class Servers {
   moves = 0;
+  /** The number of unreleased grants, in all sessions. */
+  grants = 0;
   /** When Tenure has last replied. */
   repliedAt: number | undefined;
   /** The cause of the last move, until Tenure replies. */
@@ -52,7 +54,7 @@ export class Servers {
     const isRefused = response.kind === "response" && (response.status === 401 || response.status === 403);
     const hasNewKey = isRefused && this.#credentials.replaceKey(key);
     if (outcome.kind === "failed") {
-      if (outcome.pauseMs === undefined) this.move(moves, outcome.error);
+      if (this.mustMove(outcome, call)) this.move(moves, outcome.error);
       return outcome;
     }
     this.repliedAt = now();
@@ -61,6 +63,12 @@ export class Servers {
     if (outcome.kind === "done") this.#credentials.accept(key);
     if (outcome.kind === "done" || !hasNewKey) return outcome;
     return { kind: "failed", error: toCause(outcome.rejection), mayBeExecuted: false, pauseMs: 0 };
+  }
+
+  /** A holder stays at an overloaded server, which still renews its session but may refuse new connections. */
+  mustMove({ pauseMs, isOverload }: Failure, { isKeepAlive, holdMs }: Partial<Call<unknown>> = {}): boolean {
+    if (!isOverload) return pauseMs === undefined;
+    return isKeepAlive || (!holdMs && this.grants === 0);
   }
 
   /** `moves` is from when the request was sent, so that requests that fail together cause one move. */

@@ -135,7 +135,9 @@ export class Session implements Issuer {
       });
     }
     this.#holdings.set(holding, release);
+    this.servers.grants++;
     this.#notices.subscribe(holding);
+    this.news.start();
     return holding;
   }
 
@@ -163,7 +165,7 @@ export class Session implements Issuer {
   /** Forgets a grant, which `free` ends at the server. */
   async dismiss(holding: Holding, free: () => Promise<Reply<unknown> | undefined>): Promise<Rejection | undefined> {
     const threadTask = this.#holdings.get(holding);
-    this.#holdings.delete(holding);
+    if (this.#holdings.delete(holding)) this.servers.grants--;
     this.#notices.unsubscribe(holding);
     const reply = await free();
     threadTask?.withdraw();
@@ -171,8 +173,12 @@ export class Session implements Issuer {
     return reply?.kind === "rejected" && this.ending?.reason !== "closed" ? reply.rejection : undefined;
   }
 
-  cancel(request_id: string, names: string[]): void {
-    void this.#repeat("cancel", calls.release({ session: this.opened.session, request_id, names }), () => !this.ending);
+  async cancel(request_id: string, names: string[]): Promise<void> {
+    await this.#repeat(
+      "cancel",
+      calls.release({ session: this.opened.session, request_id, names }),
+      () => !this.ending,
+    );
   }
 
   handOver({ name, lease }: Holding, ttlMs: number): Promise<Reply<Granted> | undefined> {
@@ -199,8 +205,12 @@ export class Session implements Issuer {
     this.#stop({ reason: "closed" });
   }
 
+  get isIdle(): boolean {
+    return this.#holdings.size === 0 && this.requests.size === 0;
+  }
+
   get #isUnused(): boolean {
-    return !this.isReserved && this.#holdings.size === 0 && this.requests.size === 0;
+    return !this.isReserved && this.isIdle;
   }
 
   get #threadDelayMs(): number {

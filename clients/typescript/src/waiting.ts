@@ -8,6 +8,9 @@ const { setTimeout, clearTimeout, setInterval, clearInterval, setImmediate } = t
 /** Node runs a timer with a longer delay at once. */
 const TIMER_MAX_MS = 2 ** 31 - 1;
 
+/** A call that its caller has stopped still waits so long for the server: the process may exit or be frozen next. */
+export const CLEANUP_MAX_MS = 250;
+
 export type Cancel = () => void;
 
 /**
@@ -84,7 +87,8 @@ export function hasForegroundWork(): boolean {
   return foregroundCount > 0;
 }
 
-const rootContext = new AsyncResource("tenure");
+/** Without `hasRef`, Jest reports it as an open handle. */
+const rootContext = Object.assign(new AsyncResource("tenure"), { hasRef: () => false });
 
 /** Starts lasting work outside the caller's asynchronous context, whose trace it would otherwise extend for ever. */
 export function detach<T>(start: () => T): T {

@@ -42,6 +42,7 @@ export interface Failure {
   /** The status of a response that is not Tenure's. */
   foreignStatus?: number;
   isUntrusted?: boolean;
+  isOverload?: boolean;
   /** Tenure's own 429. */
   rejection?: Rejection;
 }
@@ -56,6 +57,9 @@ export interface Call<T> {
   body?: object;
   /** How long the server may hold the response back. */
   holdMs?: number;
+  isKeepAlive?: boolean;
+  /** Called at a move, which otherwise ends a request that is held back. */
+  onMove?: () => void;
   isSuccess(body: Partial<T>): boolean;
 }
 
@@ -71,6 +75,7 @@ export const calls = {
   }),
   keepAlive: ({ id, session }: Opened): Call<Renewed> => ({
     path: `sessions/${id}/keepalive`,
+    isKeepAlive: true,
     body: { session },
     isSuccess: (body) => typeof body.valid_for === "number",
   }),
@@ -178,7 +183,8 @@ function interpretRejection(rejection: Rejection): Outcome<never> {
   if (status === 429 && limit === "requests_per_second") {
     return { kind: "failed", error: toCause(rejection), mayBeExecuted: false, pauseMs: retry_after * 1000, rejection };
   }
-  if (status >= 502) return { kind: "failed", error: toCause(rejection), mayBeExecuted: status !== 503 };
+  const isOverload = rejection.reason === "overloaded";
+  if (status >= 502) return { kind: "failed", error: toCause(rejection), mayBeExecuted: status !== 503, isOverload };
   return { kind: "rejected", rejection };
 }
 

@@ -308,3 +308,16 @@ test("resume continues in a new session when its session is ended", async (t) =>
   await server.call(`sessions/${holders[0]?.session}/end`, { reason: "test" });
   assert.ok((await locks.resume(handle)).isValid);
 });
+
+test("aborted call returns after its cancellation, or after a moment", async (t) => {
+  const { proxy, locks } = await behindProxy(t);
+  const blocker = await server.client(t).lock("given-up");
+  const controller = new AbortController();
+  const waiter = locks.lock("given-up", { signal: controller.signal });
+  await server.waitForQueue("given-up", 1);
+  const abortedAt = performance.now();
+  controller.abort();
+  await assert.rejects(waiter, { name: "AbortError" });
+  assert.ok(proxy.exchanges.some(({ verb }) => verb === "release") || performance.now() - abortedAt > 200);
+  await blocker.release();
+});

@@ -127,8 +127,8 @@ describe("package loads once, outlasts a blocked loop, and lets the process exit
 
   test("in Jest, with fake timers and a refused connection", async (t) => {
     const TENURE_URL = `${await refusingUrl(t, server)},${server.url}`;
-    await execute(join(packages, ".bin/jest"), ["--no-watchman", `--cacheDirectory=${makeDirectory()}`], {
-      TENURE_URL,
-    });
+    const flags = ["--no-watchman", "--detectOpenHandles", "--json", `--cacheDirectory=${makeDirectory()}`];
+    const report = await execute(join(packages, ".bin/jest"), flags, { TENURE_URL });
+    assert.deepEqual(JSON.parse(report).openHandles, []);
   });
 });
