@@ -31,6 +31,8 @@ final class Acquisition {
     private Failure failure;
     /** The request that an older server holds back, or null. */
     private Servers.Attempt heldRequest;
+    /** That of the last request that needed one, or null. */
+    private volatile Call cancellation;
     /** False if an error, such as a full heap, has ended the call before the request could be cancelled. */
     private volatile boolean hasCaller;
 
@@ -106,6 +108,7 @@ final class Acquisition {
         if (ticket == null) {
             ticket = client.waiters().newTicket(this, session);
         }
+        session.news().start();
         cancelHeldRequest();
         return ticket.beginAttempt(claim.waitNanos() == 0 ? 0 : Math.max(waitLeftNanos(), 1));
     }
@@ -221,7 +224,9 @@ final class Acquisition {
         hasCaller = false;
         abandon();
         if (!result.isCompletedExceptionally()) {
-            result.join().discard();
+            Futures.awaitUninterruptibly(result.join().closeAsync(), Timing.CLEANUP_NANOS);
+        } else if (cancellation != null) {
+            cancellation.awaitEnd(Timing.CLEANUP_NANOS);
         }
     }
 
@@ -323,7 +328,7 @@ final class Acquisition {
 
     private void cancelTicket() {
         if (ticket != null && ticket.mayBeActive() && ticket.session().isRenewed()) {
-            Call.release(client, ticket.session(), ticket.cancellation());
+            cancellation = Call.release(client, ticket.session(), ticket.cancellation());
         }
         forgetTicket();
     }

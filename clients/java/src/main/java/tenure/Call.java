@@ -9,6 +9,7 @@ import java.util.function.Predicate;
 /** A request that is sent again until Tenure gives a final response, or until it is no longer needed. */
 final class Call implements Pool.Sender {
     private final Client client;
+    private final Pool.Priority priority;
     private final Predicate<Response> isFinal;
     private final BooleanSupplier isNeeded;
     private final Backoff backoff = new Backoff();
@@ -23,8 +24,14 @@ final class Call implements Pool.Sender {
     private Failure lastFailure;
     private boolean mayHaveRun;
 
-    private Call(Client client, Request request, Predicate<Response> isFinal, BooleanSupplier isNeeded) {
+    private Call(
+            Client client,
+            Pool.Priority priority,
+            Request request,
+            Predicate<Response> isFinal,
+            BooleanSupplier isNeeded) {
         this.client = client;
+        this.priority = priority;
         this.request = request;
         this.isFinal = isFinal;
         this.isNeeded = isNeeded;
@@ -42,29 +49,34 @@ final class Call implements Pool.Sender {
                 response -> response.status() != 401 && response.status() != 429 && response.status() != 500;
         BooleanSupplier isNeeded =
                 () -> session.isRenewed() || (!session.hasEnded() && deadlineNanos - System.nanoTime() > 0);
-        return new Call(client, request, isFinal, isNeeded).start();
+        return new Call(client, Pool.Priority.ESSENTIAL, request, isFinal, isNeeded).start();
     }
 
-    /** Starts a call that begins no attempt after the limit. */
-    static Call within(Client client, Request request, long limitNanos) {
-        long deadlineNanos = System.nanoTime() + limitNanos;
-        return whileNeeded(client, request, () -> deadlineNanos - System.nanoTime() > 0);
+    /** Starts an essential call that begins no attempt after the limit. */
+    static Call deliverWithin(Client client, Request request, long limitNanos) {
+        return new Call(client, Pool.Priority.ESSENTIAL, request, it -> !it.isRateLimit(), isWithin(limitNanos))
+                .start();
     }
 
     static Call whileNeeded(Client client, Request request, BooleanSupplier isNeeded) {
-        return new Call(client, request, response -> !response.isRateLimit(), isNeeded).start();
+        return new Call(client, Pool.Priority.NEW_WORK, request, it -> !it.isRateLimit(), isNeeded).start();
     }
 
     /** Blocks until there is a final response, for the limit at most. Call it outside the monitor. */
     static Response await(Client client, Request request, long limitNanos) {
         Call call;
         synchronized (client.scheduler()) {
-            call = within(client, request, limitNanos);
+            call = whileNeeded(client, request, isWithin(limitNanos));
         }
-        Futures.awaitUninterruptibly(call.result, limitNanos);
+        call.awaitEnd(limitNanos);
         synchronized (client.scheduler()) {
             return call.response().orElseThrow(() -> call.lastFailure().toUnavailable());
         }
+    }
+
+    /** Blocks for the limit at most. Call it outside the monitor. */
+    void awaitEnd(long limitNanos) {
+        Futures.awaitUninterruptibly(result, limitNanos);
     }
 
     /** Runs the action inside the monitor when the call has ended, with or without a response. */
@@ -106,6 +118,11 @@ final class Call implements Pool.Sender {
     }
 
     @Override
+    public Pool.Priority priority() {
+        return priority;
+    }
+
+    @Override
     public Request nextRequest() {
         if (isNeeded.getAsBoolean()) {
             sent = Moment.now();
@@ -133,6 +150,11 @@ final class Call implements Pool.Sender {
         lastFailure = response.toFailure();
         mayHaveRun |= lastFailure.mayHaveRun();
         client.scheduler().after(backoff.nanosAfter(response), this::start);
+    }
+
+    private static BooleanSupplier isWithin(long limitNanos) {
+        long deadlineNanos = System.nanoTime() + limitNanos;
+        return () -> deadlineNanos - System.nanoTime() > 0;
     }
 
     private Call start() {

@@ -24,7 +24,7 @@ final class Campaign<E extends Exception> {
         var backoff = new Backoff();
         GrantState outer = client.blocks().innermost();
         // Inside a grant that has got its notice, each term would be stopped at once.
-        while (outer == null || outer.stop().value() == null) {
+        while (outer == null || !outer.hasNotice()) {
             Grant grant;
             try {
                 grant = client.await(List.of(name), Arguments.FOREVER_NANOS, options, Claim.Use.TERM);
@@ -44,7 +44,7 @@ final class Campaign<E extends Exception> {
         try {
             client.blocks().<Void, E>run(grant, this::runTerm);
         } catch (Exception e) {
-            if (isInterrupted || grant.state().stop().value() == null) {
+            if (isInterrupted || !grant.state().hasNotice()) {
                 throw e;
             }
             client.reporter().log(Level.INFO, "A term of " + grant.name() + " has ended with " + e);
@@ -59,7 +59,7 @@ final class Campaign<E extends Exception> {
             term.run(grant);
             return null;
         } catch (Exception e) {
-            if (e instanceof InterruptedException && grant.state().stop().value() == null) {
+            if (e instanceof InterruptedException && !grant.state().hasNotice()) {
                 // It is the application's, and must end the campaign even if the release finds a loss.
                 isInterrupted = true;
             }
@@ -72,7 +72,7 @@ final class Campaign<E extends Exception> {
 
     /** The term's own callbacks may interrupt it too, so they get a moment to return. */
     private static void clearInterruption(GrantState state) {
-        if (state.stop().value() != null) {
+        if (state.hasNotice()) {
             var delivery = CompletableFuture.allOf(
                     state.stop().delivery(), state.loss().delivery());
             Futures.awaitUninterruptibly(delivery, Timing.ALLOWANCE_NANOS);

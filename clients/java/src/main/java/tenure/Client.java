@@ -36,7 +36,7 @@ final class Client {
         host = settings.host();
         hasFixedKey = settings.hasFixedKey();
         scheduler = new Scheduler(reporter);
-        servers = new Servers(scheduler, transport, reporter);
+        servers = new Servers(scheduler, transport, reporter, () -> !holdings.isEmpty());
         pool = new Pool(scheduler, servers);
     }
 
@@ -188,7 +188,6 @@ final class Client {
         }
         openingBackoff.reset();
         session.startKeepAlives();
-        session.news().start();
         waiters.flush();
     }
 }

@@ -66,6 +66,11 @@ abstract class GrantState {
         return loss.value() != null;
     }
 
+    /** Also true in the moment between a loss and its stop notice. */
+    final boolean hasNotice() {
+        return isLost() || stop.value() != null;
+    }
+
     /** A new one each time, because try-with-resources cannot add an exception to itself. */
     final LockLostException newLossException() {
         return new LockLostException(name(), loss.value().notice());
@@ -137,6 +142,9 @@ abstract class GrantState {
             loss.set(isNew ? new LockLostException(name(), notice) : loss.value());
         }
         stop.set(notice);
+        // Only now, because the callbacks of each can read the other.
+        loss.publish();
+        stop.publish();
         if (isNew) {
             report(notice);
         }

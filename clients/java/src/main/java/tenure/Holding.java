@@ -114,8 +114,7 @@ final class Holding extends GrantState {
         synchronized (client.scheduler()) {
             startRelease();
             // After a loss the result is known, and the server is often away.
-            long usualNanos =
-                    isLost() ? Timing.ALLOWANCE_NANOS / 4 : client.timing().connectNanos();
+            long usualNanos = isLost() ? Timing.CLEANUP_NANOS : client.timing().connectNanos();
             var result = new CompletableFuture<Void>();
             Scheduler.Timer timeout =
                     client.scheduler().after(limit.map(Duration::toNanos).orElse(usualNanos), () -> conclude(result));

@@ -135,7 +135,7 @@ final class JobRun {
                         call -> call.whenOver(() -> client.scheduler().after(0, this::endSession)), this::endSession);
             }
         }
-        Futures.awaitUninterruptibly(ended, isServed ? Timing.ALLOWANCE_NANOS : Timing.ALLOWANCE_NANOS / 4);
+        Futures.awaitUninterruptibly(ended, isServed ? Timing.ALLOWANCE_NANOS : Timing.CLEANUP_NANOS);
     }
 
     /** Begins the release of the grant, inside the monitor. Its response is 410 if the lock was lost. */

@@ -11,6 +11,8 @@ final class News {
     private String cursor;
 
     private long latestPoll;
+    /** False while the session is idle, from the end of its last poll. */
+    private boolean isPolling;
 
     News(Client client, Session session, String cursor) {
         this.client = client;
@@ -18,8 +20,11 @@ final class News {
         this.cursor = cursor;
     }
 
+    /** Must follow each new request of the session, and each grant that had none. */
     void start() {
-        poll(0);
+        if (!isPolling) {
+            poll(latestPoll);
+        }
     }
 
     boolean isSupported() {
@@ -37,6 +42,10 @@ final class News {
         if (previous != latestPoll || !isSupported() || !session.isRenewed()) {
             return;
         }
+        if (isIdle()) {
+            isPolling = false;
+            return;
+        }
         long number = previous + 1;
         Runnable next = () -> poll(number);
         var body = session.body(Map.of("after", cursor, "hold", Json.seconds(Request.HOLD_NANOS)));
@@ -44,6 +53,12 @@ final class News {
                 new Request(session.path("wait"), body, Request.HOLD_NANOS, it -> it.has("cursor") && it.has("resync"));
         client.servers().send(request, response -> receive(response, next)).onMove(next);
         latestPoll = number;
+        isPolling = true;
+    }
+
+    private boolean isIdle() {
+        return !client.waiters().hasTicketIn(session)
+                && client.holdings().stream().noneMatch(it -> it.session() == session);
     }
 
     private void receive(Response response, Runnable next) {
@@ -63,6 +78,10 @@ final class News {
         } else if (response.isUnknownRoute()) {
             fallBack();
         } else {
+            if (response.isOverload() && client.waiters().hasTicketIn(session)) {
+                // Only their own requests can bring the waiters their grants.
+                client.waiters().repeatAll();
+            }
             client.scheduler().after(backoff.nextNanos(), next);
         }
     }

@@ -33,20 +33,24 @@ final class Notice<T> {
         return future;
     }
 
-    /** The first value counts. Each future has a task of its own, because its callbacks may block. */
+    /** The first value counts. {@link #publish} must follow. */
     synchronized void set(T first) {
         if (value == null) {
             value = first;
         }
-        if (!isSent) {
+    }
+
+    /** Starts the callbacks, if there is a value. Each future has a task of its own, because they may block. */
+    synchronized void publish() {
+        if (value != null && !isSent) {
             subscribers.forEach(this::send);
             isSent = true;
         }
     }
 
-    /** Completes when the callbacks that have been started have returned. */
+    /** Completes when the callbacks for its value, if it has one, have returned. */
     synchronized CompletableFuture<Void> delivery() {
-        return isSent
+        return value != null
                 ? CompletableFuture.allOf(subscribers.values().toArray(CompletableFuture<?>[]::new))
                 : CompletableFuture.completedFuture(null);
     }

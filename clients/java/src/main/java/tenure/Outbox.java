@@ -71,6 +71,11 @@ final class Outbox implements Pool.Sender {
     }
 
     @Override
+    public Pool.Priority priority() {
+        return Pool.Priority.NEW_WORK;
+    }
+
+    @Override
     public Request nextRequest() {
         takeBack();
         Session session = client.session().orElse(null);
@@ -115,7 +120,7 @@ final class Outbox implements Pool.Sender {
         }
         for (int index = 0; index < sent.entries().size(); index++) {
             Response result = sent.isSingle() ? response : response.result(index);
-            if (result.hasFailed()) {
+            if (attempt.mustLeaveAfter(result)) {
                 attempt.leaveServer(result.toFailure());
             }
             Entry entry = sent.entries().get(index);

@@ -57,9 +57,13 @@ final class Response {
         return status >= 400 && text("type").startsWith("urn:tenure:") && has("code") && number("status") == status;
     }
 
-    /** Whether the request is to be repeated after a move. */
+    /** Whether the request is to be repeated, usually after a move. */
     boolean hasFailed() {
         return failure != null || (status >= 502 && status <= 504);
+    }
+
+    boolean isOverload() {
+        return status == 503 && text("reason").equals("overloaded");
     }
 
     boolean isRateLimit() {

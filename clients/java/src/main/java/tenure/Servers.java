@@ -7,6 +7,7 @@ import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
+import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 
 /** Runs attempts in the background, limits their time, and moves to the next address after a failure. */
@@ -35,6 +36,11 @@ final class Servers {
         /** Runs the action if the client moves while this attempt is in progress. */
         void onMove(Runnable action) {
             moveAction = action;
+        }
+
+        /** A holder stays at an overloaded server while that renews its session: it may refuse new connections. */
+        boolean mustLeaveAfter(Response response) {
+            return response.isOverload() ? request.holdNanos() == 0 && !hasGrants.getAsBoolean() : response.hasFailed();
         }
 
         /** Moves, unless that has happened since the start: requests that fail together cause one move. */
@@ -86,9 +92,9 @@ final class Servers {
             }
             attempts.remove(this);
             hasSeenTenure |= response.status() != 0;
-            if (response.hasFailed()) {
+            if (mustLeaveAfter(response)) {
                 leaveServer(response.toFailure());
-            } else if (response.status() == 401 || response.status() == 429) {
+            } else if (response.status() == 401 || response.status() == 429 || response.isOverload()) {
                 lastFailure = response.toFailure();
             } else {
                 lastFailure = null;
@@ -107,6 +113,7 @@ final class Servers {
     private final Scheduler scheduler;
     private final Transport transport;
     private final Reporter reporter;
+    private final BooleanSupplier hasGrants;
     private final Workers requestThreads = new Workers("tenure-request");
     private final Workers keepAliveThreads = new Workers("tenure-keepalive");
     private final Set<Attempt> attempts = new LinkedHashSet<>();
@@ -116,10 +123,11 @@ final class Servers {
     /** Null if a server has responded since. */
     private Failure lastFailure;
 
-    Servers(Scheduler scheduler, Transport transport, Reporter reporter) {
+    Servers(Scheduler scheduler, Transport transport, Reporter reporter, BooleanSupplier hasGrants) {
         this.scheduler = scheduler;
         this.transport = transport;
         this.reporter = reporter;
+        this.hasGrants = hasGrants;
     }
 
     void startThreads() {

@@ -105,7 +105,7 @@ final class Session {
         // Cancellations that are still pending become needless.
         markEnded();
         var request = new Request(path("end"), body(Map.of()), 0, it -> it.has("released") || it.has("rows"));
-        Call call = Call.within(client, request, Math.min(client.timing().connectNanos(), END_NANOS_MAX));
+        Call call = Call.deliverWithin(client, request, Math.min(client.timing().connectNanos(), END_NANOS_MAX));
         call.whenOver(() -> {
             if (call.response().isEmpty()) {
                 String cause = call.lastFailure().getMessage();
@@ -198,6 +198,9 @@ final class Session {
         }
         lastFailure = response.toFailure();
         if (sent.equals(awaitedSince)) {
+            if (response.isOverload()) {
+                awaited.leaveServer(lastFailure);
+            }
             scheduleKeepAlive(
                     Moment.now().plus(Math.min(backoff.nextNanos(), isValid() ? ttlNanos / 8 : TICK_NANOS_MAX)));
         }

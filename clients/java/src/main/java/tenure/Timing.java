@@ -8,6 +8,8 @@ import java.util.concurrent.TimeUnit;
 record Timing(long ttlNanos, long graceNanos, long connectNanos, long closeNanos) {
     /** What a call may take beyond its wait, for requests in progress. */
     static final long ALLOWANCE_NANOS = TimeUnit.SECONDS.toNanos(1);
+    /** How long a call that has its result waits for the server to clean up: the process may exit or be frozen next. */
+    static final long CLEANUP_NANOS = TimeUnit.MILLISECONDS.toNanos(250);
 
     Timing {
         require(graceNanos <= ttlNanos / 2, "grace must be at most half of the session's TTL");

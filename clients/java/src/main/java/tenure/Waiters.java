@@ -42,6 +42,10 @@ final class Waiters {
         return all.isEmpty();
     }
 
+    boolean hasTicketIn(Session session) {
+        return all.stream().anyMatch(it -> it.ticket() != null && it.ticket().session() == session);
+    }
+
     void enqueue(Acquisition acquisition) {
         outbox(acquisition).add(acquisition);
     }

@@ -7,9 +7,11 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Executor;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
@@ -51,6 +53,27 @@ final class NoticesTest extends Fixture {
         assertEquals(3, terms.get());
         assertFalse(Thread.interrupted());
         assertTrue(locks.tryAcquire("a").isPresent());
+    }
+
+    @Test
+    void callbackOfALossSeesTheStopNotice() {
+        var state = new GrantState(Map.of("a", 1L), Runnable::run) {
+            @Override
+            void readClock() {}
+
+            @Override
+            CompletableFuture<Void> release(Optional<Duration> limit) {
+                return CompletableFuture.completedFuture(null);
+            }
+
+            @Override
+            Executor callbacks() {
+                return Runnable::run;
+            }
+        };
+        var isStopped = state.loss().subscribe().thenApply(loss -> state.stop().value() != null);
+        state.signal(Stop.loss("broken"));
+        assertTrue(isStopped.join());
     }
 
     @Test

@@ -15,6 +15,21 @@ import org.junit.jupiter.api.Timeout;
 
 final class WaitersTest extends Fixture {
     @Test
+    void interruptedCallWaitsAMomentForTheServer() throws Exception {
+        var proxy = own(new Proxy(server));
+        proxy.rule =
+                request -> request.contains("/release ") ? Proxy.problem(503, "unavailable") : proxy.forward(request);
+        Tenure client = own(builder(proxy.url).build());
+        own(rival.acquire("a"));
+        var waiter = new Job<>(() -> client.acquire("a"));
+        eventually(() -> proxy.count("/acquire ") > 0);
+        long startNanos = System.nanoTime();
+        waiter.thread.interrupt();
+        waiter.failure(InterruptedException.class);
+        assertTrue(System.nanoTime() - startNanos >= Timing.CLEANUP_NANOS);
+    }
+
+    @Test
     @Timeout(600)
     void tenThousandWaitersAreSilentAndServedInOrderOnFewConnections() throws Exception {
         var proxy = own(new Proxy(server));
