@@ -128,7 +128,7 @@ def test_no_lock_stays_held_after_an_exception_at_any_step(locks: tenure.Tenure,
     kept = interrupt_each(lambda name: FORMS[form](locks, name), lambda: 1 if form == "with" else rng.randint(1, 5))
     assert_all_free(locks)
     transport = locks._client.transport()
-    assert not transport.locking._queue
+    assert not any(turns._queue for turns in transport.acquiring)
     assert not transport._calls._queue
     assert len(kept) > 200
 

@@ -85,3 +85,24 @@ def test_waiters_at_an_older_server_wake_less_often_if_they_are_many(
     monkeypatch.setattr(Attempts, "next_round", record_round)
     work(test)
     assert max(waits) > CHECK_INTERVAL
+
+
+def test_cancelled_call_ends_after_its_request(
+    work: Callable[[AsyncTest], None], locks: tenure.Tenure, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tenure._locks.CANCELLATION_MAX", SOON)
+
+    async def test(client: aio.Tenure) -> None:
+        async def wait() -> None:
+            with pytest.raises(asyncio.CancelledError):
+                await client.lock("a").acquire()
+            [session] = client._client.state().live_sessions()
+            assert not session.tickets
+
+        waiter = asyncio.create_task(wait())
+        await asyncio.to_thread(await_waiters, locks, "a", 1)
+        waiter.cancel()
+        await waiter
+
+    with locks.lock("a"):
+        work(test)

@@ -78,7 +78,7 @@ class Submission:
         request = Request("POST", path, data, None, HEDGE_DELAY, expects="results", deadline=deadline)
         self._mailbox.request = request
         try:
-            results = _results((await self._transport.send(request, self._transport.locking)).json(), len(batch))
+            results = _results((await self._transport.send(request, self._transport.acquiring)).json(), len(batch))
             session.waiters.answered_at = now()
         except TenureError as error:
             raise_if_from_handler(error)

@@ -97,7 +97,7 @@ class _Start:
 
     async def _plan(self) -> Any:
         request = Request("POST", f"{self._path}/plan", encode(self._job.timing()), None, HEDGE_DELAY, expects="ttl")
-        return (await self._transport.send(request, self._transport.locking)).json()
+        return (await self._transport.send(request, self._transport.acquiring)).json()
 
     async def _decision(self, keeper: Keeper) -> Mapping[str, Any]:
         """Starts until the run begins or is skipped."""

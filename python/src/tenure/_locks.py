@@ -3,6 +3,7 @@
 Each request has one ID. It is repeated under it until it is answered, and cancelled by it if the caller stops waiting.
 """
 
+import asyncio
 from dataclasses import replace
 from typing import Any
 
@@ -17,6 +18,7 @@ from tenure._route import HEDGE_DELAY
 from tenure._runs import Run
 from tenure._session import Session
 from tenure._signals import raise_if_from_handler
+from tenure._sync import Latch
 from tenure._ticket import Entry, Ticket, read_handle, write_handle
 from tenure._transport import ANSWER_MAX, quoted
 from tenure._wanted import Wanted
@@ -32,6 +34,8 @@ from tenure.errors import (
 
 # The delay before a lock is requested again that the server still has to take back.
 RELEASE_DELAY = 0.05
+# How long an interrupted call waits until the server has ended its request: the process may exit or be frozen next.
+CANCELLATION_MAX = 0.25
 # Answers after which nothing is left of a request at the server.
 _SETTLED = ("timed_out", "request_finished", "session_ended")
 # Answers that a grant of this program can cause.
@@ -43,18 +47,36 @@ async def acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
 
     After any exception the caller abandons the entry.
     """
-    if wanted.job:
-        if not await _jobs.start(client, wanted, wanted.job, entry):
-            await _acquire(client, replace(wanted, job=None), entry)
-        if run := entry.ticket.run:
-            run.begin(entry)
-    elif not (wanted.reentrant and _reenter(client, wanted, entry)):
-        await _acquire(client, wanted, entry)
+    try:
+        if wanted.job:
+            if not await _jobs.start(client, wanted, wanted.job, entry):
+                await _acquire(client, replace(wanted, job=None), entry)
+            if run := entry.ticket.run:
+                run.begin(entry)
+        elif not (wanted.reentrant and _reenter(client, wanted, entry)):
+            await _acquire(client, wanted, entry)
+    except BaseException as error:
+        await _cancel_if_interrupted(entry, error)
+        raise
     outer = entry.scope.innermost() if entry.scope.entries else None
     if outer and outer.ticket.session.process is entry.ticket.session.process:
         entry.nest_in(outer)
     if entry.block or wanted.reentrant:
         entry.scope.add(entry)
+
+
+async def _cancel_if_interrupted(entry: Entry, error: BaseException) -> None:
+    """Waits a moment for the end of a request that its caller gives up. A coroutine that is closed cannot wait."""
+    if isinstance(error, TenureError | GeneratorExit) or not hasattr(entry, "ticket"):
+        return
+    ticket = entry.ticket
+    if ticket.client.is_async and not isinstance(error, asyncio.CancelledError):
+        # `KeyboardInterrupt` must stop the event loop now.
+        return
+    is_forgotten = ticket.is_forgotten = Latch()
+    entry.detach()
+    if ticket in ticket.session.releases:
+        await ticket.client.transport().io.wait(is_forgotten, CANCELLATION_MAX)
 
 
 def _reenter(client: Client, wanted: Wanted, entry: Entry) -> bool:
@@ -222,7 +244,7 @@ async def give_back(entry: Entry, raised: BaseException | None = None) -> LockLo
         if not loss:
             transport = ticket.client.transport()
             request.expects, request.deadline = "released", now() + ANSWER_MAX
-            await transport.send(request, transport.locking)
+            await transport.send(request, [transport.locking])
             ticket.session.forget(ticket)
     except RequestError as error:
         loss = _loss(ticket.name, error)
@@ -292,6 +314,9 @@ async def resume(client: Client, handle: str, entry: Entry) -> None:
         if waiting.was_queued:
             # The cancellation releases the lock if it was taken over.
             raise OutcomeUnknownError(str(error)) from None
+        raise
+    except BaseException as error:
+        await _cancel_if_interrupted(entry, error)
         raise
     if loss := entry.loss():
         raise loss

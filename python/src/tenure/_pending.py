@@ -82,7 +82,7 @@ class Pending:
             sent, self._mailbox.request, self._mailbox.signal = now(), request, Latch()
             self._check()
             try:
-                response = await (transport.send_now(request) if hold else transport.send(request, transport.locking))
+                response = await (transport.send_now(request) if hold else transport.send(request, transport.acquiring))
             except TenureError as error:
                 raise_if_from_handler(error)
                 ticket.may_exist |= request.is_duplicated or may_be_queued(error, now() - sent)

@@ -35,6 +35,10 @@ class ForeignResponseError(UnavailableError):
     """Something between client and server has responded, and has not passed the request on."""
 
 
+class OverloadError(UnavailableError):
+    """A server refuses new work. It still renews sessions, and its connections stay useful."""
+
+
 def error_of(response: Response, server: str) -> TenureError:
     """The error for a response that is no success."""
     retry_after = _seconds(response.header("retry-after"))
@@ -72,7 +76,8 @@ def error_in(problem: Mapping[str, Any], retry_after: float = 0.0) -> TenureErro
     code, detail = str(problem["code"]), str(problem.get("detail") or problem.get("title"))
     retry_after = _seconds(problem.get("retry_after")) or retry_after
     if code == "unavailable":
-        return UnavailableError(detail, retry_after=retry_after)
+        kind = OverloadError if problem.get("reason") == "overloaded" else UnavailableError
+        return kind(detail, retry_after=retry_after)
     if code in ("unknown", "bug"):
         return OutcomeUnknownError(detail, retry_after=retry_after)
     if code in ("held", "timed_out"):

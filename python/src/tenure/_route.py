@@ -15,6 +15,7 @@ import math
 from collections import deque
 
 from tenure._http import Request
+from tenure._problems import OverloadError
 from tenure._sync import Latch
 from tenure._url import Server
 from tenure.errors import OutcomeUnknownError, UnavailableError
@@ -154,6 +155,8 @@ class Attempts:
             self._is_next_due = False
         elif len(self._tried) < len(self._route.servers):
             self._is_next_due = True
+        elif isinstance(error, OverloadError) and not self._request.is_keep_alive:
+            self._is_next_due = False
         elif self._delay < math.inf and now < self._began + self._timeout:
             # A new connection may lead to another node.
             self._is_next_due |= attempt.is_on_old_connection or is_slow_connect

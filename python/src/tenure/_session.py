@@ -55,7 +55,7 @@ class Session(Lease):
         """Callbacks that stop the work under a lock, because the session was closed."""
         self.is_due = False
         """Whether a keep-alive is needed at once."""
-        self.keeper_wakeup, self.timer_wakeup = Wakeup(), Wakeup()
+        self.keeper_wakeup, self.timer_wakeup, self.wait_wakeup = Wakeup(), Wakeup(), Wakeup()
         self._numbers = itertools.count(1)
         self._next_check = math.inf
         self._was_used = False
@@ -109,6 +109,7 @@ class Session(Lease):
         if self._next_check == math.inf:
             self.timer_wakeup.set()
         self.tickets[ticket] = None
+        self.wait_wakeup.set()
 
     def record_grant(self, ticket: Ticket, tokens: Mapping[str, int]) -> None:
         """Records a new grant."""
@@ -122,6 +123,8 @@ class Session(Lease):
         self.tickets.pop(ticket, None)
         self.releases.pop(ticket, None)
         self.lost.pop(ticket, None)
+        if ticket.is_forgotten:
+            ticket.is_forgotten.set(None)
         if self.is_closing:
             self._wake()
 
@@ -194,6 +197,7 @@ class Session(Lease):
         super().finish(cause)
         self.waiters.repeat_all()
         self.timer_wakeup.set()
+        self.wait_wakeup.set()
         self._wake()
 
     def _wake(self) -> None:

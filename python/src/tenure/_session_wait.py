@@ -17,17 +17,23 @@ RETRY_DELAY_MAX = 1.0
 
 
 def follow(transport: Transport, session: Session) -> None:
-    """Receives updates until the session ends, and then closes the transport."""
+    """Receives updates while the session has tickets. Closes the transport when it ends."""
     failures = 0
     try:
         while session.waiters.share_wait and session.is_renewed and not session.is_over():
+            if not session.tickets:
+                session.wait_wakeup.wait()
+                continue
             try:
                 _receive(transport, session)
                 failures = 0
             except TenureError as error:
                 failures += 1
                 _record_failure(session, error)
-                if failures == 1:
+                if isinstance(error, _problems.OverloadError):
+                    # Only their own requests can bring the waiters their grants.
+                    session.waiters.repeat_all()
+                elif failures == 1:
                     # A server that stops: the keep-alive moves the session to another one.
                     session.renew_now()
                 session.end.wait(min(_retry.delay(failures, 0.0, _retry.jitter()), RETRY_DELAY_MAX))

@@ -61,6 +61,8 @@ class Ticket(GrantState):
         """Whether this program has asked for the hand-over that the server reports as a loss."""
         self.was_reported = False
         """Whether the log says that this process waits for it."""
+        self.is_forgotten: Latch[None] | None = None
+        """Of a caller that waits for its cancellation."""
         entry.ticket = self
         # The last ticket of the entry may have been lost before the caller got it.
         if entry.stop.is_done() or entry.is_over.is_done():

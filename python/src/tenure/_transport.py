@@ -5,7 +5,7 @@ import json
 import math
 import socket
 import ssl
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TypeVar
 from weakref import WeakKeyDictionary, finalize
 
@@ -16,7 +16,7 @@ from tenure._events import EventReader
 from tenure._http import Body, Request, Response, Stream, read_head, read_response, send_request
 from tenure._io import BlockingIo, Io, LoopIo, connect_to_any, result, running_loop
 from tenure._pool import Connection, Pool
-from tenure._problems import error_of, has_field
+from tenure._problems import OverloadError, error_of, has_field
 from tenure._resolver import Resolver
 from tenure._route import CHECK_INTERVAL, Attempt, Attempts, Route
 from tenure._signals import raise_if_from_handler
@@ -30,6 +30,8 @@ T = TypeVar("T")
 ANSWER_MAX = 6.0
 # Acquires and releases in progress at once.
 LOCKING_MAX = 16
+# The acquires among them. The other connections are left to releases.
+ACQUIRES_MAX = 12
 # Other calls in progress at once. Keep-alives and requests that the server holds back are not counted.
 CALLS_MAX = 64
 # A stream that is silent for this long is dead: the server sends a comment every 15 s.
@@ -74,6 +76,7 @@ class Transport:
         # One attempt does not take longer than all of them. 0 means a single one.
         self._connect_timeout = min(retry or ANSWER_MAX, ANSWER_MAX)
         self.locking = Turns(LOCKING_MAX)
+        self.acquiring = (Turns(ACQUIRES_MAX), self.locking)
         self._resolver, self._credentials = resolver, credentials
         self._calls = Turns(CALLS_MAX)
         self._pools = [Pool() for _ in route.servers]
@@ -109,18 +112,21 @@ class Transport:
                     raise
             await self.io.sleep(pause)
 
-    async def send(self, request: Request, turns: Turns | None = None) -> Response:
+    async def send(self, request: Request, limits: Sequence[Turns] = ()) -> Response:
         """Sends a request once. Waits while too many are in progress."""
-        turns = turns or self._calls
+        limits = limits or [self._calls]
         turn = object()
         try:
-            if admitted := turns.take(turn):
-                await self.io.wait(admitted, None if request.deadline == math.inf else request.deadline - now())
+            for turns in limits:
+                if admitted := turns.take(turn):
+                    await self.io.wait(admitted, None if request.deadline == math.inf else request.deadline - now())
             response = await self.send_now(request)
-            turns.end(turn)
+            for turns in limits:
+                turns.end(turn)
             return response
         except BaseException:
-            turns.end(turn)
+            for turns in limits:
+                turns.end(turn)
             raise
 
     async def send_now(self, request: Request, timeout: float = ANSWER_MAX) -> Response:
@@ -344,6 +350,9 @@ class _Sending:
             error = OutcomeUnknownError(text)
         if error is None or isinstance(error, RequestError):
             connection.choice = self.attempts.record_response(attempt)
+        elif isinstance(error, OverloadError):
+            # Only first attempts take idle connections, so those of others would pile up.
+            response.is_last |= not attempt.is_first
         elif not (isinstance(error, _RejectedError) and isinstance(error.error, RequestError)):
             # The node or its proxy is in trouble. A new connection may lead to another one.
             response.is_last = True
