@@ -63,6 +63,7 @@ mod command;
 mod confusable;
 mod earlier;
 mod id;
+mod long_timer;
 mod machine;
 mod message;
 mod overload;
@@ -70,6 +71,8 @@ mod purpose;
 mod row;
 mod search;
 mod sections;
+mod session_index;
+mod session_signals;
 mod text;
 mod time;
 mod unanswered;
@@ -103,11 +106,15 @@ pub use id::{
     Lease, LeaseKey, LeaseRecord, Permits, RequestKey, Revision, SessionHandle, SessionId,
     SessionSecret, TicketId, Token, Weight, lease_key,
 };
+pub use long_timer::long_timer;
+#[cfg(feature = "short-timers")]
+pub use long_timer::shorten_long_timers;
 pub use machine::Machine;
+pub use machine::capacity::TableUsage;
 pub use machine::single_record::{AttachedSession, Deadline, Participant, owner_hash_in_session};
 pub use machine::state::sequences::Sequences;
 pub use message::{Backlog, ListenerEvent, Message, MessageData};
-pub use overload::{ReachedLimit, ReachedLimits, Share, WorkClass};
+pub use overload::{ReachedLimit, ReachedLimits, Share, Tally, WorkClass};
 pub use purpose::{Purpose, RunEnd};
 pub use row::{
     Condition, IdCounter, Ids, Put, Row, RowDecision, RowName, RowValue, RowWritten, TakeIds,
@@ -115,6 +122,8 @@ pub use row::{
 };
 pub use search::Search;
 pub use sections::Sections;
+pub use session_index::{SessionIndex, SessionReader, Unread};
+pub use session_signals::{SessionReceiver, SessionSignals};
 pub use stored::format::{FormatVersion, Requirement};
 pub use stored::state::BadSnapshot;
 pub use text::{

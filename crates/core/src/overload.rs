@@ -3,9 +3,11 @@
 //! Each place where work can queue or be refused applies them. They change no stored state.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::command::Command;
+use crate::text::KeyName;
 
 /// A key gets more of a shared limit until it has this many times what is still free.
 const SHARE_FACTOR: usize = 7;
@@ -57,6 +59,24 @@ impl Command {
             | Command::RemoveKey { .. } => WorkClass::Essential,
         }
     }
+
+    /// The API key whose share of a queue the command takes. Those without one have a share together.
+    pub fn key(&self) -> Option<&KeyName> {
+        let caller = match self {
+            Command::Acquire(it) => &it.caller,
+            Command::Convert(it) => &it.caller,
+            Command::OpenSession(it) => &it.caller,
+            Command::WriteRow(it) => &it.caller,
+            Command::TakeIds(it) => &it.caller,
+            Command::Renew(it) => &it.caller,
+            Command::Release(it) => &it.caller,
+            Command::Cancel(it) => &it.caller,
+            Command::HandOver(it) => &it.caller,
+            Command::EndSession(it) => &it.caller,
+            _ => return None,
+        };
+        Some(&caller.key)
+    }
 }
 
 /// How much is in use of a limit that all keys share.
@@ -71,10 +91,56 @@ pub struct Share {
 }
 
 impl Share {
+    /// The limit of which a single key gets `own_max`.
+    pub const fn max_for(own_max: usize) -> usize {
+        own_max + own_max / SHARE_FACTOR
+    }
+
     /// Whether the key gets more. It leaves an eighth of what the other keys do not use, so a key that has nothing is
     /// refused only when several have taken all that they can.
     pub fn has_room(self) -> bool {
         self.own < self.max.saturating_sub(self.total).saturating_mul(SHARE_FACTOR)
+    }
+}
+
+/// How much each key uses of something. `None` stands for all work without a key.
+#[derive(Debug, Default)]
+pub struct Tally {
+    total: usize,
+    by_key: BTreeMap<Option<KeyName>, usize>,
+}
+
+impl Tally {
+    /// What all keys use together.
+    pub fn total(&self) -> usize {
+        self.total
+    }
+
+    /// What one key uses.
+    pub fn of(&self, key: Option<&KeyName>) -> usize {
+        self.by_key.get(&key.cloned()).copied().unwrap_or(0)
+    }
+
+    /// The key's share of a limit.
+    pub fn share(&self, key: Option<&KeyName>, max: usize) -> Share {
+        Share { max, total: self.total, own: self.of(key) }
+    }
+
+    /// Counts more for a key.
+    pub fn add(&mut self, key: Option<&KeyName>, amount: usize) {
+        self.total += amount;
+        *self.by_key.entry(key.cloned()).or_default() += amount;
+    }
+
+    /// Takes back what was added. A key that uses nothing takes no memory.
+    pub fn subtract(&mut self, key: Option<&KeyName>, amount: usize) {
+        self.total -= amount;
+        if let Entry::Occupied(mut own) = self.by_key.entry(key.cloned()) {
+            *own.get_mut() -= amount;
+            if *own.get() == 0 {
+                own.remove();
+            }
+        }
     }
 }
 
@@ -124,5 +190,6 @@ mod tests {
         assert_eq!(take_all(4_096, 3_584), 448);
         assert_eq!(take_all(4_096, 4_095), 1);
         assert_eq!(take_all(4_096, 5_000), 0);
+        assert_eq!(take_all(Share::max_for(100_000), 0), 100_000);
     }
 }

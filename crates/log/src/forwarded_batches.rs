@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tenure_core::Command;
 
-use crate::queue::{DrainedBatch, Responder};
+use crate::queue::{DrainedBatch, Responder, approximate_bytes};
 use crate::runtime::Instant;
 use crate::wal::record::BatchId;
 
@@ -22,6 +22,7 @@ struct SentBatch {
     number: u64,
     term: u64,
     since: Instant,
+    bytes: usize,
     responders: Vec<Responder>,
     detached_releases: Vec<Command>,
 }
@@ -51,6 +52,7 @@ impl ForwardedBatches {
             number,
             term,
             since: Instant::now(),
+            bytes: sent.iter().map(approximate_bytes).sum(),
             responders,
             detached_releases,
         });
@@ -85,6 +87,11 @@ impl ForwardedBatches {
     /// Removes all batches, because their results are unknown.
     pub(crate) fn take_all(&mut self) -> Unsettled {
         unsettled(std::mem::take(&mut self.sent))
+    }
+
+    /// The approximate size of all batches.
+    pub(crate) fn bytes(&self) -> usize {
+        self.sent.iter().map(|sent| sent.bytes).sum()
     }
 
     /// How long the oldest batch has been in flight.

@@ -5,8 +5,8 @@ use std::{fmt, io};
 
 use futures::future::BoxFuture;
 use tenure_core::{
-    Command, Machine, Message, Revision, SessionFilter, SessionId, SubmitError, Unready, WallTime,
-    limits,
+    Command, Machine, Message, ReachedLimit, Revision, SessionFilter, SessionId, SessionReceiver,
+    SubmitError, Unready, WallTime, limits,
 };
 use tokio::sync::watch;
 
@@ -75,6 +75,11 @@ impl Log {
     /// Executes a command without a reply. Never blocks. The command is lost if the node stops first.
     pub fn submit_later(&self, command: Command) {
         self.node.monitor.queue.enqueue_detached(command);
+    }
+
+    /// The limits that have refused commands since the last call.
+    pub fn take_reached_limits(&self) -> Vec<ReachedLimit> {
+        self.node.monitor.queue.reached_limits.take()
     }
 
     /// Reads the state. Linearizable on every node: the state includes everything that was acknowledged before the
@@ -146,6 +151,11 @@ impl Log {
                 .await?;
         }
         Ok(())
+    }
+
+    /// Gets a signal whenever a waiter of the session may have become absent.
+    pub fn absences(&self, session: SessionId) -> SessionReceiver<()> {
+        self.node.state_machine.absences.subscribe(session)
     }
 
     /// Reports that the connection of a session's client broke. Never blocks.

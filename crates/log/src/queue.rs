@@ -1,12 +1,15 @@
 //! The queue between callers and the proposer, and the callers that wait for replies.
 
+mod backlog;
 mod wakeup;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{Acquire, Command, Detach, Put, TicketId, WriteRow, limits};
+use tenure_core::{
+    Acquire, Command, Detach, Put, ReachedLimits, SubmitError, TicketId, Unready, WriteRow, limits,
+};
 use tokio::sync::oneshot;
 
 use crate::forwarded_batches::{ForwardedBatches, Unsettled};
@@ -14,10 +17,11 @@ use crate::injected_bug::{InjectedBug, has_bug};
 use crate::outcome::Reply;
 use crate::runtime::{Instant, timeout};
 use crate::wal::record::BatchId;
-use tenure_core::{SubmitError, Unready};
+use backlog::Backlog;
 use wakeup::Wakeup;
 
-/// Commands that can wait for the proposer. Beyond this they are rejected as [`Unready::Overloaded`].
+/// Commands of one class and one API key that can wait for the proposer. Beyond this they are rejected as
+/// [`Unready::Overloaded`].
 pub(crate) const QUEUED_COMMANDS_MAX: usize = 100_000;
 /// Approximate bytes of these commands. Rows can be large, and all of them are kept in memory.
 pub(crate) const QUEUED_BYTES_MAX: usize = 64 << 20;
@@ -32,6 +36,9 @@ pub(crate) const TICKETS_PER_COMMAND_MAX: usize = 4_096;
 /// Approximate bytes of one submission. It is never split, and its entry must fit into a segment even if each command
 /// is several times larger than estimated.
 pub(crate) const SUBMISSION_BYTES_MAX: usize = 2 << 20;
+/// Approximate bytes that a node has forwarded and not yet applied, from which it forwards no more. A backlog must wait
+/// here, where renewals can pass it, and not in the leader's inbox.
+const FORWARDED_BYTES_MAX: usize = 4 * BATCH_BYTES_MAX;
 /// From this many sessions on, keep-alives wait for each other. Those of fewer sessions rarely meet.
 const COLLECTING_SESSIONS_MIN: usize = 1_000;
 /// How long they wait: a tenth of the shortest TTL.
@@ -124,15 +131,12 @@ pub(crate) struct CommandQueue {
     wakeup: Wakeup,
     // Replaces `in_flight` in a cluster.
     forwarded: Mutex<ForwardedBatches>,
+    pub(crate) reached_limits: ReachedLimits,
 }
 
 #[derive(Default)]
 struct QueueState {
-    queue: VecDeque<Submission>,
-    // Commands in the queue: those whose reply is awaited, and detached ones.
-    awaited: usize,
-    awaited_bytes: usize,
-    detached: usize,
+    backlog: Backlog,
     disconnects: VecDeque<Disconnect>,
     in_flight: Option<InFlight>,
     // Whether the proposer waits for more keep-alives, which then do not wake it.
@@ -170,16 +174,11 @@ impl CommandQueue {
         if inner.closed {
             return;
         }
-        if inner.detached >= DETACHED_COMMANDS_MAX {
-            tracing::warn!(
-                event = "command_dropped",
-                max = DETACHED_COMMANDS_MAX,
-                "too many commands without a caller"
-            );
+        if let Err((limit, max)) = inner.backlog.push(Submission::One(command, None)) {
+            self.reached_limits.count(limit, max);
+            tracing::warn!(event = "command_dropped", max, "too many commands without a caller");
             return;
         }
-        inner.detached += 1;
-        inner.queue.push_back(Submission::One(command, None));
         drop(inner);
         self.wakeup.send();
     }
@@ -225,7 +224,7 @@ impl CommandQueue {
     /// Whether there is nothing to propose.
     pub(crate) fn is_empty(&self) -> bool {
         let inner = self.inner.lock();
-        inner.queue.is_empty() && inner.disconnects.is_empty()
+        inner.backlog.is_empty() && inner.disconnects.is_empty()
     }
 
     /// Takes connections that stopped waiting.
@@ -241,26 +240,7 @@ impl CommandQueue {
         batch: &mut DrainedBatch,
         refuse: impl Fn(&Command) -> Option<Unready>,
     ) {
-        let mut inner = self.inner.lock();
-        let mut bytes = batch.commands.iter().map(approximate_bytes).sum::<usize>();
-        while let Some(submission) = inner.queue.front() {
-            let (count, more_bytes) = (submission.commands().len(), submission.approximate_bytes());
-            let full = batch.commands.len() + count > BATCH_COMMANDS_MAX
-                || bytes + more_bytes > BATCH_BYTES_MAX;
-            if full && !batch.commands.is_empty() {
-                break;
-            }
-            let reason = submission.commands().iter().find_map(&refuse);
-            let submission = inner.queue.pop_front().expect("it was just checked");
-            inner.subtract(&submission, more_bytes);
-            match reason {
-                Some(reason) => submission.into_responder().fail(SubmitError::Unavailable(reason)),
-                None => {
-                    bytes += more_bytes;
-                    submission.add_to(batch);
-                }
-            }
-        }
+        self.inner.lock().backlog.take(batch, refuse);
     }
 
     /// Records the batch that is being written, so that its callers can be answered if it takes too long.
@@ -289,12 +269,7 @@ impl CommandQueue {
         let mut inner = self.inner.lock();
         let in_flight =
             inner.in_flight.as_mut().map(|in_flight| std::mem::take(&mut in_flight.responders));
-        let queue = std::mem::take(&mut inner.queue);
-        let (awaited, detached): (Vec<Submission>, Vec<Submission>) = queue
-            .into_iter()
-            .partition(|submission| !matches!(submission, Submission::One(_, None)));
-        inner.queue = detached.into();
-        (inner.awaited, inner.awaited_bytes) = (0, 0);
+        let awaited = inner.backlog.take_awaited();
         drop(inner);
         let sent = self.forwarded.lock().take_responders();
         let unknown = match has_bug(InjectedBug::ReportsUnknownAsFailed) {
@@ -314,7 +289,7 @@ impl CommandQueue {
         self.inner.lock().closed = true;
         self.fail_pending(Unready::Stopping);
         let mut inner = self.inner.lock();
-        (inner.queue, inner.disconnects) = Default::default();
+        (inner.backlog, inner.disconnects) = Default::default();
     }
 
     /// Starts forwarding commands to the leader. `incarnation` identifies this start of a cluster node.
@@ -330,7 +305,17 @@ impl CommandQueue {
 
     /// Returns the responders of a forwarded batch that was applied. `None` if another node sent it.
     pub(crate) fn take_forwarded(&self, id: &BatchId) -> Option<Vec<Responder>> {
-        self.forwarded.lock().take(id)
+        let had_room = self.can_forward();
+        let responders = self.forwarded.lock().take(id);
+        if !had_room {
+            self.wake();
+        }
+        responders
+    }
+
+    /// Whether another batch can be sent to the leader. If not, the forwarder is woken when one has been applied.
+    pub(crate) fn can_forward(&self) -> bool {
+        self.forwarded.lock().bytes() < FORWARDED_BYTES_MAX
     }
 
     /// An entry of this term was applied. Batches for earlier leaders that have not been applied by now never will be.
@@ -366,22 +351,16 @@ impl CommandQueue {
     }
 
     fn push(&self, submission: Submission) -> Result<(), SubmitError> {
-        let count = submission.commands().len();
-        let bytes = submission.approximate_bytes();
         let mut inner = self.inner.lock();
         if inner.closed {
             return Err(SubmitError::Unavailable(Unready::Stopping));
         }
-        let is_full = inner.awaited + count > QUEUED_COMMANDS_MAX
-            || inner.awaited_bytes + bytes > QUEUED_BYTES_MAX;
-        if bytes > SUBMISSION_BYTES_MAX || is_full {
-            return Err(SubmitError::Unavailable(Unready::Overloaded));
-        }
-        inner.awaited += count;
-        inner.awaited_bytes += bytes;
         let is_collected = inner.collects_keep_alives && submission.is_keep_alive();
         let is_in_cluster = inner.is_in_cluster;
-        inner.queue.push_back(submission);
+        if let Err((limit, max)) = inner.backlog.push(submission) {
+            self.reached_limits.count(limit, max);
+            return Err(SubmitError::Unavailable(Unready::Overloaded));
+        }
         drop(inner);
         match (is_collected, is_in_cluster) {
             (true, _) => {}
@@ -396,18 +375,7 @@ impl CommandQueue {
 impl QueueState {
     /// Whether there are keep-alives, not enough to fill an entry, and nothing else.
     fn has_only_keep_alives(&self) -> bool {
-        (1..BATCH_BYTES_MAX).contains(&self.awaited_bytes)
-            && self.disconnects.is_empty()
-            && self.queue.iter().all(Submission::is_keep_alive)
-    }
-
-    fn subtract(&mut self, submission: &Submission, bytes: usize) {
-        if let Submission::One(_, None) = submission {
-            self.detached -= 1;
-            return;
-        }
-        self.awaited -= submission.commands().len();
-        self.awaited_bytes -= bytes;
+        self.disconnects.is_empty() && self.backlog.has_only_keep_alives()
     }
 }
 
@@ -620,6 +588,45 @@ mod tests {
         assert_eq!(most, QUEUED_BYTES_MAX / limits::VALUE_BYTES_MAX);
         drained(&queue);
         assert!(queue.enqueue(write).is_ok(), "there is space again");
+    }
+
+    fn acquire(key: &str) -> Command {
+        let caller = tenure_core::Caller::new(KeyName::new(key).unwrap());
+        Command::Acquire(Box::new(Acquire { caller, ..Acquire::exclusive("a", Duration::MAX) }))
+    }
+
+    #[test]
+    fn keep_alive_passes_a_full_queue_and_another_key_has_room() {
+        let queue = CommandQueue::default();
+        let most = (0..).take_while(|_| queue.enqueue(acquire("a")).is_ok()).count();
+        assert_eq!(most, QUEUED_COMMANDS_MAX);
+        assert_eq!(queue.reached_limits.take()[0].name, "queued_commands");
+        assert!(queue.enqueue(acquire("b")).is_ok());
+        queue.enqueue_detached(Command::Tick);
+        enqueue_keep_alive(&queue);
+        let first = drained(&queue).commands;
+        assert!(matches!(first[0], Command::KeepAlive { .. }));
+        assert!(first[1..].iter().all(|command| *command == acquire("a")));
+    }
+
+    #[test]
+    fn keep_alives_leave_a_part_of_each_entry_to_new_work() {
+        let queue = CommandQueue::default();
+        (0..BATCH_COMMANDS_MAX).for_each(|_| drop(queue.enqueue(acquire("a"))));
+        (0..BATCH_COMMANDS_MAX).for_each(|_| enqueue_keep_alive(&queue));
+        assert!(drained(&queue).commands.contains(&acquire("a")));
+    }
+
+    #[test]
+    fn backlog_is_forwarded_as_fast_as_it_is_applied() {
+        let queue = CommandQueue::default();
+        (0..10 * BATCH_COMMANDS_MAX).for_each(|_| drop(queue.enqueue(acquire("a"))));
+        let forward = || queue.can_forward().then(|| queue.forward(1, drained(&queue)).0);
+        let sent: Vec<_> = std::iter::from_fn(forward).take(100).collect();
+        assert_eq!(sent.len(), 5);
+        queue.woken().now_or_never();
+        queue.take_forwarded(&sent[0]);
+        assert!(queue.can_forward() && queue.woken().now_or_never().is_some());
     }
 
     #[test]

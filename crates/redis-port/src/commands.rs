@@ -44,7 +44,7 @@ impl Commands {
         self.queue.is_some()
     }
 
-    /// Begins a command of at least one word. `identity` can fail for one command of a transaction, by a rate limit.
+    /// Begins a command of at least one word. `identity` can fail for one command of a transaction: a key can be removed.
     pub(crate) fn begin(
         &mut self,
         port: &Port,

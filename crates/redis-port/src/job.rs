@@ -15,12 +15,12 @@ use std::sync::Arc;
 use tenure_core::{LockName, limits};
 use tenure_service::Identity;
 
-use crate::Port;
 use crate::error::Error;
-use crate::keys::Database;
+use crate::keys::{Database, Entry};
 use crate::origin::Origin;
 use crate::reply::Reply;
 use crate::scan::{KEYS_MAX, Scan};
+use crate::{Client, Port};
 use attempts::Attempts;
 pub(crate) use pacing::Pacing;
 pub(crate) use program::{Call, Program, QUEUED_BYTES_MAX, Watch};
@@ -67,6 +67,29 @@ impl Job {
             names.iter().try_for_each(|name| identity.must_cover(name))?;
         }
         Ok(Job { identity, database, names, work })
+    }
+
+    /// Applies the limits of the server and of the API key.
+    pub(crate) fn admit(&self, port: &Port, client: &mut dyn Client) -> Result<(), Error> {
+        let commands = match &self.work {
+            Work::Run(program) => program.calls().len().max(1),
+            Work::Scan(_) => 1,
+        };
+        client
+            .admit(&self.identity.name, commands, &|| self.is_essential(port))
+            .map_err(Error::limit)
+    }
+
+    /// Whether it may be a step of an extension or a release. Libraries use scripts, reads and transactions for these, so
+    /// it is anything but a plain acquire on locks that its API key holds.
+    fn is_essential(&self, port: &Port) -> bool {
+        let is_own = |lock| Entry::of(lock, &self.identity.name).is_some_and(|entry| entry.is_own);
+        matches!(&self.work, Work::Run(program) if !program.calls().iter().any(Call::is_acquire))
+            && !self.names.is_empty()
+            && port
+                .service
+                .local_occupancies(&self.names)
+                .is_ok_and(|(locks, _)| locks.into_iter().all(is_own))
     }
 
     pub(crate) fn names(&self) -> &[LockName] {

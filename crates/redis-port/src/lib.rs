@@ -46,7 +46,8 @@ use std::sync::atomic::AtomicI64;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tenure_service::{Identity, Messages, NotIdentified, Service};
+use tenure_core::KeyName;
+use tenure_service::{Identity, Limited, Messages, NotIdentified, Service};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use access_log::AccessLine;
@@ -85,6 +86,15 @@ pub struct Sentinel {
 pub trait Client: Send {
     /// The API key with this secret; without one, that of the connection's certificate. Called for each command.
     fn identify(&self, secret: Option<&[u8]>) -> Result<Arc<Identity>, NotIdentified>;
+
+    /// Applies the limits of the key and of the server to commands that run together. `is_essential` reads locks, so it is
+    /// called only if that matters.
+    fn admit(
+        &mut self,
+        key: &KeyName,
+        commands: usize,
+        is_essential: &dyn Fn() -> bool,
+    ) -> Result<(), Limited>;
 
     /// Looks for a key that another server has just created. Called before a login.
     fn load_key<'a>(&'a self, secret: &'a [u8]) -> futures::future::BoxFuture<'a, ()>;

@@ -86,7 +86,11 @@ impl<'a> Session<'a> {
     }
 
     /// Begins a command of at least one word.
-    pub(crate) fn begin(&mut self, words: Vec<Bytes>, client: &dyn Client) -> Result<Step, Error> {
+    pub(crate) fn begin(
+        &mut self,
+        words: Vec<Bytes>,
+        client: &mut dyn Client,
+    ) -> Result<Step, Error> {
         let (name, arguments) = (UpperCase::of(&words[0]), &words[1..]);
         let name = name.bytes();
         let reply = match name {
@@ -121,6 +125,7 @@ impl<'a> Session<'a> {
             b"PUBLISH" => {
                 let identity = self.identify(client)?;
                 let [channel, message] = arguments else { return Err(Error::arity(name)) };
+                client.admit(&identity.name, 1, &|| false).map_err(Error::limit)?;
                 return Publication::new(channel, message, None, &identity).map(Step::Publish);
             }
             _ => return self.begin_on_keys(words, client),
@@ -128,9 +133,13 @@ impl<'a> Session<'a> {
         reply.map(Step::Reply)
     }
 
-    fn begin_on_keys(&mut self, words: Vec<Bytes>, client: &dyn Client) -> Result<Step, Error> {
+    fn begin_on_keys(&mut self, words: Vec<Bytes>, client: &mut dyn Client) -> Result<Step, Error> {
         let identity = self.identify(client);
-        self.commands.begin(self.port, identity, self.database, words)
+        let step = self.commands.begin(self.port, identity, self.database, words)?;
+        if let Step::Job(job) = &step {
+            job.admit(self.port, client)?;
+        }
+        Ok(step)
     }
 
     /// In RESP2, a client could not tell the replies of other commands from messages.

@@ -268,6 +268,8 @@ pub struct ConnectionLimits {
     /// Whether that limit applies to loopback, too, where proxies and test programs come from. Only if it is
     /// configured explicitly.
     pub loopback_too: bool,
+    /// Connections with the wait of a session, in addition to both limits.
+    pub session_waits_max: usize,
     /// Time limit for the head of a request.
     pub header_timeout: Duration,
     /// How long a connection may be idle between requests.

@@ -2,6 +2,7 @@
 
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use tenure_api::Code;
+use tenure_core::Unready;
 pub(crate) use tenure_service::Error;
 
 /// The route has other methods.
@@ -52,6 +53,15 @@ pub(crate) fn condition_required() -> Error {
     Error::with_detail(Code::ConditionRequired, detail)
 }
 
+/// The request was not executed because of a limit of the whole server.
+pub(crate) fn overloaded(limit: &'static str, max: u64) -> Error {
+    let mut error = Error::unavailable(Unready::Overloaded);
+    error.detail =
+        Some(format!("the limit {limit} of {max}, or this key's share of it, is reached"));
+    (error.limit, error.max) = (Some(limit.to_owned()), Some(max));
+    error
+}
+
 /// The status of the response.
 pub(crate) fn status(error: &Error) -> StatusCode {
     StatusCode::from_u16(error.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
@@ -73,7 +83,6 @@ pub(crate) fn write_headers(error: &Error, headers: &mut HeaderMap) {
 mod tests {
     use std::time::Duration;
 
-    use tenure_core::Unready;
     use tenure_service::Limited;
 
     use super::*;

@@ -1,10 +1,11 @@
 //! The server as the host of the service: its settings, keys, shutdown and counters.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tenure_service::{CountedEvent, HOLD_MAX, Host, Identity};
+use tenure_service::{CountedEvent, HOLD_MAX, Host, Identity, KeyPrefixes};
 
 use crate::config::Settings;
 use crate::drain::Drain;
@@ -62,8 +63,12 @@ impl Host for ServerHost {
         self.keys.revoked(identity).boxed()
     }
 
-    fn delayed_responses(&self) -> usize {
-        self.metrics.delayed_responses()
+    fn has_several_keys(&self) -> bool {
+        self.keys.has_several()
+    }
+
+    fn key_prefixes(&self) -> Arc<KeyPrefixes> {
+        self.keys.prefixes()
     }
 
     fn delay_response(&self) -> Box<dyn Send> {
@@ -78,7 +83,7 @@ impl Host for ServerHost {
             CountedEvent::Renewed { is_lost } => self.metrics.renewed(is_lost),
             CountedEvent::ReleasedTooLate => self.metrics.release_lost(),
             CountedEvent::Repeated => self.metrics.replayed(),
-            CountedEvent::LimitReached(limit) => self.metrics.limit_hit(limit),
+            CountedEvent::LimitReached(limit, max) => self.metrics.limit_hit(limit, max),
         }
     }
 }

@@ -18,7 +18,8 @@ use http::{HeaderMap, header};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
-use tenure_core::{KeyName, KeyRecord, Quota, Role};
+use tenure_core::{KeyName, KeyRecord, Quota, ReachedLimit, Role};
+use tenure_service::KeyPrefixes;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -64,7 +65,9 @@ struct Sources {
 struct Table {
     by_hash: HashMap<[u8; 32], Arc<Entry>>,
     by_subject: HashMap<CertificateName, Arc<Entry>>,
+    prefixes: Arc<KeyPrefixes>,
     rates: HashMap<KeyName, Arc<RateLimiter>>,
+    has_several: bool,
 }
 
 /// One secret of a key; a key in rotation has two.
@@ -74,7 +77,6 @@ struct Entry {
     identity: Arc<Identity>,
     /// For requests on the public addresses, if there is an `admin_listen`.
     public: Arc<Identity>,
-    rate: Option<Arc<RateLimiter>>,
     valid_until: Option<Instant>,
 }
 
@@ -141,6 +143,11 @@ impl Keys {
         self.0.sources.lock().fixed.iter().any(|key| key.name == *name)
     }
 
+    /// The prefixes of all keys.
+    pub(crate) fn prefixes(&self) -> Arc<KeyPrefixes> {
+        self.0.table.load().prefixes.clone()
+    }
+
     /// The configured keys.
     pub fn fixed(&self) -> Vec<KeyConfig> {
         self.0.sources.lock().fixed.clone()
@@ -175,13 +182,35 @@ impl Keys {
     ) -> Result<Arc<Identity>, NotIdentified> {
         let now = Instant::now();
         match self.find(secret).filter(|entry| entry.valid_until.is_none_or(|end| now < end)) {
-            Some(entry) => self.admit(&entry, peer, now),
+            Some(entry) => Ok(entry.identity_for(peer)),
             None if is_quoted(secret) => Err(self.reject(Unauthenticated::Quoted, peer, now)),
             None => Err(self.reject(Unauthenticated::Wrong, peer, now)),
         }
     }
 
-    /// The name of the valid key with this secret; without one, that of the certificate. Counts no request and no failure.
+    /// Counts requests against the rate of a key: all of them, or none. Essential requests are not charged.
+    pub(crate) fn charge(&self, key: &KeyName, requests: usize) -> Result<(), Limited> {
+        let table = self.0.table.load();
+        let Some(rate) = table.rates.get(key) else { return Ok(()) };
+        rate.take(requests, Instant::now()).map_err(|retry_after| {
+            let (name, max) = ("requests_per_second", u64::from(rate.per_second()));
+            self.0.metrics.limit_reached(ReachedLimit { name, max, times: 1 }, Some(key));
+            Limited { limit: name, max, retry_after }
+        })
+    }
+
+    /// Whether the key has a `requests_per_second`.
+    #[cfg(feature = "redis-port")]
+    pub(crate) fn has_rate(&self, key: &KeyName) -> bool {
+        self.0.table.load().rates.contains_key(key)
+    }
+
+    /// Whether there is more than one key, so that each gets only a share of a limit.
+    pub(crate) fn has_several(&self) -> bool {
+        self.0.table.load().has_several
+    }
+
+    /// The name of the valid key with this secret; without one, that of the certificate. Counts no failure.
     pub(crate) fn name_of(&self, secret: Option<&[u8]>, peer: &Peer) -> Option<KeyName> {
         let entry = match secret {
             Some(secret) => self.find(secret)?,
@@ -193,7 +222,7 @@ impl Keys {
             .then(|| entry.identity.name.clone())
     }
 
-    /// Whether a key has this secret. Counts no request and no failure.
+    /// Whether a key has this secret. Counts no failure.
     pub(crate) fn has_secret(&self, secret: &[u8]) -> bool {
         self.find(secret).is_some()
     }
@@ -214,25 +243,9 @@ impl Keys {
         };
         let table = self.0.table.load();
         match table.find_certificate(names) {
-            Some(entry) => self.admit(entry, peer, Instant::now()),
+            Some(entry) => Ok(entry.identity_for(peer)),
             None => Err(self.reject(Unauthenticated::UnknownSubject, peer, Instant::now())),
         }
-    }
-
-    fn admit(
-        &self,
-        entry: &Entry,
-        peer: &Peer,
-        now: Instant,
-    ) -> Result<Arc<Identity>, NotIdentified> {
-        if let Some(rate) = &entry.rate
-            && let Err(retry_after) = rate.take(now)
-        {
-            self.0.metrics.limit_hit("requests_per_second");
-            let max = u64::from(rate.per_second());
-            return Err(Limited { limit: "requests_per_second", max, retry_after }.into());
-        }
-        Ok(if peer.allows_operators { &entry.identity } else { &entry.public }.clone())
     }
 
     /// The error for a wrong key, or for too many wrong keys from its address. Valid keys are not limited with their
@@ -243,8 +256,8 @@ impl Keys {
         match self.0.failures.note(peer.address, now) {
             None => why.into(),
             Some(retry_after) => {
-                self.0.metrics.limit_hit(AUTH_FAILURES);
                 let max = u64::from(FAILURES_PER_SECOND_MAX);
+                self.0.metrics.limit_hit(AUTH_FAILURES, max);
                 Limited { limit: AUTH_FAILURES, max, retry_after }.into()
             }
         }
@@ -310,8 +323,11 @@ impl Table {
         for key in &sources.fixed {
             table.add_fixed(key, now);
         }
+        let keys = table.by_hash.values().chain(table.by_subject.values()).map(|it| &it.identity);
+        table.prefixes = Arc::new(KeyPrefixes::new(keys.map(|key| (&key.name, &key.prefixes[..]))));
         let names: HashSet<KeyName> = table.names().cloned().collect();
         table.rates.retain(|name, _| names.contains(name));
+        table.has_several = names.len() > 1;
         table
     }
 
@@ -355,9 +371,9 @@ impl Table {
             sha256: key.sha256,
             operators_elsewhere: false,
         };
-        let rate = self.rate(&key.name, key.requests_per_second, now);
+        self.set_rate(&key.name, key.requests_per_second, now);
         match key.sha256 {
-            Some(sha256) => self.insert(sha256, identity, rate, None),
+            Some(sha256) => self.insert(sha256, identity, None),
             None => {
                 let subject = key.name.as_str();
                 let subject = subject.strip_prefix(CERTIFICATE).unwrap_or(subject);
@@ -369,8 +385,7 @@ impl Table {
                     .certificate
                     .clone()
                     .unwrap_or_else(|| CertificateName::Common(subject.to_owned()));
-                self.by_subject
-                    .insert(subject, Arc::new(Entry::new([0; 32], identity, rate, None)));
+                self.by_subject.insert(subject, Arc::new(Entry::new([0; 32], identity, None)));
             }
         }
     }
@@ -385,51 +400,39 @@ impl Table {
             sha256: Some(key.sha256),
             operators_elsewhere: false,
         };
-        let rate = self.rate(&key.name, key.requests_per_second, now);
+        self.set_rate(&key.name, key.requests_per_second, now);
         let end = key.expires_in.map(|left| now + left);
         if let Some(old) = &key.old {
             let old_end = now + old.good_for;
             let until = end.map_or(old_end, |end| end.min(old_end));
             let identity = Identity { sha256: Some(old.sha256), ..identity.clone() };
-            self.insert(old.sha256, identity, rate.clone(), Some(until));
+            self.insert(old.sha256, identity, Some(until));
         }
-        self.insert(key.sha256, identity, rate, end);
+        self.insert(key.sha256, identity, end);
     }
 
-    fn insert(
-        &mut self,
-        sha256: [u8; 32],
-        identity: Identity,
-        rate: Option<Arc<RateLimiter>>,
-        valid_until: Option<Instant>,
-    ) {
-        self.by_hash.insert(sha256, Arc::new(Entry::new(sha256, identity, rate, valid_until)));
+    fn insert(&mut self, sha256: [u8; 32], identity: Identity, valid_until: Option<Instant>) {
+        self.by_hash.insert(sha256, Arc::new(Entry::new(sha256, identity, valid_until)));
     }
 
-    fn rate(
-        &mut self,
-        name: &KeyName,
-        per_second: Option<u32>,
-        now: Instant,
-    ) -> Option<Arc<RateLimiter>> {
-        let per_second = per_second?;
-        let known = self.rates.get(name).filter(|rate| rate.per_second() == per_second).cloned();
+    fn set_rate(&mut self, name: &KeyName, per_second: Option<u32>, now: Instant) {
+        let known = self.rates.remove(name);
+        let Some(per_second) = per_second else { return };
+        let known = known.filter(|rate| rate.per_second() == per_second);
         let rate = known.unwrap_or_else(|| Arc::new(RateLimiter::new(per_second, now)));
-        self.rates.insert(name.clone(), rate.clone());
-        Some(rate)
+        self.rates.insert(name.clone(), rate);
     }
 }
 
 impl Entry {
-    fn new(
-        sha256: [u8; 32],
-        identity: Identity,
-        rate: Option<Arc<RateLimiter>>,
-        valid_until: Option<Instant>,
-    ) -> Self {
+    fn new(sha256: [u8; 32], identity: Identity, valid_until: Option<Instant>) -> Self {
         let public = Identity { operators_elsewhere: true, ..identity.clone() };
         let (identity, public) = (Arc::new(identity), Arc::new(public));
-        Entry { sha256, identity, public, rate, valid_until }
+        Entry { sha256, identity, public, valid_until }
+    }
+
+    fn identity_for(&self, peer: &Peer) -> Arc<Identity> {
+        if peer.allows_operators { &self.identity } else { &self.public }.clone()
     }
 }
 

@@ -49,9 +49,12 @@ mod notify;
 mod openapi;
 mod opened_sessions;
 mod peer_transport;
+mod request_kind;
 mod restore;
 mod routes;
 mod serve;
+#[cfg(feature = "short-timers")]
+mod short_timers;
 mod stream;
 mod tls;
 mod zmq;

@@ -1,6 +1,7 @@
 //! Listening sockets: accepts connections within the configured limits and serves HTTP or the Redis port on them.
 
 mod access_log;
+mod admission;
 mod connection_tracker;
 mod cors;
 mod http1;
@@ -32,18 +33,20 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustix::io::Errno;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
-use tokio::task::unconstrained;
+use tokio::task::{unconstrained, yield_now};
 use tokio::time::{Instant, timeout};
 
 use crate::app::App;
 use crate::certificate_name::CertificateName;
-use crate::config::{ConnectionLimits, Listen};
+use crate::config::Listen;
+use crate::error::overloaded;
 use crate::identity::Peer;
 use crate::tls::Tls;
 
-use connection_tracker::{ConnectionPermit, ExceededLimit};
+use admission::ExceededLimit;
+use connection_tracker::ConnectionPermit;
 pub(crate) use connection_tracker::{ConnectionTracker, descriptors_for_connections};
-use limits::{CLOSE_TIMEOUT, HEAD_BYTES_MAX, HEADERS_MAX};
+use limits::{CLOSE_TIMEOUT, HEAD_BYTES_MAX, HEADERS_MAX, HTTP2_STREAMS_MAX};
 use monitored_stream::{ByteStream, MonitoredStream};
 pub(crate) use redis::RedisPort;
 use responder::Responder;
@@ -58,9 +61,6 @@ use unread_stream::UnreadStream;
 /// would be reset.
 const BACKLOG_MAX: u32 = 4096;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Concurrent requests of one HTTP/2 connection. If waiting acquires reached the limit, they would block the client's
-/// own renewals, so it is far above what one process waits for.
-const STREAMS_MAX: u32 = 1024;
 /// Delay after a failed accept, so that the loop does not spin while the system has no descriptors left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// TCP keep-alive: a silent client is probed after this time …
@@ -165,12 +165,12 @@ impl Listener {
     pub(crate) async fn serve(self, context: ServerContext) {
         let stopped = context.app.drain.clone();
         if self.bound_at.elapsed() >= STALL_MIN {
-            self.admit_backlog(&context);
+            self.admit_backlog(&context).await;
         }
         let accepting = async {
             loop {
                 match self.accept().await {
-                    Ok(incoming) => self.admit(&context, incoming, None),
+                    Ok(incoming) => self.admit(&context, incoming, None).await,
                     Err(error) => {
                         handle_accept_error(&error, &context.connections, &self.name).await
                     }
@@ -196,14 +196,14 @@ impl Listener {
     }
 
     /// Admits the connections that have waited for a slow start.
-    fn admit_backlog(&self, context: &ServerContext) {
+    async fn admit_backlog(&self, context: &ServerContext) {
         for _ in 0..BACKLOG_MAX {
             let Some(Ok(incoming)) = unconstrained(self.accept()).now_or_never() else { return };
-            self.admit(context, incoming, Some(Instant::now()));
+            self.admit(context, incoming, Some(Instant::now())).await;
         }
     }
 
-    fn admit(
+    async fn admit(
         &self,
         context: &ServerContext,
         incoming: IncomingStream,
@@ -225,6 +225,7 @@ impl Listener {
             allows_operators: admin || !context.has_admin_listener,
             tls: false,
         };
+        let is_full = permit.has_evicted;
         tokio::spawn(serve_incoming(
             context.clone(),
             incoming,
@@ -233,6 +234,10 @@ impl Listener {
             peer,
             accepted_late_at,
         ));
+        if is_full {
+            // Lets the other connection close, and this one read its request, before the next needs room.
+            yield_now().await;
+        }
     }
 }
 
@@ -291,19 +296,15 @@ fn reject(
     context: &ServerContext,
     incoming: IncomingStream,
     purpose: Purpose,
-    exceeded: ExceededLimit,
+    ExceededLimit { name, max }: ExceededLimit,
 ) {
-    context.app.metrics.limit_hit(exceeded.name());
+    context.app.metrics.limit_hit(name, max);
     if context.tls.is_some() {
         return;
     }
     let answer = match purpose {
-        Purpose::Redis => redis::refusal(format!(
-            "the limit {} of {} is reached",
-            exceeded.name(),
-            exceeded.max()
-        )),
-        Purpose::Public | Purpose::Admin => responder::limit_response(exceeded).to_vec(),
+        Purpose::Redis => redis::refusal(format!("the limit {name} of {max} is reached")),
+        Purpose::Public | Purpose::Admin => responder::error_bytes(&overloaded(name, max)),
     };
     // If the socket does not take it at once, the client gets no response.
     let _ = match incoming {
@@ -388,9 +389,9 @@ async fn serve_http(
     peer: Peer,
     presence: Presence,
 ) {
-    let state = permit.state();
     let responder =
-        Responder::new(context.app.clone(), context.router.clone(), peer, presence, state.clone());
+        Responder::new(context.app.clone(), context.router.clone(), peer, presence, permit);
+    let state = responder.state();
     let unread = {
         let mut serving = pin!(http1::serve(stream, &responder));
         tokio::select! {
@@ -454,12 +455,7 @@ fn http_builder() -> auto::Builder<TokioExecutor> {
     builder
         .http2()
         .timer(TokioTimer::new())
-        .max_concurrent_streams(STREAMS_MAX)
+        .max_concurrent_streams(HTTP2_STREAMS_MAX)
         .max_header_list_size(HEAD_BYTES_MAX as u32);
     builder
-}
-
-/// The configured limits, lowered to the number of available descriptors.
-pub(crate) fn fit_limits(limits: ConnectionLimits, descriptors: usize) -> ConnectionLimits {
-    ConnectionLimits { total_max: limits.total_max.min(descriptors), ..limits }
 }

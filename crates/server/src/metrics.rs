@@ -4,6 +4,7 @@ mod change_stats;
 mod connection_stats;
 mod feed_lag;
 mod labels;
+mod limit_log;
 mod meters;
 mod prometheus_text;
 mod rates;
@@ -14,13 +15,14 @@ mod store_timer;
 use std::sync::Arc;
 use std::time::Instant;
 
-use tenure_core::{Change, Claim, Granted, Refusal, Revision};
+use tenure_core::{Change, Claim, Granted, KeyName, ReachedLimit, Refusal, Revision};
 use tenure_store::Store;
 
 use change_stats::HandOvers;
 pub(crate) use connection_stats::ConnectionStats;
 use feed_lag::{FeedLag, ReaderId};
 use labels::{Mode, Outcome};
+use limit_log::LimitLog;
 use meters::Meters;
 use rates::Rates;
 use store_timer::StoreTimer;
@@ -34,6 +36,7 @@ struct MetricsInner {
     hand_overs: HandOvers,
     rates: Rates,
     feed_lag: FeedLag,
+    limit_log: LimitLog,
 }
 
 /// The labels of a response for `tenure_http_requests_total`. Handlers put them into its extensions.
@@ -59,6 +62,7 @@ impl Metrics {
             hand_overs: HandOvers::default(),
             rates: Rates::new(Instant::now()),
             feed_lag: FeedLag::default(),
+            limit_log: LimitLog::default(),
         }))
     }
 
@@ -85,7 +89,7 @@ impl Metrics {
             self.0.meters.deadlocks.inc();
         }
         if let Refusal::Limit(denied) = refusal {
-            self.limit_hit(denied.limit);
+            self.limit_hit(denied.limit, denied.max);
         }
     }
 
@@ -109,9 +113,26 @@ impl Metrics {
         self.0.meters.replays.inc();
     }
 
-    /// Counts a request above a limit; `limit` is one of the fixed names.
-    pub fn limit_hit(&self, limit: &'static str) {
-        self.0.meters.limit_hits.get_or_create(&[("limit", limit)]).inc();
+    /// Counts and logs a request above a limit; `name` is one of the fixed names, and `max` the setting.
+    pub fn limit_hit(&self, name: &'static str, max: u64) {
+        self.limit_reached(ReachedLimit { name, max, times: 1 }, None);
+    }
+
+    /// Counts and logs that a limit has refused work, of this key if that is known.
+    pub(crate) fn limit_reached(&self, reached: ReachedLimit, key: Option<&KeyName>) {
+        let ReachedLimit { name: limit, max, times } = reached;
+        let (meters, label) = (&self.0.meters, [("limit", limit)]);
+        meters.limit_hits.get_or_create(&label).inc_by(times);
+        meters.limit_max.get_or_create(&label).set(i64::try_from(max).unwrap_or(i64::MAX));
+        if let Some(times) = self.0.limit_log.add(limit, times, Instant::now()) {
+            tracing::warn!(
+                event = "limit_reached",
+                limit,
+                max,
+                times,
+                key = key.map(KeyName::as_str)
+            );
+        }
     }
 
     /// Counts a wrong or missing API key; `reason` is one of the fixed labels.

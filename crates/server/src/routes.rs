@@ -24,19 +24,22 @@ use std::sync::LazyLock;
 
 use http::Method;
 
+use crate::request_kind::RequestKind;
 use call::Call;
 pub use router::router;
 pub(crate) use router::{Found, answer, find};
 use router::{Handler, HandlerFuture, Route};
 pub(crate) use websocket::Upgrade;
 
-/// Makes the table of routes, and the list of handlers for the OpenAPI document.
+/// Makes the table of routes, and the list of handlers for the OpenAPI document. A request is new work, unless its
+/// handler names another [`RequestKind`].
 macro_rules! routes {
-    ($($path:literal { $($method:ident $module:ident::$handler:ident),+ })+) => {
+    ($($path:literal { $($method:ident $module:ident::$handler:ident $(as $kind:ident)?),+ })+) => {
         /// In this order: the first route that matches a path answers it.
         static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| vec![$(
             Route::new($path, &[$((
                 Method::$method,
+                None$(.or(Some(RequestKind::$kind)))?.unwrap_or(RequestKind::New),
                 (|call: Call| -> HandlerFuture { Box::pin($module::$handler(call)) }) as Handler,
             )),+]),
         )+]);
@@ -69,37 +72,37 @@ pub(crate) fn takes_any_json(path: &str) -> bool {
 
 routes! {
     "/v1/locks/{name}/acquire" { POST locks::acquire }
-    "/v1/locks/{name}/release" { POST locks::release_lock }
-    "/v1/locks/{name}/renew" { POST locks::renew_lock }
+    "/v1/locks/{name}/release" { POST locks::release_lock as Essential }
+    "/v1/locks/{name}/renew" { POST locks::renew_lock as Essential }
     "/v1/acquire" { POST locks::acquire_many }
-    "/v1/release" { POST locks::release_many }
-    "/v1/renew" { POST locks::renew_many }
+    "/v1/release" { POST locks::release_many as Essential }
+    "/v1/renew" { POST locks::renew_many as Essential }
     "/v1/locks/{name}/convert" { POST locks::convert }
-    "/v1/locks/{name}/check" { POST locks::check }
-    "/v1/locks/{name}/hand_over" { POST locks::hand_over }
-    "/v1/locks/{name}/recall" { POST operator::recall }
-    "/v1/locks/{name}/break" { POST operator::break_grant }
-    "/v1/locks/{name}/resize" { POST operator::resize }
-    "/v1/locks/{name}" { GET locks::one }
-    "/v1/locks" { GET locks::list }
-    "/v1/wait_chains/{name}" { GET inspection::wait_chain }
+    "/v1/locks/{name}/check" { POST locks::check as Inspection }
+    "/v1/locks/{name}/hand_over" { POST locks::hand_over as Essential }
+    "/v1/locks/{name}/recall" { POST operator::recall as Essential }
+    "/v1/locks/{name}/break" { POST operator::break_grant as Essential }
+    "/v1/locks/{name}/resize" { POST operator::resize as Essential }
+    "/v1/locks/{name}" { GET locks::one as Inspection }
+    "/v1/locks" { GET locks::list as Inspection }
+    "/v1/wait_chains/{name}" { GET inspection::wait_chain as Inspection }
     "/v1/folders" { GET inspection::folders }
     "/v1/timeline" { GET inspection::timeline }
-    "/v1/incidents" { GET inspection::incidents }
+    "/v1/incidents" { GET inspection::incidents as Inspection }
 
     "/v1/sessions/{id}/acquire" { POST sessions::acquire_in_session }
-    "/v1/sessions/{id}/wait" { POST sessions::wait_in_session }
-    "/v1/sessions/{id}/keepalive" { POST sessions::keep_alive }
-    "/v1/sessions/{id}/events" { GET sessions::events }
-    "/v1/sessions/{id}/end" { POST sessions::end }
-    "/v1/sessions/{id}" { GET sessions::one }
-    "/v1/sessions" { GET sessions::list, POST sessions::open }
+    "/v1/sessions/{id}/wait" { POST sessions::wait_in_session as SessionWait }
+    "/v1/sessions/{id}/keepalive" { POST sessions::keep_alive as Essential }
+    "/v1/sessions/{id}/events" { GET sessions::events as SessionWait }
+    "/v1/sessions/{id}/end" { POST sessions::end as Essential }
+    "/v1/sessions/{id}" { GET sessions::one as Inspection }
+    "/v1/sessions" { GET sessions::list as Inspection, POST sessions::open }
 
     "/v1/jobs/{name}/plan" { POST jobs::plan }
     "/v1/jobs/{name}/start" { POST jobs::start }
-    "/v1/jobs/{name}/finish" { POST jobs::finish }
-    "/v1/jobs/{name}/rerun" { POST jobs::rerun }
-    "/v1/jobs/{name}" { GET jobs::one, DELETE jobs::remove }
+    "/v1/jobs/{name}/finish" { POST jobs::finish as Essential }
+    "/v1/jobs/{name}/rerun" { POST jobs::rerun as Essential }
+    "/v1/jobs/{name}" { GET jobs::one, DELETE jobs::remove as Essential }
     "/v1/jobs" { GET jobs::list }
 
     "/v1/tables/{table}/rows/{key}" { GET tables::get, PUT tables::put, DELETE tables::delete }
@@ -112,9 +115,9 @@ routes! {
 
     "/v1/resources/{kind}/claim" { GET resources::called_claim, POST resources::claim }
     "/v1/resources/{kind}/{id}/begin" { POST resources::begin }
-    "/v1/resources/{kind}/{id}/commit" { POST resources::commit }
-    "/v1/resources/{kind}/{id}/fail" { POST resources::fail }
-    "/v1/resources/{kind}/{id}/renew" { POST resources::renew }
+    "/v1/resources/{kind}/{id}/commit" { POST resources::commit as Essential }
+    "/v1/resources/{kind}/{id}/fail" { POST resources::fail as Essential }
+    "/v1/resources/{kind}/{id}/renew" { POST resources::renew as Essential }
     "/v1/resources/{kind}/{id}" { GET resources::one }
     "/v1/resources/{kind}" { GET resources::list }
     "/v1/resources" { GET resources::kinds }
@@ -125,22 +128,22 @@ routes! {
     "/v1/topics/{topic}" { POST messages::publish }
     "/v1/messages" { GET messages::listen }
 
-    "/v1/keys/{name}/rotate" { POST keys::rotate }
-    "/v1/keys/{name}" { DELETE keys::remove }
-    "/v1/keys" { GET keys::list, POST keys::make }
+    "/v1/keys/{name}/rotate" { POST keys::rotate as Essential }
+    "/v1/keys/{name}" { DELETE keys::remove as Essential }
+    "/v1/keys" { GET keys::list as Essential, POST keys::make as Essential }
 
-    "/v1/cluster/members/{id}" { DELETE cluster::remove_member }
-    "/v1/cluster/members" { POST cluster::add_member }
-    "/v1/cluster/transfer" { POST cluster::transfer }
-    "/v1/cluster/backup" { GET backup::get }
-    "/v1/cluster" { GET cluster::show }
+    "/v1/cluster/members/{id}" { DELETE cluster::remove_member as Essential }
+    "/v1/cluster/members" { POST cluster::add_member as Essential }
+    "/v1/cluster/transfer" { POST cluster::transfer as Essential }
+    "/v1/cluster/backup" { GET backup::get as Essential }
+    "/v1/cluster" { GET cluster::show as Inspection }
 
-    "/v1/websocket" { GET websocket::open_websocket }
-    "/v1/stats" { GET service::stats }
-    "/v1/drain" { POST service::drain }
-    "/v1" { GET service::info }
-    "/healthz" { GET service::health }
-    "/readyz" { GET service::ready }
+    "/v1/websocket" { GET websocket::open_websocket as Essential }
+    "/v1/stats" { GET service::stats as Inspection }
+    "/v1/drain" { POST service::drain as Essential }
+    "/v1" { GET service::info as Inspection }
+    "/healthz" { GET service::health as Essential }
+    "/readyz" { GET service::ready as Essential }
     "/openapi.json" { GET service::open_api }
     "/dashboard/{file}" { GET dashboard::dashboard_file }
     "/" { GET service::welcome }

@@ -113,7 +113,7 @@ impl Publisher {
                         set_socket_options(&stream);
                         served.spawn(serve(self.app.clone(), stream, address, outboxes.clone()));
                     } else {
-                        self.app.metrics.limit_hit("zmq_subscribers");
+                        self.app.metrics.limit_hit("zmq_subscribers", self.subscribers_max as u64);
                     }
                 }
                 Err(error) => handle_accept_error(&error, &self.connections, "zmq").await,

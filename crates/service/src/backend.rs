@@ -15,9 +15,10 @@ use tenure_api::Timestamp;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
     Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder, HolderWait,
-    KeyName, KeyRecord, LockName, LockView, Occupancy, Page, RowName, RowView, RowsPage, RowsView,
-    ScanPart, Search, SessionEnd, SessionFilter, SessionHandle, SessionId, SessionView, Stats,
-    SubmitError, TableName, TableView, TablesView, Token, Unready, Usage, WallTime,
+    KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, ReachedLimit, RowName,
+    RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter, SessionHandle,
+    SessionId, SessionReceiver, SessionView, Stats, SubmitError, TableName, TableView, TablesView,
+    Token, Unready, Usage, WallTime,
 };
 
 use crate::feed::{Cursor, InvalidCursor, Subscription};
@@ -108,6 +109,9 @@ pub trait Backend: Any + Debug + Send + Sync {
         wanted: Freshness,
     ) -> BackendFuture<'a, Vec<NamedJob>>;
 
+    /// The number of jobs that this process knows.
+    fn job_count(&self) -> Result<usize, SubmitError>;
+
     /// All grants in order of their tokens.
     fn grants(&self) -> BackendFuture<'_, Vec<GrantView>>;
 
@@ -195,6 +199,9 @@ pub trait Backend: Any + Debug + Send + Sync {
     /// Reports that the client of a session is connected. Costs nothing unless it has absent waiters.
     fn mark_present(&self, id: SessionId) -> BackendFuture<'_, ()>;
 
+    /// Gets a signal whenever a waiter of the session may have become absent.
+    fn absences(&self, id: SessionId) -> SessionReceiver<()>;
+
     /// Reports that the connection of a session's client broke, so that its waiters are absent. Never blocks.
     fn mark_absent(&self, id: SessionId);
 
@@ -204,7 +211,7 @@ pub trait Backend: Any + Debug + Send + Sync {
     /// The holders of a lock, as far as this process knows them.
     fn local_holders(&self, name: &LockName) -> Vec<Holder>;
 
-    /// Waits until this node knows a cursor of another node of the cluster.
+    /// Waits until this server knows a cursor of another server.
     fn catch_up_to<'a>(&'a self, cursor: &'a Cursor) -> BackendFuture<'a, ()>;
 
     /// The cursor after the last change that this process knows.
@@ -227,6 +234,9 @@ pub trait Backend: Any + Debug + Send + Sync {
 
     /// The format version of the data, as far as this process knows it. It only rises.
     fn format_version(&self) -> FormatVersion;
+
+    /// The limits that the backend has reached since the last call.
+    fn take_reached_limits(&self) -> Vec<ReachedLimit>;
 
     /// The status of the backend.
     fn status(&self) -> BackendStatus;
@@ -278,6 +288,16 @@ impl dyn Backend {
             }
         }
         Ok(whole)
+    }
+
+    /// Reads this node's state, for the limits that only a log has. `None`: a database, or the state cannot be read.
+    #[cfg_attr(not(feature = "log"), expect(unused_variables, reason = "there is no log"))]
+    pub(crate) fn read_machine<T>(&self, read: impl FnOnce(&Machine) -> T) -> Option<T> {
+        #[cfg(feature = "log")]
+        if let Some(log) = self.downcast_ref::<tenure_log::Log>() {
+            return log.read_local(read).ok();
+        }
+        None
     }
 
     /// Like [`Backend::submit`], but allocates no future on a log. Nearly every request passes here.

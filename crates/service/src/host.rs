@@ -1,12 +1,14 @@
 //! What a server adds to the service: its limits, its counters, and the reasons to end a wait early.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_core::{Answer, Claim, Command, Granted, Refusal, SubmitError};
 
 use crate::identity::Identity;
+use crate::key_prefixes::KeyPrefixes;
 
 /// The program around the service. The defaults are those of a program that serves only itself: no limits, no counters,
 /// and no connections that can break.
@@ -46,9 +48,14 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(pending())
     }
 
-    /// Responses that are delayed now.
-    fn delayed_responses(&self) -> usize {
-        0
+    /// Whether there is more than one key, so that each gets only a share of the limits.
+    fn has_several_keys(&self) -> bool {
+        false
+    }
+
+    /// The prefixes of all keys.
+    fn key_prefixes(&self) -> Arc<KeyPrefixes> {
+        Arc::default()
     }
 
     /// Counts a response as delayed until the guard is dropped.
@@ -84,8 +91,8 @@ pub enum CountedEvent<'a> {
     ReleasedTooLate,
     /// A repeated request got the response of the first one.
     Repeated,
-    /// A limit was reached.
-    LimitReached(&'static str),
+    /// The limit with this name and setting was reached.
+    LimitReached(&'static str, u64),
 }
 
 /// A program that serves only itself.

@@ -1,9 +1,11 @@
 //! The service: one way from a request of the wire to its response, for every program that serves requests.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use tenure_core::{Answer, Command, FormatVersion, Lease, Refusal, WallTime};
+use parking_lot::Mutex;
+use tenure_core::{Answer, Command, FormatVersion, Lease, Refusal, RowKey, RowView, WallTime};
 use tenure_runtime::Runtime;
 
 use crate::backend::Backend;
@@ -12,6 +14,7 @@ use crate::host::{CountedEvent, Host, InProcess};
 use crate::identity::Identity;
 use crate::reply::Reply;
 use crate::runtime::ServiceRuntime;
+use crate::shares::Shares;
 
 /// Carries out requests on a backend; a cheap handle. Each method takes a request as it is on the wire and the caller's
 /// identity. Whether the key has the role for the request is checked by the caller, before it reads the request.
@@ -20,6 +23,9 @@ pub struct Service {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) host: Arc<dyn Host>,
     pub(crate) runtime: Arc<dyn Runtime>,
+    pub(crate) shares: Arc<Shares>,
+    /// Incidents for which the tables had no room. They are listed and deleted like the stored ones.
+    pub(crate) unstored_incidents: Arc<Mutex<BTreeMap<RowKey, RowView>>>,
 }
 
 impl fmt::Debug for Service {
@@ -40,7 +46,13 @@ impl Service {
         host: Arc<dyn Host>,
         runtime: Arc<dyn Runtime>,
     ) -> Self {
-        Service { backend, host, runtime }
+        Service {
+            backend,
+            host,
+            runtime,
+            shares: Arc::default(),
+            unstored_incidents: Arc::default(),
+        }
     }
 
     /// The service of a program that serves only itself. Must be called within a tokio runtime.
@@ -63,6 +75,9 @@ impl Service {
     /// Only the leader or the record knows whether the format version is high enough. If not, the backend executes a
     /// [`Command::Tick`] in its place, because older programs must be able to read the log. That becomes an error here.
     pub(crate) async fn execute(&self, command: Command) -> Result<Reply, Error> {
+        if self.is_short_of_ids(&command) {
+            Box::pin(self.admit_request_id(&command)).await?;
+        }
         self.host.submitting(&command);
         let requirement = command.requirement();
         let reply = self.backend.submit_unboxed(command).await;
@@ -86,9 +101,9 @@ impl Service {
     }
 
     /// The error of a refusal. Counts a limit that was reached.
-    pub(crate) fn refused(&self, refusal: Refusal, identity: &Identity) -> Error {
+    pub fn refused(&self, refusal: Refusal, identity: &Identity) -> Error {
         if let Refusal::Limit(denied) = &refusal {
-            self.host.count(CountedEvent::LimitReached(denied.limit));
+            self.host.count(CountedEvent::LimitReached(denied.limit, denied.max));
         }
         Error::refusal(refusal, identity)
     }

@@ -131,6 +131,16 @@ async def test_exceeded_rate_is_an_error(servers: Servers, tenure: Tenure) -> No
     assert all(reply in (1, REJECTED) for reply in replies)
 
 
+async def test_holder_extends_and_releases_above_the_rate(servers: Servers, tenure: Tenure) -> None:
+    limited = await connect_with_new_key(servers, tenure, requests_per_second=3)
+    assert await limited.call("SET k ann NX EX 600") == OK
+    extend = evaluation(lua.EXTEND, "k", "ann", 700_000)
+    replies = await limited.pipeline(*["SET k bob NX"] * 200, extend, "WATCH k", "GET k", "MULTI", "DEL k", "EXEC")
+    assert REJECTED in replies[:200]
+    assert REJECTED not in replies[200:]
+    assert replies[-1] == [1]
+
+
 async def test_ttl_above_max_ttl_is_an_error(servers: Servers, tenure: Tenure) -> None:
     limited = await connect_with_new_key(servers, tenure, max_ttl=600)
     assert await limited.pipeline("SET k ann NX PX 600001", "SET k ann NX", "SETNX k ann") == [REJECTED] * 3

@@ -339,6 +339,7 @@ fn used(config: &Config, span: fn(Duration) -> String) -> Vec<(&'static str, Val
         ("cluster.accepted_peer_secret_file", json!(accepted.map(|(_, file)| file))),
         ("limits.connections", json!(connections.total_max)),
         ("limits.connections_per_address", json!(connections.per_address_max)),
+        ("limits.session_waits", json!(connections.session_waits_max)),
         ("limits.waiters", json!(settings.waiters_max)),
         ("limits.sessions", json!(settings.sessions_max)),
         ("limits.changes_kept", seconds(config.changes_kept)),

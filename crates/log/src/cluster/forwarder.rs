@@ -69,6 +69,10 @@ async fn forward_next(context: &ClusterContext, leadership: Leadership) {
         // openraft has not reported the new leader yet. A batch for the old one would never be settled.
         return sleep(LEADER_RETRY_DELAY).await;
     }
+    if !context.queue().can_forward() {
+        // A new term or a snapshot also makes room, and does not wake this task.
+        return timeout(LEADER_RETRY_DELAY, context.queue().woken()).await.unwrap_or_default();
+    }
     let mut drained = drain_queue(&context.state_machine, disconnect_command);
     if drained.commands.is_empty() {
         return;

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use tenure_core::{KeyName, Role};
 use tenure_log::{Log, Options};
-use tenure_service::{Identity, NotIdentified, Service};
+use tenure_service::{Identity, Limited, NotIdentified, Service};
 
 use super::*;
 use crate::Reason;
@@ -22,6 +22,10 @@ impl Client for Anyone {
             sha256: None,
             operators_elsewhere: false,
         }))
+    }
+
+    fn admit(&mut self, _: &KeyName, _: usize, _: &dyn Fn() -> bool) -> Result<(), Limited> {
+        Ok(())
     }
 
     fn load_key<'a>(&'a self, _: &'a [u8]) -> BoxFuture<'a, ()> {

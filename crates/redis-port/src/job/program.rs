@@ -138,7 +138,7 @@ impl Program {
         }
     }
 
-    fn calls(&self) -> &[Call] {
+    pub(super) fn calls(&self) -> &[Call] {
         match self {
             Program::Single(call) => slice::from_ref(call),
             Program::Watch(_) => &[],
@@ -148,6 +148,17 @@ impl Program {
 }
 
 impl Call {
+    /// Whether it has an effect only on keys that are missing.
+    pub(super) fn is_acquire(&self) -> bool {
+        match self {
+            Call::Command(Verb::SetNx | Verb::MSetNx, _) => true,
+            Call::Command(Verb::Set, words) => {
+                words[3..].iter().any(|option| option.eq_ignore_ascii_case(b"NX"))
+            }
+            _ => false,
+        }
+    }
+
     fn reply_bytes_max(&self) -> usize {
         match self {
             Call::Command(_, words) | Call::WithoutKeys(words) => {

@@ -110,6 +110,7 @@ pub(super) struct ZmqSection {
 pub(super) struct LimitsSection {
     pub(super) connections: Option<usize>,
     pub(super) connections_per_address: Option<usize>,
+    pub(super) session_waits: Option<usize>,
     pub(super) waiters: Option<usize>,
     pub(super) sessions: Option<usize>,
     pub(super) changes_kept: Option<Span>,

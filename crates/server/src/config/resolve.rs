@@ -300,12 +300,14 @@ fn connections(file: &file::File) -> Result<ConnectionLimits, ConfigError> {
         total_max: file.limits.connections.unwrap_or(4096),
         per_address_max: file.limits.connections_per_address.unwrap_or(256),
         loopback_too: file.limits.connections_per_address.is_some(),
+        session_waits_max: file.limits.session_waits.unwrap_or(100_000),
         header_timeout: span(file.server.header_timeout, 10),
         idle_timeout: span(file.server.idle_timeout, 75),
     };
     let bounds = [
         ("limits.connections", limits.total_max),
         ("limits.connections_per_address", limits.per_address_max),
+        ("limits.session_waits", limits.session_waits_max),
     ];
     if let Some((what, _)) = bounds.iter().find(|(_, max)| *max == 0) {
         return Err(value(*what, "0 would reject every connection"));

@@ -10,6 +10,8 @@ use tenure_api::Code;
 use tenure_core::Lease;
 use tenure_service::Error;
 
+use crate::request_kind::RequestKind;
+
 /// A response without the server's name.
 #[derive(Debug)]
 pub(super) struct Answer {
@@ -106,6 +108,21 @@ pub(crate) enum Endpoint {
 }
 
 impl Endpoint {
+    /// The route with this path.
+    pub(crate) fn at(path: &str) -> Option<Self> {
+        [Endpoint::GetLock, Endpoint::ReleaseLock, Endpoint::Status]
+            .into_iter()
+            .find(|route| route.path() == path)
+    }
+
+    pub(crate) fn kind(self) -> RequestKind {
+        match self {
+            Endpoint::GetLock => RequestKind::New,
+            Endpoint::ReleaseLock => RequestKind::Essential,
+            Endpoint::Status => RequestKind::Inspection,
+        }
+    }
+
     fn error(self, status: StatusCode, text: impl Into<String>) -> Answer {
         let text = text.into();
         let body = match self {

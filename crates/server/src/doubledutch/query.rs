@@ -44,9 +44,7 @@ pub(crate) fn redact(uri: &Uri) -> &str {
 
 /// The API key in the URL of one of DoubleDutch's routes.
 pub(crate) fn secret_in(uri: &Uri) -> Option<String> {
-    [Endpoint::GetLock, Endpoint::ReleaseLock, Endpoint::Status]
-        .iter()
-        .find(|route| route.path() == uri.path())?;
+    Endpoint::at(uri.path())?;
     Query::of(uri).one("auth").ok()?
 }
 

@@ -126,6 +126,12 @@ async fn identify(app: &App, route: Endpoint, parts: &Parts) -> Result<Arc<Ident
         }
         None => app.identify(parts),
     };
+    let found = found.and_then(|caller| {
+        if route.kind().is_charged() {
+            app.keys.charge(&caller.name, 1)?;
+        }
+        Ok(caller)
+    });
     found.map_err(|error| match error {
         NotIdentified::Unauthenticated(Unauthenticated::Missing) => route.no_key(),
         NotIdentified::Unauthenticated(_) => route.wrong_key(),

@@ -27,18 +27,18 @@ impl RateLimiter {
         self.per_second
     }
 
-    /// Admits a request, or returns the time until the next one is admitted.
-    pub(super) fn take(&self, now: Instant) -> Result<(), Duration> {
+    /// Admits requests, or returns the time until there is room for them.
+    pub(super) fn take(&self, requests: usize, now: Instant) -> Result<(), Duration> {
         let elapsed = now.saturating_duration_since(self.base).as_nanos();
         let now = u64::try_from(elapsed).unwrap_or(u64::MAX / 2);
-        let step = SECOND / u64::from(self.per_second);
+        let step = SECOND / u64::from(self.per_second) * requests as u64;
         let taken = self.full_at.fetch_update(Ordering::AcqRel, Ordering::Acquire, |full_at| {
             let next = full_at.max(now) + step;
             (next - now <= SECOND).then_some(next)
         });
         match taken {
             Ok(_) => Ok(()),
-            Err(full_at) => Err(Duration::from_nanos(full_at + step - now - SECOND)),
+            Err(full_at) => Err(Duration::from_nanos(full_at.max(now) + step - now - SECOND)),
         }
     }
 }
@@ -52,11 +52,11 @@ mod tests {
         let start = Instant::now();
         let rate = RateLimiter::new(4, start);
         for _ in 0..4 {
-            rate.take(start).unwrap();
+            rate.take(1, start).unwrap();
         }
-        assert_eq!(rate.take(start), Err(Duration::from_millis(250)));
-        rate.take(start + Duration::from_millis(250)).unwrap();
-        assert!(rate.take(start + Duration::from_millis(250)).is_err());
+        assert_eq!(rate.take(1, start), Err(Duration::from_millis(250)));
+        rate.take(1, start + Duration::from_millis(250)).unwrap();
+        assert!(rate.take(1, start + Duration::from_millis(250)).is_err());
     }
 
     #[test]
@@ -64,8 +64,8 @@ mod tests {
         let start = Instant::now();
         let rate = RateLimiter::new(2, start);
         let later = start + Duration::from_secs(3600);
-        rate.take(later).unwrap();
-        rate.take(later).unwrap();
-        assert!(rate.take(later).is_err());
+        rate.take(1, later).unwrap();
+        rate.take(1, later).unwrap();
+        assert!(rate.take(1, later).is_err());
     }
 }

@@ -125,12 +125,15 @@ async fn secrets_of_a_key_share_its_rate_and_a_new_rate_applies_at_once() {
     key.old = Some(OldSecret { sha256: old, good_for: Duration::from_secs(60) });
     key.requests_per_second = Some(1);
     keys.replace_run_time(vec![key.clone()]);
-    assert!(keys.identify_secret(b"the-new-secret", &any_peer()).is_ok());
-    let second = keys.identify_secret(b"the-old-secret", &any_peer());
-    assert!(matches!(second, Err(NotIdentified::Limited(_))), "{second:?}");
+    let charge = |secret| keys.charge(&keys.identify_secret(secret, &any_peer()).unwrap().name, 1);
+    assert!(charge(b"the-new-secret").is_ok());
+    assert!(charge(b"the-old-secret").is_err());
+    key.requests_per_second = None;
+    keys.replace_run_time(vec![key.clone()]);
+    assert!(charge(b"the-old-secret").is_ok());
     key.requests_per_second = Some(1_000);
     keys.replace_run_time(vec![key]);
-    assert!(keys.identify_secret(b"the-old-secret", &any_peer()).is_ok());
+    assert!(charge(b"the-old-secret").is_ok());
     keys.replace_run_time(Vec::new());
     assert!(keys.0.table.load().rates.is_empty(), "a key that is gone leaves nothing behind");
 }
@@ -175,10 +178,10 @@ async fn requests_above_the_rate_get_a_retry_time() {
     slow.requests_per_second = Some(2);
     let keys = keys(vec![slow.clone()]);
     for _ in 0..2 {
-        keys.identify_secret(b"secret", &any_peer()).unwrap();
+        keys.charge(&name("slow"), 1).unwrap();
     }
     keys.replace_fixed(vec![slow]);
-    let Err(NotIdentified::Limited(limited)) = keys.identify_secret(b"secret", &any_peer()) else {
+    let Err(limited) = keys.charge(&name("slow"), 1) else {
         panic!("the third request of the second is too many, also after a reload")
     };
     assert_eq!((limited.limit, limited.max), ("requests_per_second", 2));

@@ -7,10 +7,8 @@ use http::{Method, Request, StatusCode};
 use tenure_core::KeyName;
 use tokio::time::Instant;
 
-use crate::app::App;
-use crate::doubledutch::query::{redact, secret_in};
+use crate::doubledutch::query::redact;
 use crate::identity::Peer;
-use crate::keys::bearer;
 
 /// Logs a request when it is dropped: a request can take effect although its client does not wait for the response.
 pub(super) struct AccessLine {
@@ -24,18 +22,13 @@ pub(super) struct AccessLine {
 }
 
 impl AccessLine {
-    /// Looks the key up at once, because the request may remove it. Boxed, so that requests without a line stay small.
+    /// Boxed, so that requests without a line stay small.
     pub(super) fn new(
-        app: &App,
+        key: Option<KeyName>,
         peer: &Peer,
         request: &Request<Body>,
         began: Instant,
     ) -> Box<Self> {
-        let key = match (secret_in(request.uri()), bearer(request.headers())) {
-            (Some(secret), _) => app.keys.name_of(Some(secret.trim().as_bytes()), peer),
-            (None, Ok(secret)) => app.keys.name_of(secret, peer),
-            (None, Err(_)) => None,
-        };
         let (method, path) = (request.method().clone(), redact(request.uri()).to_owned());
         Box::new(AccessLine { method, path, key, address: peer.address, began, response: None })
     }

@@ -1,10 +1,5 @@
-//! Tracks all connections and enforces their limits.
-//!
-//! At the limit, the connection that has been idle longest is closed for a new one, so that a holder can always
-//! connect to renew or release. Connections with a request in progress stay. If all are busy, for example with
-//! waiting acquires, a small reserve remains, whose connections get one short response each.
+//! Tracks all connections, and closes those that exceed a time limit or must make room.
 
-use std::collections::HashMap;
 use std::future::poll_fn;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,7 +11,10 @@ use std::time::{Duration, Instant};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tenure_core::{KeyName, ReachedLimit};
 
+use super::admission::{Admission, ConnectionId, Demand, Evicted, ExceededLimit};
+use super::limits::{HTTP2_REQUESTS_MAX, WEBSOCKET_REQUESTS_MAX};
 use crate::config::ConnectionLimits;
 use crate::keys::network;
 use crate::metrics::{Connection, Metrics};
@@ -27,10 +25,6 @@ const DESCRIPTORS_RESERVED: usize = 24;
 const MACOS_DESCRIPTORS_MAX: u64 = 10_240;
 /// Connections allowed in any case, however few descriptors there are.
 const CONNECTIONS_MIN: usize = 8;
-/// One in this many connections belongs to the reserve …
-const RESERVE_SHARE: usize = 16;
-/// … and at least this many, but never more than half of all.
-const RESERVE_MIN: usize = 4;
 /// How long a client may leave a response unread.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
@@ -42,50 +36,18 @@ pub(crate) struct ConnectionTracker {
     limits: ConnectionLimits,
     began: Instant,
     metrics: Metrics,
-    open: Mutex<OpenConnections>,
-}
-
-#[derive(Default)]
-struct OpenConnections {
-    by_id: HashMap<u64, Arc<ConnectionState>>,
-    per_network: HashMap<IpAddr, usize>,
-    next: u64,
-}
-
-/// The limit that a new connection exceeds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ExceededLimit {
-    /// The total; all connections have requests in progress.
-    Total(usize),
-    /// The limit per address; all connections of this address have requests in progress.
-    PerAddress(usize),
-}
-
-impl ExceededLimit {
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            ExceededLimit::Total(_) => "connections",
-            ExceededLimit::PerAddress(_) => "connections_per_address",
-        }
-    }
-
-    pub(super) fn max(self) -> u64 {
-        let (ExceededLimit::Total(max) | ExceededLimit::PerAddress(max)) = self;
-        max as u64
-    }
+    open: Mutex<Admission<Arc<ConnectionState>>>,
 }
 
 /// The state of a connection. Times are milliseconds since the start of the tracker, plus one; zero means "not set".
 pub(super) struct ConnectionState {
     began: Instant,
-    network: Option<IpAddr>,
-    /// Belongs to the reserve: closed after one short response.
-    pub(super) reserve: bool,
     in_progress: AtomicU32,
     active_at: AtomicU64,
     head_since: AtomicU64,
     blocked_since: AtomicU64,
     multiplexed: AtomicBool,
+    is_websocket: AtomicBool,
     /// The next bytes are the start of a request's head.
     between_requests: AtomicBool,
     /// The client may still be sending the body of the last request.
@@ -108,7 +70,9 @@ const CLOSE_NOW: u8 = 3;
 /// The permission for one connection; released on drop.
 pub(super) struct ConnectionPermit {
     tracker: Arc<ConnectionTracker>,
-    number: u64,
+    id: ConnectionId,
+    /// Whether another connection was closed for it.
+    pub(super) has_evicted: bool,
     state: Arc<ConnectionState>,
     _counted: Connection,
 }
@@ -117,22 +81,49 @@ impl ConnectionPermit {
     pub(super) fn state(&self) -> &Arc<ConnectionState> {
         &self.state
     }
+
+    /// Admits a request. The caller [reports](Self::report) a refusal, unless it tries again as another kind.
+    pub(super) fn admit(&self, demand: Demand) -> Result<RequestPermit, ExceededLimit> {
+        self.tracker.open.lock().begin(self.id, &demand)?;
+        Ok(RequestPermit { tracker: self.tracker.clone(), connection: self.id, demand })
+    }
+
+    /// Counts and logs a refused request.
+    pub(super) fn report(&self, ExceededLimit { name, max }: ExceededLimit, key: Option<&KeyName>) {
+        self.tracker.metrics.limit_reached(ReachedLimit { name, max, times: 1 }, key);
+    }
+
+    /// Makes it the last of the idle connections to be closed for a new one.
+    #[cfg(feature = "redis-port")]
+    pub(super) fn touch(&self) {
+        self.tracker.open.lock().touch(self.id);
+    }
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.tracker.open.lock().remove(self.number);
+        self.tracker.open.lock().remove(self.id);
+    }
+}
+
+/// The permission for one request; released on drop. Until then its connection is not closed for a new one.
+pub(super) struct RequestPermit {
+    tracker: Arc<ConnectionTracker>,
+    connection: ConnectionId,
+    demand: Demand,
+}
+
+impl Drop for RequestPermit {
+    fn drop(&mut self) {
+        self.tracker.open.lock().end(self.connection, &self.demand);
     }
 }
 
 impl ConnectionTracker {
-    pub(crate) fn new(limits: ConnectionLimits, metrics: Metrics) -> Arc<Self> {
-        Arc::new(ConnectionTracker {
-            limits,
-            began: Instant::now(),
-            metrics,
-            open: Mutex::default(),
-        })
+    /// There are never more connections than `descriptors`.
+    pub(crate) fn new(limits: ConnectionLimits, descriptors: usize, metrics: Metrics) -> Arc<Self> {
+        let open = Mutex::new(Admission::new(limits, descriptors));
+        Arc::new(ConnectionTracker { limits, began: Instant::now(), metrics, open })
     }
 
     /// Admits a connection from `address`, or returns the limit that it exceeds.
@@ -140,30 +131,19 @@ impl ConnectionTracker {
         self: &Arc<Self>,
         address: Option<IpAddr>,
     ) -> Result<ConnectionPermit, ExceededLimit> {
-        let network = address.map(network);
-        let mut open = self.open.lock();
-        let is_counted = self.limits.loopback_too || !address.is_some_and(|at| at.is_loopback());
-        let is_above_share = match network.filter(|_| is_counted) {
-            Some(network) => open.make_room_in(network, self.limits.per_address_max)?,
-            None => false,
-        };
-        let (total_max, reserved) = (self.limits.total_max, reserved(self.limits.total_max));
-        if open.by_id.len() + reserved >= total_max {
-            open.evict(None);
-        }
-        if open.by_id.len() >= total_max {
-            return Err(ExceededLimit::Total(total_max));
-        }
-        let reserve = is_above_share || open.by_id.len() + reserved >= total_max;
-        let state = Arc::new(ConnectionState::new(self.began, network, reserve));
-        let number = open.add(state.clone());
+        let network =
+            address.filter(|at| self.limits.loopback_too || !at.is_loopback()).map(network);
+        let state = Arc::new(ConnectionState::new(self.began));
+        let (id, evicted) = self.open.lock().connect(network, state.clone())?;
+        let has_evicted = evicted.inspect(|evicted| self.evict(evicted)).is_some();
         let counted = self.metrics.connection();
-        Ok(ConnectionPermit { tracker: self.clone(), number, state, _counted: counted })
+        Ok(ConnectionPermit { tracker: self.clone(), id, has_evicted, state, _counted: counted })
     }
 
     /// Closes the connection that has been idle longest; false if all are busy.
     pub(super) fn close_idlest(&self) -> bool {
-        self.open.lock().evict(None)
+        let idlest = self.open.lock().remove_idlest();
+        idlest.inspect(|idlest| idlest.request_close(CLOSE_NOW)).is_some()
     }
 
     /// Closes connections that exceed a time limit. Called every [`ConnectionTracker::sweep_interval`].
@@ -179,9 +159,16 @@ impl ConnectionTracker {
         self.sweep_by(&limits, &limits);
     }
 
+    fn evict(&self, (state, limit): &Evicted<Arc<ConnectionState>>) {
+        state.request_close(CLOSE_NOW);
+        self.metrics.limit_hit(limit.name, limit.max);
+    }
+
     fn sweep_by(&self, usual: &ConnectionLimits, pooled: &ConnectionLimits) {
+        let surplus = self.open.lock().sweep();
+        surplus.iter().for_each(|evicted| self.evict(evicted));
         let now = millis_since(self.began);
-        for state in self.open.lock().by_id.values() {
+        for state in self.open.lock().values() {
             let limits = if state.is_pooled.load(Relaxed) { pooled } else { usual };
             if let Some(how) = state.overdue(now, limits) {
                 state.request_close(how);
@@ -197,12 +184,12 @@ impl ConnectionTracker {
 
     /// Whether a client has yet to read a part of a response.
     pub(crate) fn is_writing(&self) -> bool {
-        self.open.lock().by_id.values().any(|state| state.blocked_since.load(Relaxed) != 0)
+        self.open.lock().values().any(|state| state.blocked_since.load(Relaxed) != 0)
     }
 
     /// Closes every connection after its responses in progress.
     pub(crate) fn close_all(&self) {
-        for state in self.open.lock().by_id.values() {
+        for state in self.open.lock().values() {
             state.request_close(CLOSE_GRACEFULLY);
         }
     }
@@ -210,7 +197,7 @@ impl ConnectionTracker {
     /// [Retires](ConnectionState::retire) all connections but those that wait for the head of a request, as new ones do.
     pub(crate) fn retire_used(&self) {
         let open = self.open.lock();
-        let used = open.by_id.values().filter(|state| state.head_since.load(Relaxed) == 0);
+        let used = open.values().filter(|state| state.head_since.load(Relaxed) == 0);
         used.for_each(|state| state.retire());
     }
 
@@ -221,69 +208,21 @@ impl ConnectionTracker {
 
     /// How many connections have been admitted since the start.
     pub(crate) fn admitted(&self) -> u64 {
-        self.open.lock().next
-    }
-}
-
-impl OpenConnections {
-    fn add(&mut self, state: Arc<ConnectionState>) -> u64 {
-        if let Some(network) = state.network {
-            *self.per_network.entry(network).or_default() += 1;
-        }
-        let number = self.next;
-        self.next += 1;
-        self.by_id.insert(number, state);
-        number
-    }
-
-    fn remove(&mut self, number: u64) {
-        let Some(state) = self.by_id.remove(&number) else { return };
-        let Some(network) = state.network else { return };
-        if let Some(count) = self.per_network.get_mut(&network) {
-            *count -= 1;
-            if *count == 0 {
-                self.per_network.remove(&network);
-            }
-        }
-    }
-
-    /// Makes room for a connection of a network that may have `max`. Returns whether there is room only in its reserve.
-    fn make_room_in(&mut self, network: IpAddr, max: usize) -> Result<bool, ExceededLimit> {
-        let mut count = self.per_network.get(&network).copied().unwrap_or(0);
-        if count >= max && self.evict(Some(network)) {
-            count -= 1;
-        }
-        if count >= max.saturating_add(reserved(max)) {
-            return Err(ExceededLimit::PerAddress(max));
-        }
-        Ok(count >= max)
-    }
-
-    /// Closes the connection that has been idle longest, of one network or of all; false if all are busy.
-    fn evict(&mut self, of: Option<IpAddr>) -> bool {
-        let idle = self.by_id.iter().filter(|(_, state)| {
-            state.in_progress.load(Relaxed) == 0 && (of.is_none() || state.network == of)
-        });
-        let idlest = idle.min_by_key(|(number, state)| (state.active_at.load(Relaxed), **number));
-        let Some((&number, state)) = idlest else { return false };
-        state.request_close(CLOSE_NOW);
-        self.remove(number);
-        true
+        self.open.lock().admitted()
     }
 }
 
 impl ConnectionState {
-    fn new(began: Instant, network: Option<IpAddr>, reserve: bool) -> Self {
+    fn new(began: Instant) -> Self {
         let now = millis_since(began);
         ConnectionState {
             began,
-            network,
-            reserve,
             in_progress: AtomicU32::new(0),
             active_at: AtomicU64::new(now),
             head_since: AtomicU64::new(now),
             blocked_since: AtomicU64::new(0),
             multiplexed: AtomicBool::new(false),
+            is_websocket: AtomicBool::new(false),
             between_requests: AtomicBool::new(true),
             unread_body: AtomicBool::new(false),
             is_pooled: AtomicBool::new(false),
@@ -305,8 +244,14 @@ impl ConnectionState {
 
     /// Records that it is a WebSocket from now on, whose bytes are no heads of requests.
     pub(super) fn upgraded(&self) {
+        self.is_websocket.store(true, Relaxed);
         self.multiplexed.store(true, Relaxed);
         self.head_since.store(0, Relaxed);
+    }
+
+    /// Requests that it can have in progress, besides essential ones.
+    pub(super) fn requests_max(&self) -> usize {
+        if self.is_websocket.load(Relaxed) { WEBSOCKET_REQUESTS_MAX } else { HTTP2_REQUESTS_MAX }
     }
 
     /// Records that bytes have arrived. If they begin a request's head, its time limit starts.
@@ -431,10 +376,6 @@ fn limits_while_draining(limits: ConnectionLimits) -> ConnectionLimits {
     ConnectionLimits { idle_timeout: limits.idle_timeout.min(DRAIN_IDLE_MAX), ..limits }
 }
 
-fn reserved(total_max: usize) -> usize {
-    (total_max / RESERVE_SHARE).max(RESERVE_MIN).min(total_max / 2)
-}
-
 fn millis_since(began: Instant) -> u64 {
     u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX - 1) + 1
 }
@@ -464,10 +405,11 @@ mod tests {
             total_max,
             per_address_max,
             loopback_too: false,
+            session_waits_max: 1,
             header_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(75),
         };
-        ConnectionTracker::new(limits, Metrics::new())
+        ConnectionTracker::new(limits, usize::MAX, Metrics::new())
     }
 
     #[test]
@@ -475,7 +417,7 @@ mod tests {
         let limits =
             ConnectionLimits { idle_timeout: Duration::from_secs(2), ..tracker(8, 8).limits };
         let began = Instant::now().checked_sub(Duration::from_secs(10)).unwrap();
-        let state = ConnectionState::new(began, None, false);
+        let state = ConnectionState::new(began);
         state.head_since.store(0, Relaxed);
         state.active_at.store(1, Relaxed);
         for is_blocked in [true, false] {
@@ -494,83 +436,15 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_connection_is_closed_for_a_new_one() {
-        let tracker = tracker(4, 100);
-        let busy = tracker.admit(from(1)).unwrap();
-        let _request = busy.state().begin_request(false);
-        let idle = tracker.admit(from(2)).unwrap();
-        let newcomer = tracker.admit(from(3)).unwrap();
-        assert!(is_closing(&idle) && !is_closing(&busy) && !newcomer.state().reserve);
-    }
-
-    #[test]
-    fn busy_connections_leave_a_reserve_up_to_the_limit() {
-        let tracker = tracker(4, 100);
-        let mut requests = Vec::new();
-        let mut come = |n| {
-            let permit = tracker.admit(from(n)).unwrap();
-            requests.push(permit.state().begin_request(false));
-            permit
-        };
-        let permits = [come(1), come(2), come(3), come(4)];
-        assert_eq!(
-            permits.each_ref().map(|permit| permit.state().reserve),
-            [false, false, true, true]
-        );
-        assert_eq!(tracker.admit(from(5)).err(), Some(ExceededLimit::Total(4)));
-        requests.pop();
-        let newcomer = tracker.admit(from(5)).unwrap();
-        assert!(newcomer.state().reserve, "a connection of the reserve stays there");
-    }
-
-    fn assert_only_the_reserve_is_left(tracker: &Arc<ConnectionTracker>) {
-        let last = tracker.admit(from(1)).unwrap();
-        assert!(last.state().reserve);
-        let _request = last.state().begin_request(false);
-        assert_eq!(tracker.admit(from(1)).err(), Some(ExceededLimit::PerAddress(2)));
-    }
-
-    #[test]
-    fn connections_per_address_are_limited() {
+    fn connections_per_address_are_limited_except_for_loopback() {
         let tracker = tracker(100, 2);
-        let permits = [tracker.admit(from(1)).unwrap(), tracker.admit(from(1)).unwrap()];
-        let requests = permits.each_ref().map(|permit| permit.state().begin_request(false));
-        assert_only_the_reserve_is_left(&tracker);
-        assert!(tracker.admit(from(2)).is_ok());
-        drop(requests);
-        assert!(tracker.admit(from(1)).is_ok());
-        assert!(is_closing(&permits[0]) || is_closing(&permits[1]));
-        for loopback in ["127.0.0.1", "::1"] {
-            let loopback = Some(loopback.parse().unwrap());
-            let proxied: Vec<_> = (0..5).map(|_| tracker.admit(loopback).unwrap()).collect();
-            assert!(!proxied.iter().any(is_closing));
+        for (address, closed) in [("192.0.2.1", 2), ("127.0.0.1", 0), ("::1", 0)] {
+            let permits: Vec<_> =
+                (0..5).map(|_| tracker.admit(address.parse().ok()).unwrap()).collect();
+            tracker.sweep();
+            tracker.sweep();
+            assert_eq!(permits.iter().filter(|permit| is_closing(permit)).count(), closed);
         }
-    }
-
-    #[test]
-    fn an_address_at_its_limit_affects_no_other_address() {
-        let tracker = tracker(100, 2);
-        let neighbour = tracker.admit(from(9)).unwrap();
-        let permits = [tracker.admit(from(1)).unwrap(), tracker.admit(from(1)).unwrap()];
-        let requests = permits.each_ref().map(|permit| permit.state().begin_request(false));
-        assert_only_the_reserve_is_left(&tracker);
-        assert!(!is_closing(&neighbour), "another address makes no room");
-        drop((requests, permits));
-        let _again = [1, 1].map(|n| tracker.admit(from(n)).unwrap().state().begin_request(false));
-        assert_eq!(tracker.open.lock().per_network.len(), 1, "only the neighbour is here");
-    }
-
-    #[test]
-    fn the_connection_idle_longest_is_closed() {
-        let tracker = tracker(4, 100);
-        let (first, second) = (tracker.admit(from(1)).unwrap(), tracker.admit(from(2)).unwrap());
-        let before = millis_since(tracker.began);
-        while millis_since(tracker.began) == before {
-            std::thread::yield_now();
-        }
-        drop(first.state().begin_request(false));
-        let _newcomer = tracker.admit(from(3)).unwrap();
-        assert!(is_closing(&second) && !is_closing(&first));
     }
 
     #[test]

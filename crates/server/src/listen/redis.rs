@@ -3,22 +3,26 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use http::HeaderMap;
+use tenure_core::KeyName;
 pub(super) use tenure_redis_port::refusal_of_connection as refusal;
 use tenure_redis_port::{AccessLine, CLIENT_TIMEOUT_MIN, Client, Port, Reason, Sentinel, Socket};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::connection_tracker::{ConnectionPermit, ConnectionState, InProgress};
+use super::admission::{Demand, ExceededLimit};
+use super::connection_tracker::{ConnectionPermit, InProgress, RequestPermit};
 use super::limits::CLOSE_TIMEOUT;
 use super::monitored_stream::{ByteStream, MonitoredStream};
 use super::stall::Presence;
 use super::{Listener, Purpose, ServerContext};
 use crate::app::App;
 use crate::config::RedisConfig;
-use crate::identity::{Identity, NotIdentified, Peer};
+use crate::identity::{Identity, Limited, NotIdentified, Peer};
+use crate::request_kind::RequestKind;
 
 /// What all connections of the Redis port share.
 pub(crate) struct RedisPort(Port);
@@ -58,7 +62,14 @@ pub(super) async fn serve(
     // Further commands may be on their way, and must not reset the connection before the client has its last reply.
     state.mark_unread_body();
     let mut stream = MonitoredStream::new(stream, state.clone());
-    let mut client = RedisClient { app: &context.app, state, peer, local, in_progress: None };
+    let mut client = RedisClient {
+        app: &context.app,
+        permit: &permit,
+        peer,
+        local,
+        in_progress: None,
+        admitted: Default::default(),
+    };
     let mut serving =
         context.redis.0.serve(&mut stream, &mut client, &presence, Box::pin(state.closing_begun()));
     tokio::select! {
@@ -88,10 +99,23 @@ impl Socket for Presence {
 
 struct RedisClient<'a> {
     app: &'a App,
-    state: &'a Arc<ConnectionState>,
+    permit: &'a ConnectionPermit,
     peer: Peer,
     local: Option<SocketAddr>,
     in_progress: Option<InProgress>,
+    /// One permit covers all commands of a kind that are in progress.
+    admitted: [Option<RequestPermit>; RequestKind::COUNT],
+}
+
+impl RedisClient<'_> {
+    fn admit_as(&mut self, kind: RequestKind, key: &KeyName) -> Result<(), ExceededLimit> {
+        if let none @ None = &mut self.admitted[kind as usize] {
+            let (key, has_other_keys) = (Some(key.clone()), self.app.keys.has_several());
+            let demand = Demand { kind, key, has_other_keys, per_connection_max: usize::MAX };
+            *none = Some(self.permit.admit(demand)?);
+        }
+        Ok(())
+    }
 }
 
 impl Client for RedisClient<'_> {
@@ -100,6 +124,25 @@ impl Client for RedisClient<'_> {
             Some(secret) => self.app.keys.identify_secret(secret, &self.peer),
             None => self.app.keys.identify(&HeaderMap::new(), &self.peer),
         }
+    }
+
+    fn admit(
+        &mut self,
+        key: &KeyName,
+        commands: usize,
+        is_essential: &dyn Fn() -> bool,
+    ) -> Result<(), Limited> {
+        if self.app.keys.has_rate(key) && !is_essential() {
+            self.app.keys.charge(key, commands)?;
+        }
+        let admitted = match self.admit_as(RequestKind::New, key) {
+            Err(_) if is_essential() => self.admit_as(RequestKind::Essential, key),
+            admitted => admitted,
+        };
+        admitted.map_err(|exceeded| {
+            self.permit.report(exceeded, Some(key));
+            Limited { limit: exceeded.name, max: exceeded.max, retry_after: Duration::ZERO }
+        })
     }
 
     fn load_key<'a>(&'a self, secret: &'a [u8]) -> BoxFuture<'a, ()> {
@@ -121,7 +164,10 @@ impl Client for RedisClient<'_> {
     }
 
     fn set_busy(&mut self, is_busy: bool) {
-        self.in_progress = is_busy.then(|| self.state.begin_request(false));
+        self.in_progress = is_busy.then(|| self.permit.state().begin_request(false));
+        if !is_busy && std::mem::take(&mut self.admitted).iter().all(Option::is_none) {
+            self.permit.touch();
+        }
     }
 
     fn count_rejection(&self, reason: Reason) {

@@ -15,12 +15,13 @@ use hyper::body::Incoming;
 use hyper::service::Service;
 use parking_lot::Mutex;
 use tenure_api::{BadReason, Code};
-use tenure_core::Unready;
-use tokio::time::{Instant, timeout};
+use tenure_core::KeyName;
+use tokio::time::Instant;
 use tower::Service as _;
 
 use super::access_log::AccessLine;
-use super::connection_tracker::{ConnectionState, ExceededLimit};
+use super::admission::Demand;
+use super::connection_tracker::{ConnectionPermit, ConnectionState, InProgress, RequestPermit};
 use super::cors;
 use super::limits::{HEAD_BYTES_MAX, HEADERS_MAX};
 use super::response_body::ResponseBody;
@@ -28,14 +29,14 @@ use super::stall::Presence;
 use super::unread_body::UnreadBodySlot;
 use crate::app::App;
 use crate::doubledutch::answer::{Endpoint, set_server_header};
+use crate::doubledutch::query::secret_in;
 use crate::error::{self, Error};
 use crate::identity::Peer;
 use crate::keys::bearer;
 use crate::metrics::{ConnectionStats, ResponseLabels, scrape};
+use crate::request_kind::RequestKind;
 use crate::routes::{self, Found, Upgrade};
 
-/// Time limit for a response on a connection of the reserve.
-const RESERVE_ANSWER_MAX: Duration = Duration::from_secs(5);
 /// The labels of a response whose handler set none.
 const UNLABELLED: ResponseLabels = ResponseLabels { route: "other", code: "" };
 
@@ -48,7 +49,7 @@ struct ConnectionContext {
     router: Router,
     peer: Peer,
     presence: Presence,
-    state: Arc<ConnectionState>,
+    permit: ConnectionPermit,
     stats: ConnectionStats,
     unread_body: UnreadBodySlot,
     /// Set by the request after whose response the connection is a WebSocket.
@@ -58,7 +59,7 @@ struct ConnectionContext {
 impl Responder {
     /// The state of the connection.
     pub(super) fn state(&self) -> &Arc<ConnectionState> {
-        &self.0.state
+        self.0.permit.state()
     }
 
     /// Returns the response to a request whose body has arrived; an error closes the connection without one.
@@ -79,7 +80,7 @@ impl Responder {
         router: axum::Router,
         peer: Peer,
         presence: Presence,
-        state: Arc<ConnectionState>,
+        permit: ConnectionPermit,
     ) -> Self {
         let stats = ConnectionStats::new(app.metrics.clone());
         let unread_body = UnreadBodySlot::default();
@@ -89,7 +90,7 @@ impl Responder {
             router,
             peer,
             presence,
-            state,
+            permit,
             stats,
             unread_body,
             upgrade,
@@ -98,12 +99,12 @@ impl Responder {
 }
 
 impl Service<Request<Incoming>> for Responder {
-    type Response = Response<ResponseBody>;
+    type Response = Response<ResponseBody<InProgress>>;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Response<ResponseBody>>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let in_progress = self.0.state.begin_request(request.version() == Version::HTTP_2);
+        let in_progress = self.state().begin_request(request.version() == Version::HTTP_2);
         let this = self.0.clone();
         Box::pin(async move {
             let mut request = this.unread_body.track(request);
@@ -116,7 +117,7 @@ impl Service<Request<Incoming>> for Responder {
             if let Some(unread) = this.unread_body.take()
                 && (is_last || !Box::pin(unread.discard()).await)
             {
-                this.state.mark_unread_body();
+                this.permit.state().mark_unread_body();
                 if !is_last {
                     close(&mut response);
                 }
@@ -148,18 +149,23 @@ impl ConnectionContext {
         if let Ok(Some(secret)) = bearer(request.headers()) {
             self.app.load_key(secret).await;
         }
-        let access = self
-            .app
-            .settings
-            .access_log
-            .then(|| AccessLine::new(&self.app, &self.peer, &request, began));
-        let (mut response, labels) = match routes::find(request.uri().path()) {
-            Some(found) if !self.state.reserve => {
+        let key = self.key_of(&request);
+        let line = || AccessLine::new(key.clone(), &self.peer, &request, began);
+        let access = self.app.settings.access_log.then(line);
+        let found = routes::find(request.uri().path());
+        let admitted = self.admit(&request, found.as_ref(), key);
+        let (mut response, labels) = match &admitted {
+            Err(refused) => labelled(problem(refused)),
+            // Without axum's router, which makes several allocations for each request.
+            Ok(_) if found.is_some() => {
                 let (app, peer) = (self.app.clone(), self.peer.clone());
-                caught(routes::answer(app, peer, request, Some(found))).await
+                caught(routes::answer(app, peer, request, found)).await
             }
-            found => Box::pin(self.route(request, found)).await?,
+            Ok(_) => Box::pin(caught(self.route_other(request))).await,
         };
+        if response.body().size_hint().exact().is_none() {
+            response = response.map(|stream| Body::new(ResponseBody::new(stream, admitted.ok())));
+        }
         if let Some(origin) = origin {
             cors::allow(origin, response.headers_mut());
         }
@@ -167,12 +173,12 @@ impl ConnectionContext {
             set_server_header(&self.app.settings.name, response.headers_mut());
         }
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            response = self.switch_protocols(response);
+            *self.upgrade.lock() = response.extensions_mut().remove();
         }
         if self.app.service.outage().is_some() {
-            self.state.retire();
+            self.permit.state().retire();
         }
-        let is_last = self.state.reserve || self.state.is_closing() || self.app.drain.is_draining();
+        let is_last = self.permit.state().is_closing() || self.app.drain.is_draining();
         if is_last && version != Version::HTTP_2 {
             close(&mut response);
         }
@@ -180,40 +186,45 @@ impl ConnectionContext {
         Ok(response)
     }
 
-    /// Keeps what the connection needs after this response. A connection of the reserve stays for one response only.
-    fn switch_protocols(&self, mut response: Response<Body>) -> Response<Body> {
-        if self.state.reserve {
-            return problem(&Error::unavailable(Unready::Overloaded));
+    /// The name of the request's key, if that is valid.
+    fn key_of(&self, request: &Request<Body>) -> Option<KeyName> {
+        match secret_in(request.uri()) {
+            Some(secret) => self.app.keys.name_of(Some(secret.trim().as_bytes()), &self.peer),
+            None => self.app.keys.name_of(bearer(request.headers()).ok()?, &self.peer),
         }
-        *self.upgrade.lock() = response.extensions_mut().remove();
-        response
     }
 
-    /// Answers requests on connections of the reserve, which have a time limit, and of routes that are not the API's.
-    async fn route(
+    fn admit(
         &self,
-        request: Request<Body>,
-        found: Option<Found>,
-    ) -> io::Result<(Response<Body>, ResponseLabels)> {
-        if request.uri().path() == scrape::PATH {
-            return Ok(labelled(self.scrape(request).await));
-        }
-        // A session's wait would occupy the reserve without a pause.
-        if self.state.reserve && found.as_ref().is_some_and(Found::is_session_wait) {
-            return Ok(labelled(problem(&Error::unavailable(Unready::Overloaded))));
-        }
-        let answering = caught(self.dispatch(request, found));
-        match self.state.reserve {
-            false => Ok(answering.await),
-            // The outcome of the request is unknown, and a broken connection tells the client so.
-            true => timeout(RESERVE_ANSWER_MAX, answering)
-                .await
-                .map_err(|_| io::Error::from(io::ErrorKind::TimedOut)),
-        }
+        request: &Request<Body>,
+        found: Option<&Found>,
+        key: Option<KeyName>,
+    ) -> Result<RequestPermit, Error> {
+        let kind = match (found, request.uri().path()) {
+            (Some(found), _) => found.kind(request.method()),
+            (None, scrape::PATH) => RequestKind::Inspection,
+            (None, path) => Endpoint::at(path).map_or(RequestKind::New, Endpoint::kind),
+        };
+        let per_connection_max = self.permit.state().requests_max();
+        let has_other_keys = self.app.keys.has_several();
+        let demand = Demand { kind, key: key.clone(), has_other_keys, per_connection_max };
+        self.permit.admit(demand).map_err(|exceeded| {
+            self.permit.report(exceeded, key.as_ref());
+            error::overloaded(exceeded.name, exceeded.max)
+        })
     }
 
-    async fn scrape(&self, mut request: Request<Body>) -> Response<Body> {
+    /// Answers a request for a route that is not the API's.
+    async fn route_other(&self, mut request: Request<Body>) -> (Response<Body>, ResponseLabels) {
         request.extensions_mut().insert(self.peer.clone());
+        if request.uri().path() == scrape::PATH {
+            return labelled(self.scrape(request).await);
+        }
+        let Ok(response) = self.router.clone().call(request).await;
+        labelled(response)
+    }
+
+    async fn scrape(&self, request: Request<Body>) -> Response<Body> {
         let scraped = scrape::scrape(&self.app, &request.into_parts().0).await;
         scraped.unwrap_or_else(|error| {
             let mut response = problem(&error);
@@ -223,20 +234,6 @@ impl ConnectionContext {
             }
             response
         })
-    }
-
-    /// The routes of the API are looked up without axum's router, which makes several allocations for each request.
-    async fn dispatch(
-        &self,
-        mut request: Request<Body>,
-        found: Option<Found>,
-    ) -> (Response<Body>, ResponseLabels) {
-        if found.is_some() {
-            return routes::answer(self.app.clone(), self.peer.clone(), request, found).await;
-        }
-        request.extensions_mut().insert(self.peer.clone());
-        let Ok(response) = self.router.clone().call(request).await;
-        labelled(response)
     }
 
     fn record(
@@ -350,14 +347,6 @@ pub(super) fn problem(refused: &Error) -> Response<Body> {
     response
 }
 
-/// The HTTP/1.1 response to a connection above a limit, as bytes.
-pub(super) fn limit_response(exceeded: ExceededLimit) -> Vec<u8> {
-    let mut refused = Error::unavailable(Unready::Overloaded);
-    refused.limit = Some(exceeded.name().to_owned());
-    refused.max = Some(exceeded.max());
-    error_bytes(&refused)
-}
-
 /// An HTTP/1.1 error response as bytes. The connection closes after it.
 pub(super) fn error_bytes(refused: &Error) -> Vec<u8> {
     let body = serde_json::to_vec(&**refused).unwrap_or_default();
@@ -382,7 +371,7 @@ mod tests {
 
     #[test]
     fn the_response_above_a_limit_is_complete_http() {
-        let answer = String::from_utf8(limit_response(ExceededLimit::Total(7))).unwrap();
+        let answer = String::from_utf8(error_bytes(&error::overloaded("connections", 7))).unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
         assert!(
             head.starts_with("HTTP/1.1 503 Service Unavailable\r\nretry-after: 1\r\n"),

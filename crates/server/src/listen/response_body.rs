@@ -6,23 +6,21 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 
-use super::connection_tracker::InProgress;
-
-/// A response body. While a stream of changes is open, its connection does not count as idle.
-pub(super) struct ResponseBody {
+/// A response body with a guard of its request. While a stream of changes is open, its connection does not count as idle.
+pub(super) struct ResponseBody<G> {
     body: axum::body::Body,
-    _in_progress: Option<InProgress>,
+    _guard: Option<G>,
 }
 
-impl ResponseBody {
+impl<G> ResponseBody<G> {
     /// A body of known size counts as sent at once; a stream keeps its request in progress.
-    pub(super) fn new(body: axum::body::Body, in_progress: InProgress) -> Self {
+    pub(super) fn new(body: axum::body::Body, guard: G) -> Self {
         let is_endless = body.size_hint().exact().is_none();
-        ResponseBody { body, _in_progress: is_endless.then_some(in_progress) }
+        ResponseBody { body, _guard: is_endless.then_some(guard) }
     }
 }
 
-impl Body for ResponseBody {
+impl<G: Unpin> Body for ResponseBody<G> {
     type Data = Bytes;
     type Error = axum::Error;
 

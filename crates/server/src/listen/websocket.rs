@@ -17,7 +17,6 @@ use futures::{FutureExt, SinkExt, StreamExt};
 use http::{HeaderValue, Request, Response};
 use http_body_util::BodyExt;
 use hyper_util::rt::TokioIo;
-use tenure_core::Unready;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
@@ -26,14 +25,12 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use tokio_tungstenite::tungstenite::{Error as SocketError, Message};
 
 use super::connection_tracker::InProgress;
-use super::limits::CLOSE_TIMEOUT;
+use super::limits::{CLOSE_TIMEOUT, WEBSOCKET_REQUESTS_MAX};
 use super::responder::Responder;
 use crate::error::Error;
 use crate::routes::Upgrade;
 use messages::{Responses, read_requests};
 
-/// Requests in one message, and in progress on one connection. A program may wait for thousands of locks.
-const REQUESTS_MAX: usize = 16_384;
 /// The longest message: several of the longest bodies.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of responses that are collected for one message.
@@ -91,7 +88,7 @@ async fn serve_requests(
             }
             () = closing => break,
             // Requests beyond the limit are refused, and those responses need memory until they are sent.
-            received = socket.next(), if requests.in_progress.len() < 2 * REQUESTS_MAX => match received {
+            received = socket.next(), if requests.in_progress.len() < 2 * WEBSOCKET_REQUESTS_MAX => match received {
                 Some(Ok(Message::Text(text))) => {
                     if let Err(why) = requests.begin(text.into()) {
                         return close(&mut socket, CloseCode::Invalid, &why).await;
@@ -181,12 +178,6 @@ impl<'a> Requests<'a> {
                 None => drop(self.abort_handles.remove(&id).map(|handle| handle.abort())),
                 Some(_) if self.abort_handles.contains_key(&id) => {
                     return Err(format!("there are two requests with the number {id}"));
-                }
-                Some(_) if self.in_progress.len() >= REQUESTS_MAX => {
-                    let mut error = Error::unavailable(Unready::Overloaded);
-                    error.limit = Some("requests_per_connection".to_owned());
-                    error.max = Some(REQUESTS_MAX as u64);
-                    self.add(id, refused(id, error));
                 }
                 Some(Err(error)) => self.add(id, refused(id, error)),
                 Some(Ok(request)) => {

@@ -51,6 +51,7 @@ pub(super) struct Meters {
     pub(super) connections: Gauge,
     pub(super) auth_failures: Family<Label, Counter>,
     pub(super) limit_hits: Family<Label, Counter>,
+    pub(super) limit_max: Family<Label, Gauge>,
     pub(super) doubledutch: Family<Label, Counter>,
     #[cfg(feature = "redis-port")]
     pub(super) redis_rejections: Family<Label, Counter>,
@@ -61,16 +62,21 @@ pub(super) struct Meters {
 /// The labels of the ends of grants.
 const GRANT_ENDS: [&str; 5] = ["released", "expired", "session_ended", "broken", "handed_over"];
 /// The labels of limits.
-const LIMITS: [&str; 14] = [
+const LIMITS: &[&str] = &[
     "auth_failures",
     "connections",
     "connections_per_address",
     "depth",
+    "essential_requests",
     "held",
     "jobs",
     "queue",
+    "queued_bytes",
+    "queued_commands",
     "request_ids",
+    "requests_per_connection",
     "requests_per_second",
+    "session_waits",
     "sessions",
     "tokens",
     "waiters",
@@ -151,7 +157,8 @@ impl Meters {
             delayed_responses: gauge(r, "http_held_answers", "Delayed responses"),
             connections: gauge(r, "http_connections", "Connections open now"),
             auth_failures: counters(r, "auth_failures", "Requests without a valid API key"),
-            limit_hits: at_zero(limit_hits, "limit", &LIMITS),
+            limit_hits: at_zero(limit_hits, "limit", LIMITS),
+            limit_max: named(r, "limit_max", "Setting of a reached limit", Family::default()),
             doubledutch: counters(r, "doubledutch_requests", "Requests to DoubleDutch's routes"),
             #[cfg(feature = "redis-port")]
             redis_rejections: counters(

@@ -35,6 +35,7 @@ pub(crate) async fn scrape(app: &App, request: &Parts) -> Result<Response, Error
     }
     if !peer.admin {
         let caller = app.identify(request)?;
+        app.keys.charge(&caller.name, 1)?;
         caller.require(Role::Read)?;
         // Labels contain the names of other keys.
         caller.may_touch_all()?;

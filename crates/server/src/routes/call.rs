@@ -11,15 +11,16 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tenure_api::BadReason;
-use tenure_core::{LockName, RequestId, Role, SessionHandle, Unready};
+use tenure_core::{LockName, RequestId, Role, SessionHandle};
 
 use super::reply::{self, Format};
 use crate::app::App;
 use crate::body;
 use crate::doubledutch::query::redact;
-use crate::error::Error;
+use crate::error::{self, Error};
 use crate::identity::{Identity, NotIdentified, Peer};
 use crate::logging;
+use crate::request_kind::RequestKind;
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 const TENURE_SESSION: &str = "tenure-session";
@@ -32,6 +33,7 @@ pub(super) struct Call {
     pub(super) app: App,
     pub(super) peer: Peer,
     pub(super) parts: Parts,
+    pub(super) kind: RequestKind,
     /// The names in the path.
     pub(super) names: Names,
     /// In a mutex so that a call can be shared between threads, which a body cannot; it is never locked.
@@ -40,9 +42,13 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// The key of the request.
+    /// The key of the request, unless that is above its rate.
     pub(super) fn identify(&self) -> Result<Arc<Identity>, NotIdentified> {
-        self.app.keys.identify(&self.parts.headers, &self.peer)
+        let identity = self.app.keys.identify(&self.parts.headers, &self.peer)?;
+        if self.kind.is_charged() {
+            self.app.keys.charge(&identity.name, 1)?;
+        }
+        Ok(identity)
     }
 
     /// The key of the request, if it has this role. An operator's request for a change is logged.
@@ -59,11 +65,11 @@ impl Call {
     /// request that the log has no room for.
     pub(super) fn log_action(&self, operator: &Identity) -> Result<(), Error> {
         if !logging::has_room_for_action() {
-            let mut error = Error::unavailable(Unready::Overloaded);
+            let (limit, max) = ("log_backlog", logging::ACTION_BACKLOG_MAX as u64);
+            self.app.metrics.limit_hit(limit, max);
+            let mut error = error::overloaded(limit, max);
             let detail = "the action cannot be logged: nothing reads the server's standard error";
             error.detail = Some(detail.to_owned());
-            error.limit = Some("log_backlog".to_owned());
-            error.max = Some(logging::ACTION_BACKLOG_MAX as u64);
             return Err(error);
         }
         tracing::warn!(

@@ -97,7 +97,7 @@ pub(super) async fn remove(call: Call) -> Result<Response, Error> {
     call.no_query()?;
     let key = governed(&call, &caller).await?;
     let command = Command::RemoveKey { name: key.name.clone(), by: caller.name.clone() };
-    settled(&caller, call.app.backend.submit(command).await?)?;
+    settled(&call, &caller, call.app.backend.submit(command).await?)?;
     call.app.refresh_keys().await;
     tracing::info!(event = "key_removed", key = %key.name, by = %caller.name);
     call.ok(&view(key))
@@ -124,15 +124,15 @@ pub(super) async fn rotate(mut call: Call) -> Result<Response, Error> {
 }
 
 async fn put(call: &Call, caller: &Identity, record: KeyRecord) -> Result<(), Error> {
-    settled(caller, call.app.backend.submit(Command::PutKey(Box::new(record))).await?)?;
+    settled(call, caller, call.app.backend.submit(Command::PutKey(Box::new(record))).await?)?;
     call.app.refresh_keys().await;
     Ok(())
 }
 
-fn settled(caller: &Identity, reply: Reply) -> Result<(), Error> {
+fn settled(call: &Call, caller: &Identity, reply: Reply) -> Result<(), Error> {
     match reply.answer {
         Answer::Done => Ok(()),
-        Answer::Refused(refusal) => Err(Error::refusal(*refusal, caller)),
+        Answer::Refused(refusal) => Err(call.app.service.refused(*refusal, caller)),
         other => Err(Error::bug(&format!("unexpected answer to a key: {other:?}"))),
     }
 }

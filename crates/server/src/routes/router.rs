@@ -24,6 +24,7 @@ use crate::app::App;
 use crate::error::{self, Error};
 use crate::identity::Peer;
 use crate::metrics::ResponseLabels;
+use crate::request_kind::RequestKind;
 
 /// Longest path and query in bytes.
 const URI_BYTES_MAX: usize = 8 * 1024;
@@ -42,7 +43,7 @@ pub(super) struct Route {
     literals: Vec<&'static str>,
     /// Whether the last name may contain `/`.
     has_slashes: bool,
-    handlers: Vec<(Method, Handler)>,
+    handlers: Vec<(Method, RequestKind, Handler)>,
     /// The methods, as in the header `Allow`.
     allow: String,
 }
@@ -54,9 +55,9 @@ pub(crate) struct Found {
 }
 
 impl Found {
-    /// Whether it is the long poll of a session.
-    pub(crate) fn is_session_wait(&self) -> bool {
-        self.route.template.ends_with("/wait")
+    /// The kind of a request with this method.
+    pub(crate) fn kind(&self, method: &Method) -> RequestKind {
+        self.route.handler(method).map_or(RequestKind::New, |(kind, _)| kind)
     }
 
     /// Whether the route releases locks, cancels a request or ends a session.
@@ -66,10 +67,10 @@ impl Found {
 }
 
 impl Route {
-    pub(super) fn new(template: &'static str, handlers: &[(Method, Handler)]) -> Self {
+    pub(super) fn new(template: &'static str, handlers: &[(Method, RequestKind, Handler)]) -> Self {
         let after_name = |part: &'static str| part.split_once('}').map_or(part, |(_, rest)| rest);
         let mut allow = String::new();
-        for (method, _) in handlers {
+        for (method, ..) in handlers {
             allow += method.as_str();
             allow += if method == Method::GET { ", HEAD, " } else { ", " };
         }
@@ -104,16 +105,20 @@ impl Route {
     }
 
     fn serve(&self, call: Call) -> HandlerFuture {
-        let method = match call.parts.method {
-            Method::OPTIONS => return Box::pin(ready(Ok(reply::options(&self.allow)))),
-            // The body is left out afterwards.
-            Method::HEAD => &Method::GET,
-            ref method => method,
-        };
-        match self.handlers.iter().find(|(known, _)| known == method) {
+        match self.handler(&call.parts.method) {
             Some((_, handler)) => handler(call),
+            None if call.parts.method == Method::OPTIONS => {
+                Box::pin(ready(Ok(reply::options(&self.allow))))
+            }
             None => failed(error::method_not_allowed(&self.allow)),
         }
+    }
+
+    fn handler(&self, method: &Method) -> Option<(RequestKind, Handler)> {
+        // The body is left out afterwards.
+        let method = if method == Method::HEAD { &Method::GET } else { method };
+        let (_, kind, handler) = self.handlers.iter().find(|(known, ..)| known == method)?;
+        Some((*kind, *handler))
     }
 
     /// Whether its errors have `acquired: false`.
@@ -150,8 +155,9 @@ pub(crate) fn answer(
     let handler = match found {
         _ if uri_bytes(&parts.uri) > URI_BYTES_MAX => failed(error::uri_too_long(URI_BYTES_MAX)),
         None => failed(Error::not_found("route")),
-        Some(Found { route, names }) => {
-            route.serve(Call { app, peer, parts, names, body: Mutex::new(body), format })
+        Some(found) => {
+            let (kind, Found { route, names }) = (found.kind(&parts.method), found);
+            route.serve(Call { app, peer, parts, kind, names, body: Mutex::new(body), format })
         }
     };
     Answering { handler, route, format, is_head }

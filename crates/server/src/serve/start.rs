@@ -28,7 +28,7 @@ use crate::drain::Drain;
 use crate::keys::Keys;
 use crate::listen::{
     ConnectionTracker, Listener, Purpose, RedisPort, ServerContext, StallDetector,
-    descriptors_for_connections, fit_limits, listen, respond_while_starting,
+    descriptors_for_connections, listen, respond_while_starting,
 };
 use crate::logging::LogHandle;
 use crate::metrics::Metrics;
@@ -84,11 +84,7 @@ impl Service {
             let (fixed, secret) = secret::keys(&config, !run_time_keys.is_empty())?;
             let keys = Keys::new(fixed, metrics.clone());
             keys.replace_run_time(run_time_keys);
-            let descriptors = descriptors_for_connections();
-            let subscribers_max =
-                config.zmq.as_ref().map_or(0, |_| zmq::subscribers_max(descriptors));
-            let limits = fit_limits(config.connections, descriptors - subscribers_max);
-            let connections = ConnectionTracker::new(limits, metrics.clone());
+            let (connections, subscribers_max) = divide_descriptors(&config, &metrics);
             let settings = config.settings.clone();
             let app = App::with_tls(backend, keys, Drain::new(), metrics, settings, tls.clone());
             let context = ServerContext {
@@ -213,6 +209,14 @@ impl Service {
             }
         }
     }
+}
+
+/// Returns the tracker of connections, and how many ZeroMQ subscribers there can be beside them.
+fn divide_descriptors(config: &Config, metrics: &Metrics) -> (Arc<ConnectionTracker>, usize) {
+    let descriptors = descriptors_for_connections();
+    let subscribers_max = config.zmq.as_ref().map_or(0, |_| zmq::subscribers_max(descriptors));
+    let rest = descriptors - subscribers_max;
+    (ConnectionTracker::new(config.connections, rest, metrics.clone()), subscribers_max)
 }
 
 impl Drop for Service {

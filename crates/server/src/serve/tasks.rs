@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenure_service::IncidentRecorder;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::audit_log::{self, AuditEvent};
 use super::job_monitor;
@@ -16,6 +16,8 @@ use crate::tls::Tls;
 
 /// How often API keys are read again, which other nodes may have changed.
 const KEYS_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the limits that the backend has reached are reported.
+const LIMITS_INTERVAL: Duration = Duration::from_secs(1);
 /// How often certificate files are checked for changes.
 const CERTIFICATES_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -35,7 +37,8 @@ pub(super) fn spawn(
     let mut tasks = JoinSet::new();
     tasks.spawn(sweep(app.clone(), connections.clone()));
     tasks.spawn(refresh_keys(app.clone()));
-    tasks.spawn(job_monitor::run(app.service.clone()));
+    tasks.spawn(report_limits(app.clone()));
+    tasks.spawn(job_monitor::run(app.clone()));
     tasks.spawn(audit_log::log_events(audit_events));
     let service = app.service.clone();
     tasks.spawn(async move { incidents.run(&service).await });
@@ -53,8 +56,7 @@ pub(super) fn track_sessions(app: &App, tasks: &mut JoinSet<()>) {
 }
 
 async fn sweep(app: App, connections: Arc<ConnectionTracker>) {
-    let mut ticks = interval(connections.sweep_interval());
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = every(connections.sweep_interval());
     loop {
         ticks.tick().await;
         if app.service.outage().is_some() {
@@ -69,17 +71,31 @@ async fn sweep(app: App, connections: Arc<ConnectionTracker>) {
 }
 
 async fn refresh_keys(app: App) {
-    let mut ticks = interval(KEYS_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = every(KEYS_INTERVAL);
     loop {
         ticks.tick().await;
         app.refresh_keys().await;
     }
 }
 
-async fn watch_certificates(tls: Arc<Tls>) {
-    let mut ticks = interval(CERTIFICATES_INTERVAL);
+async fn report_limits(app: App) {
+    let mut ticks = every(LIMITS_INTERVAL);
+    loop {
+        ticks.tick().await;
+        for reached in app.backend.take_reached_limits() {
+            app.metrics.limit_reached(reached, None);
+        }
+    }
+}
+
+fn every(period: Duration) -> Interval {
+    let mut ticks = interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+async fn watch_certificates(tls: Arc<Tls>) {
+    let mut ticks = every(CERTIFICATES_INTERVAL);
     loop {
         ticks.tick().await;
         if tls.has_changed() {

@@ -125,8 +125,9 @@ fn copy(from: &Path, to: &Path) {
         let target = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
             copy(&entry.path(), &target);
-        } else {
-            std::fs::copy(entry.path(), target).unwrap();
+        } else if let Err(error) = std::fs::copy(entry.path(), target) {
+            // The server renames the segment that it prepares in the background.
+            assert_eq!(error.kind(), std::io::ErrorKind::NotFound);
         }
     }
 }

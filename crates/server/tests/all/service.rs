@@ -11,6 +11,7 @@ mod late_bodies;
 mod logs;
 mod metrics;
 mod outage;
+mod overload;
 mod websocket;
 mod zmq;
 

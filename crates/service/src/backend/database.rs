@@ -9,10 +9,10 @@ use futures::future::{BoxFuture, join_all, try_join_all};
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
     Change, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
-    HolderWait, KeyName, KeyRecord, LockName, LockView, Occupancy, Page, RowName, RowView,
-    RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter, SessionHandle, SessionId,
-    SessionView, Stats, SubmitError, TableName, TableView, TablesView, Token, Unready, Usage,
-    WallTime,
+    HolderWait, KeyName, KeyRecord, LockName, LockView, Occupancy, Page, ReachedLimit, RowName,
+    RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter, SessionHandle,
+    SessionId, SessionReceiver, SessionView, Stats, SubmitError, TableName, TableView, TablesView,
+    Token, Unready, Usage, WallTime,
 };
 use tenure_database::Database;
 
@@ -113,6 +113,10 @@ impl Backend for Database {
 
     fn jobs<'a>(&'a self, from: Bound<&'a str>, _: Freshness) -> BackendFuture<'a, Vec<NamedJob>> {
         self.jobs(from)
+    }
+
+    fn job_count(&self) -> Result<usize, SubmitError> {
+        Ok(self.job_count())
     }
 
     fn grants(&self) -> BackendFuture<'_, Vec<GrantView>> {
@@ -233,6 +237,10 @@ impl Backend for Database {
         self.mark_present(id)
     }
 
+    fn absences(&self, id: SessionId) -> SessionReceiver<()> {
+        self.absences(id)
+    }
+
     fn mark_absent(&self, id: SessionId) {
         self.mark_absent(id);
     }
@@ -246,8 +254,11 @@ impl Backend for Database {
         self.observed_holders(name)
     }
 
-    fn catch_up_to<'a>(&'a self, _: &'a Cursor) -> BackendFuture<'a, ()> {
-        Box::pin(async { Ok(()) })
+    fn catch_up_to<'a>(&'a self, cursor: &'a Cursor) -> BackendFuture<'a, ()> {
+        Box::pin(async move {
+            self.catch_up_to(&in_database(cursor.clone())).await;
+            Ok(())
+        })
     }
 
     fn cursor(&self) -> Cursor {
@@ -279,6 +290,10 @@ impl Backend for Database {
 
     fn format_version(&self) -> FormatVersion {
         self.format_version()
+    }
+
+    fn take_reached_limits(&self) -> Vec<ReachedLimit> {
+        self.take_reached_limits()
     }
 
     fn status(&self) -> BackendStatus {

@@ -8,9 +8,10 @@ use futures::future::BoxFuture;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
     Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder, HolderWait,
-    KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, RowName, RowView, RowsPage,
-    RowsView, ScanPart, Search, SessionEnd, SessionFilter, SessionHandle, SessionId, SessionView,
-    Stats, SubmitError, TableName, TableView, TablesView, Token, Unready, Usage, WallTime,
+    KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, ReachedLimit, RowName,
+    RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter, SessionHandle,
+    SessionId, SessionReceiver, SessionView, Stats, SubmitError, TableName, TableView, TablesView,
+    Token, Unready, Usage, WallTime,
 };
 use tenure_log::Log;
 
@@ -127,6 +128,10 @@ impl Backend for Log {
         })
     }
 
+    fn job_count(&self) -> Result<usize, SubmitError> {
+        self.read_local(Machine::job_count)
+    }
+
     fn grants(&self) -> BackendFuture<'_, Vec<GrantView>> {
         Box::pin(self.read(|machine| machine.grants()))
     }
@@ -236,6 +241,10 @@ impl Backend for Log {
         Box::pin(self.mark_present(id))
     }
 
+    fn absences(&self, id: SessionId) -> SessionReceiver<()> {
+        self.absences(id)
+    }
+
     fn mark_absent(&self, id: SessionId) {
         self.mark_absent(id);
     }
@@ -281,6 +290,10 @@ impl Backend for Log {
 
     fn format_version(&self) -> FormatVersion {
         self.format_version()
+    }
+
+    fn take_reached_limits(&self) -> Vec<ReachedLimit> {
+        self.take_reached_limits()
     }
 
     fn status(&self) -> BackendStatus {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_api::Code;
 use tenure_core::{
     Acquire, Answer, Caller, Claim, Command, Granted, LeaseRecord, Queued, Refusal, Release,
-    RequestName, Settled, Superseded, Target, Unready,
+    RequestName, Settled, Superseded, Target,
 };
 
 use crate::backend::Backend;
@@ -68,7 +68,7 @@ impl Service {
         self.refuse_while_draining()?;
         let (claim, new_lease) = (acquire.wants[0].claim, acquire.lease);
         let is_named = acquire.request != RequestName::Unnamed;
-        let _delayed = self.delay_response(acquire.wait)?;
+        let _delayed = self.delay_response(identity, acquire.wait)?;
         // The client of a named request can cancel it, or get the same grant again.
         let mut release = (!is_named)
             .then(|| ReleaseOnDrop::new(&*self.backend, acquire.caller.clone(), acquire.lease));
@@ -107,18 +107,6 @@ impl Service {
             }
             (other, _) => Err(unexpected(&other)),
         }
-    }
-
-    /// Counts the response to a request that may wait as delayed, or rejects the request if there are too many.
-    pub(super) fn delay_response(&self, wait: Duration) -> Result<Option<Box<dyn Send>>, Error> {
-        if wait.is_zero() {
-            return Ok(None);
-        }
-        if self.host.delayed_responses() >= self.host.waiters_max() {
-            self.host.count(CountedEvent::LimitReached("waiters"));
-            return Err(Error::unavailable(Unready::Overloaded));
-        }
-        Ok(Some(self.host.delay_response()))
     }
 
     /// Waits until the request is settled, the response cannot be delayed any more, the key is revoked, or the server

@@ -16,7 +16,7 @@ use super::fields::{page_limit, request_name, ttl};
 use crate::backend::Backend;
 use crate::error::Error;
 use crate::host::CountedEvent;
-use crate::identity::{Identity, Limited};
+use crate::identity::Identity;
 use crate::service::{Service, unexpected};
 
 /// A session's time to live if the request has none.
@@ -31,7 +31,7 @@ impl Service {
     ) -> BoxFuture<'a, Result<SessionOpened, Error>> {
         Box::pin(async move {
             self.refuse_while_draining()?;
-            self.check_room_for_session().await?;
+            let _reserved = self.admit_session(identity).await?;
             let default_ttl =
                 identity.ttl_max.map_or(SESSION_TTL_DEFAULT, |max| max.min(SESSION_TTL_DEFAULT));
             let id = request.request_id;
@@ -48,17 +48,6 @@ impl Service {
                 other => Err(unexpected(&other)),
             }
         })
-    }
-
-    /// An error if there are as many sessions as the server's configuration allows.
-    async fn check_room_for_session(&self) -> Result<(), Error> {
-        let max = self.host.sessions_max();
-        if max == usize::MAX || self.backend.session_count().await? < max {
-            return Ok(());
-        }
-        self.host.count(CountedEvent::LimitReached("sessions"));
-        let retry_after = SESSION_TTL_DEFAULT;
-        Err(Limited { limit: "sessions", max: max as u64, retry_after }.into())
     }
 
     /// Keeps a session alive.

@@ -15,9 +15,10 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tenure_api::{BadReason, Code};
 
-use super::{OpenBody, Part, REQUESTS_MAX};
+use super::{OpenBody, Part};
 use crate::error::{self, Error};
 use crate::files::without_byte_order_mark;
+use crate::listen::limits::WEBSOCKET_REQUESTS_MAX;
 use crate::listen::limits::{HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::routes;
 
@@ -52,7 +53,7 @@ struct Numbered {
     id: u64,
 }
 
-/// Reads a list, and stops at the first item beyond [`REQUESTS_MAX`].
+/// Reads a list, and stops at the first item beyond [`WEBSOCKET_REQUESTS_MAX`].
 struct BoundedList<T>(PhantomData<T>);
 
 impl<'a, T: Deserialize<'a>> Visitor<'a> for BoundedList<T> {
@@ -65,8 +66,10 @@ impl<'a, T: Deserialize<'a>> Visitor<'a> for BoundedList<T> {
     fn visit_seq<A: SeqAccess<'a>>(self, mut items: A) -> Result<Vec<T>, A::Error> {
         let mut list = Vec::new();
         while let Some(item) = items.next_element()? {
-            if list.len() == REQUESTS_MAX {
-                return Err(de::Error::custom(format_args!("it has more than {REQUESTS_MAX}")));
+            if list.len() == WEBSOCKET_REQUESTS_MAX {
+                return Err(de::Error::custom(format_args!(
+                    "it has more than {WEBSOCKET_REQUESTS_MAX}"
+                )));
             }
             list.push(item);
         }

@@ -157,18 +157,11 @@ async fn an_address_at_its_limit_has_a_reserve_for_renewals() {
     }
     let metrics = server.service.app().metrics.clone();
     super::eventually("both wait", || async { metrics.delayed_responses() == 2 }).await;
-    let only_waiters =
-        || super::eventually("others are closed", || async { metrics.connections() == 2 });
-    only_waiters().await;
-    let renewed = server.post("/v1/locks/a/renew", json!({"lease": held.body["lease"]})).await;
-    assert_eq!(renewed.status, StatusCode::OK);
-    only_waiters().await;
-    assert_eq!(server.post("/v1/sessions/s-1/wait", json!({})).await.body["reason"], "overloaded");
-    only_waiters().await;
-    let mut reserve = server.connect().await;
-    reserve.write_all(wait.as_bytes()).await.unwrap();
-    super::eventually("the reserve is busy", || async { metrics.delayed_responses() == 3 }).await;
-    let answer = exchange(&mut server.connect().await, b"").await;
+    let fresh = reqwest::Client::builder().no_proxy().build().unwrap();
+    let renew = fresh.post(format!("{}/v1/locks/a/renew", server.url)).bearer_auth(KEY);
+    let renewed = renew.json(&json!({"lease": held.body["lease"]})).send().await.unwrap();
+    assert_eq!(renewed.status(), StatusCode::OK);
+    let answer = exchange(&mut server.connect().await, wait.as_bytes()).await;
     assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
     assert!(answer.contains("connections_per_address") && answer.contains("retry-after: 1"));
 }

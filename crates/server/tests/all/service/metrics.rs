@@ -155,7 +155,7 @@ async fn documented_metrics_exist_and_contain_no_lock_names() {
     let wrong = server.client.get(format!("{}/v1", server.url)).bearer_auth("a-wrong-key-000000");
     wrong.send().await.unwrap();
     server.post("/v1/locks/secret-name/release", json!({"lease": lease})).await;
-    server.service.app().metrics.limit_hit("waiters");
+    server.service.app().metrics.limit_hit("waiters", 1);
     let metrics = metrics(&server).await;
     for name in NAMES {
         assert!(metrics.contains(name), "no {name} in\n{metrics}");
