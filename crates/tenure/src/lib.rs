@@ -45,8 +45,8 @@
 //! # Connections
 //!
 //! All calls and streams of a [`Tenure`] share one WebSocket. If a proxy refuses it or passes on no data, there are up
-//! to 16 connections for acquires, releases and small writes, 48 for reads and large writes, 32 for renewals, and one
-//! for each session and stream.
+//! to 16 connections for acquires and small writes, 16 for releases,
+//! 48 for reads and large writes, 32 for renewals, and one for each stream and for each session with a grant or waiter.
 //!
 //! Waiters in a session send nothing while they wait. A waiter with its own `ttl`, or at an older server, keeps a
 //! request open, and the library checks that server every 3 s. Without a WebSocket, 96 such waiters get a connection

@@ -89,7 +89,10 @@ impl Session {
     /// Resolves when it has ended, with the reason.
     pub fn ended(&self) -> impl Future<Output = SessionEnd> + Send + 'static {
         let state = self.state();
-        async move { state.over().await }
+        async move {
+            let _watched = state.watch();
+            state.over().await
+        }
     }
 
     /// Closes it within 10 s; see [`Session::close_within`].

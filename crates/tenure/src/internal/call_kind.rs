@@ -10,10 +10,12 @@ pub(crate) enum CallKind {
     Read,
     /// A renewal or keep-alive. It may go to several servers at once, and no other call may delay it.
     Renewal,
-    /// The long poll of a session. It is always open, so it needs a probe only when it is late.
+    /// The long poll of a session. It is open for long, so it needs a probe only when it is late.
     SessionWait,
     /// A second execution does no harm, or a request ID prevents it.
     Repeatable,
+    /// Like `Repeatable`, but it ends a grant, a request or a session, so new work must not delay it.
+    Ending,
     /// Like `Repeatable`, but sending it can take so long that its connection seems silent.
     Upload,
     /// It is sent again only if it was certainly not executed.

@@ -15,7 +15,7 @@ use super::Failure;
 use super::answer::{Done, RowFound};
 use super::call::{Call, Rename, Shorten, calls};
 use super::call_kind::CallKind;
-use super::call_kind::CallKind::{AtMostOnce, Read, Renewal, Repeatable};
+use super::call_kind::CallKind::{AtMostOnce, Ending, Read, Renewal, Repeatable};
 #[cfg(feature = "embedded")]
 use super::embedded::{Embedded, needs_server};
 #[cfg(feature = "remote")]
@@ -99,14 +99,14 @@ calls! {
     };
 
     /// Releases a grant, or cancels a request.
-    Release(ReleaseRequest) -> Released, |c, b| Repeatable,
+    Release(ReleaseRequest) -> Released, |c, b| Ending,
     HttpCall::post("/v1/release", &c.0), b.service.release(&b.identity, c.0), {
         fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
             self.0.name.iter_mut().chain(&mut self.0.names).try_for_each(rename)
         }
     };
 
-    ReleaseMany(ReleaseRequest) -> Many, |c, b| Repeatable,
+    ReleaseMany(ReleaseRequest) -> Many, |c, b| Ending,
     HttpCall::post("/v1/release", &c.0), b.service.release_many(&b.identity, c.0);
 
     OpenSession(OpenSessionRequest) -> SessionStart, |c, b| Repeatable,
@@ -137,7 +137,7 @@ calls! {
         }
     };
 
-    EndSession { id: SessionId, body: EndSessionRequest } -> SessionEnded, |c, b| Repeatable,
+    EndSession { id: SessionId, body: EndSessionRequest } -> SessionEnded, |c, b| Ending,
     HttpCall::post(format!("/v1/sessions/{}/end", c.id), &c.body), b.service.end_session(&b.identity, c.id, c.body);
 
     /// Checks a token.
@@ -225,7 +225,7 @@ calls! {
         }
     };
 
-    FinishJob { name: LockName, body: FinishJobRequest } -> JobFinish, |c, b| Repeatable,
+    FinishJob { name: LockName, body: FinishJobRequest } -> JobFinish, |c, b| Ending,
     HttpCall::post(paths::job(&c.name, "/finish"), &c.body), b.service.finish_job(&b.identity, c.name, c.body), {
         names_one_lock!(name);
     };

@@ -26,7 +26,7 @@ use tenure_api::{LostEvent, RecalledEvent, Seconds};
 use tenure_core::{LockName, Token};
 use tenure_runtime::Moment;
 
-pub(crate) use shared::{HeldGrant, SessionState, SharedLease};
+pub(crate) use shared::{HeldGrant, LeaseEntry, SessionState, SharedLease};
 pub(crate) use validity::Validity;
 
 use crate::error::{Loss, LossReason, SessionEnd};
@@ -394,6 +394,11 @@ impl LeaseMachine {
 
     pub(crate) fn ended(&self) -> Option<&SessionEnd> {
         self.end.as_ref()
+    }
+
+    /// Whether the program still has any of its grants, also a lost one.
+    pub(crate) fn has_grants(&self) -> bool {
+        self.grants.values().any(|grant| grant.phase != Phase::Released)
     }
 
     /// When to send the next renewal; `None`: never.

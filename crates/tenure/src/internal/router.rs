@@ -151,7 +151,7 @@ impl Router {
             CallKind::Renewal => {
                 Box::pin(self.hedge(self.servers.max(HEDGES_MAX), late, attempt)).await
             }
-            CallKind::Repeatable | CallKind::Upload | CallKind::AtMostOnce => {
+            CallKind::Repeatable | CallKind::Ending | CallKind::Upload | CallKind::AtMostOnce => {
                 let _open = self.begin_call();
                 self.in_turn(kind, attempt).await
             }

@@ -10,7 +10,7 @@ use tenure_runtime::Moment;
 use tokio::sync::Notify;
 
 /// A lock, with the URL's prefix, and the owner that waits for it.
-type WaitKey = (LockName, String);
+pub(crate) type WaitKey = (LockName, String);
 
 /// The requests that rely on the wait of one session.
 #[derive(Default)]

@@ -17,7 +17,7 @@ use crate::internal::call::Call;
 use crate::internal::calls::{CommitWork, RenewWork};
 use crate::internal::cleanup::CleanupTask;
 use crate::internal::cleanup::work::{AbandonedWork, fail_work};
-use crate::internal::lease::SessionState;
+use crate::internal::lease::{LeaseEntry, SessionState};
 use crate::internal::open_work::{Holding, Registration};
 use crate::internal::retry::rule::RetryRule;
 use crate::table::Row;
@@ -159,6 +159,8 @@ pub(super) struct Ownership {
     has_ended: bool,
     /// `None`: the client was being closed when the operation began, and does not wait for it.
     _open: Option<Registration>,
+    /// So that the end of the session is known at once.
+    _watched: LeaseEntry,
 }
 
 impl Ownership {
@@ -169,7 +171,8 @@ impl Ownership {
         token: Token,
     ) -> Self {
         let _open = client.work.add(Holding::Operation(name.to_string())).ok();
-        Ownership { client, session, name, token, has_ended: false, _open }
+        let _watched = session.watch();
+        Ownership { client, session, name, token, has_ended: false, _open, _watched }
     }
 
     /// After an unknown result the work is ended as failed in the background, which changes nothing if it had ended

@@ -86,7 +86,7 @@ fn add_waiter<'a>(session: &'a SessionState, body: &AcquireRequest) -> Waiter<'a
     let known = body.request_id.clone().zip(body.owner.as_ref());
     let (request, owner) = known.expect("a request in a session has an ID and an owner");
     let waits = lock_names(body).map(|name| (name.clone(), owner.as_str().to_owned()));
-    session.waiters.add(request, waits.collect())
+    session.add_waiter(request, waits.collect())
 }
 
 /// `None`: the request has to be sent again.

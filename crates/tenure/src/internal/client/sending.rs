@@ -136,7 +136,7 @@ impl Client {
         if !self.namespace.is_empty() {
             self.add_prefix(call.to_mut())?;
         }
-        // A session's wait is always open, and would hide the outages of other calls.
+        // A session's wait is open for long, and would hide the outages of other calls.
         let reachability =
             self.options.reachability.as_ref().filter(|_| call.kind() != CallKind::SessionWait);
         let tracked =

@@ -20,7 +20,7 @@ use crate::internal::{Failure, logging};
 
 /// Plain requests at once, in the order of [`Pool`]. Besides one wait for each session, the sum is less than a server
 /// allows one address by default (256).
-const REQUESTS_MAX: [usize; 5] = [16, 48, 96, 32, Semaphore::MAX_PERMITS];
+const REQUESTS_MAX: [usize; 6] = [16, 16, 48, 96, 32, Semaphore::MAX_PERMITS];
 /// Longest life of an unused connection. It is below the server's 75 s, so that the client closes it first.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
@@ -44,6 +44,7 @@ pub(crate) struct HttpSettings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pool {
     Calls,
+    Endings,
     /// Reads and large writes, which can take long.
     Transfers,
     /// Calls with delayed responses.
@@ -60,8 +61,8 @@ pub(super) struct Pools {
     server: usize,
     number: u64,
     credentials: Arc<Credentials>,
-    clients: Mutex<[Option<Result<Client, String>>; 6]>,
-    permits: [Arc<Semaphore>; 5],
+    clients: Mutex<[Option<Result<Client, String>>; 7]>,
+    permits: [Arc<Semaphore>; 6],
     websocket: WebSocketSlot,
 }
 
@@ -169,6 +170,7 @@ impl Pools {
         }
         let pool = match kind {
             CallKind::Renewal => Pool::Renewals,
+            CallKind::Ending => Pool::Endings,
             CallKind::SessionWait => Pool::SessionWaits,
             CallKind::Read | CallKind::Upload => Pool::Transfers,
             CallKind::Repeatable | CallKind::AtMostOnce => Pool::Calls,
@@ -187,7 +189,7 @@ impl Pools {
             // Without TLS, all connections begin with HTTP/1.1.
             Pool::Upgrades if !self.settings.is_encrypted() => Pool::Calls,
             // These differ only in their permits.
-            Pool::Transfers => Pool::Calls,
+            Pool::Endings | Pool::Transfers => Pool::Calls,
             Pool::SessionWaits => Pool::Holds,
             pool => pool,
         };

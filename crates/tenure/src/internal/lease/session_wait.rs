@@ -17,10 +17,11 @@ const WAIT_RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Shortest time from a request that brought no news to the next one.
 const EMPTY_WAIT_MIN: Duration = Duration::from_millis(100);
 
-/// Sends one request after the other. Returns if a server is too old for them.
+/// Sends one request after the other, unless the session is idle. Returns if a server is too old for them.
 pub(super) async fn run(client: &Arc<Client>, session: &Arc<SessionState>, mut cursor: String) {
     let mut backoff = Backoff::default();
     while session.waiters.is_enabled() {
+        session.used().await;
         // The client moves to another server only when that has responded.
         let hold = if backoff.failures() == 0 { WAIT_HOLD } else { Duration::ZERO };
         let body = SessionWaitRequest::new(session.handle, cursor.clone(), Seconds(hold));
@@ -68,6 +69,9 @@ fn record_failure(client: &Arc<Client>, session: &Arc<SessionState>, failure: &F
     } else if failure.is_of(Obstacle::Restart) {
         // The later the last renewal, the more time is left for the restart.
         keep_alive_now(client, session);
+    } else if failure.is_of(Obstacle::Overload) {
+        // Only their own requests can bring the waiters their grants.
+        session.waiters.wake_all();
     } else if failure.is_definitive() {
         session.waiters.disable();
     } else if failure.is_of_key() && !session.is_valid() {

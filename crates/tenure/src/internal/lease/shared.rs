@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 use super::{GrantId, LeaseKind, LeaseMachine, Phase, Validity};
 use crate::error::{Loss, LossReason, SessionEnd};
-use crate::internal::waiters::Waiters;
+use crate::internal::waiters::{WaitKey, Waiter, Waiters};
 use crate::stop::Stop;
 
 /// A [`LeaseMachine`] with a clock.
@@ -26,6 +26,8 @@ pub(crate) struct SharedLease {
     locked: Mutex<Locked>,
     extended: Notify,
     over: Notify,
+    /// There is a new entry, or a new waiter in its session.
+    added: Notify,
 }
 
 struct Locked {
@@ -44,7 +46,14 @@ impl SharedLease {
     ) -> Arc<Self> {
         let machine = LeaseMachine::new(kind, ttl, grace, validity, runtime.now());
         let locked = Mutex::new(Locked { machine, listeners: BTreeMap::new() });
-        Arc::new(SharedLease { runtime, ttl, locked, extended: Notify::new(), over: Notify::new() })
+        Arc::new(SharedLease {
+            runtime,
+            ttl,
+            locked,
+            extended: Notify::new(),
+            over: Notify::new(),
+            added: Notify::new(),
+        })
     }
 
     /// Reads the machine. The clock is read under the lock, so no input can be earlier than what a reader has seen.
@@ -84,6 +93,7 @@ impl SharedLease {
         validity: Validity,
     ) -> LeaseEntry {
         let id = self.update(|machine, now| machine.add_grant(tokens, validity, now));
+        self.added.notify_waiters();
         LeaseEntry { lease: self.clone(), id }
     }
 
@@ -260,6 +270,26 @@ impl SessionState {
         self.lease.wait_for(&self.lease.over, |machine, _| machine.ended().cloned()).await
     }
 
+    /// See [`Waiters::add`].
+    pub(crate) fn add_waiter(&self, request: RequestId, waits: Vec<WaitKey>) -> Waiter<'_> {
+        let waiter = self.waiters.add(request, waits);
+        self.lease.added.notify_waiters();
+        waiter
+    }
+
+    /// Whether nothing depends on its wait.
+    fn is_idle(&self) -> bool {
+        self.waiters.is_empty() && !self.lease.locked.lock().machine.has_grants()
+    }
+
+    /// Resolves if it is not idle, or else with the next entry or waiter, even one that is gone by then.
+    pub(super) async fn used(&self) {
+        let added = self.lease.added.notified();
+        if self.is_idle() {
+            added.await;
+        }
+    }
+
     pub(crate) fn is_valid(&self) -> bool {
         self.lease.read(|machine, now| !machine.validity().is_over(now))
     }
@@ -281,7 +311,7 @@ impl SessionState {
         self.lease.update(|machine, _| machine.end(end));
     }
 
-    /// An entry that is lost as soon as the session is not certainly valid.
+    /// An entry that is lost as soon as the session is not certainly valid. It keeps the session's wait open.
     pub(crate) fn watch(&self) -> LeaseEntry {
         self.lease.add(Vec::new(), self.lease.promised())
     }
