@@ -27,6 +27,7 @@ def page(status: int, **headers: str) -> Response:
 
 
 NOT_EXECUTED = problem(503, "unavailable", reason="no_quorum")
+OVERLOADED = problem(503, "unavailable", reason="overloaded", limit="waiters", max=1)
 OUTCOME_UNKNOWN = problem(504, "unknown")
 
 

@@ -73,10 +73,11 @@ class Batches:
     async def _send_batch(self, batch: list[Entry]) -> None:
         session = self._session
         try:
-            async with session.servers.pool:
+            async with session.servers.acquires, session.servers.pool:
                 requests = [{"name": waiter.name, **waiter.body()} for waiter, _ in batch]
                 body = {"session": session.secret, "requests": requests}
-                response = await session.servers.send(f"{session.path}/acquire", body)
+                send = session.servers.send_until_move if has_bug("move_ends_acquires") else session.servers.send
+                response = await send(f"{session.path}/acquire", body)
             outcomes = [_outcome(result) for result in response["results"]]
         except (RequestError, TransientError) as error:
             outcomes = [error] * len(batch)

@@ -28,7 +28,7 @@ class Client:
     """Acquires locks in one session."""
 
     def __init__(self, settings: Mapping[str, str]) -> None:
-        self._servers = Servers(settings["TENURE_URL"], Credentials(settings))
+        self._servers = Servers(settings["TENURE_URL"], Credentials(settings), lambda: bool(self._running()))
         self._ttl = float(settings["TENURE_TTL"])
         self._sessions: list[Session] = []
         """Work can outlast its session. The last one is the current one."""

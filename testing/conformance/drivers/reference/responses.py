@@ -41,6 +41,10 @@ class RateLimitError(TransientError):
         self.retry_after = 0 if has_bug("ignores_retry_after") else retry_after
 
 
+class OverloadError(TransientError):
+    """Rule 30: the server refuses new work."""
+
+
 class ForeignError(TransientError):
     """Rule 26: the response is not Tenure's."""
 
@@ -68,6 +72,8 @@ def classify(problem: Fields) -> RequestError | TransientError:
     is_rate = problem.get("limit") == "requests_per_second" or has_bug("repeats_quota")
     if status == 429 and is_rate and not has_bug("rate_limit_is_final"):
         return RateLimitError(problem["retry_after"])
+    if problem.get("reason") == "overloaded":
+        return OverloadError("overloaded")
     if status == 503 or (status == 504 and not has_bug("504_is_final")) or (status == 401 and has_bug("repeats_401")):
         return TransientError(f"status {status}")
     return RequestError(problem["code"])

@@ -3,12 +3,13 @@
 import asyncio
 import contextlib
 import json
+from collections.abc import Callable, Coroutine
 from urllib.parse import quote, urlsplit
 
 from reference.bugs import has_bug
 from reference.credentials import Credentials
-from reference.responses import Fields, ForeignError, RateLimitError, TransientError, parse
-from reference.runtime import back_off, run_until
+from reference.responses import Fields, ForeignError, OverloadError, RateLimitError, TransientError, parse
+from reference.runtime import T, back_off, run_until
 
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 # The status, the header `Location`, and the body.
@@ -17,6 +18,7 @@ Response = tuple[int, str, bytes]
 HOLD = 5.0
 RESPONSE_MAX = 5.0
 POOLED_CONNECTIONS_MAX = 16
+ACQUIRES_MAX = 12
 
 
 def lock_path(name: str, verb: str) -> str:
@@ -27,11 +29,15 @@ def lock_path(name: str, verb: str) -> str:
 class Servers:
     """The addresses, and the idle connections to the current one."""
 
-    def __init__(self, urls: str, credentials: Credentials) -> None:
+    def __init__(self, urls: str, credentials: Credentials, has_grants: Callable[[], bool]) -> None:
         self.moves = 0
         self.is_away = False
         """Whether the last attempt has failed."""
         self.pool = asyncio.Semaphore(1000 if has_bug("unlimited_pool") else POOLED_CONNECTIONS_MAX)
+        has_reserve = not (has_bug("unlimited_pool") or has_bug("acquires_fill_pool") or has_bug("keep_alives_in_pool"))
+        self.acquires = asyncio.Semaphore(ACQUIRES_MAX if has_reserve else 1000)
+        """Their part of the pool."""
+        self._has_grants = has_grants
         self._addresses = [urlsplit(url) for url in urls.split(",")]
         self._credentials = credentials
         self._idle: list[Connection] = []
@@ -62,9 +68,13 @@ class Servers:
             return await self.send(path, body)
 
     async def send_until_move(self, path: str, body: Fields) -> Fields:
-        """Rule 19: the request also fails when another one leaves its server."""
+        """The request also fails when another one leaves its server."""
+        return await self.run_until_move(self.send(path, body))
+
+    async def run_until_move(self, work: Coroutine[None, None, T]) -> T:
+        """Rule 19."""
         moved = asyncio.Event() if has_bug("wait_stays") else self._has_moved
-        return await run_until(moved, self.send(path, body), TransientError("moved"))
+        return await run_until(moved, work, TransientError("moved"))
 
     async def send(self, path: str, body: Fields) -> Fields:
         """One attempt. It opens a connection if none is idle."""
@@ -73,6 +83,11 @@ class Servers:
             return parse(path, *await self._fetch(path, body))
         except RateLimitError as error:
             await asyncio.sleep(error.retry_after)
+            raise
+        except OverloadError:
+            has_nothing_to_keep = not ("hold" in body or self._has_grants() or has_bug("stays_at_overload"))
+            if path.endswith("/keepalive") or has_nothing_to_keep or has_bug("moves_at_overload"):
+                self.move(moves)
             raise
         except TransientError as error:
             self.is_away = True

@@ -6,7 +6,7 @@ import itertools
 
 from reference.batches import Batches, Waiter
 from reference.bugs import has_bug
-from reference.responses import Fields, RequestError, TransientError
+from reference.responses import Fields, OverloadError, RequestError, TransientError
 from reference.runtime import TIMER_INTERVAL, back_off, now, run_until, spawn
 from reference.servers import HOLD, lock_path
 from reference.session import Session, log
@@ -19,11 +19,12 @@ class Waiters:
 
     def __init__(self, session: Session, cursor: str | None) -> None:
         self.session = session
+        self._cursor = cursor
         self._batches = Batches(session)
         self._by_owner: dict[str, Waiter] = {}
         self._numbers = itertools.count(1)
         self._is_server_older = cursor is None and not has_bug("ignores_missing_cursor")
-        spawn(self._follow_news(cursor))
+        spawn(self._follow_news())
 
     async def acquire(self, waiter: Waiter) -> int:
         """Returns the token. Rule 13: cancels the request after any other outcome."""
@@ -93,27 +94,40 @@ class Waiters:
         for waiter in self._by_owner.values():
             waiter.has_news.set()
 
-    async def _follow_news(self, cursor: str | None) -> None:
+    async def _follow_news(self) -> None:
         session, failures = self.session, 0
         hold = 25 if has_bug("long_hold") else 0.5 if has_bug("short_hold") else HOLD
         while session.is_renewed and not (session.has_ended.is_set() or self._is_server_older):
+            if not (self._by_owner or session.running or has_bug("waits_while_idle")):
+                await asyncio.sleep(TIMER_INTERVAL)
+                continue
             log("waiting", is_guarded=not has_bug("error_ends_wait"))
-            body = {"session": session.secret, "after": cursor, "hold": hold}
+            body = {"session": session.secret, "after": self._cursor, "hold": hold}
             try:
-                news = await session.servers.send_until_move(f"{session.path}/wait", body)
+                await session.servers.run_until_move(self._poll(body))
             except (TransientError, RequestError) as error:
                 if isinstance(error, RequestError):
                     session.check_end(error)
                     self._fall_back(error)
+                if isinstance(error, OverloadError) and not has_bug("relies_on_refused_wait"):
+                    self._send_all_again()
                 if has_bug("wait_ends_at_failure"):
                     return
                 await back_off(failures)
                 failures += 1
             else:
-                cursor, failures = news["cursor"], 0
-                self._deliver(news)
+                failures = 0
+
+    async def _poll(self, body: Fields) -> None:
+        """Rule 18: the request goes on after a move."""
+
+        async def receive() -> None:
+            self._deliver(await self.session.servers.send(f"{self.session.path}/wait", body))
+
+        await (receive() if has_bug("move_ends_wait") else asyncio.shield(spawn(receive())))
 
     def _deliver(self, news: Fields) -> None:
+        self._cursor = news["cursor"]
         if not has_bug("ignores_notices_of_wait"):
             self.session.report(news)
         for grant in news["granted"]:

@@ -20,6 +20,7 @@ from scenarios.steps import (
     queue,
     queue_before_a_rival,
     queue_several,
+    wait_until_told_to_wait,
 )
 from waiting import wait_until
 
@@ -76,6 +77,19 @@ async def slow_keep_alives_count(fixture: Fixture) -> None:
     # Longer than a client waits before it sends another keep-alive.
     fixture.proxy.response_faults["keepalive"] = delay(2)
     await expect_held(fixture, driver, "a", token)
+
+
+@rule(18, finds={"move_ends_acquires": NO_REPLY, "move_ends_wait": NO_REPLY})
+async def slow_server_grants_locks(fixture: Fixture) -> None:
+    proxy, driver = fixture.proxy, await fixture.start_driver(TTL)
+    blocker = await queue(fixture, driver)
+    await wait_until_told_to_wait(fixture)
+    # Below the limit for a response, and longer than the time between two moves.
+    proxy.response_faults = {verb: delay(3.5) for verb in ("keepalive", "acquire", "wait")}
+    sent = len(proxy.received("keepalive"))
+    await wait_until("a keep-alive is late", lambda: len(proxy.received("keepalive")) >= sent + 2)
+    await fixture.cluster.release(blocker)
+    await asyncio.gather(driver.acquire("a"), driver.expect_grant("waiter"))
 
 
 @rule(19, nodes=3, is_relayed=True)

@@ -9,6 +9,7 @@ from scenarios.registry import FREED, NO_REPLY, rule
 from scenarios.steps import (
     LONG_TTL,
     OUTAGE,
+    SHORT_TTL,
     assert_not_freed,
     expect_served_in_order,
     queue,
@@ -110,6 +111,38 @@ async def two_servers_over_one_database(fixture: Fixture) -> None:
 @rule(12, nodes=3)
 async def balancer_sends_each_request_to_another_node(fixture: Fixture) -> None:
     await expect_news_from_any_node(fixture)
+
+
+@rule(12, finds={"waits_while_idle": "has no wait"})
+async def idle_client_has_no_wait_until_its_next_waiter(fixture: Fixture) -> None:
+    cluster, proxy, driver = fixture.cluster, fixture.proxy, await fixture.start_driver(SHORT_TTL)
+    await driver.acquire("a")
+    await wait_until("the session waits", lambda: proxy.received("wait"))
+    await driver.ask("release", "a", "released")
+
+    def count_keep_alives_since_wait() -> int:
+        return sum(each.arrived > proxy.received("wait")[-1].arrived for each in proxy.answered("keepalive"))
+
+    # Together they take longer than a wait.
+    await wait_until("the client has no wait", lambda: count_keep_alives_since_wait() >= 3)
+    blocker = await queue(fixture, driver)
+    await wait_until_told_to_wait(fixture)
+    await cluster.release(blocker)
+    await driver.expect_grant("waiter")
+
+
+@rule(12)
+async def quick_cycles_share_a_wait_and_a_later_holder_has_one(fixture: Fixture) -> None:
+    proxy, driver, cycles = fixture.proxy, await fixture.start_driver(LONG_TTL), 20
+    for number in range(cycles):
+        await driver.acquire(f"a{number}")
+        await driver.ask("release", f"a{number}", "released")
+    assert len(proxy.received("wait")) < cycles / 2, "too many waits"
+    await wait_until("the last wait ends", lambda: all(it.is_answered.is_set() for it in proxy.received("wait")[-1:]))
+    driver.send("acquire b b 0")
+    await driver.expect_grant("b")
+    await fixture.cluster.break_lock("b")
+    assert await driver.expect_loss("b") == "broken"
 
 
 async def expect_grant_despite(fixture: Fixture, fault: Fault) -> None:

@@ -2,8 +2,8 @@
 
 from faults import NOT_EXECUTED, OUTCOME_UNKNOWN, Gate, delay, disconnect, fail_entries, once, problem, respond
 from fixture import Fixture
-from scenarios.registry import LOST, NOT_FREE, rule
-from scenarios.steps import CONNECTIONS_MAX, LONG_TTL, TTL, expect_held, expect_one_grant_and_release, queue
+from scenarios.registry import LOST, NO_REPLY, NOT_FREE, rule
+from scenarios.steps import CONNECTIONS_MAX, LONG_TTL, NOTICE_MAX, TTL, expect_held, expect_one_grant_and_release, queue
 from waiting import wait_until
 
 
@@ -104,6 +104,21 @@ async def slow_acquires_share_a_pool_and_do_not_delay_keep_alives(fixture: Fixtu
     proxy.response_faults.clear()
     for name in names:
         await driver.expect_grant(name)
+
+
+@rule(14, finds={"acquires_fill_pool": NO_REPLY})
+async def release_passes_a_backlog_of_acquires(fixture: Fixture) -> None:
+    proxy = fixture.proxy
+    proxy.removes_upgrade = True
+    driver = await fixture.start_driver(LONG_TTL)
+    await driver.acquire("a")
+    proxy.response_faults["acquire"] = delay(3)
+    for number in range(400):
+        driver.send(f"acquire other{number} other{number} forever")
+    await wait_until("the first acquires have ended", lambda: len(proxy.answered("acquire")) > 1)
+    driver.send("release a")
+    await driver.expect("a", "released", NOTICE_MAX)
+    assert not await fixture.cluster.tokens("a")
 
 
 @rule(15, finds={"repeats_401": "repeated a rejected request"})
