@@ -42,9 +42,9 @@ enum JobsAction {
     Show(JobName),
     /// Let the next start run, without moving the next scheduled run
     Rerun(RerunArgs),
-    /// Remove a job that is no longer started
+    /// Remove jobs that are no longer started
     #[command(alias = "rm")]
-    Remove(JobName),
+    Remove(RemoveArgs),
 }
 
 #[derive(Args, Debug)]
@@ -62,6 +62,19 @@ struct JobName {
     /// The job
     #[arg(value_name = "NAME", value_parser = arguments::lock_name, value_hint = arguments::LOCK_NAMES)]
     name: LockName,
+}
+
+#[derive(Args, Debug)]
+struct RemoveArgs {
+    /// The jobs
+    #[arg(value_name = "NAME", required_unless_present = "prefix", value_parser = arguments::lock_name, value_hint = arguments::LOCK_NAMES)]
+    names: Vec<LockName>,
+    /// All jobs with this prefix
+    #[arg(long, conflicts_with = "names", value_parser = arguments::prefix, value_hint = arguments::LOCK_NAMES)]
+    prefix: Option<Prefix>,
+    /// With --prefix: only jobs in these states
+    #[arg(long, conflicts_with = "names", value_delimiter = ',', ignore_case = true, value_parser = PossibleValuesParser::new(STATES))]
+    state: Vec<String>,
 }
 
 #[derive(Args, Debug)]
@@ -89,12 +102,7 @@ pub(crate) fn run(arguments: JobsArgs, global: &Global) -> Result<(), Failure> {
                 check_states(&[job])
             }
             JobsAction::Rerun(arguments) => allow_rerun(admin, arguments, out).await,
-            JobsAction::Remove(JobName { name }) => {
-                if !admin.remove_job(name.clone()).await.map_err(explain)? {
-                    return Err(no_such_job(&name));
-                }
-                confirm("removed", &format!("{name} was removed"), out)
-            }
+            JobsAction::Remove(arguments) => remove(admin, arguments, out).await,
         }
     })
 }
@@ -128,7 +136,7 @@ async fn list(admin: Admin<'_>, filter: JobFilter, out: &Output) -> Result<(), F
     {
         return Err(Failure::new(Exit::No, format!("no job begins with {}", prefix.as_str())));
     }
-    query.state = (!filter.state.is_empty()).then(|| filter.state.join(",").to_lowercase());
+    query.state = state_list(&filter.state);
     let jobs = read_all(admin, query).await.map_err(explain)?;
     display::print_list(&jobs, out)?;
     check_states(&jobs)
@@ -161,6 +169,58 @@ async fn allow_rerun(admin: Admin<'_>, arguments: RerunArgs, out: &Output) -> Re
     }
     confirm("allowed", &format!("{name}: its next start will run"), out)?;
     out.print_hint("Tenure starts nothing: run its `tenure once` command on one of its machines")
+}
+
+/// A job that is running or missing does not keep the others from being removed.
+async fn remove(admin: Admin<'_>, arguments: RemoveArgs, out: &Output) -> Result<(), Failure> {
+    let names = names_to_remove(admin, arguments).await?;
+    let mut left = Vec::new();
+    for name in &names {
+        match admin.remove_job(name.clone()).await {
+            Ok(true) if out.json => {}
+            Ok(true) => confirm("removed", &format!("{name} was removed"), out)?,
+            Ok(false) => left.push((name, no_such_job(name))),
+            Err(held @ Error::Refused(Refusal { code: Code::Held, .. })) => {
+                left.push((name, explain(held)))
+            }
+            Err(error) => return Err(explain(error)),
+        }
+    }
+    let count = left.len();
+    match left.pop() {
+        Some((_, failure)) if names.len() == 1 => Err(failure),
+        Some((name, _)) => {
+            let all = names.len();
+            Err(Failure::new(
+                Exit::No,
+                format!("{count} of {all} jobs were running or missing, such as {name}"),
+            ))
+        }
+        None if out.json => out.json(&serde_json::json!({ "removed": true })),
+        None => Ok(()),
+    }
+}
+
+async fn names_to_remove(
+    admin: Admin<'_>,
+    arguments: RemoveArgs,
+) -> Result<Vec<LockName>, Failure> {
+    let Some(prefix) = arguments.prefix else { return Ok(arguments.names) };
+    // An unset variable of a script must not remove all jobs, which would let each run again.
+    if prefix.as_str().is_empty() && arguments.state.is_empty() {
+        return Err(Failure::usage("an empty --prefix needs --state"));
+    }
+    let mut query = JobsQuery::default();
+    (query.prefix, query.state) = (Some(prefix), state_list(&arguments.state));
+    let jobs = read_all(admin, query).await.map_err(explain)?;
+    if jobs.is_empty() {
+        return Err(Failure::new(Exit::No, "no job matches (see: tenure jobs)"));
+    }
+    Ok(jobs.iter().filter_map(|job| LockName::new(&job.name).ok()).collect())
+}
+
+fn state_list(states: &[String]) -> Option<String> {
+    (!states.is_empty()).then(|| states.join(",").to_lowercase())
 }
 
 async fn read_one(admin: Admin<'_>, name: &LockName) -> Result<JobView, Failure> {

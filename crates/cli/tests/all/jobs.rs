@@ -74,6 +74,23 @@ fn monitor_sees_a_failed_job_until_it_is_removed() {
 }
 
 #[test]
+fn many_jobs_are_removed_by_name_or_prefix() {
+    let server = Server::start();
+    for name in ["a", "b", "mail/1", "mail/2", "report"] {
+        server.stdout_of(&["once", name, "--every", "1d", "--", "true"]);
+    }
+    let remove =
+        |words: &[&str]| run(&mut server.tenure([&["jobs", "remove"], words].concat())).code;
+    for unclear in [&["--prefix", ""][..], &["--state", "ok"], &["report", "--state", "failed"]] {
+        assert!(remove(unclear) > 1, "{unclear:?}");
+    }
+    assert_eq!(remove(&["a", "missing", "b"]), 1);
+    assert_eq!(remove(&["--prefix", "mail/", "--state", "overdue"]), 1);
+    assert_eq!(remove(&["--prefix", "mail/"]), 0);
+    assert!(server.stdout_of(&["jobs"]).starts_with("report\t"));
+}
+
+#[test]
 fn repeated_request_gives_one_rerun() {
     let server = Server::start();
     run(&mut once(&server, &RARELY, "exit 3"));
