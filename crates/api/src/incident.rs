@@ -56,6 +56,9 @@ pub struct Incidents {
     /// The `after` of the next page; null on the last one.
     #[schema(value_type = Option<String>)]
     pub next: Option<RowKey>,
+    /// Whether a limit may have left out incidents that belong on this page. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub incomplete: bool,
 }
 
 /// A grant or a wait that ended badly.
@@ -92,8 +95,15 @@ pub struct Incident {
     pub root: Option<IncidentRoot>,
     /// The number of requests that were seen to wait for this grant, also through other locks.
     pub blocked: Option<usize>,
-    /// Whether further incidents of this kind in the next minute may not have been stored.
+    /// Whether further incidents of this kind at about this time are not stored.
     pub limit_reached: bool,
+    /// How often it happened at this lock until the end of the minute. The other fields describe the first time.
+    #[serde(default = "default_count")]
+    pub count: u64,
+}
+
+fn default_count() -> u64 {
+    1
 }
 
 impl Incident {
@@ -113,6 +123,7 @@ impl Incident {
             root: None,
             blocked: None,
             limit_reached: false,
+            count: 1,
         })
     }
 

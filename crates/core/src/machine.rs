@@ -7,6 +7,7 @@
 mod acquire;
 mod api_keys;
 mod attributes;
+pub(crate) mod capacity;
 mod checks;
 mod convert;
 mod deadlock;

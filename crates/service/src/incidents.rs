@@ -1,12 +1,17 @@
 //! Incidents. Each server picks them from its changes (`intake`), adds the root that it has seen while the wait lasted
-//! (`roots`), and stores them as rows of an internal table (`keys`, `recorder`). A lock without waiters costs nothing.
+//! (`roots`), and stores them as rows of an internal table (`keys`, `recorder`, `retention`). A lock without waiters costs
+//! nothing.
 
 mod intake;
 mod keys;
 mod recorder;
+mod retention;
 mod roots;
 #[cfg(test)]
 mod tests;
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use futures::future::BoxFuture;
 use tenure_api::{BadReason, Incident, IncidentKind, Incidents, IncidentsQuery};
@@ -15,6 +20,7 @@ use tenure_core::{RowView, RowsPage, TableName, Topic};
 use crate::requests::page_limit;
 use crate::{Error, Identity, Service, visible_prefixes};
 pub use intake::has_given_up;
+use intake::{is_redis_expiry, minute_of};
 pub use recorder::IncidentRecorder;
 
 /// Rows that are read at once, while writes wait.
@@ -33,15 +39,28 @@ impl Service {
                 prefixes.iter().any(|prefix| name.as_str().starts_with(prefix))
                     && query.name.as_ref().is_none_or(|wanted| wanted.as_str() == name.as_str())
             };
+            let keys = self.host.key_prefixes();
+            let shares = Vec::from_iter(prefixes.iter().map(|prefix| keys.key_of(prefix)));
+            // The mark of a reached limit can be at any lock of the same share, and earlier in the minute.
+            let has_same_share =
+                |name: &Topic| is_wanted(name) || shares.contains(&keys.key_of(name.as_str()));
+            let from = query.from.map(|from| from.0).unwrap_or_default();
             let after = query.after.as_ref().map(ToString::to_string);
             let after = after.max(query.to.map(|to| keys::start_of(to.0))).unwrap_or_default();
             let (mut page, mut last) = (Incidents::default(), None);
             let add = |row: RowView| {
                 let Some((at, kind)) = keys::parse(&row.key) else { return true };
-                if query.from.is_some_and(|from| at < from.0) {
+                if minute_of(at) < minute_of(from) {
                     return false;
                 }
-                if row.topic.as_ref().is_some_and(is_wanted) && query.kind.unwrap_or(kind) == kind {
+                if query.kind.unwrap_or(kind) != kind {
+                    return true;
+                }
+                if !page.incomplete && row.topic.as_ref().is_some_and(has_same_share) {
+                    page.incomplete = incident_in(&row)
+                        .is_some_and(|it| it.limit_reached && !is_redis_expiry(&it));
+                }
+                if at >= from && row.topic.as_ref().is_some_and(is_wanted) {
                     if page.incidents.len() == limit {
                         page.next = last.take();
                         return false;
@@ -56,7 +75,7 @@ impl Service {
         })
     }
 
-    /// Visits the rows after a key, until `visit` returns false.
+    /// Visits the rows after a key, with those that are only in memory, until `visit` returns false.
     async fn visit_incident_rows(
         &self,
         after: String,
@@ -66,7 +85,15 @@ impl Service {
         while let Some(after) = next {
             let page = RowsPage { table, prefix: "", topic: None, after: &after, limit };
             let found = self.backend.rows_under(&page).await?;
-            if !found.rows.into_iter().all(&mut visit) {
+            let end =
+                found.next.as_ref().map_or(Bound::Unbounded, |it| Bound::Included(it.as_str()));
+            let mut rows =
+                BTreeMap::from_iter(found.rows.into_iter().map(|row| (row.key.clone(), row)));
+            let range = (Bound::Excluded(after.as_str()), end);
+            for (key, row) in self.unstored_incidents.lock().range::<str, _>(range) {
+                rows.insert(key.clone(), row.clone());
+            }
+            if !rows.into_values().all(&mut visit) {
                 break;
             }
             next = found.next.map(|key| key.to_string());

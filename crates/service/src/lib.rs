@@ -5,7 +5,7 @@
 //! 1. The caller has read a request of `tenure-api`, and found the [`Identity`] of its key.
 //! 2. A method of [`Service`] (in `requests/`, a file for each subject) checks the fields against their bounds and the
 //!    key's prefixes, adds defaults and secrets, and makes a command of `tenure-core`. It does not check whether a lock
-//!    is free: only the rules decide that.
+//!    is free: only the rules decide that. A key that has its share of a limit is refused (`admission.rs`).
 //! 3. A [`Backend`] executes the command: a log or a database, each with a file in `backend/`. Which of them is chosen
 //!    once, at the start; [`BackendStatus`] says how they differ.
 //! 4. The answer of the rules becomes a response of `tenure-api`, or an [`Error`]. `error.rs` has all status codes.
@@ -33,6 +33,7 @@
 //! [`Runtime`](tenure_runtime::Runtime). Changes are read with a [`Subscription`], and [`Messages`] passes messages to
 //! their listeners. Resources are rows that `resources.rs` reads and writes conditionally, so they work on any backend.
 
+mod admission;
 mod backend;
 mod error;
 mod feed;
@@ -43,6 +44,7 @@ mod incidents;
 mod injected_bug;
 mod inspection;
 mod jobs;
+mod key_prefixes;
 mod messages;
 mod outage;
 mod page;
@@ -51,6 +53,7 @@ mod requests;
 mod resources;
 mod runtime;
 mod service;
+mod shares;
 mod status;
 mod timeline;
 
@@ -63,6 +66,7 @@ pub use identity::{
 };
 pub use incidents::{IncidentRecorder, has_given_up};
 pub use jobs::JobStatus;
+pub use key_prefixes::KeyPrefixes;
 pub use messages::{INTERNAL_TOPIC_PREFIX, Listener, Messages};
 pub use reply::{Outcome, Reply};
 pub use requests::{

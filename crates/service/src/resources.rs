@@ -5,11 +5,12 @@
 mod listing;
 
 use tenure_core::resource::{
-    Begin, Claim, Decision, Name, Progress, Refusal, Resource, Settle, Settled,
+    Begin, Claim, Decision, Name, Operation, Progress, Refusal, Resource, Settle, Settled,
 };
 use tenure_core::{
-    Answer, Caller, Change, Command, Condition, Put, Refusal as RowRefusal, Revision, RowValue,
-    RowView, SessionEnd, SessionHandle, SessionId, SubmitError, Topic, Unready, WriteRow,
+    Answer, Caller, Change, Command, Condition, Machine, Put, Refusal as RowRefusal, Revision,
+    RowValue, RowView, SessionEnd, SessionHandle, SessionId, SubmitError, TableUsage, Topic,
+    Unready, WriteRow,
 };
 
 pub use listing::{ResourceView, ResourcesPage, ResourcesView};
@@ -311,6 +312,17 @@ pub async fn resource_changed(changes: &mut Subscription, name: &Name) {
     }
 }
 
+/// What a begin counts towards its key's share. A retry and a deletion count nothing.
+pub(crate) fn growth_by_begin(machine: &Machine, name: &Name, begin: &Begin) -> TableUsage {
+    let found = machine.row(name.row()).and_then(|row| read(&row).ok());
+    match begin.rule(found.as_ref(), false) {
+        Ok(Decision::Write(next)) if begin.operation != Operation::Delete => {
+            machine.growth_to(name.row(), json_of(&next).len())
+        }
+        _ => TableUsage::default(),
+    }
+}
+
 /// The topic of a resource's row is the last session that worked on it: after a deletion nothing else names that session.
 fn about(session: SessionId) -> Topic {
     Topic::new(session.to_string()).expect("a session's id is a topic")
@@ -322,10 +334,13 @@ fn begins_a_work(found: Option<&Resource>, ruled: &Result<Decision, Refusal>) ->
 }
 
 fn put(resource: &Resource, session: SessionId) -> Put {
-    let json = serde_json::to_string(resource).expect("a resource is JSON");
     // Two values, two notes and some ended operations fit: see `VALUE_BYTES_MAX`.
-    let value = RowValue::new(json).expect("a resource fits into a row");
+    let value = RowValue::new(json_of(resource)).expect("a resource fits into a row");
     Put::Value { value, topic: Some(about(session)), session: None }
+}
+
+fn json_of(resource: &Resource) -> String {
+    serde_json::to_string(resource).expect("a resource is JSON")
 }
 
 fn read(row: &RowView) -> Result<Resource, SubmitError> {

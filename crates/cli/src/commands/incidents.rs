@@ -20,7 +20,7 @@ const SHOWN_DEFAULT: usize = 20;
 /// List past breaks, losses and bad waits: each with the root of its wait chain, newest first
 ///
 /// A pipe gets one line for each, with tabs between: time in UTC, kind, lock, seconds, client, lock of the root, root,
-/// operator's key, reason.
+/// operator's key, reason. Repeats within a minute are one line; --json has their `count`.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  tenure incidents payments/ --since 02:00 --until 04:00")]
 pub(crate) struct IncidentsArgs {
@@ -60,6 +60,9 @@ pub(crate) fn run(arguments: IncidentsArgs, global: &Global) -> Result<(), Failu
             return found.incidents.iter().try_for_each(|it| out.line(&piped_line(it)));
         }
         found.incidents.iter().try_for_each(|incident| show(incident, out))?;
+        if found.incomplete {
+            out.print_hint("some may be missing: there were more than the server stores")?;
+        }
         match (found.incidents.is_empty(), found.next) {
             (true, _) => out.print_hint("no incident was found"),
             (_, Some(_)) => out.print_hint("and older ones (--limit, --until)"),
@@ -81,6 +84,7 @@ pub(super) async fn read(
             Err(Error::Refused(Refusal { code: Code::NotFound, .. })) => return Ok(None),
             page => page?,
         };
+        all.incomplete |= page.incomplete;
         all.incidents.extend(page.incidents);
         (all.next, query.after) = (page.next.clone(), page.next);
         if all.next.is_none() {
@@ -120,8 +124,11 @@ fn facts(incident: &Incident) -> Vec<(&'static str, String)> {
         facts.push(("chain", Vec::from_iter(locks).join(" -> ")));
     }
     facts.extend(incident.blocked.map(|count| ("blocked", output::count(count, "waiter"))));
+    if incident.count > 1 {
+        facts.push(("count", format!("{} times at this lock in that minute", incident.count)));
+    }
     if incident.limit_reached {
-        facts.push(("limit", "more of this kind in the next minute were not stored".to_owned()));
+        facts.push(("limit", "more of this kind at about this time are not stored".to_owned()));
     }
     facts
 }

@@ -61,6 +61,11 @@ pub fn redis_note(value: &[u8]) -> Option<Note> {
     Note::new([REDIS_NOTE_PREFIX, &Cow::from(percent_encode(value, ENCODED))].concat()).ok()
 }
 
+/// Whether a note has the form of [`redis_note`]. Any client can send such a note.
+pub fn is_redis_note(note: &Note) -> bool {
+    note.as_str().starts_with(REDIS_NOTE_PREFIX)
+}
+
 /// The lease hash for a grant of the Redis port.
 pub fn redis_lease(random: [u8; 16]) -> [u8; 32] {
     let mut lease = [0; 32];

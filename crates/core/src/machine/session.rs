@@ -253,7 +253,7 @@ impl Machine {
     }
 }
 
-fn open_key(open: &OpenSession) -> Option<RequestKey> {
+pub(super) fn open_key(open: &OpenSession) -> Option<RequestKey> {
     let RequestName::Client(text) = &open.request else { return None };
     Some(RequestKey::of(&[
         b"open session",

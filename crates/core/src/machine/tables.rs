@@ -37,7 +37,7 @@ impl Machine {
         }
     }
 
-    fn row_at(&self, name: &RowName) -> Option<&Row> {
+    pub(super) fn row_at(&self, name: &RowName) -> Option<&Row> {
         self.tables.by_name.get(name.table())?.rows.get(name.key())
     }
 

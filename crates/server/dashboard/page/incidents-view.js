@@ -41,11 +41,13 @@ export const incidentsView = {
   filters: (query) => [!query.get("name") && prefixFilter(query), showFilter(query, KINDS)],
   async load({ query }) {
     const [name, prefix, kind, after] = ["name", "prefix", "show", "after"].map((field) => query.get(field));
-    const { items, next } = await readPage("v1/incidents", "incidents", { name, prefix, kind, after, limit: ROWS_MAX });
+    const page = { name, prefix, kind, after, limit: ROWS_MAX };
+    const { items, next, incomplete } = await readPage("v1/incidents", "incidents", page);
     const none =
       noMatch(query, next, "incident") ?? emptyState("No break, loss, long wait or request that gave up is stored.");
     return [
       items.length > 0 ? [incidentTable("Incidents", items), details(`Times are in ${formatZone(Date.now())}`)] : none,
+      details(incomplete === true && "Some may be missing: there were more than the server stores"),
       pageLinks("#incidents", query, next),
     ];
   },
@@ -83,15 +85,18 @@ function timelineLink(incident) {
 }
 
 /** @param {Incident} incident @returns {Content} */
-function describeEvent({ kind, ended, duration, by, reason, blocked, limit_reached }) {
+function describeEvent({ kind, ended, duration, by, reason, blocked, count, limit_reached }) {
   const length = formatDuration(duration);
-  const limit = details(limit_reached && "More of this kind in the next minute were not stored");
-  if (kind === "long_wait") return [badge("warning", `waited ${length}`), limit];
-  if (kind === "gave_up") return [badge("bad", `gave up after ${length}`), " ", attribution(by, reason ?? ""), limit];
+  const more = details(
+    count > 1 && `${formatCount(count, "time")} in that minute`,
+    limit_reached && "More of this kind at about this time are not stored",
+  );
+  if (kind === "long_wait") return [badge("warning", `waited ${length}`), more];
+  if (kind === "gave_up") return [badge("bad", `gave up after ${length}`), " ", attribution(by, reason ?? ""), more];
   return [
     [badge("bad", ended.replaceAll("_", " ")), " ", attribution(by, reason ?? "")],
     details(`held for ${length}`, blocked !== null && `blocked ${formatCount(blocked, "waiter")}`),
-    limit,
+    more,
   ];
 }
 

@@ -5,7 +5,11 @@ import { throttled } from "./throttle.js";
 
 /** @import { Query } from "./api.js" */
 /** @import { Listed } from "./types.js" */
-/** @template Item @typedef {{ items: Item[], next: string | null }} List `next`: where it was cut off. */
+/**
+ * `next`: where it was cut off. `incomplete`: the server has not stored all items.
+ * @template Item
+ * @typedef {{ items: Item[], next: string | null, incomplete?: boolean }} List
+ */
 
 /** Requests for one list. */
 const PAGES_MAX = 5;
@@ -46,11 +50,13 @@ function readList(path, field, query, wanted) {
     /** @type {Listed[Field][]} */
     const items = [];
     let after = query.after;
+    let incomplete = false;
     for (let count = 1; ; count++) {
-      /** @type {Record<Field, Listed[Field][]> & { next: string | null }} */
+      /** @type {Record<Field, Listed[Field][]> & { next: string | null, incomplete?: boolean }} */
       const page = await get(withQuery(path, { ...query, after }));
       items.push(...page[field]);
-      if (!page.next || items.length >= wanted || count === PAGES_MAX) return { items, next: page.next };
+      incomplete ||= page.incomplete === true;
+      if (!page.next || items.length >= wanted || count === PAGES_MAX) return { items, next: page.next, incomplete };
       after = page.next;
     }
   });

@@ -239,6 +239,7 @@ export interface Incident extends Client {
   root: (Client & { lock: string; through: string[]; certain: boolean }) | null;
   blocked: number | null;
   limit_reached: boolean;
+  count: number;
 }
 
 export interface Schedule {

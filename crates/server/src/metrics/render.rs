@@ -21,7 +21,7 @@ use crate::app::App;
 
 /// The media type of the text.
 pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-/// API keys with series of their own; of more keys, only the first by name.
+/// API keys with series of their own; of more keys, those that expire first.
 const KEY_SERIES_MAX: usize = 1_000;
 
 /// The values that are read at each scrape.
@@ -51,7 +51,9 @@ impl Metrics {
 
 /// Asks no other node and no database, so that a scrape has its response at once also when they fail.
 async fn now(app: &App) -> ScrapedState {
-    let made: Vec<KeyRecord> = app.keys.run_time().into_iter().take(KEY_SERIES_MAX).collect();
+    let mut made = app.keys.run_time();
+    made.sort_by_key(|key| key.expires_in.unwrap_or(Duration::MAX));
+    made.truncate(KEY_SERIES_MAX);
     let fixed = app.keys.fixed().into_iter().map(|key| key.name);
     let names: Vec<KeyName> = fixed.chain(made.iter().map(|key| key.name.clone())).collect();
     let (stats, usages) = app.backend.local_counts(&names).await.ok().unzip();
@@ -78,7 +80,7 @@ fn registry(now: &ScrapedState, app: &App, feed_lag: Duration) -> Registry {
         machine(&mut r, stats);
     }
     if let Some(statuses) = &now.jobs {
-        jobs::register(&mut r, statuses);
+        jobs::register(&mut r, statuses, &app.keys.prefixes());
     }
     keys(&mut r, now);
     if let Some(backend) = app.backend.downcast_ref() {
@@ -151,6 +153,10 @@ fn machine(r: &mut Registry, stats: &Stats) {
 fn keys(r: &mut Registry, now: &ScrapedState) {
     let held = now.usages.iter().map(|(name, usage)| (name.as_str(), f64::from(usage.held)));
     labelled(r, "key_held", "Locks held with a key", "key", held);
+    let sessions = now.usages.iter().map(|(name, it)| (name.as_str(), f64::from(it.sessions)));
+    labelled(r, "key_sessions", "Sessions open with a key", "key", sessions);
+    let waiters = now.usages.iter().map(|(name, it)| (name.as_str(), f64::from(it.waiting)));
+    labelled(r, "key_waiters", "Requests of a key in queues", "key", waiters);
     let expiring =
         now.made.iter().filter_map(|key| Some((key.name.as_str(), key.expires_in?.as_secs_f64())));
     labelled(r, "key_expiry_seconds", "Time until a key runs out", "key", expiring);

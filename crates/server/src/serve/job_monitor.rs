@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use tenure_api::{JobStateName, Timestamp};
 use tenure_core::{LockName, Note};
-use tenure_service::{JobStatus, Service};
+use tenure_service::{JobStatus, KeyPrefixes};
+
+use crate::app::App;
 
 /// The time between two checks, and what each job adds to it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -15,13 +17,13 @@ const LINES_MAX: usize = 100;
 
 type Logged = HashSet<(LockName, JobStateName)>;
 
-pub(super) async fn run(service: Service) {
+pub(super) async fn run(app: App) {
     let (mut logged, mut interval) = (Logged::new(), CHECK_INTERVAL);
     loop {
         tokio::time::sleep(interval).await;
-        let Ok(jobs) = service.job_statuses().await else { continue };
+        let Ok(jobs) = app.service.job_statuses().await else { continue };
         interval = CHECK_INTERVAL + CHECK_INTERVAL_PER_JOB * jobs.len() as u32;
-        for job in newly_late(jobs, &mut logged) {
+        for job in newly_late(jobs, &app.keys.prefixes(), &mut logged) {
             let (name, host) = (job.name.as_str(), job.host.as_ref().map(Note::as_str));
             let last_success = job.last_success.map(|at| Timestamp(at).to_string());
             match job.state {
@@ -35,7 +37,7 @@ pub(super) async fn run(service: Service) {
 }
 
 /// The jobs to log now. Forgets those that have recovered.
-fn newly_late(jobs: Vec<JobStatus>, logged: &mut Logged) -> Vec<JobStatus> {
+fn newly_late(jobs: Vec<JobStatus>, keys: &KeyPrefixes, logged: &mut Logged) -> Vec<JobStatus> {
     let (before, mut new) = (std::mem::take(logged), Vec::new());
     for job in jobs
         .into_iter()
@@ -44,11 +46,13 @@ fn newly_late(jobs: Vec<JobStatus>, logged: &mut Logged) -> Vec<JobStatus> {
         let key = (job.name.clone(), job.state);
         if before.contains(&key) {
             logged.insert(key);
-        } else if new.len() < LINES_MAX {
-            logged.insert(key);
+        } else {
             new.push(job);
         }
     }
+    new = keys.in_turns(new, |job| job.name.as_str());
+    new.truncate(LINES_MAX);
+    logged.extend(new.iter().map(|job| (job.name.clone(), job.state)));
     new
 }
 
@@ -63,7 +67,7 @@ mod tests {
         let lines = [Overdue, Overdue, Overdue, Running, Overdue, Hung].map(|state| {
             let names = (0..=LINES_MAX).map(|number| LockName::new(number.to_string()).unwrap());
             let jobs = names.map(|name| JobStatus { name, state, last_success: None, host: None });
-            newly_late(jobs.collect(), &mut logged).len()
+            newly_late(jobs.collect(), &KeyPrefixes::default(), &mut logged).len()
         });
         assert_eq!(lines, [LINES_MAX, 1, 0, 0, LINES_MAX, LINES_MAX]);
     }

@@ -37,6 +37,7 @@ mod methods;
 mod resources;
 mod session_wait;
 mod sessions;
+mod shares;
 mod tables;
 mod text;
 mod transports;

@@ -1,11 +1,13 @@
-//! Decides which changes are incidents, and bounds their rate. Each kind has its own bounds, so that waits never
-//! displace a break.
+//! Decides which changes are incidents, merges repeats, and bounds their rate. Each kind has its own bounds, so that waits
+//! never displace a break, and API keys share them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use tenure_api::{Incident, IncidentKind};
-use tenure_core::{Action, LockChange, LockName, WallTime};
+use tenure_api::{ActionName, Incident, IncidentKind};
+use tenure_core::{Action, KeyName, LockChange, Note, Share, WallTime, marks};
+
+use crate::key_prefixes::KeyPrefixes;
 
 /// A client that gives up sooner only tries the lock.
 const GIVEN_UP_WAIT_MIN: Duration = Duration::from_millis(500);
@@ -13,8 +15,13 @@ const GIVEN_UP_WAIT_MIN: Duration = Duration::from_millis(500);
 pub(super) const PER_MINUTE_MAX: usize = 100;
 /// Incidents of one kind and one lock in a minute.
 pub(super) const PER_LOCK_MAX: usize = 20;
-/// Incidents of one kind that wait to be stored.
-const PENDING_MAX: usize = 500;
+/// Expired Redis keys in a minute.
+pub(super) const REDIS_PER_MINUTE_MAX: usize = 10;
+/// The first incident of a key in a minute is accepted beyond those bounds, up to this one.
+const WITH_FIRSTS_MAX: usize = 500;
+/// Minutes of one kind that wait to be stored, or for repeats.
+const MINUTES_MAX: usize = 5;
+const MINUTE_MILLIS: u64 = 60_000;
 
 /// Whether a request has waited, and left the queue without the lock.
 pub fn has_given_up(change: &LockChange) -> bool {
@@ -35,54 +42,123 @@ fn has_waited(change: &LockChange, span: Duration) -> bool {
     u128::from(change.micros) > span.as_micros() && !change.is_standby()
 }
 
-/// The incidents that are not stored yet.
+/// Whether it is the expiry of a Redis key. Many are meant to expire, and no server can tell which.
+pub(super) fn is_redis_expiry(incident: &Incident) -> bool {
+    incident.ended == ActionName::Expired
+        && incident.note.as_ref().is_some_and(marks::is_redis_note)
+}
+
+/// Minutes go by the times of the changes, so that all servers merge and drop the same incidents.
+pub(super) fn minute_of(at: WallTime) -> u64 {
+    at.0 / MINUTE_MILLIS
+}
+
+/// The incidents of the last minutes.
 #[derive(Debug, Default)]
 pub(super) struct Intake {
-    kinds: BTreeMap<IncidentKind, KindIntake>,
-    /// The number of incidents that were given up in this minute.
+    /// By [`is_redis_expiry`] and kind, which is the order in which they are stored.
+    minutes: BTreeMap<(bool, IncidentKind), VecDeque<Minute>>,
+    /// The number of incidents that were given up and are not reported yet.
     pub(super) dropped: u64,
 }
 
-#[derive(Debug, Default)]
-struct KindIntake {
-    /// Each with the time at which it was seen. Its own time can be that of another machine.
-    pending: VecDeque<(Incident, WallTime)>,
-    accepted: usize,
-    accepted_by_lock: BTreeMap<LockName, usize>,
+#[derive(Debug)]
+struct Minute {
+    number: u64,
+    entries: Vec<IntakeEntry>,
+}
+
+#[derive(Debug)]
+struct IntakeEntry {
+    incident: Incident,
+    /// The time of the incident can be that of another machine.
+    seen_at: WallTime,
+    key: Option<KeyName>,
+    is_due: bool,
+    /// Its count when it was last taken.
+    taken: u64,
 }
 
 impl Intake {
-    pub(super) fn add(&mut self, kind: IncidentKind, change: &LockChange, now: WallTime) {
-        let of_kind = self.kinds.entry(kind).or_default();
-        if of_kind.is_full(&change.name) {
-            self.dropped += 1;
-        } else if let Some(mut incident) = Incident::of(kind, change) {
-            of_kind.accepted += 1;
-            *of_kind.accepted_by_lock.entry(change.name.clone()).or_default() += 1;
-            incident.limit_reached = of_kind.is_full(&change.name);
-            of_kind.pending.push_back((incident, now));
-        }
+    /// Returns false if a limit has dropped it, unless it is the expiry of a Redis key.
+    pub(super) fn add(&mut self, incident: Incident, keys: &KeyPrefixes, now: WallTime) -> bool {
+        let (is_redis, number) = (is_redis_expiry(&incident), minute_of(incident.at.0));
+        let minutes = self.minutes.entry((is_redis, incident.kind)).or_default();
+        let index = minutes.iter().position(|it| it.number == number).unwrap_or_else(|| {
+            minutes.push_back(Minute { number, entries: Vec::new() });
+            minutes.len() - 1
+        });
+        let max = if is_redis { REDIS_PER_MINUTE_MAX } else { PER_MINUTE_MAX };
+        let is_accepted = minutes[index].add(incident, keys, max, now) || is_redis;
+        let old = minutes.drain(..minutes.len().saturating_sub(MINUTES_MAX));
+        let unstored = old.flat_map(|it| it.entries).map(|it| it.incident.count - it.taken);
+        self.dropped += u64::from(!is_accepted) + unstored.sum::<u64>();
+        is_accepted
     }
 
-    /// The next one to store: breaks first, then losses.
+    /// The next one to store, with the time at which it was seen: breaks first, then losses.
     pub(super) fn take(&mut self) -> Option<(Incident, WallTime)> {
-        self.kinds.values_mut().find_map(|of_kind| of_kind.pending.pop_front())
+        let entry = self.entries().find(|entry| entry.is_due)?;
+        (entry.is_due, entry.taken) = (false, entry.incident.count);
+        Some((entry.incident.clone(), entry.seen_at))
     }
 
-    /// Returns the number of incidents that the last minute has dropped.
-    pub(super) fn begin_minute(&mut self) -> u64 {
-        for of_kind in self.kinds.values_mut() {
-            of_kind.accepted = 0;
-            of_kind.accepted_by_lock.clear();
-        }
-        std::mem::take(&mut self.dropped)
+    /// Lets those be stored again whose count has risen.
+    pub(super) fn flush_repeats(&mut self) {
+        self.entries().for_each(|entry| entry.is_due |= entry.taken < entry.incident.count);
+    }
+
+    fn entries(&mut self) -> impl Iterator<Item = &mut IntakeEntry> {
+        self.minutes.values_mut().flatten().flat_map(|minute| &mut minute.entries)
     }
 }
 
-impl KindIntake {
-    fn is_full(&self, name: &LockName) -> bool {
-        self.accepted == PER_MINUTE_MAX
-            || self.pending.len() == PENDING_MAX
-            || self.accepted_by_lock.get(name) == Some(&PER_LOCK_MAX)
+impl Minute {
+    fn add(
+        &mut self,
+        incident: Incident,
+        keys: &KeyPrefixes,
+        max: usize,
+        seen_at: WallTime,
+    ) -> bool {
+        if let Some(earlier) = self.entry_that_counts(&incident, max) {
+            earlier.incident.count += 1;
+            return true;
+        }
+        let (key, total) = (keys.key_of(incident.name.as_str()).cloned(), self.entries.len());
+        let own = self.entries.iter().filter(|entry| entry.key == key).count();
+        let share = Share { max, total, own: if keys.is_empty() { 0 } else { own } };
+        if share.has_room() || own == 0 && total < WITH_FIRSTS_MAX {
+            self.entries.push(IntakeEntry { incident, seen_at, key, is_due: true, taken: 0 });
+            return true;
+        }
+        if let Some(last) = self.entries.iter_mut().rfind(|entry| entry.key == key) {
+            last.is_due |= !std::mem::replace(&mut last.incident.limit_reached, true);
+        }
+        false
     }
+
+    /// The entry of the same lock and client, or the lock's last one if it gets no more. The second half of `max` is for
+    /// locks that have none.
+    fn entry_that_counts(&mut self, incident: &Incident, max: usize) -> Option<&mut IntakeEntry> {
+        let is_half_full = self.entries.len() >= max / 2;
+        let mut of_lock =
+            Vec::from_iter(self.entries.iter_mut().filter(|it| it.incident.name == incident.name));
+        match of_lock.iter().position(|it| is_repeat(&it.incident, incident)) {
+            Some(index) => Some(of_lock.swap_remove(index)),
+            None if is_half_full || of_lock.len() == PER_LOCK_MAX => of_lock.pop(),
+            None => None,
+        }
+    }
+}
+
+/// What an operator does is never a repeat.
+fn is_repeat(earlier: &Incident, later: &Incident) -> bool {
+    earlier.by.is_none() && later.by.is_none() && client_of(earlier) == client_of(later)
+}
+
+/// The libraries name the process in the note, and may use a new owner for each request.
+fn client_of(incident: &Incident) -> Option<&str> {
+    let owner = (!incident.owner.is_anonymous()).then(|| incident.owner.as_str());
+    incident.note.as_ref().map(Note::as_str).or(owner)
 }

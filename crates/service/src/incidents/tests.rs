@@ -5,9 +5,11 @@ use tenure_api::IncidentKind::{Broken, GaveUp, LongWait, Lost};
 use tenure_api::{Incident, IncidentKind, WaitChain};
 use tenure_core::{Action, Attributes, LockChange, LockName, Owner, Purpose, Revision, WallTime};
 
-use super::intake::{Intake, PER_LOCK_MAX, PER_MINUTE_MAX, kind_of};
-use super::keys::{STORED_MAX, key_of, surplus};
+use super::intake::{Intake, PER_LOCK_MAX, PER_MINUTE_MAX, REDIS_PER_MINUTE_MAX, kind_of};
+use super::retention::{STORED_MAX, surplus};
 use super::roots::RootHistory;
+use crate::key_prefixes::KeyPrefixes;
+use crate::key_prefixes::tests::prefixes_of;
 
 fn name(text: &str) -> LockName {
     LockName::new(text).unwrap()
@@ -88,33 +90,100 @@ fn root_is_unknown_without_evidence() {
     }
 }
 
-#[test]
-fn flood_of_waits_is_bounded_and_delays_no_break() {
+fn teams() -> KeyPrefixes {
+    prefixes_of(&[("a", &["a/"]), ("b", &["b/"]), ("c", &["c/"]), ("d", &["d/"])])
+}
+
+fn accepted(incidents: impl IntoIterator<Item = Incident>, keys: &KeyPrefixes) -> Vec<Incident> {
     let mut intake = Intake::default();
-    let mut add =
-        |kind, lock: &str| intake.add(kind, &change(lock, Action::Left, 1, 1), WallTime(0));
-    (0..500).for_each(|_| add(GaveUp, "busy"));
-    (0..500).for_each(|number| add(GaveUp, &number.to_string()));
-    add(Broken, "busy");
-    let taken = Vec::from_iter(std::iter::from_fn(|| Some(intake.take()?.0)));
-    assert_eq!((taken[0].kind, taken.len()), (Broken, 1 + PER_MINUTE_MAX));
-    let marked = Vec::from_iter((0..taken.len()).filter(|index| taken[*index].limit_reached));
-    assert_eq!(marked, [PER_LOCK_MAX, PER_MINUTE_MAX]);
-    assert_eq!(intake.begin_minute(), 900);
-    intake.add(GaveUp, &change("busy", Action::Left, 1, 1), WallTime(0));
-    assert!(intake.take().is_some());
+    for incident in incidents {
+        intake.add(incident, keys, WallTime(0));
+    }
+    std::iter::from_fn(|| Some(intake.take()?.0)).collect()
+}
+
+fn flood(kind: IncidentKind, prefix: &str, count: u64) -> impl Iterator<Item = Incident> {
+    (0..count).map(move |number| incident(kind, &format!("{prefix}{number}"), 1, 1))
+}
+
+fn of_redis(mut incident: Incident) -> Incident {
+    (incident.ended, incident.note) =
+        (Action::Expired.into(), tenure_core::marks::redis_note(b"1"));
+    incident
+}
+
+/// Those that remain, the newest first.
+fn retained(incidents: impl IntoIterator<Item = Incident>) -> Vec<Incident> {
+    let mut all = Vec::from_iter(incidents);
+    all.sort_by_key(|it| std::cmp::Reverse(it.at.0));
+    let surplus = surplus(&all, &teams());
+    surplus.marked.iter().for_each(|index| all[*index].limit_reached = true);
+    (0..).zip(all).filter(|(index, _)| !surplus.deleted.contains(index)).map(|it| it.1).collect()
 }
 
 #[test]
-fn flood_displaces_neither_a_quiet_hour_nor_another_kind() {
-    let key = |kind, end| key_of(&incident(kind, "a", 1, end));
-    let kept = [key(GaveUp, 10), key(Broken, 8_000), key(GaveUp, 7_200), key(GaveUp, 9_000)];
-    let mut keys = Vec::from_iter((7_201..9_000).map(|end| key(GaveUp, end)).chain(kept.clone()));
-    keys.push(key(Broken, 9));
-    keys.sort();
-    let deleted = surplus(keys.clone(), WallTime(10_000));
-    assert_eq!(keys.len() - deleted.len(), STORED_MAX + 1);
-    assert!(kept.iter().all(|key| !deleted.contains(key)));
+fn flood_of_waits_is_bounded_and_delays_no_break() {
+    let others = [incident(Broken, "busy", 1, 1), incident(GaveUp, "next minute", 1, 60)];
+    let taken = accepted(flood(GaveUp, "", 500).chain(others), &KeyPrefixes::default());
+    assert_eq!((taken[0].kind, taken.len()), (Broken, 2 + PER_MINUTE_MAX));
+    let marked = Vec::from_iter((0..taken.len()).filter(|index| taken[*index].limit_reached));
+    assert_eq!(marked, [PER_MINUTE_MAX]);
+}
+
+#[test]
+fn each_key_gets_a_share_of_a_minute_and_its_own_mark() {
+    let prefixes = ["a/", "b/", "c/", "d/"];
+    let taken = accepted(prefixes.into_iter().flat_map(|it| flood(Lost, it, 110)), &teams());
+    let shares = taken.split_inclusive(|it| it.limit_reached).map(<[_]>::len);
+    assert_eq!(Vec::from_iter(shares), [88, 11, 1, 1]);
+}
+
+#[test]
+fn repeats_are_counted_and_stored_at_intervals() {
+    let mut intake = Intake::default();
+    let counts = [1, 2, 3].map(|end| {
+        intake.add(incident(GaveUp, "role", 1, end), &teams(), WallTime(0));
+        intake.take().map(|it| it.0.count)
+    });
+    assert_eq!(counts, [Some(1), None, None]);
+    for expected in [Some(3), None] {
+        intake.flush_repeats();
+        assert_eq!(intake.take().map(|it| it.0.count), expected);
+    }
+}
+
+#[test]
+fn many_clients_of_few_locks_displace_no_other_lock() {
+    let standbys = (0..600).map(|number| {
+        let mut standby = incident(GaveUp, &format!("role-{}", number / 100), 1, 1);
+        standby.owner = Owner::new(number.to_string()).unwrap();
+        standby
+    });
+    let taken = accepted(standbys.chain(flood(GaveUp, "real-", 5)), &KeyPrefixes::default());
+    assert_eq!(taken.iter().map(|it| it.count).sum::<u64>(), 605);
+    assert_eq!(taken.iter().filter(|it| it.name == name("role-0")).count(), PER_LOCK_MAX);
+}
+
+#[test]
+fn expired_redis_keys_displace_no_loss() {
+    let expired = || flood(Lost, "mail-sent:", 1_050).map(of_redis);
+    let taken = accepted(expired().chain(flood(Lost, "real-", 100)), &KeyPrefixes::default());
+    assert_eq!((&taken[0].name, taken.len()), (&name("real-0"), 100 + REDIS_PER_MINUTE_MAX));
+    assert_eq!(retained(expired().chain(flood(Lost, "real-", 900))).len(), STORED_MAX + 900);
+}
+
+#[test]
+fn flood_displaces_no_quiet_hour_and_no_other_kind_lock_or_key() {
+    let of_a = |kind, end| incident(kind, "a/1", 1, end);
+    let mut kept =
+        vec![of_a(GaveUp, 10), of_a(Broken, 8_000), of_a(GaveUp, 7_200), of_a(GaveUp, 8_000)];
+    kept.extend((7_400..7_850).map(|end| incident(GaveUp, "b/1", 1, end)));
+    let flood = (7_201..8_000).map(|end| of_a(GaveUp, end));
+    let left = retained(flood.chain(kept.clone()).chain([incident(GaveUp, "a/quiet", 1, 7_600)]));
+    assert_eq!(left.len(), STORED_MAX + 1);
+    assert!(kept.iter().all(|it| left.contains(it)));
+    assert!(left.iter().any(|it| it.name == name("a/quiet")));
+    assert!(left.iter().any(|it| it.limit_reached));
 }
 
 #[cfg(feature = "log")]
@@ -132,7 +201,10 @@ async fn several_servers_store_one_row_with_the_longest_chain_until_it_is_old() 
     let bare = incident(LongWait, "payments", 63, 63);
     let whole = explained(&hung_deploy(), bare.clone());
     for incident in [&bare, &whole, &bare] {
-        assert_eq!(recorder.store(&service, incident).await, Ok(None));
+        assert_eq!(
+            recorder.store(&service, super::keys::key_of(incident), incident).await,
+            Ok(None)
+        );
     }
     assert_eq!(stored().await, [whole]);
     recorder.delete_surplus(&service).await.unwrap();

@@ -9,8 +9,7 @@ use tenure_api::{
     ConsumersQuery, ResourceFilter, RowFilter, Seconds,
 };
 use tenure_core::{
-    Condition, DeniedBy, Prefix, Put, Refusal, RequestId, RowKey, RowName, RowView, RowWritten,
-    RowsPage, TableName, limits,
+    Condition, Prefix, Put, RequestId, RowKey, RowName, RowView, RowWritten, RowsPage, TableName,
 };
 
 use super::fields::{page_limit, visible_prefixes};
@@ -93,9 +92,8 @@ impl Service {
             let row = row_of(&name)?;
             let cursor = self.backend.read_cursor(&request.cursor);
             cursor.map_err(|why| Error::field("cursor", BadReason::Syntax, why.to_string()))?;
-            if condition == Condition::Absent {
-                self.check_room_for_consumer(identity).await?;
-            }
+            let is_new = condition == Condition::Absent;
+            let _reserved = if is_new { self.admit_consumer(&name).await? } else { None };
             let value = request.to_value().map_err(|why| Error::text("cursor", &why))?;
             let put = Put::Value { value, topic: None, session: None };
             self.write_row(identity, row, condition, put, id).await
@@ -113,25 +111,6 @@ impl Service {
         Box::pin(async move {
             self.write_row(identity, row_of(&name)?, condition, Put::Nothing, id).await
         })
-    }
-
-    /// An error if there are too many consumers: keys that may only read could fill the memory otherwise. Several
-    /// requests at the same time may exceed the limit by a few.
-    async fn check_room_for_consumer(&self, identity: &Identity) -> Result<(), Error> {
-        let (table, limit) = (TableName::of_consumers(), limits::CONSUMERS_MAX);
-        let (mut count, mut after) = (0, Some(String::new()));
-        // A page may be shorter than its limit: the cursors of some databases are long.
-        while let Some(last) = after.take_if(|_| count < limit) {
-            let page = RowsPage { table: &table, prefix: "", topic: None, after: &last, limit };
-            let found = self.backend.rows(&page, &[String::new()]).await?;
-            count += found.rows.len();
-            after = found.next.map(|next| next.to_string());
-        }
-        if count < limit {
-            return Ok(());
-        }
-        let denied = DeniedBy { limit: "consumers", max: limit as u64 };
-        Err(self.refused(Refusal::Limit(denied), identity))
     }
 }
 

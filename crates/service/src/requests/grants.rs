@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_api::{
     BadReason, CheckAnswer, CheckRequest, Code, ConvertRequest, Grant, HandOverRequest, LostName,
-    Many, ManyResult, ReleaseRequest, Released, RenewRequest, Renewed,
+    Many, ManyResult, Mode, ReleaseRequest, Released, RenewRequest, Renewed,
 };
 use tenure_core::{
     Answer, Cancel, Command, Convert, HandOver, Lease, LeaseRecord, LockName, Refusal, Release,
@@ -278,7 +278,9 @@ impl Service {
                 to: claim_of_mode(request.mode),
                 wait,
             };
-            let _delayed = (!wait.is_zero()).then(|| self.host.delay_response());
+            // A downgrade never waits.
+            let is_upgrade = request.mode == Mode::Exclusive;
+            let _delayed = if is_upgrade { self.delay_response(identity, wait)? } else { None };
             let reply = self.execute(Command::Convert(Box::new(convert))).await?;
             let outcome = match (reply.answer, reply.outcome) {
                 // How long the upgrade waited is not in the grant: the promise is counted from the request.

@@ -63,6 +63,7 @@ impl Service {
                 attributes: Attributes::default(),
                 start: Some(Box::new(start)),
             });
+            let _reserved = self.admit_job(&name).await?;
             let answer = match self.submit(identity, Command::Acquire(acquire)).await? {
                 Answer::Start(answer) => *answer,
                 other => return Err(unexpected(&other)),
@@ -206,7 +207,7 @@ impl Service {
     }
 
     /// Passes jobs to `visit` until it returns false. Other requests are served between the pages.
-    async fn visit_jobs(
+    pub(crate) async fn visit_jobs(
         &self,
         prefix: &str,
         mut after: Option<LockName>,

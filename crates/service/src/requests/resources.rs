@@ -14,6 +14,7 @@ use tenure_core::{Answer, Command, RowKey, SessionHandle, TableName, TableView, 
 
 use super::fields::{HOLD_MAX, at_most, page_limit, visible_prefixes_in};
 use super::queue::key_revoked;
+use crate::resources::growth_by_begin;
 use crate::service::unexpected;
 use crate::{Actor, Error, Identity, ResourcesPage, Service, resource_changed};
 
@@ -79,6 +80,8 @@ impl Service {
         name: &Name,
         begin: &Begin,
     ) -> Result<Resource, Error> {
+        let _reserved =
+            self.admit_row(name.row(), |machine| growth_by_begin(machine, name, begin)).await?;
         let begun = self.backend.begin_work(actor, name, begin).await?;
         begun.map_err(|refusal| self.resource_refused(refusal, identity))
     }
@@ -93,7 +96,7 @@ impl Service {
         wait: Duration,
         hold: Duration,
     ) -> Result<Resource, Error> {
-        let _delayed = self.delay_response(wait)?;
+        let _delayed = self.delay_response(identity, wait)?;
         let began = self.runtime.now();
         let until = began + wait.min(hold);
         loop {

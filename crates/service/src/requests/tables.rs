@@ -62,6 +62,7 @@ impl Service {
         table: TableName,
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
+            let _reserved = self.admit_table(&table).await?;
             match self.submit(identity, Command::MakeTable { table }).await? {
                 Answer::TableMade { created } => Ok(created),
                 other => Err(unexpected(&other)),
@@ -91,6 +92,7 @@ impl Service {
         request: IdsRequest,
     ) -> BoxFuture<'a, Result<IdsTaken, Error>> {
         Box::pin(async move {
+            let _reserved = self.admit_table(&table).await?;
             let (count, request) = (request.count.unwrap_or(1), request.request_id);
             let take = TakeIds { caller: identity.caller(), table, count, request };
             match self.submit(identity, Command::TakeIds(Box::new(take))).await? {
@@ -165,6 +167,8 @@ impl Service {
         Box::pin(async move {
             let caller = identity.caller();
             let write = WriteRow { caller, name, condition, put, request: id.clone() };
+            let reserved = self.admit_row(&write.name, |machine| machine.growth_by(&write)).await;
+            let _reserved = reserved.map_err(|error| error.with_request_id(id.clone()))?;
             let answer = self.submit(identity, Command::WriteRow(Box::new(write))).await;
             match answer.map_err(|error| error.with_request_id(id))? {
                 Answer::Written(written) => Ok(written),

@@ -118,11 +118,16 @@ impl Requests {
         *self.ended_by_key.entry(by.clone()).or_default() += 1;
     }
 
+    /// Number of ended requests: of all API keys, and of this one.
+    pub(crate) fn ended_counts(&self, by: &KeyName) -> (usize, usize) {
+        (self.ended.len(), self.ended_by_key.get(by).copied().unwrap_or(0))
+    }
+
     /// The refusal for a new id of this API key, if there are too many ended ones.
     pub(crate) fn limit_reached_by(&self, by: &KeyName) -> Option<Refusal> {
-        let own = self.ended_by_key.get(by).copied().unwrap_or(0);
+        let (total, own) = self.ended_counts(by);
         let max = match () {
-            () if self.ended.len() >= limits::REQUEST_IDS_MAX => limits::REQUEST_IDS_MAX,
+            () if total >= limits::REQUEST_IDS_MAX => limits::REQUEST_IDS_MAX,
             () if own >= limits::REQUEST_IDS_PER_KEY_MAX => limits::REQUEST_IDS_PER_KEY_MAX,
             () => return None,
         };
@@ -130,11 +135,8 @@ impl Requests {
     }
 
     pub(crate) fn forget_expired(&mut self, now: Time) {
-        while self
-            .ended
-            .front()
-            .is_some_and(|(at, ..)| now.since(*at) >= limits::REQUEST_ID_RETENTION)
-        {
+        let retention = crate::long_timer(limits::REQUEST_ID_RETENTION);
+        while self.ended.front().is_some_and(|(at, ..)| now.since(*at) >= retention) {
             self.forget_oldest();
         }
     }

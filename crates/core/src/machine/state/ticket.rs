@@ -243,6 +243,13 @@ impl Ticket {
     }
 }
 
+impl Owner {
+    /// Whether it has the form that is generated for one request, and so does not identify a client.
+    pub fn is_anonymous(&self) -> bool {
+        self.as_str().strip_prefix("o-").is_some_and(|number| number.parse::<u64>().is_ok())
+    }
+}
+
 /// How a session is shown as the owner of its tickets.
 pub(crate) fn owner_of_session(session: SessionId) -> Owner {
     Owner::generated(format_args!("{session}"))

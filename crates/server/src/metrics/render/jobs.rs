@@ -4,7 +4,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tenure_api::JobStateName;
-use tenure_service::JobStatus;
+use tenure_service::{JobStatus, KeyPrefixes};
 
 use super::{labelled, registered};
 
@@ -15,7 +15,7 @@ const UNHEALTHY: [JobStateName; 3] =
     [JobStateName::Hung, JobStateName::Failed, JobStateName::Overdue];
 
 // The label of a job is `name`, because Prometheus sets `job` itself.
-pub(super) fn register(r: &mut Registry, jobs: &[JobStatus]) {
+pub(super) fn register(r: &mut Registry, jobs: &[JobStatus], keys: &KeyPrefixes) {
     let count = |state: JobStateName| {
         (state.as_str(), jobs.iter().filter(|job| job.state == state).count() as f64)
     };
@@ -28,7 +28,7 @@ pub(super) fn register(r: &mut Registry, jobs: &[JobStatus]) {
     );
     let states = Family::<[(&str, String); 2], Gauge>::default();
     let mut successes = Vec::new();
-    for job in with_series(jobs) {
+    for job in with_series(jobs, keys) {
         states
             .get_or_create(&[("name", job.name.to_string()), ("state", job.state.to_string())])
             .set(1);
@@ -39,18 +39,51 @@ pub(super) fn register(r: &mut Registry, jobs: &[JobStatus]) {
     labelled(r, "job_last_success_timestamp_seconds", help, "name", successes);
 }
 
-/// Those that need attention come first, so that their alerts fire at any number of jobs.
-fn with_series(jobs: &[JobStatus]) -> impl Iterator<Item = &JobStatus> {
+/// The keys take turns, each with those jobs first that need attention. In the second half, these also go before the
+/// healthy jobs of other keys, so that their alerts fire.
+fn with_series<'a>(
+    jobs: &'a [JobStatus],
+    keys: &KeyPrefixes,
+) -> impl Iterator<Item = &'a JobStatus> {
     let unhealthy =
         UNHEALTHY.into_iter().flat_map(|state| jobs.iter().filter(move |job| job.state == state));
-    unhealthy.chain(jobs.iter().filter(|job| HEALTHY.contains(&job.state))).take(JOB_SERIES_MAX)
+    let sorted = unhealthy.chain(jobs.iter().filter(|job| HEALTHY.contains(&job.state)));
+    let mut turns = keys.in_turns(sorted, |job| job.name.as_str());
+    if let Some(rest) = turns.get_mut(JOB_SERIES_MAX / 2..) {
+        rest.sort_by_key(|job| HEALTHY.contains(&job.state));
+    }
+    turns.into_iter().take(JOB_SERIES_MAX)
 }
 
 #[cfg(test)]
 mod tests {
-    use tenure_core::LockName;
+    use tenure_core::{KeyName, LockName, Prefix};
 
     use super::*;
+
+    #[test]
+    fn overdue_jobs_of_one_key_displace_no_jobs_of_another() {
+        use JobStateName::{Ok, Overdue};
+        let keys = ["a", "b"].map(|it| (KeyName::new(it).unwrap(), [Prefix::new(it).unwrap()]));
+        let keys = KeyPrefixes::new(keys.iter().map(|(name, prefixes)| (name, &prefixes[..])));
+        let groups = [("a", Overdue, 2_000), ("b", Ok, 2_000), ("b", Overdue, 1)].map(
+            |(name, state, count)| {
+                vec![
+                    JobStatus {
+                        name: LockName::new(name).unwrap(),
+                        state,
+                        last_success: None,
+                        host: None
+                    };
+                    count
+                ]
+            },
+        );
+        let jobs = groups.concat();
+        let series =
+            groups.map(|it| with_series(&jobs, &keys).filter(|job| **job == it[0]).count());
+        assert_eq!(series, [750, 249, 1]);
+    }
 
     #[test]
     fn failed_job_has_series_beyond_the_limit() {
@@ -61,7 +94,7 @@ mod tests {
                 JOB_SERIES_MAX + 1
             ];
         jobs[JOB_SERIES_MAX].state = JobStateName::Failed;
-        assert_eq!(with_series(&jobs).count(), JOB_SERIES_MAX);
-        assert_eq!(with_series(&jobs).next(), jobs.last());
+        assert_eq!(with_series(&jobs, &KeyPrefixes::default()).count(), JOB_SERIES_MAX);
+        assert_eq!(with_series(&jobs, &KeyPrefixes::default()).next(), jobs.last());
     }
 }

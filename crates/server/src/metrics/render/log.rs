@@ -7,7 +7,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::registry::Registry;
-use tenure_core::Unready;
+use tenure_core::{Machine, Unready};
 use tenure_log::{Histogram, Log};
 
 use super::{gauge, labelled, registered};
@@ -37,6 +37,10 @@ pub(super) fn register(r: &mut Registry, log: &Log) {
         stall,
     );
     gauge(r, "log_bytes", "Bytes of log since the last snapshot", meters.log_bytes() as f64);
+    if let Ok(used) = log.read_local(Machine::table_usage) {
+        gauge(r, "tables", "Tables, including the internal ones", used.tables as f64);
+        gauge(r, "row_bytes", "Bytes of the values in all tables", used.bytes as f64);
+    }
     if let Some(free) = status.disk_free_bytes {
         gauge(r, "disk_free_bytes", "Bytes free on the log's disk", free as f64);
     }

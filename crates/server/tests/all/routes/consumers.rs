@@ -54,7 +54,7 @@ async fn an_invalid_cursor_is_rejected() {
 }
 
 #[tokio::test]
-async fn a_reader_stores_cursors_under_its_prefixes_up_to_a_limit() {
+async fn a_reader_stores_cursors_under_its_prefixes_up_to_its_share() {
     let api = Api::start().await;
     let reader = api.key("reader", &["read"], &["ci/"]).await;
     let put = async |name: &str| {
@@ -62,11 +62,13 @@ async fn a_reader_stores_cursors_under_its_prefixes_up_to_a_limit() {
         send_as(&api, &reader, Method::PUT, &path, &new, r#"{"cursor":"0"}"#).await
     };
     assert_eq!(put("prod/1").await.code(), (403, "forbidden"));
-    for number in 0..1_000 {
+    for number in 0..875 {
         assert_eq!(put(&format!("ci/{number}")).await.status, 201);
     }
     let refused = put("ci/1000").await;
     assert_eq!((refused.code(), &refused.json["limit"]), ((429, "limit"), &json!("consumers")));
+    assert_eq!(put("ci/1").await.code(), (412, "exists"));
+    assert_eq!(keep(&api, ("if-none-match", "*"), "0").await.status, 201);
 }
 
 #[tokio::test]

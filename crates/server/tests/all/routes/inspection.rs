@@ -31,7 +31,7 @@ async fn acquire(api: &Api, name: &str, mut body: Value) -> Value {
 }
 
 /// Reads until `is_complete`: a server observes a database with a delay.
-async fn read(api: &Api, path: &str, is_complete: impl Fn(&Value) -> bool) -> Value {
+pub(super) async fn read(api: &Api, path: &str, is_complete: impl Fn(&Value) -> bool) -> Value {
     let mut changes = api.service.app().backend.changes(None);
     loop {
         let Reply { status, text, json, .. } = api.get(path).await;
@@ -160,13 +160,15 @@ async fn record_incidents(store: Option<&str>) {
     // On a busy machine, a wait can pass without a sample.
     let mut gave_up = Value::Null;
     for count in 1..=15 {
-        api.post("/v1/locks/ci/ledger/acquire", json!({"wait": 1.4, "note": "refunds"})).await;
+        let note = format!("refunds {count}");
+        api.post("/v1/locks/ci/ledger/acquire", json!({"wait": 1.4, "note": note})).await;
         gave_up = list("kind=gave_up", count).await["incidents"][0].take();
+        assert_eq!(gave_up["note"], note);
         if !gave_up["root"].is_null() {
             break;
         }
     }
-    assert_eq!([&gave_up["note"], &gave_up["root"]["note"]], ["refunds", "deploy"]);
+    assert_eq!(gave_up["root"]["note"], "deploy");
     api.post("/v1/locks/db/schema/break", json!({"any": true, "reason": "hangs"})).await;
     let both = list("name=db/schema", 2).await;
     assert_eq!(list("kind=broken", 1).await["incidents"][0]["reason"], "hangs");
