@@ -35,7 +35,7 @@ const ESSENTIAL_REQUESTS_MAX: usize = 65_536;
 pub(super) struct Admission<T> {
     limits: ConnectionLimits,
     descriptors: usize,
-    connections: HashMap<ConnectionId, Entry<T>>,
+    connections: HashMap<ConnectionId, OpenConnection<T>>,
     all: Group,
     networks: HashMap<IpAddr, Group>,
     essential_requests: Tally,
@@ -67,7 +67,7 @@ pub(super) struct ExceededLimit {
 /// A connection that must be closed, and the limit that demands it.
 pub(super) type Evicted<T> = (T, ExceededLimit);
 
-struct Entry<T> {
+struct OpenConnection<T> {
     value: T,
     /// `None` if the limit for each address does not apply.
     network: Option<IpAddr>,
@@ -137,7 +137,7 @@ impl<T> Admission<T> {
         let (id, sweeps) = (ConnectionId(self.admitted), self.sweeps);
         self.admitted += 1;
         let (requests, keys) = Default::default();
-        self.connections.insert(id, Entry { value, network, requests, keys });
+        self.connections.insert(id, OpenConnection { value, network, requests, keys });
         self.update(network, |group| {
             group.open += 1;
             group.idle.insert(id, sweeps);
@@ -160,7 +160,7 @@ impl<T> Admission<T> {
 
     /// Removes a connection, unless that has happened. Its requests may end later.
     pub(super) fn remove(&mut self, id: ConnectionId) -> Option<T> {
-        let Entry { value, network, requests, keys } = self.connections.remove(&id)?;
+        let OpenConnection { value, network, requests, keys } = self.connections.remove(&id)?;
         self.update(network, |group| {
             group.open -= 1;
             group.idle.remove(&id);
@@ -237,7 +237,7 @@ impl<T> Admission<T> {
         })
     }
 
-    fn check(&self, entry: &Entry<T>, demand: &Demand) -> Result<(), ExceededLimit> {
+    fn check(&self, entry: &OpenConnection<T>, demand: &Demand) -> Result<(), ExceededLimit> {
         let is_counted = if demand.kind == RequestKind::Essential {
             let share = self.essential_requests.share(demand.key.as_ref(), ESSENTIAL_REQUESTS_MAX);
             ExceededLimit::new("essential_requests", share.max).unless(share.has_room())?;
@@ -311,7 +311,7 @@ impl<T> Admission<T> {
     }
 }
 
-impl<T> Entry<T> {
+impl<T> OpenConnection<T> {
     fn is_idle(&self) -> bool {
         self.requests == [0; RequestKind::COUNT]
     }
