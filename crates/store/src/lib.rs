@@ -34,7 +34,10 @@ mod error;
 mod intercept;
 mod key;
 mod limits;
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite", feature = "short-timers"))]
+mod long_timer;
 mod paths;
+mod position;
 mod revision;
 mod store;
 mod url;
@@ -51,7 +54,10 @@ pub use error::{OpenError, StoreError, WatchError};
 pub use intercept::{Interceptor, Request, intercept};
 pub use key::{BadKey, Key, Prefix, Topic};
 pub use limits::{KEY_BYTES_MAX, MESSAGE_BYTES_MAX, PAGE_ROWS_MAX, VALUE_BYTES_MAX};
+#[cfg(feature = "short-timers")]
+pub use long_timer::shorten_long_timers;
 pub use paths::{PathResolver, UnclearPath};
+pub use position::{PartitionOffset, Position};
 pub use revision::{Expected, Revision};
 pub use store::{Change, Event, Found, Listed, Page, Store, Versioned, Written};
 pub use url::{BadUrl, StoreUrl};

@@ -130,20 +130,25 @@ impl ZooKeeperMember {
 
     /// `standalone`, `leader` or `follower`; `None` if it does not answer.
     pub fn mode(&self) -> Option<String> {
-        self.srvr_field("Mode: ")
+        self.field("srvr", "Mode: ")
     }
 
     /// Its version, such as `3.8.0`.
     pub fn version(&self) -> Option<String> {
-        self.srvr_field("Zookeeper version: ")?.split('-').next().map(str::to_owned)
+        self.field("srvr", "Zookeeper version: ")?.split('-').next().map(str::to_owned)
     }
 
-    /// The text after this label in the answer to `srvr`.
-    fn srvr_field(&self, of: &str) -> Option<String> {
+    /// How many watches its clients have set.
+    pub fn watches(&self) -> Option<usize> {
+        self.field("wchs", "Total watches:")?.parse().ok()
+    }
+
+    /// The text after this label in the answer to a command.
+    fn field(&self, command: &str, of: &str) -> Option<String> {
         let asked = || -> std::io::Result<String> {
             let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port))?;
             stream.set_read_timeout(Some(ANSWER_MAX))?;
-            stream.write_all(b"srvr")?;
+            stream.write_all(command.as_bytes())?;
             let mut answer = String::new();
             stream.read_to_string(&mut answer)?;
             Ok(answer)
@@ -157,7 +162,7 @@ fn command(directory: &Path, index: usize, ensemble: &str) -> Result<Command, Se
     let data = directory.join("data");
     let text = format!(
         "dataDir={}\ntickTime=1000\ninitLimit=30\nsyncLimit=10\nadmin.enableServer=false\n\
-         4lw.commands.whitelist=srvr\nstandaloneEnabled=true\nreconfigEnabled=false\n{ensemble}",
+         4lw.commands.whitelist=srvr,wchs\nstandaloneEnabled=true\nreconfigEnabled=false\n{ensemble}",
         data.display()
     );
     let settings = directory.join("zoo.cfg");

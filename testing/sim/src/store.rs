@@ -18,8 +18,8 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use tenure_store::{
-    Capabilities, Change, Cursor, Event, Expected, Found, Key, Listed, Page, Prefix, Reads,
-    Revision, Store, StoreError, Survives, Topic, VALUE_BYTES_MAX, WatchError, Written,
+    Capabilities, Change, Cursor, Event, Expected, Found, Key, Listed, Page, Position, Prefix,
+    Reads, Revision, Store, StoreError, Survives, Topic, VALUE_BYTES_MAX, WatchError, Written,
 };
 use tokio::sync::{Notify, broadcast, oneshot};
 
@@ -247,6 +247,10 @@ impl Store for SimStore {
         let second = self.read(move |table, _| table.page(&looked, Some(&last), rest)).await?;
         rows.extend(second.0);
         Ok(Listed { rows, more: second.1, cursor })
+    }
+
+    fn position(&self, cursor: &Cursor) -> Position {
+        Position::parse(cursor, ':')
     }
 
     fn watch(

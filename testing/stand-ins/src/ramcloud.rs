@@ -37,6 +37,7 @@ struct RamCloudState {
     /// The number of requests before the fault.
     fault: Option<(usize, RequestFault)>,
     delayed: Option<Bytes>,
+    requests: usize,
 }
 
 /// The URL for tests that can run on a real cluster: `TENURE_RAMCLOUD_URL`, or else that of a new stand-in.
@@ -53,7 +54,8 @@ impl RamCloud {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         let tables = Tables::new(format!("tcp:host={},port={}", address.ip(), address.port()));
-        let state = Arc::new(Mutex::new(RamCloudState { tables, fault: None, delayed: None }));
+        let state =
+            Arc::new(Mutex::new(RamCloudState { tables, fault: None, delayed: None, requests: 0 }));
         let served = state.clone();
         let respond = move |request| std::future::ready(served.lock().respond(request));
         tokio::spawn(frames::serve(listener, respond));
@@ -68,6 +70,11 @@ impl RamCloud {
     /// The port on 127.0.0.1.
     pub fn port(&self) -> u16 {
         self.address.port()
+    }
+
+    /// How many requests it has received.
+    pub fn requests(&self) -> usize {
+        self.state.lock().requests
     }
 
     /// Injects one fault after this number of normal requests.
@@ -103,6 +110,7 @@ impl RamCloud {
 
 impl RamCloudState {
     fn respond(&mut self, request: Bytes) -> Option<Bytes> {
+        self.requests += 1;
         match self.fault.take() {
             Some((0, RequestFault::LostResponse)) => drop(self.tables.execute(request)),
             Some((0, RequestFault::Delayed)) => self.delayed = Some(request),

@@ -32,8 +32,8 @@ use super::options;
 use crate::limits::check_size;
 use crate::{
     Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, KEY_BYTES_MAX, Key, Listed,
-    MESSAGE_BYTES_MAX, OpenError, PAGE_ROWS_MAX, Page, Prefix, Reads, Revision, Store, StoreError,
-    StoreUrl, Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
+    MESSAGE_BYTES_MAX, OpenError, PAGE_ROWS_MAX, Page, Position, Prefix, Reads, Revision, Store,
+    StoreError, StoreUrl, Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
 };
 
 /// Changes to keep in each bucket, about a million in total. The same number of messages is kept.
@@ -309,6 +309,10 @@ impl Store for Cassandra {
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
         let listed = timeout_at(self.until(), self.read_page(prefix, page)).await;
         listed.map_err(|_| StoreError::Unavailable("no answer in time".into()))?
+    }
+
+    fn position(&self, cursor: &Cursor) -> Position {
+        Position::parse(cursor, ':')
     }
 
     fn watch(

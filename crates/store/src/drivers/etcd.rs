@@ -27,8 +27,8 @@ use self::watch::{ClusterPosition, EtcdWatch, WatchEvent};
 use crate::limits::check_size;
 use crate::{
     Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
-    MESSAGE_BYTES_MAX, OpenError, PAGE_ROWS_MAX, Page, Prefix, Reads, Revision, Store, StoreError,
-    StoreUrl, Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
+    MESSAGE_BYTES_MAX, OpenError, PAGE_ROWS_MAX, Page, Position, Prefix, Reads, Revision, Store,
+    StoreError, StoreUrl, Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
 };
 
 /// The default path.
@@ -310,6 +310,10 @@ impl Store for Etcd {
 
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
         self.0.page(prefix, &page).await.map_err(EtcdError::into_read_error)
+    }
+
+    fn position(&self, cursor: &Cursor) -> Position {
+        Position::parse(cursor, '-')
     }
 
     fn watch(

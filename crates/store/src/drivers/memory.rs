@@ -17,6 +17,7 @@ use crate::driver_info::DriverInfo;
 use crate::error::{StoreError, WatchError};
 use crate::key::{Key, Prefix, Topic};
 use crate::limits::{MESSAGE_BYTES_MAX, PAGE_ROWS_MAX, VALUE_BYTES_MAX, check_size};
+use crate::position::Position;
 use crate::revision::{Expected, Revision};
 use crate::store::{Change, Event, Found, Listed, Page, Store, Versioned, Written};
 use crate::url::{BadUrl, StoreUrl};
@@ -189,6 +190,10 @@ impl Store for Memory {
         let more = rows.len() > limit;
         rows.truncate(limit);
         Ok(Listed { rows, more, cursor: cursor(table.last) })
+    }
+
+    fn position(&self, cursor: &Cursor) -> Position {
+        Position::parse(cursor, ':')
     }
 
     fn watch(

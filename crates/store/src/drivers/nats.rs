@@ -26,8 +26,8 @@ use self::subjects::Subjects;
 use crate::limits::check_size;
 use crate::{
     Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
-    MESSAGE_BYTES_MAX, PAGE_ROWS_MAX, Page, Prefix, Reads, Store, StoreError, Survives, Topic,
-    Versioned, WatchError, Written,
+    MESSAGE_BYTES_MAX, PAGE_ROWS_MAX, Page, Position, Prefix, Reads, Store, StoreError, Survives,
+    Topic, Versioned, WatchError, Written,
 };
 
 pub(super) use self::setup::open;
@@ -284,6 +284,10 @@ impl Store for Nats {
 
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
         self.0.list(prefix, page).await
+    }
+
+    fn position(&self, cursor: &Cursor) -> Position {
+        Position::parse(cursor, ':')
     }
 
     fn watch(

@@ -35,8 +35,8 @@ use super::options::{self, jittered};
 use crate::limits::check_size;
 use crate::{
     BadUrl, Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
-    OpenError, PAGE_ROWS_MAX, Page, Prefix, Reads, Revision, Store, StoreError, StoreUrl, Survives,
-    Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
+    OpenError, PAGE_ROWS_MAX, Page, Position, Prefix, Reads, Revision, Store, StoreError, StoreUrl,
+    Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
 };
 
 const PORT: u16 = 6379;
@@ -505,6 +505,10 @@ impl Store for Redis {
             }
         }
         Err(StoreError::Unavailable("rows are deleted faster than they can be read".into()))
+    }
+
+    fn position(&self, cursor: &Cursor) -> Position {
+        Position::parse(cursor, ':')
     }
 
     fn watch(

@@ -30,8 +30,8 @@ use self::feed::SharedChangefeed;
 use crate::limits::check_size;
 use crate::{
     Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
-    MESSAGE_BYTES_MAX, OpenError, Page, Prefix, Store, StoreError, StoreUrl, Survives, Topic,
-    WatchError, Written,
+    MESSAGE_BYTES_MAX, OpenError, Page, Position, Prefix, Store, StoreError, StoreUrl, Survives,
+    Topic, WatchError, Written,
 };
 
 /// Facts about the driver.
@@ -98,6 +98,10 @@ impl Store for RethinkDb {
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
         let cursor = self.feed.cursor().await.map_err(ReqlError::of_read)?;
         rows::list(&self.client, prefix, &page, cursor).await.map_err(ReqlError::of_read)
+    }
+
+    fn position(&self, cursor: &Cursor) -> Position {
+        Position::parse(cursor, '.')
     }
 
     fn watch(

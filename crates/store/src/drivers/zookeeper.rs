@@ -30,8 +30,8 @@ use self::session::Session;
 use crate::limits::check_size;
 use crate::{
     Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
-    MESSAGE_BYTES_MAX, Page, Prefix, Reads, Store, StoreError, Survives, Topic, WatchError,
-    Written,
+    MESSAGE_BYTES_MAX, Page, Position, Prefix, Reads, Store, StoreError, Survives, Topic,
+    WatchError, Written,
 };
 
 pub(super) use self::setup::open;
@@ -134,6 +134,16 @@ impl Store for ZooKeeper {
 
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
         self.0.list(prefix, page).await
+    }
+
+    fn position(&self, cursor: &Cursor) -> Position {
+        match layout::FeedPosition::of(cursor, &self.0.name) {
+            Some(at) => Position::new(
+                &self.0.name,
+                vec![u64::from(at.segment) << 32 | u64::from(at.number)],
+            ),
+            None => Position::opaque(cursor),
+        }
     }
 
     fn watch(

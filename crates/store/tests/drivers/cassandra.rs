@@ -16,6 +16,7 @@ use crate::operations::{
     create, current_cursor, eventually, in_time, key, next_change_of, open, read, text, try_open,
     value, wait_until, watch, write_until_resolved,
 };
+use crate::watches::{assert_dropped_watches_end, polls};
 
 /// The server for all tests that do not break it.
 fn shared() -> &'static Cassandra {
@@ -331,4 +332,16 @@ async fn a_cluster_of_three_survives_the_loss_of_one_node() {
         panic!("an acknowledged write is missing")
     };
     assert_eq!(row.revision, over, "after {settled:?}");
+}
+
+#[tokio::test]
+async fn dropped_watches_end() {
+    const READS: &str = "SELECT sum(count) FROM system_views.coordinator_read_latency WHERE keyspace_name = 'dropped_watches'";
+    let store = open(&url_of(&shared().addresses(), "dropped_watches", "")).await;
+    let session = operator(&shared().addresses()).await;
+    let reads = async || {
+        let rows = session.query_unpaged(READS, ()).await.unwrap().into_rows_result().unwrap();
+        usize::try_from(rows.single_row::<(i64,)>().unwrap().0).unwrap()
+    };
+    assert_dropped_watches_end(&*store, async || polls(&reads).await).await;
 }

@@ -20,6 +20,7 @@ use crate::operations::{
     Certificate, create, current_cursor, in_time, key, next_change_of, open, read, revision_of,
     text, try_open, value, watch, write_until_resolved,
 };
+use crate::watches::assert_dropped_watches_end;
 
 pub(crate) async fn single_fixture() -> Fixture {
     static SERVER: OnceLock<Etcd> = OnceLock::new();
@@ -482,4 +483,31 @@ async fn a_subscriber_at_a_lagging_member_gets_no_earlier_messages() {
         }
     });
     assert_eq!(first.await.len(), 0);
+}
+
+#[tokio::test]
+async fn dropped_watches_end() {
+    let etcd = Etcd::start(1).unwrap();
+    let watchers_and_streams = async || {
+        let metrics = etcd.members[0].metrics().unwrap();
+        let gauges = metrics.lines().filter(|line| line.starts_with("etcd_debugging_mvcc_watch"));
+        gauges.map(|line| line.split_once(' ').unwrap().1.parse::<usize>().unwrap()).sum()
+    };
+    assert_dropped_watches_end(&*open(&url_of(&etcd)).await, watchers_and_streams).await;
+}
+
+#[tokio::test]
+async fn watches_that_are_not_read_block_no_write() {
+    let etcd = Etcd::start(1).unwrap();
+    let (store, mut unread) = (open(&url_of(&etcd)).await, Vec::new());
+    for name in ["a", "b", "c", "d"] {
+        let mut changes = watch(&*store).await;
+        create(&*store, name).await;
+        next_change_of(&mut changes, name).await.unwrap();
+        unread.push(changes);
+    }
+    for number in 0..32 {
+        let large = Some(Bytes::from(vec![0; 128 << 10]));
+        revision_of(store.write_if(&key(&number.to_string()), large, Expected::Absent).await);
+    }
 }

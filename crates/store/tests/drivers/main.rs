@@ -29,6 +29,7 @@ mod sql;
 mod sqlite;
 #[cfg(feature = "redis")]
 mod vet;
+mod watches;
 #[cfg(feature = "zookeeper")]
 mod zookeeper;
 
@@ -49,6 +50,11 @@ macro_rules! test_driver {
             #[tokio::test]
             async fn driver_info_is_correct() {
                 assert_driver_info(&$fixture.await);
+            }
+
+            #[tokio::test]
+            async fn positions_rise_with_each_change() {
+                watches::assert_positions_rise(&*$fixture.await.store).await;
             }
         }
     };

@@ -13,6 +13,7 @@ use crate::operations::{
     all, create, current_cursor, in_time, key, text, value, write_until_resolved,
 };
 use crate::sql::{self, Database, open, url};
+use crate::watches::{assert_dropped_watches_end, polls};
 
 /// The server for all tests that do not break it.
 static SERVER: LazyLock<MariaDb> = LazyLock::new(start);
@@ -285,4 +286,16 @@ async fn full_table_is_recognised_in_any_language() {
     SERVER.run(&database, trigger);
     let error = store.write_if(&key("k"), value("v"), Expected::Absent).await.unwrap_err();
     assert!(error.is_full() && !error.is_unknown(), "{error}");
+}
+
+#[tokio::test]
+async fn dropped_watches_end() {
+    let server = start();
+    let database = server.new_database();
+    let store = open(&server, server.port, &database, "").await;
+    let selects = async || {
+        let status = server.run(&database, "SHOW GLOBAL STATUS LIKE 'Com_select'");
+        status.split_whitespace().last().unwrap().parse().unwrap()
+    };
+    assert_dropped_watches_end(&*store, async || polls(&selects).await).await;
 }

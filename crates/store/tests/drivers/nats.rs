@@ -19,6 +19,7 @@ use crate::operations::{
     all, certificate, create, current_cursor, eventually, in_time, key, open, open_error,
     revision_of, text, try_open, value, values_until, write_until_stored,
 };
+use crate::watches::assert_dropped_watches_end;
 
 pub(crate) async fn fixture() -> Fixture {
     static SERVER: OnceLock<Nats> = OnceLock::new();
@@ -451,4 +452,16 @@ async fn tls_certificates_are_verified() {
     revision_of(trusting.write_if(&key("k"), value("secret"), Expected::Absent).await);
     let refused = open_error(&format!("{}?tls=on&timeout=2", url(&server))).await;
     assert!(!matches!(refused, OpenError::Credentials { .. }), "{refused:?}");
+}
+
+#[tokio::test]
+async fn dropped_watches_end() {
+    let server = Nats::start().unwrap();
+    let (store, streams) = (open(&url(&server)).await, streams(&server).await);
+    let consumers =
+        async || streams.get_stream("KV_tenure").await.unwrap().cached_info().state.consumer_count;
+    assert_dropped_watches_end(&*store, consumers).await;
+    // Only a subject without a subscription has this error.
+    let unanswered = streams.client().request("tenure.tenure.t", Bytes::new()).await.unwrap_err();
+    assert_eq!(unanswered.kind(), async_nats::RequestErrorKind::NoResponders);
 }

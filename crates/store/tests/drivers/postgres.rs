@@ -13,6 +13,7 @@ use crate::operations::{
     all, create, current_cursor, in_time, key, text, value, write_until_resolved,
 };
 use crate::sql::{self, Database, open, url};
+use crate::watches::assert_dropped_watches_end;
 
 /// The server for all tests that do not break it.
 static SERVER: LazyLock<Postgres> = LazyLock::new(start);
@@ -359,4 +360,12 @@ async fn errors_contain_the_message_of_the_database() {
 #[tokio::test]
 async fn a_floor_read_before_a_failover_conflicts() {
     sql::check_outdated_floor(&*SERVER, "timeline").await;
+}
+
+#[tokio::test]
+async fn dropped_watches_end() {
+    const LISTENERS: &str = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND query ~ '^(UN)?LISTEN'";
+    let database = SERVER.new_database();
+    let listeners = async || SERVER.run(&database, LISTENERS).trim().parse().unwrap();
+    assert_dropped_watches_end(&*open(&*SERVER, SERVER.port, &database, "").await, listeners).await;
 }

@@ -18,6 +18,7 @@ use crate::operations::{
     all, create, current_cursor, in_time, key, next_change_of, open, open_error, read, revision_of,
     text, value, values_until, watch,
 };
+use crate::watches::{assert_dropped_watches_end, polls};
 
 const FAULTS: [RequestFault; 3] =
     [RequestFault::LostResponse, RequestFault::Delayed, RequestFault::Busy];
@@ -237,4 +238,11 @@ async fn an_invalid_url_is_rejected_with_its_cause() {
         let error = open_error(&url).await.to_string();
         assert!(error.contains(cause), "{url}: {error}");
     }
+}
+
+#[tokio::test]
+async fn dropped_watches_end() {
+    let server = start().await;
+    let store = open(&server.url()).await;
+    assert_dropped_watches_end(&*store, async || polls(async || server.requests()).await).await;
 }

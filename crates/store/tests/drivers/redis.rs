@@ -15,6 +15,7 @@ use crate::operations::{
     Certificate, create, current_cursor, in_time, key, next_change_of, open, read, revision_of,
     text, try_open, value, watch, write_until_resolved,
 };
+use crate::watches::assert_dropped_watches_end;
 
 pub(crate) async fn single_fixture() -> Fixture {
     static SERVER: OnceLock<Redis> = OnceLock::new();
@@ -450,4 +451,11 @@ async fn topics_are_distributed_over_cluster_masters() {
         let channels = master.ask(&["PUBSUB", "CHANNELS", "tenure:0:topic:*"]).unwrap();
         assert!(!channels.starts_with("*0"), "a master has no subscription");
     }
+}
+
+#[tokio::test]
+async fn dropped_watches_end() {
+    let redis = Redis::start(&[]).unwrap();
+    let subscribers = async || redis.ask(&["CLIENT", "LIST"]).unwrap().matches(" sub=1 ").count();
+    assert_dropped_watches_end(&*open(&url_of(&redis)).await, subscribers).await;
 }

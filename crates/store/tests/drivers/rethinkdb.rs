@@ -18,6 +18,7 @@ use crate::operations::{
     Certificate, WAIT_MAX, create, current_cursor, in_time, key, open, open_error, text, value,
     wait_until, watch,
 };
+use crate::watches::assert_dropped_watches_end;
 
 pub(crate) async fn fixture() -> Fixture {
     let url = test_url().await.unwrap();
@@ -193,4 +194,12 @@ async fn the_password_and_the_certificate_are_checked() {
         let error = open_error(&url("p%40ß", options)).await.to_string();
         assert!(error.contains(words), "{error}");
     }
+}
+
+#[tokio::test]
+async fn dropped_watches_end() {
+    let (server, store) = start().await;
+    // All watches share the changefeed that the first list starts.
+    current_cursor(&*store).await;
+    assert_dropped_watches_end(&*store, async || server.changefeeds()).await;
 }

@@ -13,6 +13,7 @@ use tenure_store::{
 };
 
 use crate::operations::{all, current_cursor, in_time, key, wait_until};
+use crate::watches::assert_dropped_watches_end;
 
 async fn try_open(path: &Path, options: &str) -> Result<Arc<dyn Store>, OpenError> {
     let url: StoreUrl = format!("sqlite:{}{options}", path.display()).parse().unwrap();
@@ -197,4 +198,12 @@ async fn a_replaced_file_is_reopened() {
     crate::operations::create(&*after, "k").await;
     let again = before.write_if(&key("k"), Some("v".into()), Expected::Absent).await;
     assert_eq!(again, Ok(Written::Conflict), "the URLs led to different files");
+}
+
+#[tokio::test]
+async fn dropped_watches_end() {
+    let (_directory, path) = file();
+    // A file has no count of its readers.
+    let runtime = tokio::runtime::Handle::current().metrics();
+    assert_dropped_watches_end(&*open(&path).await, async || runtime.num_alive_tasks()).await;
 }

@@ -15,6 +15,7 @@ use crate::operations::{
     certificate, current_cursor, in_time, key, open, open_error, revision_of, text, value,
     values_until, write_until_stored,
 };
+use crate::watches::assert_dropped_watches_end;
 
 pub(crate) async fn fixture() -> Fixture {
     static SERVER: OnceLock<ZooKeeper> = OnceLock::new();
@@ -320,4 +321,11 @@ async fn tls_certificates_are_verified() {
     std::fs::write(directory.join("other.pem"), certificate().0).unwrap();
     let refused = open_error(&url("other.pem", 5)).await;
     assert!(matches!(refused, OpenError::Unavailable { .. }), "{refused:?}");
+}
+
+#[tokio::test]
+async fn dropped_watches_end() {
+    let server = ZooKeeper::start(1).unwrap();
+    let store = open(&format!("zookeeper://{}", server.addresses())).await;
+    assert_dropped_watches_end(&*store, async || server.members[0].watches().unwrap()).await;
 }

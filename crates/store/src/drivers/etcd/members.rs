@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::stream::FuturesUnordered;
-use futures::{Stream, StreamExt};
+use futures::StreamExt;
+use futures::stream::{self, FuturesUnordered};
 use http::uri::PathAndQuery;
 use prost::Message;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::client::Grpc;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -22,6 +23,8 @@ use crate::drivers::single_flight::SingleFlight;
 use crate::{BadUrl, StoreUrl};
 
 const PORT: u16 = 2379;
+/// The HTTP/2 window of a connection. A watch that is not read takes 2 MiB of it, and a full window blocks all responses.
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 /// Interval between keepalive pings. They are HTTP/2 pings, which etcd allows every 5 s, and are sent only while a
 /// request or a watch is open: etcd closes connections that send pings while idle. Idle connections rely on TCP
 /// keepalive.
@@ -234,11 +237,10 @@ impl Members {
 
     /// Opens a stream of watches at the current member and sends the first request with it: etcd does not answer
     /// before that.
-    pub(super) async fn watch(
-        &self,
-        messages: impl Stream<Item = WatchRequest> + Send + 'static,
-    ) -> Result<WatchResponses, EtcdError> {
+    pub(super) async fn watch(&self, create: WatchRequest) -> Result<WatchResponses, EtcdError> {
         const PATH: &str = "/etcdserverpb.Watch/Watch";
+        let (_requests, dropped) = oneshot::channel();
+        let messages = stream::iter([create]).chain(stream::pending().take_until(dropped));
         let member = self.current();
         let opening = async {
             let login = self.token().await?;
@@ -248,7 +250,7 @@ impl Members {
             let opened = grpc.streaming(request(messages, login.as_ref()), path, codec).await;
             let login = login.map(|(number, _)| number);
             let stream = opened.map_err(|status| self.classify(&status, login))?.into_inner();
-            Ok(WatchResponses { stream, member, login })
+            Ok(WatchResponses { stream, member, login, _requests })
         };
         let late = |_| EtcdError::NotExecuted("no watch was opened in time".into());
         let opened = tokio::time::timeout(self.timeout, opening).await.map_err(late);
@@ -298,6 +300,8 @@ pub(super) struct WatchResponses {
     pub(super) member: usize,
     /// The number of the login that the watch was opened with.
     login: Option<u64>,
+    /// Its drop ends the request stream. The call is cancelled, and etcd ends the watch, only when both streams are gone.
+    _requests: oneshot::Sender<()>,
 }
 
 fn credentials_required() -> EtcdError {
@@ -394,6 +398,7 @@ fn channel(
     let endpoint = Endpoint::from_shared(format!("{scheme}://{address}")).map_err(wrong)?;
     let mut endpoint = endpoint
         .tcp_nodelay(true)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .connect_timeout(connect_timeout)
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(timeout)

@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt;
-use futures::stream;
 
 use super::EtcdInner;
 use super::members::WatchResponses;
@@ -157,9 +155,7 @@ impl EtcdWatch {
             progress_notify: true,
         };
         let create = WatchRequest { op: Some(WatchOp::Create(create)) };
-        // The request stream stays open, which keeps the watch open.
-        let messages = stream::once(async { create }).chain(stream::pending());
-        self.open = self.inner.members.watch(messages).await.ok();
+        self.open = self.inner.members.watch(create).await.ok();
     }
 
     fn handle(&mut self, response: WatchResponse) -> Result<(), WatchError> {

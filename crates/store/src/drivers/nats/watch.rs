@@ -10,6 +10,7 @@ use async_nats::jetstream::consumer::push::{Ordered, OrderedConfig};
 use async_nats::{Message, Subscriber};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use tokio::runtime::Handle;
 
 use super::super::options::jittered;
 use super::NatsBucket;
@@ -38,7 +39,23 @@ struct NatsWatch {
     position: u64,
     history: KeyHistory,
     /// The current consumer, and the number of connections that had broken before it.
-    consumer: Option<(Ordered, u64)>,
+    consumer: Option<(WatchConsumer, u64)>,
+}
+
+/// A consumer that is deleted when it is dropped.
+struct WatchConsumer {
+    bucket: Arc<NatsBucket>,
+    name: String,
+    messages: Ordered,
+    executor: Handle,
+}
+
+impl Drop for WatchConsumer {
+    fn drop(&mut self) {
+        let (stream, name) = (self.bucket.stream.clone(), std::mem::take(&mut self.name));
+        // If this fails, or the user lacks the permission, the server deletes it after 30 s.
+        self.executor.spawn(async move { drop(stream.delete_consumer(&name).await) });
+    }
 }
 
 /// The last number of each key since a position without gaps.
@@ -100,12 +117,12 @@ pub(super) fn changes(
 impl NatsWatch {
     async fn next(&mut self) -> Result<Change, Gap> {
         loop {
-            let Some((messages, disconnects)) = &mut self.consumer else {
+            let Some((consumer, disconnects)) = &mut self.consumer else {
                 self.begin().await?;
                 continue;
             };
             let message = tokio::select! {
-                message = messages.next() => message,
+                message = consumer.messages.next() => message,
                 () = self.bucket.connection.disconnected_since(*disconnects) => None,
             };
             let Some(Ok(message)) = message else {
@@ -128,8 +145,8 @@ impl NatsWatch {
                 // The stream is another one.
                 Err(StoreError::Refused(_)) => return Err(Gap),
                 Ok(_) => match self.bucket.consumer(&self.prefix, self.position).await {
-                    Ok(messages) => {
-                        self.consumer = Some((messages, disconnects));
+                    Ok(consumer) => {
+                        self.consumer = Some((consumer, disconnects));
                         return Ok(());
                     }
                     Err(_) => tokio::time::sleep(jittered(RETRY_DELAY)).await,
@@ -170,7 +187,11 @@ impl NatsWatch {
 }
 
 impl NatsBucket {
-    async fn consumer(&self, prefix: &Prefix, position: u64) -> Result<Ordered, StoreError> {
+    async fn consumer(
+        self: &Arc<Self>,
+        prefix: &Prefix,
+        position: u64,
+    ) -> Result<WatchConsumer, StoreError> {
         let config = OrderedConfig {
             deliver_subject: self.connection.client.new_inbox(),
             filter_subject: self.subjects.below(prefix),
@@ -179,7 +200,9 @@ impl NatsBucket {
         };
         let asking = async {
             let consumer = self.stream.create_consumer(config).await.map_err(unavailable)?;
-            consumer.messages().await.map_err(unavailable)
+            let name = consumer.cached_info().name.clone();
+            let messages = consumer.messages().await.map_err(unavailable)?;
+            Ok(WatchConsumer { bucket: self.clone(), name, messages, executor: Handle::current() })
         };
         self.connection.run_read(&self.subjects.api("CONSUMER.CREATE"), asking).await
     }
