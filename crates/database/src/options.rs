@@ -9,8 +9,10 @@ use tenure_runtime::Runtime;
 use tenure_store::Store;
 
 use crate::checkpoint::CHECKPOINT_INTERVAL_MIN;
-use crate::feed::CHANGES_KEPT_MAX;
 use crate::injected_bug::InjectedBug;
+
+/// Records with changes that are kept, unless the settings have another limit.
+const CHANGES_KEPT_MAX: usize = 100_000;
 
 /// Idle locks whose decoded records a server keeps.
 const IDLE_LOCKS_CACHED_MAX: usize = 1_024;

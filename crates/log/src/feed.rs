@@ -6,18 +6,19 @@ mod ring;
 mod tests;
 
 use std::fmt;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{Change, Revision, SessionFilter, WallTime};
-use tokio::sync::{mpsc, watch};
+use tenure_core::{Change, Revision, SessionFilter, SessionReader, WallTime};
+use tokio::sync::watch;
 
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::runtime::Instant;
 
 pub use cursor::{Cursor, InvalidCursor};
-use ring::{BlockPosition, EVENT_CHANGES_MAX, Ring};
+use ring::{BlockPosition, ChangePosition, EVENT_CHANGES_MAX, Ring};
 
 /// A subscriber that had caught up is disconnected when it is this many changes behind.
 pub(crate) const LAG_CHANGES_MAX: u64 = 100_000;
@@ -36,43 +37,22 @@ pub struct Subscription {
     // Where the next change begins, so that no change is decoded twice.
     position: BlockPosition,
     // Set for a reader of one session's changes.
-    session: Option<SessionReader>,
-}
-
-/// A reader of one session's changes. There are as many of these as clients, so none may be woken by other sessions'
-/// changes: once it has caught up, it leaves the ring and is notified individually.
-struct SessionReader {
-    filter: SessionFilter,
-    updates: Option<mpsc::Receiver<(Cursor, Change)>>,
+    session: Option<(SessionFilter, SessionReader<ChangePosition>)>,
 }
 
 impl Subscription {
     /// Waits for the next event. Cancel-safe.
     pub async fn next(&mut self) -> Event {
         loop {
-            if let Some(updates) =
-                self.session.as_mut().and_then(|session| session.updates.as_mut())
-            {
-                let mut changes = Vec::new();
-                updates.recv_many(&mut changes, EVENT_CHANGES_MAX).await;
-                return match changes.last() {
-                    Some((last, _)) => {
-                        self.at = *last;
-                        Event::Changes(changes)
-                    }
-                    None if self.ring.lock().closed => Event::Stopping,
-                    None => Event::Slow,
-                };
-            }
             // Marked as seen before the ring is read, so that a later change wakes this reader.
             self.updates.borrow_and_update();
-            if let Some(event) = self.poll_ring() {
+            let event = if self.session.is_some() { self.poll_session() } else { self.poll_ring() };
+            if let Some(event) = event {
                 return event;
             }
-            if self.session.as_ref().is_some_and(|session| session.updates.is_some()) {
-                continue;
-            }
-            if self.updates.changed().await.is_err() {
+            if let Some((_, reader)) = &mut self.session {
+                poll_fn(|task| reader.poll_signal(task)).await;
+            } else if self.updates.changed().await.is_err() {
                 return Event::Stopping;
             }
         }
@@ -80,17 +60,37 @@ impl Subscription {
 
     /// The cursor from which a new subscription continues this one.
     pub fn resume_cursor(&self) -> Cursor {
-        // While the ring is locked, no change is sent.
+        // While the ring is locked, no change is added.
         let ring = self.ring.lock();
-        let updates = self.session.as_ref().and_then(|session| session.updates.as_ref());
-        match updates {
-            Some(updates) if updates.is_empty() && !updates.is_closed() => ring.end(),
+        match &self.session {
+            Some((_, reader)) if !reader.has_signal() => ring.end(),
             _ => self.at,
         }
     }
 
+    fn poll_session(&mut self) -> Option<Event> {
+        let (filter, reader) = self.session.as_mut()?;
+        if std::mem::take(&mut self.gap) {
+            return Some(Event::Resync(self.at));
+        }
+        let ring = self.ring.lock();
+        let Some(positions) = ring.sessions.read(reader, EVENT_CHANGES_MAX) else {
+            self.at = ring.start();
+            return Some(if ring.closed { Event::Stopping } else { Event::Resync(self.at) });
+        };
+        let mut changes: Vec<_> = positions.into_iter().map(|at| ring.change_at(at)).collect();
+        changes.retain(|(_, change)| filter.matches(change));
+        if has_bug(InjectedBug::MixesSessions) && changes.is_empty() {
+            changes = ring.after(self.at.revision, &mut self.position);
+            changes.retain(|(_, change)| change.session_of_ended_wait().is_some());
+        }
+        let Some((last, _)) = changes.last() else { return ring.closed.then_some(Event::Stopping) };
+        self.at = *last;
+        Some(Event::Changes(changes))
+    }
+
     fn poll_ring(&mut self) -> Option<Event> {
-        let mut ring = self.ring.lock();
+        let ring = self.ring.lock();
         let end = ring.end();
         if self.gap || self.at.epoch != end.epoch {
             (self.gap, self.at) = (false, end);
@@ -99,13 +99,7 @@ impl Subscription {
         let behind = end.revision.saturating_sub(self.at.revision);
         if behind == 0 {
             self.caught_up = true;
-            if ring.closed {
-                return Some(Event::Stopping);
-            }
-            if let Some(session) = &mut self.session {
-                session.updates = Some(ring.listen(session.filter));
-            }
-            return None;
+            return ring.closed.then_some(Event::Stopping);
         }
         let missed = self.at.revision < ring.before_oldest();
         if self.caught_up && (missed || behind > LAG_CHANGES_MAX) {
@@ -115,14 +109,8 @@ impl Subscription {
             self.at = end;
             return Some(Event::Resync(end));
         }
-        let mut changes = ring.after(self.at.revision, &mut self.position);
+        let changes = ring.after(self.at.revision, &mut self.position);
         self.at = changes.last().map_or(end, |(cursor, _)| *cursor);
-        if let Some(session) = &self.session {
-            let mixes = has_bug(InjectedBug::MixesSessions);
-            changes.retain(|(_, change)| {
-                session.filter.matches(change) || mixes && change.session_of_ended_wait().is_some()
-            });
-        }
         Some(Event::Changes(changes))
     }
 }
@@ -207,22 +195,29 @@ impl Feed {
         Cursor { revision: revision.0, ..self.end() }
     }
 
-    /// Subscribes to the changes that other clients, operators or timeouts make to one session.
+    /// Subscribes to the changes that other clients, operators or timeouts make to one session. If the cursor is too
+    /// old, those that are kept follow the resync.
     pub(crate) fn subscribe_session(
         &self,
         filter: impl Into<SessionFilter>,
         after: Cursor,
     ) -> Subscription {
-        let session = Some(SessionReader { filter: filter.into(), updates: None });
-        Subscription { session, ..self.subscribe(Some(after)) }
+        let (filter, ring): (SessionFilter, _) = (filter.into(), self.ring.lock());
+        let mut subscription = self.subscribe_in(&ring, Some(after));
+        if after.epoch == ring.start().epoch && after < ring.start() {
+            subscription.at = ring.start();
+        }
+        let reader = ring.sessions.reader(filter.id, (subscription.at.revision + 1, 0));
+        Subscription { session: Some((filter, reader)), ..subscription }
     }
 
     /// Subscribes to the changes after a cursor. `None`: from now on.
     pub(crate) fn subscribe(&self, after: Option<Cursor>) -> Subscription {
-        let ring = self.ring.lock();
-        let end = ring.end();
-        let oldest = Cursor { revision: ring.before_oldest(), ..end };
-        drop(ring);
+        self.subscribe_in(&self.ring.lock(), after)
+    }
+
+    fn subscribe_in(&self, ring: &Ring, after: Option<Cursor>) -> Subscription {
+        let (oldest, end) = (ring.start(), ring.end());
         let (at, gap) = match after {
             None => (end, false),
             Some(Cursor::OLDEST) => (oldest, false),
@@ -240,7 +235,7 @@ impl Feed {
     pub(crate) fn close(&self) {
         let mut ring = self.ring.lock();
         ring.closed = true;
-        ring.sessions.clear();
+        ring.sessions.interrupt();
         drop(ring);
         self.updates.send_replace(());
     }

@@ -126,7 +126,12 @@ impl Machine {
 
     /// Whether a ticket belongs to a session.
     pub fn is_in_session(&self, id: TicketId) -> bool {
-        self.state.tickets.get(&id).is_some_and(|ticket| ticket.session().is_some())
+        self.session_of_ticket(id).is_some()
+    }
+
+    /// The session to which a ticket belongs.
+    pub fn session_of_ticket(&self, id: TicketId) -> Option<SessionId> {
+        self.state.tickets.get(&id)?.session()
     }
 
     /// Waiters in sessions whose clients know their request id, and so can retry.

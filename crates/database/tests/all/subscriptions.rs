@@ -1,11 +1,13 @@
 //! Readers of changes, and the watches of the database that a coordinator opens.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
+use tenure_core::SessionId;
 use tenure_database::{Database, Event, Scope, Subscription};
-use tenure_store::Cursor;
+use tenure_store::{Cursor, Interceptor, Request, intercept};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
@@ -34,9 +36,8 @@ async fn subscription_ends_when_its_coordinator_stops() {
         let old = earlier.cursor();
         change(&earlier, "a").await;
         let one = coordinator(&store, scope).await;
-        // Another spelling of the latest cursor, which the buffer does not know: its reader waits for the database.
-        let foreign = Cursor::new(format!("0{}", one.cursor().as_str()));
-        let mut readers = [None, Some(old), Some(foreign)].map(|after| one.changes(after));
+        let session = one.session_changes(SessionId(7).into(), None);
+        let mut readers = [one.changes(None), one.changes(Some(old)), session];
         for reader in &mut readers {
             cursors(reader).await;
         }
@@ -87,4 +88,53 @@ async fn reader_with_an_old_cursor_returns_to_the_buffer_without_a_gap_or_a_repe
     received.extend(cursors(&mut reader).await);
     assert_eq!(received.len(), 4);
     assert_eq!(received, cursors(&mut reference).await);
+}
+
+#[derive(Default)]
+struct OpenedWatches(AtomicUsize);
+
+impl Interceptor for OpenedWatches {
+    fn inspect(&self, request: Request<'_>) {
+        self.0.fetch_add(matches!(request, Request::Watch(_)).into(), Ordering::Relaxed);
+    }
+}
+
+/// A server that has started 20 changes after the cursor, and the watches that it opens from now on.
+async fn restarted_server() -> (Database, Cursor, Arc<OpenedWatches>) {
+    let watches = Arc::new(OpenedWatches::default());
+    let store = intercept(store(), watches.clone());
+    let earlier = coordinator(&store, Scope::All).await;
+    let old = earlier.cursor();
+    for number in 0..20 {
+        change(&earlier, &number.to_string()).await;
+    }
+    let server = coordinator(&store, Scope::All).await;
+    wait_until(async || watches.0.load(Ordering::Relaxed) == 2).await;
+    watches.0.store(0, Ordering::Relaxed);
+    (server, old, watches)
+}
+
+#[tokio::test(start_paused = true)]
+async fn session_with_an_old_cursor_opens_no_watch() {
+    let (server, old, watches) = restarted_server().await;
+    let mut reader = server.session_changes(SessionId(7).into(), Some(old));
+    assert_eq!(reader.next().now_or_never(), Some(Event::Resync(server.cursor())));
+    assert!(cursors(&mut reader).await.is_empty());
+    assert_eq!(watches.0.load(Ordering::Relaxed), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_with_old_cursors_take_turns_and_a_stalled_one_loses_nothing() {
+    let (server, old, watches) = restarted_server().await;
+    let expected = cursors(&mut server.changes(Some(old.clone()))).await;
+    assert_eq!((expected.len(), watches.0.swap(0, Ordering::Relaxed)), (20, 1));
+    let mut readers = [(); 9].map(|()| server.changes(Some(old.clone())));
+    readers.iter_mut().for_each(|reader| assert_eq!(reader.next().now_or_never(), None));
+    sleep(LATENCY).await;
+    assert_eq!(watches.0.load(Ordering::Relaxed), 2);
+    sleep(WAIT_MAX).await;
+    assert_eq!(watches.0.load(Ordering::Relaxed), 9, "each has had one turn");
+    for mut reader in readers {
+        assert_eq!(cursors(&mut reader).await, expected);
+    }
 }

@@ -1,10 +1,9 @@
-//! The changes that the feed keeps, in blocks, and the readers of single sessions.
+//! The changes that the feed keeps, in blocks.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use tenure_core::{Change, SessionFilter, SessionId, WallTime};
-use tokio::sync::mpsc;
+use tenure_core::{Change, SessionIndex, WallTime};
 
 use super::cursor::Cursor;
 use crate::runtime::{Instant, wall_time};
@@ -18,13 +17,14 @@ const EVENT_BYTES_MAX: usize = 1 << 20;
 /// Bytes in one block, which is dropped as a whole. The last change may exceed it. Blocks then usually stay below 16
 /// KiB, which is a size class of allocators; the next class is a quarter larger.
 pub(super) const BLOCK_BYTES: usize = 15 * 1024 + 512;
-/// Changes that wait for the reader of one session. With one more it is disconnected.
-pub(super) const SESSION_CHANGES_MAX: usize = 1_024;
 
 /// A position in a block: the revision before the block, and the offset in bytes.
 pub(super) type BlockPosition = (u64, usize);
 
-/// The changes that are kept, and the readers of single sessions.
+/// Where a change is kept: its revision, and its offset in bytes in its block.
+pub(super) type ChangePosition = (u64, usize);
+
+/// The changes that are kept.
 pub(super) struct Ring {
     // Added to the epoch for a log in memory, where revisions begin again with every process.
     epoch_base: u64,
@@ -40,13 +40,7 @@ pub(super) struct Ring {
     pub(super) complete_since: WallTime,
     // The time of the last change that has one.
     last_at: WallTime,
-    // Readers of single sessions that have caught up.
-    pub(super) sessions: HashMap<SessionId, Vec<SessionSender>>,
-}
-
-pub(super) struct SessionSender {
-    filter: SessionFilter,
-    changes: mpsc::Sender<(Cursor, Change)>,
+    pub(super) sessions: SessionIndex<ChangePosition>,
 }
 
 // Changes are kept encoded: in memory they would take several times the space.
@@ -74,13 +68,18 @@ impl Ring {
             closed: false,
             complete_since: wall_time(),
             last_at: WallTime::default(),
-            sessions: HashMap::new(),
+            sessions: SessionIndex::default(),
         }
     }
 
     pub(super) fn end(&self) -> Cursor {
         // One more than the epoch of the state, so that no cursor looks like `Cursor::OLDEST`.
         Cursor { epoch: self.epoch_base + self.epoch + 1, revision: self.last }
+    }
+
+    /// The cursor before the oldest change.
+    pub(super) fn start(&self) -> Cursor {
+        Cursor { revision: self.before_oldest(), ..self.end() }
     }
 
     pub(super) fn before_oldest(&self) -> u64 {
@@ -90,7 +89,6 @@ impl Ring {
     pub(super) fn push(&mut self, change: &Change, now: Instant) {
         let before = self.last;
         self.last = change.revision().0;
-        self.notify_session(change);
         if let Some(at) = change.at() {
             // A replayed log has changes from before the start.
             if self.last_at == WallTime::default() {
@@ -111,28 +109,13 @@ impl Ring {
         block.changes += 1;
         self.bytes += block.bytes.len() - old;
         self.changes += 1;
+        self.sessions.add((self.last, old), change);
     }
 
-    fn notify_session(&mut self, change: &Change) {
-        let Some(id) = change.affected_session().or(change.session_of_ended_wait()) else { return };
-        let cursor = self.end();
-        let Some(readers) = self.sessions.get_mut(&id) else { return };
-        // A reader that is too slow, or gone, is disconnected.
-        readers.retain(|reader| {
-            !reader.filter.matches(change)
-                || reader.changes.try_send((cursor, change.clone())).is_ok()
-        });
-        if readers.is_empty() || matches!(change, Change::SessionEnded { .. }) {
-            self.sessions.remove(&id);
-        }
-    }
-
-    pub(super) fn listen(&mut self, filter: SessionFilter) -> mpsc::Receiver<(Cursor, Change)> {
-        let (sender, receiver) = mpsc::channel(SESSION_CHANGES_MAX);
-        let readers = self.sessions.entry(filter.id).or_default();
-        readers.retain(|reader| !reader.changes.is_closed());
-        readers.push(SessionSender { filter, changes: sender });
-        receiver
+    /// A change that is kept, with the cursor after it.
+    pub(super) fn change_at(&self, (revision, offset): ChangePosition) -> (Cursor, Change) {
+        let block = &self.blocks[self.blocks.partition_point(|block| block.before < revision) - 1];
+        (Cursor { revision, ..self.end() }, decode(&block.bytes[offset..]).0)
     }
 
     // Only the time of a block's first change is known: a block is kept until the next one is old enough.
@@ -147,6 +130,7 @@ impl Ring {
                 break;
             }
             let gone = self.blocks.pop_front().expect("it was just checked");
+            self.sessions.forget_before((self.before_oldest() + 1, 0));
             self.changes -= gone.changes;
             self.bytes -= gone.bytes.len();
             self.complete_since = self.blocks.front().map_or(self.last_at, |oldest| oldest.at);
@@ -157,7 +141,6 @@ impl Ring {
         self.blocks.clear();
         (self.changes, self.bytes) = (0, 0);
         (self.complete_since, self.last_at) = (wall_time(), WallTime::default());
-        // Their readers subscribe again and are notified of the gap.
         self.sessions.clear();
     }
 

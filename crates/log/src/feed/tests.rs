@@ -6,7 +6,7 @@ use tenure_core::{
     SessionId, TableName, limits,
 };
 
-use super::ring::{BLOCK_BYTES, KEPT_BYTES_MAX, SESSION_CHANGES_MAX};
+use super::ring::{BLOCK_BYTES, KEPT_BYTES_MAX};
 use super::*;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -216,7 +216,6 @@ fn session_reader_is_woken_only_by_changes_to_its_session() {
     assert_eq!(received(&mut subscription), [4]);
     feed.push(0, Revision(5), &[change_of(5, 7)], now);
     assert_eq!(received(&mut subscription), [5]);
-    assert!(feed.ring.lock().sessions.is_empty(), "the readers of an ended session are removed");
 }
 
 #[test]
@@ -241,7 +240,7 @@ fn session_reader_gets_no_changes_that_the_session_made_itself() {
 }
 
 #[test]
-fn waiting_session_reader_is_notified_of_the_end_and_disconnected_by_a_restart() {
+fn waiting_session_reader_is_notified_of_the_end_and_of_a_restart() {
     for restarts in [false, true] {
         let feed = feed(1_000);
         let mut subscription = feed.subscribe_session(SessionId(7), feed.end());
@@ -249,7 +248,7 @@ fn waiting_session_reader_is_notified_of_the_end_and_disconnected_by_a_restart()
         assert!(next.poll().is_pending());
         let expected = if restarts {
             feed.restart(1, Revision(5));
-            Event::Slow
+            Event::Resync(feed.end())
         } else {
             feed.close();
             Event::Stopping
@@ -277,28 +276,34 @@ fn waiting_reader_is_woken_by_a_restart_and_by_the_end() {
 }
 
 #[test]
-fn slow_session_reader_is_disconnected() {
+fn session_reader_resumes_after_each_page_without_pages_of_others() {
     let feed = feed(100_000);
-    let mut subscription = feed.subscribe_session(SessionId(7), feed.end());
-    assert!(received(&mut subscription).is_empty());
-    let last = SESSION_CHANGES_MAX as u64 + 1;
-    for revision in 1..=last {
-        feed.push(0, Revision(revision), &[broken(revision, 7)], Instant::now());
+    let (mut at, own) = (feed.end(), Vec::from_iter(20_001..=23_000));
+    push(&feed, 1..=20_000);
+    for &revision in &own {
+        feed.push(0, Revision(revision), &[broken(revision, 0)], Instant::now());
     }
-    for revisions in Vec::from_iter(1..last).chunks(EVENT_CHANGES_MAX) {
-        assert_eq!(received(&mut subscription), revisions);
+    push(&feed, 23_001..=24_000);
+    for page in own.chunks(EVENT_CHANGES_MAX) {
+        let mut subscription = feed.subscribe_session(SessionId(0), at);
+        assert_eq!(received(&mut subscription), page);
+        at = subscription.resume_cursor();
     }
-    assert_eq!(subscription.next().now_or_never(), Some(Event::Slow));
-    assert_eq!(subscription.resume_cursor().revision, last - 1);
+    assert_eq!(at, feed.end());
 }
 
 #[test]
-fn closed_session_readers_are_removed() {
+fn session_reader_gets_resync_only_if_its_own_changes_may_be_missing() {
     let feed = feed(1_000);
-    for _ in 0..100 {
-        assert!(received(&mut feed.subscribe_session(SessionId(7), feed.end())).is_empty());
+    let old = feed.end();
+    let [mut idle, slow] = [0, 7].map(|id| feed.subscribe_session(SessionId(id), old));
+    push(&feed, 1..=20_000);
+    feed.push(0, Revision(20_002), &[broken(20_001, 0), broken(20_002, 7)], Instant::now());
+    assert_eq!(received(&mut idle), [20_001]);
+    for mut reader in [slow, feed.subscribe_session(SessionId(7), old)] {
+        assert!(matches!(reader.next().now_or_never(), Some(Event::Resync(_))));
+        assert_eq!(received(&mut reader), [20_002], "the kept changes follow");
     }
-    assert_eq!(feed.ring.lock().sessions[&SessionId(7)].len(), 1);
 }
 
 #[test]

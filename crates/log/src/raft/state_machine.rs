@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use openraft::{EntryPayload, StoredMembership};
 use parking_lot::{Mutex, RwLock};
-use tenure_core::{Answer, Applied, Command, FormatVersion, Machine, Time, limits};
+use tenure_core::{Answer, Applied, Command, FormatVersion, Machine, SessionSignals, Time, limits};
 
 use super::replies::{can_be_repeated, reply, withhold_unconfirmed};
 use super::state::AppliedState;
@@ -31,6 +31,8 @@ type PendingReplies = Vec<(Vec<Responder>, Vec<Reply>)>;
 pub(crate) struct StateMachine {
     pub(crate) state: RwLock<AppliedState>,
     pub(crate) feed: Feed,
+    /// Signals a session when one of its waiters may have become absent.
+    pub(crate) absences: SessionSignals<()>,
     pub(crate) waiters: Mutex<Waiters>,
     pub(crate) monitor: Arc<Monitor>,
     observer: Option<Observer>,
@@ -64,6 +66,7 @@ impl StateMachine {
             deadline_micros: AtomicU64::new(0),
             state: RwLock::new(AppliedState::default()),
             feed,
+            absences: SessionSignals::default(),
             waiters: Mutex::default(),
             monitor,
             observer,
@@ -203,8 +206,19 @@ impl StateMachine {
         let (epoch, revision) = (state.machine.epoch(), state.machine.revision());
         // Under the lock, so that the feed is never behind the state that a reader sees.
         self.feed.push(epoch, revision, &applied.changes, Instant::now());
+        self.signal_absences(&state.machine, &proposal.batch.commands);
         drop(state);
         self.answer(&proposal, applied)
+    }
+
+    // With a log, no other command makes a waiter absent.
+    fn signal_absences(&self, machine: &Machine, commands: &[Command]) {
+        for command in commands {
+            if let Command::Absent { tickets, .. } = command {
+                let sessions = tickets.iter().filter_map(|id| machine.session_of_ticket(*id));
+                sessions.for_each(|session| self.absences.send(session, ()));
+            }
+        }
     }
 
     fn answer(&self, proposal: &Proposal, applied: Applied) -> Vec<Reply> {
@@ -287,6 +301,7 @@ impl StateMachine {
         waiters.drop_ended(|ticket| state.machine.is_granted(ticket).is_some());
         self.monitor.queue.announce_listeners(waiters.tickets());
         drop(waiters);
+        state.machine.absent_sessions().for_each(|session| self.absences.send(session, ()));
         *current = state;
         drop(current);
         self.monitor.queue.fail_forwarded();

@@ -5,8 +5,10 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use tenure_api::{
     BadReason, ChangedWait, Grant, OpenSessionRequest, Seconds, SessionStart, SessionUpdates,
@@ -18,14 +20,10 @@ use super::fields::{HOLD_MAX, at_most};
 use super::queue::key_revoked;
 use super::sessions::SessionEvent;
 use crate::host::CountedEvent;
-use crate::{Backend, Error, Event, Identity, Service, Subscription};
+use crate::{Backend, Cursor, Error, Event, Identity, Service, Subscription};
 
-/// How often an open poll looks for waiters that have become absent: after an election, or because another server has
-/// noticed the end of an earlier connection.
-const PRESENCE_INTERVAL: Duration = Duration::from_millis(500);
-/// Delay of a response with `resync`. Over some databases no server knows the cursors of another, so a client behind a
-/// load balancer gets one each time.
-const RESYNC_DELAY: Duration = Duration::from_millis(200);
+/// Delay before waiters are marked as present again, after that has failed.
+const PRESENCE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 impl Service {
     /// Opens a session, and returns it with the cursor for its first wait.
@@ -48,12 +46,23 @@ impl Service {
     ) -> BoxFuture<'a, Result<SessionUpdates, Error>> {
         Box::pin(async move {
             let hold = at_most("hold", request.hold, HOLD_MAX)?.unwrap_or_else(|| self.host.hold());
-            let (id, mut subscription) = self.subscribe(identity, &request).await?;
+            let (id, after) = self.check_wait(identity, &request).await?;
             let disconnect = AbsentOnDrop { backend: &*self.backend, id };
-            let event = self.await_event(identity, id, &mut subscription, hold).await;
+            let awaited = tokio::select! {
+                biased;
+                () = self.host.key_revoked(identity) => Err(key_revoked()),
+                never = self.keep_present(id) => match never {},
+                awaited = self.await_event(id, after, hold) => awaited,
+            };
             std::mem::forget(disconnect);
+            let (mut subscription, mut event) = awaited?;
             let mut updates = SessionUpdates::default();
-            match event? {
+            while let Event::Resync(_) = event {
+                // The changes that are still kept follow at once.
+                updates.resync = true;
+                event = subscription.next().now_or_never().unwrap_or(Event::Changes(Vec::new()));
+            }
+            match event {
                 Event::Changes(changes) => {
                     let changes: Vec<Change> =
                         changes.into_iter().map(|(_, change)| change).collect();
@@ -65,12 +74,7 @@ impl Service {
                         Some(true) | None => self.add_results(&mut updates, waits),
                     }
                 }
-                Event::Resync(_) => {
-                    self.runtime.sleep(RESYNC_DELAY).await;
-                    updates.resync = true;
-                }
-                // The next poll reads the rest from the stored changes.
-                Event::Slow => {}
+                Event::Resync(_) | Event::Slow => {}
                 Event::Stopping => return Err(Error::unavailable(Unready::Stopping)),
             }
             updates.cursor =
@@ -79,11 +83,12 @@ impl Service {
         })
     }
 
-    async fn subscribe(
+    /// The session and the cursor of a valid request.
+    async fn check_wait(
         &self,
         identity: &Identity,
         request: &SessionWaitRequest,
-    ) -> Result<(SessionId, Subscription), Error> {
+    ) -> Result<(SessionId, Cursor), Error> {
         let session = request.session.ok_or_else(|| Error::missing("session"))?;
         self.refuse_stream()?;
         // Before the cursor is read: a server with other data knows neither, and the client must open a new session.
@@ -96,38 +101,42 @@ impl Service {
                 "use the `cursor` of the session or of its last wait",
             )
         })?;
-        self.backend.catch_up_to(&after).await?;
-        let filter = SessionFilter { id: session.id, with_waits: true };
-        Ok((session.id, self.backend.session_changes(filter, after)))
+        Ok((session.id, after))
     }
 
     /// The next event, or no changes after `hold`. An error if the client must turn to another server.
     async fn await_event(
         &self,
-        identity: &Identity,
         id: SessionId,
-        subscription: &mut Subscription,
+        after: Cursor,
         hold: Duration,
-    ) -> Result<Event, Error> {
-        tokio::select! {
+    ) -> Result<(Subscription, Event), Error> {
+        let until = self.runtime.now() + hold;
+        self.backend.catch_up_to(&after).await?;
+        let mut subscription =
+            self.backend.session_changes(SessionFilter { id, with_waits: true }, after);
+        let event = tokio::select! {
             biased;
-            () = self.host.key_revoked(identity) => Err(key_revoked()),
-            never = self.keep_present(id) => match never {},
-            event = next_event(subscription) => Ok(event),
-            () = self.host.drain_begun() => Err(Error::draining(None)),
+            event = subscription.next() => event,
+            () = self.host.drain_begun() => return Err(Error::draining(None)),
             () = self.waiter_must_move() => match self.outage() {
-                Some(reason) => Err(Error::unavailable(reason)),
-                None => Ok(Event::Changes(Vec::new())),
+                Some(reason) => return Err(Error::unavailable(reason)),
+                None => Event::Changes(Vec::new()),
             },
-            () = self.runtime.sleep(hold) => Ok(Event::Changes(Vec::new())),
-        }
+            () = self.runtime.sleep_until(until) => Event::Changes(Vec::new()),
+        };
+        Ok((subscription, event))
     }
 
+    /// Waiters can become absent during a poll: after an election, or because a server notices the end of an earlier connection.
     async fn keep_present(&self, id: SessionId) -> Infallible {
+        let mut absences = self.backend.absences(id);
         loop {
-            // After a failure, the next round tries again.
-            self.backend.mark_present(id).await.unwrap_or_default();
-            self.runtime.sleep(PRESENCE_INTERVAL).await;
+            match self.backend.mark_present(id).await {
+                Ok(()) => poll_fn(|task| absences.poll_signal(task)).await,
+                Err(_) => self.runtime.sleep(PRESENCE_RETRY_DELAY).await,
+            }
+            absences.take();
         }
     }
 
@@ -175,18 +184,6 @@ impl Service {
     }
 }
 
-/// Skips the pages of the feed that have only changes of other sessions.
-async fn next_event(subscription: &mut Subscription) -> Event {
-    loop {
-        match subscription.next().await {
-            Event::Changes(changes) if changes.is_empty() => {
-                tokio::task::coop::consume_budget().await
-            }
-            event => return event,
-        }
-    }
-}
-
 fn ended_wait(change: &Change) -> Option<&LockChange> {
     match change {
         Change::Lock(wait) if change.session_of_ended_wait().is_some() => Some(wait),
@@ -209,3 +206,7 @@ impl Drop for AbsentOnDrop<'_> {
         self.backend.mark_absent(self.id);
     }
 }
+
+#[cfg(test)]
+#[cfg(all(feature = "database", feature = "log"))]
+mod tests;
