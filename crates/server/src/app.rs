@@ -106,6 +106,11 @@ impl App {
         self.tls.as_ref().map(|tls| tls.expires_in())
     }
 
+    /// Whether a key gets only a share of each limit.
+    pub(crate) fn has_shares(&self) -> bool {
+        self.settings.shares && self.keys.has_several()
+    }
+
     /// The key behind a request, from its `Authorization` header or its connection's client certificate.
     pub fn identify(&self, request: &Parts) -> Result<Arc<Identity>, NotIdentified> {
         let peer = request.extensions.get::<Peer>().unwrap_or(&Peer::UNKNOWN);

@@ -96,6 +96,8 @@ pub struct Settings {
     pub waiters_max: usize,
     /// Sessions at once; further ones are rejected with 429 `limit`.
     pub sessions_max: usize,
+    /// Whether each of several keys gets only a share of a limit.
+    pub shares: bool,
     /// Whether the log is on disk.
     pub durability: Durability,
     /// Web origins whose scripts may read responses.

@@ -19,6 +19,7 @@ pub(crate) struct ServerHost {
     hold: Duration,
     waiters_max: usize,
     sessions_max: usize,
+    shares: bool,
 }
 
 impl ServerHost {
@@ -30,6 +31,7 @@ impl ServerHost {
             hold: settings.hold.min(HOLD_MAX),
             waiters_max: settings.waiters_max,
             sessions_max: settings.sessions_max,
+            shares: settings.shares,
         }
     }
 }
@@ -64,11 +66,11 @@ impl Host for ServerHost {
     }
 
     fn has_several_keys(&self) -> bool {
-        self.keys.has_several()
+        self.shares && self.keys.has_several()
     }
 
     fn key_prefixes(&self) -> Arc<KeyPrefixes> {
-        self.keys.prefixes()
+        if self.shares { self.keys.prefixes() } else { Arc::default() }
     }
 
     fn delay_response(&self) -> Box<dyn Send> {

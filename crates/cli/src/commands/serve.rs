@@ -342,6 +342,7 @@ fn used(config: &Config, span: fn(Duration) -> String) -> Vec<(&'static str, Val
         ("limits.session_waits", json!(connections.session_waits_max)),
         ("limits.waiters", json!(settings.waiters_max)),
         ("limits.sessions", json!(settings.sessions_max)),
+        ("limits.shares", json!(settings.shares)),
         ("limits.changes_kept", seconds(config.changes_kept)),
         ("limits.incidents_kept", seconds(config.incidents_kept)),
         ("limits.long_wait", seconds(config.long_wait)),

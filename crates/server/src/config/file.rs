@@ -113,6 +113,7 @@ pub(super) struct LimitsSection {
     pub(super) session_waits: Option<usize>,
     pub(super) waiters: Option<usize>,
     pub(super) sessions: Option<usize>,
+    pub(super) shares: Option<bool>,
     pub(super) changes_kept: Option<Span>,
     pub(super) incidents_kept: Option<Span>,
     pub(super) long_wait: Option<Span>,

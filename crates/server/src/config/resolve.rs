@@ -398,6 +398,7 @@ fn settings(
         drain: drain(flags, &file.server, has_others, durability)?,
         waiters_max: file.limits.waiters.unwrap_or(100_000),
         sessions_max: file.limits.sessions.unwrap_or(100_000),
+        shares: file.limits.shares.unwrap_or(true),
         durability,
         cors_origins: cors_origins(file)?,
         dashboard: file.server.dashboard.unwrap_or(true),

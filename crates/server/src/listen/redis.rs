@@ -110,7 +110,7 @@ struct RedisClient<'a> {
 impl RedisClient<'_> {
     fn admit_as(&mut self, kind: RequestKind, key: &KeyName) -> Result<(), ExceededLimit> {
         if let none @ None = &mut self.admitted[kind as usize] {
-            let (key, has_other_keys) = (Some(key.clone()), self.app.keys.has_several());
+            let (key, has_other_keys) = (Some(key.clone()), self.app.has_shares());
             let demand = Demand { kind, key, has_other_keys, per_connection_max: usize::MAX };
             *none = Some(self.permit.admit(demand)?);
         }

@@ -206,7 +206,7 @@ impl ConnectionContext {
             (None, path) => Endpoint::at(path).map_or(RequestKind::New, Endpoint::kind),
         };
         let per_connection_max = self.permit.state().requests_max();
-        let has_other_keys = self.app.keys.has_several();
+        let has_other_keys = self.app.has_shares();
         let demand = Demand { kind, key: key.clone(), has_other_keys, per_connection_max };
         self.permit.admit(demand).map_err(|exceeded| {
             self.permit.report(exceeded, key.as_ref());

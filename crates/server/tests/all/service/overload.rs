@@ -81,6 +81,23 @@ async fn leaked_streams_of_one_key_leave_room_for_another() {
 }
 
 #[tokio::test]
+async fn without_shares_one_of_several_keys_gets_all() {
+    let server = Server::start(|config| {
+        config.connections.total_max = 64;
+        (config.settings.shares, config.settings.sessions_max) = (false, 16);
+    })
+    .await;
+    create_key(&server, json!({"name": "other", "roles": ["read"]})).await;
+    for _ in 0..16 {
+        assert_eq!(
+            server.post("/v1/sessions", json!({"ttl": 600})).await.status,
+            StatusCode::CREATED
+        );
+    }
+    assert_eq!(leak_streams(&server, KEY, "/v1/changes", "").await.len(), 60);
+}
+
+#[tokio::test]
 async fn waits_of_sessions_have_a_limit_of_their_own() {
     let server = Server::start(|config| {
         (config.connections.per_address_max, config.connections.loopback_too) = (8, true);
