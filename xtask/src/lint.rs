@@ -16,8 +16,8 @@ const LIBRARY_FEATURES: [&str; 3] = ["log,file", "remote,http", "sqlite"];
 /// Drivers whose databases cannot be installed.
 const DRIVERS_WITH_STAND_INS: [&str; 2] = ["ramcloud", "rethinkdb"];
 
-/// Features for the simulation, which the released program must not have.
-const TEST_FEATURES: [&str; 3] = ["simulated", "simulation", "injected-bugs"];
+/// Features for tests, which the released program must not have.
+const TEST_FEATURES: [&str; 4] = ["simulated", "simulation", "injected-bugs", "short-timers"];
 
 /// Format, house rules, licenses, features and clippy.
 pub(crate) fn check(root: &Path) -> Outcome {
@@ -61,7 +61,7 @@ fn check_alone(root: &Path, package: &str, features: &str) -> Outcome {
 
 /// Checks that `cargo build --release` enables no feature that is for tests only.
 fn check_no_test_features(root: &Path) -> Outcome {
-    let mut tree = cargo(root, &["tree", "--locked", "--edges", "features"]);
+    let mut tree = cargo(root, &["tree", "--locked", "--edges", "features,no-dev"]);
     let output = tree.stderr(Stdio::inherit()).output().map_err(|error| error.to_string())?;
     let features = String::from_utf8_lossy(&output.stdout);
     if !output.status.success() || !features.contains("tenure-log feature") {

@@ -161,6 +161,8 @@ pub fn warnings(config: &Config) -> Vec<String> {
 /// certificates, keys, peer secrets and log level. With [`Config::exit_with_stdin`] the end of standard input stops it, too. Prints its
 /// address to standard output and errors to standard error.
 pub async fn serve(config: Config) -> Exit {
+    #[cfg(feature = "short-timers")]
+    crate::short_timers::apply_variable();
     // This fails if the embedding program has set up a log of its own.
     let log = logging::start(&config.log).ok();
     let exit = serve_until_stopped(config, log.clone()).await;

@@ -64,9 +64,10 @@ impl Machine {
     /// Removes request ids and idle locks that have been kept for long enough.
     pub(super) fn purge_old_records(&mut self) {
         self.state.requests.forget_expired(self.state.now);
+        let retention = crate::long_timer(limits::IDLE_LOCK_RETENTION);
         for _ in 0..IDLE_LOCKS_CHECKED_MAX {
             let Some((since, _)) = self.state.idle.front() else { return };
-            let old = self.state.now.since(*since) >= limits::IDLE_LOCK_RETENTION;
+            let old = self.state.now.since(*since) >= retention;
             if !old && self.index.idle_locks <= limits::IDLE_LOCKS_MAX + self.extensions.jobs.len()
             {
                 return;

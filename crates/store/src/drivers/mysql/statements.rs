@@ -11,6 +11,7 @@ use crate::drivers::sql::{
 };
 use crate::error::StoreError;
 use crate::key::{Key, Prefix, Topic};
+use crate::long_timer::long_timer;
 
 /// Rows that one step of a trim checks.
 const TRIM_ROWS: i64 = 1_000;
@@ -304,7 +305,7 @@ pub(super) async fn trim(
     )
     .bind(int(partition))
     .bind(TRIM_ROWS)
-    .bind(i64::try_from(CHANGES_AGE_MAX.as_secs()).unwrap_or(i64::MAX))
+    .bind(i64::try_from(long_timer(CHANGES_AGE_MAX).as_secs()).unwrap_or(i64::MAX))
     .bind(int(partition))
     .bind(kept)
     .fetch_one(&mut *connection)

@@ -10,6 +10,7 @@ use crate::drivers::sql::{
 };
 use crate::error::StoreError;
 use crate::key::{Key, Prefix};
+use crate::long_timer::long_timer;
 
 /// Rows that one step of a trim checks.
 const TRIM_ROWS: i64 = 1_000;
@@ -221,7 +222,7 @@ pub(super) async fn trim(
     )
     .bind(int(partition))
     .bind(TRIM_ROWS)
-    .bind(CHANGES_AGE_MAX.as_secs_f64())
+    .bind(long_timer(CHANGES_AGE_MAX).as_secs_f64())
     .bind(kept)
     .fetch_one(&mut *connection)
     .await?;
