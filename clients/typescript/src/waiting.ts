@@ -87,8 +87,14 @@ export function hasForegroundWork(): boolean {
   return foregroundCount > 0;
 }
 
-/** Without `hasRef`, Jest reports it as an open handle. */
-const rootContext = Object.assign(new AsyncResource("tenure"), { hasRef: () => false });
+class RootContext extends AsyncResource {
+  /** Without this, Jest reports an open handle. */
+  hasRef(): boolean {
+    return false;
+  }
+}
+
+const rootContext = new RootContext("tenure");
 
 /** Starts lasting work outside the caller's asynchronous context, whose trace it would otherwise extend for ever. */
 export function detach<T>(start: () => T): T {
