@@ -256,7 +256,8 @@ async fn quota_applies_to_all_locks_together() {
     };
     let first = take(&coordinator, limited("a")).await;
     take(&coordinator, limited("b")).await;
-    assert!(matches!(refused(&coordinator, limited("c")).await, Refusal::Limit(_)));
+    let refusal = refused(&coordinator, limited("c")).await;
+    assert!(matches!(&refusal, Refusal::Limit(denied) if denied.max == 2), "{refusal:?}");
     release(&coordinator, &first).await;
     take(&coordinator, limited("c")).await;
 }

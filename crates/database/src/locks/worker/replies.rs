@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{Acquire, Answer, Command, SubmitError, TicketId};
+use tenure_core::{Acquire, Answer, Command, Refusal, SubmitError, TicketId};
 use tenure_runtime::Moment;
 
 use crate::context::GRACE_EXTENSION_INTERVAL;
@@ -83,6 +83,12 @@ impl Locks {
                 entry.mark_delivered(granted.ticket);
                 Reply::done(Answer::Granted(granted))
             }
+            Answer::Refused(mut refusal) => {
+                if let Refusal::Limit(denied) = &mut *refusal {
+                    denied.max = whole_quota(command, denied.limit).map_or(denied.max, u64::from);
+                }
+                Reply::done(Answer::Refused(refusal))
+            }
             answer => Reply::done(answer),
         }
     }
@@ -140,4 +146,18 @@ fn new_ticket(command: &Command, answer: &Answer) -> Option<TicketId> {
 /// it upgrades.
 fn can_reclaim(command: &Command) -> bool {
     acquire_of(command).is_none_or(Acquire::is_named)
+}
+
+/// The setting of a quota. The rules report only the part that other locks have left.
+fn whole_quota(command: &Command, limit: &str) -> Option<u32> {
+    let caller = match command {
+        Command::Acquire(acquire) => &acquire.caller,
+        Command::HandOver(hand_over) => &hand_over.caller,
+        _ => return None,
+    };
+    match limit {
+        "held" => caller.quota.as_ref()?.held_max,
+        "waiting" => caller.quota.as_ref()?.waiting_max,
+        _ => None,
+    }
 }
