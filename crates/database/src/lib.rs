@@ -80,4 +80,5 @@ pub use metrics::Metrics;
 #[cfg(feature = "injected-bugs")]
 pub use options::Settings;
 pub use options::{Observer, Options, Scope};
+pub use scheduler::{is_overload, on_behalf_of};
 pub use status::DatabaseStatus;

@@ -16,6 +16,7 @@ use tenure_runtime::Runtime;
 use tenure_store::{Interceptor, Request, StoreError};
 use tokio::sync::oneshot;
 
+pub use lane::on_behalf_of;
 pub(crate) use lane::{Activity, Lane, Work};
 use queue::{CallQueue, Place, QUEUED_MAX};
 
@@ -24,7 +25,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const OVERLOADED: &str = "too many requests wait for it";
 
 /// Whether the scheduler has refused a call. That says nothing about the health of the database.
-pub(crate) fn is_overload(error: &StoreError) -> bool {
+pub fn is_overload(error: &StoreError) -> bool {
     matches!(error, StoreError::Unavailable(why) if why == OVERLOADED)
 }
 

@@ -74,7 +74,7 @@ impl Locks {
     ) -> Result<Option<Machine>, SubmitError> {
         let is_held =
             self.known_entry(name).is_some_and(|it| it.state.lock().summary.counts.is_held());
-        let lane = if is_held { Lane::HOLDER_READ } else { Lane::READ };
+        let lane = if is_held { Lane::HOLDER_READ } else { Lane::READ }.of_current_key();
         match self.context.reads_may_be_stale {
             true => Ok(self.machine_of_snapshot(&lane.run(self.confirmed_snapshot(name)).await?)),
             false => lane.run(self.read_machine(name, Self::machine_of)).await,

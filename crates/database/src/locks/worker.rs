@@ -4,6 +4,7 @@
 mod commit;
 mod input;
 mod replies;
+mod streak;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use crate::locks::outcome::Reply;
 use crate::locks::snapshot::RecordSnapshot;
 use crate::sessions::SessionError;
 use crate::sessions::entry::SessionValidity;
+use streak::Streak;
 
 /// The first delay after a conflict.
 const BACKOFF_MIN: Duration = Duration::from_micros(500);
@@ -67,6 +69,13 @@ impl CommandBatch {
         }
     }
 
+    fn has_renewal(&self) -> bool {
+        use Command::{Amend, Renew, RenewByToken, Shorten};
+        self.pending
+            .iter()
+            .any(|it| matches!(it.command, Renew(_) | RenewByToken(_) | Amend(_) | Shorten(_)))
+    }
+
     /// Whether a command may wait whose owner may hold other locks.
     fn may_deadlock(&self) -> bool {
         self.pending.iter().any(|pending| match &pending.command {
@@ -92,6 +101,7 @@ enum BatchOutcome {
 impl Locks {
     /// Works until there is nothing left to do.
     pub(crate) async fn run_worker(self: Arc<Self>, entry: Arc<LockEntry>) {
+        let mut streak = Streak::new(self.context.now());
         while let Some((work, items)) = entry.take_work(self.context.now(), &self.context.health) {
             if self.context.health.is_stopping() {
                 let stopping = SubmitError::Unavailable(Unready::Stopping);
@@ -99,6 +109,9 @@ impl Locks {
                 continue;
             }
             work.run(self.process(&entry, items)).await;
+            if let Some(pause) = streak.add_batch(self.context.now()) {
+                self.context.sleep(pause).await;
+            }
         }
         self.set_timer(&entry);
         self.finish_use(&entry.name);
@@ -138,7 +151,10 @@ impl Locks {
                 }
                 BatchOutcome::Again => {
                     self.context.sleep(self.context.jitter(backoff)).await;
-                    backoff = (backoff * 2).min(BACKOFF_MAX);
+                    // A renewal must not miss the pause of another coordinator.
+                    if !batch.has_renewal() {
+                        backoff = (backoff * 2).min(BACKOFF_MAX);
+                    }
                 }
             }
         }

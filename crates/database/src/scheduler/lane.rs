@@ -10,6 +10,15 @@ use tokio::sync::futures::Notified;
 
 tokio::task_local! {
     static WORK: Arc<Work>;
+    static KEY: Option<KeyName>;
+}
+
+/// Runs a request of an API key. Its reads, lists and messages, which name no key, then take turns with those of other keys.
+pub fn on_behalf_of<F: Future>(
+    key: Option<KeyName>,
+    request: F,
+) -> impl Future<Output = F::Output> {
+    KEY.scope(key, request)
 }
 
 /// Work that waits in one queue. Lanes take turns, so a backlog in one hardly delays the others.
@@ -80,11 +89,17 @@ impl Lane {
 
     /// For a call by a task that has no lane.
     pub(super) fn of_request(request: Request<'_>) -> Self {
-        match request {
+        let lane = match request {
             Request::List(_) => Lane::new(WorkClass::New, Activity::List),
             Request::Publish(_) => Lane::new(WorkClass::New, Activity::Message),
             _ => Lane::READ,
-        }
+        };
+        lane.of_current_key()
+    }
+
+    /// This lane, for the key [on whose behalf](on_behalf_of) the task runs.
+    pub(crate) fn of_current_key(self) -> Self {
+        Lane { key: KEY.try_with(Clone::clone).ok().flatten(), ..self }
     }
 
     /// The lane of this task.

@@ -8,10 +8,10 @@ use tenure_core::{
     Acquire, Answer, Caller, Command, Granted, KeyName, Release, Renew, SubmitError, Target,
     Unready,
 };
-use tenure_database::{Database, Scope};
+use tenure_database::{Database, Scope, on_behalf_of};
 use tenure_store::Store;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{interval, sleep, timeout};
 
 use crate::fixture::*;
 use crate::pooled_store::PooledStore;
@@ -101,6 +101,42 @@ async fn flood_at_a_lock_does_not_delay_its_holder() {
     assert!(matches!(promptly(&server, renewal_of(&grant)).await, Answer::Renewed(_)));
     assert!(matches!(timeout(SECOND, release(&server, &grant)).await, Ok(Answer::Released(_))));
     assert_eq!(reached(&server), ["lock_commands"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn flood_at_another_server_does_not_keep_a_holder_from_renewing() {
+    let store: Arc<dyn Store> = PooledStore::new(CALL_TIME);
+    let (server, other) =
+        (coordinator(&store, Scope::All).await, coordinator(&store, Scope::All).await);
+    let grant = take(&server, lasting("a", Duration::ZERO)).await;
+    tokio::spawn(async move {
+        // Each joins the queue and leaves it, so the record is written without a pause.
+        let mut ticks = interval(CALL_TIME / 2);
+        for _ in 0..1_000 {
+            ticks.tick().await;
+            let (other, waiter) = (other.clone(), Command::Acquire(Box::new(lasting("a", SECOND))));
+            tokio::spawn(async move { other.submit(waiter).await.is_ok() });
+        }
+    });
+    for _ in 0..5 {
+        // Paused clock.
+        sleep(SECOND).await;
+        let renewed = timeout(SECOND, server.submit(renewal_of(&grant))).await;
+        assert!(matches!(renewed.expect("it gets a turn").unwrap().answer, Answer::Renewed(_)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_of_one_key_do_not_delay_those_of_another() {
+    let server = server().await;
+    let read = |key: &str, number: usize| {
+        let (server, name) = (server.clone(), name(&format!("{key}/{number}")));
+        tokio::spawn(on_behalf_of(KeyName::new(key).ok(), async move {
+            server.lock(&name).await.is_ok()
+        }))
+    };
+    (0..1_000).for_each(|number| drop(read("a", number)));
+    assert!(timeout(SECOND, read("b", 0)).await.unwrap().unwrap());
 }
 
 #[tokio::test(start_paused = true)]

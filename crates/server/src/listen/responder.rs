@@ -16,6 +16,7 @@ use hyper::service::Service;
 use parking_lot::Mutex;
 use tenure_api::{BadReason, Code};
 use tenure_core::KeyName;
+use tenure_database::on_behalf_of;
 use tokio::time::Instant;
 use tower::Service as _;
 
@@ -153,13 +154,13 @@ impl ConnectionContext {
         let line = || AccessLine::new(key.clone(), &self.peer, &request, began);
         let access = self.app.settings.access_log.then(line);
         let found = routes::find(request.uri().path());
-        let admitted = self.admit(&request, found.as_ref(), key);
+        let admitted = self.admit(&request, found.as_ref(), key.as_ref());
         let (mut response, labels) = match &admitted {
             Err(refused) => labelled(problem(refused)),
             // Without axum's router, which makes several allocations for each request.
             Ok(_) if found.is_some() => {
                 let (app, peer) = (self.app.clone(), self.peer.clone());
-                caught(routes::answer(app, peer, request, found)).await
+                caught(on_behalf_of(key, routes::answer(app, peer, request, found))).await
             }
             Ok(_) => Box::pin(caught(self.route_other(request))).await,
         };
@@ -198,7 +199,7 @@ impl ConnectionContext {
         &self,
         request: &Request<Body>,
         found: Option<&Found>,
-        key: Option<KeyName>,
+        key: Option<&KeyName>,
     ) -> Result<RequestPermit, Error> {
         let kind = match (found, request.uri().path()) {
             (Some(found), _) => found.kind(request.method()),
@@ -207,9 +208,9 @@ impl ConnectionContext {
         };
         let per_connection_max = self.permit.state().requests_max();
         let has_other_keys = self.app.has_shares();
-        let demand = Demand { kind, key: key.clone(), has_other_keys, per_connection_max };
+        let demand = Demand { kind, key: key.cloned(), has_other_keys, per_connection_max };
         self.permit.admit(demand).map_err(|exceeded| {
-            self.permit.report(exceeded, key.as_ref());
+            self.permit.report(exceeded, key);
             error::overloaded(exceeded.name, exceeded.max)
         })
     }

@@ -77,6 +77,7 @@ fn publish_error(error: StoreError) -> SubmitError {
     match error {
         StoreError::Unknown(_) | StoreError::Full { is_unknown: true, .. } => SubmitError::Unknown,
         StoreError::Full { .. } => SubmitError::Unavailable(Unready::StorageFull),
+        _ if tenure_database::is_overload(&error) => SubmitError::Unavailable(Unready::Overloaded),
         StoreError::Unavailable(_) => SubmitError::Unavailable(Unready::StoreDown),
         StoreError::Refused(why) => {
             tracing::error!(event = "message_refused", why);
