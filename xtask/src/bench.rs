@@ -32,12 +32,15 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
             count_allocations(root)?;
             (&[], &[Tool::Program("perf", "linux-perf")])
         }
+        Some("--idle") => (&["postgres"], &[]),
         Some("--databases") => (LOCK_DATABASES, &[]),
         Some(other) => return Err(format!("unknown benchmark `{other}`")),
     };
     tools::provide(tools)?;
     servers::install_named(if databases.is_empty() { &PEERS } else { databases })?;
-    build(root)?;
+    if !rust_tests::is_built() {
+        build(root)?;
+    }
     let running = databases.iter().map(|name| start(name)).collect::<Result<Vec<_>, _>>()?;
     let mut benchmark = Command::new(program_path(PROFILE, BENCHMARK));
     benchmark.arg(program_path(PROFILE, "tenure")).args(running.iter().map(|server| &server.url));

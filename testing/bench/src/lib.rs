@@ -9,6 +9,7 @@ mod allocations;
 mod batch;
 pub mod cluster;
 pub mod databases;
+pub mod idle;
 pub mod idle_programs;
 mod library;
 mod markdown;

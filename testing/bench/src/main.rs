@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use tenure_versus::versus::{self, Match};
-use tenure_versus::{cluster, databases, idle_programs, page, scale, tables};
+use tenure_versus::{cluster, databases, idle, idle_programs, page, scale, tables};
 
 const USAGE: &str =
     "usage: tenure-versus PROGRAM [URL...] [--write | BENCHMARK] [--quick] [--leader-kills N]";
@@ -100,6 +100,7 @@ fn run_other(
             databases::run(&plan)?.to_string()
         }
         "--http" => versus::run(plan)?.to_string(),
+        "--idle" => idle::run(plan, &urls, if is_quick { 200 } else { 5_000 })?,
         "--library" => versus::one_connection::run(plan)?,
         "--redis-port" => {
             let loads = versus::redis_port::run(plan)?;

@@ -49,9 +49,19 @@ pub(crate) fn serve(
     address: SocketAddr,
     folder: &Path,
 ) -> Result<Command, BenchError> {
+    serve_with(CONFIG, program, address, folder)
+}
+
+/// The same with another text for the configuration file.
+pub(crate) fn serve_with(
+    settings: &str,
+    program: &Path,
+    address: SocketAddr,
+    folder: &Path,
+) -> Result<Command, BenchError> {
     raise_file_limit();
     let (config, key) = (folder.join("tenure.toml"), folder.join("key"));
-    std::fs::write(&config, CONFIG).map_err(BenchError::io("writing the configuration"))?;
+    std::fs::write(&config, settings).map_err(BenchError::io("writing the configuration"))?;
     std::fs::write(&key, KEY).map_err(BenchError::io("writing the key"))?;
     let mut command = Command::new(program);
     command.arg("serve").arg("--listen").arg(address.to_string());

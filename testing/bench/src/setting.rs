@@ -7,8 +7,8 @@ type Versioned = (&'static str, &'static str);
 
 pub(crate) const ETCD: Versioned = ("etcd", "etcd");
 pub(crate) const REDIS: Versioned = ("Redis", "redis-server");
-pub(crate) const DATABASES: [Versioned; 4] =
-    [ETCD, ("PostgreSQL", "psql"), REDIS, ("MariaDB", "mariadbd")];
+pub(crate) const POSTGRES: Versioned = ("PostgreSQL", "psql");
+pub(crate) const DATABASES: [Versioned; 4] = [ETCD, POSTGRES, REDIS, ("MariaDB", "mariadbd")];
 
 /// One sentence with the command, the date, the machine and the versions. Unknown parts are left out.
 pub(crate) fn describe(command: &str, databases: &[Versioned], rounds: usize) -> String {
