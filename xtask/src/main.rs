@@ -30,6 +30,7 @@ mod rust_tests;
 mod scratch;
 mod seeds;
 mod servers;
+mod soak;
 mod step;
 mod tidy;
 mod tools;
@@ -86,6 +87,7 @@ usage: cargo xtask COMMAND
   bench --clients           compare the processor time of the clients for Go, TypeScript and Java with Redis lock libraries
   bench --counts            count the server's allocations and system calls for a cycle; the system calls need root
   bench --http [--quick]    compare HTTP with etcd and Redis; also 10,000 waiters, and 5,000 idle programs
+  bench --idle [--quick]    compare a cycle alone and beside 5,000 idle holders, on the built-in storage and over PostgreSQL
   bench --library [--quick] compare the Rust library with a Redis client, each with 64 tasks on one connection
   bench --cluster [--quick] [--leader-kills N]
                             compare three nodes with three of etcd, also after the leader is killed
@@ -93,6 +95,8 @@ usage: cargo xtask COMMAND
                             compare locks on etcd, PostgreSQL, Redis, ZooKeeper and MariaDB with the databases' own locks
   bench --scale [--quick]   measure reads with up to a million locks, and one busy lock with four servers
   bench --tables [--quick]  compare tables, changes and row locks with plain statements
+  soak [--short] [--setup NAME] [--names N] [--program PATH] ...
+                            let shared servers grow old, check that holders keep their locks, and draw curves; see `--help`
   torture [--histories N] [--fault NAME] [--kills N] [--power-cuts N] ...
                             inject faults into real nodes and check the guarantees; `--help` lists all options
 ";
@@ -130,6 +134,7 @@ fn main() -> ExitCode {
         ["demo", rest @ ..] => demo::run(&root(), rest),
         ["bench", rest @ ..] => bench::run(&root(), rest),
         ["linearizability", rest @ ..] => torture::check_linearizability(&root(), rest),
+        ["soak", rest @ ..] => soak::run(&root(), rest),
         ["torture", rest @ ..] => torture::run(&root(), rest),
         _ => Err(USAGE.to_owned()),
     };

@@ -4,7 +4,7 @@ use super::Finding;
 use super::tree::Tree;
 
 /// The crates of the workspace, and those on which each may depend.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 20] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 21] = [
     ("tenure-core", &[]),
     ("tenure-runtime", &[]),
     ("tenure-store", &[]),
@@ -93,6 +93,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 20] = [
     ),
     // The checker shares no code with the server, so that it does not have the same bugs.
     ("tenure-torture", &["tenure-test-databases"]),
+    ("tenure-soak", &["tenure-bench", "tenure-test-databases"]),
     ("xtask", &["tenure-test-databases"]),
 ];
 
