@@ -93,7 +93,7 @@ impl Group {
         sleep(delay).await;
         let turn = self.changing.acquire().await;
         let (mut route, opened_at) = (self.route(), Instant::now());
-        let session: Session = route.post("/v1/sessions", "{}").await?;
+        let session: Session = route.expect("/v1/sessions", "{}", 201).await?;
         let acquire = format!("/v1/locks/bench/idle/{}/acquire", session.id);
         route.post::<IgnoredAny>(&acquire, &session.body()).await?;
         drop((turn, starting));
@@ -153,6 +153,15 @@ impl Session {
 
 impl Route<'_> {
     async fn post<T: DeserializeOwned>(&mut self, path: &str, body: &str) -> Result<T, BenchError> {
+        self.expect(path, body, 200).await
+    }
+
+    async fn expect<T: DeserializeOwned>(
+        &mut self,
+        path: &str,
+        body: &str,
+        status: u16,
+    ) -> Result<T, BenchError> {
         let mut attempts = 0;
         loop {
             attempts += 1;
@@ -160,7 +169,7 @@ impl Route<'_> {
                 Some(connection) => connection,
                 None => self.server.connect().await?,
             };
-            match connection.expect(self.server.post(path, body.to_owned()), 200).await {
+            match connection.expect(self.server.post(path, body.to_owned()), status).await {
                 Err(BenchError::Io { .. }) if attempts < ATTEMPTS_MAX => {}
                 response => {
                     self.connection = Some(connection);
