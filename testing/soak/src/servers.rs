@@ -40,12 +40,13 @@ pub(crate) struct Server {
 
 impl Limits {
     pub(crate) fn of(options: &Options) -> Self {
+        // A key that uses about half of a limit gets no more once another has taken its share.
         let idle = options.idle_programs;
         Limits {
             connections: idle + 160,
             waiters: 32,
-            sessions: idle + 96,
-            session_waits: idle + 40,
+            sessions: 3 * idle + 72,
+            session_waits: 2 * idle + 28,
         }
     }
 }
