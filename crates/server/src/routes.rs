@@ -102,8 +102,8 @@ routes! {
     "/v1/jobs/{name}/start" { POST jobs::start }
     "/v1/jobs/{name}/finish" { POST jobs::finish as Essential }
     "/v1/jobs/{name}/rerun" { POST jobs::rerun as Essential }
-    "/v1/jobs/{name}" { GET jobs::one, DELETE jobs::remove as Essential }
-    "/v1/jobs" { GET jobs::list }
+    "/v1/jobs/{name}" { GET jobs::one as Inspection, DELETE jobs::remove as Essential }
+    "/v1/jobs" { GET jobs::list as Inspection }
 
     "/v1/tables/{table}/rows/{key}" { GET tables::get, PUT tables::put, DELETE tables::delete }
     "/v1/tables/{table}/rows" { GET tables::rows }
@@ -141,7 +141,8 @@ routes! {
     "/v1/websocket" { GET websocket::open_websocket as Essential }
     "/v1/stats" { GET service::stats as Inspection }
     "/v1/drain" { POST service::drain as Essential }
-    "/v1" { GET service::info as Inspection }
+    // Clients send it when they connect, also for a renewal.
+    "/v1" { GET service::info as Essential }
     "/healthz" { GET service::health as Essential }
     "/readyz" { GET service::ready as Essential }
     "/openapi.json" { GET service::open_api }

@@ -3,17 +3,18 @@
 //! A connection counts for each kind of request that it has in progress. One without any is idle, and is closed when a
 //! new one needs the room. So what new work cannot keep busy is a reserve for essential requests.
 
+mod idle;
 #[cfg(test)]
 mod tests;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-use hashlink::LinkedHashMap;
 use tenure_core::{KeyName, Share, Tally};
 
 use crate::config::ConnectionLimits;
 use crate::request_kind::RequestKind;
+use idle::IdleConnections;
 
 /// One in this many connections belongs to the reserve …
 const RESERVE_SHARE: usize = 16;
@@ -64,8 +65,8 @@ pub(super) struct ExceededLimit {
     pub(super) max: u64,
 }
 
-/// A connection that must be closed, and the limit that demands it.
-pub(super) type Evicted<T> = (T, ExceededLimit);
+/// A connection that must be closed, the limit that demands it, and the key of its last request.
+pub(super) type Evicted<T> = (T, ExceededLimit, Option<KeyName>);
 
 struct OpenConnection<T> {
     value: T,
@@ -74,14 +75,15 @@ struct OpenConnection<T> {
     requests: [usize; RequestKind::COUNT],
     /// The key for which the connection counts. A proxy can send the requests of several on one.
     keys: [Option<KeyName>; RequestKind::COUNT],
+    /// The key for which it counts while it is idle.
+    last_key: Option<KeyName>,
 }
 
 /// All connections, or those of one network.
 #[derive(Default)]
 struct Group {
     open: usize,
-    /// The first has been idle longest. Each has the number of sweeps before that began.
-    idle: LinkedHashMap<ConnectionId, u64>,
+    idle: IdleConnections,
     busy: [Tally; RequestKind::COUNT],
 }
 
@@ -129,18 +131,19 @@ impl<T> Admission<T> {
         });
         let idlest = match no_room {
             Some((group, bounds)) => {
-                Some((*group.idle.front().ok_or(bounds.limit)?.0, bounds.limit))
+                Some((group.idle.next_to_close().ok_or(bounds.limit)?.0, bounds.limit))
             }
             None => self.surplus(network, 1),
         };
-        let evicted = idlest.and_then(|(id, limit)| Some((self.remove(id)?, limit)));
+        let evicted = idlest.and_then(|(id, limit)| self.evict(id, limit));
         let (id, sweeps) = (ConnectionId(self.admitted), self.sweeps);
         self.admitted += 1;
         let (requests, keys) = Default::default();
-        self.connections.insert(id, OpenConnection { value, network, requests, keys });
+        self.connections
+            .insert(id, OpenConnection { value, network, requests, keys, last_key: None });
         self.update(network, |group| {
             group.open += 1;
-            group.idle.insert(id, sweeps);
+            group.idle.insert(&None, id, sweeps);
         });
         Ok((id, evicted))
     }
@@ -148,11 +151,15 @@ impl<T> Admission<T> {
     /// Removes the idle connections that a burst has left above a limit. Called at regular intervals.
     pub(super) fn sweep(&mut self) -> Vec<Evicted<T>> {
         self.sweeps += 1;
+        self.networks
+            .values_mut()
+            .chain([&mut self.all])
+            .for_each(|group| group.idle.forget_unused_keys());
         let networks: Vec<_> = self.networks.keys().copied().map(Some).chain([None]).collect();
         let mut evicted = Vec::new();
         for network in networks {
             while let Some((id, limit)) = self.surplus(network, 0) {
-                evicted.extend(self.remove(id).map(|value| (value, limit)));
+                evicted.extend(self.evict(id, limit));
             }
         }
         evicted
@@ -160,10 +167,11 @@ impl<T> Admission<T> {
 
     /// Removes a connection, unless that has happened. Its requests may end later.
     pub(super) fn remove(&mut self, id: ConnectionId) -> Option<T> {
-        let OpenConnection { value, network, requests, keys } = self.connections.remove(&id)?;
+        let OpenConnection { value, network, requests, keys, last_key } =
+            self.connections.remove(&id)?;
         self.update(network, |group| {
             group.open -= 1;
-            group.idle.remove(&id);
+            group.idle.remove(&last_key, id);
             for kind in (0..RequestKind::COUNT).filter(|kind| requests[*kind] > 0) {
                 group.busy[kind].subtract(keys[kind].as_ref(), 1);
             }
@@ -171,9 +179,9 @@ impl<T> Admission<T> {
         Some(value)
     }
 
-    /// Removes the connection that has been idle longest.
+    /// Removes an idle connection, whatever the limits are.
     pub(super) fn remove_idlest(&mut self) -> Option<T> {
-        self.remove(*self.all.idle.front()?.0)
+        self.remove(self.all.idle.next_to_close()?.0)
     }
 
     /// Admits a request, until [`Self::end`].
@@ -188,9 +196,9 @@ impl<T> Admission<T> {
         entry.requests[kind] += 1;
         if entry.requests[kind] == 1 {
             entry.keys[kind] = key.cloned();
-            let network = entry.network;
+            let (network, last_key) = (entry.network, entry.last_key.take());
             self.update(network, |group| {
-                group.idle.remove(&id);
+                group.idle.remove(&last_key, id);
                 group.busy[kind].add(key, 1);
             });
         }
@@ -206,9 +214,12 @@ impl<T> Admission<T> {
         entry.requests[kind] -= 1;
         if entry.requests[kind] == 0 {
             let (network, key, is_idle) = (entry.network, entry.keys[kind].take(), entry.is_idle());
+            entry.last_key.clone_from(&key);
             self.update(network, |group| {
                 group.busy[kind].subtract(key.as_ref(), 1);
-                group.idle.extend(is_idle.then_some((id, sweeps)));
+                if is_idle {
+                    group.idle.insert(&key, id, sweeps);
+                }
             });
         }
     }
@@ -217,10 +228,15 @@ impl<T> Admission<T> {
     #[cfg(feature = "redis-port")]
     pub(super) fn touch(&mut self, id: ConnectionId) {
         let Some(entry) = self.connections.get(&id).filter(|entry| entry.is_idle()) else { return };
-        let sweeps = self.sweeps;
+        let (last_key, sweeps) = (entry.last_key.clone(), self.sweeps);
         self.update(entry.network, |group| {
-            group.idle.insert(id, sweeps);
+            group.idle.insert(&last_key, id, sweeps);
         });
+    }
+
+    fn evict(&mut self, id: ConnectionId, limit: ExceededLimit) -> Option<Evicted<T>> {
+        let key = self.connections.get(&id)?.last_key.clone();
+        Some((self.remove(id)?, limit, key))
     }
 
     /// The connection to close if `more` would exceed a limit, and one has been idle for long enough.
@@ -230,10 +246,10 @@ impl<T> Admission<T> {
         more: usize,
     ) -> Option<(ConnectionId, ExceededLimit)> {
         self.groups(network).find_map(|(group, bounds)| {
-            let (id, since) = group.idle.front()?;
+            let (id, since) = group.idle.next_to_close()?;
             let is_surplus =
                 group.open + more > bounds.open_max && self.sweeps - since >= IDLE_SWEEPS_MIN;
-            is_surplus.then_some((*id, bounds.limit))
+            is_surplus.then_some((id, bounds.limit))
         })
     }
 
@@ -321,7 +337,7 @@ impl Group {
     /// Also the only key of a server gets just a share, so that health checks pass.
     fn essential_share(&self, bounds: &Bounds, demand: &Demand) -> Share {
         let own = self.busy[RequestKind::Essential as usize].of(demand.key.as_ref());
-        let total = self.open - self.idle.len();
+        let total = self.open - self.idle.count();
         // A key that uses little is served on any connection that it has got, also above the limit.
         Share { max: bounds.open_max.max(total + 1), total, own }
     }

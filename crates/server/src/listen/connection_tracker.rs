@@ -89,8 +89,8 @@ impl ConnectionPermit {
     }
 
     /// Counts and logs a refused request.
-    pub(super) fn report(&self, ExceededLimit { name, max }: ExceededLimit, key: Option<&KeyName>) {
-        self.tracker.metrics.limit_reached(ReachedLimit { name, max, times: 1 }, key);
+    pub(super) fn report(&self, limit: ExceededLimit, key: Option<&KeyName>) {
+        self.tracker.report(limit, key);
     }
 
     /// Makes it the last of the idle connections to be closed for a new one.
@@ -140,7 +140,7 @@ impl ConnectionTracker {
         Ok(ConnectionPermit { tracker: self.clone(), id, has_evicted, state, _counted: counted })
     }
 
-    /// Closes the connection that has been idle longest; false if all are busy.
+    /// Closes an idle connection; false if all are busy.
     pub(super) fn close_idlest(&self) -> bool {
         let idlest = self.open.lock().remove_idlest();
         idlest.inspect(|idlest| idlest.request_close(CLOSE_NOW)).is_some()
@@ -159,9 +159,13 @@ impl ConnectionTracker {
         self.sweep_by(&limits, &limits);
     }
 
-    fn evict(&self, (state, limit): &Evicted<Arc<ConnectionState>>) {
+    fn evict(&self, (state, limit, key): &Evicted<Arc<ConnectionState>>) {
         state.request_close(CLOSE_NOW);
-        self.metrics.limit_hit(limit.name, limit.max);
+        self.report(*limit, key.as_ref());
+    }
+
+    fn report(&self, ExceededLimit { name, max }: ExceededLimit, key: Option<&KeyName>) {
+        self.metrics.limit_reached(ReachedLimit { name, max, times: 1 }, key);
     }
 
     fn sweep_by(&self, usual: &ConnectionLimits, pooled: &ConnectionLimits) {

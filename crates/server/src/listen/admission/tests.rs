@@ -44,7 +44,20 @@ fn fill(
 /// Opens idle connections at the gateway. Returns how many of its own were closed for them.
 fn connect(admission: &mut Admission<&str>, count: usize) -> usize {
     let closed = (0..count).filter_map(|_| admission.connect(GATEWAY, "own").unwrap().1);
-    closed.inspect(|(name, _)| assert_eq!(*name, "own")).count()
+    closed.inspect(|(name, ..)| assert_eq!(*name, "own")).count()
+}
+
+#[test]
+fn leaked_idle_connections_displace_those_of_their_own_key() {
+    let mut admission = with_defaults(8);
+    let mut leak = |key| {
+        let (id, evicted) = admission.connect(None, key).unwrap();
+        admission.begin(id, &demand(New, key)).unwrap();
+        admission.end(id, &demand(New, key));
+        evicted.map(|(name, ..)| name)
+    };
+    leak("holder");
+    assert_eq!((0..20).filter_map(|_| leak("a")).collect::<Vec<_>>(), ["a"; 13]);
 }
 
 #[test]
@@ -152,7 +165,7 @@ fn connection_that_ends_before_its_requests_leaves_nothing_behind() {
     admission.end(id, &requests[0]);
     admission.remove(id);
     requests[1..].iter().for_each(|request| admission.end(id, request));
-    assert!(admission.networks.is_empty() && admission.all.idle.is_empty());
+    assert!(admission.networks.is_empty() && admission.all.idle.count() == 0);
     assert!(
         admission
             .all

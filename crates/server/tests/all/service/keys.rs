@@ -123,7 +123,7 @@ async fn a_key_above_its_rate_gets_a_retry_time() {
     let _clock = StoppedClock::new().await;
     let mut statuses = Vec::new();
     for _ in 0..4 {
-        let answer = get_as(&server, SLOW, "/v1").await;
+        let answer = get_as(&server, SLOW, "/v1/locks").await;
         if answer.status == StatusCode::TOO_MANY_REQUESTS {
             assert_eq!(answer.headers["retry-after"], "1");
             assert_eq!(answer.body["limit"], "requests_per_second");

@@ -47,7 +47,7 @@ async fn leak_streams(server: &Server, key: &str, path: &str, more: &str) -> Vec
 async fn assert_holder_and_operator_are_served(server: &Server, lease: Value) {
     let renewed = send(server, KEY, Method::POST, "/v1/locks/a/renew", lease).await;
     assert_eq!(renewed.status, StatusCode::OK);
-    for path in ["/healthz", "/readyz", "/v1", "/v1/keys", "/v1/locks/a"] {
+    for path in ["/healthz", "/readyz", "/v1", "/v1/keys", "/v1/jobs", "/v1/locks/a"] {
         assert_eq!(
             send(server, KEY, Method::GET, path, Value::Null).await.status,
             StatusCode::OK,
@@ -129,6 +129,7 @@ async fn key_above_its_rate_keeps_and_ends_its_grants() {
     let token = get("/getlock?lockname=d&lifetime=600").await.body["sessiontoken"].take();
     assert_eq!(post("/v1/locks/b/acquire", json!({})).await.body["limit"], "requests_per_second");
 
+    assert_eq!(get("/v1").await.status, StatusCode::OK, "`tenure renew` begins with it");
     let session = |verb| format!("/v1/sessions/{}/{verb}", opened["id"].as_str().unwrap());
     let handle = json!({"session": opened["session"]});
     for (path, body) in [
