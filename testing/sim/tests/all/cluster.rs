@@ -82,7 +82,8 @@ fn nodes_that_lost_their_disks_join_under_the_same_id() {
 
 #[test]
 fn single_node_grows_into_a_cluster_and_loses_its_disk() {
-    let reports = all_hold(50, &growing());
+    // A run grows in only one way, so the smallest share of the seeds must be several runs.
+    let reports = all_hold(150, &growing());
     all_are_frequent(&reports, &["replays cut off"]);
     all_happen(
         &reports,
