@@ -117,17 +117,21 @@ class Transport:
         limits = limits or [self._calls]
         turn = object()
         try:
-            for turns in limits:
-                if admitted := turns.take(turn):
-                    await self.io.wait(admitted, None if request.deadline == math.inf else request.deadline - now())
-            response = await self.send_now(request)
-            for turns in limits:
-                turns.end(turn)
-            return response
+            # No loop in here: Python 3.14 leaves some jumps of a loop outside of the `try` around it.
+            return await self._send_in_turn(request, limits, turn)
         except BaseException:
             for turns in limits:
                 turns.end(turn)
             raise
+
+    async def _send_in_turn(self, request: Request, limits: Sequence[Turns], turn: object) -> Response:
+        for turns in limits:
+            if admitted := turns.take(turn):
+                await self.io.wait(admitted, None if request.deadline == math.inf else request.deadline - now())
+        response = await self.send_now(request)
+        for turns in limits:
+            turns.end(turn)
+        return response
 
     async def send_now(self, request: Request, timeout: float = ANSWER_MAX) -> Response:
         """Sends a request to the preferred server, and to others as `_route.py` decides.
