@@ -73,7 +73,7 @@ async def test_repeated_unlock_counts_down_once(client: Client) -> None:
 
 async def test_watchdog_extends_the_locks_that_are_not_lost(client: Client, tenure: Tenure) -> None:
     keys = [f"k{number}" for number in range(97)]
-    assert await client.pipeline(*(evaluation(lua.ENTER, key, "ann", 600_000) for key in keys)) == [1] * 97
+    assert [await client.run(lua.ENTER, key, "ann", 600_000) for key in keys] == [1] * 97
     assert await client.run(lua.ENTER, "taken", "bob", 600_000) == 1
     await tenure.cluster.acquire("native")
     replies = await client.run(lua.EXTEND_ENTERED, " ".join(["missing", "taken", "native", *keys]), "ann", 6_000_000)
