@@ -26,8 +26,10 @@ impl FormatVersion {
     pub const AMEND: Self = FormatVersion(7);
     /// Adds [`HistoryEntry::key`](crate::HistoryEntry::key).
     pub const HISTORY_KEYS: Self = FormatVersion(8);
+    /// In a database, the record of a lock is compact, and has its tickets in pages if there are many.
+    pub const PAGES: Self = FormatVersion(9);
     /// The highest version that this program knows.
-    pub const LATEST: Self = Self::HISTORY_KEYS;
+    pub const LATEST: Self = Self::PAGES;
 
     /// The lowest version of the record of a lock. It stores no commands, so all versions without sections are the same for it.
     pub const FIRST_OF_RECORDS: Self = Self::END_DELAY;

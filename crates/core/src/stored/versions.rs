@@ -9,6 +9,7 @@
 //! | 6 | [`start`](crate::Acquire::start), [`Command::Job`] | jobs | an acquire of an earlier client can be a start |
 //! | 7 | [`Command::Amend`], [`Command::RenewByToken`], [`Attributes::redis_details`] | | |
 //! | 8 | | the API keys of history entries | an ended grant keeps its API key |
+//! | 9 | | compact records and their pages, in a database | |
 
 use std::time::Duration;
 
