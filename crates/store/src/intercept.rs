@@ -13,7 +13,7 @@ use crate::error::{StoreError, WatchError};
 use crate::key::{Key, Prefix, Topic};
 use crate::position::Position;
 use crate::revision::Expected;
-use crate::store::{Change, Event, Found, Listed, Page, Store, Written};
+use crate::store::{Change, Event, Found, KeyWrite, Listed, Page, Store, Written};
 
 /// Returns a store that passes each call to `store`, by way of `interceptor`.
 ///
@@ -47,11 +47,23 @@ pub enum Request<'a> {
     Subscribe(&'a [Topic]),
 }
 
+impl<'a> From<&'a KeyWrite> for Request<'a> {
+    fn from(write: &'a KeyWrite) -> Self {
+        Request::Write { key: &write.key, value: write.value.as_ref(), floor: write.floor }
+    }
+}
+
 /// Checks, counts, measures, delays or fails the requests of a store. See [`intercept()`].
 pub trait Interceptor: Send + Sync + 'static {
     /// Is called before each request, including those that return a stream.
     fn inspect(&self, request: Request<'_>) {
         let _ = request;
+    }
+
+    /// Whether the store keeps its batches. Then [`inspect`](Self::inspect) gets each request of a batch, but
+    /// [`execute`](Self::execute) only the first, which stands for all.
+    fn allows_batches(&self) -> bool {
+        false
     }
 
     /// Executes a request that has one response. Each call of `send` passes the request to the store.
@@ -122,6 +134,26 @@ impl<I: Interceptor> Store for Intercepted<I> {
         self.interceptor.inspect(request);
         let send = || self.store.write_above(key, value.clone(), expected, floor);
         self.interceptor.execute(request, send).await
+    }
+
+    fn batch_keys_max(&self) -> usize {
+        if self.interceptor.allows_batches() { self.store.batch_keys_max() } else { 1 }
+    }
+
+    async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {
+        let Some(first) = keys.first().filter(|_| self.interceptor.allows_batches()) else {
+            return Ok(vec![None; keys.len()]);
+        };
+        keys.iter().for_each(|key| self.interceptor.inspect(Request::Get(key)));
+        self.interceptor.execute(Request::Get(first), || self.store.get_batch(keys)).await
+    }
+
+    async fn write_batch(&self, writes: &[KeyWrite]) -> Result<Vec<Option<Written>>, StoreError> {
+        let Some(first) = writes.first().filter(|_| self.interceptor.allows_batches()) else {
+            return Ok(vec![None; writes.len()]);
+        };
+        writes.iter().for_each(|write| self.interceptor.inspect(write.into()));
+        self.interceptor.execute(first.into(), || self.store.write_batch(writes)).await
     }
 
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {

@@ -53,13 +53,15 @@ pub use drivers::{Dialect, SqlDatabase, SqlRow, SqlStatement, SqlValue};
 pub use error::{OpenError, StoreError, WatchError};
 pub use intercept::{Interceptor, Request, intercept};
 pub use key::{BadKey, Key, Prefix, Topic};
-pub use limits::{KEY_BYTES_MAX, MESSAGE_BYTES_MAX, PAGE_ROWS_MAX, VALUE_BYTES_MAX};
+pub use limits::{
+    BATCH_BYTES_MAX, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, PAGE_ROWS_MAX, VALUE_BYTES_MAX,
+};
 #[cfg(feature = "short-timers")]
 pub use long_timer::shorten_long_timers;
 pub use paths::{PathResolver, UnclearPath};
 pub use position::{PartitionOffset, Position};
 pub use revision::{Expected, Revision};
-pub use store::{Change, Event, Found, Listed, Page, Store, Versioned, Written};
+pub use store::{Change, Event, Found, KeyWrite, Listed, Page, Store, Versioned, Written};
 pub use url::{BadUrl, StoreUrl};
 pub use url_parser::url_for_scheme;
 

@@ -8,6 +8,8 @@ use crate::error::StoreError;
 pub const KEY_BYTES_MAX: usize = 640;
 /// Largest value in bytes.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
+/// Most bytes of all values in one batch of writes.
+pub const BATCH_BYTES_MAX: usize = 256 * 1024;
 /// Most rows of one page.
 pub const PAGE_ROWS_MAX: usize = 1_000;
 /// Largest message of a topic in bytes.

@@ -86,6 +86,27 @@ pub trait Store: Send + Sync + 'static {
         self.write_if(key, Some(value), expected).await
     }
 
+    /// Most keys of one [`get_batch`](Store::get_batch) or [`write_batch`](Store::write_batch). 1: the driver has no batches.
+    fn batch_keys_max(&self) -> usize {
+        1
+    }
+
+    /// Reads different keys in one call, each like [`get`](Store::get). Returns a result for each, in their order.
+    /// `None`: the key was skipped, and must be read alone.
+    async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {
+        Ok(vec![None; keys.len()])
+    }
+
+    /// Writes different keys in one call, each on its own condition. The values have at most
+    /// [`BATCH_BYTES_MAX`](crate::BATCH_BYTES_MAX) together. Returns a result for each write, in their order.
+    /// `None`: the write was skipped and changed nothing, for example because its row is locked. It must be sent alone.
+    ///
+    /// An error applies to all writes: after [`StoreError::Unknown`], any of them may be executed. Concurrent batches do not
+    /// deadlock, whatever the order of their keys.
+    async fn write_batch(&self, writes: &[KeyWrite]) -> Result<Vec<Option<Written>>, StoreError> {
+        Ok(vec![None; writes.len()])
+    }
+
     /// Reads the keys with this prefix, in byte order. The rows may be from different moments; a watch from the
     /// returned cursor reports every change that the page lacks.
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError>;
@@ -142,6 +163,30 @@ pub enum Found {
         /// The highest possible revision so far.
         floor: u64,
     },
+}
+
+/// One conditional write of a batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyWrite {
+    /// The key.
+    pub key: Key,
+    /// The new value; `None` deletes the key.
+    pub value: Option<Bytes>,
+    /// The condition.
+    pub expected: Expected,
+    /// The floor of [`Store::write_above`]. A deletion has none.
+    pub floor: Option<u64>,
+}
+
+impl KeyWrite {
+    /// Sends this write without a batch.
+    pub async fn send_alone(&self, store: &dyn Store) -> Result<Written, StoreError> {
+        let KeyWrite { key, expected, .. } = self;
+        match (self.value.clone(), self.floor) {
+            (Some(value), Some(floor)) => store.write_above(key, value, *expected, floor).await,
+            (value, _) => store.write_if(key, value, *expected).await,
+        }
+    }
 }
 
 /// The result of a conditional write.

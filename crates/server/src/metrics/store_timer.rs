@@ -22,6 +22,10 @@ impl StoreTimer {
 }
 
 impl Interceptor for StoreTimer {
+    fn allows_batches(&self) -> bool {
+        true
+    }
+
     async fn execute<T: Send, F: Future<Output = Result<T, StoreError>> + Send>(
         &self,
         request: Request<'_>,

@@ -41,6 +41,10 @@ impl ErrorLogger {
 }
 
 impl Interceptor for ErrorLogger {
+    fn allows_batches(&self) -> bool {
+        true
+    }
+
     async fn execute<T: Send, F: Future<Output = Result<T, StoreError>> + Send>(
         &self,
         request: Request<'_>,

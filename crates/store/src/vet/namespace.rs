@@ -50,6 +50,10 @@ impl Namespace {
 }
 
 impl Interceptor for Namespace {
+    fn allows_batches(&self) -> bool {
+        true
+    }
+
     fn inspect(&self, request: Request<'_>) {
         match request {
             Request::Get(key) => self.assert_inside(key.as_str()),
