@@ -87,9 +87,12 @@ func isTemporaryForRelease(err error) bool {
 	return isFailure(err) || slices.Contains([]string{"unauthenticated", "limit", "bug"}, codeOf(err))
 }
 
-func isKeyRefused(err error) bool {
-	return codeOf(err) == "unauthenticated" || codeOf(err) == "forbidden"
+// isKeyUnknown includes the 429 that replaces 401 after many wrong keys from one address.
+func isKeyUnknown(err error) bool {
+	return codeOf(err) == "unauthenticated" || detailsOf(err).limit == "auth_failures"
 }
+
+func isKeyRefused(err error) bool { return isKeyUnknown(err) || codeOf(err) == "forbidden" }
 
 func isRouteUnknown(err error) bool {
 	return codeOf(err) == "not_found" || codeOf(err) == "method_not_allowed"

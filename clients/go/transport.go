@@ -141,7 +141,7 @@ func (t *transport) sendOn(ctx context.Context, r *route, c call, response wire.
 		if ctx.Err() == nil && t.mustMove(c.kind, err) {
 			t.move(r, err)
 		}
-	} else if codeOf(err) != "unauthenticated" {
+	} else if !isKeyUnknown(err) {
 		now := time.Now()
 		t.respondedAt.Store(&now)
 		t.outage.Store(nil)
@@ -285,7 +285,7 @@ func (t *transport) trustsNoServer(err error) bool {
 
 // mayGetNewKey is true if a key that has worked is refused, and its file may not have been replaced yet.
 func (t *transport) mayGetNewKey(err error) bool {
-	return codeOf(err) == "unauthenticated" && t.credentials.hasIdentityFiles() && t.hasSeenTenure()
+	return isKeyUnknown(err) && t.credentials.hasIdentityFiles() && t.hasSeenTenure()
 }
 
 // close leaves no connection open. A later call still works.

@@ -6,6 +6,7 @@ import { type Access, type Address, isTransferable, type Warn } from "./settings
 import { type Call, type Failure, interpret, type Outcome, toCause } from "./wire.js";
 
 const HEADERS = { "user-agent": "tenure-typescript", accept: "application/json", "content-type": "application/json" };
+const SAME_WARNING_INTERVAL_MS = 60_000;
 
 /** Sends requests to the current address, and moves to the next after a failure. */
 export class Servers {
@@ -22,6 +23,7 @@ export class Servers {
   readonly #warn: Warn;
   #route: Route | undefined;
   #movesAtReply = 0;
+  #lastWarning: { message: string; at: number } | undefined;
 
   constructor(access: Access, warn: Warn) {
     this.#access = access;
@@ -52,7 +54,9 @@ export class Servers {
     const response = await this.#route.exchange(call, { headers, tls: this.#credentials.tls }, signal);
     const outcome = response.kind === "failed" ? response : interpret(response, call);
     const isRefused = response.kind === "response" && (response.status === 401 || response.status === 403);
-    const hasNewKey = isRefused && this.#credentials.replaceKey(key);
+    // It replaces 401 after many wrong keys from one address.
+    const isLimited = outcome.kind === "rejected" && outcome.rejection.limit === "auth_failures";
+    const hasNewKey = (isRefused || isLimited) && this.#credentials.replaceKey(key);
     if (outcome.kind === "failed") {
       if (this.mustMove(outcome, call)) this.move(moves, outcome.error);
       return outcome;
@@ -79,12 +83,21 @@ export class Servers {
     this.disconnect();
     this.#credentials.reloadTls();
     const urls = this.#access.addresses.map(({ url }) => url);
-    if (moves === this.#movesAtReply + urls.length) this.#warn(`no response from ${urls.join(", ")}: ${cause.message}`);
+    if (moves === this.#movesAtReply + urls.length) {
+      this.#warnOfOutage(`no response from ${urls.join(", ")}: ${cause.message}`);
+    }
   }
 
   disconnect(): void {
     this.#route?.leave();
     this.#route = undefined;
+  }
+
+  /** While only some requests fail, each reply to another one looks like the end of an outage. */
+  #warnOfOutage(message: string): void {
+    if (message === this.#lastWarning?.message && now() < this.#lastWarning.at + SAME_WARNING_INTERVAL_MS) return;
+    this.#lastWarning = { message, at: now() };
+    this.#warn(message);
   }
 
   #address(moves: number): Address {

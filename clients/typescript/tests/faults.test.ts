@@ -166,6 +166,20 @@ test("acquire is unavailable if no server has executed it", async (t) => {
   assert.equal(locks.warnings.length, 1);
 });
 
+test("warning of an outage is repeated only after a minute, even if other requests succeed", async (t) => {
+  const { proxy, locks } = await behindProxy(t, { sessionTtl: 3_600_000 });
+  proxy.faults.wait = ignore;
+  const counts = [];
+  for (const laterMs of [0, 0, 61_000]) {
+    suspendedMs += laterMs;
+    let failures = 0;
+    proxy.faults.acquire = async (exchange) => (failures++ < 2 ? reject(exchange) : (await exchange.execute())());
+    await locks.withLock("warned", ignore);
+    counts.push(locks.warnings.filter((line) => line.endsWith("no leader")).length);
+  }
+  assert.deepEqual(counts, [1, 1, 2]);
+});
+
 test("acquire is unknown if its responses are lost, and is cancelled", async (t) => {
   const { proxy, locks } = await behindProxy(t, { connectTimeout: 2000 });
   // Opens the session, which would otherwise count against the limit.

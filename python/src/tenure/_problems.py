@@ -66,6 +66,11 @@ def is_rate_limit(error: TenureError) -> bool:
     return isinstance(error, RequestError) and error.fields.get("limit") == "requests_per_second"
 
 
+def is_wrong_key_limit(error: TenureError) -> bool:
+    """Whether it is the 429 that replaces 401 after many wrong keys from one address."""
+    return isinstance(error, RequestError) and error.fields.get("limit") == "auth_failures"
+
+
 def closed() -> UnavailableError:
     """The error for a call that needs the session of a closed client."""
     return UnavailableError("the client was closed", is_final=True)

@@ -16,7 +16,7 @@ from tenure._events import EventReader
 from tenure._http import Body, Request, Response, Stream, read_head, read_response, send_request
 from tenure._io import BlockingIo, Io, LoopIo, connect_to_any, result, running_loop
 from tenure._pool import Connection, Pool
-from tenure._problems import OverloadError, error_of, has_field
+from tenure._problems import OverloadError, error_of, has_field, is_wrong_key_limit
 from tenure._resolver import Resolver
 from tenure._route import CHECK_INTERVAL, Attempt, Attempts, Route
 from tenure._signals import raise_if_from_handler
@@ -469,7 +469,7 @@ def _error_of(response: Response, server: Server, credentials: Credentials) -> E
     elif response.status == 401 and isinstance(error, UnavailableError) and _proxy_for(server, credentials):
         # tinyproxy sends it for a wrong password.
         error = UnavailableError(f"{error}: check the user and the password in TENURE_PROXY", is_final=True)
-    return _RejectedError(error) if response.status in (401, 403, 407) else error
+    return _RejectedError(error) if response.status in (401, 403, 407) or is_wrong_key_limit(error) else error
 
 
 def _not_executed(what: str, error: OSError) -> Exception:

@@ -137,7 +137,7 @@ impl Failure {
     /// The text for people who look for the cause of a loss.
     pub(crate) fn cause(&self) -> String {
         match self {
-            Failure::Refused(refusal) if self.is_of_key() => format!("status 401, {refusal}"),
+            Failure::Refused(it) if it.code == Code::Unauthenticated => format!("status 401, {it}"),
             _ => self.outage().unwrap_or_else(|| Error::from(self.clone()).to_string()),
         }
     }
@@ -147,9 +147,10 @@ impl Failure {
         matches!(self, Failure::Unknown(_))
     }
 
-    /// Whether the server has rejected the API key.
+    /// Whether the server has rejected the API key. After many wrong keys from one address, it reports a limit.
     pub(crate) fn is_of_key(&self) -> bool {
-        matches!(self, Failure::Refused(refusal) if refusal.code == Code::Unauthenticated)
+        let Failure::Refused(refusal) = self else { return false };
+        refusal.code == Code::Unauthenticated || refusal.limit.as_deref() == Some("auth_failures")
     }
 
     /// Whether client and server do not accept each other's key, certificate or protocol.

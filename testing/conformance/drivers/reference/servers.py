@@ -102,7 +102,8 @@ class Servers:
         except (OSError, EOFError, asyncio.TimeoutError) as error:
             raise TransientError(repr(error)) from error
         self.is_away = False
-        if status in (401, 403):
+        is_limited = status == 429 and b'"auth_failures"' in content and not has_bug("ignores_auth_failures")
+        if status in (401, 403) or is_limited:
             self._credentials.read()
             if self._credentials.key != key:
                 return await self._fetch(path, body)

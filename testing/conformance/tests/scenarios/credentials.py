@@ -5,7 +5,7 @@ import shutil
 from authority import Authority
 from cluster import API_KEY
 from driver import Driver
-from faults import problem, respond
+from faults import problem, respond, when
 from fixture import Fixture
 from scenarios.registry import LOST, NO_REPLY, rule
 from scenarios.steps import LONG_TTL, SHORT_TTL, TTL, expect_cause, expect_held, queue
@@ -22,6 +22,20 @@ async def holder_and_waiter_outlast_a_rotated_key(fixture: Fixture) -> None:
     await expect_held(fixture, driver, "a", token)
     await cluster.release(blocker)
     await driver.expect_grant("waiter")
+
+
+@rule(26, finds={"ignores_auth_failures": "got `error limit`"})
+async def key_is_read_again_after_too_many_wrong_keys(fixture: Fixture) -> None:
+    cluster, file = fixture.cluster, fixture.cluster.directory / "key"
+    old = (await cluster.call("POST", "/v1/keys", {"name": "job", "roles": ["lock", "read"]}))["key"]
+    file.write_text(old)
+    fixture.proxy.removes_upgrade = True
+    driver = await fixture.start_driver(LONG_TTL, TENURE_API_KEY_FILE=str(file))
+    await driver.acquire("a")
+    file.write_text((await cluster.call("POST", "/v1/keys/job/rotate", {"overlap": 3600}))["key"])
+    limit = problem(429, "limit", limit="auth_failures", max=10, retry_after=1)
+    fixture.proxy.request_faults["acquire"] = when(lambda acquire: old.encode() in acquire.request, respond(limit))
+    await driver.acquire("b")
 
 
 @rule(26, finds={"uses_empty_key": "got `error unauthenticated`"})

@@ -161,7 +161,7 @@ final class Acquisition {
         boolean isCampaign = claim.use() == Claim.Use.TERM;
         boolean isTemporary = response.hasFailed()
                 || (response.isRateLimit() && waitLeftNanos() > 0)
-                || (response.status() == 401 && isCampaign && client.expectsNewKey());
+                || (response.isKeyUnknown() && isCampaign && client.expectsNewKey());
         if (!isTemporary) {
             fail(response.toException());
         } else if (!isCampaign && isMisconfigured()) {

@@ -70,6 +70,11 @@ final class Response {
         return status == 429 && text("limit").equals("requests_per_second");
     }
 
+    /** Includes the 429 that replaces 401 after many wrong keys from one address. */
+    boolean isKeyUnknown() {
+        return status == 401 || (status == 429 && text("limit").equals("auth_failures"));
+    }
+
     boolean isUnknownRoute() {
         return status == 404 || status == 405;
     }

@@ -204,7 +204,7 @@ final class Session {
             scheduleKeepAlive(
                     Moment.now().plus(Math.min(backoff.nextNanos(), isValid() ? ttlNanos / 8 : TICK_NANOS_MAX)));
         }
-        if (response.status() == 401 && !isValid()) {
+        if (response.isKeyUnknown() && !isValid()) {
             // Waiters send nothing, and would never learn that the key is refused.
             client.waiters().rejectAll(response);
         }

@@ -68,15 +68,16 @@ final class Transport {
         String key = credentials.key();
         SSLContext tls = credentials.tls();
         Connections.Reply http = exchange(moves, request);
-        if (http.statusCode() == 401 || http.statusCode() == 403) {
+        Response response = Response.parse(http.statusCode(), http.body());
+        if (response.isKeyUnknown() || response.status() == 403) {
             credentials.reloadKey();
             credentials.reloadCertificates();
             boolean hasChanged = !key.equals(credentials.key()) || tls != credentials.tls();
-            if (hasChanged && Response.parse(http.statusCode(), http.body()).isProblem()) {
+            if (hasChanged && response.isProblem()) {
                 http = exchange(moves, request);
+                response = Response.parse(http.statusCode(), http.body());
             }
         }
-        Response response = Response.parse(http.statusCode(), http.body());
         if (response.isSuccess() ? request.isComplete().test(response) : response.isProblem()) {
             return response;
         }
