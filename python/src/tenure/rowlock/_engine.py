@@ -13,7 +13,7 @@ from tenure._clock import now
 from tenure._sync import Latch
 from tenure.errors import OutcomeUnknownError, UnavailableError
 from tenure.rowlock import _background
-from tenure.rowlock._sql import Connect, Database, Part, Value
+from tenure.rowlock._sql import Connect, Database, Dialect, Part, Value
 from tenure.rowlock._table import columns_of
 
 log = logging.getLogger("tenure")
@@ -189,6 +189,13 @@ def state(database: Database, id: str) -> tuple[str, str]:
     """
     found = database.read("SELECT state, note FROM tenure_engines WHERE id = ", Value(id, "varchar"))
     return (str(found[0][0]), str(found[0][1])) if found else ("unregistered", "")
+
+
+def await_standbys(database: Database, id: str) -> None:
+    """Commits a write that changes nothing. PostgreSQL shows a commit whose wait for a synchronous standby was
+    interrupted; a later one that is acknowledged proves that the standby has both."""
+    if database.dialect is Dialect.POSTGRES:
+        database.change("UPDATE tenure_engines SET beat = beat WHERE id = ", Value(id, "varchar"))
 
 
 def dead(database: Database) -> set[str]:

@@ -271,6 +271,7 @@ class Hold:
         """Repeats an update. It matches only if the first one has not happened, and never will."""
         if self._database.change(*self._table.update(update)) == 1:
             return True
+        _engine.await_standbys(self._database, self._engine.id)
         row = self._state()
         if row is None:
             return False

@@ -5,7 +5,7 @@ import ctypes
 import sys
 import time
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from types import ModuleType
@@ -155,8 +155,14 @@ class Database:
         connection = self._take()
         driver = _driver(connection)
         try:
-            found = act(connection)
-            connection.commit()
+            with _notices(connection) as notices:
+                found = act(connection)
+                if not getattr(_inner(connection), "autocommit", False):
+                    notices.clear()
+                connection.commit()
+            # PostgreSQL reports a cancelled wait for a synchronous standby only by a warning.
+            if notices:
+                raise lost(f"the commit may not be replicated: {notices[-1]}")
         except BaseException as error:
             is_open = _roll_back(connection, driver)
             _close(connection)
@@ -208,11 +214,32 @@ def _close(connection: Any) -> None:
     connection.close()
 
 
+@contextlib.contextmanager
+def _notices(connection: Any) -> Iterator[list[object]]:
+    """Collects what PostgreSQL reports beside results. psycopg calls a handler; psycopg2 and pg8000 have a list."""
+    inner = _inner(connection)
+    notices: list[object] = getattr(inner, "notices", [])
+    notices.clear()
+
+    def add(notice: Any) -> None:
+        if notice.severity_nonlocalized == "WARNING":
+            notices.append(notice.message_primary)
+
+    with contextlib.ExitStack() as stack:
+        if hasattr(inner, "add_notice_handler"):
+            inner.add_notice_handler(add)
+            stack.callback(inner.remove_notice_handler, add)
+        yield notices
+
+
+def _inner(connection: Any) -> Any:
+    """Connections of SQLAlchemy's pools contain the one of the driver."""
+    return getattr(connection, "driver_connection", None) or connection
+
+
 def _driver(connection: Any) -> ModuleType:
     """The module of the driver, with its errors and its `paramstyle`."""
-    # Connections of SQLAlchemy's pools contain the one of the driver.
-    inner = getattr(connection, "driver_connection", None) or connection
-    if driver := _find_driver(type(inner)):
+    if driver := _find_driver(type(_inner(connection))):
         return driver
     raise TypeError(f"{type(connection).__name__} is not a connection of the DB-API 2.0")
 
