@@ -29,6 +29,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     Tool::Program("etcdctl", "etcd-client"),
     Tool::Program("jq", "jq"),
     Tool::Program("pgbouncer", "pgbouncer"),
+    Tool::Program("sqlite3", "sqlite3"),
     OPENSSL,
 ];
 

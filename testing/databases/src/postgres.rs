@@ -28,6 +28,8 @@ pub(crate) const DATABASE: Database = Database {
 const USER: &str = "postgres";
 /// The user of the databases.
 const LOGIN: &str = "tenure";
+/// The processes whose commit waits for a synchronous replica.
+const WAITING: &str = "pg_stat_activity WHERE wait_event = 'SyncRep'";
 /// Time limit for the processes of a killed server to end.
 const GONE_MAX: Duration = Duration::from_secs(30);
 /// Time limit for a replica to follow or to be promoted.
@@ -104,6 +106,16 @@ impl Postgres {
         let replica = Postgres { server, port, password, databases: AtomicU64::new(0) };
         replica.server.start(|| replica.serves())?;
         Ok(replica)
+    }
+
+    /// Whether a commit waits for a synchronous replica.
+    pub fn has_waiting_commit(&self) -> Result<bool, ServerError> {
+        Ok(self.sql("postgres", &format!("SELECT count(*) FROM {WAITING}"))?.trim() != "0")
+    }
+
+    /// Calls `pg_cancel_backend` or `pg_terminate_backend` for each commit that waits for a synchronous replica.
+    pub fn interrupt_commits(&self, function: &str) -> Result<(), ServerError> {
+        self.sql("postgres", &format!("SELECT {function}(pid) FROM {WAITING}")).map(drop)
     }
 
     /// Promotes a replica to primary.
