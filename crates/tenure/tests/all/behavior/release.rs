@@ -18,8 +18,11 @@ pub(crate) async fn a_dropped_grant_is_released(world: World) {
 pub(crate) async fn many_dropped_grants_are_released(world: World) {
     // More than one request can release.
     let names: Vec<String> = (0..300).map(|n| format!("many/{n}")).collect();
-    let asked = names.iter().map(|name| world.tenure.lock(name).acquire());
-    let grants = soon(futures::future::try_join_all(asked)).await.unwrap();
+    let mut grants = Vec::new();
+    for part in names.chunks(25) {
+        let asked = part.iter().map(|name| world.tenure.lock(name).acquire());
+        grants.extend(soon(futures::future::try_join_all(asked)).await.unwrap());
+    }
     drop(grants);
     let other = world.another().await;
     // Together, so each of them must be free. Few at once: a database takes two writes for each.
