@@ -100,6 +100,15 @@ func (h *holding) deriveContextLocked(parent context.Context) context.Context {
 
 func (h *holding) has(name string) bool { return h.tokens[name] != 0 }
 
+// onlyName saves the server a search for the lease. It is empty for several locks: if the named one has forgotten the
+// lease, the others would stay held.
+func (h *holding) onlyName() string {
+	if len(h.tokens) > 1 {
+		return ""
+	}
+	return h.name
+}
+
 func (h *holding) isUnlocked() bool { return hasHappened(h.unlocked) }
 
 func (h *holding) isValid() bool {
@@ -246,7 +255,7 @@ func (h *holding) release(caller context.Context, end wire.RunEnd) {
 	if h.isRun {
 		err = h.releaseRun(ctx, end)
 	} else {
-		err = h.session.release(ctx, wire.Release{Lease: h.lease})
+		err = h.session.release(ctx, wire.Release{Name: h.onlyName(), Lease: h.lease})
 	}
 
 	h.client.mu.Lock()

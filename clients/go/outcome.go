@@ -87,11 +87,12 @@ func (h *holding) releaseWithNote(ctx context.Context, end wire.RunEnd) (err err
 	case "stopped":
 		err = h.renew(ctx, "stopped, "+end.Detail+": "+h.note)
 	}
-	return cmp.Or(h.session.release(ctx, wire.Release{Lease: h.lease}), err)
+	return cmp.Or(h.session.release(ctx, wire.Release{Name: h.onlyName(), Lease: h.lease}), err)
 }
 
 func (h *holding) renew(ctx context.Context, note string) error {
-	renewal := call{isEssential: true, path: "renew", body: wire.Renew{Lease: h.lease, Note: shorten(note, noteBytesMax)}}
+	body := wire.Renew{Name: h.onlyName(), Lease: h.lease, Note: shorten(note, noteBytesMax)}
+	renewal := call{isEssential: true, path: "renew", body: body}
 	return h.client.transport.repeat(ctx, renewal, &wire.KeptAlive{}, isTemporaryForRelease)
 }
 

@@ -195,3 +195,8 @@ func TestCampaignWaitsForTheFileOfARotatedKey(t *testing.T) {
 	expect(t, os.WriteFile(file, []byte(created.Key), 0o600), nil)
 	expect(t, receive(t, elected), nil)
 }
+
+func TestReleaseOfSeveralLocksNamesNone(t *testing.T) {
+	grant := must(newServer(t).client().LockAll(background, []string{"a", "b"}))
+	expect(t, grant.holding.onlyName(), "")
+}

@@ -3,7 +3,16 @@ import { now } from "./clock.js";
 import { LockLostError, OutcomeUnknownError, type Problem, StopRequestedError, TenureError } from "./errors.js";
 import type { Settings } from "./settings.js";
 import { after, type Cancel, inForeground, within } from "./waiting.js";
-import { type Granted, type LockToken, type Rejection, type Reply, type RunEnd, toError, tokensOf } from "./wire.js";
+import {
+  type Granted,
+  type LockToken,
+  type Rejection,
+  type Reply,
+  type RunEnd,
+  type Target,
+  toError,
+  tokensOf,
+} from "./wire.js";
 
 /** How long the release of a lost grant, for which no caller waits, keeps the process alive. */
 const LOST_RELEASE_MAX_MS = 1000;
@@ -60,6 +69,14 @@ export class Holding {
     this.#lostAt = now() + atMost;
     this.releaseAt = this.#lostAt + grace;
     this.#timers = [after(atMost, () => this.lose({ reason: "at_most" })), after(atMost + grace, () => this.#free())];
+  }
+
+  /**
+   * The name saves the server a search. Of several locks none is named: if that one has forgotten the lease, the others
+   * would stay held.
+   */
+  get target(): Target {
+    return { lease: this.lease, name: this.locks.length === 1 ? this.name : undefined };
   }
 
   get isValid(): boolean {

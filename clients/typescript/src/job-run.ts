@@ -197,7 +197,7 @@ export class JobRun implements Issuer {
       : new UnavailableError("unavailable", `no server is available: ${cause.message}`, { cause });
   }
 
-  async #finish({ name, lease, runEnd }: Holding): Promise<Reply<unknown> | undefined> {
+  async #finish({ name, target, runEnd }: Holding): Promise<Reply<unknown> | undefined> {
     if (!this.#pending || !runEnd) return undefined;
     const reply = await this.#session.deliver(calls.finishJob(this.#pending, runEnd));
     if (reply?.kind !== "done" || !reply.body.recorded) {
@@ -205,7 +205,7 @@ export class JobRun implements Issuer {
     }
     // The rejection of a renewal tells how the lock was lost.
     const last =
-      reply?.kind === "done" && !reply.body.recorded ? await this.#session.deliver(calls.renew(lease)) : reply;
+      reply?.kind === "done" && !reply.body.recorded ? await this.#session.deliver(calls.renew(target)) : reply;
     this.#pending = undefined;
     return last;
   }

@@ -129,7 +129,7 @@ export class Session implements Issuer {
       release = new ThreadTask(this.settings.warn);
       release.assign({
         startAt: holding.releaseAt + this.#threadDelayMs,
-        lease: holding.lease,
+        target: holding.target,
         run: run?.id,
         sessionTask: this.#thread.id,
       });
@@ -150,10 +150,10 @@ export class Session implements Issuer {
   }
 
   async release(holding: Holding): Promise<Rejection | undefined> {
-    const { lease, runEnd } = holding;
+    const { target, runEnd } = holding;
     if (runEnd && runEnd.outcome !== "finished") await this.#reportInNote(holding, runEnd);
     // By lease, because the server then reports a loss. It may also still have a grant that counts as lost here.
-    return await this.dismiss(holding, () => this.deliver(calls.release({ lease })));
+    return await this.dismiss(holding, () => this.deliver(calls.release(target)));
   }
 
   /** Repeats a request that frees a lock, until the server replies or the session has ended. */
@@ -219,11 +219,11 @@ export class Session implements Issuer {
 
   /** A server without jobs takes a release alone for a success. */
   async #reportInNote(
-    { name, lease, note = this.settings.note }: Holding,
+    { name, target, note = this.settings.note }: Holding,
     { outcome, detail = "not begun" }: RunEnd,
   ): Promise<void> {
     const mark = outcome === "failed" ? outcome : `stopped, ${detail}`;
-    const reply = await this.deliver(calls.renew(lease, `${mark}: ${note}`));
+    const reply = await this.deliver(calls.renew(target, `${mark}: ${note}`));
     if (reply?.kind !== "done") this.settings.warn(`the run of ${name} may not be recorded as ${outcome}`);
   }
 

@@ -23,7 +23,7 @@ port.on("message", ({ id, task, sentAt, wallSentAt }: Order) => {
   // By how much the clock of the event loop is ahead of this thread's.
   const leadMs = sentAt + Math.max(Date.now() - wallSentAt, 0) - now();
   const startAt = task.startAt - leadMs;
-  if ("lease" in task) {
+  if ("target" in task) {
     tasks.set(
       id,
       after(startAt - now(), () => release(task, 0)),
@@ -56,8 +56,8 @@ function renew(id: number, servers: Servers, opened: Opened, startAt: number, le
 }
 
 async function release(task: Release, failures: number): Promise<void> {
-  const { lease, run, sessionTask } = task;
-  const call = run ? calls.finishJob(run, { outcome: "stopped", detail: "at_most" }) : calls.release({ lease });
+  const { target, run, sessionTask } = task;
+  const call = run ? calls.finishJob(run, { outcome: "stopped", detail: "at_most" }) : calls.release(target);
   const outcome = await sessions.get(sessionTask)?.send<object>(call);
   if (!outcome || outcome.kind === "done" || outcome.rejection?.status === 410) return;
   after(backoffMs(failures), () => release(task, failures + 1));

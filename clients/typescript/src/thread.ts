@@ -10,14 +10,14 @@ import { THREAD_SOURCE } from "./generated/thread-source.js";
 import type { Renewal } from "./keep-alives.js";
 import type { Access, Warn } from "./settings.js";
 import { detach } from "./waiting.js";
-import type { Opened, RunId } from "./wire.js";
+import type { Opened, RunId, Target } from "./wire.js";
 
 const RESTART_DELAY_MS = 60_000;
 /** Both threads must read the same wall clock, also if the tests of a caller replace `Date.now`. */
 const SystemDate: DateConstructor = runInNewContext("Date");
 
 /** The grant of a job has a `run`. */
-export type Release = { lease: string; run: RunId | undefined; sessionTask: number };
+export type Release = { target: Target; run: RunId | undefined; sessionTask: number };
 /** Renew a session, or release a lease of it. All times in messages are by the clock of the event loop. */
 export type Task = { startAt: number } & ({ opened: Opened; access: Access } | Release);
 /** Without a task, it withdraws the one with this ID. */

@@ -8,6 +8,8 @@ export type Notices = { lost?: (LockToken & Problem)[]; recalled?: (LockToken & 
 export type Renewed = Notices & { valid_for: number };
 /** An older server returns no `cursor`. */
 export type Opened = Renewed & { id: string; session: string; ttl: number; cursor?: string };
+/** The grant of a release or renewal. */
+export type Target = { lease: string; name: string | undefined };
 export type Granted = { lease: string; owner: string } & (LockToken | { locks: LockToken[] });
 export type News = Notices & { cursor: string; granted: Granted[]; changed?: { owner: string }[]; resync?: boolean };
 export type View = { holders: Holder[]; cursor: string };
@@ -108,9 +110,9 @@ export const calls = {
     body,
     isSuccess: ({ released }) => typeof released === "boolean",
   }),
-  renew: (lease: string, note?: string): Call<Renewed> => ({
+  renew: (target: Target, note?: string): Call<Renewed> => ({
     path: "renew",
-    body: { lease, note: note && cut(note, NOTE_BYTES_MAX) },
+    body: { ...target, note: note && cut(note, NOTE_BYTES_MAX) },
     isSuccess: (body) => typeof body.valid_for === "number",
   }),
   handOver: (name: string, body: object): Call<Granted> => ({

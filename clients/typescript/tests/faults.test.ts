@@ -335,3 +335,9 @@ test("aborted call returns after its cancellation, or after a moment", async (t)
   assert.ok(proxy.exchanges.some(({ verb }) => verb === "release") || performance.now() - abortedAt > 200);
   await blocker.release();
 });
+
+test("release of several locks names none", async (t) => {
+  const { proxy, locks } = await behindProxy(t);
+  await locks.withLock(["several/1", "several/2"], ignore);
+  assert.deepEqual(Object.keys((proxy.sent("release")[0] as Exchange).body), ["lease"]);
+});

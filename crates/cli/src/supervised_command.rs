@@ -19,6 +19,7 @@ use tokio::time::{MissedTickBehavior, timeout};
 use crate::boottime::Boottime;
 use crate::failure::{Exit, Failure};
 use crate::grant_variables;
+use crate::lease::raw_calls;
 use crate::output::{self, Output, messages};
 use crate::sentinel::{
     Deadline, FromSentinel, Launch, Sentinel, SentinelOptions, ToSentinel, end_group,
@@ -470,8 +471,10 @@ async fn release(
 /// Changes the note and then releases, even if the grant is lost here. Returns the loss if the server reports one.
 async fn release_with_note(tenure: &Tenure, grant: Grant, note: Option<Note>) -> Option<Loss> {
     let limit = validity(&grant) + GIVE_UP_TIMEOUT;
+    // If one of several locks were named and had forgotten the lease, the others would stay held.
+    let raw = raw_calls(tenure, (grant.tokens().len() == 1).then(|| grant.name()));
     // A dropped grant is released in the background, which could overtake the note.
-    let (raw, lease) = (tenure.raw(), grant.into_lease());
+    let lease = grant.into_lease();
     let calls = async {
         if let Some(note) = note {
             raw.renew(lease, None, Some(note)).await?;

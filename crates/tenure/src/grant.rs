@@ -145,7 +145,8 @@ impl Grant {
         let entry = lease.add(named_first(&name, &tokens), validity);
         let release_id = options.is_reentrant.then(|| random::request_id(&*client.runtime));
         let outer = options.outer.into();
-        let held = Arc::new(HeldGrant { entry, secret, release_id, session, outer });
+        let only_name = (tokens.len() == 1).then(|| name.clone());
+        let held = Arc::new(HeldGrant { entry, secret, only_name, release_id, session, outer });
         let _guards = Box::new(Guards::new(&client, &held, options.session, options.at_most)?);
         pending.settle();
         if held.session.is_none() {
@@ -275,9 +276,7 @@ impl Grant {
     /// Replaces the note that others see, 1,024 bytes at most.
     pub async fn set_note(&self, note: impl IntoText<Note>) -> Result<(), GrantError> {
         let note = note.into_text().map_err(|why| Error::from(Refusal::text("note", &why)))?;
-        let lease = Some(self.held.secret);
-        let body = RenewRequest { lease, note: Some(note), ..RenewRequest::default() };
-        self.call(Renew(body)).await?;
+        self.call(Renew(RenewRequest { note: Some(note), ..self.held.renewal() })).await?;
         Ok(())
     }
 
@@ -368,8 +367,7 @@ impl Grant {
             pending.settle();
         } else {
             let ttl = Some(Seconds(good_for));
-            self.call(Renew(RenewRequest { lease: Some(lease), ttl, ..RenewRequest::default() }))
-                .await?;
+            self.call(Renew(RenewRequest { ttl, ..self.held.renewal() })).await?;
         }
         self.needs_release = false;
         Ok(GrantHandle::new(self.name.clone(), tokens, lease))
@@ -433,7 +431,8 @@ impl Grant {
             return delivered.await?.map_err(|failure| self.error(failure));
         }
         let (lease, request_id) = (Some(self.held.secret), self.held.release_id.clone());
-        self.call(Release(ReleaseRequest { lease, request_id, ..ReleaseRequest::default() }))
+        let name = self.held.only_name.clone();
+        self.call(Release(ReleaseRequest { name, lease, request_id, ..ReleaseRequest::default() }))
             .await
             .map(drop)
     }

@@ -239,7 +239,8 @@ async def give_back(entry: Entry, raised: BaseException | None = None) -> LockLo
     ticket, loss = entry.ticket, entry.loss_before_end()
     if ticket.entries:
         return loss
-    request = Request("POST", "/v1/release", f'{{"lease":{quoted(ticket.lease)}}}'.encode(), None, HEDGE_DELAY)
+    fields = ",".join([f'"{field}":{quoted(value)}' for field, value in ticket.target().items()])
+    request = Request("POST", "/v1/release", f"{{{fields}}}".encode(), None, HEDGE_DELAY)
     try:
         if not loss:
             transport = ticket.client.transport()
@@ -277,7 +278,7 @@ async def is_held(client: Client, wanted: Wanted) -> bool:
 
 async def set_note(entry: Entry, note: object) -> None:
     """Changes the text that others see."""
-    await _call_about(entry, "/v1/renew", {"lease": entry.ticket.lease, "note": _arguments.line(note, "note")})
+    await _call_about(entry, "/v1/renew", {**entry.ticket.target(), "note": _arguments.line(note, "note")})
 
 
 async def hand_over(entry: Entry, good_for: object) -> str:

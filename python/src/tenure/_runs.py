@@ -84,14 +84,14 @@ def report(ticket: "Ticket", run: Run, post: Post) -> None:
     body = {"session": ticket.session.secret, "request_id": ticket.request_id, **fields}
     if not post(f"{run.path}/finish", body, "recorded")["recorded"] and ticket.lease:
         # Its rejection has the reason for the loss.
-        post("/v1/renew", {"lease": ticket.lease}, "valid_for")
+        post("/v1/renew", ticket.target(), "valid_for")
         raise RequestError("the run had lost its lock", code="lost")
 
 
 def mark(ticket: "Ticket", run: Run, post: Post) -> None:
     """Records the outcome of a run that has not finished, and keeps its lock."""
     if ticket.lease and run.outcome != FINISHED:
-        post("/v1/renew", {"lease": ticket.lease, "note": run.outcome.before(ticket.client.state().note)}, "valid_for")
+        post("/v1/renew", {**ticket.target(), "note": run.outcome.before(ticket.client.state().note)}, "valid_for")
 
 
 def give_up(ticket: "Ticket", run: Run, error: RequestError) -> None:

@@ -130,12 +130,19 @@ class Ticket(GrantState):
             return self.deadline > now() and any(entry.block or self.lease for entry in entries)
         return bool(entries)
 
+    def target(self) -> dict[str, str]:
+        """The grant in a release or renewal. The name saves the server a search.
+
+        Of several locks none is named: if that one has forgotten the lease, the others would stay held.
+        """
+        return {"lease": self.lease, "name": self.names[0]} if len(self.names) == 1 else {"lease": self.lease}
+
     def release_request(self) -> tuple[str, Mapping[str, Any]]:
         """Path and body of the request that ends it in any state."""
         if self.undo:
             return self.undo
         if self.lease:
-            return "/v1/release", {"lease": self.lease}
+            return "/v1/release", self.target()
         return "/v1/release", {"names": self.names, "request_id": self.request_id, "session": self.session.secret}
 
     def report_recall(self, recall: Recall) -> None:

@@ -192,8 +192,9 @@ type News struct {
 
 func (r *News) IsComplete() bool { return r.Cursor != "" && r.Resync != nil }
 
-// Release has a lease, or the other fields to cancel a request.
+// Release has a lease and perhaps a name, or the other fields to cancel a request.
 type Release struct {
+	Name      string   `json:"name,omitempty"`
 	Lease     string   `json:"lease,omitempty"`
 	Session   string   `json:"session,omitempty"`
 	RequestID string   `json:"request_id,omitempty"`
@@ -207,6 +208,7 @@ type Released struct {
 func (r *Released) IsComplete() bool { return r.Released != nil }
 
 type Renew struct {
+	Name  string `json:"name,omitempty"`
 	Lease string `json:"lease"`
 	Note  string `json:"note"`
 }

@@ -11,6 +11,7 @@ use crate::acquire::{self, AcquireOptions};
 use crate::arguments::{self, Global, Mode, Names, Waiting};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
+use crate::lease::raw_calls;
 use crate::output::{self, Output, shell_word};
 use crate::supervised_command::Signals;
 use crate::{grant_variables, parent_process};
@@ -66,7 +67,7 @@ pub(crate) fn run(arguments: AcquireArgs, global: &Global) -> Result<(), Failure
             let printed = print(&grant, arguments.export, out);
             if let (Err(_), Some(lease)) = (&printed, grant.lease) {
                 // The user has not seen the lease, so the lock would stay held until it expires.
-                let _ = tenure.raw().release(lease).await;
+                let _ = raw_calls(tenure, names.first()).release(lease).await;
             }
             printed.map(|()| 0)
         };

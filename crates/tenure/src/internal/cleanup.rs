@@ -56,6 +56,8 @@ pub(crate) enum CleanupTask {
 /// A grant to be released.
 pub(crate) struct PendingRelease {
     pub(crate) lease: Lease,
+    /// See [`HeldGrant::only_name`].
+    pub(crate) name: Option<LockName>,
     /// Identifies the release of a re-entrant grant: without it, each repetition would take off another level.
     pub(crate) request: Option<RequestId>,
     pub(crate) give_up_at: GiveUpAt,
@@ -105,6 +107,13 @@ fn must_repeat(give_up_at: &GiveUpAt, failure: Option<&Failure>, now: Moment) ->
     !give_up_at.is_reached(now) && failure.is_some_and(|failure| !failure.is_definitive())
 }
 
+impl PendingRelease {
+    fn release_request(&self) -> ReleaseRequest {
+        let (name, lease, request_id) = (self.name.clone(), Some(self.lease), self.request.clone());
+        ReleaseRequest { name, lease, request_id, ..ReleaseRequest::default() }
+    }
+}
+
 impl PendingSessionEnd {
     /// Makes one attempt, and returns what has to be repeated.
     async fn end(self, client: &Client) -> Option<CleanupTask> {
@@ -145,7 +154,8 @@ impl Client {
             None => GiveUpAt::after(self.now(), grant.entry.lease.ttl),
         };
         let (lease, request) = (grant.secret, grant.release_id.clone());
-        self.cleanup.add(CleanupTask::Release(PendingRelease { lease, request, give_up_at }));
+        let name = grant.only_name.clone();
+        self.cleanup.add(CleanupTask::Release(PendingRelease { lease, name, request, give_up_at }));
     }
 
     /// Gives up a request that ended with [`Error::Unknown`], and waits for the answer. Request IDs begin anew with

@@ -166,7 +166,8 @@ impl Start {
             acquire(self.client.clone(), body, Lifetime::Session(session.state.clone()), NO_WAIT)
                 .await?;
         let note = note.unwrap_or_else(|| Note::cleaned(""));
-        let run = granted.answer.lease.map(|lease| RunId::Grant { lease, note });
+        let run =
+            granted.answer.lease.map(|lease| RunId::Grant { name: self.name.clone(), lease, note });
         session.report = run.map(|run| Report { run, outcome: RunOutcome::NotBegun });
         Ok((granted, session))
     }

@@ -218,6 +218,19 @@ async fn keep_alives_deliver_events_if_the_sessions_wait_is_blocked() {
 }
 
 #[tokio::test]
+async fn other_locks_are_released_after_the_first_has_forgotten_their_lease() {
+    let server = Server::start_over("memory:");
+    let (tenure, other) = (server.client().await, server.direct_client().await);
+    let grant = tenure.locks(["a", "b"]).acquire().await.unwrap();
+    other.admin().break_grant("a", Whose::Anyone, "a test").await.unwrap();
+    for _ in 0..40 {
+        soon(other.lock("a").acquire()).await.unwrap().release().await.unwrap();
+    }
+    drop(grant);
+    drop(soon(other.lock("b").acquire()).await.unwrap());
+}
+
+#[tokio::test]
 async fn a_wrong_key_is_refused_at_once() {
     let server = Server::start("memory");
     let refused = Tenure::at(&server.url()).api_key("another-key").connect().await.unwrap_err();

@@ -149,3 +149,11 @@ async def rate_limit_is_repeated_and_a_quota_is_final(fixture: Fixture) -> None:
     proxy.request_faults["acquire"] = once(fail_entries(problem(429, "limit", limit="held", max=1, retry_after=1)))
     driver.send("acquire b b forever")
     await driver.expect("b", "error limit")
+
+
+@rule(13)
+async def release_names_its_lock(fixture: Fixture) -> None:
+    driver = await fixture.start_driver(LONG_TTL)
+    await driver.acquire("a")
+    await driver.ask("release", "a", "released")
+    assert fixture.proxy.received("release")[0].is_about("a"), "the server must search for the lease"

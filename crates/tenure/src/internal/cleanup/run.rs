@@ -39,6 +39,7 @@ pub(crate) enum RunId {
     },
     /// A server without jobs reads the outcome from the note of the grant.
     Grant {
+        name: LockName,
         lease: Lease,
         note: Note,
     },
@@ -117,19 +118,20 @@ impl Report {
                 let answer = client.send(&FinishJob { name: name.clone(), body }).await?;
                 if answer.recorded { Ok(()) } else { Err(Denied::Lost(LossReason::Unknown).into()) }
             }
-            RunId::Grant { lease, note } => {
-                let (lease, note) = (Some(*lease), marked_note(note, &self.outcome));
+            RunId::Grant { name, lease, note } => {
+                let (name, lease) = (Some(name.clone()), Some(*lease));
+                let note = marked_note(note, &self.outcome);
+                let renewal =
+                    RenewRequest { name: name.clone(), lease, note, ..RenewRequest::default() };
                 // After an earlier attempt has released the grant, only the release is answered as before.
-                if note.is_some()
-                    && let Err(failure) = client
-                        .send(&Renew(RenewRequest { lease, note, ..RenewRequest::default() }))
-                        .await
+                if renewal.note.is_some()
+                    && let Err(failure) = client.send(&Renew(renewal)).await
                     && !failure.is_definitive()
                 {
                     return Err(failure);
                 }
                 client
-                    .send(&Release(ReleaseRequest { lease, ..ReleaseRequest::default() }))
+                    .send(&Release(ReleaseRequest { name, lease, ..ReleaseRequest::default() }))
                     .await
                     .map(drop)
             }

@@ -100,13 +100,10 @@ async fn run_once(client: &Client, tasks: Vec<CleanupTask>) -> Vec<CleanupTask> 
 
 /// Returns the releases to be repeated.
 async fn release_many(client: &Client, batch: Vec<PendingRelease>) -> Vec<PendingRelease> {
-    let leases: Vec<Lease> = batch.iter().map(|release| release.lease).collect();
-    let answer = match leases.as_slice() {
-        [lease] => {
-            let body = ReleaseRequest { lease: Some(*lease), ..ReleaseRequest::default() };
-            client.send(&Release(body)).await.map(|_| Vec::new())
-        }
+    let answer = match batch.as_slice() {
+        [release] => client.send(&Release(release.release_request())).await.map(|_| Vec::new()),
         _ => {
+            let leases = batch.iter().map(|release| release.lease).collect();
             let body = ReleaseRequest { leases, ..ReleaseRequest::default() };
             client.send(&ReleaseMany(body)).await.map(|many| many.results)
         }
@@ -135,11 +132,7 @@ fn is_temporary(results: &[ManyResult], lease: Lease) -> bool {
 /// Returns the task if it has to be repeated.
 async fn run_single(client: &Client, task: CleanupTask) -> Option<CleanupTask> {
     let (body, give_up_at) = match task {
-        CleanupTask::Release(ref release) => {
-            let (lease, request_id) = (Some(release.lease), release.request.clone());
-            let body = ReleaseRequest { lease, request_id, ..ReleaseRequest::default() };
-            (body, &release.give_up_at)
-        }
+        CleanupTask::Release(ref release) => (release.release_request(), &release.give_up_at),
         CleanupTask::GiveUp(ref request)
             if request.give_up_at.session().is_some_and(|it| client.is_ending(it)) =>
         {

@@ -119,8 +119,7 @@ pub(crate) fn keep_alive<'a>(client: &'a Client, session: &'a SessionState) -> R
 fn renew_grant<'a>(client: &'a Client, grant: &'a HeldGrant) -> Renewal<'a> {
     Box::pin(async move {
         let (sent, lease) = (client.now(), &grant.entry.lease);
-        let (secret, ttl) = (Some(grant.secret), Some(Seconds(lease.ttl)));
-        let call = Renew(RenewRequest { lease: secret, ttl, ..RenewRequest::default() });
+        let call = Renew(RenewRequest { ttl: Some(Seconds(lease.ttl)), ..grant.renewal() });
         let answer = send(client, &call, lease.ttl).await;
         if let Some(Denied::Lost(reason)) = answer.as_ref().err().and_then(Failure::denial) {
             lease.update(|lease, _| lease.renewal_refused(reason));

@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_api::SessionOpened;
+use tenure_api::{RenewRequest, SessionOpened};
 use tenure_core::{Lease, LockName, RequestId, SessionHandle, Token};
 use tenure_runtime::{Moment, Runtime};
 use tokio::sync::Notify;
@@ -192,6 +192,9 @@ impl Drop for LeaseEntry {
 pub(crate) struct HeldGrant {
     pub(crate) entry: LeaseEntry,
     pub(crate) secret: Lease,
+    /// Saves the server a search for the lease. `None` for several locks: if the named one has forgotten the lease, the
+    /// others would stay held.
+    pub(crate) only_name: Option<LockName>,
     /// Identifies the release of a re-entrant grant: without it, each repetition would take off another level.
     pub(crate) release_id: Option<RequestId>,
     /// `None`: it has its own TTL.
@@ -203,6 +206,12 @@ pub(crate) struct HeldGrant {
 impl HeldGrant {
     pub(crate) fn name(&self) -> LockName {
         self.entry.lease.read(|lease, _| lease.tokens(self.entry.id)[0].0.clone())
+    }
+
+    /// A renewal that keeps its TTL and its note.
+    pub(crate) fn renewal(&self) -> RenewRequest {
+        let (name, lease) = (self.only_name.clone(), Some(self.secret));
+        RenewRequest { name, lease, ..RenewRequest::default() }
     }
 
     /// Tells its work to stop.

@@ -3,6 +3,7 @@ package tenure;
 import java.lang.System.Logger.Level;
 import java.lang.ref.WeakReference;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -166,7 +167,7 @@ final class Holding extends GrantState {
         }
         readClock();
         leaveNesting();
-        release = runEnd == null ? Call.release(client, session, Map.of("lease", lease)) : endRun();
+        release = runEnd == null ? Call.release(client, session, target()) : endRun();
         client.scheduler().cancel(atMostTimer);
         release.whenOver(() -> client.holdings().remove(this));
         Duration held = Duration.ofNanos(System.nanoTime() - granted.monotonicNanos());
@@ -178,21 +179,30 @@ final class Holding extends GrantState {
                 ? RunEnd.stopped(loss().value().reason())
                 : runEnd;
         if (run != null) {
-            return run.finish(end, lease);
+            return run.finish(end, target());
         }
         // A server without jobs takes a release alone for a success.
         if (end.equals(RunEnd.FINISHED)) {
-            return Call.release(client, session, Map.of("lease", lease));
+            return Call.release(client, session, target());
         }
-        Call call =
-                Call.deliver(client, session, Request.renew(Map.of("lease", lease, "note", end.mark(client.note()))));
-        call.followWith(response -> true, Request.release(Map.of("lease", lease)));
+        var renewal = new HashMap<>(target());
+        renewal.put("note", end.mark(client.note()));
+        Call call = Call.deliver(client, session, Request.renew(renewal));
+        call.followWith(response -> true, Request.release(target()));
         call.whenOver(() -> {
             if (call.response().filter(Response::isSuccess).isEmpty()) {
                 client.reporter().log(Level.WARNING, end.describeAsUnrecorded(name()));
             }
         });
         return call;
+    }
+
+    /**
+     * The grant in a release or renewal. The name saves the server a search. Of several locks none is named: if that
+     * one has forgotten the lease, the others would stay held.
+     */
+    private Map<String, String> target() {
+        return tokens().size() == 1 ? Map.of("lease", lease, "name", name()) : Map.of("lease", lease);
     }
 
     private void conclude(CompletableFuture<Void> result) {

@@ -139,11 +139,9 @@ final class JobRun {
     }
 
     /** Begins the release of the grant, inside the monitor. Its response is 410 if the lock was lost. */
-    Call finish(RunEnd end, String lease) {
+    Call finish(RunEnd end, Map<String, String> target) {
         // The rejection of a renewal tells how the lock was lost.
-        report(end)
-                .followWith(
-                        response -> response.text("recorded").equals("false"), Request.renew(Map.of("lease", lease)));
+        report(end).followWith(response -> response.text("recorded").equals("false"), Request.renew(target));
         finish.whenOver(this::endSession);
         return finish;
     }
