@@ -135,7 +135,9 @@ impl EtcdMember {
 
     /// Its metrics in the Prometheus format.
     pub fn metrics(&self) -> Result<String, ServerError> {
-        ask(self.health, "GET", "/metrics", "")
+        let response = ask(self.health, "GET", "/metrics", "")?;
+        // Removes the headers and the sizes of chunks, which can stand in the middle of a line.
+        Ok(response.split("\r\n").filter(|part| part.contains('\n')).collect())
     }
 
     /// Sends a request to its HTTP interface, and returns the whole answer. Does not support TLS.

@@ -6,7 +6,7 @@ use crate::options::Setup;
 
 pub(crate) const MEGABYTE: f64 = 1e6;
 /// How much higher the last round may end than earlier ones, besides [`Quantity::tolerance`].
-const GROWTH_FACTOR_MAX: f64 = 1.2;
+pub(crate) const GROWTH_FACTOR_MAX: f64 = 1.2;
 
 /// What a curve shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

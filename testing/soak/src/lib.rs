@@ -8,6 +8,7 @@
 
 pub mod checks;
 mod client;
+mod contention;
 pub mod curves;
 mod holders;
 pub mod options;

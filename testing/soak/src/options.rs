@@ -32,6 +32,10 @@ pub struct Options {
     /// Programs with a session and an open wait. Half of them hold a lock.
     #[arg(long, default_value_t = 200, default_value_if("short", "true", "12"))]
     pub idle_programs: usize,
+    /// Clients that take turns at one lock, in a further phase over etcd. 0 skips it.
+    #[arg(long, default_value_t = 100, default_value_if("short", "true", "0"))]
+    #[arg(value_parser = value_parser!(u16).range(..=1_000))]
+    pub contenders: u16,
     /// How long each overload continues after its checks. Holders have a TTL of 15 s.
     #[arg(long, default_value_t = 20, default_value_if("short", "true", "0"))]
     pub overload_seconds: u64,
@@ -62,6 +66,11 @@ pub enum Setup {
 impl Options {
     pub(crate) fn timer(&self) -> Duration {
         Duration::from_secs(self.timer_seconds)
+    }
+
+    /// Longer than the timers, so that etcd still has changes that the servers have dropped.
+    pub(crate) fn etcd_retention(&self) -> Duration {
+        2 * self.timer()
     }
 }
 

@@ -12,7 +12,7 @@ use crate::curves::{Curves, Quantity};
 use crate::options::{Options, Setup};
 use crate::run::{Run, await_ready};
 use crate::servers::Server;
-use crate::{Outcome, holders, overload, programs, sampler, timers};
+use crate::{Outcome, contention, holders, overload, programs, sampler, timers};
 
 /// The result of one set-up.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub struct Report {
     pub setup: Setup,
     /// Its checks.
     pub checks: Checks,
-    /// Its curves, up to the end of the last round.
+    /// Its curves, without the phases that fill constant limits.
     pub curves: Curves,
 }
 
@@ -44,6 +44,10 @@ pub async fn run(options: &Options, setup: Setup) -> Outcome<Report> {
     tokio::join!(timers::check_all(&run), run_rounds(&run));
     if options.rounds > 1 {
         check_levels(&run).await;
+    }
+    if setup == Setup::Etcd && options.contenders > 0 {
+        contention::check(&run).await;
+        holders::end_phase(&run).await;
     }
     // What follows is meant to stay in memory.
     sampling.abort();

@@ -46,8 +46,8 @@ impl Storage {
             }
             Setup::Redis => Storage::Redis(Redis::start(&[])?),
             Setup::Etcd => {
-                // Longer, so that etcd still has changes that the servers have dropped.
-                let retention = format!("--auto-compaction-retention={}s", 2 * seconds);
+                let seconds = options.etcd_retention().as_secs();
+                let retention = format!("--auto-compaction-retention={seconds}s");
                 Storage::Etcd(Etcd::start_with(
                     1,
                     &["--auto-compaction-mode=periodic", &retention],
@@ -92,9 +92,7 @@ impl Storage {
                 vec![bytes, clients, listeners.matches(" addr=").count() as f64]
             }
             Storage::Etcd(etcd) => {
-                // The size of a chunk of the response can stand in the middle of a line.
-                let response = etcd.members[0].metrics()?;
-                let metrics: String = response.split("\r\n").filter(|it| it.contains('\n')).collect();
+                let metrics = etcd.members[0].metrics()?;
                 // It does not count its connections, but each is an open file.
                 let names = ["etcd_mvcc_db_total_size_in_bytes", "process_open_fds", "etcd_debugging_mvcc_watcher_total"];
                 names.map(|name| sum_of_metric(&metrics, name)).to_vec()
@@ -103,6 +101,12 @@ impl Storage {
         *values.first_mut().ok_or("the storage reports no size")? /= MEGABYTE;
         let quantities = [Quantity::Size, Quantity::DatabaseConnections, Quantity::Watches];
         Ok(quantities.into_iter().zip(values).collect())
+    }
+
+    /// The part of etcd's file that is not free for reuse.
+    pub(crate) fn measure_bytes_in_use(&self) -> Outcome<f64> {
+        let Storage::Etcd(etcd) = self else { return Err("this storage is no etcd".into()) };
+        Ok(sum_of_metric(&etcd.members[0].metrics()?, "etcd_mvcc_db_total_size_in_use_in_bytes"))
     }
 
     /// The records of a database whose keys begin with `prefix`.
