@@ -15,7 +15,7 @@ const PROFILE: &str = "release";
 const BENCHMARK: &str = "tenure-versus";
 /// Servers that the benchmark starts itself.
 const PEERS: [&str; 2] = ["etcd", "redis"];
-/// Databases of the manual's figures, and of `--scale` and `--tables`.
+/// Databases of the manual's figures, and of `--costs`, `--scale` and `--tables`.
 const DATABASES: &[&str] = &["etcd", "postgres", "redis", "mysql"];
 /// Databases of `--databases`. It has no native client for the others, and they have no locks of their own.
 const LOCK_DATABASES: &[&str] = &["etcd", "postgres", "redis", "zookeeper", "mysql"];
@@ -28,6 +28,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
         None | Some("--write" | "--scale" | "--tables") => (DATABASES, &[]),
         Some("--clients") => (&[], CLIENT_TOOLS),
         Some("--cluster" | "--http" | "--library" | "--redis-port") => (&[], &[]),
+        Some("--costs") => return measure_costs(root, arguments),
         Some("--counts") => {
             count_allocations(root)?;
             (&[], &[Tool::Program("perf", "linux-perf")])
@@ -45,6 +46,22 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let mut benchmark = Command::new(program_path(PROFILE, BENCHMARK));
     benchmark.arg(program_path(PROFILE, "tenure")).args(running.iter().map(|server| &server.url));
     benchmark.args(arguments).current_dir(root);
+    run_command(benchmark)
+}
+
+/// This benchmark starts its databases itself. Its `--check` only counts, so the build of the tests is enough.
+fn measure_costs(root: &Path, arguments: &[&str]) -> Outcome {
+    servers::install_named(DATABASES)?;
+    let is_check = arguments.contains(&"--check");
+    if is_check {
+        rust_tests::build_program(root)?;
+    } else if !rust_tests::is_built() {
+        build(root)?;
+    }
+    let profile = if is_check { "debug" } else { PROFILE };
+    let mut benchmark = Command::new(program_path(profile, BENCHMARK));
+    benchmark.arg(program_path(profile, "tenure")).arg("--costs");
+    benchmark.args(arguments.iter().filter(|it| **it != "--costs")).current_dir(root);
     run_command(benchmark)
 }
 

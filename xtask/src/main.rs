@@ -85,6 +85,8 @@ usage: cargo xtask COMMAND
   bench --redis-port [--quick]
                             only its comparison of one node with Redis, and of three nodes with etcd
   bench --clients           compare the processor time of the clients for Go, TypeScript and Java with Redis lock libraries
+  bench --costs [--quick | --check | --write] [--database NAME] [--rows NAME] [--names N] [--program PATH]
+                            count the statements and bytes of locks in PostgreSQL, MariaDB, Redis and etcd; see `--help`
   bench --counts            count the server's allocations and system calls for a cycle; the system calls need root
   bench --http [--quick]    compare HTTP with etcd and Redis; also 10,000 waiters, and 5,000 idle programs
   bench --idle [--quick]    compare a cycle alone and beside 5,000 idle holders, on the built-in storage and over PostgreSQL

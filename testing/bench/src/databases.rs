@@ -1,10 +1,9 @@
-//! Measures locks on a database: their cost compared with the database's own client, how fast one lock moves between
-//! clients compared with the database's own locks, and what it costs to keep sessions alive.
+//! Measures locks on a database: their cost compared with the database's own client, and how fast one lock moves between
+//! clients compared with the database's own locks.
 //!
 //! Everything runs on one thread of this process, except the library, which always has its own.
 
 mod engine;
-mod kept;
 pub(crate) mod mysql;
 pub(crate) mod overhead;
 pub(crate) mod postgres;
@@ -21,7 +20,6 @@ use tenure_store::{BadUrl, Store, StoreUrl};
 
 use crate::markdown::{database_name, grouped};
 use crate::setting;
-use kept::Kept;
 use overhead::Overhead;
 use relay::Relay;
 use tenure_bench::spread::median;
@@ -40,12 +38,6 @@ pub struct Plan {
     pub rounds: usize,
     /// How long one run lasts, after its warm-up.
     pub period: Duration,
-    /// Sessions that are kept alive while writes are counted.
-    pub sessions: usize,
-    /// Locks that each of them holds.
-    pub locks_each: usize,
-    /// Their TTL. All locks must be acquired well within it.
-    pub ttl: Duration,
 }
 
 /// The figures; prints as Markdown tables.
@@ -55,7 +47,6 @@ pub struct Findings {
     setting: String,
     overheads: Vec<Overhead>,
     relays: Vec<Relay>,
-    kept: Kept,
 }
 
 /// A database that is measured.
@@ -85,13 +76,10 @@ pub fn run(plan: &Plan) -> Result<Findings, BenchError> {
             overheads.push(overhead::round(&subjects, plan.period).await?);
             relays.push(relay::round(&subjects, plan.period).await?);
         }
-        eprintln!("{} sessions, {} locks each", plan.sessions, plan.locks_each);
-        let kept = kept::run(plan).await?;
         Ok(Findings {
             setting,
             overheads: each(overheads).iter().map(|runs| Overhead::median(runs)).collect(),
             relays: each(relays).iter().map(|runs| Relay::median(runs)).collect(),
-            kept,
         })
     })
 }

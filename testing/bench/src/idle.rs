@@ -1,6 +1,6 @@
 //! Compares the cost of a cycle alone and beside idle holders, at a server with default settings.
 
-mod holders;
+pub(crate) mod holders;
 
 use std::time::{Duration, Instant};
 
@@ -9,9 +9,7 @@ use tenure_bench::spread::median;
 use tenure_bench::tenure::Tenure;
 use tenure_bench::{BenchError, Latency, cycles, on_own_thread};
 
-use crate::cluster::members::until_serving;
 use crate::markdown::{self, grouped, milliseconds};
-use crate::peers::launch::{Launched, place};
 use crate::versus::Match;
 use crate::{own_server, setting};
 use holders::{Holders, INTERVAL};
@@ -37,11 +35,12 @@ struct Cost {
 pub fn run(plan: &Match, urls: &[String], holders: usize) -> Result<String, BenchError> {
     let (rounds, mut rows) = (plan.rounds.min(ROUNDS_MAX), Vec::new());
     let setting = setting::describe("cargo xtask bench --idle", &[setting::POSTGRES], rounds);
-    for url in std::iter::once(None).chain(urls.iter().map(Some)) {
+    for url in std::iter::once(None).chain(urls.iter().map(|url| Some(url.as_str()))) {
         let driver = url.and_then(|url| url.split(':').next());
         let storage = markdown::database_name(driver.unwrap_or("built-in"));
         let [alone, beside] = on_own_thread(async || {
-            let (_server, tenure) = start(plan, url).await?;
+            let (_server, tenure) =
+                own_server::start_with_defaults(&plan.program, &plan.disk, url).await?;
             let (mut alone, mut beside) = (Vec::new(), Vec::new());
             for round in 1..=rounds {
                 eprintln!("{storage}: round {round} of {rounds}");
@@ -58,16 +57,6 @@ pub fn run(plan: &Match, urls: &[String], holders: usize) -> Result<String, Benc
         rows.extend(pair);
     }
     Ok(format!("{setting}\n\n{}", markdown::table(&HEADING, 1, rows)))
-}
-
-async fn start(plan: &Match, url: Option<&String>) -> Result<(Launched, Tenure), BenchError> {
-    let (address, data) = place(&plan.disk)?;
-    let mut command = own_server::serve_with("", &plan.program, address, data.path())?;
-    command.envs(url.map(|url| ("TENURE_STORE", url)));
-    let launched = Launched::start(command, address, data).await?;
-    let tenure = Tenure::find(&own_server::reached(address, &launched, &plan.disk))?;
-    until_serving(std::slice::from_ref(&tenure)).await?;
-    Ok((launched, tenure))
 }
 
 impl Cost {

@@ -4,8 +4,9 @@ use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::Parser;
 use tenure_versus::versus::{self, Match};
-use tenure_versus::{cluster, databases, idle, idle_programs, page, scale, tables};
+use tenure_versus::{cluster, costs, databases, idle, idle_programs, page, scale, tables};
 
 const USAGE: &str =
     "usage: tenure-versus PROGRAM [URL...] [--write | BENCHMARK] [--quick] [--leader-kills N]";
@@ -25,6 +26,10 @@ fn main() -> ExitCode {
     let done = match &std::env::args().collect::<Vec<_>>()[1..] {
         [first, url] if first == idle_programs::ARGUMENT => {
             idle_programs::run(url).map_err(Box::from)
+        }
+        [program, mode, rest @ ..] if mode == "--costs" => {
+            let default = [format!("--program={program}")];
+            costs::run(&costs::Options::parse_from(default.iter().chain(rest)), DISK.as_ref())
         }
         [program, rest @ ..] if !program.starts_with('-') => {
             parse(rest).and_then(|arguments| measure(program, arguments))
@@ -92,13 +97,7 @@ fn run_other(
             cluster::run(&plan)?.to_string()
         }
         "--counts" => versus::system_calls::run(plan)?,
-        "--databases" => {
-            let (sessions, locks_each, seconds) =
-                if is_quick { (20, 10, 2) } else { (1_000, 100, 20) };
-            let ttl = Duration::from_secs(seconds);
-            let plan = databases::Plan { urls, rounds, period, sessions, locks_each, ttl };
-            databases::run(&plan)?.to_string()
-        }
+        "--databases" => databases::run(&databases::Plan { urls, rounds, period })?.to_string(),
         "--http" => versus::run(plan)?.to_string(),
         "--idle" => idle::run(plan, &urls, if is_quick { 200 } else { 5_000 })?,
         "--library" => versus::one_connection::run(plan)?,

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
+use tenure_bench::tenure::Tenure;
 use tenure_bench::{BenchError, Options};
 
 use crate::cluster::members::until_serving;
@@ -27,6 +28,21 @@ pub(crate) async fn start(
     let launched = Launched::start(command, address, data).await?;
     let options = reached(address, &launched, disk);
     Ok((launched, options))
+}
+
+/// Starts the program with default settings, over the database at `url` if there is one, and waits until it grants locks.
+pub(crate) async fn start_with_defaults(
+    program: &Path,
+    disk: &Path,
+    url: Option<&str>,
+) -> Result<(Launched, Tenure), BenchError> {
+    let (address, data) = place(disk)?;
+    let mut command = serve_with("", program, address, data.path())?;
+    command.envs(url.map(|url| ("TENURE_STORE", url)));
+    let launched = Launched::start(command, address, data).await?;
+    let tenure = Tenure::find(&reached(address, &launched, disk))?;
+    until_serving(std::slice::from_ref(&tenure)).await?;
+    Ok((launched, tenure))
 }
 
 /// Starts the program with a disk and a Redis port, and waits until it grants locks.

@@ -33,12 +33,14 @@ const ONE_NODE: Place = (PERFORMANCE, "one-node");
 const THREE_NODES: Place = (PERFORMANCE, "three-nodes");
 const MEMORY: Place = (PERFORMANCE, "memory");
 const DATABASES: Place = (PERFORMANCE, "databases");
+pub(crate) const COSTS: Place = ("docs/databases.md", "costs");
+pub(crate) const COSTS_UNDER_LOAD: Place = (PERFORMANCE, "costs");
 
 /// Figures for one place of a page. Prints as Markdown.
 #[derive(Debug, Clone)]
 pub struct Section {
-    place: Place,
-    text: String,
+    pub(crate) place: Place,
+    pub(crate) text: String,
 }
 
 impl fmt::Display for Section {
@@ -139,7 +141,9 @@ mod tests {
 
     #[test]
     fn the_manual_has_the_marks_of_each_section() {
-        for (path, name) in [HEADLINE, SETTING, ONE_NODE, THREE_NODES, MEMORY, DATABASES] {
+        for (path, name) in
+            [HEADLINE, SETTING, ONE_NODE, THREE_NODES, MEMORY, DATABASES, COSTS, COSTS_UNDER_LOAD]
+        {
             let page =
                 std::fs::read_to_string(format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR")));
             assert!(filled(&page.unwrap(), name, "").is_some(), "{path} lacks the marks of {name}");

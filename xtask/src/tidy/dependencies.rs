@@ -62,6 +62,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 21] = [
             "tenure-database",
             "tenure",
             "tenure-rowlock",
+            "tenure-test-databases",
         ],
     ),
     ("tenure-rowlock", &["tenure-runtime", "tenure-store"]),

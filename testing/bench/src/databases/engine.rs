@@ -21,12 +21,12 @@ use super::writes::failed;
 const TTL: Duration = Duration::from_secs(600);
 
 /// The caller of all requests.
-pub(super) fn caller() -> Caller {
+fn caller() -> Caller {
     Caller::new(KeyName::new("bench").expect("is a key's name"))
 }
 
 /// 32 random bytes.
-pub(super) fn random_bytes() -> Result<[u8; 32], BenchError> {
+fn random_bytes() -> Result<[u8; 32], BenchError> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(failed)?;
     Ok(bytes)
@@ -121,7 +121,7 @@ async fn granted(outcome: Outcome) -> Result<(), BenchError> {
 }
 
 /// An answer that the measurement does not expect.
-pub(super) fn unexpected(answer: &Answer) -> BenchError {
+fn unexpected(answer: &Answer) -> BenchError {
     failed(format!("{answer:?}"))
 }
 

@@ -5,7 +5,6 @@ use std::fmt;
 use tenure_bench::hand_over::WAITERS;
 
 use super::Findings;
-use super::kept::Kept;
 use super::relay::{Relay, Way};
 use crate::markdown::{database_name, grouped, list, milliseconds, table};
 
@@ -21,8 +20,7 @@ impl Findings {
             "One client of the Rust library, beside two conditional writes with the database's own client:"
                 .to_owned(),
             self.overhead_table(),
-relay_table(&self.relays),
-            self.kept.to_string(),
+            relay_table(&self.relays),
             self.setting.clone(),
         ];
         paragraphs.join("\n\n")
@@ -52,18 +50,6 @@ relay_table(&self.relays),
             Some(format!("{}: {:.2} writes for each hand-over", relay.database, relay.writes?))
         });
         list(layers.chain(writes))
-    }
-}
-
-impl fmt::Display for Kept {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Kept { sessions, locks_each, session_writes, other_writes, bytes_per_write } = self;
-        let (sessions, writes) = (grouped(*sessions as f64), grouped(*session_writes as f64));
-        write!(
-            f,
-            "In each TTL, {sessions} sessions with {locks_each} locks each need {writes} writes of \
-             {bytes_per_write:.0} bytes to stay alive, and {other_writes} for their locks."
-        )
     }
 }
 

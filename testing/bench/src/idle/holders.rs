@@ -15,14 +15,14 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// Between two keep-alives, and the `hold` of a wait.
-pub(super) const INTERVAL: Duration = Duration::from_secs(SESSION_TTL_DEFAULT.as_secs() / 3);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(SESSION_TTL_DEFAULT.as_secs() / 3);
 /// Holders that start or end at the same time.
 const CHANGING_HOLDERS_MAX: usize = 16;
 /// A server at its limit of connections closes idle ones, so a request may need a new one.
 const ATTEMPTS_MAX: usize = 3;
 
 /// They have a thread of their own, so that they do not delay the client that is measured.
-pub(super) struct Holders {
+pub(crate) struct Holders {
     stop: watch::Sender<bool>,
     thread: JoinHandle<Result<(), BenchError>>,
 }
@@ -59,7 +59,7 @@ struct SessionEnd {
 
 impl Holders {
     /// Returns when all have their locks, or one has failed.
-    pub(super) async fn start(server: &Server, count: usize) -> Self {
+    pub(crate) async fn start(server: &Server, count: usize) -> Self {
         let ((stop, stopped), (starting, mut started)) = (watch::channel(false), mpsc::channel(1));
         let changing = Semaphore::new(CHANGING_HOLDERS_MAX);
         let group = Group { server: server.clone(), changing, stop: stopped };
@@ -77,7 +77,7 @@ impl Holders {
     }
 
     /// Ends their sessions. Fails if one has lost its lock, or if a request was refused.
-    pub(super) fn end(self) -> Result<(), BenchError> {
+    pub(crate) fn end(self) -> Result<(), BenchError> {
         self.stop.send_replace(true);
         self.thread.join().expect("a holder does not panic")
     }

@@ -83,6 +83,10 @@ impl Launched {
         self.listening().await
     }
 
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     pub(crate) fn process(&self) -> Process {
         Process(self.child.id())
     }

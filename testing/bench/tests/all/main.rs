@@ -5,17 +5,14 @@ use std::time::Duration;
 use tenure_versus::databases::{Plan, run};
 
 fn plan(url: &str) -> Plan {
-    let ttl = Duration::from_secs(3);
     let period = Duration::from_millis(50);
-    Plan { urls: vec![url.to_owned()], rounds: 1, period, sessions: 5, locks_each: 4, ttl }
+    Plan { urls: vec![url.to_owned()], rounds: 1, period }
 }
 
 #[test]
-fn hand_overs_and_session_writes_are_measured_in_memory() {
+fn hand_overs_are_measured_in_memory() {
     let shown = run(&plan("memory:")).unwrap().to_string();
     assert!(shown.contains("| memory | Tenure | no |"), "{shown}");
-    assert!(shown.contains("5 sessions with 4 locks each need 15 writes"), "{shown}");
-    assert!(shown.contains("and 0 for their locks"), "{shown}");
 }
 
 #[test]

@@ -17,7 +17,7 @@ const VERSION_MIN: Version = Version(3, 4, 0);
 /// defragmented can get other revisions than the rest.
 const LOSE_WRITES: [Range<Version>; 2] =
     [Version(3, 4, 0)..Version(3, 4, 22), Version(3, 5, 0)..Version(3, 5, 6)];
-/// Interval between checks. 1,000 writes a second fill the default quota in 20 minutes.
+/// Interval between checks. Without compaction, 2 MB a second fill the default quota in 20 minutes.
 const STATUS_INTERVAL: Duration = Duration::from_secs(600);
 /// The default of `--quota-backend-bytes`, and the largest quota that etcd recommends. Members before 3.6 do not
 /// report their quota.
@@ -71,7 +71,7 @@ fn space_warning(status: &StatusResponse) -> Option<String> {
     Some(format!(
         "the database file has {} MiB, of which {} MiB are in use; at {} MiB{unless} etcd refuses \
         all writes, and all locks are lost. Start its members with \
-        `--auto-compaction-mode=periodic --auto-compaction-retention=1h`, and defragment them one \
+        `--auto-compaction-mode=periodic --auto-compaction-retention=5m`, and defragment them one \
         after the other",
         size / MIB,
         used / MIB,

@@ -1,0 +1,73 @@
+//! The counts that CI accepts.
+
+use super::figures::Quantity::{self, Bytes, Commits, Statements};
+use super::figures::{Figure, rounded};
+use super::options::{Group, Kind};
+
+/// The groups that have ceilings.
+pub(super) const GROUPS: &[Group] =
+    &[Group::Cycle, Group::Waiters, Group::Shared, Group::Clients, Group::Sessions];
+
+/// For PostgreSQL, MariaDB, Redis and etcd.
+const CEILINGS: &[(&str, Quantity, [f64; 4])] = &[
+    ("cycle with a TTL", Bytes, [8_000.0, 8_000.0, 8_000.0, 9_000.0]),
+    ("cycle with a TTL", Statements, [8.0, 6.0, 4.5, 2.2]),
+    ("cycle with a TTL", Commits, [8.0, 6.0, 4.5, 2.2]),
+];
+
+/// Statements a second that a server sends by the clock. A slow machine has more of them for the same work.
+const POLL_RATES_MAX: [f64; 4] = [3.0, 100.0, 1.0, 1.0];
+
+/// Fails with a line for each figure that is above its ceiling, or was not measured.
+pub(super) fn check(figures: &[Figure], kinds: &[Kind]) -> Result<(), String> {
+    let mut failures = Vec::new();
+    for &(work, quantity, ceilings) in CEILINGS {
+        for &kind in kinds {
+            let key = (work, quantity, kind);
+            let figure = figures.iter().find(|it| (&*it.work, it.quantity, it.kind) == key);
+            if let Err(failure) = compare(figure, ceilings[kind as usize]) {
+                failures.push(format!("\n  {kind}, {work}, {}: {failure}", quantity.title()));
+            }
+        }
+    }
+    if failures.is_empty() {
+        return Ok(());
+    }
+    Err(format!("the ceilings in {} are not met:{}", file!(), failures.concat()))
+}
+
+fn compare(figure: Option<&Figure>, mut ceiling: f64) -> Result<(), String> {
+    // A counter that does not move would meet any ceiling.
+    let figure = figure.filter(|it| it.value != 0.0).ok_or("not measured")?;
+    // The figures of sessions are rates already.
+    if figure.quantity == Statements && figure.group != Group::Sessions {
+        ceiling += POLL_RATES_MAX[figure.kind as usize] * figure.seconds;
+    }
+    if figure.value > ceiling {
+        return Err(format!("{} is above {}", rounded(figure.value), rounded(ceiling)));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn meets_ceiling(quantity: Quantity, value: f64, seconds: f64) -> bool {
+        let (group, kind, work) = (Group::Cycle, Kind::Mariadb, String::new());
+        compare(Some(&Figure { group, kind, work, quantity, value, seconds }), 4.0).is_ok()
+    }
+
+    #[test]
+    fn slow_run_may_poll_more_but_not_write_more() {
+        assert!(!meets_ceiling(Statements, 5.0, 0.001));
+        assert!(meets_ceiling(Statements, 5.0, 1.0));
+        assert!(!meets_ceiling(Bytes, 5.0, 1.0));
+    }
+
+    #[test]
+    fn figure_that_was_not_measured_fails() {
+        assert!(check(&[], &[Kind::Etcd]).unwrap_err().contains("not measured"));
+        assert!(!meets_ceiling(Bytes, 0.0, 1.0));
+    }
+}
