@@ -116,6 +116,7 @@ fn run_parts(root: &Path, names: &[&str], extent: Extent) -> Outcome {
 
 /// Compares the output of both programs, and lets each open the data of the other.
 fn test_programs(baseline: &Baseline, _: Extent) -> Outcome {
+    tools::provide(&[Tool::Database("postgres")])?;
     let old = format!("--old-program={}", baseline.build_program()?.display());
     install_suite(baseline)?.test("tests", &[&old])
 }

@@ -8,7 +8,8 @@ VARYING = {
     "TIME": r"\d{4}-\d\d-\d\dT[\d:.]+Z",
     "ADDRESS": r"127\.0\.0\.1:\d+",
     "PROCESS": r"\S+@[\w.-]+:\d+",
-    "COMMIT": r"(?:(?<=commit )|(?<=\d\+))[0-9a-f]{8}\b",
+    "COMMIT": r"(?:(?<=commit )|(?<=\d\+))([0-9a-f]{8}|unknown)\b",
+    "NUMBER": r"(?:(?<=format )|(?<=format version ))\d+|\d+(?= +\S+\+COMMIT)",
     "SECRET": r"[\w-]{20,}",
     "DURATION": r"\b(\d+(\.\d+)?(ms|s|m|h|d))+\b",
     "RATE": r"\d+\.\d(?= (grants|releases|expiries))",
@@ -22,6 +23,7 @@ VARYING_FIELDS = {
     *("cursor", "owner", "since_request", "idle_for", "last_seen", "ended_ago", "held", "held_for", "waited"),
     *("expected_in", "expires_in", "opens_in", "valid_for", "wait_left", "within", "longest_wait", "oldest_wait"),
     *("grants", "releases", "expiries", "revision", "commit"),
+    *("format_version", "format_version_allowed", "format_version_max"),
 }
 
 

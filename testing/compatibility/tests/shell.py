@@ -1,6 +1,8 @@
 """Runs command lines and servers of one version."""
 
 import contextlib
+import http.client
+import json
 import os
 import re
 import subprocess
@@ -8,9 +10,11 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 # Longer than any step takes, also on a busy machine.
 SOON = 60.0
+API_KEY = "a-key-for-tests-only"
 SERVE = "exec tenure serve --config /dev/null --listen 127.0.0.1:0 --exit-with-stdin"
 
 
@@ -47,6 +51,13 @@ class Shell:
         assert done.returncode == 0, f"{line}: {done.stderr}"
         return done.stdout.strip()
 
+    def call(self, path: str, **body: object) -> dict[str, Any]:
+        """The response or error of its server. Without a body, the request is a GET."""
+        headers = {"Authorization": f"Bearer {API_KEY}", "Content-Type": "application/json"}
+        with contextlib.closing(http.client.HTTPConnection(self.url.removeprefix("http://"), timeout=SOON)) as server:
+            server.request("POST" if body else "GET", f"/v1/{path}", json.dumps(body) if body else None, headers)
+            return dict(json.load(server.getresponse()))
+
     @contextlib.contextmanager
     def start(self, line: str, log: Path) -> Iterator[subprocess.Popen[bytes]]:
         """Runs a line with an open standard input, and kills it at the end of the block."""
@@ -69,7 +80,7 @@ class Shell:
     @contextlib.contextmanager
     def serve(self, flags: str) -> Iterator["Shell"]:
         """Gives a shell for the clients of a new server, which is killed at the end of the block."""
-        log = self.directory / "server.log"
+        log = self.directory / f"server-{len(list(self.directory.glob('server-*.log')))}.log"
         with self.start(f"{SERVE} {flags}", log) as server:
             eventually(lambda: re.search(r"serving at \S+\s", log.read_text()) or server.poll() is not None)
             found = re.search(r"serving at (\S+)", log.read_text())
@@ -86,5 +97,5 @@ class Shell:
             "PATH": f"{self.program.parent}:{os.environ['PATH']}",
             "HOME": str(self.directory),
             "TENURE_URL": self.url,
-            "TENURE_API_KEY": "a-key-for-tests-only",
+            "TENURE_API_KEY": API_KEY,
         }

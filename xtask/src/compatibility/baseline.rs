@@ -106,25 +106,19 @@ impl Baseline {
         Ok(source)
     }
 
-    /// Builds its program once: as for the demo, and with SQLite.
+    /// Builds its program once: as for the demo, and with two drivers.
     pub(super) fn build_program(&self) -> Result<PathBuf, String> {
-        let (program, target) = (self.directory.join("tenure"), self.directory.join("build"));
-        if !program.exists() {
+        const FEATURES: &str = "tenure/postgres,tenure/sqlite";
+        self.make_once("tenure", FEATURES, |program| {
+            let target = self.directory.join("build");
             let mut build =
                 cargo(&self.extract("source")?, &["build", "--locked", "--package", "tenure-cli"]);
-            build.args([
-                "--profile",
-                "demo",
-                "--no-default-features",
-                "--features",
-                "tenure/sqlite",
-            ]);
+            build.args(["--profile", "demo", "--no-default-features", "--features", FEATURES]);
             build.arg("--target-dir").arg(&target);
             run_command(build)?;
-            fs::rename(target.join("demo/tenure"), &program).map_err(at(&program))?;
-            remove_directory(&target)?;
-        }
-        Ok(program)
+            fs::rename(target.join("demo/tenure"), program).map_err(at(program))?;
+            remove_directory(&target)
+        })
     }
 }
 
