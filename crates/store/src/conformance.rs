@@ -4,6 +4,7 @@
 //! The tests run the suite for every driver (`tests/drivers`), and [`vet`](crate::vet) runs it on a user's own
 //! database. Each promise works below a prefix of its own. It leaves a few rows below [`ROOT`], which `vet` removes.
 
+mod batches;
 mod conditional_writes;
 mod fixture;
 mod lists;
@@ -73,6 +74,10 @@ macro_rules! each_promise {
             watches::a_watch_from_a_list_misses_nothing,
             watches::a_watch_resumes_from_a_cursor,
             watches::a_foreign_cursor_causes_a_resync,
+            batches::each_write_of_a_batch_has_its_own_result,
+            batches::the_largest_batch_is_stored,
+            batches::batches_in_opposite_orders_have_one_winner_for_each_key,
+            batches::a_watch_resumes_within_a_batch,
             topics::a_message_reaches_every_subscriber,
             topics::a_subscriber_receives_only_its_topics,
             topics::messages_of_one_publisher_arrive_in_order,

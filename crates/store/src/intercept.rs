@@ -12,7 +12,7 @@ use crate::cursor::Cursor;
 use crate::error::{StoreError, WatchError};
 use crate::key::{Key, Prefix, Topic};
 use crate::position::Position;
-use crate::revision::Expected;
+use crate::revision::{Expected, Revision};
 use crate::store::{Change, Event, Found, KeyWrite, Listed, Page, Store, Written};
 
 /// Returns a store that passes each call to `store`, by way of `interceptor`.
@@ -26,7 +26,7 @@ pub fn intercept(store: Arc<dyn Store>, interceptor: Arc<impl Interceptor>) -> A
 /// A call of a store, as an [`Interceptor`] sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request<'a> {
-    /// [`Store::get`].
+    /// [`Store::get`] or [`Store::confirm`].
     Get(&'a Key),
     /// [`Store::write_if`] or [`Store::write_above`].
     Write {
@@ -37,7 +37,7 @@ pub enum Request<'a> {
         /// The floor, if the call is [`Store::write_above`].
         floor: Option<u64>,
     },
-    /// [`Store::list`].
+    /// [`Store::list`], or [`Store::latest_cursor`] with the empty prefix.
     List(&'a Prefix),
     /// [`Store::watch`] or [`Store::watch_with_delay`].
     Watch(&'a Prefix),
@@ -93,6 +93,10 @@ impl<I: Interceptor> Store for Intercepted<I> {
         self.store.calls_max()
     }
 
+    async fn upgrade_layout(&self) -> Result<(), StoreError> {
+        self.store.upgrade_layout().await
+    }
+
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {
         let request = Request::Get(key);
         self.interceptor.inspect(request);
@@ -109,6 +113,16 @@ impl<I: Interceptor> Store for Intercepted<I> {
         self.interceptor.inspect(request);
         let send = || self.store.write_if(key, value.clone(), expected);
         self.interceptor.execute(request, send).await
+    }
+
+    fn is_confirmed(&self, key: &Key, revision: Revision) -> bool {
+        self.store.is_confirmed(key, revision)
+    }
+
+    async fn confirm(&self, key: &Key, revision: Revision) -> Result<bool, StoreError> {
+        let request = Request::Get(key);
+        self.interceptor.inspect(request);
+        self.interceptor.execute(request, || self.store.confirm(key, revision)).await
     }
 
     fn announce_writes(&self) {
@@ -160,6 +174,13 @@ impl<I: Interceptor> Store for Intercepted<I> {
         let request = Request::List(prefix);
         self.interceptor.inspect(request);
         self.interceptor.execute(request, || self.store.list(prefix, page.clone())).await
+    }
+
+    async fn latest_cursor(&self) -> Result<Option<Cursor>, StoreError> {
+        let everything = Prefix::new("").expect("the empty prefix is one");
+        let request = Request::List(&everything);
+        self.interceptor.inspect(request);
+        self.interceptor.execute(request, || self.store.latest_cursor()).await
     }
 
     fn position(&self, cursor: &Cursor) -> Position {

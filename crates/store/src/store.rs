@@ -45,6 +45,12 @@ pub trait Store: Send + Sync + 'static {
         MULTIPLEXED_CALLS_MAX
     }
 
+    /// Tells the driver that programs before format version 9 no longer use the database. It may change to a layout that they
+    /// refuse. Contents, revisions and cursors stay, and the store also works after an error.
+    async fn upgrade_layout(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Reads a key. Never returns [`StoreError::Unknown`].
     async fn get(&self, key: &Key) -> Result<Found, StoreError>;
 
@@ -67,6 +73,20 @@ pub trait Store: Send + Sync + 'static {
     /// [`failover_floor`](Store::failover_floor) of some drivers also rises without one.
     fn has_failed_over_since(&self, key: &Key, revision: u64) -> bool {
         revision < self.failover_floor(key)
+    }
+
+    /// Whether a write that a read or a watch has returned is known to be as durable as an acknowledged one. If not, call
+    /// [`confirm`](Store::confirm) before relying on it. The default is for databases that show no other writes.
+    fn is_confirmed(&self, key: &Key, revision: Revision) -> bool {
+        let _ = (key, revision);
+        true
+    }
+
+    /// Waits until a write that a read or a watch has returned is as durable as an acknowledged one. `false`: a failover may
+    /// have lost it, so read the key again. Never returns [`StoreError::Unknown`].
+    async fn confirm(&self, key: &Key, revision: Revision) -> Result<bool, StoreError> {
+        let _ = (key, revision);
+        Ok(true)
     }
 
     /// Another client waits for the last write. A driver that collects notifications sends them now.
@@ -127,6 +147,14 @@ pub trait Store: Send + Sync + 'static {
         // Databases that send changes by themselves gain nothing from a delay.
         let _ = delay;
         self.watch(prefix, from)
+    }
+
+    /// A cursor after every write that a read would return now. `None`: the driver cannot tell.
+    ///
+    /// A watch of all keys has reported these writes once the [position](Store::position) of a change includes that of this
+    /// cursor. That can take further writes: the last numbers may have been skipped, or taken by other users of the database.
+    async fn latest_cursor(&self) -> Result<Option<Cursor>, StoreError> {
+        Ok(None)
     }
 
     /// Makes a cursor comparable. The position of each change of a watch includes those before it. With the default, a server
@@ -230,7 +258,7 @@ pub struct Change {
     /// The previous revision of this key, if the database knows it. A reader that has seen another one has missed
     /// changes. `Some(0)`: there was none.
     pub previous: Option<u64>,
-    /// The position after this change.
+    /// The position after this change, for a watch of the same prefix.
     pub cursor: Cursor,
 }
 

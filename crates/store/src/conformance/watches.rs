@@ -167,12 +167,15 @@ pub(super) async fn a_foreign_cursor_causes_a_resync(fixture: &Fixture) -> Resul
     Ok(())
 }
 
-async fn watch_from_now(fixture: &Fixture, prefix: &Prefix) -> Result<ChangeStream, Violation> {
+pub(super) async fn watch_from_now(
+    fixture: &Fixture,
+    prefix: &Prefix,
+) -> Result<ChangeStream, Violation> {
     let listed = fixture.other.list(prefix, full_page()).await?;
     Ok(fixture.other.watch(prefix.clone(), listed.cursor))
 }
 
-async fn next(watch: &mut ChangeStream) -> Result<Change, Violation> {
+pub(super) async fn next(watch: &mut ChangeStream) -> Result<Change, Violation> {
     match wait_for("a change", watch.next()).await? {
         Some(Ok(change)) => Ok(change),
         Some(Err(WatchError::Resync)) => Err(Violation("the watch lost changes".into())),

@@ -192,15 +192,20 @@ impl Cassandra {
         })
     }
 
-    /// The heads are read before the rows, so that later writes are after the cursor.
-    async fn read_page(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
-        let limit = page.limit.clamp(1, PAGE_ROWS_MAX);
+    async fn read_cursor(&self) -> Result<Cursor, StoreError> {
         let mut positions =
             BucketPositions { schema: self.schema.to_string(), seen: vec![0; KEY_BUCKETS] };
         for (bucket, head) in self.statements.heads(Bucket::of_keys()).await? {
             positions.seen[bucket.index()] = head;
             self.head_tracker.learned(bucket, head);
         }
+        Ok(positions.cursor())
+    }
+
+    /// The heads are read before the rows, so that later writes are after the cursor.
+    async fn read_page(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
+        let limit = page.limit.clamp(1, PAGE_ROWS_MAX);
+        let cursor = self.read_cursor().await?;
         let mut from = match &page.after {
             Some(after) if after.as_str() >= prefix.as_str() => successor(after.as_str()),
             _ => prefix.as_str().to_owned(),
@@ -225,7 +230,7 @@ impl Cassandra {
             Ok((key, Versioned { value: row.value, revision: Revision::new(row.revision) }))
         };
         let rows = rows.into_iter().map(row).collect::<Result<_, StoreError>>()?;
-        Ok(Listed { rows, more, cursor: positions.cursor() })
+        Ok(Listed { rows, more, cursor })
     }
 }
 
@@ -309,6 +314,11 @@ impl Store for Cassandra {
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
         let listed = timeout_at(self.until(), self.read_page(prefix, page)).await;
         listed.map_err(|_| StoreError::Unavailable("no answer in time".into()))?
+    }
+
+    async fn latest_cursor(&self) -> Result<Option<Cursor>, StoreError> {
+        let cursor = timeout_at(self.until(), self.read_cursor()).await;
+        cursor.map_err(|_| StoreError::Unavailable("no answer in time".into()))?.map(Some)
     }
 
     fn position(&self, cursor: &Cursor) -> Position {

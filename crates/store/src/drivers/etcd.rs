@@ -1,7 +1,8 @@
-//! etcd: one transaction for each write, and etcd's own revisions and watches.
+//! etcd: one transaction for each write or batch, and etcd's own revisions and watches.
 //!
 //! Rows are stored below `PATH/r/`, or `tenure/r/` if the URL has no path. See `docs/design/store.md`.
 
+mod batch;
 mod error;
 mod health;
 mod members;
@@ -26,7 +27,7 @@ use self::protocol::{
 use self::watch::{ClusterPosition, EtcdWatch, WatchEvent};
 use crate::limits::check_size;
 use crate::{
-    Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
+    Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, KeyWrite, Listed,
     MESSAGE_BYTES_MAX, OpenError, PAGE_ROWS_MAX, Page, Position, Prefix, Reads, Revision, Store,
     StoreError, StoreUrl, Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
 };
@@ -170,13 +171,7 @@ impl EtcdInner {
     async fn read(&self, key: &Key) -> Result<Found, EtcdError> {
         let range = RangeRequest { key: self.row_key(key.as_str()), ..RangeRequest::default() };
         let found: RangeResponse = self.members.call(RANGE, range).await?;
-        let header = require_header(found.header)?;
-        Ok(match found.kvs.into_iter().next() {
-            Some(kv) => {
-                Found::Row(Versioned { value: kv.value, revision: revision(kv.mod_revision) })
-            }
-            None => Found::Absent { floor: header.revision.unsigned_abs() },
-        })
+        Ok(found_in(found.kvs, &require_header(found.header)?))
     }
 
     /// The position of the cluster, not that of a member that lags behind.
@@ -192,6 +187,22 @@ impl EtcdInner {
         value: Option<Bytes>,
         expected: Expected,
     ) -> Result<Written, EtcdError> {
+        let (compare, write) = self.conditional_op(key, value, expected);
+        let success = vec![write];
+        let txn = TxnRequest { compare: vec![compare], success, failure: Vec::new() };
+        let done: TxnResponse = self.members.call(TXN, txn).await?;
+        if !done.succeeded {
+            return Ok(Written::Conflict);
+        }
+        Ok(Written::At(revision(require_header(done.header)?.revision)))
+    }
+
+    fn conditional_op(
+        &self,
+        key: &Key,
+        value: Option<Bytes>,
+        expected: Expected,
+    ) -> (Compare, RequestOp) {
         let key = self.row_key(key.as_str());
         let compare = match expected {
             Expected::Absent => is_absent(key.clone()),
@@ -212,13 +223,7 @@ impl EtcdInner {
                 Op::Put(PutRequest { key: self.path("nothing"), value: Bytes::new() })
             }
         };
-        let success = vec![request_op(write)];
-        let txn = TxnRequest { compare: vec![compare], success, failure: Vec::new() };
-        let done: TxnResponse = self.members.call(TXN, txn).await?;
-        if !done.succeeded {
-            return Ok(Written::Conflict);
-        }
-        Ok(Written::At(revision(require_header(done.header)?.revision)))
+        (compare, request_op(write))
     }
 
     async fn page(&self, prefix: &Prefix, page: &Page) -> Result<Listed, EtcdError> {
@@ -233,7 +238,7 @@ impl EtcdInner {
         };
         let limit = page.limit.clamp(1, PAGE_ROWS_MAX);
         let limit = i64::try_from(limit).expect("a page is small");
-        let range = RangeRequest { key: first, range_end, limit };
+        let range = RangeRequest { key: first, range_end, limit, keys_only: false };
         let found: RangeResponse = self.members.call(RANGE, range).await?;
         let cursor = ClusterPosition::of(&require_header(found.header)?).into();
         let row = |kv: protocol::KeyValue| {
@@ -261,6 +266,13 @@ struct StoredMessage {
     topic: String,
     #[prost(bytes = "bytes", tag = "2")]
     message: Bytes,
+}
+
+fn found_in(kvs: Vec<protocol::KeyValue>, header: &ResponseHeader) -> Found {
+    match kvs.into_iter().next() {
+        Some(kv) => Found::Row(Versioned { value: kv.value, revision: revision(kv.mod_revision) }),
+        None => Found::Absent { floor: header.revision.unsigned_abs() },
+    }
 }
 
 fn request_op(op: Op) -> RequestOp {
@@ -308,12 +320,28 @@ impl Store for Etcd {
         self.0.write(key, value, expected).await.map_err(EtcdError::into_write_error)
     }
 
+    fn batch_keys_max(&self) -> usize {
+        batch::KEYS_MAX
+    }
+
+    async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {
+        self.0.read_batch(keys).await.map_err(EtcdError::into_read_error)
+    }
+
+    async fn write_batch(&self, writes: &[KeyWrite]) -> Result<Vec<Option<Written>>, StoreError> {
+        self.0.write_batch(writes).await.map_err(EtcdError::into_write_error)
+    }
+
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
         self.0.page(prefix, &page).await.map_err(EtcdError::into_read_error)
     }
 
+    async fn latest_cursor(&self) -> Result<Option<Cursor>, StoreError> {
+        Ok(Some(self.0.now().await.map_err(EtcdError::into_read_error)?.into()))
+    }
+
     fn position(&self, cursor: &Cursor) -> Position {
-        Position::parse(cursor, '-')
+        ClusterPosition::read(cursor).map_or_else(|| Position::opaque(cursor), Position::from)
     }
 
     fn watch(

@@ -192,6 +192,10 @@ impl Store for Memory {
         Ok(Listed { rows, more, cursor: cursor(table.last) })
     }
 
+    async fn latest_cursor(&self) -> Result<Option<Cursor>, StoreError> {
+        Ok(Some(cursor(self.0.table.lock().last)))
+    }
+
     fn position(&self, cursor: &Cursor) -> Position {
         Position::parse(cursor, ':')
     }

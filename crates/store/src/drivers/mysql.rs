@@ -1,5 +1,6 @@
 //! MariaDB and MySQL: a stored procedure writes in one round trip. Changes and messages are polled.
 
+mod batches;
 mod connector;
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod dialect;
@@ -16,13 +17,13 @@ use futures::stream::BoxStream;
 use tokio::time::timeout_at;
 
 use super::sql::{
-    self, Changes, LowMarks, MessageRows, Messages, Pool, QueryError, Range, Row, Shared,
-    SqlOptions, SqlStore, Tables, Write,
+    self, BATCH_KEYS_MAX, ChangeRange, Changes, KeyRead, LowMarks, MessageRows, Messages, Pool,
+    QueryError, Range, Row, Shared, SqlOptions, SqlStore, Tables, Write,
 };
 use crate::capabilities::{Capabilities, Reads, Survives};
 use crate::driver_info::DriverInfo;
 use crate::error::{OpenError, StoreError};
-use crate::key::{Key, Prefix, Topic};
+use crate::key::{Key, Topic};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::store::Event;
 use crate::url::StoreUrl;
@@ -51,7 +52,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     refused: "`innodb_flush_log_at_trx_commit` other than 1; a binary log with `sync_binlog` other \
         than 1 or `binlog_format=STATEMENT`; `innodb_flush_method=nosync`; `max_allowed_packet` \
         below 1.1 MB; `read_only`; tables with another engine than InnoDB",
-    efficiency_only: "several hosts; Galera; versions that lose writes",
+    efficiency_only: "several hosts; semi-synchronous replication; Galera; versions that lose writes",
     ..DriverInfo::DEFAULTS
 };
 
@@ -60,6 +61,8 @@ pub(super) struct MySql {
     options: SqlOptions,
     pool: Pool<MySqlConnector>,
     low_marks: LowMarks,
+    /// Whether the user can call the procedure for batches.
+    has_batches: bool,
     warnings: Vec<String>,
 }
 
@@ -103,12 +106,19 @@ impl Tables for MySql {
         self.options.connections_max
     }
 
+    fn batch_keys_max(&self) -> usize {
+        if self.has_batches { BATCH_KEYS_MAX } else { 1 }
+    }
+
     fn id(&self) -> &str {
         &self.id
     }
 
-    async fn get(&self, partition: usize, key: &Key) -> Result<(i64, Option<Row>), StoreError> {
-        query!(self.pool, |connection| statements::get(connection, partition, key)).await
+    async fn get(&self, keys: &[(usize, &Key)]) -> Result<Vec<KeyRead>, StoreError> {
+        let &[(partition, key)] = keys else {
+            return query!(self.pool, |connection| batches::get(connection, keys)).await;
+        };
+        Ok(vec![query!(self.pool, |connection| statements::get(connection, partition, key)).await?])
     }
 
     fn low_mark(&self, partition: usize) -> i64 {
@@ -134,6 +144,21 @@ impl Tables for MySql {
         }
     }
 
+    async fn write_batch(&self, writes: &[Write<'_>]) -> Result<Vec<Option<i64>>, StoreError> {
+        if !self.has_batches {
+            return Ok(vec![None; writes.len()]);
+        }
+        let written = self.pool.retry(|mut pooled| {
+            Box::pin(async move {
+                let (writes, deadline) = (self.low_marks.check(writes), pooled.deadline());
+                let result =
+                    timeout_at(deadline, batches::write(pooled.connection(), &writes)).await;
+                statements::classify(pooled.finish(result))
+            })
+        });
+        written.await
+    }
+
     async fn rows(&self, range: Range<'_>) -> Result<Vec<Row>, StoreError> {
         let range = &range;
         query!(self.pool, |connection| statements::rows(connection, range)).await
@@ -144,14 +169,8 @@ impl Tables for MySql {
         counters.await?.into_iter().map(sql::number).collect()
     }
 
-    async fn changes(
-        &self,
-        partition: usize,
-        prefix: &Prefix,
-        after: u64,
-    ) -> Result<Changes, StoreError> {
-        query!(self.pool, |connection| statements::changes(connection, partition, prefix, after))
-            .await
+    async fn changes(&self, range: &ChangeRange<'_>) -> Result<Vec<Changes>, StoreError> {
+        query!(self.pool, |connection| statements::changes(connection, range)).await
     }
 
     async fn trim(&self, partition: usize) -> Result<bool, StoreError> {

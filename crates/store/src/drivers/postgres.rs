@@ -1,12 +1,16 @@
-//! PostgreSQL: a function writes in one round trip. `NOTIFY` wakes watches and delivers messages.
+//! PostgreSQL: a write or a batch is one statement. `NOTIFY` wakes watches and delivers messages.
 
 mod connector;
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod dialect;
+mod layout;
 mod notifications;
 mod settings;
 mod setup;
+mod standby;
 mod statements;
+mod warnings;
+mod writes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +20,13 @@ use futures::stream::BoxStream;
 use tokio::time::timeout_at;
 
 use super::sql::{
-    self, Changes, LowMarks, Pool, QueryError, Range, Row, Shared, SqlOptions, SqlStore, Tables,
-    Write,
+    self, BATCH_KEYS_MAX, ChangeRange, Changes, KeyRead, LowMarks, Pool, QueryError, Range, Row,
+    Shared, SqlOptions, SqlStore, Tables, Write,
 };
 use crate::capabilities::{Capabilities, Reads, Survives};
 use crate::driver_info::DriverInfo;
 use crate::error::{OpenError, StoreError};
-use crate::key::{Key, Prefix, Topic};
+use crate::key::{Key, Topic};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::store::Event;
 use crate::url::StoreUrl;
@@ -55,6 +59,7 @@ pub(super) struct Postgres {
     options: SqlOptions,
     pool: Pool<PgConnector>,
     low_marks: LowMarks,
+    confirmations: standby::Confirmations,
     /// A separate connection for notifications, so that requests do not wait for them.
     notifier_pool: Pool<PgHosts>,
     hosts: Arc<PgHosts>,
@@ -101,12 +106,21 @@ impl Tables for Postgres {
         self.options.connections_max
     }
 
+    fn batch_keys_max(&self) -> usize {
+        BATCH_KEYS_MAX
+    }
+
     fn id(&self) -> &str {
         &self.id
     }
 
-    async fn get(&self, partition: usize, key: &Key) -> Result<(i64, Option<Row>), StoreError> {
-        query!(self.pool, |connection| statements::get(connection, partition, key))
+    async fn upgrade_layout(&self) -> Result<(), StoreError> {
+        query!(self.pool, |connection| layout::upgrade(connection))
+            .map_err(QueryError::into_read_error)
+    }
+
+    async fn get(&self, keys: &[(usize, &Key)]) -> Result<Vec<KeyRead>, StoreError> {
+        query!(self.pool, |connection| statements::get(connection, keys))
             .map_err(QueryError::into_read_error)
     }
 
@@ -122,8 +136,12 @@ impl Tables for Postgres {
                     return QueryError::classify(pooled.finish(Ok(Ok(0))));
                 }
                 let deadline = pooled.deadline();
-                let result =
-                    timeout_at(deadline, statements::write(pooled.connection(), write)).await;
+                let connection = pooled.connection();
+                let confirmed = async {
+                    let commit = standby::observe(writes::write(connection, write)).await;
+                    commit.confirmed(connection).await
+                };
+                let result = timeout_at(deadline, confirmed).await;
                 statements::classify(pooled.finish(result))
             })
         });
@@ -131,6 +149,37 @@ impl Tables for Postgres {
             0 => Ok(None),
             revision => sql::number(revision).map(Some),
         }
+    }
+
+    fn is_confirmed(&self, partition: usize, revision: u64) -> bool {
+        // A write from before a jump of the counter may be one that the failover has lost.
+        self.low_mark(partition) - revision.cast_signed() < sql::COUNTER_JUMP_MIN
+            && (self.confirmations.has(partition, revision) || self.confirmations.is_unreplicated())
+    }
+
+    async fn await_standbys(&self, partition: usize, revision: u64) -> Result<(), StoreError> {
+        if !self.confirmations.has(partition, revision) {
+            query!(self.pool, |connection| self.confirmations.wait(connection))
+                .map_err(QueryError::into_read_error)?;
+            self.confirmations.raise(partition, revision);
+        }
+        Ok(())
+    }
+
+    async fn write_batch(&self, writes: &[Write<'_>]) -> Result<Vec<Option<i64>>, StoreError> {
+        let written = self.pool.retry(|mut pooled| {
+            Box::pin(async move {
+                let (writes, deadline) = (self.low_marks.check(writes), pooled.deadline());
+                let connection = pooled.connection();
+                let result = timeout_at(deadline, async {
+                    let written = standby::observe(writes::write_batch(connection, &writes)).await;
+                    written.confirmed(connection).await
+                });
+                let result = result.await;
+                statements::classify(pooled.finish(result))
+            })
+        });
+        written.await
     }
 
     async fn rows(&self, range: Range<'_>) -> Result<Vec<Row>, StoreError> {
@@ -143,13 +192,8 @@ impl Tables for Postgres {
         counters.map_err(QueryError::into_read_error)?.into_iter().map(sql::number).collect()
     }
 
-    async fn changes(
-        &self,
-        partition: usize,
-        prefix: &Prefix,
-        after: u64,
-    ) -> Result<Changes, StoreError> {
-        query!(self.pool, |connection| statements::changes(connection, partition, prefix, after))
+    async fn changes(&self, range: &ChangeRange<'_>) -> Result<Vec<Changes>, StoreError> {
+        query!(self.pool, |connection| statements::changes(connection, range))
             .map_err(QueryError::into_read_error)
     }
 
@@ -196,6 +240,7 @@ impl Tables for Postgres {
     }
 
     fn after_write(shared: &Arc<Shared<Self>>, partition: usize, revision: u64) {
+        shared.tables.confirmations.raise(partition, revision);
         shared.tables.notifier.counter_changed(shared, partition, revision);
     }
 }

@@ -109,6 +109,12 @@ impl Store for RamCloud {
         Ok(rows::list(&mut session, prefix, &page).await?)
     }
 
+    async fn latest_cursor(&self) -> Result<Option<Cursor>, StoreError> {
+        let mut session = self.cluster.session(self.cluster.deadline()).await?;
+        let heads = rows::read_key_heads(&mut session).await?;
+        Ok(Some(session.identity().cursor(heads.iter().map(|head| head.number))))
+    }
+
     fn position(&self, cursor: &Cursor) -> Position {
         Position::parse(cursor, ':')
     }

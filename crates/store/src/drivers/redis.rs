@@ -507,6 +507,15 @@ impl Store for Redis {
         Err(StoreError::Unavailable("rows are deleted faster than they can be read".into()))
     }
 
+    async fn latest_cursor(&self) -> Result<Option<Cursor>, StoreError> {
+        // The range is empty, so each script returns only its counter.
+        let end = text("+");
+        let reads = HashTag::all().map(|tag| self.0.page_names(tag, &end, &end, 1));
+        let found = futures::future::try_join_all(reads).await;
+        let found = found.map_err(CommandError::into_read_error)?;
+        Ok(Some(TagPositions(std::array::from_fn(|index| found[index].0)).into()))
+    }
+
     fn position(&self, cursor: &Cursor) -> Position {
         Position::parse(cursor, ':')
     }

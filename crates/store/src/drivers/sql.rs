@@ -15,6 +15,8 @@ mod low_marks;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 mod messages;
 mod options;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod parameters;
 mod partitions;
 mod pool;
 mod schema;
@@ -36,12 +38,17 @@ pub(super) use low_marks::LowMarks;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(super) use messages::{MessageRows, Messages, subscribe_to_rows};
 pub(super) use options::SqlOptions;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+pub(super) use parameters::{hex, int};
 pub(super) use partitions::prefix_end;
 pub(super) use pool::{Connect, ConnectError, Pool, QueryError};
 pub(super) use schema::{VERSION, check_version, new_id, unfit, warn_beside_row_locks};
 pub(super) use store::SqlStore;
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+pub(super) use tables::CHANGES_READ_MAX;
 pub(super) use tables::{
-    CHANGES_AGE_MAX, CHANGES_READ_MAX, Changes, Range, Row, Shared, Tables, Write, number,
+    BATCH_KEYS_MAX, CHANGES_AGE_MAX, ChangeRange, Changes, KeyRead, Range, Row, Shared, Tables,
+    Write, number,
 };
 
 /// A failover raises the counters by this much at least.

@@ -14,13 +14,13 @@ use futures::stream::BoxStream;
 use tokio::time::timeout_at;
 
 use super::sql::{
-    self, Changes, MessageRows, Messages, Pool, QueryError, Range, Row, Shared, SqlOptions,
-    SqlStore, Tables, Write,
+    self, BATCH_KEYS_MAX, ChangeRange, Changes, KeyRead, MessageRows, Messages, Pool, QueryError,
+    Range, Row, Shared, SqlOptions, SqlStore, Tables, Write,
 };
 use crate::capabilities::{Capabilities, Reads, Survives};
 use crate::driver_info::DriverInfo;
 use crate::error::{OpenError, StoreError};
-use crate::key::{Key, Prefix, Topic};
+use crate::key::{Key, Topic};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::store::Event;
 use crate::url::StoreUrl;
@@ -86,23 +86,32 @@ impl Tables for Sqlite {
         self.options.connections_max
     }
 
+    fn batch_keys_max(&self) -> usize {
+        BATCH_KEYS_MAX
+    }
+
     fn id(&self) -> &str {
         &self.id
     }
 
-    async fn get(&self, _: usize, key: &Key) -> Result<(i64, Option<Row>), StoreError> {
+    async fn get(&self, keys: &[(usize, &Key)]) -> Result<Vec<KeyRead>, StoreError> {
         let mut pooled = self.readers.take().await?;
         let deadline = pooled.deadline();
-        let read = timeout_at(deadline, statements::get(pooled.connection(), key)).await;
+        let read = timeout_at(deadline, statements::get(pooled.connection(), keys)).await;
         pooled.finish(read).map_err(QueryError::into_read_error)
     }
 
     async fn write(&self, write: Write<'_>) -> Result<Option<u64>, StoreError> {
+        let revision = self.write_batch(&[write]).await?.pop().flatten();
+        revision.filter(|revision| *revision != 0).map(sql::number).transpose()
+    }
+
+    async fn write_batch(&self, writes: &[Write<'_>]) -> Result<Vec<Option<i64>>, StoreError> {
         let mut pooled = self.writer.take().await?;
         let deadline = pooled.deadline();
-        let written = statements::write(pooled.connection(), write, deadline).await?;
+        let written = statements::write(pooled.connection(), writes, deadline).await?;
         pooled.finish(Ok(Ok(()))).map_err(QueryError::into_read_error)?;
-        Ok(written)
+        Ok(written.into_iter().map(Some).collect())
     }
 
     async fn rows(&self, range: Range<'_>) -> Result<Vec<Row>, StoreError> {
@@ -120,11 +129,10 @@ impl Tables for Sqlite {
         read.into_iter().map(sql::number).collect()
     }
 
-    async fn changes(&self, _: usize, prefix: &Prefix, after: u64) -> Result<Changes, StoreError> {
+    async fn changes(&self, range: &ChangeRange<'_>) -> Result<Vec<Changes>, StoreError> {
         let mut pooled = self.readers.take().await?;
         let deadline = pooled.deadline();
-        let read =
-            timeout_at(deadline, statements::changes(pooled.connection(), prefix, after)).await;
+        let read = timeout_at(deadline, statements::changes(pooled.connection(), range)).await;
         pooled.finish(read).map_err(QueryError::into_read_error)
     }
 

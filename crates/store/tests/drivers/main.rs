@@ -25,8 +25,12 @@ mod redis;
 mod rethinkdb;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod sql;
+#[cfg(all(feature = "mysql", feature = "postgres"))]
+mod sql_costs;
 #[cfg(feature = "sqlite")]
 mod sqlite;
+#[cfg(all(feature = "mysql", feature = "postgres"))]
+mod standby;
 #[cfg(feature = "redis")]
 mod vet;
 mod watches;
@@ -50,6 +54,12 @@ macro_rules! test_driver {
             #[tokio::test]
             async fn driver_info_is_correct() {
                 assert_driver_info(&$fixture.await);
+            }
+
+            #[tokio::test]
+            async fn latest_cursor_is_current() {
+                let Fixture { store, other, .. } = $fixture.await;
+                watches::assert_latest_cursor_is_current(&*store, &*other).await;
             }
 
             #[tokio::test]

@@ -16,7 +16,7 @@ use crate::sql::{self, Database, open, url};
 use crate::watches::{assert_dropped_watches_end, polls};
 
 /// The server for all tests that do not break it.
-static SERVER: LazyLock<MariaDb> = LazyLock::new(start);
+pub(crate) static SERVER: LazyLock<MariaDb> = LazyLock::new(start);
 
 fn start() -> MariaDb {
     MariaDb::start(&[]).unwrap()
@@ -247,7 +247,12 @@ async fn a_privileged_user_does_not_write_to_a_read_only_server() {
     let database = server.new_database();
     let store = open(&server, server.port, &database, "").await;
     let first = create(&*store, "k").await;
+    let other = open(&server, server.port, &database, "").await;
+    assert_eq!(text(&*other, "k").await, "first");
     server.sql("", "SET GLOBAL read_only = 1").unwrap();
+    let expected = Expected::Revision(first);
+    let batch = [tenure_store::KeyWrite { key: key("k"), value: None, expected, floor: None }];
+    assert!(matches!(other.write_batch(&batch).await, Err(StoreError::Unavailable(_))));
     for (name, over) in [("k", Expected::Revision(first)), ("new", Expected::Absent)] {
         let written = store.write_if(&key(name), value("late"), over).await;
         assert!(matches!(written, Err(StoreError::Unavailable(_))), "{written:?}");

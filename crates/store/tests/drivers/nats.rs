@@ -416,7 +416,10 @@ async fn dropped_messages_cause_a_resync() {
     let server = Nats::start().unwrap();
     let store = open(&url(&server)).await;
     let from = current_cursor(&*store).await;
-    let mut expected = Expected::Absent;
+    let first = store.write_if(&key("k"), value("first"), Expected::Absent).await;
+    let mut expected = Expected::Revision(revision_of(first));
+    // This one is kept, but must not be reported without the one before it.
+    revision_of(store.write_if(&key("other"), value("kept"), Expected::Absent).await);
     // More messages than the stream keeps for each key.
     for number in 0..70 {
         let written = store.write_if(&key("k"), value(&number.to_string()), expected).await;
@@ -464,4 +467,39 @@ async fn dropped_watches_end() {
     // Only a subject without a subscription has this error.
     let unanswered = streams.client().request("tenure.tenure.t", Bytes::new()).await.unwrap_err();
     assert_eq!(unanswered.kind(), async_nats::RequestErrorKind::NoResponders);
+}
+
+/// Sends the requests of `nats stream backup` and `nats stream restore`.
+async fn copy_stream(from: &Nats, to: &Nats) {
+    let from = async_nats::connect(url(from)).await.unwrap();
+    let to = async_nats::connect(url(to)).await.unwrap();
+    let mut chunks = from.subscribe("backup").await.unwrap();
+    let request = r#"{"deliver_subject": "backup"}"#;
+    let stream = from.request("$JS.API.STREAM.SNAPSHOT.KV_tenure", request.into()).await.unwrap();
+    let restore = to.request("$JS.API.STREAM.RESTORE.KV_tenure", stream.payload).await.unwrap();
+    let restore = String::from_utf8_lossy(&restore.payload).into_owned();
+    let subject = restore.split('"').find(|it| it.starts_with("$JS.")).expect(&restore);
+    loop {
+        let chunk = in_time(chunks.next()).await.unwrap().payload;
+        to.request(subject.to_owned(), chunk.clone()).await.unwrap();
+        if chunk.is_empty() {
+            return;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_restored_stream_works_also_after_its_identity_is_purged() {
+    let (old, new) = (Nats::start().unwrap(), Nats::start().unwrap());
+    let revision = create(&*open(&url(&old)).await, "a").await;
+    copy_stream(&old, &new).await;
+    assert_eq!(text(&*open(&url(&new)).await, "a").await, "first");
+    let streams = jetstream::new(async_nats::connect(url(&new)).await.unwrap());
+    let stream = streams.get_stream("KV_tenure").await.unwrap();
+    stream.purge().filter("$KV.tenure.=meta").await.unwrap();
+    drop(open(&url(&new)).await);
+    new.server.stop().unwrap();
+    new.start_again().unwrap();
+    let store = open_when_ready(&url(&new)).await;
+    revision_of(store.write_if(&key("a"), value("next"), Expected::Revision(revision)).await);
 }

@@ -16,7 +16,7 @@ use crate::sql::{self, Database, open, url};
 use crate::watches::assert_dropped_watches_end;
 
 /// The server for all tests that do not break it.
-static SERVER: LazyLock<Postgres> = LazyLock::new(start);
+pub(crate) static SERVER: LazyLock<Postgres> = LazyLock::new(start);
 
 fn start() -> Postgres {
     Postgres::start(&[]).unwrap()
@@ -51,6 +51,8 @@ pub(crate) async fn fixture() -> Fixture {
         open(&*SERVER, SERVER.port, &DATABASE, "").await,
         open(&*SERVER, SERVER.port, &DATABASE, "").await,
     );
+    // The other tests have tables of version 1.
+    crate::operations::wait_until(async || one.upgrade_layout().await.is_ok()).await;
     super::fixture(one, two)
 }
 

@@ -13,7 +13,7 @@ use tenure_test_databases::redis::{Cluster, MASTER, Redis, SentinelGroup};
 
 use crate::operations::{
     Certificate, create, current_cursor, in_time, key, next_change_of, open, read, revision_of,
-    text, try_open, value, watch, write_until_resolved,
+    text, try_open, value, wait_until, watch, write_until_resolved,
 };
 use crate::watches::assert_dropped_watches_end;
 
@@ -458,4 +458,21 @@ async fn dropped_watches_end() {
     let redis = Redis::start(&[]).unwrap();
     let subscribers = async || redis.ask(&["CLIENT", "LIST"]).unwrap().matches(" sub=1 ").count();
     assert_dropped_watches_end(&*open(&url_of(&redis)).await, subscribers).await;
+}
+
+#[tokio::test]
+async fn a_failed_snapshot_counts_as_a_full_disk() {
+    let redis = Redis::start(&[("save", "3600 1")]).unwrap();
+    let store = open(&url_of(&redis)).await;
+    let revision = create(&*store, "a").await;
+    read(&*store, "b").await;
+    // The snapshot cannot replace a directory.
+    std::fs::create_dir(redis.server.directory().join("dump.rdb")).unwrap();
+    redis.ask(&["BGSAVE"]).unwrap();
+    wait_until(async || redis.ask(&["PING"]).unwrap().contains("MISCONF")).await;
+    for (name, expected) in [("a", Expected::Revision(revision)), ("b", Expected::Absent)] {
+        let written = store.write_if(&key(name), value("next"), expected).await;
+        assert!(matches!(written, Err(StoreError::Full { is_unknown: false, .. })), "{written:?}");
+    }
+    redis.server.kill().unwrap();
 }

@@ -56,3 +56,25 @@ pub(crate) async fn assert_positions_rise(store: &dyn Store) {
     }
     wait_until(async || store.position(&cursor().await).includes(&before)).await;
 }
+
+/// Checks that the latest cursor is not before a write of another connection, and that a watch reaches it.
+pub(crate) async fn assert_latest_cursor_is_current(store: &dyn Store, other: &dyn Store) {
+    let prefix = Prefix::new(&format!("latest-{}/", std::process::id())).unwrap();
+    let Some(from) = store.latest_cursor().await.unwrap() else { return };
+    let (mut number, mut changes) = (0, store.watch(prefix.clone(), from.clone()));
+    let mut write = async || {
+        number += 1;
+        let name = format!("{}{number}", prefix.as_str());
+        create(other, &name).await;
+        name
+    };
+    write().await;
+    let (from, latest) = (store.position(&from), store.latest_cursor().await.unwrap().unwrap());
+    let latest = store.position(&latest);
+    assert!(latest.includes(&from) && latest != from, "{from:?}, {latest:?}");
+    wait_until(async || {
+        let change = next_change_of(&mut changes, &write().await).await.unwrap();
+        store.position(&change.cursor).includes(&latest)
+    })
+    .await;
+}

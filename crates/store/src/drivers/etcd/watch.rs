@@ -12,41 +12,62 @@ use super::protocol::{
     DELETED, KeyValue, ResponseHeader, WatchCreateRequest, WatchOp, WatchRequest, WatchResponse,
 };
 use crate::drivers::options::jittered;
-use crate::{Cursor, WatchError};
+use crate::{Cursor, Position, WatchError};
 
 /// Delay before a watch is opened again.
 const RETRY: Duration = Duration::from_millis(100);
+/// Offsets of a [`Position`] for the writes of one revision. Revisions are below 2⁴⁹.
+const OFFSETS_PER_REVISION: u64 = 1 << 15;
 
 /// A position in the total order of all changes of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ClusterPosition {
     /// The id of the cluster. Another cluster has other revisions.
     pub(super) cluster: u64,
-    /// The last revision that was read.
+    /// The last revision that was read completely.
     pub(super) revision: i64,
+    /// How many writes of the next revision were read, among the watched keys. The writes of a batch share a revision.
+    further_writes: u64,
 }
 
 impl ClusterPosition {
     pub(super) fn of(header: &ResponseHeader) -> Self {
-        ClusterPosition { cluster: header.cluster_id, revision: header.revision }
+        ClusterPosition { cluster: header.cluster_id, revision: header.revision, further_writes: 0 }
+    }
+
+    fn is_after(self, other: Self) -> bool {
+        (self.revision, self.further_writes) > (other.revision, other.further_writes)
     }
 
     pub(super) fn read(cursor: &Cursor) -> Option<Self> {
         let (cluster, revision) = cursor.as_str().split_once('-')?;
         let cluster = u64::from_str_radix(cluster, 16).ok()?;
+        let (revision, further_writes) = revision.split_once('.').unwrap_or((revision, "0"));
         let revision = revision.parse().ok().filter(|revision| *revision > 0)?;
-        Some(ClusterPosition { cluster, revision })
+        Some(ClusterPosition { cluster, revision, further_writes: further_writes.parse().ok()? })
     }
 }
 
 impl From<ClusterPosition> for Cursor {
     fn from(position: ClusterPosition) -> Self {
-        Cursor::new(format!("{:x}-{}", position.cluster, position.revision))
+        let ClusterPosition { cluster, revision, further_writes } = position;
+        Cursor::new(match further_writes {
+            0 => format!("{cluster:x}-{revision}"),
+            _ => format!("{cluster:x}-{revision}.{further_writes}"),
+        })
+    }
+}
+
+impl From<ClusterPosition> for Position {
+    fn from(position: ClusterPosition) -> Self {
+        let offset = position.revision.unsigned_abs().saturating_mul(OFFSETS_PER_REVISION)
+            | position.further_writes.min(OFFSETS_PER_REVISION - 1);
+        Position::new(&format!("{:x}", position.cluster), vec![offset])
     }
 }
 
 /// A write to a key in etcd.
-pub(super) struct KeyWrite {
+pub(super) struct WatchedWrite {
     pub(super) key: Bytes,
     /// `None` for a deletion.
     pub(super) value: Option<Bytes>,
@@ -59,7 +80,7 @@ pub(super) struct KeyWrite {
 pub(super) enum WatchEvent {
     /// The watch is open: it reports all writes from now on.
     Open,
-    Write(KeyWrite),
+    Write(WatchedWrite),
 }
 
 /// Watches the keys from `first` up to, but not including, `end`, after a position or from now on.
@@ -184,29 +205,32 @@ impl EtcdWatch {
         let last = response.events.last().and_then(|event| event.kv.as_ref());
         // Without events, it tells up to which revision nothing happened.
         let seen = last.map_or(header.revision, |last| last.mod_revision);
-        let known = self.position.map_or(0, |position| position.revision);
-        let writes = response.events.into_iter().filter_map(|event| {
-            let is_deletion = event.kind == DELETED;
-            // The first answer repeats the last revision read; a member that lagged behind may repeat more.
-            event.kv.filter(|kv| kv.mod_revision > known).map(|kv| (kv, is_deletion))
-        });
-        self.pending
-            .extend(with_positions(writes.collect(), cluster).into_iter().map(WatchEvent::Write));
-        let revision = self.position.map_or(seen, |position| position.revision.max(seen));
-        self.position = Some(ClusterPosition { cluster, revision });
+        let seen = ClusterPosition { cluster, revision: seen, further_writes: 0 };
+        let known = self.position;
+        let is_new = |position: ClusterPosition| known.is_none_or(|known| position.is_after(known));
+        let events = response.events.into_iter();
+        let writes = events.filter_map(|event| Some((event.kv?, event.kind == DELETED)));
+        // The first answer repeats the last revision read; a member that lagged behind may repeat more.
+        let writes = with_positions(writes.collect(), cluster).into_iter();
+        self.pending.extend(writes.filter(|write| is_new(write.position)).map(WatchEvent::Write));
+        if is_new(seen) {
+            self.position = Some(seen);
+        }
         Ok(())
     }
 }
 
-/// The writes of one transaction share a revision, so only the last one gets a position to continue from.
-fn with_positions(writes: Vec<(KeyValue, bool)>, cluster: u64) -> Vec<KeyWrite> {
+/// Gives each write a position of its own. etcd sends all writes of a revision in one response, always in the same order.
+fn with_positions(writes: Vec<(KeyValue, bool)>, cluster: u64) -> Vec<WatchedWrite> {
     let revisions: Vec<i64> = writes.iter().map(|(kv, _)| kv.mod_revision).collect();
-    let position = |index: usize| {
+    let mut further_writes = 0;
+    let mut position = |index: usize| {
         let own = revisions[index];
         let goes_on = revisions.get(index + 1) == Some(&own);
-        ClusterPosition { cluster, revision: if goes_on { own - 1 } else { own } }
+        further_writes = if goes_on { further_writes + 1 } else { 0 };
+        ClusterPosition { cluster, revision: own - i64::from(goes_on), further_writes }
     };
-    let written = |(index, (kv, is_deletion)): (usize, (KeyValue, bool))| KeyWrite {
+    let written = |(index, (kv, is_deletion)): (usize, (KeyValue, bool))| WatchedWrite {
         key: kv.key,
         value: (!is_deletion).then_some(kv.value),
         revision: kv.mod_revision,
@@ -220,16 +244,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_position_advances_after_the_last_write_of_a_transaction() {
+    fn each_write_of_a_transaction_has_its_own_cursor() {
         let write = |mod_revision| (KeyValue { mod_revision, ..KeyValue::default() }, false);
         let written = with_positions(vec![write(5), write(7), write(7), write(8)], 1);
-        let revisions: Vec<i64> = written.iter().map(|written| written.position.revision).collect();
-        assert_eq!(revisions, [5, 6, 7, 8]);
+        let cursors: Vec<Cursor> = written.iter().map(|written| written.position.into()).collect();
+        assert_eq!(cursors, ["1-5", "1-6.1", "1-7", "1-8"].map(Cursor::new));
     }
 
     #[test]
     fn positions_survive_encoding() {
-        let position = ClusterPosition { cluster: u64::MAX, revision: 12 };
+        let position = ClusterPosition { cluster: u64::MAX, revision: 12, further_writes: 3 };
         assert_eq!(ClusterPosition::read(&position.into()), Some(position));
         for strange in ["", "12", "-1", "x-1", "1-0", "99999999999999999999999-1"] {
             assert_eq!(ClusterPosition::read(&Cursor::new(strange)), None);

@@ -17,7 +17,8 @@ impl MySqlSettings {
     pub(super) async fn read(connection: &mut MySqlConnection) -> Result<Self, sqlx::Error> {
         let settings: Vec<(String, String)> = query_as(
             "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('binlog_format', 'innodb_flush_log_at_trx_commit', \
-             'innodb_flush_method', 'log_bin', 'max_allowed_packet', 'sync_binlog', 'version', 'wsrep_on')",
+             'innodb_flush_method', 'log_bin', 'max_allowed_packet', 'rpl_semi_sync_master_enabled', \
+             'rpl_semi_sync_source_enabled', 'sync_binlog', 'version', 'wsrep_on')",
         )
         .fetch_all(connection)
         .await?;
@@ -61,6 +62,13 @@ impl MySqlSettings {
             Some(
                 "the first writable host counts as the primary: set read_only on replicas; a \
                 replica that takes over may lack the last writes, and can grant their locks again",
+            )
+        } else if self.get("rpl_semi_sync_master_enabled") == "ON"
+            || self.get("rpl_semi_sync_source_enabled") == "ON"
+        {
+            Some(
+                "semi-synchronous replication acknowledges writes without a replica after its \
+                timeout: a replica that takes over may lack them, and can grant their locks again",
             )
         } else {
             None

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use super::connector::{MySqlConnector, MySqlHosts};
 use super::settings::MySqlSettings;
-use super::{MySql, statements};
+use super::{MySql, batches, statements};
 use crate::drivers::sql::{
     self, Connect, ConnectError, LowMarks, Pool, SqlOptions, Tables, VERSION,
 };
@@ -24,19 +24,21 @@ pub(super) async fn open(url: &StoreUrl) -> Result<MySql, OpenError> {
             return Err(sql::unfit(url, why));
         }
         let id = prepare(url, &mut connection, options.timeout.as_secs()).await?;
+        let has_batches = batches::prepare(&mut connection).await;
+        let has_batches = has_batches.map_err(|error| failed(url, &error))?;
         // The connection is not needed any more, so errors do not matter.
         let _ = connection.close().await;
-        Ok::<_, OpenError>((settings.warnings(url.hosts.len()), id))
+        Ok::<_, OpenError>((settings.warnings(url.hosts.len()), id, has_batches))
     });
     let late = |_| OpenError::Unavailable {
         url: url.to_string(),
         why: format!("no answer within {:?}", options.timeout),
     };
-    let (warnings, id) = prepared.await.map_err(late)??;
+    let (warnings, id, has_batches) = prepared.await.map_err(late)??;
     let low_marks = LowMarks::default();
     let connector = MySqlConnector { hosts, low_marks: low_marks.clone() };
     let pool = Pool::new(connector, options.connections_max, options.timeout);
-    Ok(MySql { id, options, pool, low_marks, warnings })
+    Ok(MySql { id, options, pool, low_marks, has_batches, warnings })
 }
 
 pub(super) fn open_error(url: &StoreUrl, error: ConnectError) -> OpenError {
@@ -97,11 +99,39 @@ async fn prepare(
     if foreign_tables > 0 {
         return Err(sql::unfit(url, "its tables do not use InnoDB: ALTER TABLE … ENGINE=InnoDB"));
     }
+    create_missing_procedures(url, connection).await?;
     let id: Vec<u8> = query_scalar("SELECT value FROM tenure_meta WHERE name = 'id'")
         .fetch_one(connection)
         .await
         .map_err(failed)?;
     Ok(String::from_utf8_lossy(&id).into_owned())
+}
+
+/// A dump has no procedures by default. Those that exist need no permission to create them.
+async fn create_missing_procedures(
+    url: &StoreUrl,
+    connection: &mut MySqlConnection,
+) -> Result<(), OpenError> {
+    let existing: Vec<Vec<u8>> = query_scalar(
+        "SELECT CAST(routine_name AS BINARY) FROM information_schema.routines \
+         WHERE routine_schema = DATABASE() AND routine_name LIKE 'tenure%'",
+    )
+    .fetch_all(&mut *connection)
+    .await
+    .map_err(|error| failed(url, &error))?;
+    for (name, create) in statements::PROCEDURES {
+        if existing.iter().any(|it| it == name.as_bytes()) {
+            continue;
+        }
+        connection.execute(create).await.map_err(|error| match failed(url, &error) {
+            OpenError::Credentials { why, .. } => sql::unfit(
+                url,
+                format!("it lacks the procedure {name}: grant CREATE ROUTINE and EXECUTE ({why})"),
+            ),
+            other => other,
+        })?;
+    }
+    Ok(())
 }
 
 /// Whether the server requires a login method that the client library does not have.

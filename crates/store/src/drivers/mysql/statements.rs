@@ -4,13 +4,14 @@ use md5::{Digest, Md5};
 use sqlx::mysql::{MySqlConnection, MySqlDatabaseError};
 use sqlx::{Connection, query, query_as, query_scalar};
 
+use super::batches::read_union;
 use super::role::{if_primary, is_primary, role, role_of};
 use crate::drivers::sql::{
-    CHANGES_AGE_MAX, CHANGES_READ_MAX, Changes, Messages, QueryError, Range, Row, Write,
-    database_message, prefix_end,
+    CHANGES_AGE_MAX, CHANGES_READ_MAX, ChangeRange, Changes, KeyRead, Messages, QueryError, Range,
+    Row, Write, database_message, hex, int, prefix_end,
 };
 use crate::error::StoreError;
-use crate::key::{Key, Prefix, Topic};
+use crate::key::{Key, Topic};
 use crate::long_timer::long_timer;
 
 /// Rows that one step of a trim checks.
@@ -40,6 +41,10 @@ pub(super) const CREATE: [&str; 8] = [
     PUBLISH,
     "CREATE TABLE IF NOT EXISTS tenure_meta (name VARBINARY(32) PRIMARY KEY, value VARBINARY(64) NOT NULL) ENGINE=InnoDB",
 ];
+
+/// The procedures of [`CREATE`] by their names.
+pub(super) const PROCEDURES: [(&str, &str); 2] =
+    [("tenure_write_if", WRITE_IF), ("tenure_publish", PUBLISH)];
 
 /// Locks the key's row before the counter. Absent keys are not locked, since gap locks cause deadlocks; the primary
 /// key decides instead. Any error rolls back the whole transaction: a lock timeout would roll back only its
@@ -94,17 +99,13 @@ BEGIN
   COMMIT;
 END";
 
-fn int(number: usize) -> i32 {
-    i32::try_from(number).expect("partitions and limits are small")
-}
-
 /// The result of a query as `MD5()` gives it. MySQL lacks that function since 9.6, but tables have stored its results.
 pub(super) async fn md5_of(
     connection: &mut MySqlConnection,
     select: &'static str,
 ) -> Result<String, sqlx::Error> {
     let bytes: Vec<u8> = query_scalar(select).fetch_one(connection).await?;
-    Ok(Md5::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex(&Md5::digest(bytes)))
 }
 
 /// Records which server wrote last.
@@ -155,7 +156,7 @@ pub(super) async fn get(
     connection: &mut MySqlConnection,
     partition: usize,
     key: &Key,
-) -> Result<(i64, Option<Row>), sqlx::Error> {
+) -> Result<KeyRead, sqlx::Error> {
     let (role, newest, revision, value): (String, i64, Option<i64>, Option<Vec<u8>>) =
         query_as(concat!(
             "SELECT ",
@@ -166,8 +167,7 @@ pub(super) async fn get(
         .bind(int(partition))
         .fetch_one(connection)
         .await?;
-    let row = revision.zip(value).map(|(revision, value)| (vec![], revision, value));
-    if_primary(&role, (newest, row))
+    if_primary(&role, (newest, revision, value))
 }
 
 /// Returns the new revision, or 0 after a conflict. All results are read, since the last one ends the procedure.
@@ -241,32 +241,27 @@ pub(super) async fn counters(connection: &mut MySqlConnection) -> Result<Vec<i64
     if_primary(&role, counters.into_iter().map(|(_, counter)| counter).collect())
 }
 
-/// One statement, so that the low mark and the rows are consistent.
 pub(super) async fn changes(
     connection: &mut MySqlConnection,
-    partition: usize,
-    prefix: &Prefix,
-    after: u64,
-) -> Result<Changes, sqlx::Error> {
-    let rows: Vec<(String, i64, i64, _, _, _, _)> = query_as(concat!(
-        "SELECT ",
-        role!(),
-        ", f.n, f.low, c.n, c.`key`, c.prev, c.value FROM tenure_feed f LEFT JOIN \
-         (SELECT n, `key`, prev, value FROM tenure_change \
-          WHERE p = ? AND n > ? AND `key` >= ? AND `key` < ? ORDER BY n LIMIT ?) c ON TRUE \
-         WHERE f.p = ? ORDER BY c.n",
-    ))
-    .bind(int(partition))
-    .bind(i64::try_from(after).unwrap_or(i64::MAX))
-    .bind(prefix.as_str().as_bytes())
-    .bind(prefix_end(prefix))
-    .bind(int(CHANGES_READ_MAX))
-    .bind(int(partition))
-    .fetch_all(connection)
-    .await?;
+    range: &ChangeRange<'_>,
+) -> Result<Vec<Changes>, sqlx::Error> {
+    let (from, below) = (hex(range.prefix.as_str().as_bytes()), hex(&prefix_end(range.prefix)));
+    let select = |(partition, after): &(usize, i64)| {
+        format!(
+            "SELECT {}, f.p, f.n, f.low, c.n, c.`key`, c.prev, c.value FROM tenure_feed f LEFT JOIN \
+             (SELECT n, `key`, prev, value FROM tenure_change \
+              WHERE p = {partition} AND n > {after} AND `key` >= x'{from}' AND `key` < x'{below}' \
+              ORDER BY n LIMIT {}) c ON TRUE WHERE f.p = {partition}",
+            role!(),
+            range.limit
+        )
+    };
+    let selects: Vec<String> = range.after.iter().map(select).collect();
+    let rows: Vec<(String, _, _, _, _, _, _, _)> = read_union(connection, &selects).await?;
     let role = rows.first().map(|row| row.0.clone()).unwrap_or_default();
-    let row =
-        |(_, newest, low, order, key, previous, value)| (newest, low, order, key, previous, value);
+    let row = |(_, partition, newest, low, order, key, previous, value)| {
+        (partition, newest, low, order, key, previous, value)
+    };
     if_primary(&role, Changes::of(rows.into_iter().map(row).collect()))
 }
 

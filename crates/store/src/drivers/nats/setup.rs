@@ -356,7 +356,8 @@ fn check_identity(said: &str, expected: &str) -> Result<(), BucketError> {
         return Ok(());
     }
     let why = if said.starts_with(VERSION) {
-        "the stream was copied or restored, so its revisions may have gone back"
+        "the stream was copied or restored, so its revisions may have gone back: to use it, purge its \
+        subject `$KV.BUCKET.=meta` and raise the epoch"
     } else {
         "another version of this program created it: use that version, or another bucket"
     };

@@ -162,6 +162,10 @@ impl NatsWatch {
         if sequence <= self.position {
             return Ok(None);
         }
+        // Otherwise later changes of other keys would be reported before the gap shows at its key.
+        if self.prefix.as_str().is_empty() && sequence > self.position + 1 {
+            return Err(Gap);
+        }
         self.position = sequence;
         let Some(key) = self.bucket.subjects.key_of(&message.subject) else { return Ok(None) };
         let none = async_nats::HeaderMap::new();

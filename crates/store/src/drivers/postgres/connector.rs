@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, Row, raw_sql};
 
-use super::statements;
+use super::{statements, warnings};
 use crate::drivers::sql::{
     Connect, ConnectError, Encryption, Host, Hosts, LowMarks, apply_settings,
 };
@@ -51,13 +51,14 @@ impl Host for PgHost {
         let mut connection = self.0.connect().await?;
         let settings = format!(
             "SET statement_timeout = {}; SET lock_timeout = {}; \
-             SET default_transaction_isolation = 'read committed'",
+             SET default_transaction_isolation = 'read committed'; SET client_min_messages = warning",
             (timeout * 4 / 5).as_millis(),
             (timeout / 4).as_millis(),
         );
         connection.execute(raw_sql(AssertSqlSafe(settings))).await?;
         // Not a prepared statement: a pooler that shares sessions would confuse it with that of another client.
-        let role = "SELECT pg_is_in_recovery(), current_setting('transaction_read_only')";
+        let role = "SELECT pg_is_in_recovery(), current_setting('transaction_read_only'), \
+                    current_setting('synchronous_standby_names') <> ''";
         let role = connection.fetch_one(raw_sql(role)).await?;
         let (is_replica, read_only): (bool, String) = (role.try_get(0)?, role.try_get(1)?);
         if is_replica {
@@ -72,6 +73,11 @@ impl Host for PgHost {
             );
             return Err(ConnectError::Unsuitable(why));
         }
+        let has_standbys: bool = role.try_get(2)?;
+        if has_standbys {
+            warnings::require();
+        }
+        statements::sync_commits(&mut connection).await?;
         Ok(connection)
     }
 
@@ -93,7 +99,7 @@ impl Connect for PgConnector {
 
     async fn connect(&self) -> Result<PgConnection, ConnectError> {
         let mut connection = self.hosts.connect().await?;
-        statements::sync_commits(&mut connection).await?;
+        statements::fix_plans(&mut connection).await?;
         if let Some(timeline) = statements::timeline(&mut connection).await?
             && statements::is_other_timeline(&mut connection, &timeline).await?
         {

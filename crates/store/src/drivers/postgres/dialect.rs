@@ -5,7 +5,7 @@ use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Executor, query, raw_sql};
 
 use super::connector::PgHosts;
-use super::{setup, statements};
+use super::{setup, standby, statements};
 use crate::drivers::sql::executor::{SqlDialect, SqlExecutor, connected_pool, text_columns};
 use crate::drivers::sql::statement::{SqlRow, SqlStatement};
 use crate::drivers::sql::{QueryError, SqlOptions};
@@ -41,6 +41,13 @@ impl SqlDialect for PgHosts {
         statement: &SqlStatement,
     ) -> Result<u64, sqlx::Error> {
         Ok(bind_values!(statement).execute(connection).await?.rows_affected())
+    }
+
+    async fn commit_change(
+        connection: &mut PgConnection,
+        statement: &SqlStatement,
+    ) -> Result<u64, sqlx::Error> {
+        standby::observe(Self::change(connection, statement)).await.confirmed(connection).await
     }
 
     async fn read(

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::connector::PgHost;
 use super::{CHANGES, MESSAGES, Postgres, query, statements};
 use crate::drivers::options::jittered;
-use crate::drivers::sql::{QueryError, Shared};
+use crate::drivers::sql::{QueryError, Shared, hex};
 use crate::error::StoreError;
 use crate::key::Topic;
 use crate::store::Event;
@@ -216,7 +216,7 @@ pub(super) fn split_message(topic: &Topic, message: &[u8]) -> Result<Vec<String>
     let assembled = [&topic_bytes.to_be_bytes(), topic.as_str().as_bytes(), message].concat();
     let pieces: Vec<&[u8]> = assembled.chunks(PIECE_BYTES / 2).collect();
     let piece = |(index, piece): (usize, &&[u8])| {
-        let digits: String = piece.iter().map(|byte| format!("{byte:02x}")).collect();
+        let digits = hex(piece);
         format!("{name}{:04x}{index:04x}{digits}", pieces.len())
     };
     Ok(pieces.iter().enumerate().map(piece).collect())

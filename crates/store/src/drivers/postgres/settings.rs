@@ -69,6 +69,11 @@ impl PgSettings {
                 synchronous_standby_names"
             ));
         }
+        if self.is_synchronous() && !super::warnings::is_detectable() {
+            let why = "this program cannot notice a cancelled wait for a standby: build it without \
+                the features of `tracing` that remove the level `warn`";
+            warnings.push(why.into());
+        }
         warnings.extend(self.known_fault());
         warnings
     }

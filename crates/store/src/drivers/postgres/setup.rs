@@ -7,8 +7,10 @@ use sqlx::{Connection, Executor, query, query_scalar, raw_sql};
 use tokio::time::timeout;
 
 use super::connector::{PgConnector, PgHosts};
+use super::layout::REFERENCES_VERSION;
 use super::notifications::{NotificationListener, Notifier};
 use super::settings::PgSettings;
+use super::standby::Confirmations;
 use super::{Postgres, statements};
 use crate::drivers::sql::{
     self, Connect, ConnectError, LowMarks, Pool, SqlOptions, Tables, VERSION,
@@ -54,6 +56,7 @@ pub(super) async fn open(url: &StoreUrl) -> Result<Postgres, OpenError> {
         options,
         pool,
         low_marks,
+        confirmations: Confirmations::new(Postgres::PARTITIONS),
         notifier_pool,
         hosts,
         notifier,
@@ -126,7 +129,9 @@ async fn prepare(url: &StoreUrl, connection: &mut PgConnection) -> Result<String
         }
     }
     let version = version(connection).await.map_err(failed)?;
-    sql::check_version(url, version.as_deref())?;
+    if version.as_deref() != Some(REFERENCES_VERSION) {
+        sql::check_version(url, version.as_deref())?;
+    }
     query_scalar("SELECT value FROM tenure.meta WHERE name = 'id'")
         .fetch_one(connection)
         .await

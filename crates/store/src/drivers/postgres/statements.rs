@@ -1,28 +1,29 @@
-//! The tables, the function that writes, and the other statements.
+//! The tables, and the statements other than writes.
 
-use sqlx::postgres::PgConnection;
+use sqlx::postgres::{PgConnection, PgDatabaseError, PgSeverity};
 use sqlx::{Executor, Row as _, query, query_as, query_scalar, raw_sql};
 
 use super::CHANGES;
+use super::layout::{reference, value_of_row};
 use crate::drivers::sql::{
-    CHANGES_AGE_MAX, CHANGES_READ_MAX, Changes, QueryError, Range, Row, Write, database_message,
+    CHANGES_AGE_MAX, ChangeRange, Changes, KeyRead, QueryError, Range, Row, database_message, int,
     prefix_end,
 };
 use crate::error::StoreError;
-use crate::key::{Key, Prefix};
+use crate::key::Key;
 use crate::long_timer::long_timer;
 
 /// Rows that one step of a trim checks.
 const TRIM_ROWS: i64 = 1_000;
+/// Most bytes of their values, which the step may have to move.
+const TRIM_BYTES_MAX: i64 = 8 << 20;
 /// More writes than a standby can lag behind in one partition.
 const COUNTER_JUMP: i64 = 1 << 28;
 
 /// The tables and the write function. The schema may exist already, so that the user needs no permission to create
 /// one.
 ///
-/// A write locks the key's row before the counter, which excludes deadlocks. Each statement of the function sees what
-/// was committed before it (READ COMMITTED). Absent keys cannot be locked: there the lock of the counter decides the
-/// order, `ON CONFLICT` detects the loser, and its number is skipped.
+/// Only earlier programs call the function. It locks the key's row before the counter, as all writes do.
 pub(super) const CREATE: &str = "
 DO $$ BEGIN
   IF to_regnamespace('tenure') IS NULL THEN CREATE SCHEMA tenure; END IF;
@@ -60,10 +61,6 @@ BEGIN
   RETURN drawn;
 END $$;
 ";
-
-fn int(number: usize) -> i32 {
-    i32::try_from(number).expect("partitions and limits are small")
-}
 
 /// The process id of the server session behind a connection.
 pub(super) async fn backend_pid(connection: &mut PgConnection) -> Result<i32, sqlx::Error> {
@@ -118,44 +115,27 @@ pub(super) async fn read_low_marks(connection: &mut PgConnection) -> Result<Vec<
 
 pub(super) async fn get(
     connection: &mut PgConnection,
-    partition: usize,
-    key: &Key,
-) -> Result<(i64, Option<Row>), sqlx::Error> {
-    let (newest, revision, value): (i64, Option<i64>, Option<Vec<u8>>) = query_as(
-        "SELECT f.n, k.rev, k.value FROM tenure.feed f LEFT JOIN tenure.kv k ON k.key = $1 \
-         WHERE f.p = $2",
-    )
-    .bind(key.as_str().as_bytes())
-    .bind(int(partition))
-    .fetch_one(connection)
-    .await?;
-    Ok((newest, revision.zip(value).map(|(revision, value)| (vec![], revision, value))))
+    keys: &[(usize, &Key)],
+) -> Result<Vec<KeyRead>, sqlx::Error> {
+    // `LIMIT` keeps the planner from choosing another join than one lookup for each key.
+    query_as(concat!(
+        "SELECT (SELECT n FROM tenure.feed f WHERE f.p = w.p), k.rev, ",
+        value_of_row!(),
+        " FROM unnest($1::bytea[], $2::int[]) WITH ORDINALITY w (key, p, place) \
+         LEFT JOIN LATERAL (SELECT * FROM tenure.kv WHERE key = w.key LIMIT 1) k ON TRUE ORDER BY place",
+    ))
+    .bind(keys.iter().map(|(_, key)| key.as_str().as_bytes()).collect::<Vec<_>>())
+    .bind(keys.iter().map(|(partition, _)| int(*partition)).collect::<Vec<_>>())
+    .fetch_all(connection)
+    .await
 }
 
-/// Replaces a value as `tenure.write_if` does, with the same order of locks, but takes less time than a function with
-/// several statements. It returns no row after a conflict.
-const REPLACE: &str = "
-WITH held AS (SELECT FROM tenure.kv WHERE key = $1 AND rev = $4 FOR UPDATE),
-  drawn AS (UPDATE tenure.feed SET n = n + 1 WHERE p = $2 AND EXISTS (SELECT FROM held) RETURNING n),
-  written AS (UPDATE tenure.kv SET rev = drawn.n, value = $3 FROM drawn WHERE key = $1)
-INSERT INTO tenure.change (p, n, key, prev, value) SELECT $2, n, $1, $4, $3 FROM drawn RETURNING n";
-
-/// Returns the new revision, or 0 after a conflict. The result is complete only when the server is ready for the next
-/// statement: the row alone may arrive before the commit.
-pub(super) async fn write(
-    connection: &mut PgConnection,
-    write: Write<'_>,
-) -> Result<i64, sqlx::Error> {
-    let is_replacement = write.expected > 0 && write.value.is_some();
-    let statement = if is_replacement { REPLACE } else { "SELECT tenure.write_if($1, $2, $3, $4)" };
-    let drawn: Option<i64> = query_scalar(statement)
-        .bind(write.key.as_str().as_bytes())
-        .bind(int(write.partition))
-        .bind(write.value)
-        .bind(write.expected)
-        .fetch_optional(connection)
-        .await?;
-    Ok(drawn.unwrap_or_default())
+/// Each statement is planned once, and uses the primary keys. A table that was small at that time can grow, also by the
+/// old versions of rows that a long transaction keeps.
+pub(super) async fn fix_plans(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
+    let set = "SET plan_cache_mode = force_generic_plan; SET enable_seqscan = off; \
+               SET enable_bitmapscan = off; SET jit = off; SET max_parallel_workers_per_gather = 0";
+    connection.execute(raw_sql(set)).await.map(drop)
 }
 
 /// Lets each commit wait for the disk, whatever the default of the server or the user is.
@@ -169,10 +149,12 @@ pub(super) async fn rows(
     connection: &mut PgConnection,
     range: &Range<'_>,
 ) -> Result<Vec<Row>, sqlx::Error> {
-    query_as(
-        "SELECT key, rev, value FROM tenure.kv \
+    query_as(concat!(
+        "SELECT key, rev, ",
+        value_of_row!(),
+        " FROM tenure.kv k \
          WHERE key >= $1 AND key < $2 AND NOT ($3 AND key = $1) ORDER BY key LIMIT $4",
-    )
+    ))
     .bind(range.from)
     .bind(range.below)
     .bind(range.is_exclusive)
@@ -185,38 +167,50 @@ pub(super) async fn counters(connection: &mut PgConnection) -> Result<Vec<i64>, 
     query_scalar("SELECT n FROM tenure.feed ORDER BY p").fetch_all(connection).await
 }
 
-/// One statement, so that the low mark and the rows are consistent.
 pub(super) async fn changes(
     connection: &mut PgConnection,
-    partition: usize,
-    prefix: &Prefix,
-    after: u64,
-) -> Result<Changes, sqlx::Error> {
+    range: &ChangeRange<'_>,
+) -> Result<Vec<Changes>, sqlx::Error> {
     let rows = query_as(
-        "SELECT f.n, f.low, c.n, c.key, c.prev, c.value FROM tenure.feed f LEFT JOIN \
+        "SELECT f.p, f.n, f.low, c.n, c.key, c.prev, c.value FROM tenure.feed f LEFT JOIN LATERAL \
          (SELECT n, key, prev, value FROM tenure.change \
-          WHERE p = $1 AND n > $2 AND key >= $3 AND key < $4 ORDER BY n LIMIT $5) c ON TRUE \
-         WHERE f.p = $1 ORDER BY c.n",
+          WHERE p = f.p AND n > $2[array_position($1, f.p)] AND key >= $3 AND key < $4 \
+          ORDER BY n LIMIT $5) c ON TRUE WHERE f.p = ANY ($1)",
     )
-    .bind(int(partition))
-    .bind(i64::try_from(after).unwrap_or(i64::MAX))
-    .bind(prefix.as_str().as_bytes())
-    .bind(prefix_end(prefix))
-    .bind(i64::from(int(CHANGES_READ_MAX)))
+    .bind(range.after.iter().map(|(partition, _)| int(*partition)).collect::<Vec<_>>())
+    .bind(range.after.iter().map(|(_, after)| *after).collect::<Vec<_>>())
+    .bind(range.prefix.as_str().as_bytes())
+    .bind(prefix_end(range.prefix))
+    .bind(i64::from(int(range.limit)))
     .fetch_all(connection)
     .await?;
     Ok(Changes::of(rows))
 }
 
-/// Raises the low mark and deletes the rows below it in one statement.
+/// Deletes the changes up to a number, and moves the values to which `kv` refers. If such a row is locked, its change stays.
+const DELETE_CHANGES: &str = concat!(
+    "
+WITH needed AS (
+    SELECT key, n, value FROM tenure.change c WHERE p = $1 AND n <= $2
+    AND (SELECT k.value = ", reference!("$1"), " FROM tenure.kv k WHERE k.key = c.key AND k.rev = c.n)),
+  moved AS (
+    INSERT INTO tenure.kv SELECT * FROM needed c
+    WHERE (SELECT true FROM tenure.kv k WHERE k.key = c.key AND k.rev = c.n FOR UPDATE SKIP LOCKED)
+    ON CONFLICT (key) DO UPDATE SET value = excluded.value RETURNING rev)
+DELETE FROM tenure.change WHERE p = $1 AND n <= $2 AND n <> ALL (ARRAY(SELECT n FROM needed EXCEPT SELECT rev FROM moved))"
+);
+
+/// The low mark is committed first, so that the counter is not locked while rows are deleted.
 pub(super) async fn trim(
     connection: &mut PgConnection,
     partition: usize,
     kept: i64,
 ) -> Result<bool, sqlx::Error> {
-    let (cut, rows): (Option<i64>, i64) = query_as(
-        "SELECT max(n), count(*) FROM \
-         (SELECT n, at FROM tenure.change WHERE p = $1 ORDER BY n LIMIT $2) old \
+    // The name of the last column depends on the version of the tables.
+    let (cut, has_more): (Option<i64>, bool) = query_as(
+        "SELECT max(n) FILTER (WHERE bytes <= $5), count(*) = $2 OR coalesce(max(bytes), 0) > $5 FROM \
+         (SELECT n, at, sum(coalesce(length(value), 0)) OVER (ORDER BY n) AS bytes \
+          FROM tenure.change c (p, n, key, prev, value, at) WHERE p = $1 ORDER BY n LIMIT $2) old \
          WHERE at < now() - make_interval(secs => $3) \
             OR n <= (SELECT n FROM tenure.feed WHERE p = $1) - $4",
     )
@@ -224,19 +218,14 @@ pub(super) async fn trim(
     .bind(TRIM_ROWS)
     .bind(long_timer(CHANGES_AGE_MAX).as_secs_f64())
     .bind(kept)
+    .bind(TRIM_BYTES_MAX)
     .fetch_one(&mut *connection)
     .await?;
-    if let Some(cut) = cut {
-        query(
-            "WITH raised AS (UPDATE tenure.feed SET low = $2 WHERE p = $1 AND low < $2) \
-             DELETE FROM tenure.change WHERE p = $1 AND n <= $2",
-        )
-        .bind(int(partition))
-        .bind(cut)
-        .execute(connection)
-        .await?;
+    let Some(cut) = cut else { return Ok(false) };
+    for statement in ["UPDATE tenure.feed SET low = $2 WHERE p = $1 AND low < $2", DELETE_CHANGES] {
+        query(statement).bind(int(partition)).bind(cut).execute(&mut *connection).await?;
     }
-    Ok(rows == TRIM_ROWS)
+    Ok(has_more)
 }
 
 /// Sends notifications in order, in one transaction. It does not wait for the disk, since notifications may be lost.
@@ -279,8 +268,17 @@ fn classify_error(failed: QueryError) -> Option<StoreError> {
         QueryError::ConnectionLost(why) => return Some(StoreError::Unknown(why)),
         QueryError::Database(error) => error,
     };
-    let (code, why) = (error.code().unwrap_or_default(), database_message(&*error));
-    match &*code {
+    let severity = error.try_downcast_ref().map_or(PgSeverity::Error, PgDatabaseError::severity);
+    classify_code(&error.code().unwrap_or_default(), severity, database_message(&*error))
+}
+
+fn classify_code(code: &str, severity: PgSeverity, why: String) -> Option<StoreError> {
+    // `FATAL` and `PANIC` end the server's process, perhaps after it has written the commit.
+    let is_unknown = severity != PgSeverity::Error;
+    match code {
+        // Disk full.
+        "53100" => Some(StoreError::Full { why, is_unknown }),
+        _ if is_unknown => Some(StoreError::Unknown(why)),
         // Serialization failure, deadlock, lock not available.
         "40001" | "40P01" | "55P03" => None,
         // The server may have stopped during the commit, or reports itself that the outcome is unknown.
@@ -288,11 +286,24 @@ fn classify_error(failed: QueryError) -> Option<StoreError> {
         code if code.starts_with("08") || code.starts_with("58") || code.starts_with("XX") => {
             Some(StoreError::Unknown(why))
         }
-        // Disk full.
-        "53100" => Some(StoreError::Full { why, is_unknown: false }),
         // Missing permission, table or function. Repeating does not help.
         code if code.starts_with("42") => Some(StoreError::Refused(why)),
         // Any other error rolls the transaction back.
         _ => Some(StoreError::Unavailable(why)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_that_ends_the_process_leaves_the_outcome_unknown() {
+        for code in ["53100", "53200", "42501"] {
+            let error = |severity| classify_code(code, severity, String::new()).unwrap();
+            assert!(!error(PgSeverity::Error).is_unknown());
+            assert!(error(PgSeverity::Fatal).is_unknown() && error(PgSeverity::Panic).is_unknown());
+            assert_eq!(error(PgSeverity::Panic).is_full(), code == "53100");
+        }
     }
 }

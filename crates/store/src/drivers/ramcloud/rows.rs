@@ -34,15 +34,21 @@ pub(super) async fn read_head(
     BucketHead::of(object, session.identity())
 }
 
+pub(super) async fn read_key_heads(
+    session: &mut TableSession<'_>,
+) -> Result<Vec<BucketHead>, RequestError> {
+    let names = (0..KEY_BUCKETS).map(|index| BucketId(index).head_name()).collect();
+    let heads = session.master().read(names).await?.into_iter();
+    heads.map(|head| BucketHead::of(head, session.identity())).collect()
+}
+
 pub(super) async fn list(
     session: &mut TableSession<'_>,
     prefix: &Prefix,
     page: &Page,
 ) -> Result<Listed, RequestError> {
     let (identity, limit) = (session.identity(), page.limit.clamp(1, PAGE_ROWS_MAX));
-    let names = (0..KEY_BUCKETS).map(|index| BucketId(index).head_name()).collect();
-    let heads = session.master().read(names).await?.into_iter();
-    let heads = heads.map(|head| BucketHead::of(head, identity)).collect::<Result<Vec<_>, _>>()?;
+    let heads = read_key_heads(session).await?;
     // A row exists before its creation is committed, so no key is only in a head.
     let names = session.master().enumerate().await?;
     let mut keys: Vec<Key> = names.iter().filter_map(|name| parse_row_name(name)).collect();

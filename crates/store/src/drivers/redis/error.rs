@@ -42,6 +42,8 @@ impl CommandError {
             "OOM" => CommandError::Full(why),
             // The code stands for any failed write to the disk.
             "MISCONF" if why.contains("No space left on device") => CommandError::Full(why),
+            // Redis names no cause for a failed snapshot. A full disk is the usual one, and all need an operator.
+            "MISCONF" if why.contains("RDB snapshots") => CommandError::Full(why),
             code if WRONG_NODE.contains(&code) => CommandError::WrongNode(why),
             code if NOT_EXECUTED.contains(&code) => CommandError::NotExecuted(why),
             code if NOT_LET_IN.contains(&code) => CommandError::Refused(why),

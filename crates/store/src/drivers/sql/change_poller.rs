@@ -3,25 +3,68 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 use tokio::task::JoinHandle;
 
 use super::tables::{Shared, Tables};
 use crate::drivers::options::jittered;
+use crate::key::Key;
+
+/// How many own changes are kept for a slow watch, and the size of the largest. It reads the others from the database.
+const OWN_CHANGES_MAX: usize = 1_024;
+const OWN_VALUE_BYTES_MAX: usize = 32 * 1024;
+
+/// A committed write, and its place among the changes.
+#[derive(Clone)]
+pub(super) struct NumberedChange {
+    pub(super) partition: usize,
+    pub(super) revision: u64,
+    /// 0: the key was absent.
+    pub(super) previous: u64,
+    pub(super) key: Key,
+    pub(super) value: Option<Bytes>,
+}
 
 /// The latest known counters. They may lag behind for a moment; a reader whose position differs reads the database.
-pub(crate) struct KnownCounters(watch::Sender<Vec<u64>>);
+pub(crate) struct KnownCounters {
+    counters: watch::Sender<Vec<u64>>,
+    own_changes: broadcast::Sender<NumberedChange>,
+}
 
 impl KnownCounters {
     /// One more than there are partitions, for messages.
     pub(super) fn new(partitions: usize) -> Self {
-        KnownCounters(watch::Sender::new(vec![0; partitions + 1]))
+        KnownCounters {
+            counters: watch::Sender::new(vec![0; partitions + 1]),
+            own_changes: broadcast::Sender::new(OWN_CHANGES_MAX),
+        }
+    }
+
+    /// Passes acknowledged writes of this store to its watches, in one step with their counters.
+    pub(super) fn add_own(&self, changes: &[NumberedChange]) {
+        self.counters.send_if_modified(|known| {
+            for change in changes {
+                known[change.partition] = change.revision.max(known[change.partition]);
+                if change.value.as_ref().is_none_or(|value| value.len() <= OWN_VALUE_BYTES_MAX) {
+                    // There may be no watch.
+                    let _ = self.own_changes.send(change.clone());
+                }
+            }
+            !changes.is_empty()
+        });
+    }
+
+    /// Only later writes: a restore may have removed earlier ones, and their revisions are then used again.
+    pub(super) fn subscribe_to_own(&self) -> broadcast::Receiver<NumberedChange> {
+        self.own_changes.subscribe()
     }
 
     /// Raises a counter to at least this value.
+    #[cfg(any(test, feature = "postgres"))]
     pub(crate) fn raise(&self, index: usize, counter: u64) {
-        self.0.send_if_modified(|known| {
+        self.counters.send_if_modified(|known| {
             let is_news = known.get(index).is_some_and(|known| *known < counter);
             if is_news {
                 known[index] = counter;
@@ -31,13 +74,13 @@ impl KnownCounters {
     }
 
     pub(crate) fn known(&self) -> Vec<u64> {
-        self.0.borrow().clone()
+        self.counters.borrow().clone()
     }
 
     /// Updates the counters from the database. `before` are those that were known before the read. A lower value
-    /// means that the database was restored, which watches must notice.
-    pub(crate) fn read(&self, before: &[u64], counters: &[u64]) {
-        self.0.send_if_modified(|known| {
+    /// means that the database was restored, which watches must notice. Returns whether a counter was not yet known.
+    pub(crate) fn read(&self, before: &[u64], counters: &[u64]) -> bool {
+        self.counters.send_if_modified(|known| {
             let mut is_news = false;
             for ((known, before), now) in known.iter_mut().zip(before).zip(counters) {
                 if *now > *known || *now < *before {
@@ -46,11 +89,11 @@ impl KnownCounters {
                 }
             }
             is_news
-        });
+        })
     }
 
     pub(super) fn subscribe(&self) -> watch::Receiver<Vec<u64>> {
-        self.0.subscribe()
+        self.counters.subscribe()
     }
 }
 
@@ -80,23 +123,20 @@ impl<T: Tables> Shared<T> {
         guard
     }
 
-    /// Reads the counters from the database.
-    pub(crate) async fn refresh(&self) -> Result<(), crate::StoreError> {
+    /// Reads the counters from the database. Returns whether one was not yet known.
+    pub(crate) async fn refresh(&self) -> Result<bool, crate::StoreError> {
         let before = self.newest.known();
         let counters = self.tables.counters().await?;
-        self.newest.read(&before, &counters);
-        Ok(())
+        Ok(self.newest.read(&before, &counters))
     }
 }
 
-/// Polls the counters: often after a change, and less often without changes.
+/// Polls the counters: often after a poll has found a change, and otherwise less often.
 pub(crate) async fn poll<T: Tables>(shared: &Shared<T>, fastest: Duration, slowest: Duration) {
     let mut pause = fastest;
     loop {
-        let before = shared.newest.known();
         // Errors are ignored: the next poll follows.
-        let failed = shared.refresh().await.is_err();
-        let is_quiet = failed || shared.newest.known() == before;
+        let is_quiet = shared.refresh().await != Ok(true);
         pause = if is_quiet { (pause * 3 / 2).min(slowest) } else { fastest };
         tokio::time::sleep(jittered(pause)).await;
     }
@@ -112,10 +152,10 @@ mod tests {
         newest.raise(0, 10);
         let before = newest.known();
         newest.raise(0, 12);
-        newest.read(&before, &[11, 0]);
+        assert!(!newest.read(&before, &[11, 0]));
         assert_eq!(newest.known(), [12, 0], "an outdated read has no effect");
         let before = newest.known();
-        newest.read(&before, &[5, 0]);
+        assert!(newest.read(&before, &[5, 0]));
         assert_eq!(newest.known(), [5, 0]);
     }
 }

@@ -39,6 +39,14 @@ pub(crate) trait SqlDialect: Connect {
         statement: &SqlStatement,
     ) -> Result<u64, sqlx::Error>;
 
+    /// Like [`change`](SqlDialect::change), for a statement that is a transaction of its own.
+    async fn commit_change(
+        connection: &mut Self::Connection,
+        statement: &SqlStatement,
+    ) -> Result<u64, sqlx::Error> {
+        Self::change(connection, statement).await
+    }
+
     async fn read(
         connection: &mut Self::Connection,
         statement: &SqlStatement,
@@ -60,7 +68,8 @@ impl<C: SqlDialect> SqlExecutor for Pool<C> {
         let changed = self.retry(|mut pooled| {
             Box::pin(async move {
                 let deadline = pooled.deadline();
-                let result = timeout_at(deadline, C::change(pooled.connection(), statement)).await;
+                let change = C::commit_change(pooled.connection(), statement);
+                let result = timeout_at(deadline, change).await;
                 classify::<C, _>(pooled.finish(result))
             })
         });

@@ -1,24 +1,25 @@
 //! A [`Store`] made of SQL tables.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 
-use super::change_poller::KnownCounters;
+use super::change_poller::{KnownCounters, NumberedChange};
 use super::partitions::{self, partition, prefix_end};
-use super::tables::{Range, Shared, Tables, Write, number};
+use super::tables::{NO_REVISION, Range, Shared, Tables, Write, number};
 use super::{trimmer, watch};
 use crate::capabilities::Capabilities;
 use crate::cursor::Cursor;
 use crate::error::{StoreError, WatchError};
 use crate::key::{Key, Prefix, Topic};
-use crate::limits::{MESSAGE_BYTES_MAX, PAGE_ROWS_MAX, check_size};
+use crate::limits::{MESSAGE_BYTES_MAX, PAGE_ROWS_MAX, VALUE_BYTES_MAX, check_size};
 use crate::position::Position;
 use crate::revision::{Expected, Revision};
-use crate::store::{Change, Event, Found, Listed, Page, Store, Versioned, Written};
+use crate::store::{Change, Event, Found, KeyWrite, Listed, Page, Store, Versioned, Written};
 
 /// Connections of the pool that are left to watches and trimming.
 const OWN_CONNECTIONS: usize = 2;
@@ -32,35 +33,64 @@ impl<T: Tables> SqlStore<T> {
         let shared = Arc::new(Shared {
             tables,
             newest: KnownCounters::new(T::PARTITIONS),
+            trimming: Default::default(),
             poller: Default::default(),
         });
         tokio::spawn(trimmer::trim(Arc::downgrade(&shared)));
         SqlStore(shared)
     }
 
-    async fn write(
-        &self,
-        key: &Key,
-        value: Option<Bytes>,
-        expected: Expected,
-        floor: i64,
-    ) -> Result<Written, StoreError> {
-        let expected = match expected {
-            Expected::Absent => 0,
-            Expected::Revision(revision) => match i64::try_from(revision.order()) {
-                Ok(order) if order > 0 => order,
-                _ => return Ok(Written::Conflict),
-            },
+    async fn read(&self, keys: &[Key]) -> Result<Vec<Found>, StoreError> {
+        let keys: Vec<_> = keys.iter().map(|key| (partition(key, T::PARTITIONS), key)).collect();
+        let states = if keys.is_empty() { Vec::new() } else { self.0.tables.get(&keys).await? };
+        if states.len() != keys.len() {
+            return Err(StoreError::Unavailable("the tables lack a counter".into()));
+        }
+        let found = |state| match state {
+            (_, Some(revision), Some(value)) => Ok(Found::Row(versioned(revision, value)?)),
+            (newest, ..) => Ok(Found::Absent { floor: number(newest)? }),
         };
-        check_size(value.as_ref(), self.0.tables.capabilities().value_bytes_max)?;
-        let partition = partition(key, T::PARTITIONS);
-        let write = Write { partition, key, value: value.as_deref(), expected, floor };
+        states.into_iter().map(found).collect()
+    }
+
+    async fn write(&self, request: KeyWrite) -> Result<Written, StoreError> {
+        let write = Self::prepare(&request)?;
+        if write.expected == NO_REVISION {
+            return Ok(Written::Conflict);
+        }
         let Some(revision) = self.0.tables.write(write).await? else {
             return Ok(Written::Conflict);
         };
-        self.0.newest.raise(partition, revision);
-        T::after_write(&self.0, partition, revision);
+        self.after_commit(&[numbered(&request, &write, revision)]).await;
         Ok(Written::At(Revision::new(revision)))
+    }
+
+    fn prepare(request: &KeyWrite) -> Result<Write<'_>, StoreError> {
+        check_size(request.value.as_ref(), VALUE_BYTES_MAX)?;
+        let expected = match request.expected {
+            Expected::Absent => 0,
+            Expected::Revision(revision) => match i64::try_from(revision.order()) {
+                Ok(order) if order > 0 => order,
+                _ => NO_REVISION,
+            },
+        };
+        Ok(Write {
+            partition: partition(&request.key, T::PARTITIONS),
+            key: &request.key,
+            value: request.value.as_deref(),
+            expected,
+            floor: request.floor.and_then(|floor| floor.try_into().ok()).unwrap_or(i64::MAX),
+        })
+    }
+
+    async fn after_commit(&self, changes: &[NumberedChange]) {
+        self.0.newest.add_own(changes);
+        for change in changes {
+            T::after_write(&self.0, change.partition, change.revision);
+        }
+        for change in changes {
+            trimmer::trim_early(&self.0, change.partition, change.revision).await;
+        }
     }
 }
 
@@ -74,12 +104,12 @@ impl<T: Tables> Store for SqlStore<T> {
         self.0.tables.connections_max().saturating_sub(OWN_CONNECTIONS).max(1)
     }
 
+    async fn upgrade_layout(&self) -> Result<(), StoreError> {
+        self.0.tables.upgrade_layout().await
+    }
+
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {
-        let (newest, row) = self.0.tables.get(partition(key, T::PARTITIONS), key).await?;
-        Ok(match row {
-            Some((_, revision, value)) => Found::Row(versioned(revision, value)?),
-            None => Found::Absent { floor: number(newest)? },
-        })
+        Ok(self.read(std::slice::from_ref(key)).await?.remove(0))
     }
 
     async fn write_if(
@@ -88,7 +118,18 @@ impl<T: Tables> Store for SqlStore<T> {
         value: Option<Bytes>,
         expected: Expected,
     ) -> Result<Written, StoreError> {
-        self.write(key, value, expected, i64::MAX).await
+        self.write(KeyWrite { key: key.clone(), value, expected, floor: None }).await
+    }
+
+    fn is_confirmed(&self, key: &Key, revision: Revision) -> bool {
+        self.0.tables.is_confirmed(partition(key, T::PARTITIONS), revision.order())
+    }
+
+    async fn confirm(&self, key: &Key, revision: Revision) -> Result<bool, StoreError> {
+        self.0.tables.await_standbys(partition(key, T::PARTITIONS), revision.order()).await?;
+        // The server that has answered may be a new primary, which never had the write.
+        Ok(revision.order() > self.failover_floor(key)
+            || matches!(self.get(key).await?, Found::Row(row) if row.revision == revision))
     }
 
     fn announce_writes(&self) {
@@ -111,7 +152,34 @@ impl<T: Tables> Store for SqlStore<T> {
         expected: Expected,
         floor: u64,
     ) -> Result<Written, StoreError> {
-        self.write(key, Some(value), expected, i64::try_from(floor).unwrap_or(i64::MAX)).await
+        self.write(KeyWrite { key: key.clone(), value: Some(value), expected, floor: Some(floor) })
+            .await
+    }
+
+    fn batch_keys_max(&self) -> usize {
+        self.0.tables.batch_keys_max()
+    }
+
+    async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {
+        Ok(self.read(keys).await?.into_iter().map(Some).collect())
+    }
+
+    async fn write_batch(&self, requests: &[KeyWrite]) -> Result<Vec<Option<Written>>, StoreError> {
+        let writes: Vec<_> = requests.iter().map(Self::prepare).collect::<Result<_, _>>()?;
+        let revisions = self.0.tables.write_batch(&writes).await?;
+        let (mut results, mut changes) = (Vec::new(), Vec::new());
+        for ((request, write), revision) in requests.iter().zip(&writes).zip(revisions) {
+            results.push(match revision.map(number).transpose()? {
+                None => None,
+                Some(0) => Some(Written::Conflict),
+                Some(revision) => {
+                    changes.push(numbered(request, write, revision));
+                    Some(Written::At(Revision::new(revision)))
+                }
+            });
+        }
+        self.after_commit(&changes).await;
+        Ok(results)
     }
 
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
@@ -132,6 +200,12 @@ impl<T: Tables> Store for SqlStore<T> {
             |(key, revision, value)| Ok((partitions::key_of(key)?, versioned(revision, value)?));
         let rows = found.into_iter().take(limit).map(row).collect::<Result<_, StoreError>>()?;
         Ok(Listed { rows, more, cursor })
+    }
+
+    async fn latest_cursor(&self) -> Result<Option<Cursor>, StoreError> {
+        // This also wakes the watches, which need not wait for the next poll.
+        self.0.refresh().await?;
+        Ok(Some(partitions::cursor(self.0.tables.id(), &self.0.newest.known()[..T::PARTITIONS])))
     }
 
     fn position(&self, cursor: &Cursor) -> Position {
@@ -157,11 +231,24 @@ impl<T: Tables> Store for SqlStore<T> {
 
     async fn publish(&self, topic: &Topic, message: Bytes) -> Result<(), StoreError> {
         check_size(Some(&message), MESSAGE_BYTES_MAX)?;
-        self.0.tables.publish(topic, &message).await
+        self.0.tables.publish(topic, &message).await?;
+        let earlier = self.0.trimming.messages.fetch_add(1, Ordering::Relaxed);
+        trimmer::trim_early(&self.0, T::PARTITIONS, earlier).await;
+        Ok(())
     }
 
     fn subscribe(&self, topics: Vec<Topic>) -> BoxStream<'static, Event> {
         T::subscribe(self.0.clone(), topics)
+    }
+}
+
+fn numbered(request: &KeyWrite, write: &Write<'_>, revision: u64) -> NumberedChange {
+    NumberedChange {
+        partition: write.partition,
+        revision,
+        previous: write.expected.unsigned_abs(),
+        key: request.key.clone(),
+        value: request.value.clone(),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The tables that all SQL drivers have, and the statements that each driver provides.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -12,7 +13,13 @@ use crate::error::StoreError;
 use crate::key::{Key, Prefix, Topic};
 use crate::store::Event;
 
-/// Most changes of one read, since they may be large.
+/// Most keys of a batch.
+pub(crate) const BATCH_KEYS_MAX: usize = 128;
+
+/// An expected revision that no key has. Such a write of a batch conflicts.
+pub(super) const NO_REVISION: i64 = -1;
+
+/// Most changes of one partition in a read, since they may be large.
 pub(crate) const CHANGES_READ_MAX: usize = 64;
 
 /// How long changes are kept for watches.
@@ -43,6 +50,18 @@ pub(crate) struct Range<'a> {
     pub(crate) limit: usize,
 }
 
+/// The changes of keys with a prefix, in some partitions.
+pub(crate) struct ChangeRange<'a> {
+    pub(crate) prefix: &'a Prefix,
+    /// Each partition, and the number after which its changes are read. Never empty.
+    pub(crate) after: Vec<(usize, i64)>,
+    /// For each partition.
+    pub(crate) limit: usize,
+}
+
+/// The counter of a key's partition, and the key's revision and value at the same moment.
+pub(crate) type KeyRead = (i64, Option<i64>, Option<Vec<u8>>);
+
 /// A stored row: key, revision, value.
 pub(crate) type Row = (Vec<u8>, i64, Vec<u8>);
 
@@ -51,25 +70,33 @@ pub(crate) type ChangeRow = (i64, Vec<u8>, i64, Option<Vec<u8>>);
 
 /// A consistent read of the changes of one partition.
 pub(crate) struct Changes {
+    pub(crate) partition: usize,
     /// The counter of the partition.
     pub(crate) newest: i64,
     /// Changes up to this number are deleted.
     pub(crate) low: i64,
-    /// At most [`CHANGES_READ_MAX`] changes, in order.
+    /// The changes, in order.
     pub(crate) rows: Vec<ChangeRow>,
 }
 
-/// A row of the result: counter, low mark, and a change if there is one (left join).
+/// A row of the result: partition, counter, low mark, and a change if there is one (left join).
 pub(crate) type JoinedChange =
-    (i64, i64, Option<i64>, Option<Vec<u8>>, Option<i64>, Option<Vec<u8>>);
+    (i32, i64, i64, Option<i64>, Option<Vec<u8>>, Option<i64>, Option<Vec<u8>>);
 
 impl Changes {
-    pub(crate) fn of(rows: Vec<JoinedChange>) -> Self {
-        let (newest, low) = rows.first().map_or((0, 0), |row| (row.0, row.1));
-        let row = |(_, _, order, key, previous, value): JoinedChange| -> Option<ChangeRow> {
-            Some((order?, key?, previous?, value))
+    /// Groups rows in any order by their partitions.
+    pub(crate) fn of(mut rows: Vec<JoinedChange>) -> Vec<Self> {
+        rows.sort_unstable_by_key(|row| (row.0, row.3));
+        let take = |(.., order, key, previous, value): &mut JoinedChange| {
+            Some(((*order)?, key.take()?, (*previous)?, value.take()))
         };
-        Changes { newest, low, rows: rows.into_iter().filter_map(row).collect() }
+        let group = |rows: &mut [JoinedChange]| Changes {
+            partition: usize::try_from(rows[0].0).expect("a partition of the request"),
+            newest: rows[0].1,
+            low: rows[0].2,
+            rows: rows.iter_mut().filter_map(take).collect(),
+        };
+        rows.chunk_by_mut(|one, next| one.0 == next.0).map(group).collect()
     }
 }
 
@@ -88,6 +115,16 @@ pub(crate) trait Tables: Send + Sync + Sized + 'static {
         0
     }
 
+    /// See [`Store::is_confirmed`](crate::Store::is_confirmed).
+    fn is_confirmed(&self, _partition: usize, _revision: u64) -> bool {
+        true
+    }
+
+    /// Waits until the synchronous standbys have the writes of the primary up to this one, which was visible.
+    async fn await_standbys(&self, _partition: usize, _revision: u64) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// See [`Store::announce_writes`](crate::Store::announce_writes).
     fn announce_writes(&self) {}
 
@@ -97,11 +134,23 @@ pub(crate) trait Tables: Send + Sync + Sized + 'static {
     /// The random id of the tables. Cursors of other tables are invalid.
     fn id(&self) -> &str;
 
-    /// The row of the key, and the counter of its partition at the same moment.
-    async fn get(&self, partition: usize, key: &Key) -> Result<(i64, Option<Row>), StoreError>;
+    /// See [`Store::batch_keys_max`](crate::Store::batch_keys_max).
+    fn batch_keys_max(&self) -> usize;
+
+    /// See [`Store::upgrade_layout`](crate::Store::upgrade_layout).
+    async fn upgrade_layout(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Reads one or more keys, each in its partition.
+    async fn get(&self, keys: &[(usize, &Key)]) -> Result<Vec<KeyRead>, StoreError>;
 
     /// The revision of the write; `None` after a conflict.
     async fn write(&self, write: Write<'_>) -> Result<Option<u64>, StoreError>;
+
+    /// Writes different keys with one commit. Returns for each its revision, 0 after a conflict, or `None` if it was skipped.
+    /// The revisions of a partition rise in the order of the writes.
+    async fn write_batch(&self, writes: &[Write<'_>]) -> Result<Vec<Option<i64>>, StoreError>;
 
     /// Rows in key order.
     async fn rows(&self, range: Range<'_>) -> Result<Vec<Row>, StoreError>;
@@ -109,13 +158,8 @@ pub(crate) trait Tables: Send + Sync + Sized + 'static {
     /// The counters of the partitions, and the counter of messages if they are stored as rows.
     async fn counters(&self) -> Result<Vec<u64>, StoreError>;
 
-    /// Changes after `after`, of keys with this prefix.
-    async fn changes(
-        &self,
-        partition: usize,
-        prefix: &Prefix,
-        after: u64,
-    ) -> Result<Changes, StoreError>;
+    /// Reads changes in one statement, so that low marks and rows are consistent.
+    async fn changes(&self, range: &ChangeRange<'_>) -> Result<Vec<Changes>, StoreError>;
 
     /// Deletes some old changes. Returns whether there are more.
     async fn trim(&self, partition: usize) -> Result<bool, StoreError>;
@@ -140,7 +184,16 @@ pub(crate) trait Tables: Send + Sync + Sized + 'static {
 pub(crate) struct Shared<T: Tables> {
     pub(crate) tables: T,
     pub(crate) newest: KnownCounters,
+    pub(super) trimming: Trimming,
     pub(super) poller: ChangePoller,
+}
+
+/// What decides whether a request trims.
+#[derive(Default)]
+pub(super) struct Trimming {
+    pub(super) has_timer_fired: AtomicBool,
+    /// The messages that this store has published.
+    pub(super) messages: AtomicU64,
 }
 
 /// Converts a counter. Only this program writes the tables, and its counters are never negative.

@@ -1,4 +1,5 @@
 //! A watch: reads the changes of each partition whose counter differs from the reader's position.
+//! A write of this store needs no read if its revision is the next one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,11 +7,12 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use tokio::sync::watch;
+use tokio::sync::broadcast::error::TryRecvError;
+use tokio::sync::{broadcast, watch};
 
-use super::change_poller::PollerGuard;
+use super::change_poller::{NumberedChange, PollerGuard};
 use super::partitions;
-use super::tables::{CHANGES_READ_MAX, Shared, Tables, number};
+use super::tables::{CHANGES_READ_MAX, ChangeRange, Changes, Shared, Tables, number};
 use crate::cursor::Cursor;
 use crate::drivers::options::jittered;
 use crate::error::{StoreError, WatchError};
@@ -20,10 +22,13 @@ use crate::store::Change;
 
 /// Delay before a failed read is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// Most changes of all partitions in a read.
+const ROWS_MAX: usize = 256;
 
 struct ChangeReader<T: Tables> {
     shared: Arc<Shared<T>>,
     updates: watch::Receiver<Vec<u64>>,
+    own_changes: broadcast::Receiver<NumberedChange>,
     _poller: Arc<PollerGuard>,
     prefix: Prefix,
     positions: Vec<u64>,
@@ -79,6 +84,7 @@ impl<T: Tables> ChangeReader<T> {
             tokio::time::sleep(jittered(RETRY_DELAY)).await;
         }
         Some(ChangeReader {
+            own_changes: shared.newest.subscribe_to_own(),
             shared,
             updates,
             _poller: poller,
@@ -115,40 +121,81 @@ impl<T: Tables> ChangeReader<T> {
 
     /// Reads the partitions that have changed. Returns whether this were all their changes.
     async fn read(&mut self) -> Result<bool, StopReason> {
-        let newest = self.updates.borrow_and_update().clone();
-        let mut is_all = true;
-        for (partition, newest) in newest.into_iter().enumerate().take(T::PARTITIONS) {
-            if newest != self.positions[partition] {
-                is_all &= self.read_partition(partition).await?;
+        let (newest, own_changes) = self.take_news();
+        for change in own_changes {
+            if self.positions[change.partition] == change.revision - 1 {
+                self.report(change);
             }
+        }
+        let after: Vec<(usize, i64)> = (self.positions.iter().enumerate())
+            .filter(|(partition, position)| newest[*partition] != **position)
+            .map(|(partition, position)| (partition, i64::try_from(*position).unwrap_or(i64::MAX)))
+            .collect();
+        if after.is_empty() {
+            return Ok(true);
+        }
+        let (partitions, limit) = (after.len(), CHANGES_READ_MAX.min(ROWS_MAX / after.len()));
+        let read =
+            self.shared.tables.changes(&ChangeRange { prefix: &self.prefix, after, limit }).await?;
+        if read.len() != partitions {
+            return Err(StopReason::Resync);
+        }
+        let mut is_all = true;
+        for changes in read {
+            is_all &= self.report_partition(changes, limit)?;
         }
         Ok(is_all)
     }
 
-    async fn read_partition(&mut self, partition: usize) -> Result<bool, StopReason> {
-        let position = self.positions[partition];
-        let read = self.shared.tables.changes(partition, &self.prefix, position).await?;
-        let (newest, low) = (number(read.newest)?, number(read.low)?);
-        if position < low || position > newest {
+    /// The known counters, and the own changes up to them.
+    fn take_news(&mut self) -> (Vec<u64>, Vec<NumberedChange>) {
+        // No change is added while the counters are borrowed.
+        let newest = self.updates.borrow_and_update();
+        let mut changes = Vec::new();
+        loop {
+            match self.own_changes.try_recv() {
+                Ok(change) => changes.push(change),
+                Err(TryRecvError::Lagged(_)) => {}
+                Err(TryRecvError::Empty | TryRecvError::Closed) => {
+                    return (newest.clone(), changes);
+                }
+            }
+        }
+    }
+
+    /// Returns whether these were all changes of the partition.
+    fn report_partition(&mut self, read: Changes, limit: usize) -> Result<bool, StopReason> {
+        let (partition, newest, low) = (read.partition, number(read.newest)?, number(read.low)?);
+        if !(low..=newest).contains(&self.positions[partition]) {
             return Err(StopReason::Resync);
         }
-        let is_all = read.rows.len() < CHANGES_READ_MAX;
-        for (order, key, previous, value) in read.rows {
-            let order = number(order)?;
-            self.positions[partition] = order;
-            let cursor = partitions::cursor(self.shared.tables.id(), &self.positions);
-            self.ready.push_back(Change {
+        let is_all = read.rows.len() < limit;
+        for (revision, key, previous, value) in read.rows {
+            self.report(NumberedChange {
+                partition,
+                revision: number(revision)?,
+                previous: number(previous)?,
                 key: partitions::key_of(key)?,
                 value: value.map(Into::into),
-                revision: Revision::new(order),
-                previous: Some(number(previous)?).filter(|previous| *previous > 0),
-                cursor,
             });
         }
         if is_all {
             self.positions[partition] = newest;
         }
         Ok(is_all)
+    }
+
+    fn report(&mut self, change: NumberedChange) {
+        self.positions[change.partition] = change.revision;
+        if change.key.as_str().starts_with(self.prefix.as_str()) {
+            self.ready.push_back(Change {
+                key: change.key,
+                value: change.value,
+                revision: Revision::new(change.revision),
+                previous: Some(change.previous).filter(|previous| *previous > 0),
+                cursor: partitions::cursor(self.shared.tables.id(), &self.positions),
+            });
+        }
     }
 }
 

@@ -5,10 +5,11 @@ use sqlx::{Executor, query, query_as, query_scalar, raw_sql};
 use tokio::time::{Instant, timeout_at};
 
 use crate::drivers::sql::{
-    CHANGES_AGE_MAX, CHANGES_READ_MAX, Changes, Messages, Range, Row, VERSION, Write, prefix_end,
+    CHANGES_AGE_MAX, CHANGES_READ_MAX, ChangeRange, Changes, KeyRead, Messages, Range, Row,
+    VERSION, Write, prefix_end,
 };
 use crate::error::StoreError;
-use crate::key::{Key, Prefix, Topic};
+use crate::key::{Key, Topic};
 
 /// Most messages to keep, and for how many seconds.
 pub(super) const MESSAGES_MAX: i64 = 10_000;
@@ -90,16 +91,17 @@ pub(super) async fn data_version(connection: &mut SqliteConnection) -> Result<i6
 
 pub(super) async fn get(
     connection: &mut SqliteConnection,
-    key: &Key,
-) -> Result<(i64, Option<Row>), sqlx::Error> {
-    let (newest, revision, value): (i64, Option<i64>, Option<Vec<u8>>) = query_as(
-        "SELECT f.n, k.rev, k.value FROM tenure_feed f LEFT JOIN tenure_kv k ON k.key = ?1 \
-         WHERE f.p = 0",
-    )
-    .bind(key.as_str().as_bytes())
-    .fetch_one(connection)
-    .await?;
-    Ok((newest, revision.zip(value).map(|(revision, value)| (vec![], revision, value))))
+    keys: &[(usize, &Key)],
+) -> Result<Vec<KeyRead>, sqlx::Error> {
+    let mut states = Vec::new();
+    for (_, key) in keys {
+        let read = query_as(
+            "SELECT f.n, k.rev, k.value FROM tenure_feed f LEFT JOIN tenure_kv k ON k.key = ?1 \
+             WHERE f.p = 0",
+        );
+        states.push(read.bind(key.as_str().as_bytes()).fetch_one(&mut *connection).await?);
+    }
+    Ok(states)
 }
 
 pub(super) async fn rows(
@@ -124,18 +126,17 @@ pub(super) async fn counters(connection: &mut SqliteConnection) -> Result<Vec<i6
 
 pub(super) async fn changes(
     connection: &mut SqliteConnection,
-    prefix: &Prefix,
-    after: u64,
-) -> Result<Changes, sqlx::Error> {
+    range: &ChangeRange<'_>,
+) -> Result<Vec<Changes>, sqlx::Error> {
     let rows = query_as(
-        "SELECT f.n, f.low, c.n, c.key, c.prev, c.value FROM tenure_feed f LEFT JOIN \
+        "SELECT f.p, f.n, f.low, c.n, c.key, c.prev, c.value FROM tenure_feed f LEFT JOIN \
          (SELECT n, key, prev, value FROM tenure_change WHERE n > ?1 AND key >= ?2 AND key < ?3 \
-          ORDER BY n LIMIT ?4) c ON TRUE WHERE f.p = 0 ORDER BY c.n",
+          ORDER BY n LIMIT ?4) c ON TRUE WHERE f.p = 0",
     )
-    .bind(i64::try_from(after).unwrap_or(i64::MAX))
-    .bind(prefix.as_str().as_bytes())
-    .bind(prefix_end(prefix))
-    .bind(i64::try_from(CHANGES_READ_MAX).unwrap_or(i64::MAX))
+    .bind(range.after[0].1)
+    .bind(range.prefix.as_str().as_bytes())
+    .bind(prefix_end(range.prefix))
+    .bind(i64::try_from(range.limit).unwrap_or(i64::MAX))
     .fetch_all(connection)
     .await?;
     Ok(Changes::of(rows))
@@ -157,25 +158,24 @@ pub(super) async fn messages(
     Ok(Messages::of(rows))
 }
 
-/// Writes the row, the counter and the change in one transaction. It takes the write lock at the start: a transaction
+/// Returns the revision of each write, or 0 after a conflict. The transaction takes the write lock at the start: one
 /// that begins with a read can be rejected in the middle.
 pub(super) async fn write(
     connection: &mut SqliteConnection,
-    write: Write<'_>,
+    writes: &[Write<'_>],
     deadline: Instant,
-) -> Result<Option<u64>, StoreError> {
-    let drawn = before_commit(deadline, async {
+) -> Result<Vec<i64>, StoreError> {
+    let revisions = before_commit(deadline, async {
         connection.execute("BEGIN IMMEDIATE").await?;
-        let drawn = write_uncommitted(connection, write).await?;
-        if drawn.is_none() {
-            connection.execute("ROLLBACK").await?;
+        let mut revisions = Vec::new();
+        for write in writes {
+            revisions.push(write_uncommitted(connection, *write).await?.unwrap_or(0));
         }
-        Ok(drawn)
+        Ok(revisions)
     })
     .await?;
-    let Some(drawn) = drawn else { return Ok(None) };
     commit(connection, deadline).await?;
-    Ok(u64::try_from(drawn).ok())
+    Ok(revisions)
 }
 
 async fn write_uncommitted(
