@@ -2,14 +2,15 @@
 //!
 //! A write without a response may still be executed later. Only repeating it with the same expected revision settles
 //! it: it succeeds, or it conflicts, and then the authors in the record tell whether the first attempt succeeded.
+//! A write that was only seen, and not acknowledged, counts after [`Context::confirm`].
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use tenure_core::{SubmitError, Unready};
-use tenure_store::{Expected, Found, Key, Revision, StoreError, Written};
+use tenure_store::{Expected, Found, Key, KeyWrite, Revision, StoreError, Written};
 
-use crate::context::{Context, REQUEST_TIMEOUT};
+use crate::context::{Context, REQUEST_TIMEOUT, read_error};
 use crate::injected_bug::InjectedBug;
 use crate::options::Scope;
 use crate::record::Authorship;
@@ -120,10 +121,9 @@ impl Context {
     /// Makes one attempt of a write.
     pub(crate) async fn send(&self, write: &ConditionalWrite<'_>) -> Result<Written, StoreError> {
         let ConditionalWrite { key, expected, .. } = *write;
-        let written = match (write.floor, write.value.clone()) {
-            (Some(floor), Some(value)) => self.store.write_above(key, value, expected, floor).await,
-            (_, value) => self.store.write_if(key, value, expected).await,
-        };
+        let (key, value) = (key.clone(), write.value.clone());
+        let floor = write.floor.filter(|_| value.is_some());
+        let written = self.write_in_batch(KeyWrite { key, value, expected, floor }).await;
         if written.as_ref().is_err_and(is_overload) {
             return written;
         }
@@ -147,6 +147,17 @@ impl Context {
         }
     }
 
+    /// Waits until a record that was read is as durable as an acknowledged write. False: it must be read again.
+    pub(crate) async fn confirm(&self, key: &Key, read: Expected) -> Result<bool, SubmitError> {
+        let Expected::Revision(revision) = read else { return Ok(true) };
+        if self.store.is_confirmed(key, revision) {
+            return Ok(true);
+        }
+        let confirmed = self.store.confirm(key, revision).await;
+        self.note_response(&confirmed);
+        confirmed.map_err(read_error)
+    }
+
     /// After a conflict: whether an earlier attempt of this write was executed. `None`: this could not be determined.
     async fn resolve_conflict(
         &self,
@@ -160,11 +171,14 @@ impl Context {
                 let lost_up_to = self.store.failover_floor(write.key);
                 write.floor.filter(|floor| *floor < lost_up_to).map(|_| WriteOutcome::Unknown)
             }
-            Ok(Found::Row(row)) => Some(match authorship_of(&row.value) {
-                Authorship::Ours => WriteOutcome::Overwritten,
-                Authorship::NotOurs => WriteOutcome::Conflict,
-                Authorship::Forgotten => WriteOutcome::Unknown,
-            }),
+            Ok(Found::Row(row)) => match authorship_of(&row.value) {
+                Authorship::Ours => {
+                    let confirmed = self.confirm(write.key, Expected::Revision(row.revision)).await;
+                    confirmed.ok()?.then_some(WriteOutcome::Overwritten)
+                }
+                Authorship::NotOurs => Some(WriteOutcome::Conflict),
+                Authorship::Forgotten => Some(WriteOutcome::Unknown),
+            },
             // The record was deleted, perhaps after our write.
             Ok(Found::Absent { .. }) => Some(WriteOutcome::Unknown),
             Err(_) => None,

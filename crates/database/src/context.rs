@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use tenure_core::{FormatVersion, ReachedLimits, SubmitError, Unready, WallTime, limits};
 use tenure_runtime::{Moment, Runtime};
-use tenure_store::{Found, Key, Reads, Store, StoreError, intercept};
+use tenure_store::{Found, Key, KeyWrite, Reads, Store, StoreError, Written, intercept};
 
 use crate::backlog::Backlog;
 use crate::injected_bug::InjectedBug;
 use crate::metrics::Metrics;
 use crate::options::{Scope, Settings};
 use crate::record::{Author, BASE_FORMAT, BadRecord};
-use crate::scheduler::{Scheduler, is_overload};
+use crate::scheduler::{Batcher, Scheduled, Scheduler, is_overload};
 use crate::status::Health;
 
 /// How long a request is tried before its caller gets an error.
@@ -26,8 +26,13 @@ const TOKENS_PER_REVISION: u64 = 16;
 
 /// The database and the runtime, with what is known of both.
 pub(crate) struct Context {
-    /// Its calls wait for their turn in the [`Scheduler`].
+    /// Its calls wait for their turn in the [`Scheduler`], each alone.
     pub(crate) store: Arc<dyn Store>,
+    reads: Batcher<Key>,
+    writes: Batcher<KeyWrite>,
+    batch_keys_max: usize,
+    /// The lowest format with batches of writes.
+    write_batches_from: FormatVersion,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) scope: Scope,
     pub(crate) backlog: Backlog,
@@ -65,14 +70,23 @@ impl Context {
     ) -> Self {
         let capabilities = store.capabilities();
         let reached = Arc::new(ReachedLimits::default());
-        let scheduler = Scheduler::new(store.calls_max(), runtime.clone(), reached.clone());
+        let scheduler =
+            Arc::new(Scheduler::new(store.calls_max(), runtime.clone(), reached.clone()));
         Context {
+            reads: Batcher::new(store.clone(), scheduler.clone()),
+            writes: Batcher::new(store.clone(), scheduler.clone()),
+            batch_keys_max: store.batch_keys_max(),
+            write_batches_from: match capabilities.driver {
+                // Earlier programs give the writes of one revision the same cursor, so their readers would miss changes.
+                "etcd" => FormatVersion::PAGES,
+                _ => BASE_FORMAT,
+            },
             reads_may_be_stale: capabilities.reads == Reads::MayBeStale,
             polls_busy_locks: capabilities.driver == "mysql",
             value_bytes_max: capabilities.value_bytes_max,
             writer: runtime.random(),
             health: Health::new(capabilities),
-            store: intercept(store, Arc::new(scheduler)),
+            store: intercept(store, Arc::new(Scheduled(scheduler))),
             runtime,
             scope,
             backlog: Backlog::default(),
@@ -135,12 +149,21 @@ impl Context {
     }
 
     pub(crate) async fn get(&self, key: &Key) -> Result<Found, StoreError> {
-        let found = self.store.get(key).await;
+        let found = Box::pin(self.reads.execute(key, self.batch_keys_max)).await;
         if !found.as_ref().is_err_and(is_overload) {
             self.metrics.read(found.is_ok());
         }
         self.note_response(&found);
         found
+    }
+
+    /// Sends a write once, together with others that are ready.
+    pub(crate) async fn write_in_batch(&self, write: KeyWrite) -> Result<Written, StoreError> {
+        Box::pin(self.writes.execute(&write, self.batch_writes_max())).await
+    }
+
+    pub(crate) fn batch_writes_max(&self) -> usize {
+        if self.format() >= self.write_batches_from { self.batch_keys_max } else { 1 }
     }
 
     /// The first ticket of a new record.

@@ -22,10 +22,12 @@ use crate::error::OpenError;
 use crate::feed::Subscription;
 use crate::injected_bug::InjectedBug;
 use crate::locks::outcome::Reply;
+use crate::locks::record::LOCKS;
 use crate::metrics::Metrics;
 use crate::options::{Options, Scope, Settings};
 use crate::scheduler::Lane;
 use crate::sessions::SessionStatus;
+use crate::sessions::record::SESSIONS;
 use crate::status::DatabaseStatus;
 
 /// A running database backend; a cheap handle. It ends with [`Database::stop`], or when the last handle is dropped.
@@ -144,7 +146,7 @@ impl Database {
         from: Bound<&'a str>,
     ) -> BoxFuture<'a, Result<Vec<NamedJob>, SubmitError>> {
         Box::pin(async move {
-            self.coordinator.ensure_observed().await?;
+            self.coordinator.ensure_observed(&[LOCKS]).await?;
             Ok(self.coordinator.locks.jobs(from))
         })
     }
@@ -174,14 +176,14 @@ impl Database {
         token: Token,
     ) -> BoxFuture<'a, Result<Vec<HolderWait>, SubmitError>> {
         Box::pin(async move {
-            self.coordinator.ensure_observed().await?;
+            self.coordinator.ensure_observed(&[LOCKS]).await?;
             Ok(self.coordinator.locks.waits_of_holder(name, token))
         })
     }
 
-    /// Reads all records, so that everything that was acknowledged before has been observed.
+    /// Waits until all changes of locks that were acknowledged before have been observed.
     pub fn catch_up(&self) -> BoxFuture<'_, Result<(), SubmitError>> {
-        Box::pin(self.coordinator.watcher.catch_up_confirmed())
+        Box::pin(self.coordinator.watcher.catch_up_on_locks())
     }
 
     /// The locks of a live lease, by the lease's hash.
@@ -190,6 +192,15 @@ impl Database {
         hash: &'a [u8; 32],
     ) -> BoxFuture<'a, Result<Vec<LockName>, SubmitError>> {
         Box::pin(self.coordinator.names_of_lease(None, hash))
+    }
+
+    /// The same for a lease of the lock `name`. Reads no other record to find it, and returns `name` if it is unknown.
+    pub fn names_of_lease_at<'a>(
+        &'a self,
+        name: &'a LockName,
+        hash: &'a [u8; 32],
+    ) -> BoxFuture<'a, Result<Vec<LockName>, SubmitError>> {
+        Box::pin(self.coordinator.names_of_lease(Some(name), hash))
     }
 
     /// A session, or `None` if it has ended.
@@ -221,7 +232,7 @@ impl Database {
     /// The number of live sessions, as far as they were observed.
     pub fn session_count(&self) -> BoxFuture<'_, Result<usize, SubmitError>> {
         Box::pin(async move {
-            self.coordinator.ensure_observed().await?;
+            self.coordinator.ensure_observed(&[SESSIONS]).await?;
             Ok(self.coordinator.sessions.count())
         })
     }
@@ -284,15 +295,15 @@ impl Database {
         &'a self,
         page: &'a RowsPage<'a>,
     ) -> BoxFuture<'a, Result<RowsView, SubmitError>> {
-        Box::pin(self.coordinator.rows.row_views(page))
+        Box::pin(self.coordinator.row_views(page))
     }
 
-    /// A table, or `None` if it does not exist. Reads all its rows.
+    /// A table, or `None` if it does not exist. A program without a server reads all its rows.
     pub fn table<'a>(
         &'a self,
         name: &'a TableName,
     ) -> BoxFuture<'a, Result<Option<TableView>, SubmitError>> {
-        Box::pin(self.coordinator.rows.table_view(name))
+        Box::pin(self.coordinator.table_view(name))
     }
 
     /// Tables after `after`. A server counts the rows that it has observed; a program reads all of them.
@@ -431,8 +442,10 @@ impl Database {
     }
 
     /// Rejects new commands and ends the background tasks. Waiters keep their queue positions in the records.
-    /// A server first writes down how much of each TTL has passed, for 2 s at most.
+    /// A server first writes down how much of each TTL has passed, for 2 s at most. A program without a server finishes
+    /// deleting old sessions, for 1 s at most.
     pub async fn stop(&self) {
+        self.coordinator.sessions.finish_sweeps().boxed().await;
         Lane::MAINTENANCE.run(self.coordinator.write_last_checkpoints()).boxed().await;
         self.coordinator.stop();
     }

@@ -81,4 +81,5 @@ pub use metrics::Metrics;
 pub use options::Settings;
 pub use options::{Observer, Options, Scope};
 pub use scheduler::{is_overload, on_behalf_of};
+pub use sessions::rounds::as_periodic;
 pub use status::DatabaseStatus;

@@ -1,5 +1,6 @@
 //! Locks: one record each, written by one worker at a time.
 
+mod confirmation;
 mod contention;
 mod counts;
 mod deadlock;

@@ -57,6 +57,11 @@ impl Context {
                 log_start(stored, meta, setting);
                 self.raise_format(meta.format);
                 self.begin_epoch(meta.epoch);
+                if meta.format >= FormatVersion::PAGES
+                    && let Err(error) = self.store.upgrade_layout().await
+                {
+                    tracing::warn!(event = "tables_not_upgraded", why = %error);
+                }
                 return Ok(());
             }
             if is_last_attempt {

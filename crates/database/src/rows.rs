@@ -56,11 +56,11 @@ impl Rows {
         feed: Arc<Feed>,
     ) -> Self {
         Rows {
+            index: RowIndex::new(context.scope),
             context,
             timers,
             sessions,
             feed,
-            index: RowIndex::default(),
             cache: RowCache::default(),
             key_mutexes: KeyMutexes::default(),
         }
@@ -132,10 +132,15 @@ impl Rows {
         };
         let content = match write.rule(seen.row(), revision) {
             Ok(RowDecision::Repeated(written)) => {
-                return Ok(WriteAttempt::Answered(Answer::Written(written)));
+                let answered = self.answer_if_durable(key, seen, Answer::Written(written)).await;
+                return answered.map_err(|_| SubmitError::Unknown);
             }
             // A rejection writes nothing, so no condition proves that the row was read correctly.
             Err(_) if !seen.is_fresh => return self.confirm(key, seen).await,
+            // No row has this revision: the caller asks for the current one, to rely on what it has read.
+            Err(refusal) if write.condition == Condition::At(Revision(0)) => {
+                return self.answer_if_durable(key, seen, refused(refusal)).await;
+            }
             Err(refusal) => return Ok(WriteAttempt::Answered(refused(refusal))),
             // The floor of an absent record may be outdated, too.
             Ok(RowDecision::Write(Some(_))) if !seen.is_fresh && seen.record.is_none() => {
@@ -153,6 +158,16 @@ impl Rows {
             WriteOutcome::Failed(error) => Err(error),
             WriteOutcome::Unknown => Err(SubmitError::Unknown),
         }
+    }
+
+    async fn answer_if_durable(
+        &self,
+        key: &Key,
+        seen: &RowSnapshot,
+        answer: Answer,
+    ) -> Result<WriteAttempt, SubmitError> {
+        let is_durable = self.context.confirm(key, seen.expected).await?;
+        Ok(if is_durable { WriteAttempt::Answered(answer) } else { WriteAttempt::Retry })
     }
 
     /// Where reads may be stale: writes the record unchanged, on the condition that it is as it was read.

@@ -7,6 +7,8 @@ mod index;
 mod keep_alive;
 mod lost_grants;
 pub(crate) mod record;
+mod sweep;
+pub(crate) mod rounds;
 mod views;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -28,6 +30,7 @@ use crate::scheduler::is_overload;
 use crate::sessions::entry::{SessionEntry, SessionValidity, unknown_session, unmatchable_secret};
 use crate::sessions::index::LiveSessions;
 use crate::sessions::record::{SessionRecord, hash_of, session_key};
+use crate::sessions::rounds::Rounds;
 use crate::timers::{TimerSubject, Timers};
 
 /// How long other coordinators wait before they release the locks of an ended session.
@@ -55,8 +58,11 @@ pub(crate) struct Sessions {
     timers: Arc<Timers>,
     entries: Mutex<BTreeMap<SessionId, Arc<SessionEntry>>>,
     pub(crate) live: Mutex<LiveSessions>,
+    rounds: Rounds,
     /// Only without a server; the oldest first.
     ended: Mutex<VecDeque<SessionId>>,
+    /// Each running sweep has a receiver.
+    sweeps: tokio::sync::watch::Sender<()>,
 }
 
 impl Sessions {
@@ -66,7 +72,9 @@ impl Sessions {
             timers,
             entries: Mutex::default(),
             live: Mutex::default(),
+            rounds: Rounds::default(),
             ended: Mutex::default(),
+            sweeps: Default::default(),
         }
     }
 
@@ -226,6 +234,7 @@ impl Sessions {
             ended,
             lost,
             idle_for: Duration::ZERO,
+            closed_on: None,
         };
         let outcome = self.write_record(id, &record, Expected::Absent).await;
         match outcome {

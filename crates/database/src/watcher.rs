@@ -1,18 +1,19 @@
 //! Observes the changes that others write to the database.
 
+mod catch_up;
+mod single_flight;
+
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream;
-use tenure_core::{Change, Revision as ChangeRevision, SessionFilter, SubmitError};
+use tenure_core::{Change, Revision as ChangeRevision, SessionFilter, SessionId, SubmitError};
 use tenure_store::{
     Change as Row, Cursor, Expected, Found, Key, Page, Prefix, Revision, StoreError, WatchError,
-    Written,
 };
-use tokio::sync::Mutex;
+use tokio::sync::watch;
 
 use crate::conditional_write::ConditionalWrite;
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
@@ -27,8 +28,9 @@ use crate::rows::record::change_of;
 use crate::scheduler::Lane;
 use crate::sessions::Sessions;
 use crate::sessions::record::{SESSIONS, SessionRecord, session_of};
+use crate::watcher::single_flight::SingleFlight;
 
-/// The key of the record that shows whether the database accepts writes, and whether a list is current.
+/// The key of the record that shows whether the database accepts writes, and whether a watch or list is current.
 const TEST_RECORD: &str = "health";
 
 /// Records read at once.
@@ -52,35 +54,18 @@ pub(crate) struct Watcher {
     locks: Arc<Locks>,
     feed: Arc<Feed>,
     observer: Option<Observer>,
-    scan: SharedScan,
-    confirmed_scan: SharedScan,
+    /// `None` during a resync, and without a server.
+    progress: watch::Sender<Option<Progress>>,
+    watch_wait: SingleFlight<Result<bool, SubmitError>>,
+    lock_list: SingleFlight<Result<(), SubmitError>>,
 }
 
-/// Lets calls at the same time share a scan: one request can have hundreds of unknown leases.
-struct SharedScan {
-    begun: AtomicU64,
-    /// The number and the result of the last one that has ended. Locked during a scan.
-    last: Mutex<(u64, Result<(), SubmitError>)>,
-}
-
-impl SharedScan {
-    fn new() -> Self {
-        SharedScan { begun: AtomicU64::new(0), last: Mutex::new((0, Ok(()))) }
-    }
-
-    /// Returns the result of a scan that began after this call.
-    async fn run<T>(
-        &self,
-        scan: impl Future<Output = Result<T, StoreError>>,
-    ) -> Result<(), SubmitError> {
-        let begun_before = self.begun.load(Ordering::SeqCst);
-        let mut last = self.last.lock().await;
-        if last.0 <= begun_before {
-            let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
-            *last = (number, Lane::SCAN.run(scan).await.map(drop).map_err(read_error));
-        }
-        last.1
-    }
+/// How far records have been observed.
+#[derive(Clone)]
+struct Progress {
+    cursor: Cursor,
+    /// Of the last write of the test record.
+    test_revision: Option<u64>,
 }
 
 fn everything() -> Prefix {
@@ -96,8 +81,17 @@ impl Watcher {
         feed: Arc<Feed>,
         observer: Option<Observer>,
     ) -> Self {
-        let (scan, confirmed_scan) = (SharedScan::new(), SharedScan::new());
-        Watcher { context, sessions, rows, locks, feed, observer, scan, confirmed_scan }
+        Watcher {
+            context,
+            sessions,
+            rows,
+            locks,
+            feed,
+            observer,
+            progress: watch::Sender::new(None),
+            watch_wait: SingleFlight::new(),
+            lock_list: SingleFlight::new(),
+        }
     }
 
     /// Subscribes to the changes after a cursor; `None`: from now on.
@@ -123,57 +117,25 @@ impl Watcher {
         })
     }
 
-    /// Observes all that was written before this call, unless the list is stale.
-    pub(crate) async fn catch_up(self: &Arc<Self>) -> Result<(), SubmitError> {
-        self.scan.run(self.read_everything()).await
-    }
-
-    /// Like [`Watcher::catch_up`], but accepts no stale list. That can cost a write.
-    pub(crate) async fn catch_up_confirmed(self: &Arc<Self>) -> Result<(), SubmitError> {
-        match self.context.reads_may_be_stale {
-            true => self.confirmed_scan.run(Box::pin(self.read_after_own_write())).await,
-            false => self.catch_up().await,
-        }
-    }
-
-    /// Writes the test record, and reads all records until the list includes that write.
-    async fn read_after_own_write(self: &Arc<Self>) -> Result<(), StoreError> {
-        let (started_at, mut written) = (self.context.now(), Written::Conflict);
-        while self.context.now().since(started_at) < REQUEST_TIMEOUT {
-            if written == Written::Conflict {
-                written = self.replace_test_record().await?;
-            }
-            if let Written::At(own) = written
-                && self.read_records().await?.1 >= Some(own.order())
-            {
-                return Ok(());
-            }
-            self.context.sleep(self.context.jitter(RETRY_DELAY)).await;
-        }
-        Err(StoreError::Unavailable("its reads stay stale".into()))
-    }
-
-    async fn replace_test_record(&self) -> Result<Written, StoreError> {
-        let key = &Key::new(TEST_RECORD).expect("a word is a key");
-        let expected = match self.context.get(key).await? {
-            Found::Row(last) => Expected::Revision(last.revision),
-            Found::Absent { .. } => Expected::Absent,
-        };
-        let value = Some(Bytes::from_static(TEST_RECORD.as_bytes()));
-        self.context.send(&ConditionalWrite { key, value, expected, floor: None }).await
-    }
-
     /// Reads all records. Returns the cursor from which to watch for changes.
     pub(crate) async fn read_everything(self: &Arc<Self>) -> Result<Cursor, StoreError> {
-        Ok(self.read_records().await?.0)
+        let progress = self.read_records(&everything()).await?;
+        self.progress.send_replace(Some(progress.clone()));
+        Ok(progress.cursor)
     }
 
-    /// Like [`Watcher::read_everything`]; also returns the revision of the test record.
-    async fn read_records(self: &Arc<Self>) -> Result<(Cursor, Option<u64>), StoreError> {
+    /// Reads the records whose keys begin with `prefix`.
+    pub(crate) async fn read_prefix(self: &Arc<Self>, prefix: &str) -> Result<(), SubmitError> {
+        // No key begins with an invalid prefix.
+        let Ok(prefix) = Prefix::new(prefix) else { return Ok(()) };
+        Lane::SCAN.run(self.read_records(&prefix)).await.map(drop).map_err(read_error)
+    }
+
+    async fn read_records(self: &Arc<Self>, prefix: &Prefix) -> Result<Progress, StoreError> {
         let (mut after, mut first, mut test_revision) = (None, None, None);
         loop {
             let page = Page { after: after.take(), limit: PAGE_RECORDS_MAX };
-            let listed = self.context.store.list(&everything(), page).await;
+            let listed = self.context.store.list(prefix, page).await;
             self.context.note_response(&listed);
             let listed = listed?;
             let cursor = first.get_or_insert(listed.cursor).clone();
@@ -185,7 +147,7 @@ impl Watcher {
                 self.observe_record(&key, Some(row.value), row.revision);
             }
             if !listed.more {
-                return Ok((cursor, test_revision));
+                return Ok(Progress { cursor, test_revision });
             }
             tokio::task::yield_now().await;
         }
@@ -198,18 +160,21 @@ impl Watcher {
             while let Some(Ok(row)) = changes.next().await {
                 self.observe_change(row);
             }
+            self.progress.send_replace(None);
             tracing::info!(event = "watch_resync", "changes are missing: reading everything again");
             // A database that always reports missing changes must not be read without a pause.
             self.context.sleep(self.context.jitter(RETRY_DELAY)).await;
-            from = loop {
+            let progress = loop {
                 self.rows.index.begin_recount();
                 self.locks.begin_resync();
-                match self.read_everything().await {
-                    Ok(cursor) => break cursor,
+                match self.read_records(&everything()).await {
+                    Ok(progress) => break progress,
                     Err(_) => self.context.sleep(self.context.jitter(RETRY_DELAY)).await,
                 }
             };
             self.rows.index.end_recount();
+            from = progress.cursor.clone();
+            self.progress.send_replace(Some(progress));
             if !self.context.has(InjectedBug::HidesGaps) {
                 self.feed.restart(from.clone(), self.context.wall());
             }
@@ -228,7 +193,14 @@ impl Watcher {
             observer(&changes);
         }
         self.observe_record(&row.key, row.value, row.revision);
-        self.feed.push(row.cursor, changes, self.context.wall());
+        self.feed.push(row.cursor.clone(), changes, self.context.wall());
+        self.progress.send_modify(|progress| {
+            let Some(progress) = progress else { return };
+            progress.cursor = row.cursor;
+            if row.key.as_str() == TEST_RECORD {
+                progress.test_revision = progress.test_revision.max(Some(row.revision.order()));
+            }
+        });
     }
 
     /// What a write of a record changed.
@@ -264,7 +236,7 @@ impl Watcher {
             match value.as_deref().map(SessionRecord::decode) {
                 Some(Ok(record)) => self.sessions.observe(id, revision, record),
                 Some(Err(error)) => drop(unreadable_record(error.at(key))),
-                None => self.sessions.observe_absent(id),
+                None => self.observe_deleted_session(id),
             }
         } else if let Some(value) = value {
             match key.as_str() {
@@ -273,6 +245,15 @@ impl Watcher {
             }
         } else {
             self.rows.index.forget_tombstone(key, revision);
+        }
+    }
+
+    fn observe_deleted_session(&self, id: SessionId) {
+        self.sessions.observe_absent(id);
+        // A program with a wrong date can delete the record before all that ends with it is gone.
+        let has_locks = !self.locks.index.lock().locks_of_session(id).is_empty();
+        if has_locks || self.rows.count_of(id) > 0 {
+            self.sessions.check_later(&[id].into());
         }
     }
 

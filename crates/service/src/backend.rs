@@ -93,11 +93,16 @@ pub trait Backend: Any + Debug + Send + Sync {
         wanted: Freshness,
     ) -> BackendFuture<'a, (Vec<Occupancy>, Freshness)>;
 
-    /// Waits until this process knows everything that was acknowledged before. A database reads all its records.
+    /// Waits until this process knows everything that was acknowledged before. Over a database, this covers only locks.
     fn catch_up(&self) -> BackendFuture<'_, ()>;
 
-    /// The locks that the lease with this hash holds or waits for.
-    fn names_of_lease<'a>(&'a self, hash: &'a [u8; 32]) -> BackendFuture<'a, Vec<LockName>>;
+    /// The locks that the lease with this hash holds or waits for. With `name`, a database looks for an unknown lease
+    /// only at that lock, and returns `name` if it is not there either.
+    fn names_of_lease<'a>(
+        &'a self,
+        name: Option<&'a LockName>,
+        hash: &'a [u8; 32],
+    ) -> BackendFuture<'a, Vec<LockName>>;
 
     /// One job; `None`: there is none.
     fn job<'a>(&'a self, name: &'a LockName) -> BackendFuture<'a, Option<Arc<Job>>>;

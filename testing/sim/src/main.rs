@@ -19,12 +19,13 @@ struct Arguments {
     lines: usize,
 }
 
-const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-writes] [--clocks-apart N] [--calm | --minority] [--single] [--nested | --jobs | --redis-keys | --tables | --resources] [--cluster NODES] [--growing] [--lost-disks] [--injected-bug NAME] [--all-lines]
+const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-writes] [--crowded] [--clocks-apart N] [--calm | --minority] [--single] [--nested | --jobs | --redis-keys | --tables | --resources] [--cluster NODES] [--growing] [--lost-disks] [--injected-bug NAME] [--all-lines]
 
   --seed N              replays one seed and shows the end of its trace
   --seeds COUNT         runs this many seeds, beginning with --seed or 0
   --stale               the database may return stale reads
   --lost-writes         the database loses writes in failovers; only tokens are checked
+  --crowded             many clients share few connections to the database, and form batches
   --clocks-apart N      largest error of a clock's rate, in millionths; the rules allow for 5000
   --calm                no faults
   --minority            only a minority of the servers fails, and clients must be served all the time
@@ -64,6 +65,7 @@ fn arguments(mut words: impl Iterator<Item = String>) -> Result<Arguments, Strin
             "--clocks-apart" => arguments.plan.clocks_apart = number()?,
             "--stale" => arguments.plan.stale_reads = true,
             "--lost-writes" => arguments.plan.lost_writes = true,
+            "--crowded" => arguments.plan.crowded = true,
             "--lost-disks" => arguments.plan.lost_disks = true,
             "--calm" => arguments.plan.faults = FaultLevel::None,
             "--minority" => arguments.plan.faults = FaultLevel::Minority,

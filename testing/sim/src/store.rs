@@ -9,6 +9,7 @@ mod faults;
 mod table;
 mod watch;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +19,9 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use tenure_store::{
-    Capabilities, Change, Cursor, Event, Expected, Found, Key, Listed, Page, Position, Prefix,
-    Reads, Revision, Store, StoreError, Survives, Topic, VALUE_BYTES_MAX, WatchError, Written,
+    Capabilities, Change, Cursor, Event, Expected, Found, Key, KeyWrite, Listed, Page, Position,
+    Prefix, Reads, Revision, Store, StoreError, Survives, Topic, VALUE_BYTES_MAX, WatchError,
+    Written,
 };
 use tokio::sync::{Notify, broadcast, oneshot};
 
@@ -41,6 +43,8 @@ struct Inner {
     world: World,
     table: Mutex<Table>,
     faults: Mutex<Faults>,
+    /// If not, the position or order of a change says nothing about other keys.
+    shows_all_changes: bool,
     /// Not a watch channel, because that wakes its receivers in a random order of its own.
     news: Notify,
     messages: broadcast::Sender<(Topic, Bytes)>,
@@ -59,6 +63,7 @@ impl SimStore {
         SimStore(Arc::new(Inner {
             world,
             table,
+            shows_all_changes: faults.swallowed == 0,
             faults: Mutex::new(faults),
             news: Notify::new(),
             messages: broadcast::Sender::new(MESSAGES_MAX),
@@ -91,12 +96,13 @@ impl SimStore {
         self.0.faults.lock().clone()
     }
 
-    fn commit(&self, key: &Key, value: Option<&Bytes>, expected: Expected, floor: u64) -> Written {
-        if floor < self.failover_floor(key) {
+    fn commit(&self, write: &KeyWrite) -> Written {
+        let KeyWrite { key, value, expected, floor } = write;
+        if floor.is_some_and(|floor| floor < self.failover_floor(key)) {
             return Written::Conflict;
         }
         let now = self.0.world.now();
-        let committed = self.0.table.lock().write(key, value, expected, now);
+        let committed = self.0.table.lock().write(key, value.as_ref(), *expected, now);
         let Some(commit) = committed else {
             self.0.world.count("conflicts");
             return Written::Conflict;
@@ -107,24 +113,30 @@ impl SimStore {
         Written::At(commit.revision)
     }
 
-    async fn send(
-        &self,
-        key: &Key,
-        value: Option<Bytes>,
-        conditions: (Expected, u64),
-    ) -> Result<Written, StoreError> {
+    fn commit_all(&self, writes: &[KeyWrite]) -> Vec<Written> {
+        writes.iter().map(|write| self.commit(write)).collect()
+    }
+
+    /// Checks the keys of a batch, and replaces those that it skips by `None`.
+    fn skip_some<T: Clone>(&self, batch: &[T], key: impl Fn(&T) -> &Key) -> Vec<Option<T>> {
+        let faults = self.faults();
+        let keys: BTreeSet<_> = batch.iter().map(key).collect();
+        assert!(keys.len() == batch.len() && keys.len() <= faults.batch_keys_max, "{keys:?}");
+        let is_kept = || !self.0.world.with_rng(|rng| rng.chance(faults.skipped));
+        batch.iter().map(|request| is_kept().then(|| request.clone())).collect()
+    }
+
+    async fn send(&self, writes: Vec<KeyWrite>) -> Result<Vec<Written>, StoreError> {
         let (sender, receiver) = oneshot::channel();
-        self.0.world.spawn(self.clone().write(key.clone(), value, conditions, sender));
+        self.0.world.spawn(self.clone().write(writes, sender));
         receiver.await.unwrap_or_else(|_| Err(StoreError::Unknown("the end".to_owned())))
     }
 
-    /// One write, executed by the world.
+    /// The writes of one call, executed by the world.
     async fn write(
         self,
-        key: Key,
-        value: Option<Bytes>,
-        (expected, floor): (Expected, u64),
-        answer: oneshot::Sender<Result<Written, StoreError>>,
+        writes: Vec<KeyWrite>,
+        answer: oneshot::Sender<Result<Vec<Written>, StoreError>>,
     ) {
         let world = &self.0.world;
         let faults = self.faults();
@@ -132,7 +144,7 @@ impl SimStore {
         match world.with_rng(|rng| WriteOutcome::draw(rng, &faults, now)) {
             WriteOutcome::Done { before, after } => {
                 world.sleep(before).await;
-                let written = self.commit(&key, value.as_ref(), expected, floor);
+                let written = self.commit_all(&writes);
                 world.sleep(after).await;
                 // The caller may be gone.
                 let _ = answer.send(Ok(written));
@@ -151,8 +163,8 @@ impl SimStore {
                 let takes_effect = async {
                     let Some(span) = effect else { return };
                     world.sleep(span).await;
-                    let written = self.commit(&key, value.as_ref(), expected, floor);
-                    if span > after && written != Written::Conflict {
+                    let written = self.commit_all(&writes);
+                    if span > after && written.iter().any(|it| *it != Written::Conflict) {
                         world.count("late writes");
                     }
                 };
@@ -196,7 +208,7 @@ impl Store for SimStore {
             driver: "simulated",
             native_watch: true,
             native_publish: true,
-            total_order: true,
+            total_order: self.0.shows_all_changes,
             reads: if faults.stale_by.is_zero() { Reads::Fresh } else { Reads::MayBeStale },
             survives: Survives::Failover,
             value_bytes_max: VALUE_BYTES_MAX,
@@ -216,7 +228,7 @@ impl Store for SimStore {
         value: Option<Bytes>,
         expected: Expected,
     ) -> Result<Written, StoreError> {
-        self.send(key, value, (expected, u64::MAX)).await
+        Ok(self.send(vec![KeyWrite { key: key.clone(), value, expected, floor: None }]).await?[0])
     }
 
     fn failover_floor(&self, _: &Key) -> u64 {
@@ -230,7 +242,33 @@ impl Store for SimStore {
         expected: Expected,
         floor: u64,
     ) -> Result<Written, StoreError> {
-        self.send(key, Some(value), (expected, floor)).await
+        let write = KeyWrite { key: key.clone(), value: Some(value), expected, floor: Some(floor) };
+        Ok(self.send(vec![write]).await?[0])
+    }
+
+    fn calls_max(&self) -> usize {
+        self.faults().calls_max
+    }
+
+    fn batch_keys_max(&self) -> usize {
+        self.faults().batch_keys_max
+    }
+
+    async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {
+        self.0.world.count("batches of reads");
+        let keys = self.skip_some(keys, |key| key).into_iter();
+        self.read(|table, as_of| keys.map(|key| Some(table.get(&key?, as_of))).collect()).await
+    }
+
+    async fn write_batch(&self, writes: &[KeyWrite]) -> Result<Vec<Option<Written>>, StoreError> {
+        self.0.world.count("batches of writes");
+        let writes = self.skip_some(writes, |write| &write.key);
+        let results = self.send(writes.iter().flatten().cloned().collect()).await;
+        if results.as_ref().is_err_and(StoreError::is_unknown) {
+            self.0.world.count("batches unknown");
+        }
+        let mut results = results?.into_iter();
+        Ok(writes.into_iter().map(|write| write.and_then(|_| results.next())).collect())
     }
 
     /// The cursor is from before the read, and the two halves of a page are from different moments.
@@ -247,6 +285,13 @@ impl Store for SimStore {
         let second = self.read(move |table, _| table.page(&looked, Some(&last), rest)).await?;
         rows.extend(second.0);
         Ok(Listed { rows, more: second.1, cursor })
+    }
+
+    async fn latest_cursor(&self) -> Result<Option<Cursor>, StoreError> {
+        if !self.0.shows_all_changes {
+            return Ok(None);
+        }
+        self.read(|table, _| Some(table::cursor(table.places()))).await
     }
 
     fn position(&self, cursor: &Cursor) -> Position {

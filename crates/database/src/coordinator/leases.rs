@@ -22,7 +22,7 @@ use crate::locks::renewal::RemainingTtl;
 use crate::sessions::SessionError;
 
 impl Coordinator {
-    /// The locks of a lease. If none is known here, reads the lock `name`, or all records without a name.
+    /// The locks of a lease. If none is known here, reads the lock `name`, or catches up without a name.
     pub(crate) async fn names_of_lease(
         self: &Arc<Self>,
         name: Option<&LockName>,
@@ -35,7 +35,7 @@ impl Coordinator {
                     drop(self.locks.confirmed_snapshot(name).await?)
                 }
                 Some(name) => drop(self.locks.refresh(name).await?),
-                None => self.watcher.catch_up_confirmed().await?,
+                None => self.watcher.catch_up_on_locks().await?,
             }
             known = self.locks.index.lock().locks_of_lease(hash);
         }
@@ -214,8 +214,10 @@ impl Coordinator {
         match release.target {
             Target::Session(handle) => match self.sessions.check(&handle).await? {
                 Ok(()) => {
-                    // Some locks of the session may not have been observed here yet.
-                    self.watcher.catch_up_confirmed().await?;
+                    if release.names.is_empty() {
+                        // Some locks of the session may not have been observed here yet.
+                        self.watcher.catch_up_on_locks().await?;
+                    }
                     Ok(Ok(self.locks.index.lock().locks_of_session(handle.id)))
                 }
                 Err(end) => Ok(Err(refused(Refusal::SessionEnded(end)))),

@@ -83,6 +83,7 @@ impl Coordinator {
             if self.sessions.mark_ended(end.id, &entry, row, reason).await.is_some() {
                 let (released, cancelled) = self.release_locks_of_session(end.id).await;
                 let rows = self.rows.end_rows_detached(end.id).await;
+                self.sessions.start_sweep();
                 return Ok(ended(released, cancelled, rows));
             }
             was_tried = true;

@@ -1,23 +1,53 @@
 //! Data for readers. A program that does not observe all records reads them first.
 
 use tenure_core::{
-    GrantView, KeyName, LockView, Page, SessionId, SessionView, Stats, SubmitError, Usage,
+    GrantView, KeyName, LockView, Page, RowsPage, RowsView, SessionId, SessionView, Stats,
+    SubmitError, TableName, TableView, Usage,
 };
 
 use crate::coordinator::Coordinator;
+use crate::locks::record::LOCKS;
 use crate::options::Scope;
 use crate::sessions::SessionStatus;
+use crate::sessions::record::SESSIONS;
 
 impl Coordinator {
-    pub(crate) async fn ensure_observed(&self) -> Result<(), SubmitError> {
-        match self.context.scope {
-            Scope::All => Ok(()),
-            Scope::Own => self.watcher.catch_up().await,
+    /// A program without a server reads the records with these prefixes.
+    pub(crate) async fn ensure_observed(&self, prefixes: &[&str]) -> Result<(), SubmitError> {
+        if self.context.scope == Scope::Own {
+            for prefix in prefixes {
+                self.watcher.read_prefix(prefix).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn row_views(&self, page: &RowsPage<'_>) -> Result<RowsView, SubmitError> {
+        match page.topic.filter(|topic| self.rows.is_rare(page.table, topic)) {
+            Some(topic) if self.update_row_index().await => {
+                self.rows.indexed_views(page, topic).await
+            }
+            _ => self.rows.row_views(page).await,
         }
     }
 
+    pub(crate) async fn table_view(
+        &self,
+        table: &TableName,
+    ) -> Result<Option<TableView>, SubmitError> {
+        match self.rows.is_large(table) && self.update_row_index().await {
+            true => self.rows.observed_table_view(table).await,
+            false => self.rows.table_view(table).await,
+        }
+    }
+
+    /// Returns whether the index is current. A database that is full, or whose watch stalls, can still be listed.
+    async fn update_row_index(&self) -> bool {
+        self.watcher.catch_up_by_watch().await == Ok(true)
+    }
+
     pub(crate) async fn lock_views(&self, page: &Page<'_>) -> Result<Vec<LockView>, SubmitError> {
-        self.ensure_observed().await?;
+        self.ensure_observed(&[&format!("{LOCKS}{}", page.prefix), SESSIONS]).await?;
         Ok(self.locks.lock_views(page))
     }
 
@@ -26,7 +56,7 @@ impl Coordinator {
         after: Option<SessionId>,
         limit: usize,
     ) -> Result<Vec<SessionView>, SubmitError> {
-        self.ensure_observed().await?;
+        self.ensure_observed(&[""]).await?;
         let ids = self.sessions.live.lock().page(after, limit);
         Ok(ids.into_iter().filter_map(|id| self.session_with_locks(id)).collect())
     }
@@ -49,18 +79,18 @@ impl Coordinator {
     }
 
     pub(crate) async fn stats(&self) -> Result<Stats, SubmitError> {
-        self.ensure_observed().await?;
+        self.ensure_observed(&[""]).await?;
         let (sessions, rows) = (self.sessions.count(), self.rows.count());
         Ok(Stats { sessions, rows, ..self.locks.index.lock().counts.stats(self.context.now()) })
     }
 
     pub(crate) async fn grants(&self) -> Result<Vec<GrantView>, SubmitError> {
-        self.ensure_observed().await?;
+        self.ensure_observed(&[LOCKS, SESSIONS]).await?;
         Ok(self.locks.grants())
     }
 
     pub(crate) async fn usage(&self, key: &KeyName) -> Result<Usage, SubmitError> {
-        self.ensure_observed().await?;
+        self.ensure_observed(&[LOCKS, SESSIONS]).await?;
         let sessions = self.sessions.count_of(key);
         let sessions = u32::try_from(sessions).unwrap_or(u32::MAX);
         Ok(Usage { sessions, ..self.locks.index.lock().usage(key) })

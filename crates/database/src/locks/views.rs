@@ -77,7 +77,10 @@ impl Locks {
         let lane = if is_held { Lane::HOLDER_READ } else { Lane::READ }.of_current_key();
         match self.context.reads_may_be_stale {
             true => Ok(self.machine_of_snapshot(&lane.run(self.confirmed_snapshot(name)).await?)),
-            false => lane.run(self.read_machine(name, Self::machine_of)).await,
+            false => {
+                let machine = lane.clone().run(self.read_machine(name, Self::machine_of)).await?;
+                lane.run(self.confirm_holders(name)).await.map(|()| machine)
+            }
         }
     }
 

@@ -245,7 +245,11 @@ impl Locks {
                 Err(error) => BatchOutcome::Failed(error),
             };
         }
-        BatchOutcome::Decided { decision: Box::new(decision), at }
+        match self.confirm_decision(entry, snapshot.expected, &decision).await {
+            Ok(true) => BatchOutcome::Decided { decision: Box::new(decision), at },
+            Ok(false) => BatchOutcome::Again,
+            Err(error) => BatchOutcome::Failed(error),
+        }
     }
 
     /// Before a grant of a session is reported, this coordinator needs a recent keep-alive of the session. Returns

@@ -16,7 +16,7 @@ const IDS_SKIPPED_AFTER_FAILOVER: u64 = 2_000_000;
 
 impl Rows {
     pub(crate) async fn make_table(&self, table: &TableName) -> Result<Answer, SubmitError> {
-        let created = self.table_view(table).await?.is_none();
+        let created = self.count_rows(table, 1).await?.is_none();
         self.set_made(table, true).await?;
         Ok(Answer::TableMade { created })
     }
@@ -99,7 +99,11 @@ impl Rows {
                 Err(refusal) => return Ok(Err(refusal)),
             };
             if record == before && !self.context.reads_may_be_stale {
-                return Ok(Ok(done));
+                match self.context.confirm(&key, expected).await {
+                    Ok(true) => return Ok(Ok(done)),
+                    Ok(false) => continue,
+                    Err(_) => return Err(SubmitError::Unknown),
+                }
             }
             let author = self.context.author();
             record.authors = record.authors.with(author);

@@ -1,14 +1,16 @@
 //! Reads rows and tables. A row whose session has ended is deleted by its first reader.
 
+use futures::future::try_join_all;
 use tenure_core::{
     Row, RowName, RowView, RowsPage, RowsView, SubmitError, TableName, TableView, TablesView,
-    Unready, limits,
+    Topic, Unready, limits,
 };
-use tenure_store::{Key, Page, Prefix, Versioned};
+use tenure_store::{Found, Key, Page, Prefix, Versioned};
 
-use crate::context::{Context, read_error, unreadable_record};
+use crate::context::{read_error, unreadable_record};
 use crate::options::Scope;
 use crate::rows::Rows;
+use crate::rows::index::TopicHash;
 use crate::rows::record::{
     RowContent, RowRecord, TableRecord, after_table, all_tables, parts_of, row_key, row_of,
     table_key,
@@ -17,6 +19,10 @@ use crate::sessions::SessionStatus;
 
 /// Records read at once.
 const ROWS_MAX: usize = 200;
+/// Rows of a topic that are read at once, each by its key.
+const INDEXED_ROWS_MAX: usize = 50;
+/// A topic is rare if fewer than one in this many rows have it. A listed row costs less than one that is read by its key.
+const RARE_TOPIC_DIVISOR: usize = 8;
 /// Attempts to read a row that others write while its session ends.
 const READS_MAX: usize = 20;
 /// Most records scanned for one page. A reader of a rare topic continues from there.
@@ -42,14 +48,45 @@ impl Rows {
         Err(SubmitError::Unavailable(Unready::Overloaded))
     }
 
+    /// Whether a list of the table takes several calls, as far as its rows were observed.
+    pub(crate) fn is_large(&self, table: &TableName) -> bool {
+        self.index.count_in(table) > ROWS_MAX
+    }
+
+    /// Whether the rows of a topic cost less by the index than by a list of the table.
+    pub(crate) fn is_rare(&self, table: &TableName, topic: &Topic) -> bool {
+        let rows = self.index.count_with(TopicHash::of(table, topic));
+        self.is_large(table) && rows * RARE_TOPIC_DIVISOR < self.index.count_in(table)
+    }
+
     pub(crate) async fn row_views(&self, page: &RowsPage<'_>) -> Result<RowsView, SubmitError> {
+        self.views_from(RecordSource::List, page).await
+    }
+
+    /// Reads only the rows that were observed with this topic.
+    pub(crate) async fn indexed_views(
+        &self,
+        page: &RowsPage<'_>,
+        topic: &Topic,
+    ) -> Result<RowsView, SubmitError> {
+        let (topic, limit) =
+            (TopicHash::of(page.table, topic), page.limit.clamp(1, INDEXED_ROWS_MAX));
+        self.views_from(RecordSource::Index { topic, limit }, page).await
+    }
+
+    async fn views_from(
+        &self,
+        source: RecordSource,
+        page: &RowsPage<'_>,
+    ) -> Result<RowsView, SubmitError> {
         let table_prefix = table_key(page.table);
         let prefix = Prefix::new(&format!("{}{}", table_prefix.as_str(), page.prefix));
         // No key is that long.
         let Ok(prefix) = prefix else { return Ok(RowsView::default()) };
         let continues = page.after >= page.prefix && !page.after.is_empty();
         let after = format!("{}{}", table_prefix.as_str(), page.after);
-        let mut records = self.records(prefix, Key::new(&after).ok().filter(|_| continues));
+        let after = Key::new(&after).ok().filter(|_| continues);
+        let mut records = Records { source, ..self.records(prefix, after) };
         let (mut view, mut bytes, mut scanned) = (RowsView::default(), 0, 0);
         while let Some((key, record)) = records.next().await? {
             let Some(name) = row_of(&key) else { continue };
@@ -94,9 +131,31 @@ impl Rows {
         &self,
         table: &TableName,
     ) -> Result<Option<TableView>, SubmitError> {
+        self.count_rows(table, usize::MAX).await
+    }
+
+    /// Counts the observed rows. The table is read only to learn whether it exists without any.
+    pub(crate) async fn observed_table_view(
+        &self,
+        table: &TableName,
+    ) -> Result<Option<TableView>, SubmitError> {
+        match self.index.count_in(table) {
+            0 => self.table_view(table).await,
+            rows => Ok(Some(TableView { table: table.clone(), rows })),
+        }
+    }
+
+    /// Like [`Self::table_view`], but stops at `rows_max` rows.
+    pub(super) async fn count_rows(
+        &self,
+        table: &TableName,
+        rows_max: usize,
+    ) -> Result<Option<TableView>, SubmitError> {
         let prefix = Prefix::new(table_key(table).as_str()).expect("a key is a prefix");
         let (mut records, mut rows, mut is_made) = (self.records(prefix, None), 0, false);
-        while let Some((key, record)) = records.next().await? {
+        while rows < rows_max
+            && let Some((key, record)) = records.next().await?
+        {
             if row_of(&key).is_some() {
                 rows += usize::from(self.row_of_record(&key, &record).await?.is_some());
                 continue;
@@ -115,14 +174,10 @@ impl Rows {
     ) -> Result<TablesView, SubmitError> {
         let (mut view, mut last) = (TablesView::default(), after.cloned());
         while let Some(table) = self.table_after(last.as_ref()).await? {
-            // A server observes all rows. The table is read only to learn whether it exists without any.
-            let rows = self.index.count_in(&table);
-            match self.context.scope {
-                Scope::All if rows > 0 => {
-                    view.tables.push(TableView { table: table.clone(), rows })
-                }
-                _ => view.tables.extend(self.table_view(&table).await?),
-            }
+            view.tables.extend(match self.context.scope {
+                Scope::All => self.observed_table_view(&table).await?,
+                Scope::Own => self.table_view(&table).await?,
+            });
             if view.tables.len() >= limit.min(limits::PAGE_MAX) {
                 view.next = Some(table);
                 break;
@@ -147,12 +202,19 @@ impl Rows {
 
     /// All records under a prefix, read in pages.
     pub(super) fn records(&self, prefix: Prefix, after: Option<Key>) -> Records<'_> {
-        Records { context: &self.context, prefix, after, page: Vec::new().into_iter(), more: true }
+        let (source, page) = (RecordSource::List, Vec::new().into_iter());
+        Records { rows: self, source, prefix, after, page, more: true }
     }
 }
 
+enum RecordSource {
+    List,
+    Index { topic: TopicHash, limit: usize },
+}
+
 pub(super) struct Records<'a> {
-    context: &'a Context,
+    rows: &'a Rows,
+    source: RecordSource,
     prefix: Prefix,
     after: Option<Key>,
     page: std::vec::IntoIter<(Key, Versioned)>,
@@ -163,17 +225,39 @@ impl Records<'_> {
     pub(super) async fn next(&mut self) -> Result<Option<(Key, Versioned)>, SubmitError> {
         loop {
             if let Some(record) = self.page.next() {
-                self.after = Some(record.0.clone());
                 return Ok(Some(record));
             }
             if !self.more {
                 return Ok(None);
             }
-            let page = Page { after: self.after.clone(), limit: ROWS_MAX };
-            let listed = self.context.store.list(&self.prefix, page).await;
-            self.context.note_response(&listed);
-            let listed = listed.map_err(read_error)?;
-            (self.page, self.more) = (listed.rows.into_iter(), listed.more);
+            match self.source {
+                RecordSource::List => self.list_page().await?,
+                RecordSource::Index { topic, limit } => self.read_page(topic, limit).await?,
+            }
         }
+    }
+
+    async fn list_page(&mut self) -> Result<(), SubmitError> {
+        let page = Page { after: self.after.clone(), limit: ROWS_MAX };
+        let listed = self.rows.context.store.list(&self.prefix, page).await;
+        self.rows.context.note_response(&listed);
+        let listed = listed.map_err(read_error)?;
+        self.after = listed.rows.last().map(|(key, _)| key.clone()).or(self.after.take());
+        (self.page, self.more) = (listed.rows.into_iter(), listed.more);
+        Ok(())
+    }
+
+    async fn read_page(&mut self, topic: TopicHash, limit: usize) -> Result<(), SubmitError> {
+        let page = Page { after: self.after.take(), limit };
+        let keys = self.rows.index.keys_with(topic, &self.prefix, &page);
+        (self.after, self.more) = (keys.last().cloned(), keys.len() == limit);
+        let reads = keys.iter().map(|key| self.rows.context.get(key));
+        let found = try_join_all(reads).await.map_err(read_error)?;
+        let records = keys.into_iter().zip(found).filter_map(|(key, found)| match found {
+            Found::Row(record) => Some((key, record)),
+            Found::Absent { .. } => None,
+        });
+        self.page = records.collect::<Vec<_>>().into_iter();
+        Ok(())
     }
 }

@@ -35,6 +35,8 @@ pub(crate) enum Activity {
     Health,
     /// Of a session whose client has proved its identity.
     KeepAlive,
+    /// A keep-alive whose write waits for the others of its round.
+    KeepAliveRound,
     /// Of a known lease.
     Renewal,
     /// A command with a lease or session that is not known here. Any client can send any number of these.
@@ -49,7 +51,7 @@ pub(crate) enum Activity {
     /// Redis clients read a held lock before they renew or release it.
     HolderRead,
     List,
-    /// Lists all records.
+    /// Lists many records, or catches up with them.
     Scan,
     Message,
     Maintenance,
@@ -60,6 +62,7 @@ impl Lane {
     pub(crate) const KEEP_ALIVE: Lane = Lane::new(WorkClass::Essential, Activity::KeepAlive);
     pub(crate) const API_KEYS: Lane = Lane::new(WorkClass::Essential, Activity::ApiKeys);
     pub(crate) const EXPIRY: Lane = Lane::new(WorkClass::Essential, Activity::Expiry);
+    pub(crate) const CATCH_UP: Lane = Lane::new(WorkClass::Essential, Activity::Scan);
     pub(crate) const SCAN: Lane = Lane::new(WorkClass::New, Activity::Scan);
     pub(crate) const READ: Lane = Lane::new(WorkClass::New, Activity::Read);
     pub(crate) const HOLDER_READ: Lane = Lane::new(WorkClass::New, Activity::HolderRead);
@@ -151,6 +154,10 @@ impl Work {
 
     pub(super) fn lane(&self, index: usize) -> Option<Lane> {
         self.lanes.lock().get(index).cloned()
+    }
+
+    pub(super) fn lane_with_min(&self, measure: impl Fn(&Lane) -> usize) -> Option<Lane> {
+        self.lanes.lock().iter().min_by_key(|lane| measure(lane)).cloned()
     }
 
     pub(super) fn lane_added(&self) -> Notified<'_> {

@@ -35,9 +35,12 @@ struct PriorityQueue<T> {
 }
 
 /// Essential work has two priorities: a late release costs time, but a late renewal costs the lock.
-fn priority_of(lane: &Lane) -> usize {
+pub(super) fn priority_of(lane: &Lane) -> usize {
     match (lane.class, lane.activity) {
-        (WorkClass::Essential, Activity::Health | Activity::KeepAlive | Activity::Renewal) => 0,
+        (
+            WorkClass::Essential,
+            Activity::Health | Activity::KeepAlive | Activity::KeepAliveRound | Activity::Renewal,
+        ) => 0,
         (WorkClass::Essential, _) => 1,
         (WorkClass::New, _) => 2,
         (WorkClass::Background, _) => 3,

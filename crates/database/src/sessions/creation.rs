@@ -39,6 +39,7 @@ impl Sessions {
             ended: None,
             lost: vec![],
             idle_for: Duration::ZERO,
+            closed_on: None,
         };
         let started_at = self.context.now();
         match self.write_record(handle.id, &record, Expected::Absent).await {

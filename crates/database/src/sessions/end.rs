@@ -16,7 +16,7 @@ use crate::sessions::{RELEASE_DELAY, Sessions};
 use crate::timers::TimerSubject;
 
 /// How long the record of an ended session is kept, so that its client can learn the reason.
-const ENDED_RETENTION: Duration = Duration::from_secs(3600);
+pub(super) const ENDED_RETENTION: Duration = Duration::from_secs(3600);
 
 impl Sessions {
     /// Lets a server check those sessions of a lock that are not known to be alive. It may have seen their end before the lock.
@@ -66,7 +66,9 @@ impl Sessions {
             return record.ended;
         }
         let author = self.context.author();
-        let record = SessionRecord { author, ended: Some(end.clone()), ..record };
+        let is_swept = self.context.scope == Scope::Own && end == SessionEnd::Closed;
+        let closed_on = is_swept.then(|| self.context.wall());
+        let record = SessionRecord { author, ended: Some(end.clone()), closed_on, ..record };
         let written = self.write_record(id, &record, Expected::Revision(revision)).await;
         match written {
             WriteOutcome::Written(revision) => {

@@ -9,10 +9,10 @@ use tenure_store::{Expected, Revision};
 use crate::conditional_write::WriteOutcome;
 use crate::context::REQUEST_TIMEOUT;
 use crate::injected_bug::InjectedBug;
-use crate::scheduler::Lane;
+use crate::scheduler::{Activity, Lane};
 use crate::sessions::entry::{SessionEntry, SessionValidity, unmatchable_secret};
 use crate::sessions::record::SessionRecord;
-use crate::sessions::{SessionError, Sessions};
+use crate::sessions::{SessionError, Sessions, rounds};
 
 /// The session is alive, but its record has just been changed by another write.
 const RECORD_CHANGED: SessionError =
@@ -28,7 +28,15 @@ impl Sessions {
         let row = self.row(handle.id, &entry).await.map_err(SessionError::Submit)?;
         match row {
             Some((_, record)) if record.has_secret(&handle.secret) => {
-                self.extend_unchecked(handle.id).await
+                let mut lane = self.keep_alive_lane(handle.id);
+                let idle_for = entry.state.lock().idle_for(self.context.now());
+                // Without the `keep_alive_mutex`, so that no other request of the session waits, too.
+                if rounds::may_wait(record.ttl, idle_for, self.count())
+                    && self.rounds.wait(&self.context).await
+                {
+                    lane.activity = Activity::KeepAliveRound;
+                }
+                lane.run(self.write_keep_alive(handle.id)).await
             }
             _ => Err(SessionError::Ended(SessionEnd::Unknown)),
         }

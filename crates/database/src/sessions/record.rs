@@ -5,7 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use tenure_core::{KeyName, LostGrant, Note, Sections, SessionEnd, SessionId, SessionSecret};
+use tenure_core::{
+    KeyName, LostGrant, Note, Sections, SessionEnd, SessionId, SessionSecret, WallTime,
+};
 use tenure_store::Key;
 
 use crate::record::{Author, BadRecord, decode_with_sections, encode};
@@ -16,6 +18,8 @@ pub(crate) const SESSIONS: &str = "sessions/";
 const LOSS_KEEP_ALIVES: u64 = 6;
 /// The tag of the section with [`SessionRecord::idle_for`]. Earlier programs ignore it, and drop it with their next write.
 const IDLE_FOR: u32 = 1;
+/// The tag of the section with [`SessionRecord::closed_on`].
+const CLOSED_ON: u32 = 2;
 
 pub(crate) fn session_key(id: SessionId) -> Key {
     Key::new(&format!("{SESSIONS}{id}")).expect("letters and digits are a key")
@@ -42,18 +46,23 @@ pub(crate) struct SessionRecord {
     /// The time that had passed, at least, between the last keep-alive and this write.
     #[serde(skip)]
     pub(crate) idle_for: Duration,
+    /// The date on which its client closed it, if that was in a program without a server.
+    #[serde(skip)]
+    pub(crate) closed_on: Option<WallTime>,
 }
 
 impl SessionRecord {
     pub(crate) fn encode(&self) -> Bytes {
         let mut sections = Sections::default();
         sections.put(IDLE_FOR, &self.idle_for);
+        sections.put(CLOSED_ON, &self.closed_on);
         if sections.is_empty() { encode(self) } else { encode(&(self, sections)) }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, BadRecord> {
         let (record, mut sections) = decode_with_sections(bytes)?;
-        Ok(SessionRecord { idle_for: sections.take(IDLE_FOR)?, ..record })
+        let (idle_for, closed_on) = (sections.take(IDLE_FOR)?, sections.take(CLOSED_ON)?);
+        Ok(SessionRecord { idle_for, closed_on, ..record })
     }
 
     /// The record after a keep-alive. Drops losses that were reported often enough.

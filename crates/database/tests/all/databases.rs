@@ -1,9 +1,12 @@
 //! Faults of a real database, and how coordinators deal with them.
 
+mod backups;
 mod connection_loss;
 mod failover;
+mod lookups;
 mod outage;
 mod servers;
+mod standby;
 mod storage_full;
 mod stress;
 mod suspended_process;

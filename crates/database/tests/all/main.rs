@@ -7,7 +7,9 @@
     allow(dead_code, reason = "some code is for the tests on databases")
 )]
 
+mod batches;
 mod checkpoints;
+mod counted_store;
 #[cfg(feature = "databases")]
 mod databases;
 mod delays;
@@ -24,10 +26,12 @@ mod overload;
 mod pooled_store;
 mod redis_keys;
 mod scans;
+mod session_sweeps;
 mod sessions;
 mod several_coordinators;
 mod shortening;
 mod stale_reads;
 mod subscriptions;
 mod tables;
+mod unconfirmed_writes;
 mod write_counts;

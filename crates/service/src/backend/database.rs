@@ -103,8 +103,15 @@ impl Backend for Database {
         self.catch_up()
     }
 
-    fn names_of_lease<'a>(&'a self, hash: &'a [u8; 32]) -> BackendFuture<'a, Vec<LockName>> {
-        self.names_of_lease(hash)
+    fn names_of_lease<'a>(
+        &'a self,
+        name: Option<&'a LockName>,
+        hash: &'a [u8; 32],
+    ) -> BackendFuture<'a, Vec<LockName>> {
+        match name {
+            Some(name) => self.names_of_lease_at(name, hash),
+            None => self.names_of_lease(hash),
+        }
     }
 
     fn job<'a>(&'a self, name: &'a LockName) -> BackendFuture<'a, Option<Arc<Job>>> {

@@ -107,7 +107,11 @@ impl Backend for Log {
         Box::pin(self.read(|_| ()))
     }
 
-    fn names_of_lease<'a>(&'a self, hash: &'a [u8; 32]) -> BackendFuture<'a, Vec<LockName>> {
+    fn names_of_lease<'a>(
+        &'a self,
+        _: Option<&'a LockName>,
+        hash: &'a [u8; 32],
+    ) -> BackendFuture<'a, Vec<LockName>> {
         Box::pin(self.read(|machine| machine.names_of_lease(hash)))
     }
 

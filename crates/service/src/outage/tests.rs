@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::FutureExt;
 use tenure_api::{AcquireRequest, BeginRequest, Code, OpenSessionRequest, ReleaseRequest, Seconds};
 use tenure_core::resource::Name;
-use tenure_core::{KeyName, LeaseRecord, LockName, RequestId, Role, RowKey, TableName};
+use tenure_core::{
+    KeyName, Lease, LeaseRecord, LockName, Prefix, RequestId, Role, RowKey, TableName,
+};
 use tenure_database::{Database, Options, Scope};
 use tenure_runtime::TokioRuntime;
 use tenure_store::{Interceptor, Memory, Request, Store, StoreError, intercept};
@@ -21,17 +23,19 @@ const SECOND: Duration = Duration::from_secs(1);
 #[derive(Default)]
 struct Link {
     is_down: AtomicBool,
+    has_listed: AtomicBool,
 }
 
 impl Interceptor for Link {
     async fn execute<T: Send, F: Future<Output = Result<T, StoreError>> + Send>(
         &self,
-        _: Request<'_>,
+        request: Request<'_>,
         send: impl Fn() -> F + Send,
     ) -> Result<T, StoreError> {
         if self.is_down.load(Ordering::Relaxed) {
             return Err(StoreError::Unavailable("the link is down".to_owned()));
         }
+        self.has_listed.fetch_or(matches!(request, Request::List(_)), Ordering::Relaxed);
         send().await
     }
 }
@@ -172,4 +176,15 @@ async fn streams_outlast_an_outage_of_the_database() {
     failing.lose_store().await;
     assert_eq!(failing.service.refuse_stream(), Ok(()));
     assert!(timeout(60 * SECOND, failing.service.cut_off()).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn named_release_of_a_key_with_prefixes_does_not_search_for_its_lease() {
+    let [server, _] = Server::pair().await;
+    let key = Identity { prefixes: vec![Prefix::new("a").unwrap()], ..key() };
+    let (name, lease) = (LockName::new("a").ok(), Some(Lease::from_random([1; 32])));
+    server.link.has_listed.store(false, Ordering::Relaxed);
+    let release = ReleaseRequest { name, lease, ..ReleaseRequest::default() };
+    assert_eq!(server.service.release(&key, release).await.unwrap_err().code, Code::Lost);
+    assert!(!server.link.has_listed.load(Ordering::Relaxed));
 }

@@ -239,7 +239,8 @@ impl Service {
     }
 
     async fn has_further_locks(&self, names: &[LockName], lease: &[u8; 32]) -> Result<bool, Error> {
-        let mut further = self.backend.names_of_lease(lease).await.map_err(not_executed)?;
+        let mut further =
+            self.backend.names_of_lease(names.first(), lease).await.map_err(not_executed)?;
         further.retain(|name| !names.contains(name));
         if further.is_empty() {
             return Ok(false);

@@ -30,7 +30,8 @@ impl Service {
         Box::pin(async move {
             identity.must_cover_each(request.name.iter())?;
             let target = target(request.lease, request.session)?;
-            self.must_cover_leases(identity, request.lease.as_slice()).await?;
+            self.must_cover_leases(identity, request.name.as_ref(), request.lease.as_slice())
+                .await?;
             self.renew_target(identity, &request, request.name.clone(), target).await
         })
     }
@@ -79,7 +80,7 @@ impl Service {
         Box::pin(async move {
             identity.must_cover_each(request.name.iter())?;
             check_leases(&request.leases, request.lease, request.session)?;
-            self.must_cover_leases(identity, &request.leases).await?;
+            self.must_cover_leases(identity, request.name.as_ref(), &request.leases).await?;
             let command = |lease: &Lease| {
                 let target = Target::Lease(lease.hash());
                 renewal(identity, &request, request.name.clone(), target)
@@ -101,7 +102,8 @@ impl Service {
                 return self.cancel(identity, request).await;
             }
             let target = target(request.lease, request.session)?;
-            self.must_cover_leases(identity, request.lease.as_slice()).await?;
+            self.must_cover_leases(identity, request.name.as_ref(), request.lease.as_slice())
+                .await?;
             let lock = request.name.clone();
             self.release_target(identity, &request, lock, target).await.map(Released::from)
         })
@@ -200,7 +202,7 @@ impl Service {
         Box::pin(async move {
             identity.must_cover_each(request.name.iter().chain(&request.names))?;
             check_leases(&request.leases, request.lease, request.session)?;
-            self.must_cover_leases(identity, &request.leases).await?;
+            self.must_cover_leases(identity, request.name.as_ref(), &request.leases).await?;
             if !request.names.is_empty() {
                 return Err(Error::exclusive("names", "leases"));
             }
@@ -349,12 +351,17 @@ impl Service {
     }
 
     /// An error if a lease is of locks that the key does not cover.
-    async fn must_cover_leases(&self, identity: &Identity, leases: &[Lease]) -> Result<(), Error> {
+    async fn must_cover_leases(
+        &self,
+        identity: &Identity,
+        name: Option<&LockName>,
+        leases: &[Lease],
+    ) -> Result<(), Error> {
         if identity.prefixes.is_empty() {
             return Ok(());
         }
         for lease in leases {
-            let names = self.backend.names_of_lease(&lease.hash()).await?;
+            let names = self.backend.names_of_lease(name, &lease.hash()).await?;
             identity.must_cover_each(&names)?;
         }
         Ok(())

@@ -57,7 +57,10 @@ impl Service {
         session: SessionHandle,
     ) -> BoxFuture<'a, Result<KeptAlive, Error>> {
         Box::pin(async move {
-            match self.execute(Command::KeepAlive { session }).await?.answer {
+            let keep_alive = self.execute(Command::KeepAlive { session });
+            #[cfg(feature = "database")]
+            let keep_alive = tenure_database::as_periodic(keep_alive);
+            match keep_alive.await?.answer {
                 Answer::KeptAlive(kept) => {
                     self.host.count(CountedEvent::Renewed { is_lost: false });
                     Ok(kept.into())

@@ -40,6 +40,8 @@ pub struct Plan {
     pub stale_reads: bool,
     /// Whether the database loses its last writes in failovers. Then only tokens are checked.
     pub lost_writes: bool,
+    /// Whether many clients share few connections to a slow database, so that their requests form batches.
+    pub crowded: bool,
     /// Whether nodes of a cluster lose their disks again and again, and are added under the same id.
     pub lost_disks: bool,
     /// Which faults there are.
@@ -68,6 +70,7 @@ impl Default for Plan {
             clocks_apart: 5_000,
             stale_reads: false,
             lost_writes: false,
+            crowded: false,
             lost_disks: false,
             faults: FaultLevel::All,
             operators: true,
@@ -140,6 +143,7 @@ impl Plan {
             (self.faults == FaultLevel::Minority, "--minority"),
             (self.stale_reads, "--stale"),
             (self.lost_writes, "--lost-writes"),
+            (self.crowded, "--crowded"),
             (self.lost_disks, "--lost-disks"),
             (self.grows, "--growing"),
             (!self.many, "--single"),
@@ -170,7 +174,7 @@ impl Plan {
         // store nothing idle for a limited time.
         let can_rest =
             self.nodes.is_none() && !is_minority && !self.lost_writes && !self.needs_formats();
-        let long_rest = (can_rest && rng.chance(80)).then(|| seconds(3 * 3600));
+        let long_rest = (can_rest && !self.crowded && rng.chance(80)).then(|| seconds(3 * 3600));
         let can_black_out = has_faults && self.nodes.is_some();
         let blackout = (can_black_out && rng.chance(30)).then(|| rng.span(seconds(5), seconds(40)));
         let dark = if blackout.is_some() { BLACKOUT } else { Duration::ZERO };
@@ -182,7 +186,7 @@ impl Plan {
         Drawn {
             level: self.faults,
             scopes,
-            clients: usize::try_from(rng.between(2, 5)).expect("a few"),
+            clients: self.draw_clients(rng),
             tasks: u32::try_from(rng.between(3, 8)).expect("a few") * self.tasks_factor(),
             limits: self.task_limits(),
             library_bug: self.library_bug,
@@ -230,11 +234,20 @@ impl Plan {
         }
     }
 
+    fn draw_clients(&self, rng: &mut Rng) -> usize {
+        let clients = if self.crowded { rng.between(10, 14) } else { rng.between(2, 5) };
+        usize::try_from(clients).expect("a few")
+    }
+
     fn draw_store_faults(&self, rng: &mut Rng) -> Faults {
         let mut faults =
             if self.faults == FaultLevel::All { Faults::draw(rng) } else { Faults::none() };
         if self.stale_reads {
             faults.stale_by = rng.span(Duration::from_millis(50), Duration::from_secs(8));
+        }
+        if self.crowded {
+            faults.slow = Duration::from_millis(30);
+            (faults.calls_max, faults.batch_keys_max) = *rng.pick(&[(1, 128), (2, 128), (2, 3)]);
         }
         if has_tables(self.workload) {
             // A feed is only as complete as the watch of the database.

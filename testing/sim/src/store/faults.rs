@@ -23,6 +23,12 @@ pub struct Faults {
     pub cut: u64,
     /// Of a thousand changes, how many a watch never shows.
     pub swallowed: u64,
+    /// Most calls of one coordinator at once.
+    pub calls_max: usize,
+    /// Most keys of a batch; 1: there are no batches.
+    pub batch_keys_max: usize,
+    /// Of a thousand keys in batches, how many are skipped.
+    pub skipped: u64,
     /// Whether each key has its own revisions; otherwise all share one counter.
     pub counts_per_key: bool,
     /// The database is unreachable until this true time.
@@ -41,6 +47,9 @@ impl Faults {
             stale_by: Duration::ZERO,
             cut: 0,
             swallowed: 0,
+            calls_max: 128,
+            batch_keys_max: 128,
+            skipped: 0,
             counts_per_key: false,
             out_until: 0,
         }
@@ -59,14 +68,17 @@ impl Faults {
             cut: *rng.pick(&[0, 5, 30]),
             swallowed: *rng.pick(&[0, 0, 50]),
             counts_per_key: rng.chance(500),
+            calls_max: 128,
+            batch_keys_max: *rng.pick(&[1, 2, 128, 128]),
+            skipped: *rng.pick(&[0, 200]),
             out_until: 0,
         }
     }
 
     /// The same database without faults. Its properties do not change.
     pub fn ended(&self) -> Self {
-        let (stale_by, counts_per_key) = (self.stale_by, self.counts_per_key);
-        Faults { stale_by, counts_per_key, ..Faults::none() }
+        let Faults { stale_by, counts_per_key, calls_max, batch_keys_max, .. } = *self;
+        Faults { stale_by, counts_per_key, calls_max, batch_keys_max, ..Faults::none() }
     }
 
     fn delay(&self, rng: &mut Rng) -> Duration {

@@ -39,6 +39,16 @@ fn locks_survive_faults() {
 }
 
 #[test]
+fn locks_survive_faults_of_batches() {
+    let plan = Plan { crowded: true, ..Plan::default() };
+    all_happen(
+        &all_hold(150, &plan),
+        &["batches of reads", "batches of writes", "batches unknown"],
+    );
+    all_repeat(10, &plan);
+}
+
+#[test]
 fn locks_survive_stale_reads() {
     all_hold(300, &Plan { stale_reads: true, ..Plan::default() });
 }

@@ -1,0 +1,124 @@
+//! Which requests form the next batch, and when. It reads no clock and wakes no task.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tenure_runtime::Moment;
+use tenure_store::BATCH_BYTES_MAX;
+
+use crate::scheduler::lane::Lane;
+use crate::scheduler::queue::priority_of;
+
+/// Longest wait for other requests. An older call may be stuck, and delays none.
+pub(super) const BATCH_DELAY_MAX: Duration = Duration::from_millis(20);
+/// Requests under way from which the next one waits. Two clients could only take turns, and never form a batch.
+const BUSY_REQUESTS: usize = 2;
+
+/// Identifies a request, and orders those that wait.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct MemberId {
+    priority: usize,
+    lane: Lane,
+    number: u64,
+}
+
+pub(super) struct BatchQueue<T> {
+    /// Each with the bytes of its value.
+    waiting: BTreeMap<MemberId, (usize, T)>,
+    running: Vec<RunningBatch>,
+}
+
+struct RunningBatch {
+    /// Of its first request.
+    number: u64,
+    requests: usize,
+    slow_at: Moment,
+}
+
+impl MemberId {
+    pub(super) fn new(lane: Lane, number: u64) -> Self {
+        MemberId { priority: priority_of(&lane), lane, number }
+    }
+
+    pub(super) fn has_top_priority(&self) -> bool {
+        self.priority == 0
+    }
+}
+
+impl<T> BatchQueue<T> {
+    pub(super) fn new() -> Self {
+        BatchQueue { waiting: BTreeMap::new(), running: Vec::new() }
+    }
+
+    pub(super) fn push(&mut self, id: MemberId, bytes: usize, request: T) {
+        self.waiting.insert(id, (bytes, request));
+    }
+
+    pub(super) fn is_waiting(&self, id: &MemberId) -> bool {
+        self.waiting.contains_key(id)
+    }
+
+    /// False: a batch has taken the request.
+    pub(super) fn remove(&mut self, id: &MemberId) -> bool {
+        self.waiting.remove(id).is_some()
+    }
+
+    /// Until when a new request waits for the end of a running call. `None`: it does not wait.
+    pub(super) fn busy_until(&self, now: Moment) -> Option<Moment> {
+        let requests: usize = self.running.iter().map(|batch| batch.requests).sum();
+        let slow_at = self.running.last()?.slow_at;
+        (requests >= BUSY_REQUESTS && now < slow_at).then_some(slow_at)
+    }
+
+    /// Takes a request, then those of its lane, then all by priority. Takes none if another batch has the first.
+    pub(super) fn start(&mut self, first: &MemberId, keys_max: usize, now: Moment) -> Vec<T> {
+        let Some((mut bytes, request)) = self.waiting.remove(first) else { return Vec::new() };
+        let mut batch = vec![request];
+        let lane_start = MemberId { number: 0, ..first.clone() };
+        while batch.len() < keys_max {
+            let of_lane =
+                self.waiting.range(&lane_start..).next().filter(|(id, _)| id.lane == first.lane);
+            let Some((id, (more, _))) = of_lane.or(self.waiting.first_key_value()) else { break };
+            bytes += more;
+            if bytes > BATCH_BYTES_MAX {
+                break;
+            }
+            batch.extend(self.waiting.remove(&id.clone()).map(|(_, request)| request));
+        }
+        let (number, slow_at) = (first.number, now + BATCH_DELAY_MAX);
+        self.running.push(RunningBatch { number, requests: batch.len(), slow_at });
+        batch
+    }
+
+    /// Ends the batch that began with this request. Returns the request that should start the next one.
+    pub(super) fn end(&mut self, first: &MemberId, now: Moment) -> Option<&T> {
+        self.running.retain(|batch| batch.number != first.number);
+        let (_, next) = self.waiting.values().next()?;
+        self.busy_until(now).is_none().then_some(next)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batch_takes_its_own_lane_and_then_the_highest_priority() {
+        let mut queue = BatchQueue::new();
+        let lanes = [Lane::MAINTENANCE, Lane::READ, Lane::EXPIRY, Lane::SCAN, Lane::SCAN];
+        for (number, lane) in (0..).zip(lanes) {
+            queue.push(MemberId::new(lane, number), 0, number);
+        }
+        let mut start =
+            |number| queue.start(&MemberId::new(Lane::SCAN, number), 4, Moment::default());
+        assert_eq!(start(4), [4, 3, 2, 1]);
+        assert!(start(3).is_empty());
+    }
+
+    #[test]
+    fn batch_ends_at_the_limit_of_bytes() {
+        let (mut queue, id) = (BatchQueue::new(), |number| MemberId::new(Lane::READ, number));
+        (0..20).for_each(|number| queue.push(id(number), BATCH_BYTES_MAX / 8, ()));
+        assert_eq!(queue.start(&id(0), 100, Moment::default()).len(), 8);
+    }
+}

@@ -1,0 +1,171 @@
+//! Lets requests that wait together share a call. Each waits for a turn of its own, and the first that gets one sends the
+//! others, too. So no lane gets fewer turns than without batches.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tenure_runtime::Moment;
+use tenure_store::{BATCH_BYTES_MAX, Store, StoreError};
+use tokio::sync::{Notify, oneshot};
+
+use crate::scheduler::batch_queue::{BATCH_DELAY_MAX, BatchQueue, MemberId};
+use crate::scheduler::batchable::Batchable;
+use crate::scheduler::lane::{Activity, Lane};
+use crate::scheduler::queue::priority_of;
+use crate::scheduler::{Call, Scheduler, Turn};
+
+/// A larger value gains little from a batch, and would slow down the others.
+const BATCHED_VALUE_BYTES_MAX: usize = BATCH_BYTES_MAX / 8;
+
+type SharedQueue<R> = Arc<Mutex<BatchQueue<Member<R>>>>;
+/// `None`: the request was not sent, or was skipped.
+type MemberResult<R> = Result<Option<<R as Batchable>::Response>, StoreError>;
+
+pub(crate) struct Batcher<R: Batchable> {
+    /// The driver, without the scheduler.
+    store: Arc<dyn Store>,
+    scheduler: Arc<Scheduler>,
+    /// Renewals have batches of their own, so that a slow batch of other work does not delay them.
+    renewals: SharedQueue<R>,
+    others: SharedQueue<R>,
+}
+
+struct Member<R: Batchable> {
+    request: R,
+    /// A batch has taken the request, or the request should start one.
+    wakeup: Arc<Notify>,
+    reply: oneshot::Sender<MemberResult<R>>,
+}
+
+/// The caller's side of a [`Member`]. Dropping it withdraws a request that still waits.
+struct Membership<'a, R: Batchable> {
+    queue: &'a SharedQueue<R>,
+    id: MemberId,
+    wakeup: Arc<Notify>,
+    delayed_until: Option<Moment>,
+    reply: oneshot::Receiver<MemberResult<R>>,
+}
+
+/// The turn of a batch. Dropping it starts the next batch.
+struct BatchTurn<R: Batchable> {
+    queue: SharedQueue<R>,
+    first: MemberId,
+    turn: Turn,
+}
+
+impl<R: Batchable> Batcher<R> {
+    pub(crate) fn new(store: Arc<dyn Store>, scheduler: Arc<Scheduler>) -> Self {
+        let queue = || Arc::new(Mutex::new(BatchQueue::new()));
+        Batcher { store, scheduler, renewals: queue(), others: queue() }
+    }
+
+    /// Executes a request in a batch of at most `keys_max`.
+    pub(crate) async fn execute(
+        &self,
+        request: &R,
+        keys_max: usize,
+    ) -> Result<R::Response, StoreError> {
+        let call = self.scheduler.call(request.as_request());
+        if keys_max > 1
+            && request.value_bytes() <= BATCHED_VALUE_BYTES_MAX
+            && let Some(response) = self.execute_in_batch(&call, request, keys_max).await?
+        {
+            return Ok(response);
+        }
+        self.scheduler.turn(&call).await?.run(request.send(&*self.store)).await
+    }
+
+    async fn execute_in_batch(&self, call: &Call, request: &R, keys_max: usize) -> MemberResult<R> {
+        let runtime = &self.scheduler.runtime;
+        let mut member = self.join(call, request);
+        if let Some(turn) = self.wait_for_turn(call, &member).await? {
+            let batch = member.queue.lock().start(&member.id, keys_max, runtime.now());
+            let turn = BatchTurn { queue: member.queue.clone(), first: member.id.clone(), turn };
+            match batch.len() {
+                0 => {}
+                1 => return turn.turn.run(request.send(&*self.store)).await.map(Some),
+                // In a task, because this caller may leave.
+                _ => runtime.spawn(Box::pin(turn.send(batch, self.store.clone()))),
+            }
+        }
+        match (&mut member.reply).await {
+            // Another request of the batch may be the cause.
+            Ok(Err(error)) if !error.is_unknown() && runtime.now() < call.deadline => Ok(None),
+            Ok(result) => result,
+            Err(_) => Err(StoreError::Unknown("the batch was interrupted".into())),
+        }
+    }
+
+    fn join(&self, call: &Call, request: &R) -> Membership<'_, R> {
+        let lane = call.work.lane_with_min(priority_of).unwrap_or(Lane::READ);
+        let expects_others = lane.activity == Activity::KeepAliveRound;
+        let id = MemberId::new(lane, call.place.1);
+        let queue = if id.has_top_priority() { &self.renewals } else { &self.others };
+        let ((sender, reply), wakeup) = (oneshot::channel(), Arc::new(Notify::new()));
+        let member = Member { request: request.clone(), wakeup: wakeup.clone(), reply: sender };
+        let now = self.scheduler.runtime.now();
+        let mut locked = queue.lock();
+        locked.push(id.clone(), request.value_bytes(), member);
+        let delayed_until =
+            if expects_others { Some(now + BATCH_DELAY_MAX) } else { locked.busy_until(now) };
+        Membership { queue, id, wakeup, delayed_until, reply }
+    }
+
+    /// `None`: a batch has taken the request. After an error none will.
+    async fn wait_for_turn(
+        &self,
+        call: &Call,
+        member: &Membership<'_, R>,
+    ) -> Result<Option<Turn>, StoreError> {
+        if let Some(until) = member.delayed_until {
+            self.scheduler.runtime.until(until, member.wakeup.notified()).await;
+        }
+        let taken = async {
+            while member.queue.lock().is_waiting(&member.id) {
+                member.wakeup.notified().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = taken => Ok(None),
+            turn = self.scheduler.turn(call) => match turn {
+                Err(_) if !member.queue.lock().remove(&member.id) => Ok(None),
+                turn => turn.map(Some),
+            },
+        }
+    }
+}
+
+impl<R: Batchable> BatchTurn<R> {
+    async fn send(self, batch: Vec<Member<R>>, store: Arc<dyn Store>) {
+        batch.iter().for_each(|member| member.wakeup.notify_one());
+        let (requests, replies): (Vec<_>, Vec<_>) =
+            batch.into_iter().map(|member| (member.request, member.reply)).unzip();
+        let results = self.turn.run(R::send_all(requests, &*store)).await;
+        // Before the replies: a skipped request waits for another turn at the same place.
+        drop(self);
+        let results: Vec<_> = match results {
+            Ok(results) => results.into_iter().map(Ok).collect(),
+            Err(error) => replies.iter().map(|_| Err(error.clone())).collect(),
+        };
+        for (reply, result) in replies.into_iter().zip(results) {
+            // Its caller may have left.
+            let _ = reply.send(result);
+        }
+    }
+}
+
+impl<R: Batchable> Drop for BatchTurn<R> {
+    fn drop(&mut self) {
+        let now = self.turn.scheduler.runtime.now();
+        if let Some(next) = self.queue.lock().end(&self.first, now) {
+            next.wakeup.notify_one();
+        }
+    }
+}
+
+impl<R: Batchable> Drop for Membership<'_, R> {
+    fn drop(&mut self) {
+        self.queue.lock().remove(&self.id);
+    }
+}

@@ -1,0 +1,124 @@
+//! A store in memory with batches. The last word of a key selects a fault of its writes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use parking_lot::Mutex;
+use tenure_store::{
+    BATCH_BYTES_MAX, Capabilities, Change, Cursor, Event, Expected, Found, Key, KeyWrite, Listed,
+    Memory, Page, Prefix, Store, StoreError, Topic, WatchError, Written,
+};
+use tokio::time::sleep;
+
+pub(super) const CALL_TIME: Duration = Duration::from_millis(4);
+/// How long a write of a key that is `stuck` or `locked` takes. A batch skips only the second.
+pub(super) const STUCK_TIME: Duration = Duration::from_secs(3);
+const KEYS_MAX: usize = 64;
+
+pub(super) struct BatchingStore {
+    driver: &'static str,
+    memory: Memory,
+    write_calls: Mutex<Vec<usize>>,
+}
+
+impl BatchingStore {
+    pub(super) fn new(driver: &'static str) -> Arc<Self> {
+        Arc::new(BatchingStore { driver, memory: Memory::new(), write_calls: Mutex::default() })
+    }
+
+    /// The number of writes in each call since the last time.
+    pub(super) fn take_write_calls(&self) -> Vec<usize> {
+        std::mem::take(&mut self.write_calls.lock())
+    }
+
+    async fn read(&self) -> &Memory {
+        // Paused clock.
+        sleep(CALL_TIME).await;
+        &self.memory
+    }
+
+    async fn begin_write(&self, keys: &[&Key]) -> Result<(), StoreError> {
+        self.write_calls.lock().push(keys.len());
+        let has = |fault| keys.iter().any(|key| key.as_str().ends_with(fault));
+        // Paused clock.
+        sleep(if has("stuck") || has("locked") { STUCK_TIME } else { CALL_TIME }).await;
+        if has("refused") { Err(StoreError::Refused("by a trigger".into())) } else { Ok(()) }
+    }
+}
+
+#[async_trait]
+impl Store for BatchingStore {
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { driver: self.driver, ..self.memory.capabilities() }
+    }
+
+    fn calls_max(&self) -> usize {
+        5
+    }
+
+    fn batch_keys_max(&self) -> usize {
+        KEYS_MAX
+    }
+
+    async fn get(&self, key: &Key) -> Result<Found, StoreError> {
+        self.read().await.get(key).await
+    }
+
+    async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {
+        let (memory, mut results) = (self.read().await, Vec::new());
+        for key in keys {
+            results.push(Some(memory.get(key).await?));
+        }
+        Ok(results)
+    }
+
+    async fn write_if(
+        &self,
+        key: &Key,
+        value: Option<Bytes>,
+        expected: Expected,
+    ) -> Result<Written, StoreError> {
+        self.begin_write(&[key]).await?;
+        self.memory.write_if(key, value, expected).await
+    }
+
+    async fn write_batch(&self, writes: &[KeyWrite]) -> Result<Vec<Option<Written>>, StoreError> {
+        let bytes: usize = writes.iter().flat_map(|write| &write.value).map(Bytes::len).sum();
+        assert!(writes.len() <= KEYS_MAX && bytes <= BATCH_BYTES_MAX);
+        let keys = writes.iter().map(|write| &write.key);
+        let tried: Vec<_> = keys.filter(|key| !key.as_str().ends_with("locked")).collect();
+        self.begin_write(&tried).await?;
+        let mut results = Vec::new();
+        for write in writes {
+            let is_tried = tried.contains(&&write.key);
+            results.push(if is_tried { Some(write.send_alone(&self.memory).await?) } else { None });
+        }
+        match tried.iter().any(|key| key.as_str().ends_with("unknown")) {
+            true => Err(StoreError::Unknown("the response is lost".into())),
+            false => Ok(results),
+        }
+    }
+
+    async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
+        self.read().await.list(prefix, page).await
+    }
+
+    fn watch(
+        &self,
+        prefix: Prefix,
+        from: Cursor,
+    ) -> BoxStream<'static, Result<Change, WatchError>> {
+        self.memory.watch(prefix, from)
+    }
+
+    async fn publish(&self, topic: &Topic, message: Bytes) -> Result<(), StoreError> {
+        self.memory.publish(topic, message).await
+    }
+
+    fn subscribe(&self, topics: Vec<Topic>) -> BoxStream<'static, Event> {
+        self.memory.subscribe(topics)
+    }
+}
