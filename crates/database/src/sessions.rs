@@ -7,8 +7,8 @@ mod index;
 mod keep_alive;
 mod lost_grants;
 pub(crate) mod record;
-mod sweep;
 pub(crate) mod rounds;
+mod sweep;
 mod views;
 
 use std::collections::{BTreeMap, VecDeque};
