@@ -192,6 +192,12 @@ pub fn lease_key(hash: &[u8; 32]) -> LeaseKey {
     hash[..16].try_into().expect("16 of 32 bytes")
 }
 
+/// What the record of a lock keeps of an ended lease: 8 bytes of its key, then zeros. It gives no right, and only selects the
+/// explanation for a former holder.
+pub fn short_lease_key(key: &LeaseKey) -> LeaseKey {
+    (u128::from_le_bytes(*key) & u128::from(u64::MAX)).to_le_bytes()
+}
+
 /// The public id of a session, displayed as `s-` and letters. Ids are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]

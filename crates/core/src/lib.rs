@@ -36,8 +36,8 @@
 //! # The two backends
 //!
 //! - `tenure-log` has one machine for everything. It applies the batches of its log, and stores snapshots of the machine.
-//! - `tenure-database` stores each lock as a record. For each write it opens a machine with only that lock
-//!   ([`Machine::open`]), applies a batch, and writes the result of [`Machine::close`].
+//! - `tenure-database` stores each lock as a record. For each write it loads the record into a machine
+//!   ([`Machine::load`]), applies a batch, and writes the result of [`Machine::save`].
 //!
 //! The rules of rows and of [`resource`]s are pure functions of one stored row, and need no machine.
 //!
@@ -104,14 +104,15 @@ pub use confusable::confusable_hint;
 pub use earlier::marks;
 pub use id::{
     Lease, LeaseKey, LeaseRecord, Permits, RequestKey, Revision, SessionHandle, SessionId,
-    SessionSecret, TicketId, Token, Weight, lease_key,
+    SessionSecret, TicketId, Token, Weight, lease_key, short_lease_key,
 };
 pub use long_timer::long_timer;
 #[cfg(feature = "short-timers")]
 pub use long_timer::shorten_long_timers;
 pub use machine::Machine;
 pub use machine::capacity::TableUsage;
-pub use machine::single_record::{AttachedSession, Deadline, Participant, owner_hash_in_session};
+pub use machine::record::{Deadline, Participant, RecordHead, RecordState, RecordTicket};
+pub use machine::single_record::{AttachedSession, owner_hash_in_session};
 pub use machine::state::sequences::Sequences;
 pub use message::{Backlog, ListenerEvent, Message, MessageData};
 pub use overload::{ReachedLimit, ReachedLimits, Share, Tally, WorkClass};

@@ -35,7 +35,7 @@ pub const LOCKS_IN_REQUEST_MAX: usize = 256;
 pub const ACQUIRES_IN_REQUEST_MAX: usize = 256;
 /// Most waiters of one lock.
 pub const QUEUE_MAX: usize = 100_000;
-/// Most waiters of one lock that is stored in a database. Each change of the lock writes all of them.
+/// Most waiters of one lock that is stored in a database.
 pub const RECORD_QUEUE_MAX: usize = 1_000;
 /// Most re-entrant acquires of one grant.
 pub const DEPTH_MAX: u32 = 1_000_000;

@@ -21,6 +21,7 @@ mod lists;
 mod nested;
 mod operator;
 mod queue;
+pub(crate) mod record;
 mod release;
 mod renew;
 mod request;
@@ -60,6 +61,8 @@ pub struct Machine {
     /// The result of the current batch so far.
     applied: Applied,
     mode: Mode,
+    /// Of a single record.
+    loaded: record::LoadedRecord,
 }
 
 /// What the state of a machine covers.
@@ -193,6 +196,7 @@ impl Machine {
     }
 
     fn ticket_mut(&mut self, id: TicketId) -> &mut Ticket {
+        self.mark_changed(id);
         self.state.tickets.get_mut(&id).expect("an indexed ticket exists")
     }
 

@@ -17,6 +17,8 @@ pub(crate) struct Backlog {
     pub(crate) checkpoints: Timers,
     /// Locks whose known state may be wrong although the watch will report no change.
     pub(crate) rereads: Timers<LockName>,
+    /// When to check whether a page is still needed.
+    pub(crate) pages: Timers<Key>,
     /// Records of idle locks, ended sessions and deleted rows. Each is deleted only if it still has this revision.
     pub(crate) deletions: Timers<Key, Revision>,
 }

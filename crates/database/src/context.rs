@@ -38,6 +38,8 @@ pub(crate) struct Context {
     pub(crate) backlog: Backlog,
     pub(crate) reached: Arc<ReachedLimits>,
     pub(crate) idle_locks_cached: usize,
+    pub(crate) inline_tickets_max: usize,
+    pub(crate) page_check_interval: Duration,
     pub(crate) checkpoint_interval_min: Duration,
     pub(crate) injected_bug: Option<InjectedBug>,
     /// Largest record that the database accepts.
@@ -92,6 +94,8 @@ impl Context {
             backlog: Backlog::default(),
             reached,
             idle_locks_cached: settings.idle_locks_cached,
+            inline_tickets_max: settings.inline_tickets_max,
+            page_check_interval: settings.page_check_interval,
             checkpoint_interval_min: settings.checkpoint_interval_min,
             injected_bug: settings.injected_bug,
             metrics: Metrics::default(),

@@ -30,6 +30,8 @@ pub enum InjectedBug {
     AnswersFromCache,
     /// A grant is reported however long its write took.
     AnswersLate,
+    /// A page is deleted although the write that refers to it can still arrive.
+    DeletesPagesEarly,
     /// A row is written whatever its revision is.
     SwapsWithoutComparing,
     /// Two writes of one record run at once, and one is mistaken for the other.

@@ -1,13 +1,15 @@
 //! Decodes committed records for the checks of the simulation.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use tenure_core::{Change, LockView, Revision, Row, SessionEnd, SessionId};
-use tenure_runtime::Moment;
 use tenure_store::Key;
 
+use crate::locks::content::{RecordContent, pages_of};
+use crate::locks::page::{PAGES, PageId, PageRecord, TicketPage};
 use crate::locks::record::{LockRecord, lock_of};
-use crate::locks::snapshot::RecordSnapshot;
 use crate::rows::record::row_written;
-use crate::sessions::entry::unknown_session;
 use crate::sessions::record::{SessionRecord, session_of};
 
 /// A record as it was written.
@@ -20,6 +22,8 @@ pub enum Inspected {
         view: Box<LockView>,
         /// What the write changed.
         changes: Vec<Change>,
+        /// The pages that it refers to.
+        pages: Vec<Key>,
     },
     /// The record of a session.
     Session {
@@ -37,35 +41,42 @@ pub enum Inspected {
     },
 }
 
-/// Decodes a value. `None`: the record belongs to no lock, session or row.
-pub fn inspect(key: &str, value: &[u8]) -> Option<Inspected> {
-    let key = Key::new(key).ok()?;
-    if let Some(id) = session_of(&key) {
-        let record = SessionRecord::decode(value).ok()?;
-        return Some(Inspected::Session { id, ended: record.ended });
+/// Gets each write in the order of the commits.
+#[derive(Debug, Default)]
+pub struct Inspector {
+    /// Also the deleted ones.
+    pages: BTreeMap<PageId, Arc<TicketPage>>,
+}
+
+impl Inspector {
+    /// Decodes a value. `None`: it is not the record of a lock, session or row.
+    pub fn inspect(
+        &mut self,
+        key: &Key,
+        value: &[u8],
+        revision: tenure_store::Revision,
+    ) -> Option<Inspected> {
+        if let Some(id) = session_of(key) {
+            let record = SessionRecord::decode(value).ok()?;
+            return Some(Inspected::Session { id, ended: record.ended });
+        }
+        if let Some((revision, row)) = row_written(key, value) {
+            return Some(Inspected::Row { revision, row });
+        }
+        if key.as_str().starts_with(PAGES) {
+            let record = PageRecord::decode(value).ok()?;
+            self.pages.insert(record.id, Arc::new(TicketPage { record, revision }));
+        }
+        let name = lock_of(key)?;
+        let record = LockRecord::decode(value).ok()?;
+        let ids = pages_of(&record).ok()?;
+        let pages = Vec::from_iter(ids.iter().filter_map(|id| self.pages.get(id).cloned()));
+        let machine = RecordContent::decode(&record, &pages).ok()?.open(record.now, record.format);
+        let pages = ids.into_iter().map(PageId::key).collect();
+        Some(Inspected::Lock {
+            view: Box::new(machine.lock(&name)),
+            changes: record.changes,
+            pages,
+        })
     }
-    if let Some((revision, row)) = row_written(&key, value) {
-        return Some(Inspected::Row { revision, row });
-    }
-    let name = lock_of(&key)?;
-    let record = LockRecord::decode(value).ok()?;
-    let changes = record.changes.clone();
-    let snapshot = RecordSnapshot {
-        expected: tenure_store::Expected::Absent,
-        format: record.format,
-        record: Some(record.into()),
-        floor: 0,
-        token_floor: 0,
-        initial_time: tenure_core::Time::ZERO,
-        first_ticket: 0,
-        seen_at: Moment::default(),
-        age: std::time::Duration::ZERO,
-        read_at: Moment::default(),
-    };
-    let mut machine = snapshot.open().ok()?;
-    let now = machine.now();
-    for id in machine.sessions_named() {
-        machine.attach_session(&unknown_session(id).session, now);
-    }
-    Some(Inspected::Lock { view: Box::new(machine.lock(&name)), changes })
 }

@@ -74,7 +74,7 @@ pub use feed::{Event, Subscription};
 #[cfg(feature = "injected-bugs")]
 pub use injected_bug::InjectedBug;
 #[cfg(feature = "injected-bugs")]
-pub use inspect::{Inspected, inspect};
+pub use inspect::{Inspected, Inspector};
 pub use locks::outcome::{Outcome, Reply};
 pub use metrics::Metrics;
 #[cfg(feature = "injected-bugs")]

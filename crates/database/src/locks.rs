@@ -1,6 +1,7 @@
 //! Locks: one record each, written by one worker at a time.
 
 mod confirmation;
+pub(crate) mod content;
 mod contention;
 mod counts;
 mod deadlock;
@@ -10,6 +11,7 @@ mod eviction;
 mod grant_dates;
 mod idle;
 mod index;
+mod layout;
 mod lists;
 mod metadata;
 pub(crate) mod multi_lock;
@@ -17,6 +19,8 @@ pub(crate) mod multi_lock_step;
 mod nesting;
 mod observed_deadlines;
 pub(crate) mod outcome;
+pub(crate) mod page;
+mod paging;
 mod pending;
 mod presence;
 pub(crate) mod record;
@@ -35,7 +39,7 @@ use std::sync::atomic::AtomicU32;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tenure_core::{Command, LockName, SessionId, SubmitError, Target, Unready};
+use tenure_core::{Command, LockName, RecordState, SessionId, SubmitError, Target, Unready};
 use tokio::sync::oneshot;
 
 use crate::context::Context;
@@ -133,6 +137,13 @@ impl Locks {
         self.entries.lock().get(name).cloned()
     }
 
+    /// The last known state of a lock; empty if there is none.
+    fn observed_state(&self, name: &LockName) -> Arc<RecordState> {
+        self.known_entry(name)
+            .map(|entry| entry.state.lock().summary.state.clone())
+            .unwrap_or_default()
+    }
+
     /// All entries, in order of the names.
     pub(crate) fn known_entries(&self) -> Vec<Arc<LockEntry>> {
         self.entries.lock().values().cloned().collect()
@@ -223,14 +234,15 @@ impl Locks {
         id: SessionId,
     ) -> (usize, usize) {
         let count = |name: &LockName| {
-            let entry = self.known_entry(name)?;
-            let machine = entry.state.lock().last_snapshot()?.open().ok()?;
-            Some(machine.tickets_of_session(id))
+            let state = self.observed_state(name);
+            let tickets = state.tickets().iter().filter(|ticket| ticket.session() == Some(id));
+            let grants = tickets.clone().filter(|ticket| ticket.is_granted()).count();
+            (grants, tickets.count() - grants)
         };
-        let before = count(name).unwrap_or_default();
-        // Every batch checks the sessions of the record, so an empty command is enough.
+        let before = count(name);
+        // A batch with this command checks all sessions of the record.
         let _ = self.submit_to_lock(name, Command::Tick).await;
-        let after = count(name).unwrap_or_default();
+        let after = count(name);
         (before.0.saturating_sub(after.0), before.1.saturating_sub(after.1))
     }
 }

@@ -17,6 +17,12 @@ const CHANGES_KEPT_MAX: usize = 100_000;
 /// Idle locks whose decoded records a server keeps.
 const IDLE_LOCKS_CACHED_MAX: usize = 1_024;
 
+/// With more tickets than this in a record, they are moved to a page.
+const INLINE_TICKETS_MAX: usize = 12;
+
+/// Most pages are deleted sooner, by the writer that drops them.
+const PAGE_CHECK_INTERVAL: Duration = Duration::from_secs(300);
+
 /// Receives changes as they are observed, in the order of each lock's record. It is called on a task of the backend
 /// and must not block.
 pub type Observer = Arc<dyn Fn(&[Change]) + Send + Sync>;
@@ -64,6 +70,10 @@ pub struct Settings {
     pub checkpoint_interval_min: Duration,
     /// How many idle locks a server keeps decoded.
     pub idle_locks_cached: usize,
+    /// How many tickets a record has beside its pages.
+    pub inline_tickets_max: usize,
+    /// How often a server checks whether a page is still needed.
+    pub page_check_interval: Duration,
     /// A bug to inject, so that the simulation can verify its checks.
     pub injected_bug: Option<InjectedBug>,
 }
@@ -74,6 +84,8 @@ impl Default for Settings {
             changes_kept: CHANGES_KEPT_MAX,
             checkpoint_interval_min: CHECKPOINT_INTERVAL_MIN,
             idle_locks_cached: IDLE_LOCKS_CACHED_MAX,
+            inline_tickets_max: INLINE_TICKETS_MAX,
+            page_check_interval: PAGE_CHECK_INTERVAL,
             injected_bug: None,
         }
     }

@@ -13,6 +13,8 @@ const BASE_FORMAT_BYTE: u8 = 1;
 const FORMAT_BYTE_MAX: u8 = 31;
 /// Room for the record of a lock without waiters, so that its buffer does not grow step by step.
 const BUFFER_BYTES: usize = 2_048;
+/// LZ4 makes no data smaller than this part of it.
+const COMPRESSION_RATIO_MAX: usize = 256;
 /// Coordinators whose latest write a record lists.
 const WRITERS_MAX: usize = 16;
 
@@ -29,6 +31,8 @@ pub(crate) enum BadRecord {
     Unreadable(#[from] postcard::Error),
     #[error("the record cannot be read: {0}")]
     Machine(#[from] tenure_core::BadSnapshot),
+    #[error("the record cannot be read: {0}")]
+    Compression(#[from] lz4_flex::block::DecompressError),
     #[error("{key}: {why}")]
     At { key: String, why: Box<BadRecord> },
 }
@@ -58,6 +62,23 @@ pub(crate) fn encode_in<T: Serialize>(format: FormatVersion, record: &T) -> Byte
 pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, BadRecord> {
     format_of(bytes)?;
     Ok(postcard::from_bytes(&bytes[1..])?)
+}
+
+/// Compresses all of an encoded record but its format version.
+pub(crate) fn compress(plain: &[u8]) -> Bytes {
+    let start = postcard::to_stdvec(&(plain[0], plain.len() - 1));
+    let start = start.expect("plain data can be written to memory");
+    [start, lz4_flex::block::compress(&plain[1..])].concat().into()
+}
+
+/// Reverses [`compress`].
+pub(crate) fn decompress(bytes: &[u8]) -> Result<Vec<u8>, BadRecord> {
+    format_of(bytes)?;
+    let (length, block): (usize, _) = postcard::take_from_bytes(&bytes[1..])?;
+    let mut plain = vec![bytes[0]; 1 + length.min(COMPRESSION_RATIO_MAX * block.len())];
+    let length = lz4_flex::block::decompress_into(block, &mut plain[1..])?;
+    plain.truncate(1 + length);
+    Ok(plain)
 }
 
 /// The format version of a record, if this program knows it.

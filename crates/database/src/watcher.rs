@@ -20,6 +20,7 @@ use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::feed::{DirectReader, Event, Feed, Subscription};
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
+use crate::locks::page::PAGES;
 use crate::locks::record::{LOCKS, lock_changes, lock_of};
 use crate::meta::{META, meta_key};
 use crate::options::{Observer, Scope};
@@ -144,7 +145,7 @@ impl Watcher {
                 if key.as_str() == TEST_RECORD {
                     test_revision = Some(row.revision.order());
                 }
-                self.observe_record(&key, Some(row.value), row.revision);
+                self.observe_record(&key, Some(row.value), row.revision).await;
             }
             if !listed.more {
                 return Ok(Progress { cursor, test_revision });
@@ -158,7 +159,7 @@ impl Watcher {
         loop {
             let mut changes = self.context.store.watch(everything(), from.clone());
             while let Some(Ok(row)) = changes.next().await {
-                self.observe_change(row);
+                self.observe_change(row).await;
             }
             self.progress.send_replace(None);
             tracing::info!(event = "watch_resync", "changes are missing: reading everything again");
@@ -182,7 +183,7 @@ impl Watcher {
         }
     }
 
-    fn observe_change(self: &Arc<Self>, row: Row) {
+    async fn observe_change(self: &Arc<Self>, row: Row) {
         let changes = self.changes_of(&row);
         for change in &changes {
             self.sessions.note_lost_grant(change);
@@ -192,7 +193,7 @@ impl Watcher {
         {
             observer(&changes);
         }
-        self.observe_record(&row.key, row.value, row.revision);
+        self.observe_record(&row.key, row.value, row.revision).await;
         self.feed.push(row.cursor.clone(), changes, self.context.wall());
         self.progress.send_modify(|progress| {
             let Some(progress) = progress else { return };
@@ -224,12 +225,17 @@ impl Watcher {
     }
 
     /// Passes a record to the part that it belongs to.
-    pub(crate) fn observe_record(&self, key: &Key, value: Option<Bytes>, revision: Revision) {
+    pub(crate) async fn observe_record(&self, key: &Key, value: Option<Bytes>, revision: Revision) {
         if value.is_none() {
             self.context.backlog.cancel_deletion(key.clone(), revision.order());
         }
         if let Some(name) = lock_of(key) {
-            self.locks.observe_record(&name, value, revision);
+            self.locks.observe_record(&name, value, revision).await;
+        } else if key.as_str().starts_with(PAGES) {
+            match value {
+                Some(_) => self.context.schedule_page_check(key),
+                None => self.context.backlog.pages.set_subject(key.clone(), None),
+            }
         } else if key.as_str().starts_with(SESSIONS)
             && let Some(id) = session_of(key)
         {

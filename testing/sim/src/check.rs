@@ -8,6 +8,7 @@ mod deadlock;
 mod fairness;
 mod jobs;
 mod liveness;
+mod pages;
 mod promise;
 mod redis_keys;
 mod request;
@@ -144,10 +145,12 @@ impl Checker {
 
     /// A value was committed.
     pub fn committed(&self, commit: &Commit) {
-        let inspected = match &commit.value {
-            Some(value) => self.decoder.inspect(commit.key.as_str(), value),
-            None => None,
-        };
+        let inspected = self.decoder.inspect(commit);
+        let pages = if let Some(Inspected::Lock(_, pages)) = &inspected { &pages[..] } else { &[] };
+        if !pages.is_empty() {
+            self.world.count("records with pages");
+        }
+        self.check(|state, _| state.pages.committed(commit, pages));
         let lock = self.decoder.lock_of(commit.key.as_str());
         self.world
             .log(|| format!("commit {} {} {inspected:?}", commit.key, commit.revision.order()));
@@ -162,7 +165,7 @@ impl Checker {
             (Some(Inspected::Session { id, ended: Some(end) }), _) => {
                 self.session_ended(id, &end);
             }
-            (Some(Inspected::Lock(record)), Some(name)) => self.lock_written(&name, record),
+            (Some(Inspected::Lock(record, _)), Some(name)) => self.lock_written(&name, record),
             // A record that was deleted is a free lock without a queue.
             (None, Some(name)) if commit.value.is_none() => {
                 self.lock_written(&name, LockRecord::default());

@@ -29,6 +29,7 @@ impl Machine {
         given: &Attributes,
         reset: impl FnOnce(&mut Attributes),
     ) {
+        self.mark_changed(id);
         let all = &mut self.extensions.ticket_attributes;
         if let Some(stored) = all.get_mut(&id) {
             reset(stored);
@@ -66,11 +67,7 @@ impl Machine {
 
     /// The attributes that the changes of a ticket have.
     pub(super) fn shown_attributes(&self, id: TicketId, ticket: &Ticket) -> Option<Attributes> {
-        marks::stored_or_marked(self.stored_attributes(id), || {
-            let marked = marks::of_grant(ticket.named_owner()?, ticket.note.as_ref())?;
-            let has_other_lock = marked.is_standby() && self.has_other_lock(id, ticket);
-            Some(Attributes { has_other_lock, ..marked })
-        })
+        ticket.shown_attributes(self.stored_attributes(id), || self.has_other_lock(id, ticket))
     }
 
     pub(super) fn past_attributes(&self, past: &PastGrant) -> Option<Attributes> {
@@ -116,5 +113,20 @@ impl Machine {
     fn has_other_lock(&self, id: TicketId, ticket: &Ticket) -> bool {
         let owned = ticket.persistent_owner().and_then(|owner| self.index.owners.get(&owner));
         owned.is_some_and(|owned| owned.held.iter().any(|held| held != id))
+    }
+}
+
+impl Ticket {
+    /// Its stored attributes, or those of its marks.
+    pub(super) fn shown_attributes(
+        &self,
+        stored: Option<&Attributes>,
+        has_other_lock: impl FnOnce() -> bool,
+    ) -> Option<Attributes> {
+        marks::stored_or_marked(stored, || {
+            let marked = marks::of_grant(self.named_owner()?, self.note.as_ref())?;
+            let has_other_lock = marked.is_standby() && has_other_lock();
+            Some(Attributes { has_other_lock, ..marked })
+        })
     }
 }

@@ -276,6 +276,7 @@ impl Machine {
 
     /// Adds a ticket to every index. [`Self::unindex_ticket`] reverses it.
     pub(super) fn index_ticket(&mut self, id: TicketId) {
+        self.mark_changed(id);
         let ticket = self.state.tickets.get(&id).expect("the ticket was stored");
         let purpose = self.purpose(id, ticket);
         if let Some(owner) = ticket.persistent_owner() {
@@ -322,6 +323,7 @@ impl Machine {
 
     /// Removes a ticket from every index.
     pub(super) fn unindex_ticket(&mut self, id: TicketId) {
+        self.mark_changed(id);
         let ticket = self.state.tickets.get(&id).expect("an indexed ticket exists");
         if let Some(owner) = ticket.persistent_owner()
             && let Some(owned) = self.index.owners.get_mut(&owner)

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use super::Machine;
 use super::state::ticket::{PASSED_OVER, Ticket};
-use super::{Machine, Mode};
 use crate::answer::{Answer, Granted};
 use crate::id::{SessionId, TicketId, Token};
 use crate::limits;
@@ -103,10 +103,6 @@ impl Machine {
 
     /// The waiters of a session.
     pub fn waiters_of(&self, session: SessionId) -> Vec<TicketId> {
-        if self.mode == Mode::SingleRecord {
-            let waiting = self.index.waiting.iter().copied();
-            return waiting.filter(|id| self.ticket(*id).session() == Some(session)).collect();
-        }
         let session = self.state.sessions.get(&session);
         session.into_iter().flat_map(|session| session.waiting.iter()).collect()
     }

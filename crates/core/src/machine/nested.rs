@@ -24,6 +24,7 @@ impl Machine {
         };
         let Some(id) = id else { return };
         self.extensions.nested.insert(id, parent);
+        self.mark_changed(id);
         let outer = self.outer_lock(id);
         for change in &mut self.applied.changes[earlier_changes..] {
             if let Change::Lock(change) = change {

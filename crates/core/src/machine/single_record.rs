@@ -1,7 +1,7 @@
 //! A machine with only one lock, for a backend that stores each lock as one record in a database.
 //!
-//! The backend reads the record with [`Machine::open`], executes commands as usual, and writes the result of
-//! [`Machine::close`]. The rules are the same, with these differences:
+//! The backend loads the record with [`Machine::load`], executes commands as usual, and writes the result of
+//! [`Machine::save`]. The rules are the same, with these differences:
 //!
 //! - Sessions have records of their own. The backend attaches them while the lock's record is open.
 //! - Servers have no common clock. Each measures how long it has seen a deadline unchanged, and reports it
@@ -12,13 +12,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::acquire::{owner_key_of, owner_name};
+use super::record::Deadline;
 use super::state::State;
 use super::state::deadlines::{Due, NamedDeadline};
-use super::state::lock::Lock;
 use super::state::requests::{RequestState, request_key};
 use super::state::sequences::Sequences;
 use super::state::session::Session;
-use super::state::ticket::{OwnerKey, PASSED_OVER, TicketLife, owner_of_session};
+use super::state::ticket::{OwnerKey, TicketLife, owner_of_session};
 use super::{Attribution, Machine, Mode};
 use crate::answer::{Ended, Granted, RecalledGrant, Refusal, SessionEnd};
 use crate::change::Settled;
@@ -27,7 +27,7 @@ use crate::id::{LeaseKey, RequestKey, SessionId, SessionSecret, TicketId, Token,
 use crate::limits;
 use crate::stored::format::FormatVersion;
 use crate::stored::state::{BadSnapshot, Content, decode_record, encode_record};
-use crate::text::{KeyName, LockName, Note, Owner, RequestId};
+use crate::text::{KeyName, LockName, Owner, RequestId};
 use crate::time::{Time, WallTime};
 use crate::view::Usage;
 
@@ -49,45 +49,14 @@ pub struct AttachedSession {
     pub expires_in: Duration,
 }
 
-/// A deadline in a lock's record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Deadline {
-    /// A grant without a session expires.
-    Grant(TicketId),
-    /// The grace period of a waiter or uncollected grant without a listener ends.
-    Grace(TicketId),
-    /// The wait of a request ends.
-    Wait(TicketId),
-    /// A delay ends, and the lock becomes available.
-    Opens,
-}
-
-/// An owner that holds the lock or waits for it and can have tickets of other locks, too. Deadlock detection
-/// needs it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Participant {
-    /// Identifies the owner in the records of all locks.
-    pub owner_hash: RequestKey,
-    /// Whether it holds the lock.
-    pub holds: bool,
-    /// The owner's name.
-    pub owner: Owner,
-    /// Its session.
-    pub session: Option<SessionId>,
-    /// Its note.
-    pub note: Option<Note>,
-    /// Whether it waits as a [standby](crate::Attributes::is_standby).
-    pub is_standby: bool,
-}
-
 impl Acquire {
-    /// The [`Participant::owner_hash`] of the request's owner; `None` for a new owner.
+    /// The [`Participant::owner_hash`](crate::Participant::owner_hash) of the request's owner; `None` for a new owner.
     pub fn owner_hash(&self) -> Option<RequestKey> {
         owner_key_of(self, &owner_name(self)).map(|owner| owner.owner_hash())
     }
 }
 
-/// The [`Participant::owner_hash`] of an owner as a change or a view names it.
+/// The [`Participant::owner_hash`](crate::Participant::owner_hash) of an owner as a change or a view names it.
 pub fn owner_hash_in_session(session: SessionId, owner: &Owner) -> RequestKey {
     match *owner == owner_of_session(session) {
         true => OwnerKey::Session(session).owner_hash(),
@@ -96,7 +65,7 @@ pub fn owner_hash_in_session(session: SessionId, owner: &Owner) -> RequestKey {
 }
 
 impl OwnerKey {
-    fn owner_hash(&self) -> RequestKey {
+    pub(super) fn owner_hash(&self) -> RequestKey {
         let of = |session: &SessionId| session.0.to_le_bytes();
         match self {
             OwnerKey::Session(session) => RequestKey::of(&[b"session", &of(session)]),
@@ -122,28 +91,26 @@ impl Machine {
         Machine { mode: Mode::SingleRecord, state, format, ..Machine::default() }
     }
 
-    /// Reads a record. `now` is the machine time at which it was written.
+    /// Reads the result of [`Machine::close`]. `now` is the machine time at which it was written.
     pub fn open(now: Time, body: &[u8]) -> Result<Self, BadSnapshot> {
         let Content { format, state, extensions, .. } = decode_record(body)?;
         let mode = Mode::SingleRecord;
         let mut machine = Machine { mode, format, state, extensions, ..Machine::default() };
         machine.state.now = now;
         machine.build_indexes();
+        for (id, ticket) in machine.state.tickets.clone().iter() {
+            if let Some(session) = ticket.session() {
+                machine.session_beside_record(session, &ticket.key).add_ticket(*id, ticket);
+            }
+        }
         Ok(machine)
     }
 
-    /// The record as bytes, without the time. Equal states give equal bytes.
+    /// The record in one piece, as the versions before [`FormatVersion::PAGES`] store it, without the time.
     pub fn close(&mut self) -> Vec<u8> {
-        self.detach_sessions();
-        let names: Vec<LockName> = self.state.locks.keys().cloned().collect();
-        for name in names {
-            self.trim_history(&name, limits::RECORD_HISTORY_MAX);
-        }
+        self.detach_sessions(|_| true);
+        self.trim_record();
         let Machine { state, extensions, format, .. } = self;
-        state.requests.keep_last(ENDED_IDS_KEPT_MAX);
-        state.ended_leases.keep_last(ENDED_IDS_KEPT_MAX);
-        state.ended_sessions = Default::default();
-        state.idle.clear();
         let (now, wall) = (state.now, state.wall);
         (state.now, state.wall) = (Time::ZERO, WallTime::default());
         let body = encode_record(*format, state, extensions);
@@ -151,40 +118,49 @@ impl Machine {
         body
     }
 
-    /// All tickets, granted and waiting, and all upgrades.
-    pub fn tickets(&self) -> impl Iterator<Item = TicketId> + '_ {
-        self.state.tickets.keys().chain(self.state.upgrades.keys()).copied()
+    /// Removes what a record does not keep.
+    pub(super) fn trim_record(&mut self) {
+        let names: Vec<LockName> = self.state.locks.keys().cloned().collect();
+        for name in names {
+            self.trim_history(&name, limits::RECORD_HISTORY_MAX);
+        }
+        self.state.requests.keep_last(ENDED_IDS_KEPT_MAX);
+        self.state.ended_leases.keep_last(ENDED_IDS_KEPT_MAX);
+        self.state.ended_sessions = Default::default();
+        self.state.idle.clear();
+        if self.format < FormatVersion::SECTIONS {
+            self.extensions.nested = Default::default();
+        }
     }
 
-    /// The sessions of all tickets.
-    pub fn sessions_named(&self) -> BTreeSet<SessionId> {
-        self.state.tickets.values().filter_map(|ticket| ticket.session()).collect()
-    }
-
-    /// Attaches a live session as of machine time `now`, so that commands can use it and its tickets stay. All
-    /// sessions of tickets must be attached before the first batch.
+    /// Attaches a live session as of machine time `now`, so that commands can use it and its tickets stay.
+    /// Results about the tickets of a session that is not attached have wrong times.
     pub fn attach_session(&mut self, attached: &AttachedSession, now: Time) {
         let AttachedSession { id, secret, ref key, ttl, expires_in } = *attached;
-        let mut session = Session {
-            secret,
-            key: key.clone(),
-            note: None,
-            ttl,
-            last_seen: now,
-            expires_at: now + expires_in.max(Duration::from_micros(1)),
-            tickets: BTreeSet::new(),
-            lost: Default::default(),
-            sequences: Default::default(),
-            request: None,
-            held: 0,
-            waiting: Default::default(),
-        };
-        let tickets = self.state.tickets.iter();
-        for (ticket_id, ticket) in tickets.filter(|(_, ticket)| ticket.session() == Some(id)) {
-            session.add_ticket(*ticket_id, ticket);
-        }
-        self.state.sessions.insert(id, session);
-        self.index.usage.entry(key.clone()).or_default().sessions += 1;
+        let session = self.session_beside_record(id, key);
+        (session.secret, session.ttl, session.last_seen) = (secret, ttl, now);
+        session.expires_at = now + expires_in.max(Duration::from_micros(1));
+    }
+
+    /// The entry of a session. It counts as alive until it is attached.
+    pub(super) fn session_beside_record(&mut self, id: SessionId, key: &KeyName) -> &mut Session {
+        self.state.sessions.entry(id).or_insert_with(|| {
+            self.index.usage.entry(key.clone()).or_default().sessions += 1;
+            Session {
+                secret: SessionSecret::from_random([0; 32]),
+                key: key.clone(),
+                note: None,
+                ttl: Duration::ZERO,
+                last_seen: Time::ZERO,
+                expires_at: Time::MAX,
+                tickets: BTreeSet::new(),
+                lost: Default::default(),
+                sequences: Default::default(),
+                request: None,
+                held: 0,
+                waiting: Default::default(),
+            }
+        })
     }
 
     /// Attaches a session that has ended, until [`Machine::end_attached_session`] is called. Its waiting
@@ -221,9 +197,15 @@ impl Machine {
         }
     }
 
-    /// The request numbers that an attached session has used in this record.
-    pub fn sequences_of(&self, id: SessionId) -> Option<&Sequences> {
-        self.state.sessions.get(&id).map(|session| &session.sequences)
+    /// The request numbers that attached sessions have used in this record.
+    pub fn sequences(&self) -> impl Iterator<Item = (SessionId, &Sequences)> {
+        let all = self.state.sessions.iter().map(|(id, session)| (*id, &session.sequences));
+        all.filter(|(_, used)| !used.is_empty())
+    }
+
+    /// Grants the lock to its next waiters. That changes something only if the record has lost tickets.
+    pub fn resume_queue(&mut self) {
+        self.grant_waiters(self.index.waited_locks.clone());
     }
 
     /// Ends an attached session with its tickets. The outcomes and changes are part of the next batch.
@@ -233,8 +215,8 @@ impl Machine {
         }
     }
 
-    fn detach_sessions(&mut self) {
-        for session in std::mem::take(&mut self.state.sessions).into_values() {
+    pub(super) fn detach_sessions(&mut self, select: impl Fn(&mut Session) -> bool) {
+        for (_, session) in self.state.sessions.extract_if(.., |_, session| select(session)) {
             if let Some(usage) = self.index.usage.get_mut(&session.key) {
                 usage.sessions -= 1;
                 if *usage == Usage::default() {
@@ -242,37 +224,6 @@ impl Machine {
                 }
             }
         }
-    }
-
-    /// All deadlines in the record. A renewal always changes the time of its deadline, so other servers can
-    /// recognise it.
-    pub fn deadlines(&self) -> Vec<(Deadline, Time)> {
-        let mut deadlines = Vec::new();
-        for (&id, ticket) in self.state.tickets.iter() {
-            match ticket.life {
-                TicketLife::Own { expires_at, .. } if ticket.is_granted() => {
-                    deadlines.push((Deadline::Grant(id), expires_at));
-                }
-                _ => {}
-            }
-            let grace_until = ticket.grace_until().filter(|at| *at != PASSED_OVER);
-            deadlines.extend(grace_until.map(|at| (Deadline::Grace(id), at)));
-            deadlines.extend(ticket.wait_until().map(|at| (Deadline::Wait(id), at)));
-        }
-        for (&id, upgrade) in &self.state.upgrades {
-            deadlines.extend(upgrade.grace_until.map(|at| (Deadline::Grace(id), at)));
-            deadlines.push((Deadline::Wait(id), upgrade.wait_until));
-        }
-        let opens = self.state.locks.values().map(Lock::opens_at);
-        let shut = opens.filter(|at| *at > self.state.now);
-        deadlines.extend(shut.map(|at| (Deadline::Opens, at)));
-        deadlines
-    }
-
-    /// How often a grant of the record was shortened. After that, a renewal can give a deadline a time that it had
-    /// before, so equal times mean the same deadline only while this number is the same.
-    pub fn shortenings(&self) -> u64 {
-        self.extensions.shortenings
     }
 
     /// Advances the machine time for a reader, without ending what is due. Do not write the record afterwards.
@@ -346,6 +297,7 @@ impl Machine {
     }
 
     fn expire_now(&mut self, id: TicketId) {
+        self.mark_changed(id);
         let now = self.state.now;
         let Some(ticket) = self.state.tickets.get_mut(&id) else { return };
         if !ticket.is_granted() {
@@ -358,6 +310,7 @@ impl Machine {
     }
 
     fn time_out_now(&mut self, id: TicketId) {
+        self.mark_changed(id);
         let now = self.state.now;
         let until = match self.state.upgrades.get_mut(&id) {
             Some(upgrade) => Some(&mut upgrade.wait_until),
@@ -387,23 +340,6 @@ impl Machine {
         }
     }
 
-    /// Whether the lock has no holder, no waiter and no delay.
-    pub fn is_unused(&self) -> bool {
-        self.state.tickets.first().is_none()
-            && self.state.locks.values().all(|lock| lock.opens_at() <= self.state.now)
-    }
-
-    /// The number of the latest token.
-    pub fn tokens_used(&self) -> u64 {
-        self.state.grants
-    }
-
-    /// Raises tokens and revisions to at least `floor`, after a backup of the database was restored.
-    pub fn raise_floor(&mut self, floor: u64) {
-        self.state.grants = self.state.grants.max(floor);
-        self.state.revision = self.state.revision.max(floor);
-    }
-
     /// Whether a ticket is granted; `None` if it has ended.
     pub fn is_granted(&self, ticket: TicketId) -> Option<bool> {
         if self.state.upgrades.contains_key(&ticket) {
@@ -412,30 +348,9 @@ impl Machine {
         self.state.tickets.get(&ticket).map(|ticket| ticket.is_granted())
     }
 
-    /// Number of grants and of waiting requests of a session.
-    pub fn tickets_of_session(&self, id: SessionId) -> (usize, usize) {
-        let tickets = self.state.tickets.values().filter(|ticket| ticket.session() == Some(id));
-        tickets.fold((0, 0), |(grants, waiters), ticket| match ticket.is_granted() {
-            true => (grants + 1, waiters),
-            false => (grants, waiters + 1),
-        })
-    }
-
     /// The grants of an attached session that an operator asked to release.
     pub fn recalled_in(&self, id: SessionId) -> Vec<RecalledGrant> {
         if self.state.sessions.contains_key(&id) { self.recalled_of(id) } else { vec![] }
-    }
-
-    /// Whether an operator asked to release a grant.
-    pub fn has_recalls(&self) -> bool {
-        let extras = self.state.tickets.values().filter_map(|ticket| ticket.cold.as_ref());
-        extras.into_iter().any(|cold| !cold.recalls.is_empty())
-    }
-
-    /// All known leases, current and ended.
-    pub fn leases(&self) -> impl Iterator<Item = LeaseKey> + '_ {
-        let live = self.state.tickets.values().map(|ticket| lease_key(&ticket.lease.hash()));
-        live.chain(self.state.ended_leases.keys())
     }
 
     /// The lease of a ticket.
@@ -443,35 +358,7 @@ impl Machine {
         self.state.tickets.get(&ticket).map(|ticket| lease_key(&ticket.lease.hash()))
     }
 
-    /// The [`Participant::owner_hash`] of the owner of a lease; `None` for an owner with only one ticket.
-    pub fn owner_hash_of_lease(&self, hash: &[u8; 32]) -> Option<RequestKey> {
-        Some(self.ticket(self.ticket_of_lease(hash)?).persistent_owner()?.owner_hash())
-    }
-
-    /// The session of a lease, if it belongs to one.
-    pub fn session_of_lease(&self, hash: &[u8; 32]) -> Option<SessionId> {
-        self.ticket_of_lease(hash).and_then(|id| self.ticket(id).session())
-    }
-
-    /// The owners that can have tickets of other locks, too.
-    pub fn participants(&self) -> Vec<Participant> {
-        let upgrades = self.state.upgrades.values().map(|upgrade| (upgrade.ticket, false));
-        let tickets = self.state.tickets.iter().map(|(id, ticket)| (*id, ticket.is_granted()));
-        let party = |(id, holds): (TicketId, bool)| {
-            let ticket = self.ticket(id);
-            Some(Participant {
-                owner_hash: ticket.persistent_owner()?.owner_hash(),
-                holds,
-                owner: ticket.display_owner(id),
-                session: ticket.session(),
-                note: ticket.note.clone(),
-                is_standby: self.is_standby(id),
-            })
-        };
-        tickets.chain(upgrades).filter_map(party).collect()
-    }
-
-    /// The [`Participant::owner_hash`] and the session of the holder with this token.
+    /// The [`Participant::owner_hash`](crate::Participant::owner_hash) and the session of the holder with this token.
     pub fn owner_of_holder(
         &self,
         name: &LockName,
@@ -479,16 +366,6 @@ impl Machine {
     ) -> Option<(RequestKey, Option<SessionId>)> {
         let id = self.ticket_of_token(name, token)?;
         Some((self.ticket(id).owner_key(id).owner_hash(), self.ticket(id).session()))
-    }
-
-    /// Whether a scheduled job has held the lock.
-    pub fn has_job(&self) -> bool {
-        !self.index.job_locks.is_empty()
-    }
-
-    /// What each API key holds and waits for in this record.
-    pub fn usages(&self) -> impl Iterator<Item = (&KeyName, &Usage)> {
-        self.index.usage.iter()
     }
 
     /// Marks the grant that a request or upgrade waited for as delivered. Its TTL starts now. `None` if the

@@ -56,7 +56,7 @@ impl Machine {
         self.index_locks();
     }
 
-    fn index_locks(&mut self) {
+    pub(super) fn index_locks(&mut self) {
         let now = self.state.now;
         for (name, lock) in self.state.locks.iter() {
             self.index.held_locks += usize::from(lock.is_held());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -37,7 +38,7 @@ pub(crate) enum Operation {
     RaiseFormat(FormatVersion),
     /// Ends the oldest session, and opens another one.
     ReplaceSession(SessionEnd),
-    /// The position in [`Machine::deadlines`].
+    /// The position in [`RecordState::deadlines`].
     ForceDeadline(usize),
     ExtendGrace(TicketId),
     MarkPresent(TicketId),
@@ -55,6 +56,11 @@ pub(crate) struct Backend {
     batches: u64,
     sessions: Range<u64>,
     sequences: BTreeMap<SessionId, Sequences>,
+    /// Of a record: the machines of two coordinators, which load the state instead of opening its bytes.
+    coordinators: [Machine; 2],
+    saved: Arc<RecordState>,
+    /// False after a command that no coordinator applies to the record of a lock.
+    has_only_lock: bool,
 }
 
 impl Backend {
@@ -66,7 +72,19 @@ impl Backend {
         machine.raise_format(format);
         let stored = if storage == Storage::Log { machine.snapshot() } else { machine.close() };
         let (sessions, sequences) = (1..1 + RECORD_SESSIONS, BTreeMap::new());
-        Backend { machine, stored, storage, format, batches: 0, sessions, sequences }
+        let (coordinators, saved) = Default::default();
+        Backend {
+            machine,
+            stored,
+            storage,
+            format,
+            batches: 0,
+            sessions,
+            sequences,
+            coordinators,
+            saved,
+            has_only_lock: true,
+        }
     }
 
     /// Applies the nearest commands that the format has.
@@ -96,20 +114,68 @@ impl Backend {
         applied
     }
 
-    /// In the order of the database backend. A collected grant is reported as settled.
     fn apply_to_record(&mut self, batch: &Batch, operations: &[Operation]) -> Applied {
-        let is_replaced = operations.iter().any(|it| matches!(it, Operation::ReplaceSession(_)));
-        let live = self.sessions.start + u64::from(is_replaced)..self.sessions.end;
-        let mut machine = self.open(self.machine.now(), batch.now, live);
+        let mut machine = self.open(self.machine.now());
+        let applied = self.execute(&mut machine, batch, operations);
+        self.has_only_lock &= !batch.commands.iter().any(is_of_other_record);
+        if self.has_only_lock {
+            self.check_loading(batch, operations, &applied, machine.clone());
+        }
+        let replaced = replaced_sessions(operations);
+        self.sessions = self.sessions.start + replaced..self.sessions.end + replaced;
+        self.sequences = machine.sequences().map(|(id, used)| (id, used.clone())).collect();
+        self.stored = machine.close();
+        let (mut reopened, now) = (self.open(machine.now()), machine.now());
+        self.attach(&mut reopened, now, self.sessions.clone());
+        self.machine = reopened;
+        applied
+    }
+
+    /// A machine that follows the record by its differences decides like one that has decoded all of it.
+    fn check_loading(
+        &mut self,
+        batch: &Batch,
+        operations: &[Operation],
+        applied: &Applied,
+        mut whole: Machine,
+    ) {
+        self.batches += 1;
+        let writer = usize::from(self.batches % 8 < 3);
+        let mut machine = std::mem::take(&mut self.coordinators[writer]);
+        let (before, expected) = (self.saved.clone(), whole.save());
+        // Some writes conflict, and are decided again.
+        for _ in 0..=u64::from(self.batches.is_multiple_of(3)) {
+            machine.load(&before, self.machine.now(), self.format);
+            let Applied { answers, settled, changes } =
+                self.execute(&mut machine, batch, operations);
+            assert_eq!(
+                (&answers, &settled, &changes),
+                (&applied.answers, &applied.settled, &applied.changes)
+            );
+            self.saved = machine.save();
+            assert_eq!(self.saved, expected);
+        }
+        self.coordinators[writer] = machine;
+        if self.format >= FormatVersion::PAGES {
+            let bytes =
+                postcard::to_stdvec(&(expected.head(), expected.tickets())).expect("plain data");
+            let (head, tickets) = postcard::from_bytes(&bytes).expect("it was just written");
+            assert_eq!(RecordState::new(head, tickets), *expected);
+        }
+    }
+
+    /// In the order of the database backend. A collected grant is reported as settled.
+    fn execute(&self, machine: &mut Machine, batch: &Batch, operations: &[Operation]) -> Applied {
+        let live = self.sessions.start + replaced_sessions(operations)..self.sessions.end;
+        self.attach(machine, batch.now, live);
         for operation in operations {
-            self.prepare(&mut machine, operation, batch.now);
+            self.prepare(machine, operation, batch.now);
         }
         let mut applied = machine.apply(&Batch { commands: vec![], ..*batch });
         for operation in operations {
             match operation {
                 Operation::ReplaceSession(end) => {
                     machine.end_attached_session(SessionId(self.sessions.start), end);
-                    self.sessions = self.sessions.start + 1..self.sessions.end + 1;
                 }
                 Operation::MarkPresent(ticket) => machine.mark_present(*ticket),
                 Operation::Undo(ticket) => machine.undo(*ticket),
@@ -126,10 +192,6 @@ impl Backend {
                 applied.settled.extend(collected.map(|outcome| (ticket, outcome)));
             }
         }
-        let numbers = |id| Some((id, machine.sequences_of(id)?.clone()));
-        self.sequences = self.sessions.clone().map(SessionId).filter_map(numbers).collect();
-        self.stored = machine.close();
-        self.machine = self.open(machine.now(), machine.now(), self.sessions.clone());
         applied
     }
 
@@ -139,7 +201,9 @@ impl Backend {
                 machine.attach_ended_session(&attached(self.sessions.start), now);
             }
             Operation::ForceDeadline(position) => {
-                if let Some((deadline, _)) = machine.deadlines().get(position) {
+                if let Some((deadline, _)) =
+                    RecordState::of(machine).deadlines(machine.now()).get(position)
+                {
                     machine.force_deadline(*deadline);
                 }
             }
@@ -150,16 +214,19 @@ impl Backend {
         }
     }
 
-    fn open(&self, written_at: Time, now: Time, sessions: Range<u64>) -> Machine {
+    fn open(&self, written_at: Time) -> Machine {
         let mut machine = Machine::open(written_at, &self.stored).expect("it was just written");
         machine.raise_format(self.format);
+        machine
+    }
+
+    fn attach(&self, machine: &mut Machine, now: Time, sessions: Range<u64>) {
         for id in sessions {
             machine.attach_session(&attached(id), now);
         }
         for (id, numbers) in &self.sequences {
             machine.restore_sequences(*id, numbers.clone());
         }
-        machine
     }
 }
 
@@ -172,4 +239,21 @@ fn attached(id: u64) -> AttachedSession {
     let SessionHandle { id, secret } = record_session(SessionId(id));
     let key = KeyName::new("local").expect("valid key name");
     AttachedSession { id, secret, key, ttl: RECORD_SESSION_TTL, expires_in: RECORD_SESSION_TTL }
+}
+
+fn replaced_sessions(operations: &[Operation]) -> u64 {
+    operations.iter().any(|it| matches!(it, Operation::ReplaceSession(_))).into()
+}
+
+fn is_of_other_record(command: &Command) -> bool {
+    use Command::*;
+    matches!(
+        command,
+        RaiseEpoch { .. }
+            | PutKey(_)
+            | OpenSession(_)
+            | WriteRow(_)
+            | MakeTable { .. }
+            | TakeIds(_)
+    )
 }

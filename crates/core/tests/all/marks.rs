@@ -1,7 +1,8 @@
 //! Samples whose format stores only marks show the same jobs, elections and Redis keys as those with attributes.
 
 use tenure_core::{
-    Batch, FormatVersion, LockName, Machine, Occupancy, Page, Purpose, RedisKey, RunEnd, Time,
+    Batch, FormatVersion, LockName, Machine, Occupancy, Page, Purpose, RecordState, RedisKey,
+    RunEnd, Time,
 };
 
 use crate::stored_formats::sample;
@@ -65,7 +66,10 @@ fn every_format_shows_the_same_record() {
         let machine =
             Machine::open(Time::ZERO, &sample(writer, "record")).expect("the sample is valid");
         assert_runs(&machine);
-        assert!(machine.has_job() && machine.lock(&name("job")).queue[0].is_standby, "{writer}");
+        assert!(
+            RecordState::of(&machine).has_run() && machine.lock(&name("job")).queue[0].is_standby,
+            "{writer}"
+        );
         if writer != "2237261f" {
             assert_redis_key(&machine, "job", false);
         }

@@ -27,13 +27,13 @@ fn apply(machine: &mut Machine, at: Time, requests: Vec<Acquire>) -> Vec<Answer>
 fn reentrant_acquire_changes_the_deadline_that_other_servers_observe() {
     let mut machine = Machine::new_single_record(0, 0);
     apply(&mut machine, NOW, vec![request(1, Some("worker"))]);
-    let (before, body) = (machine.deadlines(), machine.close());
+    let (before, body) = (machine.save().deadlines(NOW), machine.close());
     // Another server reads the record for the first time. For this server, no time has passed since.
     let mut machine = Machine::open(NOW, &body).expect("the record is readable");
     let answers = apply(&mut machine, NOW, vec![request(2, Some("worker"))]);
     assert!(matches!(&answers[..], [Answer::Granted(granted)] if granted.depth == 2));
     assert_ne!(
-        machine.deadlines(),
+        machine.save().deadlines(NOW),
         before,
         "another server recognises the renewal by its deadline"
     );
@@ -64,7 +64,7 @@ fn ended_session_gets_no_grant_and_starts_no_delay() {
         ..request(2, None)
     };
     apply(&mut machine, NOW, vec![request(1, None), waits]);
-    let (held, _) = machine.deadlines()[0];
+    let (held, _) = machine.save().deadlines(NOW)[0];
     let body = machine.close();
     // The grant and the session have both expired.
     let mut machine = Machine::open(NOW, &body).expect("the record is readable");
@@ -88,5 +88,5 @@ fn record_counts_shortenings_where_older_programs_ignore_them() {
     machine.apply(&Batch::at(NOW, vec![Command::Shorten(Box::new(shorten))]));
     let body = machine.close();
     assert_eq!(body, [before, vec![1]].concat());
-    assert_eq!(Machine::open(NOW, &body).expect("the record is readable").shortenings(), 1);
+    assert_eq!(Machine::open(NOW, &body).expect("the record is readable").save().shortenings(), 1);
 }

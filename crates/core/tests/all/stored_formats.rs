@@ -18,7 +18,9 @@
 //! | `key`, `shortened` | Redis keys without and with a TTL; not of 2237261f, which has no Redis port |
 //! | `job` as a record | the two runs, a shortened Redis key (of 2237261f: a leader), and a standby |
 
-use tenure_core::{BadSnapshot, Batch, FormatVersion, LockName, Machine, Sections, Time};
+use tenure_core::{
+    BadSnapshot, Batch, FormatVersion, LockName, Machine, RecordState, Sections, Time,
+};
 
 const WRITERS: [&str; 7] =
     [".", "2237261f", "fff79699", "format-5", "format-6", "format-7", "format-8"];
@@ -76,7 +78,7 @@ fn nesting_and_shortenings_move_to_sections() {
     let inner = restore(&snapshot).lock(&LockName::new("inner").expect("valid lock name"));
     assert_eq!(inner.holders[0].under, LockName::new("outer").ok());
     let record = open(&raised(open(&sample("fff79699", "record")), format).close());
-    assert_eq!((record.format(), record.shortenings()), (format, 1));
+    assert_eq!((record.format(), RecordState::of(&record).shortenings()), (format, 1));
 }
 
 #[test]

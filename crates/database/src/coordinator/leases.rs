@@ -47,7 +47,16 @@ impl Coordinator {
         let mut lists = Vec::new();
         for name in &known {
             if let Some(entry) = self.locks.decoded_entry(name).await? {
-                lists.extend(entry.state.lock().summary.lease_locks.get(&lease_key(hash)).cloned());
+                lists.extend(
+                    entry
+                        .state
+                        .lock()
+                        .summary
+                        .metadata
+                        .lease_locks()
+                        .get(&lease_key(hash))
+                        .cloned(),
+                );
             }
         }
         Ok(lists.into_iter().min_by_key(Vec::len).unwrap_or(known))

@@ -18,6 +18,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// The work of one round.
 const ROUND_CHECKPOINTS_MAX: usize = 10;
 const ROUND_REREADS_MAX: usize = 50;
+const ROUND_PAGES_MAX: usize = 20;
 const ROUND_DELETIONS_MIN: usize = 50;
 const ROUND_DELETIONS_MAX: usize = 5_000;
 
@@ -38,6 +39,7 @@ impl Coordinator {
                 biased;
                 () = backlog.checkpoints.wait(runtime) => {}
                 () = backlog.rereads.wait(runtime) => {}
+                () = backlog.pages.wait(runtime) => {}
                 () = backlog.deletions.wait(runtime) => {}
             }
             let scheduled = backlog.deletions.count();
@@ -47,6 +49,11 @@ impl Coordinator {
             for name in backlog.rereads.take_due(runtime.now(), ROUND_REREADS_MAX) {
                 if self.locks.reread(&name).await.is_err() {
                     backlog.rereads.set_subject(name, Some(runtime.now() + RETRY_DELAY));
+                }
+            }
+            for key in backlog.pages.take_due(runtime.now(), ROUND_PAGES_MAX) {
+                if self.locks.check_page(&key).await.is_err() {
+                    self.context.schedule_page_check(&key);
                 }
             }
             let (tried, deleted) = self.delete_due_records(added).await;
@@ -79,7 +86,7 @@ impl Coordinator {
         let Ok(written) = self.context.send(&write).await else { return false };
         self.context.backlog.cancel_deletion(key.clone(), revision.order());
         match (written, lock_of(&key)) {
-            (Written::At(deletion), _) => self.watcher.observe_record(&key, None, deletion),
+            (Written::At(deletion), _) => self.watcher.observe_record(&key, None, deletion).await,
             // Usually the watch reports the other write first, which cancels this read.
             (Written::Conflict, Some(name)) => {
                 self.context
@@ -88,7 +95,7 @@ impl Coordinator {
                     .set_subject(name, Some(self.context.now() + RETRY_DELAY));
             }
             // Nothing depends on knowing an ended session or a deleted row.
-            (Written::Conflict, None) => self.watcher.observe_record(&key, None, revision),
+            (Written::Conflict, None) => self.watcher.observe_record(&key, None, revision).await,
         }
         written != Written::Conflict
     }

@@ -48,7 +48,9 @@ impl Coordinator {
             }
             Ok(SessionStatus::Ended(..)) => {
                 let names = self.locks.index.lock().locks_of_session(id);
-                names.iter().for_each(|name| self.locks.update_and_wake(name, |_| ()));
+                for name in &names {
+                    self.locks.update_and_wake(name, |state| state.has_ended_session = true);
+                }
                 if !names.is_empty() {
                     check_again_at(self.context.now() + self.context.jitter(RELEASE_RETRY_DELAY));
                 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::{Command, TicketId};
+use tenure_core::Command;
 use tenure_runtime::Moment;
 
 use crate::locks::entry::{EntryState, PendingCommand};
@@ -46,8 +46,8 @@ impl EntryState {
 
     /// When to read the record again, if it is soon the turn of a waiter here.
     pub(super) fn poll_delay(&self, now: Moment) -> Option<Duration> {
-        let mut first = self.summary.tickets.iter().take(POLLED_PLACES);
-        let is_soon = first.any(|ticket| self.waiters.contains_key(ticket));
+        let mut first = self.summary.state.ids().take(POLLED_PLACES);
+        let is_soon = first.any(|ticket| self.waiters.contains_key(&ticket));
         let pause = self
             .pause(now)
             .filter(|pause| *pause < POLL_TIME_MAX && is_soon && self.is_contended(now))?;
@@ -55,13 +55,10 @@ impl EntryState {
     }
 
     fn is_contended(&self, now: Moment) -> bool {
-        let is_own = |ticket: &TicketId| {
-            self.waiters.contains_key(ticket) || self.delivered.contains_key(ticket)
-        };
         self.quick_changes >= BUSY_AFTER_CHANGES
             && self.pause(now).is_some_and(|pause| pause < BUSY_PAUSE_MAX)
             && !self.waiters.is_empty()
-            && !self.summary.tickets.iter().all(is_own)
+            && self.summary.state.ids().count() > self.waiters.len() + self.delivered.len()
     }
 
     /// The time since the last change was observed.

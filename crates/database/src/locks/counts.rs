@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-use tenure_core::{LockName, Machine, Page, Stats};
+use tenure_core::{LockName, Page, RecordTicket, Stats};
 use tenure_runtime::Moment;
 
 use crate::locks::snapshot::RecordSnapshot;
@@ -20,31 +20,30 @@ pub(crate) struct RecordCounts {
     grants: u32,
     waiters: u32,
     pub(super) has_job: bool,
-    /// When the oldest grant and the oldest wait began. Relative to the write until [`Self::set_origin`] is called.
+    /// When the oldest grant and the oldest wait began.
     held_since: Since,
     waiting_since: Option<Since>,
 }
 
 impl RecordCounts {
-    pub(super) fn of(machine: &Machine) -> Self {
-        let stats = machine.stats();
+    pub(super) fn of(snapshot: &RecordSnapshot) -> Self {
+        let RecordSnapshot { content, record, now, .. } = snapshot;
         let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-        RecordCounts {
-            grants: count(stats.grants),
-            waiters: count(stats.waiters),
-            has_job: machine.has_job(),
-            held_since: -micros(stats.oldest_hold),
-            waiting_since: machine.oldest_wait().map(|waited| -micros(waited)),
-        }
-    }
-
-    /// Converts the times to this process's clock.
-    pub(super) fn set_origin(&mut self, snapshot: &RecordSnapshot) {
+        let granted_at = content.state.tickets().iter().filter_map(RecordTicket::granted_at);
+        let grants = count(granted_at.clone().count());
+        let by_date = record.as_ref().and_then(|it| content.metadata.dates.oldest_hold(it.wall));
+        let oldest_hold = granted_at.min().map(|at| now.since(at)).max(by_date);
         let written_at = since(snapshot.seen_at) - micros(snapshot.age);
-        let record = snapshot.record.as_ref();
-        let by_date = record.and_then(|record| record.metadata.dates.oldest_hold(record.wall));
-        self.held_since = written_at + self.held_since.min(-micros(by_date.unwrap_or_default()));
-        self.waiting_since = self.waiting_since.map(|before| written_at + before);
+        RecordCounts {
+            grants,
+            waiters: count(content.state.ids().count()) - grants,
+            has_job: content.state.has_run(),
+            held_since: written_at - micros(oldest_hold.unwrap_or_default()),
+            waiting_since: content
+                .state
+                .waiting_since()
+                .map(|at| written_at - micros(now.since(at))),
+        }
     }
 
     pub(super) fn is_held(&self) -> bool {

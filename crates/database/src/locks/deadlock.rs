@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use tenure_core::{
-    Acquire, Answer, Claim, Command, Cycle, CycleMember, LockName, Participant, Refusal,
-    RequestKey, SubmitError,
+    Acquire, Answer, Claim, Command, Cycle, CycleMember, LockName, Participant, RecordState,
+    Refusal, RequestKey, SubmitError,
 };
 use tenure_runtime::Moment;
 
@@ -23,7 +23,7 @@ use crate::locks::entry::PendingCommand;
 const OWNERS_MAX: usize = 10_000;
 
 /// Holders and waiters of each lock whose record is being written, as if the write had succeeded.
-pub(crate) type PlannedParticipants = BTreeMap<LockName, Vec<Participant>>;
+pub(crate) type PlannedParticipants = BTreeMap<LockName, Arc<RecordState>>;
 
 /// An owner that the search visited: it blocks `at`, for which the owner at index `before` waits.
 struct PathStep {
@@ -53,7 +53,7 @@ impl Locks {
             else {
                 continue;
             };
-            if let Some(cycle) = self.cycle(name, owner_hash, &decision.summary.parties, planned) {
+            if let Some(cycle) = self.cycle(name, owner_hash, &decision.content.state, planned) {
                 cycles.insert(index, cycle);
             }
         }
@@ -83,14 +83,15 @@ impl Locks {
         self: &Arc<Self>,
         name: &LockName,
         owner_hash: RequestKey,
-        parties: &[Participant],
+        state: &RecordState,
         planned: &PlannedParticipants,
     ) -> Option<Cycle> {
         let requesters = self.nesting.lock().above(&owner_hash);
         let is_own = |party: &&Participant| requesters.contains(&party.owner_hash) && party.holds;
-        if let Some(own) =
-            parties.iter().find(|party| is_own(party) && party.owner_hash != owner_hash)
-        {
+        if requesters[1..].iter().any(|above| state.has_participant(*above, true)) {
+            let parties = state.participants();
+            let own =
+                parties.iter().find(|party| is_own(party) && party.owner_hash != owner_hash)?;
             return Some(cycle_through(name, own, name, &[], None));
         }
         let held = requesters.iter().flat_map(|owner| self.held_by(owner, planned));
@@ -101,10 +102,14 @@ impl Locks {
         let mut visited: Vec<PathStep> = Vec::new();
         let mut seen: BTreeSet<RequestKey> = requesters.iter().copied().collect();
         let mut next = VecDeque::new();
-        add(&mut visited, &mut seen, &mut next, (name, parties), None);
+        add(&mut visited, &mut seen, &mut next, (name, &state.participants()), None);
+        let mut searched = BTreeSet::new();
         while let Some(index) = next.pop_front() {
             for lock in self.waited_for_by(&visited[index].party.owner_hash, planned) {
-                let others = self.parties_at(&lock, planned);
+                if !searched.insert(lock.clone()) {
+                    continue;
+                }
+                let others = self.planned_state(&lock, planned).participants();
                 if held.contains(&lock) {
                     let own = others.iter().find(is_own)?;
                     return Some(cycle_through(name, own, &lock, &visited, Some(index)));
@@ -117,16 +122,8 @@ impl Locks {
         None
     }
 
-    pub(super) fn parties_at(
-        &self,
-        name: &LockName,
-        planned: &PlannedParticipants,
-    ) -> Vec<Participant> {
-        if let Some(parties) = planned.get(name) {
-            return parties.clone();
-        }
-        let entry = self.known_entry(name);
-        entry.map(|entry| entry.state.lock().summary.parties.clone()).unwrap_or_default()
+    fn planned_state(&self, name: &LockName, planned: &PlannedParticipants) -> Arc<RecordState> {
+        planned.get(name).cloned().unwrap_or_else(|| self.observed_state(name))
     }
 
     /// Adds whether a candidate holds another lock. The rules cannot know that, because they see one record.
@@ -161,10 +158,10 @@ impl Locks {
         planned: &PlannedParticipants,
     ) -> Vec<LockName> {
         let known = self.index.lock().locks_of_owner(owner_hash);
-        let names: BTreeSet<LockName> = known.into_iter().chain(planned.keys().cloned()).collect();
-        let is_so = |party: &Participant| party.owner_hash == *owner_hash && party.holds == holds;
-        let names = names.into_iter();
-        names.filter(|name| self.parties_at(name, planned).iter().any(is_so)).collect()
+        let is_so = |state: &RecordState| state.has_participant(*owner_hash, holds);
+        let known = known.into_iter().filter(|name| is_so(&self.planned_state(name, planned)));
+        let new = planned.iter().filter(|(_, state)| is_so(state)).map(|(name, _)| name.clone());
+        BTreeSet::from_iter(known.chain(new)).into_iter().collect()
     }
 }
 

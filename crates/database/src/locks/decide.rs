@@ -1,6 +1,7 @@
 //! Applies a batch of commands to a record. A pure function of the record, the commands and the expired deadlines.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{
@@ -9,9 +10,10 @@ use tenure_core::{
 };
 use tenure_runtime::Moment;
 
+use crate::locks::content::RecordContent;
 use crate::locks::metadata::RecordMetadata;
 use crate::locks::multi_lock_step::MultiLockStep;
-use crate::locks::snapshot::{RecordSnapshot, RecordSummary};
+use crate::locks::snapshot::RecordSnapshot;
 use crate::sessions::entry::SessionValidity;
 
 /// A queued request whose client is connected to this coordinator.
@@ -19,7 +21,7 @@ use crate::sessions::entry::SessionValidity;
 pub(crate) struct Listener {
     pub(crate) ticket: TicketId,
     /// The request; `None`: an upgrade of a held lock.
-    pub(crate) asked: Option<Acquire>,
+    pub(crate) asked: Option<Arc<Acquire>>,
     /// Whether its wait is over. Another coordinator may have ended it a moment before.
     pub(crate) is_over: bool,
 }
@@ -41,6 +43,7 @@ pub(crate) struct BatchInput {
     pub(crate) ended_sessions: Vec<(SessionValidity, SessionEnd)>,
     /// Deadlines that have expired by this process's clock.
     pub(crate) due: Vec<Deadline>,
+    /// In order of ticket.
     pub(crate) listeners: Vec<Listener>,
     /// Whether to extend the queue positions of listeners without a session.
     pub(crate) extend_grace: bool,
@@ -65,8 +68,8 @@ impl BatchInput {
 pub(crate) struct BatchResult {
     /// The time of the state machine.
     pub(crate) now: Time,
-    /// The encoded state machine.
-    pub(crate) body: Vec<u8>,
+    /// With the pages of the record before.
+    pub(crate) content: RecordContent,
     /// Whether the record has changed. If not, nothing has to be written.
     pub(crate) changed: bool,
     /// One for each command.
@@ -74,30 +77,29 @@ pub(crate) struct BatchResult {
     /// The results of listeners that no longer wait.
     pub(crate) settled: BTreeMap<TicketId, Settled>,
     pub(crate) changes: Vec<Change>,
-    pub(crate) metadata: RecordMetadata,
-    pub(crate) summary: RecordSummary,
 }
 
-/// Applies a batch as of `at`.
+/// Applies a batch as of `at`. `machine` is new, or that of any earlier decision on this lock.
 pub(crate) fn decide(
-    mut machine: Machine,
+    machine: &mut Machine,
     snapshot: &RecordSnapshot,
     input: &BatchInput,
     at: Moment,
     wall: WallTime,
 ) -> BatchResult {
-    let mut metadata = snapshot.metadata();
+    let before = &snapshot.content;
+    machine.load(&before.state, snapshot.now, snapshot.format);
+    let mut metadata = (*before.metadata).clone();
     let now = snapshot.time(at);
     for validity in &input.sessions {
         machine.attach_session(&validity.at(at), now);
-        metadata.restore_numbers(&mut machine, validity.session.id);
     }
     for (validity, _) in &input.ended_sessions {
         machine.attach_ended_session(&validity.session, now);
-        metadata.restore_numbers(&mut machine, validity.session.id);
     }
+    metadata.restore_numbers(machine);
     if input.extend_grace {
-        extend_grace_periods(&mut machine, &input.listeners, now);
+        extend_grace_periods(machine, &input.listeners, now);
     }
     for ticket in &input.overdue_waiters {
         machine.extend_grace(*ticket, now + limits::WAITER_GRACE);
@@ -110,30 +112,33 @@ pub(crate) fn decide(
         machine.end_attached_session(validity.session.id, end);
     }
     // The client of a listener has reconnected, whatever the record says.
-    for listener in &input.listeners {
-        machine.mark_present(listener.ticket);
+    for absent in before.state.tickets().iter().filter(|ticket| ticket.is_absent()) {
+        if input.listeners.binary_search_by_key(&absent.id, |it| it.ticket).is_ok() {
+            machine.mark_present(absent.id);
+        }
     }
-    metadata.undo(&mut machine, &input.steps);
-    metadata.admit_later_parts(&mut machine, &input.commands, &input.steps);
+    machine.resume_queue();
+    metadata.undo(machine, &input.steps);
+    metadata.admit_later_parts(machine, &input.commands, &input.steps);
     let commands = input.commands.iter();
     let commands =
-        commands.map(|command| adapt_command(&machine, &metadata, input, command)).collect();
+        commands.map(|command| adapt_command(machine, &metadata, input, command)).collect();
     let second = machine.apply(&Batch { now, wall, commands });
-    start_grace_periods(&mut machine, &input.commands, &second.answers, now);
-    metadata.record_steps(&machine, &input.steps, &second.answers);
+    start_grace_periods(machine, &input.commands, &second.answers, now);
+    metadata.record_steps(machine, &input.steps, &second.answers);
     let settled: Vec<(TicketId, Settled)> =
         first.settled.into_iter().chain(second.settled).collect();
-    let mut settled = settle(&mut machine, &input.listeners, &settled);
+    let mut settled = settle(machine, &input.listeners, &settled);
     let mut answers = second.answers;
     metadata.dates.correct(&mut answers, &mut settled, wall);
-    metadata.dates.keep(&machine, wall);
-    metadata.prune(&machine);
-    metadata.store_numbers(&machine, &input.sessions);
-    let summary = RecordSummary::of(&machine, &metadata);
-    let body = machine.close();
-    let changed = snapshot.differs(&body, &metadata);
+    let state = machine.save();
+    metadata.dates.update(&before.state, &state, wall);
+    metadata.prune(&state);
+    metadata.store_numbers(machine);
+    let changed = state != before.state || metadata != *before.metadata;
+    let content = RecordContent { state, metadata: metadata.into(), pages: before.pages.clone() };
     let changes = first.changes.into_iter().chain(second.changes).collect();
-    BatchResult { now, body, changed, answers, settled, changes, metadata, summary }
+    BatchResult { now, content, changed, answers, settled, changes }
 }
 
 /// Adapts a command to the format of the record, and to several coordinators:
@@ -166,7 +171,7 @@ fn adapt_command(
 
 /// Extends the queue positions of connected clients, however long this process was suspended.
 fn extend_grace_periods(machine: &mut Machine, listeners: &[Listener], now: Time) {
-    for listener in listeners.iter().filter(|one| is_sessionless(one.asked.as_ref())) {
+    for listener in listeners.iter().filter(|one| is_sessionless(one.asked.as_deref())) {
         machine.extend_grace(listener.ticket, now + limits::WAITER_GRACE);
     }
 }

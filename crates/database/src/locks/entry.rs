@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::{
-    Acquire, Command, Deadline, LockName, Settled, SubmitError, Superseded, TicketId, WorkClass,
+    Acquire, Command, LockName, Machine, Settled, SubmitError, Superseded, TicketId, WorkClass,
 };
 use tenure_runtime::Moment;
 use tokio::sync::oneshot;
@@ -62,7 +62,7 @@ pub(crate) struct Disconnect {
 #[derive(Debug)]
 pub(crate) struct Waiter {
     pub(crate) generation: u64,
-    pub(crate) request: Option<Acquire>,
+    pub(crate) request: Option<Arc<Acquire>>,
     /// The end of its wait.
     pub(crate) until: Moment,
     /// How long the client had waited, and when that was reported. The rest of the wait counts from there.
@@ -91,6 +91,8 @@ pub(crate) struct EntryState {
     /// Where reads may be stale: what the last write of this coordinator replaced. A later read can make `snapshot` older.
     pub(super) confirmed: Option<RecordSnapshot>,
     pub(crate) summary: RecordSummary,
+    /// The machine of the last decision, if it has many tickets. It keeps them indexed for the next one.
+    pub(super) machine: Option<Box<Machine>>,
     pub(crate) deadlines: ObservedDeadlines,
     pub(crate) pending: PendingQueue<PendingCommand>,
     /// The lanes for which the worker runs.
@@ -106,6 +108,8 @@ pub(crate) struct EntryState {
     pub(super) quick_changes: u8,
     /// Whether the record must be written even if only its time has changed.
     pub(super) needs_checkpoint: bool,
+    /// Whether a session of the record has ended since the last batch.
+    pub(crate) has_ended_session: bool,
     pub(crate) worker_running: bool,
     /// Whether there is something for the worker to do.
     pub(crate) dirty: bool,
@@ -123,6 +127,7 @@ pub(crate) struct EntryState {
 #[derive(Debug, Default)]
 pub(crate) struct WorkItems {
     pub(crate) commands: Vec<PendingCommand>,
+    pub(crate) has_ended_session: bool,
     pub(crate) disconnects: Vec<Disconnect>,
 }
 
@@ -161,7 +166,15 @@ impl LockEntry {
         state.work = Some(work.clone());
         let commands = if is_deferred { Vec::new() } else { state.pending.take_batch() };
         state.dirty = !is_deferred && !state.pending.is_empty();
-        Some((work, WorkItems { commands, disconnects: std::mem::take(&mut state.disconnects) }))
+        let has_ended_session = std::mem::take(&mut state.has_ended_session);
+        Some((
+            work,
+            WorkItems {
+                commands,
+                has_ended_session,
+                disconnects: std::mem::take(&mut state.disconnects),
+            },
+        ))
     }
 
     /// The connected clients that wait.
@@ -187,7 +200,8 @@ impl LockEntry {
         state.last_generation += 1;
         let generation = state.last_generation;
         let (sender, receiver) = oneshot::channel();
-        let waiter = Waiter { generation, request, until, reported_wait, sender };
+        let waiter =
+            Waiter { generation, request: request.map(Arc::new), until, reported_wait, sender };
         if let Some(older) = state.waiters.insert(ticket, waiter) {
             // The earlier connection may have ended.
             let _ = older.sender.send(Err(Superseded));
@@ -222,7 +236,7 @@ impl LockEntry {
             // In a session, the queue position stays. The client returns at once, and each detach would cost two
             // writes.
             if asked_to_retry
-                && waited.is_some_and(|waited| !is_sessionless(waited.request.as_ref()))
+                && waited.is_some_and(|waited| !is_sessionless(waited.request.as_deref()))
             {
                 continue;
             }
@@ -296,34 +310,37 @@ impl EntryState {
         self.snapshot.as_ref().or(self.previous.as_ref())
     }
 
-    /// Stores a newer state of the record. Returns false if it is not newer.
-    pub(crate) fn observe(&mut self, mut snapshot: RecordSnapshot, summary: RecordSummary) -> bool {
+    /// Stores a newer state of the record. Returns the summary that it replaces; `None` if it is not newer.
+    pub(crate) fn observe(&mut self, mut snapshot: RecordSnapshot) -> Option<RecordSummary> {
         if let Some(known) = &mut self.snapshot {
             // A newer state includes all earlier ones, so it also counts as read at the later time.
             if known.order() >= snapshot.order() {
                 known.read_at = known.read_at.max(snapshot.read_at);
-                return false;
+                return None;
             }
             snapshot.read_at = snapshot.read_at.max(known.read_at);
         }
         self.needs_checkpoint = false;
         self.count_change(snapshot.seen_at);
-        let now = snapshot.record.as_ref().map_or(tenure_core::Time::ZERO, |record| record.now);
-        if summary.shortenings != self.summary.shortenings {
+        let summary = RecordSummary::of(&snapshot);
+        if summary.state.shortenings() != self.summary.state.shortenings() {
             self.deadlines.forget_grants();
         }
-        self.deadlines.observe(&summary.deadlines, now, snapshot.seen_at);
-        self.delivered.retain(|ticket, _| summary.tickets.contains(ticket));
-        (self.snapshot, self.previous, self.summary) = (Some(snapshot), None, summary);
-        true
+        self.deadlines.observe(
+            &summary.state.deadlines(snapshot.now),
+            snapshot.now,
+            snapshot.seen_at,
+        );
+        self.delivered.retain(|ticket, _| summary.state.has_id(*ticket));
+        self.machine.take_if(|_| summary.unused);
+        (self.snapshot, self.previous) = (Some(snapshot), None);
+        Some(std::mem::replace(&mut self.summary, summary))
     }
 
     /// The time until the last grant or delay ends. `None`: there is none with a deadline in this record.
     pub(crate) fn countdown(&self) -> Option<Countdown> {
         let snapshot = self.last_snapshot()?;
-        let deadlines = self.summary.deadlines.iter();
-        let ends = deadlines.filter(|(it, _)| matches!(it, Deadline::Grant(_) | Deadline::Opens));
-        let remaining = ends.map(|(_, at)| *at).max()?.since(snapshot.record.as_ref()?.now);
+        let remaining = self.deadlines.last_end()?.since(snapshot.now);
         Some(Countdown { since: snapshot.seen_at, remaining })
     }
 
@@ -331,19 +348,11 @@ impl EntryState {
     pub(crate) fn next_wakeup(&self, observes_all: bool) -> Option<Moment> {
         let waits = self.waiters.values().map(|waiter| waiter.until).min();
         let observed = observes_all || !self.waiters.is_empty();
-        let deadlines = self.deadlines.next(|deadline| observed && !self.has_waiter_for(deadline));
+        let deadlines = self.deadlines.except_waits_of(self.waiters.keys()).map(|(_, at)| at);
+        let deadlines = deadlines.min().filter(|_| observed);
         let own = [self.extend_grace_at, self.reread_at, self.deferred_until()];
         let next = own.into_iter().chain([waits, deadlines]).flatten().min()?;
         Some(next.max(self.retry_at.unwrap_or_default()))
-    }
-
-    /// Whether a deadline concerns a client that is connected here. Such a client waits as long as it asked for, and
-    /// its queue position is extended.
-    pub(crate) fn has_waiter_for(&self, deadline: &Deadline) -> bool {
-        match deadline {
-            Deadline::Wait(ticket) | Deadline::Grace(ticket) => self.waiters.contains_key(ticket),
-            Deadline::Grant(_) | Deadline::Opens => false,
-        }
     }
 
     /// Whether the entry can be forgotten without losing more than cached data.

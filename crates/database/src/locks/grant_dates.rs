@@ -9,17 +9,22 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{
-    Answer, Holder, LockView, Machine, Refusal, Released, Settled, TicketId, Token, WallTime,
+    Answer, Holder, LockView, RecordState, RecordTicket, Refusal, Released, Settled, TicketId,
+    Token, WallTime,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct GrantDates(BTreeMap<Token, WallTime>);
+pub(crate) struct GrantDates(pub(super) BTreeMap<Token, WallTime>);
 
 impl GrantDates {
     /// Adds new grants and removes ended ones.
-    pub(crate) fn keep(&mut self, machine: &Machine, now: WallTime) {
-        let held: BTreeSet<Token> = machine.grants().iter().map(|grant| grant.token).collect();
-        self.0.retain(|token, _| held.contains(token));
+    pub(crate) fn update(&mut self, before: &RecordState, after: &RecordState, now: WallTime) {
+        let held: BTreeSet<Token> =
+            after.tickets_not_in(before).filter_map(RecordTicket::token).collect();
+        let ended = before.tickets_not_in(after).filter_map(RecordTicket::token);
+        for token in ended.filter(|token| !held.contains(token)) {
+            self.0.remove(&token);
+        }
         for token in held {
             self.0.entry(token).or_insert(now);
         }

@@ -38,21 +38,24 @@ impl IdleLock {
         summary: &RecordSummary,
         resync: u32,
     ) -> Self {
-        let machine = snapshot.open().unwrap_or_default();
+        let machine = snapshot.open();
         let is_available = machine.occupancy(name) == Occupancy::Available;
         let view = machine.locks(&Page::by_name("", "", 1)).pop();
         let listed =
             view.map(|LockView { kind, permits, latest_token, revision, longest_hold, .. }| {
                 ListedFields { kind, permits, latest_token, revision, longest_hold }
             });
-        let leases = summary.leases.iter().copied().collect();
+        let leases = summary.ended_leases.clone();
         IdleLock { order: snapshot.order(), resync, is_available, leases, listed }
     }
 
     /// What it adds to the index.
     pub(super) fn summary(&self) -> RecordSummary {
-        let leases = self.leases.iter().copied().collect();
-        RecordSummary { leases, unused: true, ..RecordSummary::default() }
+        RecordSummary {
+            ended_leases: self.leases.clone(),
+            unused: true,
+            ..RecordSummary::default()
+        }
     }
 
     pub(super) fn occupancy(&self) -> Occupancy {

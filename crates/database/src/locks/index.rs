@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use tenure_core::job::Job;
 use tenure_core::{
-    KeyName, LeaseKey, LockName, RequestKey, SessionId, SessionSignals, Usage, lease_key,
+    KeyName, LeaseKey, LockName, RecordTicket, RequestKey, SessionId, SessionSignals, Usage,
+    lease_key, short_lease_key,
 };
 
 use crate::locks::counts::Counts;
@@ -14,17 +15,17 @@ use crate::locks::snapshot::RecordSummary;
 
 #[derive(Debug, Default)]
 pub(crate) struct LockIndex {
-    /// Each has a name; `None` is the bound of a search. Idle locks have leases, too, so there is no set for each.
+    /// Each has a name; `None` is the bound of a search. Ended leases have their short keys.
     leases: BTreeSet<(LeaseKey, Option<LockName>)>,
     /// Such a lock has no entry, or one that has not read the record yet.
     pub(super) idle: BTreeMap<LockName, IdleLock>,
-    /// The locks of each session at which some holder is asked to release.
-    recalls: HashMap<SessionId, BTreeSet<LockName>>,
-    sessions: HashMap<SessionId, BTreeSet<LockName>>,
-    absent_sessions: HashMap<SessionId, BTreeSet<LockName>>,
+    /// The locks of each session that it is asked to release.
+    recalls: LocksBy<SessionId>,
+    sessions: LocksBy<SessionId>,
+    absent_sessions: LocksBy<SessionId>,
     /// Signals a session at each change of a record in which it has an absent waiter.
     pub(crate) absences: SessionSignals<()>,
-    owners: HashMap<RequestKey, BTreeSet<LockName>>,
+    owners: LocksBy<RequestKey>,
     usages: HashMap<KeyName, Usage>,
     pub(crate) counts: Counts,
     pub(super) jobs: BTreeMap<LockName, Arc<Job>>,
@@ -37,50 +38,51 @@ impl LockIndex {
         before: &RecordSummary,
         after: &RecordSummary,
     ) {
-        for gone in before.leases.difference(&after.leases) {
+        for gone in before.ended_leases.iter().filter(|it| !after.ended_leases.contains(it)) {
             self.leases.remove(&(*gone, Some(name.clone())));
         }
-        for new in after.leases.difference(&before.leases) {
+        for gone in before.state.tickets_not_in(&after.state) {
+            self.leases.remove(&(gone.lease(), Some(name.clone())));
+            self.count_ticket(name, gone, -1);
+        }
+        for new in after.ended_leases.iter().filter(|it| !before.ended_leases.contains(it)) {
             self.leases.insert((*new, Some(name.clone())));
         }
-        let none = BTreeSet::new();
-        let recalled = [before, after].map(|it| if it.has_recalls { &it.sessions } else { &none });
-        update_keys(&mut self.recalls, name, recalled[0], recalled[1]);
-        update_keys(&mut self.sessions, name, &before.sessions, &after.sessions);
-        update_keys(
-            &mut self.absent_sessions,
-            name,
-            &before.absent_sessions,
-            &after.absent_sessions,
-        );
-        after.absent_sessions.iter().for_each(|session| self.absences.send(*session, ()));
-        update_keys(&mut self.owners, name, &before.owners, &after.owners);
-        if let Some(job) = &after.job {
+        for new in after.state.tickets_not_in(&before.state) {
+            self.leases.insert((new.lease(), Some(name.clone())));
+            self.count_ticket(name, new, 1);
+        }
+        let absent = after.state.tickets().iter().filter(|ticket| ticket.is_absent());
+        for session in BTreeSet::from_iter(absent.filter_map(RecordTicket::session)) {
+            self.absences.send(session, ());
+        }
+        if let Some(job) = after.state.job() {
             self.jobs.insert(name.clone(), job.clone());
-        } else if before.job.is_some() {
+        } else if before.state.job().is_some() {
             self.jobs.remove(name);
         }
         self.counts.update(name, &before.counts, &after.counts);
         self.counts.idle =
             self.counts.idle + usize::from(after.unused) - usize::from(before.unused);
-        for (key, usage) in &after.usages {
-            let whole = self.usages.entry(key.clone()).or_default();
-            whole.held += usage.held;
-            whole.waiting += usage.waiting;
-        }
-        for (key, usage) in &before.usages {
-            let whole = self.usages.entry(key.clone()).or_default();
-            whole.held -= usage.held;
-            whole.waiting -= usage.waiting;
-            if *whole == Usage::default() {
-                self.usages.remove(key);
-            }
+    }
+
+    fn count_ticket(&mut self, name: &LockName, ticket: &RecordTicket, change: i32) {
+        let session = ticket.session();
+        self.sessions.count(session, name, change);
+        self.recalls.count(session.filter(|_| ticket.is_recalled()), name, change);
+        self.absent_sessions.count(session.filter(|_| ticket.is_absent()), name, change);
+        self.owners.count(ticket.owner_hash(), name, change);
+        let usage = self.usages.entry(ticket.key().clone()).or_default();
+        let count = if ticket.is_granted() { &mut usage.held } else { &mut usage.waiting };
+        *count = count.strict_add_signed(change);
+        if *usage == Usage::default() {
+            self.usages.remove(ticket.key());
         }
     }
 
     /// The locks at which an owner has a request.
     pub(crate) fn locks_of_owner(&self, owner_hash: &RequestKey) -> Vec<LockName> {
-        self.owners.get(owner_hash).into_iter().flatten().cloned().collect()
+        self.owners.names(owner_hash)
     }
 
     /// The grants and waits of an API key that are known here.
@@ -90,17 +92,17 @@ impl LockIndex {
 
     /// The known locks of a session.
     pub(crate) fn locks_of_session(&self, id: SessionId) -> Vec<LockName> {
-        self.sessions.get(&id).into_iter().flatten().cloned().collect()
+        self.sessions.names(&id)
     }
 
     /// Those of them at which it has an absent waiter.
     pub(crate) fn locks_with_absent_waiters(&self, id: SessionId) -> Vec<LockName> {
-        self.absent_sessions.get(&id).into_iter().flatten().cloned().collect()
+        self.absent_sessions.names(&id)
     }
 
     /// The known locks of a lease.
     pub(crate) fn locks_of_lease(&self, hash: &[u8; 32]) -> Vec<LockName> {
-        self.names_of_lease(lease_key(hash)).cloned().collect()
+        BTreeSet::from_iter(self.names_of_lease(lease_key(hash))).into_iter().cloned().collect()
     }
 
     pub(super) fn has_lease(&self, hash: &[u8; 32]) -> bool {
@@ -108,30 +110,42 @@ impl LockIndex {
     }
 
     pub(super) fn locks_with_recalls(&self, id: SessionId) -> Vec<LockName> {
-        self.recalls.get(&id).into_iter().flatten().cloned().collect()
+        self.recalls.names(&id)
     }
 
     fn names_of_lease(&self, lease: LeaseKey) -> impl Iterator<Item = &LockName> {
-        let found = self.leases.range((lease, None)..).take_while(move |(key, _)| *key == lease);
+        let found = [lease, short_lease_key(&lease)].into_iter().flat_map(|lease| {
+            self.leases.range((lease, None)..).take_while(move |(key, _)| *key == lease)
+        });
         found.filter_map(|(_, name)| name.as_ref())
     }
 }
 
-fn update_keys<K: Copy + Ord + std::hash::Hash>(
-    index: &mut HashMap<K, BTreeSet<LockName>>,
-    name: &LockName,
-    before: &BTreeSet<K>,
-    after: &BTreeSet<K>,
-) {
-    for gone in before.difference(after) {
-        if let Some(names) = index.get_mut(gone) {
-            names.remove(name);
-            if names.is_empty() {
-                index.remove(gone);
-            }
-        }
+/// For each session or owner, the number of its tickets at each lock.
+#[derive(Debug)]
+struct LocksBy<K>(HashMap<K, BTreeMap<LockName, i32>>);
+
+impl<K> Default for LocksBy<K> {
+    fn default() -> Self {
+        LocksBy(HashMap::new())
     }
-    for new in after.difference(before) {
-        index.entry(*new).or_default().insert(name.clone());
+}
+
+impl<K: Copy + Eq + std::hash::Hash> LocksBy<K> {
+    fn names(&self, key: &K) -> Vec<LockName> {
+        self.0.get(key).into_iter().flat_map(BTreeMap::keys).cloned().collect()
+    }
+
+    fn count(&mut self, key: Option<K>, name: &LockName, change: i32) {
+        let Some(key) = key else { return };
+        let locks = self.0.entry(key).or_default();
+        let count = locks.entry(name.clone()).or_default();
+        *count += change;
+        if *count == 0 {
+            locks.remove(name);
+        }
+        if locks.is_empty() {
+            self.0.remove(&key);
+        }
     }
 }

@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{
-    Answer, Command, LeaseKey, Life, LockName, Machine, RequestId, RequestName, Sequences,
-    SessionId, TicketId,
+    Answer, Command, LeaseKey, Life, LockName, Machine, RecordState, RecordTicket, RequestId,
+    RequestName, Sequences, SessionId, TicketId, WallTime, short_lease_key,
 };
 
 use crate::locks::grant_dates::GrantDates;
 use crate::locks::multi_lock_step::MultiLockStep;
-use crate::sessions::entry::SessionValidity;
 
 /// Sessions whose used request numbers a record keeps.
 const NUMBERED_SESSIONS_MAX: usize = 16;
@@ -42,7 +41,37 @@ struct UsedNumbers {
     assumed_to: u64,
 }
 
+/// The part of the metadata that is stored with a ticket. The order of the fields is part of the format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TicketMetadata {
+    date: Option<WallTime>,
+    attempt: Option<u64>,
+    locks: Option<Vec<LockName>>,
+}
+
 impl RecordMetadata {
+    pub(super) fn of_ticket(&self, ticket: &RecordTicket) -> TicketMetadata {
+        TicketMetadata {
+            date: ticket.token().and_then(|token| self.dates.0.get(&token).copied()),
+            attempt: self.attempts.get(&ticket.id).copied(),
+            locks: self.lease_locks.get(&ticket.lease()).cloned(),
+        }
+    }
+
+    pub(super) fn add_ticket(&mut self, ticket: &RecordTicket, part: TicketMetadata) {
+        self.dates.0.extend(ticket.token().zip(part.date));
+        self.attempts.extend(part.attempt.map(|attempt| (ticket.id, attempt)));
+        self.lease_locks.extend(part.locks.map(|locks| (ticket.lease(), locks)));
+    }
+
+    /// What is stored with no ticket.
+    pub(super) fn without_tickets(&self, state: &RecordState) -> Self {
+        let has_ended = |lease| state.ended_leases().any(|ended| ended == short_lease_key(lease));
+        let ended = self.lease_locks.iter().filter(|(lease, _)| has_ended(lease));
+        let lease_locks = ended.map(|(lease, locks)| (*lease, locks.clone())).collect();
+        RecordMetadata { lease_locks, numbers: self.numbers.clone(), ..Self::default() }
+    }
+
     pub(crate) fn lease_locks(&self) -> &BTreeMap<LeaseKey, Vec<LockName>> {
         &self.lease_locks
     }
@@ -111,10 +140,10 @@ impl RecordMetadata {
         self.attempts.insert(ticket, if is_shared { DELIVERED } else { number | DELIVERED });
     }
 
-    /// Passes the used numbers of a session to the state machine.
-    pub(crate) fn restore_numbers(&self, machine: &mut Machine, id: SessionId) {
-        if let Some(numbers) = self.numbers.iter().find(|numbers| numbers.session == id) {
-            machine.restore_sequences(id, numbers.used.clone());
+    /// Passes the used numbers of the attached sessions to the state machine.
+    pub(crate) fn restore_numbers(&self, machine: &mut Machine) {
+        for numbers in &self.numbers {
+            machine.restore_sequences(numbers.session, numbers.used.clone());
         }
     }
 
@@ -145,10 +174,9 @@ impl RecordMetadata {
     }
 
     /// Stores the numbers that the state machine knows.
-    pub(crate) fn store_numbers(&mut self, machine: &Machine, sessions: &[SessionValidity]) {
-        for id in sessions.iter().map(|validity| validity.session.id) {
-            let used = machine.sequences_of(id).filter(|numbers| !numbers.is_empty());
-            let Some(mut used) = used.cloned() else { continue };
+    pub(crate) fn store_numbers(&mut self, machine: &Machine) {
+        for (id, used) in machine.sequences() {
+            let mut used = used.clone();
             let closed_gap = used.keep_last(RANGES_MAX);
             let known = self.numbers.iter().position(|numbers| numbers.session == id);
             if known.is_some_and(|index| self.numbers[index].used == used) {
@@ -163,13 +191,13 @@ impl RecordMetadata {
     }
 
     /// Removes data of ended tickets and leases.
-    pub(crate) fn prune(&mut self, machine: &Machine) {
+    pub(crate) fn prune(&mut self, state: &RecordState) {
         if self.lease_locks.is_empty() {
             return;
         }
-        let (tickets, leases): (BTreeSet<_>, BTreeSet<_>) =
-            (machine.tickets().collect(), machine.leases().collect());
-        self.attempts.retain(|ticket, _| tickets.contains(ticket));
-        self.lease_locks.retain(|lease, _| leases.contains(lease));
+        let live = state.tickets().iter().map(|ticket| short_lease_key(&ticket.lease()));
+        let leases: BTreeSet<_> = live.chain(state.ended_leases()).collect();
+        self.attempts.retain(|ticket, _| state.has_id(*ticket));
+        self.lease_locks.retain(|lease, _| leases.contains(&short_lease_key(lease)));
     }
 }

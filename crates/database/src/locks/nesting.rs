@@ -64,9 +64,7 @@ impl Locks {
         }
         let names = self.index.lock().locks_of_lease(under);
         let above = names.iter().find_map(|name| {
-            let entry = self.known_entry(name)?;
-            let machine = entry.state.lock().last_snapshot()?.open().ok()?;
-            Some((machine.owner_hash_of_lease(under)?, name.clone()))
+            Some((self.observed_state(name).ticket_of_lease(under)?.owner_hash()?, name.clone()))
         });
         if let Some((above, lock)) = above {
             let mut nesting = self.nesting.lock();

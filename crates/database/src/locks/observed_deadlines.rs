@@ -4,14 +4,14 @@
 //! first time counts from there, by its own clock. Later writes of the record do not restart the count as long as the
 //! deadline is the same. So a deadline may expire late, but never early.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tenure_core::{Deadline, Time};
+use tenure_core::{Deadline, TicketId, Time};
 use tenure_runtime::Moment;
 
+/// In the order of [`order_of`].
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ObservedDeadlines(BTreeMap<Deadline, ObservedDeadline>);
+pub(crate) struct ObservedDeadlines(Vec<(Deadline, ObservedDeadline)>);
 
 #[derive(Clone, Copy, Debug)]
 struct ObservedDeadline {
@@ -24,23 +24,33 @@ struct ObservedDeadline {
 impl ObservedDeadlines {
     /// Updates the deadlines of a record. `now` is the record's logical time, which it had at `seen` or earlier.
     pub(crate) fn observe(&mut self, deadlines: &[(Deadline, Time)], now: Time, seen: Moment) {
-        let mut fresh = BTreeMap::new();
-        for &(deadline, due) in deadlines {
-            let until = seen + due.since(now);
-            let observed = match self.0.get(&deadline) {
-                Some(known) if known.due == due => {
-                    ObservedDeadline { until: known.until.min(until), ..*known }
+        let new = |due: Time| ObservedDeadline { due, until: seen + due.since(now) };
+        let mut fresh =
+            Vec::from_iter(deadlines.iter().map(|&(deadline, due)| (deadline, new(due))));
+        fresh.sort_by_key(|(deadline, _)| order_of(*deadline));
+        let mut before = self.0.iter().peekable();
+        for (deadline, observed) in &mut fresh {
+            while let Some((same, known)) =
+                before.next_if(|(it, _)| order_of(*it) <= order_of(*deadline))
+            {
+                if same == deadline && known.due == observed.due {
+                    observed.until = observed.until.min(known.until);
                 }
-                _ => ObservedDeadline { due, until },
-            };
-            fresh.insert(deadline, observed);
+            }
         }
         self.0 = fresh;
     }
 
+    /// The logical time at which the last grant or delay ends.
+    pub(crate) fn last_end(&self) -> Option<Time> {
+        let ends =
+            self.0.iter().filter(|(it, _)| matches!(it, Deadline::Grant(_) | Deadline::Opens));
+        ends.map(|(_, observed)| observed.due).max()
+    }
+
     /// Restarts the count of grants. One that was shortened and renewed may have an earlier deadline again.
     pub(crate) fn forget_grants(&mut self) {
-        self.0.retain(|deadline, _| !matches!(deadline, Deadline::Grant(_)));
+        self.0.retain(|(deadline, _)| !matches!(deadline, Deadline::Grant(_)));
     }
 
     /// The expired deadlines.
@@ -51,13 +61,29 @@ impl ObservedDeadlines {
             .map(|(deadline, _)| *deadline)
     }
 
-    /// When the next of the deadlines expires that `wanted` selects.
-    pub(crate) fn next(&self, wanted: impl Fn(&Deadline) -> bool) -> Option<Moment> {
-        self.0
-            .iter()
-            .filter(|(deadline, _)| wanted(deadline))
-            .map(|(_, observed)| observed.until)
-            .min()
+    /// When each deadline expires, except the waits and queue positions of the clients that are connected here. Those wait as
+    /// long as they asked for. `connected` is in rising order.
+    pub(crate) fn except_waits_of<'a>(
+        &self,
+        connected: impl Iterator<Item = &'a TicketId>,
+    ) -> impl Iterator<Item = (Deadline, Moment)> {
+        let mut connected = connected.peekable();
+        let others = self.0.iter().filter(move |(deadline, _)| {
+            let (Deadline::Wait(ticket) | Deadline::Grace(ticket)) = deadline else { return true };
+            while connected.next_if(|id| *id < ticket).is_some() {}
+            connected.peek() != Some(&ticket)
+        });
+        others.map(|(deadline, observed)| (*deadline, observed.until))
+    }
+}
+
+/// By ticket, as a record lists them, so that sorting them is quick.
+fn order_of(deadline: Deadline) -> (u64, u8) {
+    match deadline {
+        Deadline::Grant(id) => (id.0, 0),
+        Deadline::Grace(id) => (id.0, 1),
+        Deadline::Wait(id) => (id.0, 2),
+        Deadline::Opens => (u64::MAX, 0),
     }
 }
 
@@ -69,8 +95,6 @@ pub(crate) fn machine_time(now: Time, seen: Moment, at: Moment) -> Time {
 
 #[cfg(test)]
 mod tests {
-    use tenure_core::TicketId;
-
     use super::*;
 
     const GRANT: Deadline = Deadline::Grant(TicketId(1));
@@ -108,6 +132,6 @@ mod tests {
         let mut deadlines = ObservedDeadlines::default();
         deadlines.observe(&[(GRANT, time(1_000))], time(0), at(0));
         deadlines.observe(&[], time(0), at(10));
-        assert_eq!(deadlines.next(|_| true), None);
+        assert_eq!(deadlines.due(at(2_000)).count(), 0);
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use tenure_core::{Command, LockName, Machine, SessionId, SubmitError, TicketId, limits};
+use tenure_core::{Command, LockName, RecordTicket, SessionId, SubmitError, TicketId, limits};
 
 use crate::locks::Locks;
 
@@ -14,7 +14,7 @@ impl Locks {
     ) -> Result<(), SubmitError> {
         let names = self.index.lock().locks_with_absent_waiters(session);
         let present = |tickets| Command::AnnounceListeners { tickets, open: true };
-        self.mark(&names, |machine| machine.absent_waiters_of(session), present).await
+        self.mark(&names, |it| it.session() == Some(session) && it.is_absent(), present).await
     }
 
     pub(crate) async fn mark_absent(
@@ -24,18 +24,20 @@ impl Locks {
         let names = self.index.lock().locks_of_session(session);
         let absent =
             |tickets| Command::Absent { tickets, within: limits::RETURN_GRACE, gives_back: false };
-        self.mark(&names, |machine| machine.waiters_of(session), absent).await
+        self.mark(&names, |it| it.session() == Some(session) && !it.is_granted(), absent).await
     }
 
     async fn mark(
         self: &Arc<Self>,
         names: &[LockName],
-        select: impl Fn(&Machine) -> Vec<TicketId>,
+        select: impl Fn(&RecordTicket) -> bool,
         command: impl Fn(Vec<TicketId>) -> Command,
     ) -> Result<(), SubmitError> {
         let mut writes = Vec::new();
         for name in names {
-            let tickets = self.observed_machine(name).as_ref().map(&select).unwrap_or_default();
+            let state = self.observed_state(name);
+            let tickets =
+                Vec::from_iter(state.tickets().iter().filter(|it| select(it)).map(|it| it.id));
             if !tickets.is_empty() {
                 writes.push(self.submit_to_lock(name, command(tickets)));
             }

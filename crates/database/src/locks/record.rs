@@ -8,7 +8,9 @@ use tenure_core::{Attributes, Change, FormatVersion, LockName, Sections, Time, W
 use tenure_store::Key;
 
 use crate::locks::metadata::RecordMetadata;
-use crate::record::{Authors, BadRecord, decode_with_sections, encode_in, format_of};
+use crate::record::{
+    Authors, BadRecord, compress, decode_with_sections, decompress, encode_in, format_of,
+};
 
 /// Prefix of the keys of locks.
 pub(crate) const LOCKS: &str = "locks/";
@@ -38,7 +40,7 @@ pub(crate) struct LockRecord {
     /// What this write changed.
     pub(crate) changes: Vec<Change>,
     pub(crate) metadata: RecordMetadata,
-    /// The encoded state machine.
+    /// See [`RecordContent`](crate::locks::content::RecordContent).
     #[serde(with = "whole_bytes")]
     pub(crate) body: Vec<u8>,
     /// Stored at the end, if there are any.
@@ -63,16 +65,21 @@ impl LockRecord {
     pub(crate) fn encode(&self) -> Bytes {
         let mut sections = self.sections.clone();
         sections.put(CHANGE_ATTRIBUTES, &attributes_of(&self.changes));
-        if sections.is_empty() {
+        let plain = if sections.is_empty() {
             encode_in(self.format, self)
         } else {
             encode_in(self.format, &(self, sections))
-        }
+        };
+        if self.format >= FormatVersion::PAGES { compress(&plain) } else { plain }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, BadRecord> {
-        let (record, sections) = decode_with_sections(bytes)?;
-        Ok(LockRecord { format: format_of(bytes)?, sections, ..record })
+        let format = format_of(bytes)?;
+        let (record, sections) = match format >= FormatVersion::PAGES {
+            true => decode_with_sections(&decompress(bytes)?)?,
+            false => decode_with_sections(bytes)?,
+        };
+        Ok(LockRecord { format, sections, ..record })
     }
 }
 

@@ -1,11 +1,13 @@
 //! Reads records of locks, and keeps their last known state.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use bytes::Bytes;
-use tenure_core::{Command, LockName, SubmitError, Unready, long_timer};
+use tenure_core::{
+    Command, LockName, RecordTicket, SessionId, SubmitError, Time, Unready, long_timer,
+};
 use tenure_runtime::Moment;
 use tenure_store::{Expected, Found, Revision, StoreError};
 
@@ -13,9 +15,11 @@ use crate::backlog::BACKLOG_JITTER;
 use crate::context::{REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
+use crate::locks::content::{RecordContent, pages_of};
 use crate::locks::entry::{EntryState, LockEntry};
+use crate::locks::page::{PageId, TicketPage};
 use crate::locks::record::{LockRecord, lock_key};
-use crate::locks::snapshot::{RecordSnapshot, RecordSummary};
+use crate::locks::snapshot::RecordSnapshot;
 use crate::locks::worker::BACKOFF_MAX;
 use crate::options::Scope;
 use crate::record::BadRecord;
@@ -24,62 +28,84 @@ use crate::timers::TimerSubject;
 
 /// How long an idle record is kept, for its request ids and its history.
 const IDLE_RETENTION: Duration = Duration::from_secs(3600);
+/// How often a record is read while its pages are deleted faster than they can be read.
+const READS_MAX: usize = 8;
 
 impl Locks {
-    pub(crate) async fn read_lock(
-        &self,
-        name: &LockName,
-    ) -> Result<(RecordSnapshot, RecordSummary), StoreError> {
-        let read_at = self.context.now();
-        let key = lock_key(name);
-        let (value, order) = match self.context.get(&key).await? {
-            Found::Row(row) => (Some(row.value), Ok(row.revision)),
-            Found::Absent { floor } => (None, Err(floor)),
-        };
-        self.snapshot_of(value, order, read_at).map_err(|error| unreadable_record(error.at(&key)))
+    /// Reads a record, and those of its pages that are not known.
+    pub(crate) async fn read_lock(&self, name: &LockName) -> Result<RecordSnapshot, StoreError> {
+        let (mut pages, mut absent_before) = (self.known_pages(name), Vec::new());
+        for _ in 0..READS_MAX {
+            let read_at = self.context.now();
+            let found = self.context.get(&lock_key(name)).await?;
+            let (snapshot, absent) = self.snapshot_of(name, &found, &mut pages, read_at).await?;
+            if absent.is_empty() {
+                return Ok(snapshot);
+            }
+            // A page is deleted after the write that drops it, so the next read of the record should not refer to it.
+            if absent == absent_before {
+                Box::pin(self.drop_lost_pages(name, snapshot, &absent)).await?;
+            }
+            absent_before = absent;
+        }
+        Err(StoreError::Unavailable(format!("the pages of `{name}` change while they are read")))
     }
 
-    /// The state of a record that was observed just now.
-    pub(crate) fn snapshot_of(
+    pub(super) fn known_pages(&self, name: &LockName) -> Vec<Arc<TicketPage>> {
+        let pages =
+            |entry: Arc<LockEntry>| Some(entry.state.lock().last_snapshot()?.content.pages.clone());
+        self.known_entry(name).and_then(pages).unwrap_or_default()
+    }
+
+    /// The state of a record that was observed just now, and its absent pages, whose tickets that state lacks.
+    pub(super) async fn snapshot_of(
         &self,
-        value: Option<Bytes>,
-        order: Result<Revision, u64>,
+        name: &LockName,
+        found: &Found,
+        pages: &mut Vec<Arc<TicketPage>>,
         read_at: Moment,
-    ) -> Result<(RecordSnapshot, RecordSummary), BadRecord> {
-        let record = value.as_deref().map(LockRecord::decode).transpose()?.map(Arc::new);
-        let (expected, floor) = match (&record, order) {
-            (Some(_), Ok(revision)) => (Expected::Revision(revision), revision.order()),
-            (None, Ok(revision)) => (Expected::Absent, revision.order()),
-            (_, Err(floor)) => (Expected::Absent, floor),
+    ) -> Result<(RecordSnapshot, Vec<PageId>), StoreError> {
+        let row = match found {
+            Found::Row(row) => row,
+            Found::Absent { floor } => {
+                let content = RecordContent::empty(self.context.first_ticket());
+                return Ok((self.new_snapshot(None, content, *floor, read_at), Vec::new()));
+            }
         };
-        if let Some(record) = &record {
-            // The record proves that the database was raised, also to a program that observes nothing else.
-            self.context.raise_format(record.format);
-        }
-        let seen_at = self.context.now();
-        let initial_time = tenure_core::Time::from_micros(self.context.runtime.random() >> 24);
-        let first_ticket = self.context.first_ticket();
-        let written_at = record.as_ref().map_or(self.context.wall(), |record| record.wall);
-        let age = Duration::from_millis(self.context.wall().0.saturating_sub(written_at.0));
-        let mut snapshot = RecordSnapshot {
-            expected,
-            record,
+        let unreadable = |error: BadRecord| unreadable_record(error.at(&lock_key(name)));
+        let record = LockRecord::decode(&row.value).map_err(unreadable)?;
+        // The record proves that the database was raised, also to a program that observes nothing else.
+        self.context.raise_format(record.format);
+        let absent = self.read_pages(pages_of(&record).map_err(unreadable)?, pages).await?;
+        let content = RecordContent::decode(&record, pages).map_err(unreadable)?;
+        let record = Some((record, row.revision));
+        Ok((self.new_snapshot(record, content, row.revision.order(), read_at), absent))
+    }
+
+    pub(super) fn new_snapshot(
+        &self,
+        stored: Option<(LockRecord, Revision)>,
+        mut content: RecordContent,
+        floor: u64,
+        read_at: Moment,
+    ) -> RecordSnapshot {
+        // A record without grants starts above the tokens of records that were deleted before it.
+        let is_new =
+            content.state.tokens_used() == 0 && !self.context.has(InjectedBug::ForgetsTokens);
+        content.state.raise_floor(self.context.token_floor(if is_new { floor } else { 0 }));
+        let (record, revision) = stored.unzip();
+        let random_time = || Time::from_micros(self.context.runtime.random() >> 24);
+        RecordSnapshot {
+            expected: revision.map_or(Expected::Absent, Expected::Revision),
+            now: record.as_ref().map_or_else(random_time, |record| record.now),
+            age: record.as_ref().map_or(Duration::ZERO, |it| self.context.wall().since(it.wall)),
+            record: record.map(Arc::new),
+            content,
             format: self.context.format(),
             floor,
-            token_floor: 0,
-            initial_time,
-            first_ticket,
-            seen_at,
-            age,
+            seen_at: self.context.now(),
             read_at,
-        };
-        let mut machine = snapshot.open()?;
-        // A record without grants starts above the tokens of records that were deleted before it.
-        let is_new = machine.tokens_used() == 0 && !self.context.has(InjectedBug::ForgetsTokens);
-        snapshot.token_floor = self.context.token_floor(if is_new { floor } else { 0 });
-        machine.raise_floor(snapshot.token_floor);
-        let summary = RecordSummary::of(&machine, &snapshot.metadata());
-        Ok((snapshot, summary))
+        }
     }
 
     /// Lets new tokens begin above those of writes that the database may have lost.
@@ -92,20 +118,15 @@ impl Locks {
         if snapshot.floor < lost_up_to {
             snapshot.floor = lost_up_to;
             if !self.context.has(InjectedBug::IgnoresFailovers) {
-                snapshot.token_floor = self.context.token_floor(lost_up_to);
+                snapshot.content.state.raise_floor(self.context.token_floor(lost_up_to));
             }
         }
         snapshot
     }
 
     /// Stores a state of a record if it is newer. For the worker, whose entry cannot be evicted.
-    pub(crate) fn observe(
-        &self,
-        entry: &LockEntry,
-        snapshot: RecordSnapshot,
-        summary: RecordSummary,
-    ) {
-        self.observe_in(&entry.name, &mut entry.state.lock(), snapshot, summary);
+    pub(crate) fn observe(&self, entry: &LockEntry, snapshot: RecordSnapshot) {
+        self.observe_in(&entry.name, &mut entry.state.lock(), snapshot);
     }
 
     /// Stores a state that the worker has not read or written, and does what follows from it.
@@ -113,12 +134,12 @@ impl Locks {
         self: &Arc<Self>,
         name: &LockName,
         snapshot: RecordSnapshot,
-        summary: RecordSummary,
     ) -> Arc<LockEntry> {
-        self.sessions.check_later(&summary.sessions);
+        let sessions = self.new_sessions(name, &snapshot);
         let (entry, wakes) = self.update(name, |state| {
-            self.observe_in(name, state, snapshot, summary) && !state.waiters.is_empty()
+            self.observe_in(name, state, snapshot) && !state.waiters.is_empty()
         });
+        self.sessions.check_later(&sessions);
         if wakes {
             self.wake_worker(&entry);
         } else {
@@ -128,22 +149,24 @@ impl Locks {
         entry
     }
 
+    /// The sessions of tickets that are not known yet. They may have ended before.
+    fn new_sessions(&self, name: &LockName, snapshot: &RecordSnapshot) -> BTreeSet<SessionId> {
+        let known = self.observed_state(name);
+        snapshot.content.state.tickets_not_in(&known).filter_map(RecordTicket::session).collect()
+    }
+
     /// Returns false if the state is not newer.
     fn observe_in(
         &self,
         name: &LockName,
         state: &mut EntryState,
         snapshot: RecordSnapshot,
-        mut summary: RecordSummary,
     ) -> bool {
-        summary.counts.set_origin(&snapshot);
-        let (before, order) = (state.summary.clone(), snapshot.order());
+        let order = snapshot.order();
         if self.context.has(InjectedBug::CountsAnewWithEachRevision) {
             state.deadlines = Default::default();
         }
-        if !state.observe(snapshot, summary) {
-            return false;
-        }
+        let Some(before) = state.observe(snapshot) else { return false };
         state.resync = self.resync.load(Relaxed);
         let mut index = self.index.lock();
         let idle = index.idle.remove(name);
@@ -169,8 +192,8 @@ impl Locks {
     fn schedule_deletion(&self, name: &LockName, state: &EntryState) {
         let Some(snapshot) = &state.snapshot else { return };
         let is_disposable = state.summary.unused
-            && state.summary.job.is_none()
-            && self.context.token_floor(snapshot.order()) >= state.summary.tokens_used;
+            && state.summary.state.job().is_none()
+            && self.context.token_floor(snapshot.order()) >= state.summary.state.tokens_used();
         let (backlog, key) = (&self.context.backlog, lock_key(name));
         match snapshot.expected {
             Expected::Revision(revision) if is_disposable => {
@@ -196,8 +219,8 @@ impl Locks {
         self: &Arc<Self>,
         name: &LockName,
     ) -> Result<Arc<LockEntry>, SubmitError> {
-        let (snapshot, summary) = self.read_with_retries(name).await?;
-        Ok(self.observe_foreign(name, snapshot, summary))
+        let snapshot = self.read_with_retries(name).await?;
+        Ok(self.observe_foreign(name, snapshot))
     }
 
     /// The state of a record, read at `newest` or later. `None`: any known state will do.
@@ -212,15 +235,14 @@ impl Locks {
         if let Some(snapshot) = known.filter(|snapshot| !is_stale(snapshot)) {
             return Ok(snapshot);
         }
-        let (snapshot, summary) = self.read_with_retries(&entry.name).await?;
-        self.observe(entry, snapshot.clone(), summary);
+        let snapshot = self.read_with_retries(&entry.name).await?;
+        let sessions = self.new_sessions(&entry.name, &snapshot);
+        self.observe(entry, snapshot.clone());
+        self.sessions.check_later(&sessions);
         Ok(entry.state.lock().snapshot.clone().unwrap_or(snapshot))
     }
 
-    async fn read_with_retries(
-        &self,
-        name: &LockName,
-    ) -> Result<(RecordSnapshot, RecordSummary), SubmitError> {
+    async fn read_with_retries(&self, name: &LockName) -> Result<RecordSnapshot, SubmitError> {
         let started_at = self.context.now();
         loop {
             match self.read_lock(name).await {

@@ -32,10 +32,7 @@ impl Locks {
         name: &LockName,
         hash: &[u8; 32],
     ) -> Result<(), SubmitError> {
-        let Some(entry) = self.known_entry(name) else { return Ok(()) };
-        let snapshot = entry.state.lock().last_snapshot().cloned();
-        let machine = snapshot.and_then(|snapshot| snapshot.open().ok());
-        let session = machine.and_then(|machine| machine.session_of_lease(hash));
+        let session = self.observed_state(name).ticket_of_lease(hash).and_then(|it| it.session());
         match session {
             Some(id) => self.extend_session(id).await,
             None => Ok(()),

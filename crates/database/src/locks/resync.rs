@@ -36,8 +36,8 @@ impl Locks {
         if let Some(entry) = self.known_entry(name).filter(|_| !self.context.reads_may_be_stale) {
             self.invalidate(&entry);
         }
-        let (snapshot, summary) = self.read_lock(name).await.map_err(read_error)?;
-        self.observe_foreign(name, snapshot, summary);
+        let snapshot = self.read_lock(name).await.map_err(read_error)?;
+        self.observe_foreign(name, snapshot);
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use tenure_core::{
     WaitLink, limits,
 };
 
-use crate::context::{read_error, unreadable_record};
+use crate::context::read_error;
 use crate::locks::Locks;
 use crate::locks::entry::LockEntry;
 use crate::locks::snapshot::RecordSnapshot;
@@ -21,17 +21,17 @@ impl Locks {
     /// The state machine of a record as of now, with the known data of its sessions.
     fn machine_of(&self, entry: &LockEntry) -> Option<Machine> {
         let snapshot = entry.state.lock().last_snapshot().cloned()?;
-        self.machine_of_snapshot(&snapshot)
+        Some(self.machine_of_snapshot(&snapshot))
     }
 
-    fn machine_of_snapshot(&self, snapshot: &RecordSnapshot) -> Option<Machine> {
-        let mut machine = snapshot.open().map_err(unreadable_record).ok()?;
+    fn machine_of_snapshot(&self, snapshot: &RecordSnapshot) -> Machine {
+        let mut machine = snapshot.open();
         let (at, now) = (self.context.now(), snapshot.time(self.context.now()));
-        for id in machine.sessions_named() {
+        for id in snapshot.content.state.sessions() {
             machine.attach_session(&self.sessions.attached_for_view(id, at), now);
         }
         machine.set_read_time(now);
-        Some(machine)
+        machine
     }
 
     /// Like [`Self::machine_of`], but its clock includes the time that passed, by date, before the record was seen here.
@@ -43,11 +43,8 @@ impl Locks {
     }
 
     fn correct_dates(&self, entry: &LockEntry, view: &mut LockView) {
-        let record =
-            entry.state.lock().last_snapshot().and_then(|snapshot| snapshot.record.clone());
-        if let Some(record) = record {
-            record.metadata.dates.correct_view(view, self.context.wall());
-        }
+        let metadata = entry.state.lock().summary.metadata.clone();
+        metadata.dates.correct_view(view, self.context.wall());
     }
 
     /// Reads a record and the sessions in it.
@@ -56,9 +53,9 @@ impl Locks {
         name: &LockName,
         machine_of_entry: impl Fn(&Self, &LockEntry) -> Option<Machine>,
     ) -> Result<Option<Machine>, SubmitError> {
-        let (snapshot, summary) = self.read_lock(name).await.map_err(read_error)?;
-        let entry = self.observe_foreign(name, snapshot, summary);
-        let sessions = entry.state.lock().summary.sessions.clone();
+        let snapshot = self.read_lock(name).await.map_err(read_error)?;
+        let entry = self.observe_foreign(name, snapshot);
+        let sessions = entry.state.lock().summary.state.sessions();
         for id in sessions {
             // Both are known now, whatever the status is.
             let (SessionStatus::Alive(_) | SessionStatus::Ended(..)) =
@@ -76,7 +73,9 @@ impl Locks {
             self.known_entry(name).is_some_and(|it| it.state.lock().summary.counts.is_held());
         let lane = if is_held { Lane::HOLDER_READ } else { Lane::READ }.of_current_key();
         match self.context.reads_may_be_stale {
-            true => Ok(self.machine_of_snapshot(&lane.run(self.confirmed_snapshot(name)).await?)),
+            true => {
+                Ok(Some(self.machine_of_snapshot(&lane.run(self.confirmed_snapshot(name)).await?)))
+            }
             false => {
                 let machine = lane.clone().run(self.read_machine(name, Self::machine_of)).await?;
                 lane.run(self.confirm_holders(name)).await.map(|()| machine)
@@ -137,7 +136,7 @@ impl Locks {
         let waited: Vec<_> = self.index.lock().counts.waited(Bound::Unbounded).cloned().collect();
         let mut waits = Vec::new();
         for lock in waited {
-            for party in self.parties_at(&lock, &Default::default()) {
+            for party in self.observed_state(&lock).participants() {
                 let Some(link) = link_of(&party).filter(|_| !party.holds) else { continue };
                 let Participant { owner, session, note, is_standby, .. } = party;
                 waits.push(HolderWait {
@@ -167,7 +166,7 @@ impl Locks {
         }
         let entry = entry.or_else(|| self.known_entry(name))?;
         if !is_name_found {
-            let machine = entry.state.lock().last_snapshot()?.open().ok()?;
+            let machine = entry.state.lock().last_snapshot()?.open();
             return machine.scan("", "", search).found.pop();
         }
         let state = entry.state.lock();

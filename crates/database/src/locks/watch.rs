@@ -8,12 +8,14 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use tenure_core::LockName;
 use tenure_runtime::Moment;
-use tenure_store::{Change, Page, Prefix, Revision, WatchError};
+use tenure_store::{Change, Found, Page, Prefix, Revision, StoreError, Versioned, WatchError};
 
-use crate::context::unreadable_record;
+use crate::context::REQUEST_TIMEOUT;
 use crate::locks::Locks;
 use crate::locks::entry::LockEntry;
 use crate::locks::record::{lock_changes, lock_key, lock_of};
+use crate::locks::snapshot::RecordSnapshot;
+use crate::scheduler::Lane;
 
 /// How often the task that watches a single lock checks whether there are still waiters.
 const WAITERS_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -22,8 +24,8 @@ const WAITERS_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 impl Locks {
-    /// Stores the new state of a record, and wakes the worker if clients wait here.
-    pub(crate) fn observe_record(
+    /// Stores the new state of a record, and wakes the worker if clients wait here. Waits only if it must read pages.
+    pub(crate) async fn observe_record(
         self: &Arc<Self>,
         name: &LockName,
         value: Option<Bytes>,
@@ -32,11 +34,37 @@ impl Locks {
         if self.recognize(name, revision.order()) {
             return;
         }
-        // An event may have been delayed, so it does not count as a read.
-        match self.snapshot_of(value, Ok(revision), Moment::default()) {
-            Ok((snapshot, summary)) => drop(self.observe_foreign(name, snapshot, summary)),
-            Err(error) => drop(unreadable_record(error.at(&lock_key(name)))),
+        let absent = Found::Absent { floor: revision.order() };
+        let found = value.map_or(absent, |value| Found::Row(Versioned { value, revision }));
+        let started_at = self.context.now();
+        let may_be_stale = |snapshot: &RecordSnapshot| {
+            self.context.reads_may_be_stale
+                && snapshot.order() < revision.order()
+                && self.context.now().since(started_at) < REQUEST_TIMEOUT
+        };
+        loop {
+            // All later changes wait for this.
+            match Lane::EXPIRY.run(self.observed_or_later(name, &found)).await {
+                Ok(snapshot) if !may_be_stale(&snapshot) => {
+                    return drop(self.observe_foreign(name, snapshot));
+                }
+                Err(StoreError::Refused(_)) => return,
+                _ if self.context.health.is_stopping() => return,
+                _ => self.context.sleep(self.context.jitter(RETRY_DELAY)).await,
+            }
         }
+    }
+
+    /// The state of an observed record, or the current one if a page has been deleted since.
+    async fn observed_or_later(
+        &self,
+        name: &LockName,
+        found: &Found,
+    ) -> Result<RecordSnapshot, StoreError> {
+        // An event may have been delayed, so it does not count as a read.
+        let (snapshot, absent) =
+            self.snapshot_of(name, found, &mut self.known_pages(name), Moment::default()).await?;
+        if absent.is_empty() { Ok(snapshot) } else { Box::pin(self.read_lock(name)).await }
     }
 
     /// Watches a single lock as long as clients of this program wait for it.
@@ -77,7 +105,7 @@ impl Locks {
                     for change in lock_changes(value) {
                         self.sessions.note_lost_grant(&change);
                     }
-                    self.observe_record(&entry.name, row.value, row.revision);
+                    self.observe_record(&entry.name, row.value, row.revision).await;
                 }
                 Some(Ok(_)) => {}
                 Some(Err(WatchError::Resync)) | None => return,

@@ -4,6 +4,7 @@
 mod commit;
 mod input;
 mod replies;
+mod session_checks;
 mod streak;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,21 +14,23 @@ use std::time::Duration;
 use futures::future::join_all;
 use tenure_core::job::JobAction;
 use tenure_core::{
-    Acquire, Answer, Command, DeniedBy, Life, Machine, Refusal, SessionHandle, SessionId, Settled,
-    SubmitError, Target, Unready, limits,
+    Acquire, Answer, Command, DeniedBy, Life, RecordState, RecordTicket, Refusal, SessionHandle,
+    SessionId, Settled, SubmitError, Target, Unready, limits,
 };
 use tenure_runtime::Moment;
 
 use crate::answers::refused;
-use crate::context::{REQUEST_TIMEOUT, read_error, unreadable_record};
+use crate::context::REQUEST_TIMEOUT;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::decide::{BatchInput, BatchResult, acquire_of, decide};
 use crate::locks::entry::{LockEntry, PendingCommand, WorkItems};
 use crate::locks::outcome::Reply;
 use crate::locks::snapshot::RecordSnapshot;
+use crate::options::Scope;
 use crate::sessions::SessionError;
 use crate::sessions::entry::SessionValidity;
+use session_checks::lacks_sessions;
 use streak::Streak;
 
 /// The first delay after a conflict.
@@ -45,6 +48,8 @@ struct CommandBatch {
     fresh_from: Option<Moment>,
     /// Whether to extend the queue positions of waiters.
     extend_grace: bool,
+    /// See [`session_checks`].
+    checks_all_sessions: bool,
 }
 
 impl CommandBatch {
@@ -126,7 +131,17 @@ impl Locks {
             let state = entry.state.lock();
             (is_due(state.reread_at).then_some(started_at), is_due(state.extend_grace_at))
         };
-        let mut batch = CommandBatch { pending, detaches, sessions, fresh_from, extend_grace };
+        let checks_all_sessions = self.context.scope == Scope::Own
+            || items.has_ended_session
+            || pending.iter().any(|it| matches!(it.command, Command::Tick));
+        let mut batch = CommandBatch {
+            pending,
+            detaches,
+            sessions,
+            fresh_from,
+            extend_grace,
+            checks_all_sessions,
+        };
         let mut backoff = BACKOFF_MIN;
         loop {
             batch.reject_stale(self.context.now());
@@ -198,18 +213,19 @@ impl Locks {
             Err(error) => return BatchOutcome::Failed(error),
         };
         let snapshot = RecordSnapshot { format: self.context.format(), ..snapshot };
-        let machine = match snapshot.open().map_err(unreadable_record) {
-            Ok(machine) => machine,
-            Err(error) => return BatchOutcome::Failed(read_error(error)),
-        };
-        let input = match self.batch_input(entry, batch, &machine).await {
+        let input = match self.batch_input(entry, batch, &snapshot.content.state).await {
             Ok(input) => input,
             Err(error) => return BatchOutcome::Failed(error),
         };
-        let renewed = renewed_sessions(&machine, &input);
+        let renewed = renewed_sessions(&snapshot.content.state, &input);
         // The validity of grants counts from here, before the write begins.
         let at = self.context.now();
-        let decision = self.decide(entry, (&snapshot, machine), &input, batch, at);
+        let decision = self.decide(entry, &snapshot, &input, batch, at);
+        if !batch.checks_all_sessions && lacks_sessions(&snapshot.content.state, &input, &decision)
+        {
+            batch.checks_all_sessions = true;
+            return BatchOutcome::Read;
+        }
         match self.reread_cycles(&decision, newest).await {
             Ok(false) => {}
             Ok(true) => return BatchOutcome::Read,
@@ -275,25 +291,34 @@ impl Locks {
     fn decide(
         self: &Arc<Self>,
         entry: &LockEntry,
-        (snapshot, mut machine): (&RecordSnapshot, Machine),
+        snapshot: &RecordSnapshot,
         input: &BatchInput,
         batch: &CommandBatch,
         at: Moment,
     ) -> BatchResult {
         let wall = self.context.wall();
-        if input.commands.iter().filter_map(acquire_of).any(Acquire::is_of_job) {
-            machine.set_other_jobs(self.index.lock().jobs.len());
-        }
+        let apply = |input: &BatchInput| {
+            let mut machine = entry.state.lock().machine.take().unwrap_or_default();
+            if input.commands.iter().filter_map(acquire_of).any(Acquire::is_of_job) {
+                machine.set_other_jobs(self.index.lock().jobs.len());
+            }
+            let decision = decide(&mut machine, snapshot, input, at, wall);
+            // With few tickets it is quickly built again, and not worth its memory.
+            if decision.content.state.tickets().len() > self.context.inline_tickets_max / 4 {
+                entry.state.lock().machine = Some(machine);
+            }
+            decision
+        };
         if !batch.may_deadlock() {
-            return decide(machine, snapshot, input, at, wall);
+            return apply(input);
         }
         // One decision after the other, so that of two requests which would wait for each other the second is
         // refused.
         let mut planned = self.planned.lock();
-        let decision = decide(machine.clone(), snapshot, input, at, wall);
+        let decision = apply(input);
         let cycles = self.cycles(&entry.name, &batch.pending, &decision, &planned);
         if cycles.is_empty() {
-            planned.insert(entry.name.clone(), decision.summary.parties.clone());
+            planned.insert(entry.name.clone(), decision.content.state.clone());
             return decision;
         }
         let mut input = input.clone();
@@ -302,7 +327,7 @@ impl Locks {
                 acquire.wait = Duration::ZERO;
             }
         }
-        let mut decision = decide(machine, snapshot, &input, at, wall);
+        let mut decision = apply(&input);
         for (index, cycle) in cycles {
             decision.answers[index] = Answer::Refused(Box::new(Refusal::Deadlock(cycle)));
         }
@@ -311,10 +336,10 @@ impl Locks {
 }
 
 /// For each command the session whose grant it renews by a lease.
-fn renewed_sessions(machine: &Machine, input: &BatchInput) -> Vec<Option<SessionId>> {
+fn renewed_sessions(state: &RecordState, input: &BatchInput) -> Vec<Option<SessionId>> {
     let session = |command: &Command| match command {
         Command::Renew(renew) => match &renew.target {
-            Target::Lease(hash) => machine.session_of_lease(hash),
+            Target::Lease(hash) => state.ticket_of_lease(hash).and_then(RecordTicket::session),
             Target::Session(_) => None,
         },
         _ => None,

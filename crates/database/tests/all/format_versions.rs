@@ -17,7 +17,10 @@ const NEW: FormatVersion = FormatVersion::SECTIONS;
 const LATER_RECORD: &[u8] = &[FormatVersion::LATEST.get() as u8 + 1, 0];
 const REFUSED: Option<SubmitError> = Some(SubmitError::Unavailable(Unready::StoreRefused));
 
-async fn start_with(store: &Arc<dyn Store>, format: FormatVersion) -> Result<Database, OpenError> {
+pub(crate) async fn start_with(
+    store: &Arc<dyn Store>,
+    format: FormatVersion,
+) -> Result<Database, OpenError> {
     let (store, runtime) = (store.clone(), Arc::new(TokioRuntime::current()));
     let (scope, format_version) = (Scope::All, Some(format));
     Database::open(Options { store, scope, runtime, observer: None, format_version }).await

@@ -23,6 +23,7 @@ mod locks;
 mod multi_lock;
 mod outages;
 mod overload;
+mod pages;
 mod pooled_store;
 mod redis_keys;
 mod scans;

@@ -109,7 +109,7 @@ impl Server {
     fn apply(&mut self, session: Option<SessionHandle>, command: Command) -> Answer {
         if self.storage == Storage::Record {
             self.restart();
-            let mut sessions = self.machine.sessions_named();
+            let mut sessions = self.machine.save().sessions();
             sessions.extend(session.map(|handle| handle.id));
             for id in sessions {
                 let ttl = limits::TTL_MAX;

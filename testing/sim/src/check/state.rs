@@ -9,6 +9,7 @@ use super::deadlock::Deadlocks;
 use super::fairness;
 use super::jobs::Jobs;
 use super::liveness::Liveness;
+use super::pages::Pages;
 use super::promise::Promises;
 use super::redis_keys::RedisKeys;
 use super::request::Requests;
@@ -28,6 +29,7 @@ pub(super) struct CheckerState {
     pub(super) beliefs: Beliefs,
     pub(super) liveness: Liveness,
     pub(super) tokens: Tokens,
+    pub(super) pages: Pages,
     pub(super) promises: Promises,
     pub(super) requests: Requests,
     pub(super) tables: Tables,

@@ -6,16 +6,17 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tenure_core::{FormatVersion, Row, RowKey, RowName, TableName};
-use tenure_database::{Database, InjectedBug, Options, Settings};
+use tenure_database::{Database, InjectedBug, Inspector, Options, Settings};
+use tenure_runtime::Runtime;
 use tenure_service::Backend;
 
 use super::record::{Inspected, LockRecord, RecordDecoder, RowContent, RowRecord};
 use super::{EngineFactory, Scope};
-use crate::store::SimStore;
+use crate::store::{Commit, SimStore};
 use crate::world::Node;
 
 /// Every bug that can be injected into locks.
-pub const LOCK_BUGS: [InjectedBug; 11] = [
+pub const LOCK_BUGS: [InjectedBug; 12] = [
     InjectedBug::EndsWithoutWaiting,
     InjectedBug::PromisesFromAnswer,
     InjectedBug::TellsUnconfirmed,
@@ -27,6 +28,7 @@ pub const LOCK_BUGS: [InjectedBug; 11] = [
     InjectedBug::CountsAnewWithEachRevision,
     InjectedBug::AnswersFromCache,
     InjectedBug::AnswersLate,
+    InjectedBug::DeletesPagesEarly,
 ];
 
 /// Every bug that can be injected into tables.
@@ -78,12 +80,13 @@ pub struct Databases {
     injected_bug: Option<InjectedBug>,
     /// `None`: the latest.
     format: Mutex<Option<FormatVersion>>,
+    inspector: Mutex<Inspector>,
 }
 
 impl Databases {
     /// Creates the factory of one run.
     pub fn new(injected_bug: Option<InjectedBug>) -> Self {
-        Databases { injected_bug, format: Mutex::default() }
+        Databases { injected_bug, format: Mutex::default(), inspector: Mutex::default() }
     }
 }
 
@@ -98,6 +101,8 @@ impl EngineFactory for Databases {
         store: SimStore,
         scope: Scope,
     ) -> BoxFuture<'static, Option<Arc<dyn Backend>>> {
+        // So that short queues have pages, too.
+        let inline_tickets_max = (node.random() % 3) as usize;
         let options = Options {
             store: Arc::new(store),
             format_version: *self.format.lock(),
@@ -114,6 +119,9 @@ impl EngineFactory for Databases {
             checkpoint_interval_min: std::time::Duration::from_secs(1),
             // So that some of its few locks are cached, and others are not.
             idle_locks_cached: 1,
+            inline_tickets_max,
+            // So that checks meet writes that are under way.
+            page_check_interval: std::time::Duration::from_secs(1),
             injected_bug: self.injected_bug,
         };
         async move {
@@ -125,10 +133,10 @@ impl EngineFactory for Databases {
 }
 
 impl RecordDecoder for Databases {
-    fn inspect(&self, key: &str, value: &[u8]) -> Option<Inspected> {
-        match tenure_database::inspect(key, value)? {
-            tenure_database::Inspected::Lock { view, changes } => {
-                Some(Inspected::Lock(LockRecord::of(&view, &changes)))
+    fn inspect(&self, commit: &Commit) -> Option<Inspected> {
+        match self.inspector.lock().inspect(&commit.key, commit.value.as_ref()?, commit.revision)? {
+            tenure_database::Inspected::Lock { view, changes, pages } => {
+                Some(Inspected::Lock(LockRecord::of(&view, &changes), pages))
             }
             tenure_database::Inspected::Session { id, ended } => {
                 Some(Inspected::Session { id, ended })

@@ -5,11 +5,14 @@ use std::time::Duration;
 use tenure_core::{
     Action, Change, Claim, LockView, Owner, Revision, RowName, SessionEnd, SessionId, Token, Topic,
 };
+use tenure_store::Key;
+
+use crate::store::Commit;
 
 /// Decodes what engines write.
 pub trait RecordDecoder: Send + Sync + 'static {
     /// Decodes a committed value; `None` if the checks do not need it.
-    fn inspect(&self, _key: &str, _value: &[u8]) -> Option<Inspected> {
+    fn inspect(&self, _commit: &Commit) -> Option<Inspected> {
         None
     }
 
@@ -27,8 +30,8 @@ pub trait RecordDecoder: Send + Sync + 'static {
 /// A decoded value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Inspected {
-    /// A lock.
-    Lock(LockRecord),
+    /// A lock, and the pages that its record refers to.
+    Lock(LockRecord, Vec<Key>),
     /// A session.
     Session {
         /// Its id.

@@ -23,6 +23,7 @@ fn locks_survive_faults() {
             "grants expired",
             "hand-overs",
             "late writes",
+            "records with pages",
             "left the queue",
             "outages",
             "pauses",

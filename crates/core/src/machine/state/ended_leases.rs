@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::answer::{Ended, LostReason, OperatorAction};
-use crate::id::{LeaseKey, Token, lease_key};
+use crate::id::{LeaseKey, Token, lease_key, short_lease_key};
 use crate::limits;
 use crate::text::LockName;
 use crate::time::Time;
@@ -21,7 +21,7 @@ pub(crate) struct EndedLeases {
 }
 
 /// How the grant of one lease ended.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EndedLease {
     pub(crate) ended: Ended,
     pub(crate) at: Time,
@@ -50,12 +50,23 @@ impl EndedLeases {
     }
 
     /// The leases in order of their end.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = LeaseKey> + '_ {
-        self.order.iter().copied()
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (LeaseKey, &EndedLease)> {
+        self.order.iter().filter_map(|key| Some((*key, self.known.get(key)?)))
+    }
+
+    /// Replaces each key by its [`short_lease_key`].
+    pub(crate) fn shorten_keys(&mut self) {
+        self.order.retain_mut(|key| {
+            let whole = std::mem::replace(key, short_lease_key(key));
+            let renamed = if whole == *key { None } else { self.known.remove(&whole) };
+            // A lease that has ended twice keeps its first position.
+            renamed.is_none_or(|lease| self.known.insert(*key, lease).is_none())
+        });
     }
 
     pub(crate) fn get(&self, hash: &[u8; 32]) -> Option<&EndedLease> {
-        self.known.get(&lease_key(hash))
+        let key = lease_key(hash);
+        self.known.get(&key).or_else(|| self.known.get(&short_lease_key(&key)))
     }
 }
 

@@ -15,7 +15,7 @@ sections! {
     /// The part of the state that can gain fields.
     pub(crate) struct Extensions {
         1 => nested: Nested,
-        /// See [`Machine::shortenings`](crate::Machine::shortenings).
+        /// See [`RecordState::shortenings`](crate::RecordState::shortenings).
         2 => shortenings: u64,
         /// Beside the tickets, so that those without attributes take no more memory.
         3 => ticket_attributes: BTreeMap<TicketId, Attributes>,

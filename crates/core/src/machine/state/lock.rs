@@ -55,7 +55,7 @@ impl Kind {
 }
 
 /// The holders of a lock. Most locks have one, with the lock's latest token. That case needs no allocation.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 enum Holders {
     #[default]
     None,
@@ -70,7 +70,7 @@ enum Holders {
 }
 
 /// A lock that is held, requested or was used recently.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lock {
     holders: Holders,
     /// The latest token of this lock.
@@ -82,7 +82,7 @@ pub(crate) struct Lock {
     cold: Option<Box<ColdLock>>,
 }
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct ColdLock {
     /// Waiters in order of arrival, which is also the order of their ids.
     queue: VecDeque<TicketId>,
@@ -298,6 +298,27 @@ impl Lock {
         self.cold_mut().idle_listed = false;
     }
 
+    /// A copy without what follows from its tickets: holders, queue and upgrade.
+    pub(crate) fn without_tickets(&self) -> Self {
+        let cold = self.cold.as_deref().map(|cold| {
+            let history = cold.history.clone();
+            Box::new(ColdLock { queue: VecDeque::new(), upgrade: None, history, ..*cold })
+        });
+        Lock { holders: Holders::None, used: 0, cold, ..*self }
+    }
+
+    /// Sets the holders of a lock that has none.
+    pub(crate) fn restore_holders(&mut self, holders: &[(Token, TicketId, Claim)]) {
+        self.replace_weight(0, holders.iter().map(|(.., claim)| claim.weight()).sum());
+        self.holders = match holders {
+            [] => Holders::None,
+            [(token, id, _)] if *token == self.latest => Holders::Latest(*id),
+            _ => Holders::Many(Box::new(
+                holders.iter().map(|(token, id, _)| (*token, *id)).collect(),
+            )),
+        };
+    }
+
     /// Average time for which past holders held the lock; `None` without history.
     pub(crate) fn average_hold(&self) -> Option<Duration> {
         let (count, sum) = self
@@ -308,7 +329,7 @@ impl Lock {
 }
 
 /// A history entry: one ended grant of the lock.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PastGrant {
     pub(crate) token: Token,
     pub(crate) owner: Owner,

@@ -26,7 +26,7 @@ pub(crate) struct Requests {
     ended_by_key: BTreeMap<KeyName, usize>,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RequestRecord {
     /// Hash of the other fields of the request. A different one means that the id was used twice.
     pub(crate) fingerprint: u64,
@@ -36,11 +36,20 @@ pub(crate) struct RequestRecord {
     pub(crate) numbered: bool,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum RequestState {
     Ticket(TicketId),
     Session(SessionId),
     Ended(Ended, Option<Token>),
+}
+
+/// All that is remembered of an ended request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct EndedRequest {
+    pub(crate) key: RequestKey,
+    pub(crate) record: RequestRecord,
+    pub(crate) at: Time,
+    pub(crate) by: KeyName,
 }
 
 /// The identity of a new request.
@@ -116,6 +125,19 @@ impl Requests {
     fn keep(&mut self, now: Time, key: RequestKey, by: &KeyName) {
         self.ended.push_back((now, key, by.clone()));
         *self.ended_by_key.entry(by.clone()).or_default() += 1;
+    }
+
+    /// The ended requests, oldest first.
+    pub(crate) fn ended(&self) -> impl Iterator<Item = EndedRequest> {
+        self.ended.iter().filter_map(|(at, key, by)| {
+            Some(EndedRequest { key: *key, record: *self.known.get(key)?, at: *at, by: by.clone() })
+        })
+    }
+
+    /// Adds an item of [`Self::ended`].
+    pub(crate) fn restore(&mut self, ended: &EndedRequest) {
+        self.known.insert(ended.key, ended.record);
+        self.keep(ended.at, ended.key, &ended.by);
     }
 
     /// Number of ended requests: of all API keys, and of this one.

@@ -13,7 +13,7 @@ use crate::id::{LeaseRecord, RequestKey, SessionId, TicketId, Token};
 use crate::text::{KeyName, LockName, Note, Owner, RequestId};
 use crate::time::Time;
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ticket {
     pub(crate) parts: Parts,
     pub(crate) key: KeyName,
@@ -33,7 +33,7 @@ pub(crate) struct Ticket {
 const _: () = assert!(size_of::<Ticket>() <= 152 && size_of::<Lock>() <= 40);
 
 /// The locks of a ticket. Most tickets have one, which needs no allocation.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Parts {
     One(Part),
     Many(Vec<Part>),
@@ -55,7 +55,7 @@ impl Parts {
     }
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Part {
     pub(crate) name: LockName,
     pub(crate) claim: Claim,
@@ -75,14 +75,14 @@ pub(crate) enum OwnerName {
 }
 
 /// What determines how long a grant lives.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum TicketLife {
     Session(SessionId),
     Own { ttl: Ttl, expires_at: Time },
 }
 
 /// A TTL in one word: microseconds, never zero.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Ttl(NonZeroU64);
 
@@ -100,7 +100,7 @@ impl Ttl {
 
 /// An optional time in one word. [`Time::MAX`] stands for `None`, so an event at that time is stored as one
 /// microsecond earlier.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct MaybeTime(Time);
 
@@ -120,7 +120,7 @@ impl MaybeTime {
 pub(crate) const PASSED_OVER: Time = Time::MAX;
 
 /// Rarely used fields of a ticket.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ColdTicket {
     /// When the request stops waiting.
     pub(crate) wait_until: Option<Time>,
@@ -155,7 +155,7 @@ impl ColdTicket {
 }
 
 /// The request of an operator to release soon.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RecallRecord {
     pub(crate) name: LockName,
     pub(crate) until: Time,
@@ -200,8 +200,13 @@ impl Ticket {
 
     /// Whether it waits in a session and its client is disconnected, but can return.
     pub(crate) fn is_absent(&self) -> bool {
+        self.grace_until().is_some() && self.may_be_absent()
+    }
+
+    /// Whether a grace period makes it [absent](Self::is_absent).
+    pub(crate) fn may_be_absent(&self) -> bool {
         let can_return = self.cold.as_ref().is_some_and(|cold| cold.client_knows_id);
-        can_return && self.grace_until().is_some() && !self.is_granted() && self.session().is_some()
+        can_return && !self.is_granted() && self.session().is_some()
     }
 
     /// The owner, if the client chose it.
@@ -265,7 +270,7 @@ pub(crate) enum OwnerKey {
 }
 
 /// A shared holder that waits for an exclusive grant.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Upgrade {
     pub(crate) ticket: TicketId,
     pub(crate) name: LockName,

@@ -158,7 +158,7 @@ impl Draw<'_> {
     /// In most cases one that waits.
     pub(super) fn ticket(&self) -> TicketId {
         let waits = |id: &TicketId| self.machine.is_granted(*id) == Some(false);
-        let waiting = Vec::from_iter(self.machine.tickets().filter(waits));
+        let waiting = Vec::from_iter(RecordState::of(self.machine).ids().filter(waits));
         let ticket = self.any(&waiting).filter(|_| !self.one_in(3));
         let ticket = ticket.or_else(|| self.recent(&self.known.tickets));
         TicketId(self.number(&[ticket.map_or(77, |id| id.0)]))

@@ -39,7 +39,8 @@ pub(super) fn views(machine: &Machine, date: WallTime) -> Vec<u8> {
     });
     let job_locks = each(&machine.locks(&Page { jobs: true, ..all }), |it| encode!(it.name));
     let jobs = each(&machine.jobs(Bound::Unbounded), |(name, it)| encode!(name, job(it, date)));
-    let standby = each(&machine.participants(), |it| encode!(it.owner_hash, it.is_standby));
+    let standby =
+        each(&RecordState::of(machine).participants(), |it| encode!(it.owner_hash, it.is_standby));
     let times = (machine.next_deadline(), machine.oldest_wait());
     encode!(locks, job_locks, jobs, standby, times, machine.format(), machine.keys())
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{Action, Answer, Change, SubmitError, Unready};
+use tenure_core::{Action, Answer, Change, SubmitError, Time, Unready};
 use tenure_runtime::Moment;
 use tenure_store::{Expected, Revision};
 
@@ -11,12 +11,17 @@ use crate::conditional_write::{ABSENCE_TRUSTED_FOR, ConditionalWrite, WriteOutco
 use crate::context::REQUEST_TIMEOUT;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
+use crate::locks::content::RecordContent;
 use crate::locks::decide::BatchResult;
 use crate::locks::entry::{LockEntry, PendingCommand};
+use crate::locks::layout::TicketLayout;
 use crate::locks::record::{LockRecord, lock_key};
 use crate::locks::snapshot::RecordSnapshot;
 use crate::locks::worker::{BatchOutcome, CommandBatch};
 use crate::record::{Author, Authorship};
+
+/// Most holders and waiters of one lock.
+const TICKETS_MAX: usize = 20_000;
 
 impl Locks {
     pub(super) async fn commit(
@@ -37,11 +42,16 @@ impl Locks {
             self.invalidate(entry);
             return BatchOutcome::Read;
         }
-        let author = self.context.author();
-        let record = Arc::new(self.new_record(snapshot, &decision, author));
+        let (author, mut content) = (self.context.author(), decision.content.clone());
+        let layout = self.write_pages(&entry.name, snapshot, &mut content).await;
+        let record = self.new_record(snapshot, &mut content, layout, author);
+        let record = LockRecord { now: decision.now, changes: decision.changes.clone(), ..record };
         let value = record.encode();
-        if value.len() > self.context.value_bytes_max && batch.reject_acquires() {
+        let is_full = value.len() > self.context.value_bytes_max
+            || content.state.tickets().len() > TICKETS_MAX;
+        if is_full && batch.reject_acquires() {
             // Clients that are in the record already continue without the new ones.
+            self.delete_pages(content.pages_not_in(&snapshot.content)).await;
             return BatchOutcome::Read;
         }
         let key = lock_key(&entry.name);
@@ -57,15 +67,35 @@ impl Locks {
             .write(write, |bytes| authorship_in_record(bytes, author), on_timeout)
             .await;
         self.note_confirmed(entry, outcome, snapshot);
+        let unused_pages = match outcome {
+            WriteOutcome::Written(_) | WriteOutcome::Overwritten => {
+                snapshot.content.pages_not_in(&content)
+            }
+            WriteOutcome::Conflict | WriteOutcome::Failed(_) => {
+                content.pages_not_in(&snapshot.content)
+            }
+            WriteOutcome::Unknown => Vec::new(),
+        };
+        let at =
+            if self.context.has(InjectedBug::PromisesFromAnswer) { self.context.now() } else { at };
+        if let WriteOutcome::Written(revision) = outcome {
+            self.observe(entry, own_snapshot(record, content, revision, at));
+        }
+        let outcome = self.finish_write(entry, batch, outcome, decision, at).await;
+        self.delete_pages(unused_pages).await;
+        outcome
+    }
+
+    async fn finish_write(
+        &self,
+        entry: &LockEntry,
+        batch: &mut CommandBatch,
+        outcome: WriteOutcome,
+        decision: BatchResult,
+        at: Moment,
+    ) -> BatchOutcome {
         match outcome {
-            WriteOutcome::Written(revision) => {
-                let at = if self.context.has(InjectedBug::PromisesFromAnswer) {
-                    self.context.now()
-                } else {
-                    at
-                };
-                let written = own_snapshot(record, revision, at);
-                self.observe(entry, written, decision.summary.clone());
+            WriteOutcome::Written(_) => {
                 self.report_write(&decision);
                 self.sessions.record_lost_grants(&decision.changes).await;
                 BatchOutcome::Decided { decision: Box::new(decision), at }
@@ -108,20 +138,23 @@ impl Locks {
         self.context.metrics.count_expired(expired_grants(&decision.changes));
     }
 
+    /// The record after `snapshot`, without a time and changes.
     fn new_record(
         &self,
         snapshot: &RecordSnapshot,
-        decision: &BatchResult,
+        content: &mut RecordContent,
+        layout: TicketLayout,
         author: Author,
     ) -> LockRecord {
+        let (metadata, body) = content.encode(snapshot.format, layout);
         LockRecord {
             format: snapshot.format,
             authors: snapshot.authors().with(author),
-            now: decision.now,
+            now: Time::ZERO,
             wall: self.context.wall(),
-            changes: decision.changes.clone(),
-            metadata: decision.metadata.clone(),
-            body: decision.body.clone(),
+            changes: Vec::new(),
+            metadata,
+            body,
             sections: snapshot.record.as_ref().map(|it| it.sections.clone()).unwrap_or_default(),
         }
     }
@@ -145,18 +178,9 @@ impl Locks {
         snapshot: &RecordSnapshot,
     ) -> BatchOutcome {
         let author = self.context.author();
-        let mut machine = tenure_core::Machine::new_single_record(0, self.context.first_ticket());
-        machine.raise_format(snapshot.format);
-        let record = LockRecord {
-            format: snapshot.format,
-            authors: snapshot.authors().with(author),
-            now: tenure_core::Time::ZERO,
-            wall: self.context.wall(),
-            changes: vec![],
-            metadata: Default::default(),
-            sections: Default::default(),
-            body: machine.close(),
-        };
+        let mut content = RecordContent::empty(self.context.first_ticket());
+        let layout = content.layout();
+        let record = self.new_record(snapshot, &mut content, layout, author);
         let key = lock_key(&entry.name);
         let (expected, value) = (snapshot.expected, Some(record.encode()));
         let write = ConditionalWrite { key: &key, value, expected, floor: None };
@@ -169,11 +193,10 @@ impl Locks {
             .await
         {
             WriteOutcome::Written(revision) => {
-                if let Ok((snapshot, summary)) =
-                    self.snapshot_of(Some(record.encode()), Ok(revision), read_at)
-                {
-                    self.observe(entry, snapshot, summary);
-                }
+                self.observe(
+                    entry,
+                    self.new_snapshot(Some((record, revision)), content, revision.order(), read_at),
+                );
                 BatchOutcome::Read
             }
             WriteOutcome::Failed(error) => BatchOutcome::Failed(error),
@@ -186,15 +209,19 @@ impl Locks {
 }
 
 /// The snapshot of a record that was written here. Its times count from `at`, like the validity of its grants.
-fn own_snapshot(record: Arc<LockRecord>, revision: Revision, at: Moment) -> RecordSnapshot {
+fn own_snapshot(
+    record: LockRecord,
+    content: RecordContent,
+    revision: Revision,
+    at: Moment,
+) -> RecordSnapshot {
     RecordSnapshot {
         expected: Expected::Revision(revision),
         format: record.format,
-        record: Some(record),
+        now: record.now,
+        record: Some(record.into()),
+        content,
         floor: revision.order(),
-        token_floor: 0,
-        initial_time: tenure_core::Time::ZERO,
-        first_ticket: 0,
         seen_at: at,
         age: Duration::ZERO,
         read_at: at,

@@ -1,12 +1,13 @@
 //! Collects what a batch must apply to a record besides the commands.
 
-use tenure_core::{Command, Deadline, Machine, SubmitError, TicketId};
+use tenure_core::{Command, Deadline, RecordState, SubmitError, TicketId, Usage};
 
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::decide::BatchInput;
 use crate::locks::entry::LockEntry;
 use crate::locks::worker::CommandBatch;
+use crate::locks::worker::session_checks::likely_sessions;
 use crate::sessions::SessionStatus;
 
 impl Locks {
@@ -14,16 +15,20 @@ impl Locks {
         &self,
         entry: &LockEntry,
         batch: &CommandBatch,
-        machine: &Machine,
+        state: &RecordState,
     ) -> Result<BatchInput, SubmitError> {
-        let named = machine.sessions_named();
-        let (mut sessions, mut ended_sessions) = (batch.sessions.clone(), Vec::new());
-        for id in named {
-            if sessions.contains_key(&id) {
-                continue;
-            }
+        let commands =
+            batch.pending.iter().map(|pending| self.with_remaining_quota(entry, &pending.command));
+        let commands = Vec::from_iter(commands.chain(batch.detaches.iter().cloned()));
+        let named = match batch.checks_all_sessions {
+            true => state.sessions(),
+            false => likely_sessions(state, &commands, 1 + self.context.inline_tickets_max),
+        };
+        let mut sessions = Vec::from_iter(batch.sessions.values().cloned());
+        let mut ended_sessions = Vec::new();
+        for id in named.into_iter().filter(|id| !batch.sessions.contains_key(id)) {
             match self.sessions.status(id).await? {
-                SessionStatus::Alive(validity) => drop(sessions.insert(id, validity)),
+                SessionStatus::Alive(validity) => sessions.push(validity),
                 SessionStatus::Ended(validity, end) => ended_sessions.push((validity, end)),
             }
         }
@@ -34,10 +39,6 @@ impl Locks {
         } else {
             vec![]
         };
-        let commands =
-            batch.pending.iter().map(|pending| self.with_remaining_quota(entry, &pending.command));
-        let commands = commands.chain(batch.detaches.iter().cloned()).collect();
-        let sessions = sessions.into_values().collect();
         let parts = batch.pending.iter().enumerate();
         let steps =
             parts.filter_map(|(index, pending)| Some((index, pending.step.clone()?))).collect();
@@ -63,8 +64,12 @@ impl Locks {
         };
         let Some(quota) = &mut caller.quota else { return command };
         let whole = self.index.lock().usage(&caller.key);
-        let here = entry.state.lock().summary.usages.get(&caller.key).copied();
-        let here = here.unwrap_or_default();
+        let mut here = Usage::default();
+        for ticket in
+            entry.state.lock().summary.state.tickets().iter().filter(|it| *it.key() == caller.key)
+        {
+            *(if ticket.is_granted() { &mut here.held } else { &mut here.waiting }) += 1;
+        }
         let left = |max: u32, whole: u32, here: u32| max.saturating_sub(whole.saturating_sub(here));
         quota.held_max = quota.held_max.map(|max| left(max, whole.held, here.held));
         quota.waiting_max = quota.waiting_max.map(|max| left(max, whole.waiting, here.waiting));
@@ -80,8 +85,8 @@ impl Locks {
         };
         let waits = entry.timed_out(now).into_iter().map(Deadline::Wait);
         let state = entry.state.lock();
-        let others = state.deadlines.due(now_or_later);
-        let others = others.filter(|due| !state.has_waiter_for(due));
+        let others = state.deadlines.except_waits_of(state.waiters.keys());
+        let others = others.filter(|(_, at)| *at <= now_or_later).map(|(due, _)| due);
         others.chain(waits).collect()
     }
 }

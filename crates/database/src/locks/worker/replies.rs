@@ -100,7 +100,7 @@ impl Locks {
         state.retry_at = None;
         let waits = !state.waiters.is_empty();
         state.extend_grace_at = match state.extend_grace_at {
-            _ if !state.waiters.values().any(|w| is_sessionless(w.request.as_ref())) => None,
+            _ if !state.waiters.values().any(|w| is_sessionless(w.request.as_deref())) => None,
             Some(at) if !grace_extended => Some(at),
             _ => Some(now + GRACE_EXTENSION_INTERVAL),
         };

@@ -1,0 +1,168 @@
+//! Reads, writes and deletes the pages of locks.
+
+use std::sync::Arc;
+
+use futures::future::{join_all, try_join_all};
+use tenure_core::{FormatVersion, LockName, long_timer};
+use tenure_store::{Expected, Found, Key, KeyWrite, Revision, StoreError, Written};
+
+use crate::conditional_write::ConditionalWrite;
+use crate::context::{Context, unreadable_record};
+use crate::injected_bug::InjectedBug;
+use crate::locks::Locks;
+use crate::locks::content::{RecordContent, has_page, pages_of};
+use crate::locks::layout::TicketLayout;
+use crate::locks::page::{PageId, PageRecord, TicketPage};
+use crate::locks::record::{LockRecord, lock_key};
+use crate::locks::snapshot::RecordSnapshot;
+use crate::options::Scope;
+use crate::scheduler::Lane;
+
+impl Locks {
+    /// Adds the pages of a record to `known`. Returns those that are absent.
+    pub(super) async fn read_pages(
+        &self,
+        mut ids: Vec<PageId>,
+        known: &mut Vec<Arc<TicketPage>>,
+    ) -> Result<Vec<PageId>, StoreError> {
+        ids.retain(|id| !has_page(known, *id));
+        let keys = Vec::from_iter(ids.iter().map(|id| id.key()));
+        let read = try_join_all(keys.iter().map(|key| self.context.read_page(key))).await?;
+        known.extend(read.into_iter().flatten());
+        ids.retain(|id| !has_page(known, *id));
+        Ok(ids)
+    }
+
+    /// Moves tickets to new pages if the record after `before` would have too many. If a page cannot be written, its tickets
+    /// stay where they are, so a database that accepts no new keys still accepts a release.
+    pub(super) async fn write_pages(
+        &self,
+        name: &LockName,
+        before: &RecordSnapshot,
+        content: &mut RecordContent,
+    ) -> TicketLayout {
+        let layout = content.layout();
+        // Absence can return, so it would not show when a page has become useless.
+        if before.format < FormatVersion::PAGES || before.expected == Expected::Absent {
+            return layout;
+        }
+        let pages = layout.new_pages(self.context.inline_tickets_max);
+        if pages.is_empty() {
+            return layout;
+        }
+        let ids = PageId::new_ids(name, &content.pages, pages.len(), self.context.runtime.random());
+        let pages = ids.zip(pages).map(|(id, tickets)| PageRecord {
+            id,
+            lock: name.clone(),
+            base: before.order(),
+            tickets,
+        });
+        let writes = Vec::from_iter(pages.map(|page| self.context.write_page(page)));
+        let written = join_all(writes).await;
+        content.pages.splice(..0, written.into_iter().flatten());
+        content.layout()
+    }
+
+    /// Deletes pages that no record can refer to any more.
+    pub(super) async fn delete_pages(&self, pages: Vec<Arc<TicketPage>>) {
+        if pages.is_empty() {
+            return;
+        }
+        let context = self.context.clone();
+        let deletions = async move {
+            join_all(pages.iter().map(|page| context.delete_page(page))).await;
+        };
+        match self.context.scope {
+            Scope::All => self.context.spawn_until_stopped(Lane::MAINTENANCE.run(deletions)),
+            // The program may exit after its reply.
+            Scope::Own => deletions.await,
+        }
+    }
+
+    /// Writes a state that lacks the tickets of absent pages. The write succeeds only if the database has really lost them.
+    pub(super) async fn drop_lost_pages(
+        &self,
+        name: &LockName,
+        partial: RecordSnapshot,
+        absent: &[PageId],
+    ) -> Result<(), StoreError> {
+        for id in absent.iter().filter(|_| self.context.reads_may_be_stale) {
+            if self.context.delete(&id.key(), Expected::Absent).await? == Written::Conflict {
+                return Ok(());
+            }
+        }
+        let RecordSnapshot { record: Some(record), mut content, expected, floor, .. } =
+            self.above_lost_writes(name, partial)
+        else {
+            return Ok(());
+        };
+        let (metadata, body) = content.encode(record.format, content.layout());
+        // The authors stay: they may still have to recognise their writes.
+        let record = LockRecord { changes: Vec::new(), metadata, body, ..(*record).clone() };
+        let (key, value) = (&lock_key(name), Some(record.encode()));
+        let write = ConditionalWrite { key, value, expected, floor: Some(floor) };
+        if let Written::At(_) = self.context.send(&write).await? {
+            tracing::error!(event = "pages_lost", lock = %name, pages = absent.len());
+        }
+        Ok(())
+    }
+
+    /// Deletes a page that a writer has left behind. Reads the record, because a failover may have replaced the known one.
+    pub(crate) async fn check_page(self: &Arc<Self>, key: &Key) -> Result<(), StoreError> {
+        let Some(page) = self.context.read_page(key).await? else {
+            return Ok(());
+        };
+        self.context.schedule_page_check(key);
+        let PageRecord { id, ref lock, base, .. } = page.record;
+        let is_final = |revision: Revision| {
+            revision.order() > base || self.context.has(InjectedBug::DeletesPagesEarly)
+        };
+        match self.context.get(&lock_key(lock)).await? {
+            Found::Row(row) if is_final(row.revision) => {
+                let used = LockRecord::decode(&row.value).and_then(|record| pages_of(&record));
+                if !used.map_err(unreadable_record)?.contains(&id) {
+                    self.context.delete_page(&page).await;
+                }
+            }
+            // The write that refers to the page may still arrive. After this one it conflicts.
+            _ => self.write_checkpoint(lock).await,
+        }
+        Ok(())
+    }
+}
+
+impl Context {
+    pub(crate) fn schedule_page_check(&self, key: &Key) {
+        if self.scope == Scope::All {
+            let at = self.now() + self.jitter(long_timer(self.page_check_interval));
+            self.backlog.pages.update(key.clone(), |timer| timer.or(Some((at, ()))));
+        }
+    }
+
+    async fn read_page(&self, key: &Key) -> Result<Option<Arc<TicketPage>>, StoreError> {
+        let Found::Row(row) = self.get(key).await? else { return Ok(None) };
+        let record =
+            PageRecord::decode(&row.value).map_err(|error| unreadable_record(error.at(key)))?;
+        Ok(Some(Arc::new(TicketPage { record, revision: row.revision })))
+    }
+
+    async fn write_page(&self, record: PageRecord) -> Option<Arc<TicketPage>> {
+        // Does not count for health: clients are served if the record can be written.
+        let (key, value) = (record.id.key(), Some(record.encode()));
+        let written = self
+            .write_in_batch(KeyWrite { key, value, expected: Expected::Absent, floor: None })
+            .await;
+        self.metrics.wrote(&written);
+        let Ok(Written::At(revision)) = written else { return None };
+        Some(Arc::new(TicketPage { record, revision }))
+    }
+
+    /// Not repeated: after a failure, a failover may have brought back a record that refers to the page.
+    async fn delete_page(&self, page: &TicketPage) {
+        let _ = self.delete(&page.record.id.key(), Expected::Revision(page.revision)).await;
+    }
+
+    async fn delete(&self, key: &Key, expected: Expected) -> Result<Written, StoreError> {
+        self.send(&ConditionalWrite { key, value: None, expected, floor: None }).await
+    }
+}
