@@ -239,6 +239,7 @@ impl RowOperation {
         if sql.change(&self.table.update(update)).await? == 1 {
             return Ok(true);
         }
+        registry::await_standbys(sql, self.engine.id()).await?;
         let Some(row) = self.read().await? else { return Ok(false) };
         if update.to.is_some() {
             return Ok(row.holder == update.to && row.atomic_key == update.expected_key.next());

@@ -89,6 +89,17 @@ pub(crate) async fn beat(database: &SqlDatabase, id: &EngineId) -> Result<bool, 
     Ok(database.change(&where_live(statement, id).done()).await? == 1)
 }
 
+/// Commits a write that changes nothing. PostgreSQL shows a commit whose wait for a synchronous standby was interrupted; a later
+/// one that is acknowledged proves that the standby has both.
+pub(crate) async fn await_standbys(database: &SqlDatabase, id: &EngineId) -> Result<(), Error> {
+    if database.dialect() == Dialect::Postgres {
+        let update = "UPDATE tenure_engines SET beat = beat WHERE id = ";
+        let statement = StatementBuilder::new(database.dialect(), update);
+        database.change(&statement.value(id.as_str(), "varchar").done()).await?;
+    }
+    Ok(())
+}
+
 /// Declares an engine dead if it sent no heartbeat since this one. Returns whether it did.
 pub(crate) async fn declare_dead(
     database: &SqlDatabase,

@@ -26,6 +26,7 @@ mod late_statements;
 mod locking;
 mod migration;
 mod network_faults;
+mod standby;
 mod stress;
 
 use fixture::{Fixture, MARIADB, POSTGRES, SQLITE};
