@@ -77,7 +77,7 @@ impl dyn Backend {
             let found = self.read_resource(name).await?;
             let settled = found.as_ref().and_then(|found| settle.settled(found));
             let revision = found.map(|found| found.revision);
-            if settled.is_some() || self.is_still(actor, name, revision).await? {
+            if self.is_still(actor, name, revision).await? {
                 return Ok(settled);
             }
         }
@@ -134,7 +134,7 @@ impl dyn Backend {
             };
             // A retried claim first returns what the first attempt claimed, and only then claims anything new.
             if matches!(ruled, Decision::Write(_)) && std::mem::take(&mut may_be_repeated) {
-                let before = self.claimed_before(page, claim).await?;
+                let before = self.claimed_before(actor, page, claim).await?;
                 if !before.resources.is_empty() {
                     *claimed = before;
                     return Ok(Ok(()));
@@ -162,6 +162,7 @@ impl dyn Backend {
     /// All that the same request has taken over before.
     async fn claimed_before(
         &self,
+        actor: &Actor,
         page: &ResourcesPage<'_>,
         claim: &Claim,
     ) -> Result<ResourcesView, SubmitError> {
@@ -171,6 +172,11 @@ impl dyn Backend {
             let resource = read(&row)?;
             // Nothing is taken from a live owner, so only earlier claims of this request match.
             if claim.rule(&resource, false).is_some() {
+                let name = Name::new(scan.kind().clone(), row.key.clone());
+                let name = name.map_err(|_| damaged(&row))?;
+                if !self.is_still(actor, &name, Some(resource.revision)).await? {
+                    return Err(SubmitError::Unknown);
+                }
                 before.next = Some(row.key.clone());
                 before.resources.push(ResourceView { id: row.key, resource, is_orphaned: false });
             }
@@ -258,7 +264,7 @@ impl dyn Backend {
     }
 
     /// Whether a row is still as it was read, for results without a write. A log never reads old data. A database may:
-    /// it gets a write that is always refused, and the refusal has the current revision.
+    /// it gets a write that is always refused, and the refusal has the current revision, once that is durable.
     async fn is_still(
         &self,
         actor: &Actor,
