@@ -7,7 +7,7 @@ use tenure_test_databases::{Database, Running};
 
 use crate::step::{cargo, program_path, run_command};
 use crate::tools::{GO, JDK, MAVEN, NODE, NPM, Tool};
-use crate::{Outcome, rust_tests, servers, tools};
+use crate::{Outcome, rust_tests, scratch, servers, tools};
 
 /// The figures are those of the program that users install.
 const PROFILE: &str = "release";
@@ -62,6 +62,8 @@ fn measure_costs(root: &Path, arguments: &[&str]) -> Outcome {
     let mut benchmark = Command::new(program_path(profile, BENCHMARK));
     benchmark.arg(program_path(profile, "tenure")).arg("--costs");
     benchmark.args(arguments.iter().filter(|it| **it != "--costs")).current_dir(root);
+    let scratch = if is_check { scratch::create_in_memory()? } else { None };
+    benchmark.envs(scratch.as_ref().map(|it| ("TMPDIR", it.path())));
     run_command(benchmark)
 }
 

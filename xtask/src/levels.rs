@@ -104,7 +104,7 @@ impl Level {
 
     fn left_out(self) -> String {
         let test = "  cargo xtask test       rules, log, routes, library and `tenure lock`, without databases";
-        let ci = "  cargo xtask ci         linters, unit tests, real databases, the other commands of `tenure`,\n\
+        let ci = "  cargo xtask ci         linters, unit tests, real databases and their costs, the other commands of `tenure`,\n\
                   \x20                        five clients, Redis port, dashboard, programs of the last release, a short soak test";
         let all = "  cargo xtask ci --all   packages, newest databases, OpenStack, all seeds, Python 3.10,\n\
                    \x20                        all Redis lock libraries, all of compatibility, tests of the test suites";
@@ -141,6 +141,7 @@ impl Plan {
         alone.extend(
             ["conformance", "redis-port", "linearizability", "compatibility"].map(with_all),
         );
+        alone.push(Job::xtask(&["bench", "--costs", "--check"]));
         alone.push(Job::xtask(&["soak", "--short"]));
         if level == Level::All {
             simulation.push(Job::cargo(root, "simulation", ALL_SEEDS));

@@ -31,8 +31,10 @@ use options::{COMMAND, Group, Kind};
 pub fn run(options: &Options, disk: &Path) -> Result<(), Box<dyn Error>> {
     std::fs::create_dir_all(disk)?;
     let setting = setting::describe(COMMAND, &setting::DATABASES, options.rounds.into());
-    let figures = measure_all(options, disk)?;
+    let mut figures = Vec::new();
+    let outcome = measure_all(options, disk, &mut figures);
     println!("{}", figures::as_text(&figures));
+    outcome?;
     if options.write {
         write_pages(&figures, &setting)?;
     }
@@ -43,8 +45,9 @@ pub fn run(options: &Options, disk: &Path) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn measure_all(options: &Options, disk: &Path) -> Result<Vec<Figure>, String> {
-    let (began, mut figures) = (Instant::now(), Vec::new());
+/// After an error, `figures` has those that were measured before it.
+fn measure_all(options: &Options, disk: &Path, figures: &mut Vec<Figure>) -> Result<(), String> {
+    let began = Instant::now();
     let groups = if options.check { ceilings::GROUPS } else { &options.groups };
     // A check ignores speed, so its measurements may compete for the processors.
     let at_once = if options.check { options.databases.len() } else { 1 };
@@ -72,7 +75,7 @@ fn measure_all(options: &Options, disk: &Path) -> Result<Vec<Figure>, String> {
             })?;
         }
     }
-    Ok(figures)
+    Ok(())
 }
 
 fn write_pages(figures: &[Figure], setting: &str) -> Result<(), BenchError> {

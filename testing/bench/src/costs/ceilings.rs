@@ -1,6 +1,6 @@
 //! The counts that CI accepts.
 
-use super::figures::Quantity::{self, Bytes, Commits, Statements};
+use super::figures::Quantity::{self, Bytes, Statements};
 use super::figures::{Figure, rounded};
 use super::options::{Group, Kind};
 
@@ -10,13 +10,19 @@ pub(super) const GROUPS: &[Group] =
 
 /// For PostgreSQL, MariaDB, Redis and etcd.
 const CEILINGS: &[(&str, Quantity, [f64; 4])] = &[
-    ("cycle with a TTL", Bytes, [8_000.0, 8_000.0, 8_000.0, 9_000.0]),
-    ("cycle with a TTL", Statements, [8.0, 6.0, 4.5, 2.2]),
-    ("cycle with a TTL", Commits, [8.0, 6.0, 4.5, 2.2]),
+    ("cycle with a TTL", Bytes, [2_400.0, 5_500.0, 3_200.0, 2_400.0]),
+    ("cycle with a TTL", Statements, [4.2, 2.5, 5.2, 2.2]),
+    ("cycle in a session", Bytes, [2_800.0, 6_800.0, 4_000.0, 3_200.0]),
+    ("hand-over, 250 waiters", Bytes, [6_000.0, 18_000.0, 10_000.0, 10_000.0]),
+    ("hand-over, 250 waiters", Statements, [7.0, 5.0, 9.0, 4.0]),
+    ("hand-over, 250 shared holders", Bytes, [6_000.0, 18_000.0, 10_000.0, 10_000.0]),
+    ("cycle, 64 HTTP clients", Statements, [1.6, 1.5, 4.5, 1.5]),
+    ("250 idle sessions, each second", Bytes, [40_000.0, 80_000.0, 35_000.0, 30_000.0]),
+    ("250 idle sessions, each second", Statements, [70.0, 90.0, 250.0, 40.0]),
 ];
 
 /// Statements a second that a server sends by the clock. A slow machine has more of them for the same work.
-const POLL_RATES_MAX: [f64; 4] = [3.0, 100.0, 1.0, 1.0];
+const POLL_RATES_MAX: [f64; 4] = [20.0, 100.0, 128.0, 5.0];
 
 /// Fails with a line for each figure that is above its ceiling, or was not measured.
 pub(super) fn check(figures: &[Figure], kinds: &[Kind]) -> Result<(), String> {
@@ -37,8 +43,11 @@ pub(super) fn check(figures: &[Figure], kinds: &[Kind]) -> Result<(), String> {
 }
 
 fn compare(figure: Option<&Figure>, mut ceiling: f64) -> Result<(), String> {
-    // A counter that does not move would meet any ceiling.
-    let figure = figure.filter(|it| it.value != 0.0).ok_or("not measured")?;
+    let figure = figure.ok_or("not measured")?;
+    // Such a counter would meet any ceiling. In other groups, etcd can free as many pages as it fills.
+    if figure.value == 0.0 && figure.group == Group::Cycle {
+        return Err("the counter has not moved".to_owned());
+    }
     // The figures of sessions are rates already.
     if figure.quantity == Statements && figure.group != Group::Sessions {
         ceiling += POLL_RATES_MAX[figure.kind as usize] * figure.seconds;

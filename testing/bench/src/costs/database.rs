@@ -21,6 +21,10 @@ const POSTGRES_SETTINGS: [&str; 4] = [
     "max_wal_size=16GB",
     "shared_preload_libraries=pg_stat_statements",
 ];
+/// With SCRAM, the logins of a debug build can exceed their time limit on a busy machine.
+const POSTGRES_LOGINS: &str = "DO $$ BEGIN
+EXECUTE format('COPY (SELECT %L) TO %L', 'host all all 127.0.0.1/32 password', current_setting('hba_file'));
+PERFORM pg_reload_conf(); END $$";
 /// Commits are counted by transaction IDs, because `pg_stat_database` is seconds behind and includes reads.
 const POSTGRES_COUNTERS: &str = "
 SELECT pg_current_wal_insert_lsn() - '0/0', sum(calls), pg_snapshot_xmax(pg_current_snapshot()),
@@ -53,6 +57,7 @@ impl MeteredDatabase {
             Kind::Postgres => {
                 let postgres = Postgres::start(&POSTGRES_SETTINGS)?;
                 postgres.sql("postgres", "CREATE EXTENSION pg_stat_statements")?;
+                postgres.sql("postgres", POSTGRES_LOGINS)?;
                 let name = postgres.fresh_database()?;
                 Self::Postgres(postgres, name)
             }
