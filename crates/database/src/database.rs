@@ -366,8 +366,7 @@ impl Database {
 
     /// The holders of a lock, as far as it was observed. The database is not asked.
     pub fn observed_holders(&self, name: &LockName) -> Vec<Holder> {
-        let machine = self.coordinator.locks.observed_machine(name);
-        machine.map(|machine| machine.held_by(name).holders).unwrap_or_default()
+        self.coordinator.locks.observed_holders(name).unwrap_or_default()
     }
 
     /// The cursor after the last observed change.

@@ -54,8 +54,12 @@ impl EntryState {
         Some(POLL_DELAY_MIN.max(pause / 8))
     }
 
-    fn is_contended(&self, now: Moment) -> bool {
+    pub(super) fn is_busy(&self) -> bool {
         self.quick_changes >= BUSY_AFTER_CHANGES
+    }
+
+    fn is_contended(&self, now: Moment) -> bool {
+        self.is_busy()
             && self.pause(now).is_some_and(|pause| pause < BUSY_PAUSE_MAX)
             && !self.waiters.is_empty()
             && self.summary.state.ids().count() > self.waiters.len() + self.delivered.len()

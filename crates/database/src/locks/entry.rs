@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tenure_core::{
     Acquire, Command, LockName, Machine, Settled, SubmitError, Superseded, TicketId, WorkClass,
@@ -81,6 +82,8 @@ impl Waiter {
 pub(crate) struct LockEntry {
     pub(crate) name: LockName,
     pub(crate) state: Mutex<EntryState>,
+    /// The machine of the last decision, if the lock is busy or has many tickets. The next use loads only the differences.
+    pub(super) machine: Mutex<Option<Box<Machine>>>,
 }
 
 #[derive(Debug, Default)]
@@ -91,8 +94,8 @@ pub(crate) struct EntryState {
     /// Where reads may be stale: what the last write of this coordinator replaced. A later read can make `snapshot` older.
     pub(super) confirmed: Option<RecordSnapshot>,
     pub(crate) summary: RecordSummary,
-    /// The machine of the last decision, if it has many tickets. It keeps them indexed for the next one.
-    pub(super) machine: Option<Box<Machine>>,
+    /// The value of the write that is under way, and the state after it. The watch can report it before its response arrives.
+    pub(super) unanswered: Option<Box<(Bytes, RecordSnapshot)>>,
     pub(crate) deadlines: ObservedDeadlines,
     pub(crate) pending: PendingQueue<PendingCommand>,
     /// The lanes for which the worker runs.
@@ -133,7 +136,7 @@ pub(crate) struct WorkItems {
 
 impl LockEntry {
     pub(crate) fn new(name: LockName) -> Self {
-        LockEntry { name, state: Mutex::default() }
+        LockEntry { name, state: Mutex::default(), machine: Mutex::default() }
     }
 
     /// Records that there is work. Returns whether a worker must be started for it.
@@ -332,7 +335,6 @@ impl EntryState {
             snapshot.seen_at,
         );
         self.delivered.retain(|ticket, _| summary.state.has_id(*ticket));
-        self.machine.take_if(|_| summary.unused);
         (self.snapshot, self.previous) = (Some(snapshot), None);
         Some(std::mem::replace(&mut self.summary, summary))
     }

@@ -136,10 +136,14 @@ impl Locks {
         snapshot: RecordSnapshot,
     ) -> Arc<LockEntry> {
         let sessions = self.new_sessions(name, &snapshot);
+        let is_empty = snapshot.content.state.tickets().is_empty();
         let (entry, wakes) = self.update(name, |state| {
             self.observe_in(name, state, snapshot) && !state.waiters.is_empty()
         });
         self.sessions.check_later(&sessions);
+        if is_empty {
+            entry.machine.lock().take();
+        }
         if wakes {
             self.wake_worker(&entry);
         } else {
@@ -156,7 +160,7 @@ impl Locks {
     }
 
     /// Returns false if the state is not newer.
-    fn observe_in(
+    pub(super) fn observe_in(
         &self,
         name: &LockName,
         state: &mut EntryState,
@@ -235,7 +239,7 @@ impl Locks {
         if let Some(snapshot) = known.filter(|snapshot| !is_stale(snapshot)) {
             return Ok(snapshot);
         }
-        let snapshot = self.read_with_retries(&entry.name).await?;
+        let snapshot = Box::pin(self.read_with_retries(&entry.name)).await?;
         let sessions = self.new_sessions(&entry.name, &snapshot);
         self.observe(entry, snapshot.clone());
         self.sessions.check_later(&sessions);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tenure_core::{FormatVersion, LeaseKey, Machine, RecordState, Time};
 use tenure_runtime::Moment;
-use tenure_store::Expected;
+use tenure_store::{Expected, Revision};
 
 use crate::locks::content::RecordContent;
 use crate::locks::counts::RecordCounts;
@@ -38,6 +38,11 @@ pub(crate) struct RecordSnapshot {
 }
 
 impl RecordSnapshot {
+    /// This state as the write with this revision has stored it.
+    pub(super) fn written_at(self, revision: Revision) -> Self {
+        RecordSnapshot { expected: Expected::Revision(revision), floor: revision.order(), ..self }
+    }
+
     /// A new state machine, as of the last write.
     pub(crate) fn open(&self) -> Machine {
         self.content.open(self.now, self.format)

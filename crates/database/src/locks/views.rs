@@ -1,13 +1,14 @@
 //! What readers see of locks.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
-    FoundLock, GrantView, HolderWait, LockName, LockView, Machine, Occupancy, Page, Participant,
-    Queued, RecalledGrant, Search, SessionId, SessionView, Sort, SubmitError, TicketId, Token,
-    WaitLink, limits,
+    FoundLock, GrantView, Holder, HolderWait, LockName, LockView, Machine, Occupancy, Page,
+    Participant, Queued, RecalledGrant, RecordState, RecordTicket, Search, SessionId, SessionView,
+    Sort, SubmitError, TicketId, Token, WaitLink, limits,
 };
 
 use crate::context::read_error;
@@ -18,7 +19,7 @@ use crate::scheduler::Lane;
 use crate::sessions::SessionStatus;
 
 impl Locks {
-    /// The state machine of a record as of now, with the known data of its sessions.
+    /// The state machine of a record as of now, with the known sessions of its holders.
     fn machine_of(&self, entry: &LockEntry) -> Option<Machine> {
         let snapshot = entry.state.lock().last_snapshot().cloned()?;
         Some(self.machine_of_snapshot(&snapshot))
@@ -27,7 +28,7 @@ impl Locks {
     fn machine_of_snapshot(&self, snapshot: &RecordSnapshot) -> Machine {
         let mut machine = snapshot.open();
         let (at, now) = (self.context.now(), snapshot.time(self.context.now()));
-        for id in snapshot.content.state.sessions() {
+        for id in sessions_of_holders(&snapshot.content.state) {
             machine.attach_session(&self.sessions.attached_for_view(id, at), now);
         }
         machine.set_read_time(now);
@@ -47,7 +48,7 @@ impl Locks {
         metadata.dates.correct_view(view, self.context.wall());
     }
 
-    /// Reads a record and the sessions in it.
+    /// Reads a record and the sessions of its holders.
     async fn read_machine(
         self: &Arc<Self>,
         name: &LockName,
@@ -55,7 +56,7 @@ impl Locks {
     ) -> Result<Option<Machine>, SubmitError> {
         let snapshot = self.read_lock(name).await.map_err(read_error)?;
         let entry = self.observe_foreign(name, snapshot);
-        let sessions = entry.state.lock().summary.state.sessions();
+        let sessions = sessions_of_holders(&entry.state.lock().summary.state);
         for id in sessions {
             // Both are known now, whatever the status is.
             let (SessionStatus::Alive(_) | SessionStatus::Ended(..)) =
@@ -191,7 +192,7 @@ impl Locks {
     }
 
     /// The last known state of a lock, for reading.
-    pub(crate) fn observed_machine(&self, name: &LockName) -> Option<Machine> {
+    fn observed_machine(&self, name: &LockName) -> Option<Machine> {
         self.known_entry(name).and_then(|entry| self.machine_of(&entry))
     }
 
@@ -200,8 +201,37 @@ impl Locks {
         name: &LockName,
         ticket: TicketId,
     ) -> Result<Option<Queued>, SubmitError> {
-        let machine = self.read_machine(name, Self::machine_of).await?;
-        Ok(machine.and_then(|machine| machine.place(ticket)))
+        let entry = self.observe_foreign(name, self.read_lock(name).await.map_err(read_error)?);
+        let Some(snapshot) = entry.state.lock().last_snapshot().cloned() else { return Ok(None) };
+        Ok(self.ask_machine(&entry, &snapshot, |machine| machine.place(ticket)))
+    }
+
+    /// The holders of a lock, by the last known state.
+    pub(crate) fn observed_holders(&self, name: &LockName) -> Option<Vec<Holder>> {
+        let entry = self.known_entry(name)?;
+        let snapshot = entry.state.lock().last_snapshot().cloned()?;
+        let sessions = sessions_of_holders(&snapshot.content.state).into_iter();
+        let sessions = Vec::from_iter(
+            sessions.map(|id| self.sessions.attached_for_view(id, self.context.now())),
+        );
+        Some(self.ask_machine(&entry, &snapshot, |machine| {
+            sessions.iter().for_each(|session| machine.attach_session(session, machine.now()));
+            machine.held_by(name).holders
+        }))
+    }
+
+    /// For short questions that each waiter asks: uses the worker's machine, in which a long queue is indexed already.
+    fn ask_machine<T>(
+        &self,
+        entry: &LockEntry,
+        snapshot: &RecordSnapshot,
+        ask: impl FnOnce(&mut Machine) -> T,
+    ) -> T {
+        let (mut kept, mut new) = (entry.machine.lock(), Machine::new());
+        let machine = kept.as_deref_mut().unwrap_or(&mut new);
+        machine.load(&snapshot.content.state, snapshot.now, snapshot.format);
+        machine.set_read_time(snapshot.time(self.context.now()));
+        ask(machine)
     }
 
     pub(crate) async fn check(
@@ -265,4 +295,9 @@ impl Locks {
         grants.sort_by_key(|grant| grant.token);
         grants
     }
+}
+
+/// Views show the remaining time of these sessions only.
+fn sessions_of_holders(state: &RecordState) -> BTreeSet<SessionId> {
+    state.tickets().iter().filter(|it| it.is_granted()).filter_map(RecordTicket::session).collect()
 }

@@ -31,7 +31,9 @@ impl Locks {
         value: Option<Bytes>,
         revision: Revision,
     ) {
-        if self.recognize(name, revision.order()) {
+        if self.observe_own_write(name, value.as_ref(), revision)
+            || self.recognize(name, revision.order())
+        {
             return;
         }
         let absent = Found::Absent { floor: revision.order() };
@@ -53,6 +55,19 @@ impl Locks {
                 _ => self.context.sleep(self.context.jitter(RETRY_DELAY)).await,
             }
         }
+    }
+
+    /// Stores the state of the write that is under way, if this is its value. That saves decoding it.
+    fn observe_own_write(
+        &self,
+        name: &LockName,
+        value: Option<&Bytes>,
+        revision: Revision,
+    ) -> bool {
+        let Some(entry) = self.known_entry(name) else { return false };
+        let mut state = entry.state.lock();
+        let own = state.unanswered.take_if(|write| Some(&write.0) == value);
+        own.is_some_and(|write| self.observe_in(name, &mut state, write.1.written_at(revision)))
     }
 
     /// The state of an observed record, or the current one if a page has been deleted since.

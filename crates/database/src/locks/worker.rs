@@ -298,15 +298,15 @@ impl Locks {
     ) -> BatchResult {
         let wall = self.context.wall();
         let apply = |input: &BatchInput| {
-            let mut machine = entry.state.lock().machine.take().unwrap_or_default();
+            let is_busy = entry.state.lock().is_busy();
+            let mut kept = entry.machine.lock();
+            let mut machine = kept.take().unwrap_or_default();
             if input.commands.iter().filter_map(acquire_of).any(Acquire::is_of_job) {
                 machine.set_other_jobs(self.index.lock().jobs.len());
             }
             let decision = decide(&mut machine, snapshot, input, at, wall);
-            // With few tickets it is quickly built again, and not worth its memory.
-            if decision.content.state.tickets().len() > self.context.inline_tickets_max / 4 {
-                entry.state.lock().machine = Some(machine);
-            }
+            let has_many = decision.content.state.tickets().len() > self.context.inline_tickets_max;
+            *kept = (is_busy || has_many).then_some(machine);
             decision
         };
         if !batch.may_deadlock() {

@@ -86,8 +86,7 @@ struct CompactLock {
 
 impl CompactLock {
     fn of(name: &LockName, whole: &Lock) -> Self {
-        let (mut lock, rows) = (whole.clone(), &Vec::from_iter(whole.history()));
-        lock.trim_history(0);
+        let (lock, rows) = (whole.without_lists(), &Vec::from_iter(whole.history()));
         CompactLock {
             name: name.clone(),
             lock,

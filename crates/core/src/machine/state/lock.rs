@@ -300,10 +300,20 @@ impl Lock {
 
     /// A copy without what follows from its tickets: holders, queue and upgrade.
     pub(crate) fn without_tickets(&self) -> Self {
-        let cold = self.cold.as_deref().map(|cold| {
-            let history = cold.history.clone();
-            Box::new(ColdLock { queue: VecDeque::new(), upgrade: None, history, ..*cold })
-        });
+        let mut lock = self.without_lists();
+        if let Some((copy, cold)) = lock.cold.as_mut().zip(self.cold.as_ref()) {
+            copy.history = cold.history.clone();
+        }
+        lock
+    }
+
+    /// Like [`Self::without_tickets`], and without history.
+    pub(crate) fn without_lists(&self) -> Self {
+        let (queue, history) = Default::default();
+        let cold = self
+            .cold
+            .as_deref()
+            .map(|cold| Box::new(ColdLock { queue, history, upgrade: None, ..*cold }));
         Lock { holders: Holders::None, used: 0, cold, ..*self }
     }
 

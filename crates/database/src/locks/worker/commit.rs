@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tenure_core::{Action, Answer, Change, SubmitError, Time, Unready};
 use tenure_runtime::Moment;
-use tenure_store::{Expected, Revision};
 
 use crate::conditional_write::{ABSENCE_TRUSTED_FOR, ConditionalWrite, WriteOutcome};
 use crate::context::REQUEST_TIMEOUT;
@@ -33,7 +33,7 @@ impl Locks {
         at: Moment,
     ) -> BatchOutcome {
         if self.context.reads_may_be_stale && snapshot.record.is_none() {
-            return self.create_empty(entry, snapshot).await;
+            return Box::pin(self.create_empty(entry, snapshot)).await;
         }
         // Others may have created and deleted the record since this read. A record lives for an hour at least.
         if snapshot.record.is_none()
@@ -54,19 +54,9 @@ impl Locks {
             self.delete_pages(content.pages_not_in(&snapshot.content)).await;
             return BatchOutcome::Read;
         }
-        let key = lock_key(&entry.name);
-        let (expected, floor) = (snapshot.expected, Some(snapshot.floor));
-        let write = ConditionalWrite { key: &key, value: Some(value), expected, floor };
-        let pending = &mut batch.pending;
-        let on_timeout = |error| {
-            pending.iter_mut().for_each(|pending| pending.fail(error));
-            self.fail_overdue(entry);
-        };
-        let outcome = self
-            .context
-            .write(write, |bytes| authorship_in_record(bytes, author), on_timeout)
-            .await;
-        self.note_confirmed(entry, outcome, snapshot);
+        let after = own_snapshot(snapshot, record, content.clone(), at);
+        entry.state.lock().unanswered = Some(Box::new((value.clone(), after)));
+        let outcome = self.write_record(entry, batch, snapshot, value, author).await;
         let unused_pages = match outcome {
             WriteOutcome::Written(_) | WriteOutcome::Overwritten => {
                 snapshot.content.pages_not_in(&content)
@@ -78,11 +68,36 @@ impl Locks {
         };
         let at =
             if self.context.has(InjectedBug::PromisesFromAnswer) { self.context.now() } else { at };
-        if let WriteOutcome::Written(revision) = outcome {
-            self.observe(entry, own_snapshot(record, content, revision, at));
-        }
         let outcome = self.finish_write(entry, batch, outcome, decision, at).await;
         self.delete_pages(unused_pages).await;
+        outcome
+    }
+
+    async fn write_record(
+        &self,
+        entry: &LockEntry,
+        batch: &mut CommandBatch,
+        before: &RecordSnapshot,
+        value: Bytes,
+        author: Author,
+    ) -> WriteOutcome {
+        let (key, expected, floor) = (&lock_key(&entry.name), before.expected, Some(before.floor));
+        let write = ConditionalWrite { key, value: Some(value), expected, floor };
+        let on_timeout = |error| {
+            batch.pending.iter_mut().for_each(|pending| pending.fail(error));
+            self.fail_overdue(entry);
+        };
+        let outcome = self
+            .context
+            .write(write, |bytes| authorship_in_record(bytes, author), on_timeout)
+            .await;
+        self.note_confirmed(entry, outcome, before);
+        let mut state = entry.state.lock();
+        if let Some((_, after)) = state.unanswered.take().map(|write| *write)
+            && let WriteOutcome::Written(revision) = outcome
+        {
+            self.observe_in(&entry.name, &mut state, after.written_at(revision));
+        }
         outcome
     }
 
@@ -208,23 +223,22 @@ impl Locks {
     }
 }
 
-/// The snapshot of a record that was written here. Its times count from `at`, like the validity of its grants.
+/// The snapshot of a record that is written here, still without its revision. Its times count from `at`, like the validity of its
+/// grants.
 fn own_snapshot(
+    before: &RecordSnapshot,
     record: LockRecord,
     content: RecordContent,
-    revision: Revision,
     at: Moment,
 ) -> RecordSnapshot {
     RecordSnapshot {
-        expected: Expected::Revision(revision),
-        format: record.format,
         now: record.now,
         record: Some(record.into()),
         content,
-        floor: revision.order(),
         seen_at: at,
         age: Duration::ZERO,
         read_at: at,
+        ..*before
     }
 }
 

@@ -1,5 +1,7 @@
 //! Partitions of the keys, and cursors with a position in each.
 
+use std::fmt::Write;
+
 use crate::cursor::Cursor;
 use crate::error::StoreError;
 use crate::key::{Key, Prefix};
@@ -19,8 +21,13 @@ pub(crate) fn prefix_end(prefix: &Prefix) -> Vec<u8> {
 
 /// `tables:position.position.…`
 pub(super) fn cursor(id: &str, positions: &[u64]) -> Cursor {
-    let positions: Vec<String> = positions.iter().map(u64::to_string).collect();
-    Cursor::new(format!("{id}:{}", positions.join(".")))
+    let mut text = String::with_capacity(id.len() + 8 * positions.len());
+    text.push_str(id);
+    for (partition, position) in positions.iter().enumerate() {
+        text.push(if partition == 0 { ':' } else { '.' });
+        write!(text, "{position}").expect("a string has room");
+    }
+    Cursor::new(text)
 }
 
 /// The positions of a cursor, if it belongs to these tables.
