@@ -136,7 +136,9 @@ impl Deadlocks {
         };
         let holds = &|it: &NestedRequest| it.held_until == u64::MAX && is_known(it);
         let waits = &|it: &NestedRequest| it.queued_until == u64::MAX && is_known(it);
-        Graph { requests: &self.requests, holds, waits, links: holds }.has_cycle_through(owner)
+        is_known(&self.requests[owner])
+            && Graph { requests: &self.requests, holds, waits, links: holds }
+                .has_cycle_through(owner)
     }
 }
 
