@@ -58,6 +58,8 @@ impl Faults {
     /// Random faults.
     pub fn draw(rng: &mut Rng) -> Self {
         let millis = Duration::from_millis;
+        // A stream of their own, so that the other choices of a seed do not depend on them.
+        let mut batches = Rng::new(rng.clone().next_u64());
         Faults {
             slow: millis(rng.between(1, 30)),
             crawl: *rng.pick(&[0, 10, 50]),
@@ -69,8 +71,8 @@ impl Faults {
             swallowed: *rng.pick(&[0, 0, 50]),
             counts_per_key: rng.chance(500),
             calls_max: 128,
-            batch_keys_max: *rng.pick(&[1, 2, 128, 128]),
-            skipped: *rng.pick(&[0, 200]),
+            batch_keys_max: *batches.pick(&[1, 2, 128, 128]),
+            skipped: *batches.pick(&[0, 200]),
             out_until: 0,
         }
     }
