@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::{join_all, try_join_all};
 use tenure_core::{FormatVersion, LockName, long_timer};
-use tenure_store::{Expected, Found, Key, KeyWrite, Revision, StoreError, Written};
+use tenure_store::{Expected, Found, Key, KeyWrite, StoreError, Written};
 
 use crate::conditional_write::ConditionalWrite;
 use crate::context::{Context, unreadable_record};
@@ -107,27 +107,34 @@ impl Locks {
         Ok(())
     }
 
-    /// Deletes a page that a writer has left behind. Reads the record, because a failover may have replaced the known one.
+    /// Deletes a page that a writer has left behind.
     pub(crate) async fn check_page(self: &Arc<Self>, key: &Key) -> Result<(), StoreError> {
         let Some(page) = self.context.read_page(key).await? else {
             return Ok(());
         };
         self.context.schedule_page_check(key);
-        let PageRecord { id, ref lock, base, .. } = page.record;
-        let is_final = |revision: Revision| {
-            revision.order() > base || self.context.has(InjectedBug::DeletesPagesEarly)
-        };
-        match self.context.get(&lock_key(lock)).await? {
-            Found::Row(row) if is_final(row.revision) => {
-                let used = LockRecord::decode(&row.value).and_then(|record| pages_of(&record));
-                if !used.map_err(unreadable_record)?.contains(&id) {
-                    self.context.delete_page(&page).await;
-                }
-            }
-            // The write that refers to the page may still arrive. After this one it conflicts.
-            _ => self.write_checkpoint(lock).await,
+        let mut is_used = self.is_page_used(&page.record).await?;
+        if is_used.is_none() {
+            // After this write, a delayed one conflicts.
+            self.write_checkpoint(&page.record.lock).await;
+            is_used = self.is_page_used(&page.record).await?;
+        }
+        if is_used == Some(false) {
+            self.context.delete_page(&page).await;
         }
         Ok(())
+    }
+
+    /// `None`: the write that refers to the page may still arrive. Reads the record, because a failover may have replaced the
+    /// known one.
+    async fn is_page_used(&self, page: &PageRecord) -> Result<Option<bool>, StoreError> {
+        let Found::Row(row) = self.context.get(&lock_key(&page.lock)).await? else {
+            return Ok(None);
+        };
+        let is_final =
+            row.revision.order() > page.base || self.context.has(InjectedBug::DeletesPagesEarly);
+        let used = LockRecord::decode(&row.value).and_then(|record| pages_of(&record));
+        Ok(is_final.then_some(used.map_err(unreadable_record)?.contains(&page.id)))
     }
 }
 

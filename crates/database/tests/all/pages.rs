@@ -194,7 +194,8 @@ async fn server_deletes_only_the_pages_that_a_writer_has_left_behind() {
     let program = coordinator(&stuck, Scope::Own).await;
     let _ = timeout(TTL, submit_acquire(&program, shared())).await;
     assert_eq!(pages(&store).await.rows.len(), used.len() + 1);
-    sleep(LONG / 2).await;
+    // The time of one check.
+    sleep(Duration::from_secs(601)).await;
     assert_eq!(pages(&store).await.rows, used);
 }
 
