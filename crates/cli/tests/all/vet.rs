@@ -110,8 +110,8 @@ fn progress_is_one_line_on_a_terminal() {
     assert_eq!(done.code, 0, "{}", done.stdout);
     let shown = done.stdout.lines().find(|line| line.contains("a stale writer changes nothing"));
     let shown = shown.expect("progress is shown");
-    assert!(shown.contains("2/34 ✓ a stale writer changes nothing"), "{shown}");
-    assert!(shown.contains("3/34 ✓ "), "the next one stands on the same line: {shown}");
+    assert!(shown.contains("2/38 ✓ a stale writer changes nothing"), "{shown}");
+    assert!(shown.contains("3/38 ✓ "), "the next one stands on the same line: {shown}");
 }
 
 #[test]
