@@ -181,22 +181,45 @@ async fn queue_is_served_although_no_page_can_be_written() {
     Clients::new(&server, 30).await.serve_all(&server).await;
 }
 
+/// A server checks each page once within this time.
+const PAGE_CHECK_TIME: Duration = Duration::from_secs(601);
+
+/// Starts an acquire whose pages are written, and whose write of the record is delayed.
+async fn start_delayed_acquire(store: &Arc<dyn Store>) -> Database {
+    let stuck = with_write_faults(store, |key| {
+        let before = if key.as_str() == "locks/a" { 2 * LONG } else { Duration::ZERO };
+        WriteFault { before, ..Default::default() }
+    });
+    let program = coordinator(&stuck, Scope::Own).await;
+    let _ = timeout(TTL, submit_acquire(&program, shared())).await;
+    program
+}
+
 #[tokio::test(start_paused = true)]
 async fn server_deletes_only_the_pages_that_a_writer_has_left_behind() {
     let store = store();
     let server = coordinator(&store, Scope::All).await;
     take_shared(&server, 25).await;
     let used = pages(&store).await.rows;
-    let stuck = with_write_faults(&store, |key| {
-        let before = if key.as_str() == "locks/a" { 2 * LONG } else { Duration::ZERO };
-        WriteFault { before, ..Default::default() }
-    });
-    let program = coordinator(&stuck, Scope::Own).await;
-    let _ = timeout(TTL, submit_acquire(&program, shared())).await;
+    let _program = start_delayed_acquire(&store).await;
     assert_eq!(pages(&store).await.rows.len(), used.len() + 1);
-    // The time of one check.
-    sleep(Duration::from_secs(601)).await;
+    sleep(PAGE_CHECK_TIME).await;
     assert_eq!(pages(&store).await.rows, used);
+}
+
+#[tokio::test(start_paused = true)]
+async fn page_stays_while_a_delayed_write_can_still_refer_to_it() {
+    let store = store();
+    take_shared(&coordinator(&store, Scope::Own).await, 25).await;
+    let refuses_record = with_write_faults(&store, |key| {
+        let full = StoreError::Full { why: "no space".into(), is_unknown: false };
+        WriteFault { error: (key.as_str() == "locks/a").then_some(full), ..Default::default() }
+    });
+    let _server = coordinator(&refuses_record, Scope::All).await;
+    let used = pages(&store).await.rows.len();
+    let _program = start_delayed_acquire(&store).await;
+    sleep(2 * PAGE_CHECK_TIME).await;
+    assert_eq!(pages(&store).await.rows.len(), used + 1);
 }
 
 #[tokio::test(start_paused = true)]
