@@ -34,6 +34,62 @@ pub struct JobPlan {
     pub ttl: Seconds,
     /// The next three times of a `schedule`; empty with `every`.
     pub next: Vec<Timestamp>,
+    /// Present if a common scheduler reads the expression in another way. The client shows or logs it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+    /// The `hold` that the server proposes for a start. Present from format version 9 on: only then may a start have
+    /// `hold`, `wait`, `overdue_after`, `utc_offsets` and `scheduler`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Seconds>,
+}
+
+/// `POST /v1/jobs/{name}/wait`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct WaitForJobRequest {
+    /// A cron expression of five fields, or six with seconds first. Required.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<String>,
+    /// Its zone. If absent: that of the job if it has this expression, or else `host_time_zone`, or else UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
+    /// The zone of the machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_time_zone: Option<String>,
+    /// The machine, as in its starts.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
+    #[schema(value_type = Option<String>)]
+    pub host: Option<Note>,
+    /// As in its starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retries: Option<u32>,
+    /// As in its starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overdue_after: Option<Seconds>,
+    /// The `cursor` of the previous response. A request without it stores the schedule, and does not wait.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub after: Option<String>,
+    /// Longest delay of the response; the server's setting if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Seconds>,
+}
+
+/// The response to a wait for a job.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct JobDue {
+    /// Whether the client sends a start now, with `scheduler` and this `time_zone`.
+    pub due: bool,
+    /// The `after` of the next wait. If the start gets no response, the client keeps the previous one.
+    pub cursor: String,
+    /// The zone that applies.
+    pub time_zone: String,
+    /// The next three times.
+    pub next: Vec<Timestamp>,
+    /// A problem that the client must show or log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// `POST /v1/jobs/{name}/start`.
@@ -86,6 +142,22 @@ pub struct StartJobRequest {
     /// The `continuation` of the previous response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continuation: Option<String>,
+    /// With `continuation`: longest delay of the response while the start is in the lock's queue; none if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Seconds>,
+    /// Longest wait for the lock, from the first request on; until the end of the period if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait: Option<Seconds>,
+    /// How late the next run may begin before the job is overdue; half a period, and an hour at most, if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overdue_after: Option<Seconds>,
+    /// Seconds by which the machine's zone is ahead of UTC, now and in half a year. A `schedule` without `time_zone`
+    /// gets a warning if it would have other times there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub utc_offsets: Option<[i32; 2]>,
+    /// Whether the start follows a wait for the job. It then never runs before its time, and waits only for the lock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scheduler: Option<bool>,
 }
 
 /// The response to a start.
@@ -109,6 +181,9 @@ pub struct JobStart {
     /// If not started: the reason as a sentence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+    /// If not started: true if the period has had its run, and the job's last run did not succeed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed: Option<bool>,
     /// If not started: the holders of the lock.
     pub holders: Vec<Holder>,
     /// If not started: the time until the next run is due.
@@ -332,11 +407,11 @@ names! {
         /// None of the others.
         #[default]
         Ok = "ok",
-        /// A run is in progress.
+        /// A run is in progress, and the one before it succeeded.
         Running = "running",
-        /// The last run did not finish.
+        /// The last run that has ended did not succeed. Another one may be in progress.
         Failed = "failed",
-        /// The next run is late by half a period, or by an hour.
+        /// The next run is late by `overdue_after`: by default half a period, or an hour.
         Overdue = "overdue",
         /// The run in progress takes too long.
         Hung = "hung",

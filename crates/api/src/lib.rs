@@ -64,9 +64,9 @@ pub use consumer::{
 pub use folder::{Folder, FolderEntry, Folders, FoldersQuery};
 pub use incident::{Incident, IncidentKind, IncidentRoot, Incidents, IncidentsQuery};
 pub use job::{
-    FinishJobRequest, JobConflict, JobFinish, JobOutcome, JobPlan, JobRemoval, JobRerun, JobRun,
-    JobSkip, JobStart, JobStateName, JobView, Jobs, JobsQuery, PlanJobRequest, RerunJobRequest,
-    RunKindName, SkipName, StartJobRequest,
+    FinishJobRequest, JobConflict, JobDue, JobFinish, JobOutcome, JobPlan, JobRemoval, JobRerun,
+    JobRun, JobSkip, JobStart, JobStateName, JobView, Jobs, JobsQuery, PlanJobRequest,
+    RerunJobRequest, RunKindName, SkipName, StartJobRequest, WaitForJobRequest,
 };
 pub use lock::{
     AcquireRequest, BreakAnswer, BreakRequest, CheckAnswer, CheckRequest, ConvertRequest,
