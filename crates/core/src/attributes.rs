@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::purpose::{Purpose, RunEnd};
+use crate::purpose::{Place, Purpose, RunEnd};
 use crate::sections::{Sections, sections};
 
 sections! {
@@ -19,18 +19,24 @@ sections! {
         /// Whether Redis clients see no TTL. A new TTL ends that.
         5 => has_no_ttl: bool,
         // 6 is the start of a job in a stored command.
-        /// Whether the grant was for a run that its client never began.
+        /// Whether the grant was for a run that its client has not begun.
         7 => has_not_begun: bool,
         /// What the Redis port stores beside the value, in its own encoding. A plain string has none.
         8 => redis_details: Option<Arc<[u8]>>,
+        // 9 has the terms of a start in a stored command.
+        /// Set if a start of a job waits, or has waited, with this request.
+        10 => place: Option<Place>,
+        /// Whether the run of a client that sends no start counts even if it is cancelled at once.
+        11 => counts_if_cancelled: bool,
     }
 }
 
 impl Attributes {
-    /// Whether the request waits, or has waited, to become the leader. That lasts for as long as the leader is healthy,
-    /// and is no sign of a problem.
+    /// Whether the request waits, or has waited, to become the leader or to retry a run. That lasts for as long as the
+    /// holder is healthy, and is no sign of a problem.
     pub fn is_standby(&self) -> bool {
         self.purpose == Some(Purpose::Election) && !self.has_other_lock
+            || self.place.is_some_and(|place| place.is_standby)
     }
 
     /// How an ended grant ended, if it was a run of a scheduled job.
@@ -50,6 +56,7 @@ impl Attributes {
             redis_value: None,
             redis_details: None,
             has_no_ttl: false,
+            counts_if_cancelled: false,
             ..self.clone()
         })
         .filter(|kept| !kept.is_empty())

@@ -135,7 +135,7 @@ pub enum Command {
         /// The new version. A lower one than the current is ignored.
         to: FormatVersion,
     },
-    /// Finishes a run, allows a rerun or removes a job. A start is an acquire with [`Acquire::start`].
+    /// Finishes a run, or changes a job. A start is an acquire with [`Acquire::start`].
     Job(Box<JobCommand>),
     /// Changes the note, the lease and the TTL of a grant.
     Amend(Box<Amend>),

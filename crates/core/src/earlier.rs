@@ -2,4 +2,5 @@
 
 pub mod marks;
 pub(crate) mod once;
+mod polling;
 pub(crate) mod runs;

@@ -3,6 +3,8 @@
 
 mod period;
 pub(crate) mod rule;
+mod scheduler;
+mod waiting;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +14,12 @@ use serde::{Deserialize, Serialize};
 use crate::answer::{Granted, Holder, OperatorAction};
 use crate::caller::Caller;
 use crate::id::{SessionHandle, SessionId, TicketId, Token};
+pub use crate::purpose::Place;
 use crate::purpose::RunEnd;
-use crate::sections::Sections;
+use crate::sections::sections;
 use crate::text::{LockName, Note, RequestId};
 use crate::time::WallTime;
-pub(crate) use period::UsedPeriod;
+pub(crate) use period::{CLOCK_SKEW_MAX, UsedPeriod};
 pub use period::{Period, due_after};
 
 /// A job with its name. Readers share it with the state, so a list copies no runs.
@@ -55,12 +58,18 @@ pub struct Job {
     pub skipped: u64,
     /// The last of them.
     pub last_skip: Option<Skip>,
-    /// The session whose client was asked to start again, and until when it is expected.
-    waiter: Option<(SessionId, WallTime)>,
+    /// The session whose client polls, and until when it is expected.
+    pub(crate) waiter: Option<(SessionId, WallTime)>,
     /// The last ended grant that this job accounts for.
     pub(crate) last_token: Token,
-    /// The fields of later programs.
-    unknown: Sections,
+    settings: JobSettings,
+}
+
+sections! {
+    /// What the latest start has set besides the schedule.
+    struct JobSettings {
+        1 => overdue_after: Option<Duration>,
+    }
 }
 
 /// The schedule that a start has sent.
@@ -172,9 +181,9 @@ pub enum SkipReason {
 pub enum JobState {
     /// None of the others.
     Ok,
-    /// A run is in progress.
+    /// A run is in progress, and the one before it succeeded.
     Running,
-    /// The last run did not finish.
+    /// The last run that has ended did not succeed.
     Failed,
     /// The next run is late.
     Overdue,
@@ -185,16 +194,18 @@ pub enum JobState {
 impl Job {
     /// Its state at a date.
     pub fn state(&self, now: WallTime) -> JobState {
-        let end = self.runs.first().and_then(|run| run.end);
         match &self.active {
             Some(active) if active.hung_at.is_some_and(|at| at <= now) => JobState::Hung,
-            Some(_) => JobState::Running,
             None if self.is_overdue(now) => JobState::Overdue,
-            None if end.is_some_and(|(outcome, _)| outcome != RunResult::SUCCESS) => {
-                JobState::Failed
-            }
+            _ if self.failure().is_some() => JobState::Failed,
+            Some(_) => JobState::Running,
             None => JobState::Ok,
         }
+    }
+
+    /// The last run that has ended.
+    pub fn last_ended_run(&self) -> Option<&Run> {
+        self.runs.iter().find(|run| run.end.is_some())
     }
 
     /// The period after which the next scheduled run is expected.
@@ -217,17 +228,23 @@ impl Job {
         self.replaced.as_ref().filter(|other| self.has_conflict && now < other.expires)
     }
 
+    fn failure(&self) -> Option<&Run> {
+        self.last_ended_run().filter(|run| !matches!(run.end, Some((RunResult::SUCCESS, _))))
+    }
+
     fn is_overdue(&self, now: WallTime) -> bool {
         let done = &self.progress.done;
+        let overdue_at =
+            self.settings.overdue_after.map_or(done.overdue_at(), |late| done.next_at.after(late));
         let is_made_up = |run: &Run| {
             run.kind == RunKind::Rerun
                 && (done.ends..=now).contains(&run.started_at)
                 && now.since(run.started_at) < done.length()
         };
         // After a run under a date far ahead, nothing else would report a job that is not started any more.
-        let is_far_ahead = done.begins.since(now) > done.length() + period::CLOCK_SKEW_MAX;
+        let is_far_ahead = done.begins.since(now) > done.length() + CLOCK_SKEW_MAX;
         !done.length().is_zero()
-            && (done.overdue_at() <= now || is_far_ahead)
+            && (overdue_at <= now || is_far_ahead)
             && !self.runs.first().is_some_and(is_made_up)
     }
 }
@@ -249,6 +266,22 @@ pub struct Start {
     pub is_rerun: bool,
     /// [`Wait::until`] of the previous answer.
     pub waits_until: Option<WallTime>,
+    /// Each start has them from format version 9 on, in a section of their own. One without them gets the earlier rules.
+    #[serde(skip)]
+    pub terms: Option<StartTerms>,
+}
+
+/// How a start waits, and how late it may be.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartTerms {
+    /// The [`Place::group`] with which it waits in the queue; `None`: its client polls.
+    pub group: Option<u64>,
+    /// Longest wait in the queue; `None`: until the end of the period.
+    pub wait: Option<Duration>,
+    /// How late the next run may begin; `None`: half a period, and an hour at most.
+    pub overdue_after: Option<Duration>,
+    /// Whether its client asks for [`Job::next_start`]. It does not run early, and does not wait for a run to fail.
+    pub is_scheduler: bool,
 }
 
 impl Start {
@@ -262,6 +295,7 @@ impl Start {
             hung_after: None,
             is_rerun: false,
             waits_until: None,
+            terms: None,
         }
     }
 }
@@ -288,6 +322,8 @@ pub struct Skipped {
     pub due_in: Duration,
     /// Set if the client is asked to start again.
     pub wait: Option<Wait>,
+    /// The last run, if the period is done and that run did not succeed.
+    pub failure: Option<Run>,
 }
 
 /// A request to start again.
@@ -297,6 +333,8 @@ pub struct Wait {
     pub retry_after: Duration,
     /// The end of the period for which the client waits.
     pub until: WallTime,
+    /// Its place in the queue until then; `None`: it polls.
+    pub place: Option<Place>,
 }
 
 /// Something that can cost a run, or cause one too many.
@@ -310,9 +348,11 @@ pub enum Warning {
     ClockWentBack,
     /// The lock was held until the end of the period.
     PeriodMissed,
+    /// The start is due, but the lock was held for as long as it may wait.
+    WaitPassed,
 }
 
-/// A command about a job that has been started before.
+/// A command about a job, other than a start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobCommand {
     /// The job.
@@ -330,6 +370,17 @@ pub enum JobAction {
     Rerun(Token, OperatorAction),
     /// Removes the job, unless it is running.
     Remove(OperatorAction),
+    /// Creates the job or changes its schedule, without a run. The first one is expected after the period of this start.
+    Declare(Start, StartTerms),
+    /// Records the last run from before format version 5, which only the history of the lock has.
+    Adopt,
+}
+
+impl JobAction {
+    /// Whether it creates its job if there is none.
+    pub fn can_create(&self) -> bool {
+        matches!(self, JobAction::Declare(..) | JobAction::Adopt)
+    }
 }
 
 /// The report of a run's end.

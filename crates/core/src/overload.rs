@@ -34,6 +34,7 @@ impl Command {
             | Command::MakeTable { .. }
             | Command::DropTable { .. }
             | Command::TakeIds(_) => WorkClass::New,
+            Command::Job(job) if job.action.can_create() => WorkClass::New,
             Command::Tick
             | Command::NewTerm
             | Command::RaiseEpoch { .. }

@@ -21,3 +21,12 @@ pub enum RunEnd {
     /// The task did not reach its end.
     Stopped,
 }
+
+/// Makes an acquire the place of a start in the lock's queue. The next start of its session takes over its grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    /// The same for starts that would do the same. One of them waits.
+    pub group: u64,
+    /// Whether the start runs only if the run in progress fails.
+    pub is_standby: bool,
+}

@@ -113,6 +113,7 @@ fn grows_state(command: &Command) -> bool {
         | Command::MakeTable { .. }
         | Command::TakeIds(_) => true,
         Command::WriteRow(write) => write.put != Put::Nothing,
+        Command::Job(job) => job.action.can_create(),
         Command::Tick
         | Command::NewTerm
         | Command::RaiseEpoch { .. }
@@ -129,7 +130,6 @@ fn grows_state(command: &Command) -> bool {
         | Command::Recall(_)
         | Command::Break(_)
         | Command::EndDelay(_)
-        | Command::Job(_)
         | Command::Resize(_)
         | Command::KeepAlive { .. }
         | Command::EndSession(_)

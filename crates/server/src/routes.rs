@@ -99,6 +99,7 @@ routes! {
     "/v1/sessions" { GET sessions::list as Inspection, POST sessions::open }
 
     "/v1/jobs/{name}/plan" { POST jobs::plan }
+    "/v1/jobs/{name}/wait" { POST jobs::wait as SessionWait }
     "/v1/jobs/{name}/start" { POST jobs::start }
     "/v1/jobs/{name}/finish" { POST jobs::finish as Essential }
     "/v1/jobs/{name}/rerun" { POST jobs::rerun as Essential }

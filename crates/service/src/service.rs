@@ -12,6 +12,7 @@ use crate::backend::Backend;
 use crate::error::Error;
 use crate::host::{CountedEvent, Host, InProcess};
 use crate::identity::Identity;
+use crate::jobs::signals::JobSignals;
 use crate::reply::Reply;
 use crate::runtime::ServiceRuntime;
 use crate::shares::Shares;
@@ -24,6 +25,7 @@ pub struct Service {
     pub(crate) host: Arc<dyn Host>,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) shares: Arc<Shares>,
+    pub(crate) job_signals: Arc<JobSignals>,
     /// Incidents for which the tables had no room. They are listed and deleted like the stored ones.
     pub(crate) unstored_incidents: Arc<Mutex<BTreeMap<RowKey, RowView>>>,
 }
@@ -51,6 +53,7 @@ impl Service {
             host,
             runtime,
             shares: Arc::default(),
+            job_signals: Arc::default(),
             unstored_incidents: Arc::default(),
         }
     }

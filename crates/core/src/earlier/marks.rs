@@ -81,7 +81,9 @@ pub fn is_redis_lease(lease: &[u8; 32]) -> bool {
 
 /// The attributes of an acquire. Its note is the client's own text, and reports no outcome.
 pub fn of_acquire(owner: Option<&Owner>) -> Attributes {
-    Attributes { purpose: owner.and_then(purpose), ..Attributes::default() }
+    let purpose = owner.and_then(purpose);
+    let counts_if_cancelled = purpose == Some(Purpose::Job);
+    Attributes { purpose, counts_if_cancelled, ..Attributes::default() }
 }
 
 /// The attributes of a renewal with this note.

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use super::marks;
 use crate::answer::{Answer, Ended, HeldBy, Refusal};
+use crate::attributes::Attributes;
 use crate::command::Acquire;
-use crate::job::{Job, Period, Schedule, Start, StartAnswer, UsedPeriod};
+use crate::job::rule::Attempt;
+use crate::job::{Job, Period, Run, RunKind, RunResult, Schedule, Start, StartAnswer, UsedPeriod};
 use crate::limits;
 use crate::machine::state::lock::PastGrant;
 use crate::machine::state::ticket::Ticket;
-use crate::purpose::Purpose;
+use crate::purpose::{Purpose, RunEnd};
 use crate::stored::format::FormatVersion;
 use crate::time::Time;
 
@@ -53,20 +55,61 @@ pub(crate) fn has_finished(ticket: &Ticket, ended: Ended) -> bool {
     is_run(ticket) && ended == Ended::Released
 }
 
-/// Whether such a client has cancelled before it received its grant.
-pub(crate) fn has_not_begun(ticket: &Ticket, ended: Ended, now: Time) -> bool {
-    is_run(ticket) && ended == Ended::Cancelled && ticket.held_for(now) < UNDELIVERED_MAX
+/// Whether such a client is taken to have cancelled before it received its grant. That guess ends with format version 9:
+/// a client may also release by its request id.
+pub(crate) fn has_not_begun(
+    ticket: &Ticket,
+    stored: Option<&Attributes>,
+    ended: Ended,
+    now: Time,
+) -> bool {
+    is_run(ticket)
+        && ended == Ended::Cancelled
+        && ticket.held_for(now) < UNDELIVERED_MAX
+        && stored.is_none_or(|stored| !stored.counts_if_cancelled)
 }
 
 /// Turns the delay of a run that the job does not know, such as one from before the format was raised, into a period.
 pub(crate) fn adopt_delay(job: &mut Job, past: &PastGrant, opens_at: Time) {
     if past.token > job.last_token && marks::purpose(&past.owner) == Some(Purpose::Job) {
-        let date = past.wall.before(past.held);
-        let period = Period::of_interval(date, interval_of(past.held + opens_at.since(past.at)));
-        let time = Time::ZERO + past.at.since(Time::ZERO).saturating_sub(past.held);
-        job.use_period(UsedPeriod { period, date, time });
+        job.use_period(period_of(past, opens_at));
         job.last_token = past.token;
     }
+}
+
+/// The job that such a run stands for. `None` if it left no delay, which alone shows its interval.
+pub(crate) fn job_of(past: &PastGrant, opens_at: Time) -> Option<Job> {
+    let used = (opens_at > past.at).then(|| period_of(past, opens_at))?;
+    let start = Start::new(Schedule::Every(used.period.length()), None);
+    let mut job = Job::new(&Attempt::new(&start, used.date, used.time)?);
+    adopt_delay(&mut job, past, opens_at);
+    Some(job)
+}
+
+/// Lists such a run, unless the job has a later outcome.
+pub(crate) fn adopt_outcome(job: &mut Job, past: &PastGrant, end: RunEnd) {
+    if job.last_ended_run().is_some() {
+        return;
+    }
+    job.runs.push(Run {
+        token: past.token,
+        request: None,
+        kind: RunKind::Scheduled,
+        host: None,
+        scheduled_at: None,
+        started_at: past.wall.before(past.held),
+        due_since: None,
+        end: Some((RunResult::Reported(end), past.held)),
+        detail: None,
+    });
+    job.last_success = (end == RunEnd::Finished).then_some(past.wall);
+}
+
+fn period_of(past: &PastGrant, opens_at: Time) -> UsedPeriod {
+    let date = past.wall.before(past.held);
+    let period = Period::of_interval(date, interval_of(past.held + opens_at.since(past.at)));
+    let time = Time::ZERO + past.at.since(Time::ZERO).saturating_sub(past.held);
+    UsedPeriod { period, date, time }
 }
 
 fn is_run(ticket: &Ticket) -> bool {

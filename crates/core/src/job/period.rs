@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::time::{Time, WallTime};
 
 /// How much the dates of servers may differ without an effect on the number of runs.
-pub(super) const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
-/// Longest time for which a run may be late before its job is overdue.
+pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
+/// Longest time for which a run may be late by default, before its job is overdue.
 const LATENESS_MAX: Duration = Duration::from_secs(3600);
 
 /// The part of an interval after which the next run is due, because a start may be early.
@@ -47,6 +47,11 @@ impl Period {
             next_at: begins.after(every),
             next_ends: ends.after(every),
         }
+    }
+
+    /// Only the period of a calendar begins before its scheduled time.
+    pub(super) fn is_interval(&self) -> bool {
+        self.begins == self.scheduled_at
     }
 
     /// A period before this one, for a new job whose first run is expected at `now`.

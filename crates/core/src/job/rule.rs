@@ -4,33 +4,29 @@ use std::time::Duration;
 
 use super::period::CLOCK_SKEW_MAX;
 use super::{
-    ActiveRun, Declaration, Job, JobProgress, Period, Run, RunKind, RunResult, Schedule, Skip,
-    SkipReason, Skipped, Start, UsedPeriod, Wait, Warning,
+    ActiveRun, Declaration, Job, JobProgress, JobSettings, Period, Run, RunKind, RunResult,
+    Schedule, Skip, SkipReason, Skipped, Start, StartTerms, UsedPeriod, Warning,
 };
 use crate::answer::{Granted, Holder};
 use crate::id::{SessionId, Token};
 use crate::limits;
-use crate::sections::Sections;
 use crate::text::Note;
 use crate::time::{Time, WallTime};
 
-/// Bounds of the time after which a waiting client starts again.
-const RETRY_AFTER_MIN: Duration = Duration::from_millis(100);
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
-/// After this time without a start of the waiting client, another one may wait.
-const WAITER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Within this time, equal requests for a rerun without a token are one request.
 const REPETITION_WINDOW: Duration = Duration::from_secs(300);
 
 /// A start at the moment of its execution.
 pub(crate) struct Attempt<'a> {
-    start: &'a Start,
+    pub(crate) start: &'a Start,
     /// The period that its run would use.
     pub(crate) now: UsedPeriod,
     /// Hash of its request id.
     pub(crate) request: Option<u64>,
     /// Set if its client can be asked to start again.
     pub(crate) session: Option<SessionId>,
+    /// Whether a connected start of its group is ahead of it in the queue.
+    pub(crate) is_second_in_group: bool,
 }
 
 impl<'a> Attempt<'a> {
@@ -47,11 +43,35 @@ impl<'a> Attempt<'a> {
             now: UsedPeriod { period, date, time },
             request: None,
             session: None,
+            is_second_in_group: false,
         })
     }
 
-    fn has_calendar(&self) -> bool {
+    pub(super) fn terms(&self) -> StartTerms {
+        self.start.terms.unwrap_or_default()
+    }
+
+    pub(super) fn has_calendar(&self) -> bool {
         self.start.period.is_some()
+    }
+
+    /// A start by cron may be early, because its machine has another clock. A scheduler has the server's.
+    fn time_until_due(&self) -> Duration {
+        let early = self.now.period.scheduled_at.since(self.now.date);
+        if self.terms().is_scheduler { early } else { Duration::ZERO }
+    }
+
+    /// Whether its own schedule has come round since a run of another one, whose period overlaps its own.
+    fn is_due_after(&self, used: &UsedPeriod, has_conflict: bool) -> bool {
+        let UsedPeriod { period, date, .. } = self.now;
+        match self.start.terms {
+            None => false,
+            Some(_) if self.has_calendar() => {
+                !used.period.is_interval()
+                    && used.date.max(used.period.scheduled_at) < period.scheduled_at
+            }
+            Some(_) => has_conflict && date.since(used.date) >= period.ends.since(period.begins),
+        }
     }
 
     fn is_in_period(&self, used: &UsedPeriod) -> bool {
@@ -92,12 +112,13 @@ impl Job {
             last_skip: None,
             waiter: None,
             last_token: Token::default(),
-            unknown: Sections::default(),
+            settings: JobSettings::default(),
         }
     }
 
     /// Stores the schedule of a start. A change causes one warning; machines that disagree get one with each start.
     pub(crate) fn declare(&mut self, attempt: &Attempt<'_>) -> Option<Warning> {
+        self.settings.overdue_after = attempt.terms().overdue_after;
         let before = std::mem::replace(&mut self.declared, attempt.declaration());
         if before.schedule == self.declared.schedule {
             return self.conflict(attempt.now.date).cloned().map(Warning::OtherSchedule);
@@ -113,6 +134,9 @@ impl Job {
 
     /// Why the start runs if the lock is free; `None`: it does not.
     pub(crate) fn kind_of(&self, attempt: &Attempt<'_>) -> Option<RunKind> {
+        if !attempt.time_until_due().is_zero() {
+            return None;
+        }
         let Some(used) = self.used_period(attempt) else {
             // An interval counts from the last scheduled run, so a rerun must never be one.
             let is_rerun = attempt.start.is_rerun && !attempt.has_calendar();
@@ -197,36 +221,18 @@ impl Job {
             Some(_) => SkipReason::Held,
             None => SkipReason::Done,
         };
-        let limit = self.wait_limit(attempt, used);
-        // The earlier client may be dead, and a due run must not depend on it.
-        let takes_over = used.is_none() && limit.is_some() && attempt.start.waits_until.is_none();
-        self.waiter.take_if(|(session, until)| {
-            takes_over
-                || Some(*session) == attempt.session
-                || *until <= date
-                || until.since(date) > WAITER_TIMEOUT + CLOCK_SKEW_MAX
-        });
-        let until = limit.filter(|_| self.waiter.is_none());
-        let held_for = holders.first().map_or(Duration::ZERO, |holder| holder.held_for);
-        let wait = until.and_then(|until| next_wait(date, until, held_for));
-        match wait.zip(attempt.session) {
-            Some((wait, session)) => {
-                self.waiter = Some((session, wait.until.min(date.after(WAITER_TIMEOUT))))
-            }
-            None => self.count_skip(attempt, reason),
+        let (wait, warning) = match attempt.terms().group {
+            Some(group) => self.wait_in_queue(attempt, group),
+            None => self.wait_by_polling(attempt, &holders),
+        };
+        if wait.is_none() {
+            self.count_skip(attempt, reason);
         }
-        let is_missed = used.is_none() && until.is_some() && wait.is_none();
-        let ran_ago = self
-            .runs
-            .first()
-            .map(|run| run.started_at)
-            .or(used.map(|used| used.date))
-            .map(|at| date.since(at));
-        let due_in = used.map_or(Duration::ZERO, |_| self.due_from().since(date));
-        (
-            Skipped { reason, holders, ran_ago, due_in, wait },
-            is_missed.then_some(Warning::PeriodMissed),
-        )
+        let ran_at = self.runs.first().map(|run| run.started_at).or(used.map(|used| used.date));
+        let ran_ago = ran_at.map(|at| date.since(at));
+        let due_in = used.map_or(attempt.time_until_due(), |_| self.due_from().since(date));
+        let failure = self.failure().filter(|_| reason == SkipReason::Done).cloned();
+        (Skipped { reason, holders, ran_ago, due_in, wait, failure }, warning)
     }
 
     /// Records the end of the active run. `held` is its duration in machine time.
@@ -273,16 +279,20 @@ impl Job {
     }
 
     /// The scheduled run because of which a start is not due.
-    fn used_period(&self, attempt: &Attempt<'_>) -> Option<UsedPeriod> {
+    pub(crate) fn used_period(&self, attempt: &Attempt<'_>) -> Option<UsedPeriod> {
         let ([latest, earlier], now) = (self.progress.used, attempt.now);
-        // Machines that disagree would each run in their own periods.
         let has_conflict = self.conflict(now.date).is_some();
-        let latest = latest.filter(|used| {
-            attempt.is_in_period(used)
-                || attempt.is_behind(used)
-                || has_conflict && used.is_current(now.date, now.time)
-        });
-        latest.or(earlier.filter(|used| attempt.is_in_period(used)))
+        if attempt.start.terms.is_none() && has_conflict {
+            // Before format version 9, the last run held back the starts of both schedules.
+            let current = latest.filter(|used| used.is_current(now.date, now.time));
+            if current.is_some() {
+                return current;
+            }
+        }
+        let counts = |used: &UsedPeriod| {
+            attempt.is_in_period(used) && !attempt.is_due_after(used, has_conflict)
+        };
+        latest.filter(|used| counts(used) || attempt.is_behind(used)).or(earlier.filter(counts))
     }
 
     /// The schedule or the clock may have changed since the last scheduled run.
@@ -293,23 +303,10 @@ impl Job {
         }
     }
 
-    fn may_retry(&self, attempt: &Attempt<'_>, used: UsedPeriod) -> bool {
+    pub(super) fn may_retry(&self, attempt: &Attempt<'_>, used: UsedPeriod) -> bool {
         self.progress.used[0] == Some(used)
             && self.progress.retries < attempt.start.retries
             && self.runs.first().is_some_and(|run| run.kind != RunKind::Rerun)
-    }
-
-    /// Until when it is worth starting again; `None`: not at all.
-    fn wait_limit(&self, attempt: &Attempt<'_>, used: Option<UsedPeriod>) -> Option<WallTime> {
-        let start = attempt.start;
-        let active = self.active.as_ref().and(self.runs.first());
-        let is_worthwhile = match used {
-            None => attempt.has_calendar() || active?.kind != RunKind::Scheduled,
-            Some(used) => active?.host != start.host && self.may_retry(attempt, used),
-        };
-        let ends = used.unwrap_or(attempt.now).period.ends;
-        let can_wait = attempt.session.is_some() && !start.is_rerun;
-        (can_wait && is_worthwhile).then(|| start.waits_until.map_or(ends, |until| until.min(ends)))
     }
 
     fn count_skip(&mut self, attempt: &Attempt<'_>, reason: SkipReason) {
@@ -333,14 +330,4 @@ impl JobProgress {
         let ends = known.filter(|known| known.begins < period.begins).map(|known| known.ends);
         ends.max().filter(|ends| *ends < period.begins)
     }
-}
-
-/// Starts become rarer the longer the lock is held, and more frequent towards `until`.
-fn next_wait(date: WallTime, until: WallTime, held_for: Duration) -> Option<Wait> {
-    let left = until.since(date);
-    let retry_after = (held_for / 4)
-        .max(5 * RETRY_AFTER_MIN)
-        .min(left / 4)
-        .clamp(RETRY_AFTER_MIN, RETRY_AFTER_MAX);
-    (2 * retry_after < left).then_some(Wait { retry_after, until })
 }

@@ -53,6 +53,12 @@ impl Machine {
         let adapted = self.adapt_to_resized(request);
         let request = adapted.as_ref();
         let owner = owner_name(request);
+        let place = self.place_of(request);
+        if let Some(start) = &request.start
+            && place.is_some_and(|id| self.ticket(id).is_granted())
+        {
+            return self.start_job(request, owner, identity, start);
+        }
         if let Some(id) = self.reentrant_grant(request, &owner)? {
             return self.reenter(id, request, identity);
         }
@@ -60,7 +66,8 @@ impl Machine {
         let wants: Vec<(&LockName, Claim)> =
             request.wants.iter().map(|want| (&want.name, want.claim)).collect();
         let free = wants.iter().all(|(name, claim)| self.is_available(name, *claim, None));
-        self.check_bounds(request, free)?;
+        // A start that has a place adds no waiter.
+        self.check_bounds(request, free || place.is_some())?;
         if let Some(start) = self.start_of(request) {
             return self.start_job(request, owner, identity, &start);
         }
@@ -171,7 +178,7 @@ impl Machine {
 
     /// Creates the lock if it is unknown, and marks it as not idle. An unused lock takes the kind and size of
     /// its next request.
-    fn make_busy(&mut self, want: &Want) {
+    pub(super) fn make_busy(&mut self, want: &Want) {
         let lock = self.state.locks.get_or_default(&want.name);
         if lock.is_idle() {
             lock.kind = want.claim.kind();

@@ -106,7 +106,7 @@ impl Machine {
         }
     }
 
-    fn stored_attributes(&self, id: TicketId) -> Option<&Attributes> {
+    pub(super) fn stored_attributes(&self, id: TicketId) -> Option<&Attributes> {
         self.extensions.ticket_attributes.get(&id)
     }
 

@@ -1,5 +1,8 @@
 //! Jobs and their locks: a run begins with its grant and ends with it.
 
+mod declaration;
+mod places;
+
 use std::borrow::Cow;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -68,24 +71,30 @@ impl Machine {
             .ok_or_else(|| invalid("schedule", "has no period"))?;
         attempt.request = identity.key().map(|key| key.short());
         attempt.session = request.life.session().filter(|_| is_explicit);
-        let mut job = self
-            .extensions
-            .jobs
-            .remove(name)
-            .map_or_else(|| Job::new(&attempt), Arc::unwrap_or_clone);
+        let place = self.place_of(request);
+        attempt.is_second_in_group = self.is_second_in_group(name, start, place);
+        let mut job = self.take_job(name).unwrap_or_else(|| Job::new(&attempt));
         if let Some((past, opens_at)) = self.delaying_grant(name) {
             once::adopt_delay(&mut job, past, opens_at);
+        }
+        if start.terms.is_some() {
+            self.adopt_last_run(name, &mut job);
         }
         let declares = is_explicit || once::declares_schedule(&job);
         let changed = if declares { job.declare(&attempt) } else { None };
         let warning = job.check_date(&attempt).or(changed);
-        let is_free =
-            self.is_available(name, Claim::Exclusive, None) || self.has_delay_of(name, &job);
+        let granted_place = place.filter(|id| self.ticket(*id).is_granted());
+        let is_free = granted_place.is_some()
+            || self.is_available(name, Claim::Exclusive, None)
+            || self.has_delay_of(name, &job);
         let answer = match job.kind_of(&attempt).filter(|_| is_free) {
             Some(kind) => {
                 let stored =
                     Attributes { purpose: Some(Purpose::Job), ..request.attributes.clone() };
-                let grant = self.grant_new(request, owner, identity, &stored);
+                let grant = match granted_place {
+                    Some(id) => self.take_over_place(id, identity),
+                    None => self.grant_new(request, owner, identity, &stored),
+                };
                 if kind == RunKind::Scheduled {
                     self.extensions.periods_end =
                         self.extensions.periods_end.max(attempt.now.end_time());
@@ -94,11 +103,16 @@ impl Machine {
                 StartAnswer { result: Ok((grant, run)), warning }
             }
             None => {
-                let (skipped, missed) = job.skip(&attempt, self.held_by(name).holders);
+                let holders =
+                    granted_place.map_or_else(|| self.held_by(name).holders, |_| Vec::new());
+                let (skipped, missed) = job.skip(&attempt, holders);
                 StartAnswer { result: Err(skipped), warning: missed.or(warning) }
             }
         };
         self.extensions.jobs.insert(name.clone(), Arc::new(job));
+        if let Some(id) = place {
+            self.leave_unused_place(id, &answer);
+        }
         if is_explicit {
             Ok(Answer::Start(Box::new(answer)))
         } else {
@@ -127,6 +141,8 @@ impl Machine {
             JobAction::Finish(finish) => self.finish_run(name, finish)?,
             JobAction::Rerun(token, operator) => self.rerun_job(name, *token, operator)?,
             JobAction::Remove(operator) => self.remove_job(name, operator)?,
+            JobAction::Declare(start, terms) => self.declare_job(name, start, *terms)?,
+            JobAction::Adopt => self.adopt_job(name),
         };
         Ok(Answer::JobChanged { is_accepted })
     }
@@ -142,14 +158,13 @@ impl Machine {
         if self.active_ticket(name) != Some(id) {
             return;
         }
-        let reported = self.extensions.ticket_attributes.get(&id).and_then(|stored| stored.outcome);
-        let ticket = self.ticket(id);
-        let outcome = match reported {
+        let (ticket, stored) = (self.ticket(id), self.stored_attributes(id));
+        let outcome = match stored.and_then(|stored| stored.outcome) {
             Some(end) => Some(RunResult::Reported(end)),
             None if once::has_finished(ticket, ended) => {
                 Some(RunResult::Reported(RunEnd::Finished))
             }
-            None if once::has_not_begun(ticket, ended, self.state.now) => None,
+            None if once::has_not_begun(ticket, stored, ended, self.state.now) => None,
             None if attribution.reason.is_some() => Some(RunResult::Broken),
             None => Some(RunResult::Lost),
         };
@@ -288,6 +303,10 @@ impl Machine {
 
     fn active_ticket(&self, name: &LockName) -> Option<TicketId> {
         Some(self.job(name)?.active.as_ref()?.ticket)
+    }
+
+    fn take_job(&mut self, name: &LockName) -> Option<Job> {
+        self.extensions.jobs.remove(name).map(Arc::unwrap_or_clone)
     }
 
     fn job_mut(&mut self, name: &LockName) -> Option<&mut Job> {

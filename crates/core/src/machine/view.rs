@@ -276,8 +276,8 @@ impl Machine {
 
     /// What a lock is used for, by its next waiter, its first holder or its last grant.
     pub(super) fn purpose_of(&self, lock: &Lock) -> Option<Purpose> {
-        if lock.head().is_some_and(|id| self.is_standby(id)) {
-            return Some(Purpose::Election);
+        if let Some(id) = lock.head().filter(|id| self.is_standby(*id)) {
+            return self.purpose(id, self.ticket(id));
         }
         let Some((_, id)) = lock.holders().next() else {
             return self.last_run(lock).map(|_| Purpose::Job);
@@ -295,7 +295,11 @@ impl Machine {
         let waiters = || lock.queue().take(limits::PAGE_MAX);
         let standby = match purpose {
             Some(Purpose::Election) => waiters().filter(|id| self.is_standby(*id)).count(),
-            _ => 0,
+            Some(Purpose::Job) => {
+                let places = waiters().filter_map(|id| self.stored_attributes(id)?.place);
+                places.filter(|place| place.is_standby).count()
+            }
+            None => 0,
         };
         let first = waiters().find(|id| !self.is_standby(*id)).map(|id| self.ticket(id).arrived_at);
         let upgrade = lock.upgrade().map(|id| self.state.upgrades[&id].arrived_at);

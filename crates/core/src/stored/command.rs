@@ -20,6 +20,8 @@ use crate::text::{KeyName, TableName};
 
 /// The tag of [`Acquire::start`] among the attributes.
 const START: u32 = 6;
+/// The tag of its terms.
+const START_TERMS: u32 = 9;
 
 /// Encoded by position: a released variant never changes, and a new one goes to the end.
 #[derive(Serialize, Deserialize)]
@@ -188,6 +190,7 @@ fn sections_of(command: &Command) -> Option<Sections> {
     let mut sections = Sections::from(attributes);
     if start.is_some() {
         sections.put(START, &start);
+        sections.put(START_TERMS, &start.and_then(|start| start.terms));
     }
     Some(sections)
 }
@@ -196,6 +199,9 @@ fn sections_of(command: &Command) -> Option<Sections> {
 fn with_sections(mut command: Command, mut sections: Sections) -> postcard::Result<Command> {
     if let Command::Acquire(acquire) = &mut command {
         acquire.start = sections.take(START)?;
+        if let Some(start) = &mut acquire.start {
+            start.terms = sections.take(START_TERMS)?;
+        }
     }
     if let Some(attributes) = command.attributes_mut() {
         *attributes = sections.try_into()?;

@@ -28,6 +28,8 @@ impl FormatVersion {
     pub const HISTORY_KEYS: Self = FormatVersion(8);
     /// In a database, the record of a lock is compact, and has its tickets in pages if there are many.
     pub const PAGES: Self = FormatVersion(9);
+    /// Adds starts that wait in the queue, and schedulers.
+    pub const SCHEDULERS: Self = FormatVersion(9);
     /// The highest version that this program knows.
     pub const LATEST: Self = Self::PAGES;
 
@@ -73,6 +75,9 @@ pub struct Requirement {
 impl Requirement {
     /// Of everything about jobs.
     pub const JOBS: Self = Requirement { what: "a job", version: FormatVersion::JOBS };
+    /// Of a job that exists before its first start.
+    pub const SCHEDULERS: Self =
+        Requirement { what: "a scheduler", version: FormatVersion::SCHEDULERS };
     /// Of an operator's request to end the delay of a lock, and no grant.
     pub const END_DELAY: Self =
         Requirement { what: "ending only a delay", version: FormatVersion::END_DELAY };

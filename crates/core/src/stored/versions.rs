@@ -9,14 +9,15 @@
 //! | 6 | [`start`](crate::Acquire::start), [`Command::Job`] | jobs | an acquire of an earlier client can be a start |
 //! | 7 | [`Command::Amend`], [`Command::RenewByToken`], [`Attributes::redis_details`] | | |
 //! | 8 | | the API keys of history entries | an ended grant keeps its API key |
-//! | 9 | | compact records and their pages, in a database | |
+//! | 9 | [`StartTerms`](crate::job::StartTerms), [`Attributes::place`], [`Attributes::counts_if_cancelled`], [`JobAction::Declare`], [`JobAction::Adopt`] | compact records and their pages, in a database | |
 
 use std::time::Duration;
 
 use super::format::{FormatVersion, Requirement};
 use crate::attributes::Attributes;
 use crate::caller::Caller;
-use crate::command::{Command, EndDelay, NameScope, Shorten};
+use crate::command::{Acquire, Command, EndDelay, NameScope, Shorten};
+use crate::job::JobAction;
 use crate::text::{KeyName, LockName, Reason};
 use crate::time::Time;
 
@@ -32,7 +33,12 @@ impl Command {
             Command::Amend(_) => needs("changing a value", FormatVersion::AMEND),
             Command::RenewByToken(_) => needs("this extension", FormatVersion::AMEND),
             _ if has_details => needs("this kind of key", FormatVersion::AMEND),
-            Command::Job(_) => Some(Requirement::JOBS),
+            Command::Job(job) => Some(match job.action {
+                JobAction::Declare(..) | JobAction::Adopt => Requirement::SCHEDULERS,
+                JobAction::Finish(_) | JobAction::Rerun(..) | JobAction::Remove(_) => {
+                    Requirement::JOBS
+                }
+            }),
             Command::Acquire(acquire) => acquire.start.as_ref().map(|_| Requirement::JOBS),
             Command::EndDelay(_) => Some(Requirement::END_DELAY),
             Command::Shorten(_) => needs("shortening a lock", FormatVersion::SHORTEN),
@@ -68,6 +74,7 @@ impl Command {
         // No client is refused for these parts: a lower version does without them.
         let optional = match self {
             Command::RaiseFormat { to } => FormatVersion::SECTIONS.max(*to),
+            _ if self.has_terms_of_start() => FormatVersion::SCHEDULERS,
             _ if self.attributes().is_some_and(|it| !it.is_empty()) => FormatVersion::SECTIONS,
             Command::Acquire(acquire) if acquire.under.is_some() => FormatVersion::NESTING,
             Command::Absent { .. } => FormatVersion::NESTING,
@@ -82,6 +89,9 @@ impl Command {
     pub fn for_version(mut self, version: FormatVersion) -> Self {
         if self.requirement().is_some_and(|required| required.version > version) {
             return Command::Tick;
+        }
+        if version < FormatVersion::SCHEDULERS {
+            self.drop_terms_of_start();
         }
         if let Some(attributes) = self.attributes_mut()
             && version < FormatVersion::SECTIONS
@@ -122,12 +132,29 @@ impl Command {
             to => Command::RaiseFormat { to },
         }
     }
+
+    fn has_terms_of_start(&self) -> bool {
+        let has_terms = |it: &Acquire| it.start.as_ref().is_some_and(|start| start.terms.is_some());
+        matches!(self, Command::Acquire(acquire) if has_terms(acquire))
+            || self.attributes().is_some_and(|it| it.place.is_some() || it.counts_if_cancelled)
+    }
+
+    fn drop_terms_of_start(&mut self) {
+        if let Some(attributes) = self.attributes_mut() {
+            (attributes.place, attributes.counts_if_cancelled) = (None, false);
+        }
+        if let Command::Acquire(acquire) = self
+            && let Some(start) = &mut acquire.start
+        {
+            start.terms = None;
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Acquire, Batch, Machine};
+    use crate::{Batch, Machine};
 
     #[test]
     fn raising_the_format_changes_nothing_else_and_survives_a_snapshot() {

@@ -301,7 +301,7 @@ impl Locks {
             let is_busy = entry.state.lock().is_busy();
             let mut kept = entry.machine.lock();
             let mut machine = kept.take().unwrap_or_default();
-            if input.commands.iter().filter_map(acquire_of).any(Acquire::is_of_job) {
+            if input.commands.iter().any(can_create_job) {
                 machine.set_other_jobs(self.index.lock().jobs.len());
             }
             let decision = decide(&mut machine, snapshot, input, at, wall);
@@ -333,6 +333,11 @@ impl Locks {
         }
         decision
     }
+}
+
+fn can_create_job(command: &Command) -> bool {
+    matches!(command, Command::Job(job) if job.action.can_create())
+        || acquire_of(command).is_some_and(Acquire::is_of_job)
 }
 
 /// For each command the session whose grant it renews by a lease.
@@ -370,7 +375,10 @@ pub(crate) fn session_of_command(command: &Command) -> Option<SessionHandle> {
         Command::Cancel(cancel) => return cancel.session,
         Command::Job(job) => match &job.action {
             JobAction::Finish(finish) => return Some(finish.session),
-            JobAction::Rerun(..) | JobAction::Remove(_) => None,
+            JobAction::Rerun(..)
+            | JobAction::Remove(_)
+            | JobAction::Declare(..)
+            | JobAction::Adopt => None,
         },
         Command::Renew(renew) => return session_of_target(&renew.target),
         Command::Release(release) => return session_of_target(&release.target),

@@ -2,8 +2,8 @@
 
 use axum::response::Response;
 use tenure_api::{
-    FinishJobRequest, JobFinish, JobPlan, JobRemoval, JobRerun, JobStart, JobView, Jobs, JobsQuery,
-    PlanJobRequest, Problem, RerunJobRequest, StartJobRequest,
+    FinishJobRequest, JobDue, JobFinish, JobPlan, JobRemoval, JobRerun, JobStart, JobView, Jobs,
+    JobsQuery, PlanJobRequest, Problem, RerunJobRequest, StartJobRequest, WaitForJobRequest,
 };
 use tenure_core::Role;
 
@@ -20,6 +20,18 @@ pub(super) async fn plan(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Lock)?;
     let request: PlanJobRequest = call.read().await?;
     call.ok(&call.app.service.plan_job(&caller, &name, request)?)
+}
+
+/// Creates the job if there is none, and waits until the client should start it.
+#[utoipa::path(
+    post, path = "/v1/jobs/{name}/wait", tag = "jobs", operation_id = "wait_for_job",
+    params(("name" = String, Path, description = "The job")), request_body = WaitForJobRequest,
+    responses((status = 200, body = JobDue), (status = "default", body = Problem))
+)]
+pub(super) async fn wait(mut call: Call) -> Result<Response, Error> {
+    let (caller, name) = call.lock(Role::Lock)?;
+    let request: WaitForJobRequest = call.read().await?;
+    call.ok(&call.app.service.wait_for_job(&caller, name, request).await?)
 }
 
 /// Begins a run and takes its lock, or says why not.

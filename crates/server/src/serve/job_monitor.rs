@@ -12,6 +12,8 @@ use crate::app::App;
 /// The time between two checks, and what each job adds to it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL_PER_JOB: Duration = Duration::from_micros(100);
+/// The time between two searches for jobs of an earlier format, while one of them is running.
+const ADOPTION_INTERVAL: Duration = Duration::from_secs(30);
 /// Lines of one check. Further jobs are logged by the next ones.
 const LINES_MAX: usize = 100;
 
@@ -32,6 +34,17 @@ pub(super) async fn run(app: App) {
                 }
                 _ => tracing::warn!(event = "job_overdue", job = name, host, last_success),
             }
+        }
+    }
+}
+
+/// Lets the checks also cover the jobs that nothing has started since an upgrade.
+pub(super) async fn adopt_earlier_jobs(app: App) {
+    loop {
+        match app.service.adopt_jobs().await {
+            Ok(true) => return,
+            Ok(false) => tokio::time::sleep(ADOPTION_INTERVAL).await,
+            Err(_) => tokio::time::sleep(CHECK_INTERVAL).await,
         }
     }
 }

@@ -3,17 +3,15 @@
 use std::time::Duration;
 
 use croner::Cron;
-use croner::parser::{CronParser, FixedTimeRule};
-use jiff::tz::{TimeZone, TimeZoneDatabase};
+use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, ZonedDateTime};
 use tenure_api::BadReason;
 use tenure_core::job::{Period, Schedule};
 use tenure_core::{Note, WallTime};
 
+use super::dialect;
 use crate::Error;
 
-/// Longest cron expression in bytes.
-const EXPRESSION_BYTES_MAX: usize = 512;
 /// Longest time by which a period begins before its scheduled time.
 const EARLY_START_MAX: Duration = Duration::from_secs(120);
 /// Periods that are counted one by one. A higher number is estimated from these.
@@ -23,18 +21,22 @@ const COUNTED_PERIODS_MAX: u64 = 100;
 const NEAR_END_OF_SEARCH: WallTime =
     WallTime((croner::YEAR_UPPER_LIMIT as u64 - 40 - 1970) * 31_556_952_000);
 
-pub(crate) struct Calendar {
+/// A cron expression in a time zone.
+#[derive(Clone, Debug)]
+pub struct Calendar {
     cron: Cron,
     zone: TimeZone,
     /// Without differences in spacing and case.
-    pub(crate) schedule: Schedule,
+    pub(super) expression: Note,
+    pub(super) time_zone: Note,
 }
 
 impl Calendar {
-    pub(crate) fn new(expression: &str, time_zone: &str) -> Result<Self, Error> {
+    /// An error if either is invalid, or if the expression names no date that exists.
+    pub fn new(expression: &str, time_zone: &str) -> Result<Self, Error> {
         let fields: Vec<&str> = expression.split_whitespace().collect();
         let expression = fields.join(" ").to_ascii_lowercase();
-        let cron = parse(&expression, &fields).map_err(|why| {
+        let cron = dialect::parse(&expression).map_err(|why| {
             let shown = Note::cleaned_to(&expression, 60);
             Error::field(
                 "schedule",
@@ -44,17 +46,57 @@ impl Calendar {
         })?;
         let zone = find_zone(time_zone.trim())?;
         let time_zone = Note::cleaned(zone.iana_name().unwrap_or(time_zone));
-        Ok(Calendar {
-            cron,
-            zone,
-            schedule: Schedule::Calendar { expression: Note::cleaned(&expression), time_zone },
-        })
+        let calendar = Calendar { cron, zone, expression: Note::cleaned(&expression), time_zone };
+        // From today, the search for February 30 would visit 3,000 years.
+        calendar.next_after(NEAR_END_OF_SEARCH).ok_or_else(|| calendar.date_error())?;
+        Ok(calendar)
     }
 
-    /// The period that contains a date. `None` if the expression names no date that exists.
-    pub(crate) fn period_at(&self, date: WallTime) -> Option<Period> {
-        // From `date`, the search for February 30 would visit 3,000 years.
-        self.next_after(NEAR_END_OF_SEARCH)?;
+    /// Its time zone.
+    pub fn zone(&self) -> &TimeZone {
+        &self.zone
+    }
+
+    /// Says so if a common scheduler reads the expression in another way.
+    pub fn warning(&self) -> Option<String> {
+        dialect::warning(self.expression.as_str())
+    }
+
+    /// The scheduled times after a date.
+    pub fn times_after(&self, date: WallTime) -> impl Iterator<Item = WallTime> {
+        std::iter::successors(self.next_after(date), |last| self.next_after(*last))
+    }
+
+    pub(crate) fn schedule(&self) -> Schedule {
+        Schedule::Calendar {
+            expression: self.expression.clone(),
+            time_zone: self.time_zone.clone(),
+        }
+    }
+
+    /// Whether the expression has other times in a zone that is so many seconds ahead of UTC.
+    pub(super) fn differs_at_offset(&self, seconds: i32, date: WallTime) -> bool {
+        let Ok(offset) = Offset::from_seconds(seconds) else { return false };
+        let other = Calendar { zone: TimeZone::fixed(offset), ..self.clone() };
+        // A difference shows after a gap between two times. These dates fall into any gap of a minute, an hour or a day.
+        let steps = [(60, 60), (3_600, 24), (86_400, 366)].into_iter();
+        let mut dates = steps.flat_map(|(step, count)| {
+            (0..count).map(move |number| date.after(Duration::from_secs(number * step)))
+        });
+        dates.any(|date| self.next_after(date) != other.next_after(date))
+    }
+
+    /// The period that contains a date.
+    pub(crate) fn period_at(&self, date: WallTime) -> Result<Period, Error> {
+        self.find_period(date).ok_or_else(|| self.date_error())
+    }
+
+    /// The period of the last scheduled time that has come.
+    pub(super) fn last_period(&self, date: WallTime) -> Result<Period, Error> {
+        self.period_at(self.last_until(date).unwrap_or(date))
+    }
+
+    fn find_period(&self, date: WallTime) -> Option<Period> {
         let (next, last) = (self.next_after(date)?, self.last_until(date)?);
         let (previous, scheduled_at, next_at) = if date < boundary(last, next) {
             (self.last_until(last.before(Duration::from_secs(1)))?, last, next)
@@ -71,9 +113,9 @@ impl Calendar {
         })
     }
 
-    /// The scheduled times after a date.
-    pub(crate) fn times_after(&self, date: WallTime) -> impl Iterator<Item = WallTime> {
-        std::iter::successors(self.next_after(date), |last| self.next_after(*last))
+    fn date_error(&self) -> Error {
+        let detail = format!("`schedule` '{}' names a date that never comes", self.expression);
+        Error::field("schedule", BadReason::Range, detail)
     }
 
     /// The number of periods that are scheduled after `from` and have ended at `to`.
@@ -106,33 +148,6 @@ impl Calendar {
         let second = Timestamp::from_second(i64::try_from(date.0 / 1000).ok()?).ok()?;
         Some(second.to_zoned_datetime(self.zone.clone()))
     }
-}
-
-fn parse(expression: &str, fields: &[&str]) -> Result<Cron, String> {
-    if expression.len() > EXPRESSION_BYTES_MAX
-        || !expression.bytes().all(|byte| matches!(byte, b' '..=b'~'))
-    {
-        return Err(format!("it may have {EXPRESSION_BYTES_MAX} ASCII characters at most"));
-    }
-    let needs_both_days = match fields {
-        [name] if name.starts_with('@') => false,
-        [first, ..] if first.contains("TZ=") => return Err("give the zone in `time_zone`".into()),
-        // As in cron, which starts the job: `*/2` does not make the two fields alternatives.
-        [_, _, day, _, weekday] | [_, _, _, day, _, weekday] => {
-            day.starts_with('*') || weekday.starts_with('*')
-        }
-        _ => {
-            return Err(
-                "it needs five fields, such as '15 2 * * *', or six with seconds first".into()
-            );
-        }
-    };
-    let parser = CronParser::builder().sloppy_ranges(true).dom_and_dow(needs_both_days);
-    parser
-        .fixed_time_rule(FixedTimeRule::NoWildcard)
-        .build()
-        .parse(expression)
-        .map_err(|why| why.to_string())
 }
 
 /// Prefers the zones of the system, which are updated without a new program.

@@ -5,10 +5,12 @@ use std::time::Duration;
 use tenure_api::{
     BadReason, Grant, JobPlan, JobStart, PlanJobRequest, Seconds, StartJobRequest, Timestamp,
 };
-use tenure_core::job::{Schedule, SkipReason, Skipped, Start, StartAnswer, Warning, due_after};
-use tenure_core::{LockName, Note, WallTime, limits};
+use tenure_core::job::{Schedule, Start, StartAnswer, StartTerms, Warning, due_after};
+use tenure_core::{LockName, Note, RequestKey, WallTime, limits};
 
 use super::calendar::Calendar;
+use super::continuation::Continuation;
+use super::messages;
 use super::view::{kind_name, skip_name};
 use crate::{Error, duration_within};
 
@@ -17,6 +19,7 @@ const RUN_TTL_MIN: Duration = Duration::from_secs(15);
 const RUN_TTL_MAX: Duration = Duration::from_secs(600);
 /// Scheduled times in a plan.
 const PLANNED_TIMES: usize = 3;
+const MILLISECOND: Duration = Duration::from_millis(1);
 
 pub(crate) fn plan(
     request: &PlanJobRequest,
@@ -30,12 +33,9 @@ pub(crate) fn plan(
     // A crashed run holds the lock for one TTL, which costs one more run at most.
     plan.ttl =
         Seconds(due_after(length.unwrap_or_default()).clamp(RUN_TTL_MIN, RUN_TTL_MAX).min(ttl_max));
-    plan.next = calendar
-        .iter()
-        .flat_map(|it| it.times_after(now))
-        .take(PLANNED_TIMES)
-        .map(Timestamp)
-        .collect();
+    if let Some(calendar) = calendar {
+        (plan.next, plan.warning) = (next_times(&calendar, now), calendar.warning());
+    }
     Ok(plan)
 }
 
@@ -51,14 +51,7 @@ pub(crate) fn read_start(
         let detail = format!("`retries` is a number from 0 to {}", limits::JOB_RETRIES_MAX);
         return Err(Error::field("retries", BadReason::Range, detail));
     }
-    let waits_until =
-        request.continuation.as_deref().map(str::parse).transpose().map_err(|_| {
-            Error::field(
-                "continuation",
-                BadReason::Syntax,
-                "`continuation` must be that of the previous response",
-            )
-        })?;
+    let continuation = Continuation::of(request)?;
     Ok(Start {
         host: request
             .host
@@ -68,18 +61,26 @@ pub(crate) fn read_start(
         hung_after: duration_within(
             "hung_after",
             request.hung_after,
-            Duration::from_millis(1),
+            MILLISECOND,
             limits::TTL_MAX,
         )?,
         is_rerun: request.rerun.unwrap_or(false),
-        waits_until: waits_until.map(WallTime),
+        waits_until: continuation.map(|it| it.until),
+        terms: Some(read_terms(request, &start)?),
         ..start
     })
 }
 
-pub(crate) fn response(name: &LockName, schedule: &Schedule, answer: StartAnswer) -> JobStart {
+/// A start that is asked to wait in the queue keeps the place with `place_id`.
+pub(crate) fn response(
+    name: &LockName,
+    request: &StartJobRequest,
+    start: &Start,
+    answer: StartAnswer,
+    place_id: u64,
+) -> JobStart {
     let mut response = JobStart::default();
-    response.warning = answer.warning.map(|warning| warning_text(name, schedule, &warning));
+    response.warning = warning(name, request, start, &answer);
     match answer.result {
         Ok((granted, run)) => {
             response.started = true;
@@ -89,14 +90,67 @@ pub(crate) fn response(name: &LockName, schedule: &Schedule, answer: StartAnswer
         }
         Err(skipped) => {
             response.reason = Some(skip_name(skipped.reason));
-            response.message = Some(skip_text(name, &skipped));
+            response.message = Some(messages::skip_text(name, &skipped));
+            response.failed = skipped.failure.map(|_| true);
             response.due_in = Some(Seconds(skipped.due_in));
             response.retry_after = skipped.wait.map(|wait| Seconds(wait.retry_after));
-            response.continuation = skipped.wait.map(|wait| wait.until.0.to_string());
+            response.continuation =
+                skipped.wait.map(|wait| Continuation::new(wait, place_id).to_string());
             response.holders = skipped.holders.into_iter().map(Into::into).collect();
         }
     }
     response
+}
+
+pub(super) fn next_times(calendar: &Calendar, now: WallTime) -> Vec<Timestamp> {
+    calendar.times_after(now).take(PLANNED_TIMES).map(Timestamp).collect()
+}
+
+fn warning(
+    name: &LockName,
+    request: &StartJobRequest,
+    start: &Start,
+    answer: &StartAnswer,
+) -> Option<String> {
+    let (skipped, is_first) = (answer.result.as_ref().err(), request.continuation.is_none());
+    let is_waiting = skipped.is_some_and(|it| it.wait.is_some());
+    if is_waiting && !is_first {
+        return None;
+    }
+    let of_rules = answer.warning.as_ref().map(|warning| {
+        let text = messages::warning_text(name, &start.schedule, warning);
+        let is_skipped =
+            matches!(warning, Warning::OtherSchedule(_)) && skipped.is_some() && !is_waiting;
+        if is_skipped { text + ". This start is skipped" } else { text }
+    });
+    // A scheduler reports each skip, and has no exit status that could hide the failure.
+    let failure =
+        skipped.and_then(|it| it.failure.as_ref()).filter(|_| request.scheduler != Some(true));
+    let offset = start.period.filter(|_| is_first).and_then(|it| other_offset(request, it.begins));
+    messages::joined([
+        of_rules,
+        failure.map(|run| messages::failure_warning(name, run)),
+        offset.map(|offset| messages::zone_warning(name, offset)),
+    ])
+}
+
+/// An offset of the client's zone at which a schedule without a zone would have other times.
+fn other_offset(request: &StartJobRequest, date: WallTime) -> Option<i32> {
+    let offsets = request.utc_offsets.filter(|_| request.time_zone.is_none())?;
+    let calendar = Calendar::new(request.schedule.as_ref()?, "UTC").ok()?;
+    offsets.into_iter().find(|offset| *offset != 0 && calendar.differs_at_offset(*offset, date))
+}
+
+fn read_terms(request: &StartJobRequest, start: &Start) -> Result<StartTerms, Error> {
+    let (wait, is_scheduler) = (request.wait.map(Seconds::get), request.scheduler == Some(true));
+    let group = (request.hold.is_some() || wait.is_some() || is_scheduler).then(|| {
+        let ends = start.period.map(|period| period.ends.0);
+        let fields = (&start.schedule, ends, wait, request.rerun == Some(true));
+        RequestKey::of(&[&serde_json::to_vec(&fields).expect("it is plain data")]).short()
+    });
+    let overdue_after =
+        duration_within("overdue_after", request.overdue_after, MILLISECOND, limits::TTL_MAX)?;
+    Ok(StartTerms { group, wait, overdue_after, is_scheduler })
 }
 
 fn read_schedule(
@@ -122,70 +176,7 @@ fn read_schedule(
         (Some(Seconds(every)), None, None) => Ok((Start::new(Schedule::Every(every), None), None)),
         (None, Some(expression), _) => {
             let calendar = Calendar::new(expression, time_zone.as_deref().unwrap_or("UTC"))?;
-            let period = calendar.period_at(now).ok_or_else(|| {
-                let detail = format!(
-                    "`schedule` '{}' names a date that never comes",
-                    Note::cleaned(expression)
-                );
-                Error::field("schedule", BadReason::Range, detail)
-            })?;
-            Ok((Start::new(calendar.schedule.clone(), Some(period)), Some(calendar)))
+            Ok((Start::new(calendar.schedule(), Some(calendar.period_at(now)?)), Some(calendar)))
         }
-    }
-}
-
-fn skip_text(name: &LockName, skipped: &Skipped) -> String {
-    let holder = skipped.holders.first().map(|holder| {
-        let who = holder.note.as_ref().map_or(holder.owner.as_str(), Note::as_str);
-        format!("{who}, for {}", duration_text(holder.held_for))
-    });
-    match (skipped.reason, holder) {
-        (SkipReason::Done, _) => {
-            let ago = duration_text(skipped.ran_ago.unwrap_or_default());
-            format!("{name} ran {ago} ago, due again in {}", duration_text(skipped.due_in))
-        }
-        (SkipReason::Running, Some(holder)) => format!("{name} is already running: {holder}"),
-        (SkipReason::Held, Some(holder)) => {
-            format!("{name} is due, but its lock is held by {holder}")
-        }
-        (_, None) => format!("{name} is due, but its lock has a delay or a waiter"),
-    }
-}
-
-fn warning_text(name: &LockName, own: &Schedule, warning: &Warning) -> String {
-    match warning {
-        Warning::OtherSchedule(other) => {
-            let host = other.host.as_ref().map(|host| format!(" on {host}")).unwrap_or_default();
-            let (own, other) = (schedule_text(own), schedule_text(&other.schedule));
-            format!(
-                "{name} has the schedule {own} here, but {other} in an earlier start{host}: give all machines the same one"
-            )
-        }
-        Warning::LongerInterval => format!(
-            "{name} is skipped: its last run had a schedule with a longer interval, which applies until the next run (to end it now: tenure jobs remove)"
-        ),
-        Warning::ClockWentBack => format!(
-            "{name}: the server's clock was set back since an earlier run, or the clocks of the servers differ; a run can be skipped or repeated"
-        ),
-        Warning::PeriodMissed => {
-            format!("{name} has missed a run: its lock was held until the end of the period")
-        }
-    }
-}
-
-fn schedule_text(schedule: &Schedule) -> String {
-    match schedule {
-        Schedule::Every(every) => format!("every {} s", Seconds(*every)),
-        Schedule::Calendar { expression, time_zone } => format!("'{expression}' ({time_zone})"),
-    }
-}
-
-fn duration_text(span: Duration) -> String {
-    match span.as_secs() {
-        0 => format!("{}ms", span.as_millis()),
-        seconds @ 1..60 => format!("{seconds}s"),
-        seconds @ 60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
-        seconds @ 3600..86_400 => format!("{}h{:02}m", seconds / 3600, seconds / 60 % 60),
-        seconds => format!("{}d{:02}h", seconds / 86_400, seconds / 3600 % 24),
     }
 }

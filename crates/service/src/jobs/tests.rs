@@ -1,15 +1,20 @@
 //! The calendar and the rules of jobs together, under a clock that the test controls.
 
 mod calendar;
+mod fleet;
+mod queue;
 mod rules;
+mod schedulers;
 mod year;
 
 use std::time::Duration;
 
-use tenure_api::{JobStart, JobView, Seconds, StartJobRequest};
+use tenure_api::{JobStart, JobView, Seconds, StartJobRequest, WaitForJobRequest};
 use tenure_core::job::{Finish, JobAction, JobCommand};
 use tenure_core::*;
 
+use super::continuation::Continuation;
+use super::scheduler::{self, Outlook};
 use super::{start, view};
 
 const MINUTE: u64 = 60_000;
@@ -17,6 +22,7 @@ const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 /// 2027-01-01T00:00Z, a Friday.
 const NEW_YEAR: u64 = 1_798_761_600_000;
+const HOLD: Option<Seconds> = Some(Seconds(Duration::from_secs(25)));
 const FINISHED: Option<RunEnd> = Some(RunEnd::Finished);
 const FAILED: Option<RunEnd> = Some(RunEnd::Failed(Some(3)));
 
@@ -42,6 +48,37 @@ struct Client {
     request_id: RequestId,
     request: StartJobRequest,
     response: JobStart,
+}
+
+/// A seeded source of numbers.
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, bound: u64) -> u64 {
+        self.0 =
+            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 24) % bound
+    }
+}
+
+/// `TENURE_JOB_SEEDS=100` gives more.
+fn seeds(storage: Storage) -> impl Iterator<Item = u64> {
+    let count = std::env::var("TENURE_JOB_SEEDS").map_or(1, |count| count.parse().unwrap());
+    (0..count).map(move |seed| 2 * seed + storage as u64)
+}
+
+fn servers() -> [Server; 2] {
+    [Storage::Log, Storage::Record].map(|storage| Server::new(storage, FormatVersion::LATEST))
+}
+
+fn seconds(millis: u64) -> Option<Seconds> {
+    Some(Seconds(Duration::from_millis(millis)))
+}
+
+fn scheduler(expression: &str, host: &str) -> WaitForJobRequest {
+    let mut request = WaitForJobRequest::default();
+    (request.schedule, request.host) = (Some(expression.into()), Note::new(host).ok());
+    request
 }
 
 fn name() -> LockName {
@@ -73,13 +110,13 @@ fn break_any() -> Command {
 
 fn cron(expression: &str) -> StartJobRequest {
     let mut request = StartJobRequest::default();
-    request.schedule = Some(expression.into());
+    (request.schedule, request.hold) = (Some(expression.into()), HOLD);
     request
 }
 
 fn every(millis: u64) -> StartJobRequest {
     let mut request = StartJobRequest::default();
-    request.every = Some(Seconds(Duration::from_millis(millis)));
+    (request.every, request.hold) = (seconds(millis), HOLD);
     request
 }
 
@@ -123,6 +160,7 @@ impl Server {
                 self.machine.attach_session(&attached, self.time);
             }
         }
+        let command = command.for_version(self.machine.format());
         let batch = Batch { now: self.time, wall: WallTime(self.date), commands: vec![command] };
         self.machine.apply(&batch).answers.remove(0)
     }
@@ -171,12 +209,17 @@ impl Server {
         let acquire =
             Acquire { life, request, start: Some(Box::new(start.clone())), ..self.acquire() };
         let command = Command::Acquire(Box::new(acquire));
-        match self.apply(Some(client.session), command) {
-            Answer::Start(answer) => {
-                client.response = start::response(&name(), &start.schedule, *answer)
-            }
+        let answer = match self.apply(Some(client.session), command) {
+            Answer::Start(answer) => *answer,
             other => return Err(other),
+        };
+        let wait = answer.result.as_ref().err().and_then(|skipped| skipped.wait);
+        let (place, now) = (Acquire { life, ..self.acquire() }, WallTime(self.date));
+        if let Some(place) = wait.and_then(|it| Continuation::new(it, 0).acquire_place(place, now))
+        {
+            self.apply(Some(client.session), Command::Acquire(Box::new(place)));
         }
+        client.response = start::response(&name(), &client.request, &start, answer, 0);
         Ok(())
     }
 
@@ -216,6 +259,42 @@ impl Server {
         let client = self.start(request);
         assert_eq!(self.finish(&client, FINISHED), client.response.started);
         client.response
+    }
+
+    /// One wait of a scheduler, which keeps the cursor.
+    fn poll(&mut self, request: &mut WaitForJobRequest) -> Outlook {
+        let job = self.machine.job(&name()).map(|job| &**job);
+        let mut outlook = scheduler::outlook(&name(), request, job, WallTime(self.date)).unwrap();
+        if let Some(declaration) = outlook.declaration.take() {
+            self.change(None, declaration);
+        }
+        request.after = Some(outlook.response.cursor.clone());
+        outlook
+    }
+
+    /// The start of a scheduler that is due.
+    fn start_if_due(&mut self, request: &mut WaitForJobRequest) -> Option<Client> {
+        let response = Some(self.poll(request).response).filter(|it| it.due)?;
+        let mut start = cron(request.schedule.as_ref()?);
+        (start.time_zone, start.host) = (Some(response.time_zone), request.host.clone());
+        (start.retries, start.scheduler) = (request.retries, Some(true));
+        Some(self.start(&start))
+    }
+
+    /// A plain request that holds the lock, or waits for it.
+    fn join_queue(&mut self) -> Client {
+        let client = self.connect(&StartJobRequest::default());
+        let acquire = Acquire {
+            life: Life::Session(client.session),
+            wait: limits::WAIT_MAX,
+            ..self.acquire()
+        };
+        self.apply(Some(client.session), Command::Acquire(Box::new(acquire)));
+        client
+    }
+
+    fn holder(&self) -> Option<SessionId> {
+        self.machine.held_by(&name()).holders.first()?.session
     }
 
     fn view(&self) -> JobView {

@@ -1,22 +1,24 @@
-//! Scheduled jobs: starting and finishing runs, what operators do, and lists.
+//! Scheduled jobs: plans, the end of runs, what operators do, and lists.
+
+mod adoption;
+mod scheduler;
+mod starts;
 
 use std::ops::Bound;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_api::{
-    BadReason, FinishJobRequest, JobFinish, JobOutcome, JobPlan, JobRemoval, JobRerun, JobStart,
-    JobStateName, JobView, Jobs, JobsQuery, PlanJobRequest, RerunJobRequest, StartJobRequest,
+    BadReason, FinishJobRequest, JobFinish, JobOutcome, JobPlan, JobRemoval, JobRerun,
+    JobStateName, JobView, Jobs, JobsQuery, PlanJobRequest, RerunJobRequest, Seconds,
 };
 use tenure_core::job::{Finish, Job, JobAction, JobCommand, NamedJob};
 use tenure_core::{
-    Acquire, Answer, Attributes, Claim, Command, LeaseRecord, Life, LockName, Note, OperatorAction,
-    Reason, RequestName, Requirement, RunEnd, Want, limits,
+    Answer, Command, FormatVersion, LockName, OperatorAction, Reason, Requirement, RunEnd, limits,
 };
 
-use super::fields::{page_limit, visible_prefixes};
-use crate::host::CountedEvent;
-use crate::jobs::{JobStatus, start, view};
+use super::fields::{HOLD_MAX, page_limit, visible_prefixes};
+use crate::jobs::{JobStatus, detail, start, view};
 use crate::service::unexpected;
 use crate::{Error, Freshness, Identity, Service};
 
@@ -29,58 +31,10 @@ impl Service {
         request: PlanJobRequest,
     ) -> Result<JobPlan, Error> {
         check_name(identity, name)?;
-        let plan = start::plan(&request, ttl_max(identity), self.date())?;
-        self.require_jobs().map(|()| plan)
-    }
-
-    /// Begins a run and takes its lock, or says why not.
-    pub fn start_job<'a>(
-        &'a self,
-        identity: &'a Identity,
-        name: LockName,
-        request: StartJobRequest,
-    ) -> BoxFuture<'a, Result<JobStart, Error>> {
-        Box::pin(async move {
-            check_name(identity, &name)?;
-            self.refuse_while_draining()?;
-            let start = start::read_start(&request, ttl_max(identity), self.date())?;
-            let schedule = start.schedule.clone();
-            let acquire = Box::new(Acquire {
-                caller: identity.caller(),
-                wants: vec![Want { name: name.clone(), claim: Claim::Exclusive }],
-                life: Life::Session(request.session.ok_or_else(|| Error::missing("session"))?),
-                wait: Duration::ZERO,
-                owner: request.owner,
-                reentrant: false,
-                lock_delay: Duration::ZERO,
-                at_least: Duration::ZERO,
-                note: request.note,
-                request: RequestName::Client(
-                    request.request_id.ok_or_else(|| Error::missing("request_id"))?,
-                ),
-                lease: LeaseRecord::Plain(self.new_lease()),
-                under: request.under.map(|lease| lease.hash()),
-                attributes: Attributes::default(),
-                start: Some(Box::new(start)),
-            });
-            let _reserved = self.admit_job(&name).await?;
-            let answer = match self.submit(identity, Command::Acquire(acquire)).await? {
-                Answer::Start(answer) => *answer,
-                other => return Err(unexpected(&other)),
-            };
-            if let Ok((granted, _)) = &answer.result {
-                self.host.count(CountedEvent::Granted(granted));
-            }
-            let mut response = start::response(&name, &schedule, answer);
-            // A client that keeps waiting has shown it already.
-            response
-                .warning
-                .take_if(|_| request.continuation.is_some() && response.retry_after.is_some());
-            if let Some(warning) = &response.warning {
-                tracing::warn!(event = "job_warning", job = name.as_str(), warning);
-            }
-            Ok(response)
-        })
+        let mut plan = start::plan(&request, ttl_max(identity), self.date())?;
+        let has_queue = self.format_version() >= FormatVersion::SCHEDULERS;
+        plan.hold = has_queue.then(|| Seconds(self.host.hold().min(HOLD_MAX)));
+        self.require(Requirement::JOBS).map(|()| plan)
     }
 
     /// Records the end of a run and releases its lock.
@@ -96,9 +50,7 @@ impl Service {
                 end: reported_end(&request)?,
                 session: request.session.ok_or_else(|| Error::missing("session"))?,
                 request: request.request_id.ok_or_else(|| Error::missing("request_id"))?,
-                detail: request
-                    .detail
-                    .map(|text| Note::cleaned_to(&text, limits::JOB_DETAIL_BYTES_MAX)),
+                detail: request.detail.as_deref().map(detail::stored),
             };
             let mut response = JobFinish::default();
             response.recorded = self.change_job(identity, name, JobAction::Finish(finish)).await?;
@@ -150,7 +102,7 @@ impl Service {
     pub fn job<'a>(&'a self, name: &'a LockName) -> BoxFuture<'a, Result<JobView, Error>> {
         Box::pin(async move {
             let job = self.backend.job(name).await?;
-            self.require_jobs()?;
+            self.require(Requirement::JOBS)?;
             job.map(|job| view::job_view(name, &job, self.date()))
                 .ok_or_else(|| Error::not_found("job"))
         })
@@ -178,7 +130,7 @@ impl Service {
                 };
                 self.visit_jobs(&prefix, query.after.clone(), Freshness::Current, visit).await?;
             }
-            self.require_jobs()?;
+            self.require(Requirement::JOBS)?;
             let mut page = Jobs::default();
             page.next = (found.len() > limit).then(|| found[limit - 1].0.clone());
             for (name, job) in found.iter().take(limit) {
@@ -244,11 +196,11 @@ impl Service {
         }
     }
 
-    fn require_jobs(&self) -> Result<(), Error> {
-        if self.format_version() >= Requirement::JOBS.version {
+    fn require(&self, requirement: Requirement) -> Result<(), Error> {
+        if self.format_version() >= requirement.version {
             return Ok(());
         }
-        let too_low = || Error::format_too_low(Requirement::JOBS);
+        let too_low = || Error::format_too_low(requirement);
         // A node that is not ready may not know the version yet.
         Err(self.backend.status().reason.map_or_else(too_low, Error::unavailable))
     }

@@ -11,6 +11,8 @@ everywhere! {
     failed_run_is_shown_rerun_and_removed
     lists_have_pages_states_and_only_covered_names
     wrong_requests_name_their_field
+    repeated_start_has_one_place_and_one_run
+    wait_creates_its_job_and_ends_with_an_allowed_rerun
 }
 
 async fn start(api: &Api, name: &str, session: &str) -> Reply {
@@ -29,6 +31,40 @@ async fn run(api: &Api, name: &str, outcome: &str) -> Value {
         assert_eq!((finished.status, &finished.json["recorded"]), (200, &started["started"]));
     }
     started
+}
+
+async fn repeated_start_has_one_place_and_one_run(api: Api) {
+    let ((_, holder), (_, session)) = (api.session().await, api.session().await);
+    api.post("/v1/locks/a/acquire", json!({"session": holder})).await;
+    let mut body = json!({"session": session, "request_id": "request-1", "schedule": "0 0 29 2 *", "hold": 60});
+    let first = api.post("/v1/jobs/a/start", body.clone()).await.json;
+    assert_eq!(
+        api.post("/v1/jobs/a/start", body.clone()).await.json["continuation"],
+        first["continuation"]
+    );
+    assert_eq!(api.get("/v1/locks/a").await.json["queue_length"], 1);
+
+    (body["request_id"], body["continuation"]) =
+        (json!("request-2"), first["continuation"].clone());
+    let release = api.post("/v1/locks/a/release", json!({"session": holder}));
+    let (started, _) = tokio::join!(api.post("/v1/jobs/a/start", body.clone()), release);
+    assert_eq!(started.json["started"], true, "{}", started.json);
+    let repeated = api.post("/v1/jobs/a/start", body).await.json;
+    assert_eq!(repeated["grant"]["lease"], started.json["grant"]["lease"]);
+    assert_eq!(api.get("/v1/locks/a").await.json["queue_length"], 0);
+}
+
+async fn wait_creates_its_job_and_ends_with_an_allowed_rerun(api: Api) {
+    let mut body = json!({"schedule": "0 0 29 2 *", "host_time_zone": "asia/tokyo", "hold": 60});
+    let first = api.post("/v1/jobs/a/wait/wait", body.clone()).await.json;
+    assert_eq!(json!([first["due"], first["time_zone"]]), json!([false, "Asia/Tokyo"]));
+    let job = api.get("/v1/jobs/a/wait").await.json;
+    assert_eq!(json!([job["state"], job["due_at"]]), json!(["ok", first["next"][0]]));
+
+    body["after"] = first["cursor"].clone();
+    let rerun = api.post("/v1/jobs/a/wait/rerun", json!({"token": 0, "reason": "a trial"}));
+    let (woken, _) = tokio::join!(api.post("/v1/jobs/a/wait/wait", body), rerun);
+    assert_eq!(woken.json["due"], true);
 }
 
 async fn failed_run_is_shown_rerun_and_removed(api: Api) {

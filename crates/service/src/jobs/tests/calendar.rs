@@ -105,3 +105,31 @@ fn periods_have_no_gaps_and_no_overlap_when_clocks_change() {
         }
     }
 }
+
+#[test]
+fn expression_with_another_meaning_names_the_scheduler() {
+    let warning = |expression| Calendar::new(expression, "UTC").unwrap().warning();
+    for (expression, other) in [
+        ("0 6 * * 0-4", "APScheduler"),
+        ("0 0 9 ? * 2-6", "Quartz"),
+        ("0 0 */2 * 1", "Kubernetes"),
+        ("0 0 1-7 * MON", "Spring"),
+    ] {
+        assert!(warning(expression).unwrap().contains(other), "{expression}");
+    }
+    for plain in ["0 9 * * 1-5", "0 1 * * 0", "0 0 9 ? * MON#2", "0 0 9 1 * ?", "@midnight"] {
+        assert_eq!(warning(plain), None);
+    }
+}
+
+#[test]
+fn error_names_the_invalid_field() {
+    for (expression, field) in [
+        ("15 24 * * *", "the hour '24'"),
+        ("60 0 0 * * *", "the second"),
+        ("0 0 * * MONDAY", "the weekday"),
+    ] {
+        let error = Calendar::new(expression, "UTC").unwrap_err();
+        assert!(format!("{error:?}").contains(field), "{error:?}");
+    }
+}

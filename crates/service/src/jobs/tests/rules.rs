@@ -4,10 +4,6 @@ use tenure_api::{JobOutcome, JobStateName, RunKindName, SkipName};
 
 use super::*;
 
-fn servers() -> [Server; 2] {
-    [Storage::Log, Storage::Record].map(|storage| Server::new(storage, FormatVersion::JOBS))
-}
-
 /// Each storage with each kind of daily job.
 fn daily_jobs() -> impl Iterator<Item = (Server, StartJobRequest)> {
     [cron("@daily"), every(DAY)]
@@ -21,7 +17,7 @@ fn start_as_earlier_client(server: &mut Server) -> Option<Acquire> {
     let attributes = tenure_core::marks::of_acquire(owner.as_ref());
     let acquire = Acquire { owner, at_least, attributes, ..server.acquire() };
     let command = Command::Acquire(Box::new(acquire.clone()));
-    let answer = server.apply(None, command.for_version(server.machine.format()));
+    let answer = server.apply(None, command);
     matches!(answer, Answer::Granted(_)).then_some(acquire)
 }
 
@@ -118,17 +114,6 @@ fn run_that_has_not_begun_does_not_count_in_any_order() {
             assert!(server.finish(&client, None) && server.finish(&client, None));
             assert!(server.send(&mut client).is_err());
         }
-        let request = RequestId::new(format!("request-{}", server.requests + 1)).unwrap();
-        start_as_earlier_client(&mut server).unwrap();
-        server.apply(
-            None,
-            Command::Cancel(Box::new(Cancel {
-                caller: caller(),
-                names: vec![name()],
-                session: None,
-                request,
-            })),
-        );
         assert_eq!((server.view().runs.len(), server.machine.lock(&name()).last_run), (0, None));
         assert_eq!(server.run(&job).kind, Some(RunKindName::Scheduled));
     }
@@ -153,31 +138,135 @@ fn one_other_machine_waits_for_a_bounded_retry() {
 }
 
 #[test]
-fn newest_due_start_takes_the_place_of_a_waiting_one() {
-    for mut server in servers() {
-        assert!(lock(&mut server));
-        let mut clients = [(); 2].map(|()| server.start(&cron("* * * * *")));
-        assert!(clients.iter().all(|client| client.response.retry_after.is_some()));
-        clients.iter_mut().for_each(|client| server.start_again(client));
-        assert_eq!(clients.map(|client| client.response.retry_after.is_some()), [false, true]);
+fn release_by_request_id_keeps_the_next_run_away() {
+    for (format, runs) in [(FormatVersion::HISTORY_KEYS, 3), (FormatVersion::LATEST, 1)] {
+        let mut server = Server::new(Storage::Log, format);
+        let run = |_| {
+            let RequestName::Client(request) = start_as_earlier_client(&mut server)?.request else {
+                return None;
+            };
+            let cancel = Cancel { caller: caller(), names: vec![name()], session: None, request };
+            Some(server.apply(None, Command::Cancel(Box::new(cancel))))
+        };
+        assert_eq!((0..3).filter_map(run).count(), runs);
     }
 }
 
 #[test]
-fn start_waits_for_a_plain_holder_until_its_period_ends() {
-    for mut server in servers() {
-        assert!(lock(&mut server));
-        let mut client = server.start(&cron("* * * * *"));
-        while let Some(delay) = client.response.retry_after {
-            server.pass(delay.get().as_millis() as u64);
-            server.start_again(&mut client);
+fn job_is_failed_until_a_run_succeeds_and_a_skip_says_so() {
+    for (mut server, job) in daily_jobs() {
+        let client = server.start(&job);
+        server.finish(&client, FAILED);
+        let skipped = server.run(&job);
+        assert_eq!(skipped.failed, Some(true));
+        for text in [skipped.message, skipped.warning] {
+            assert!(text.unwrap().contains("failed with exit status 3"));
         }
-        assert!((53_000..54_000).contains(&(server.date - NEW_YEAR)));
-        assert!(client.response.warning.unwrap().contains("missed a run"));
+        server.pass(DAY);
+        let client = server.start(&job);
+        assert_eq!(server.view().state, JobStateName::Failed);
+        server.finish(&client, FINISHED);
+        assert_eq!((server.view().state, server.run(&job).failed), (JobStateName::Ok, None));
+    }
+}
+
+#[test]
+fn job_is_overdue_after_the_lateness_that_it_allows() {
+    for (mut server, mut job) in daily_jobs() {
+        job.overdue_after = seconds(12 * HOUR);
+        server.run(&job);
+        server.pass(36 * HOUR - 1);
+        server.restart();
+        assert_eq!(server.view().state, JobStateName::Ok);
+        server.pass(1);
+        assert_eq!(server.view().state, JobStateName::Overdue);
+    }
+}
+
+/// A server whose format was raised after a run of an earlier client had failed.
+fn upgraded_after_a_failure(storage: Storage) -> Server {
+    let mut server = Server::new(storage, FormatVersion::END_DELAY);
+    let acquire = Acquire {
+        owner: Owner::new("once-1").ok(),
+        at_least: Duration::from_millis(DAY / 10 * 9),
+        note: Some(Note::cleaned("report").failed(Some(3))),
+        ..server.acquire()
+    };
+    server.apply(None, Command::Acquire(Box::new(acquire.clone())));
+    release(&mut server, &acquire);
+    server.machine.raise_format(FormatVersion::LATEST);
+    server
+}
+
+#[test]
+fn failure_from_before_an_upgrade_stays_after_a_skipped_start() {
+    for storage in [Storage::Log, Storage::Record] {
+        let mut server = upgraded_after_a_failure(storage);
+        assert_eq!(server.run(&every(DAY)).failed, Some(true));
+        let view = server.view();
+        assert_eq!((view.state, view.runs[0].exit_status), (JobStateName::Failed, Some(3)));
+    }
+}
+
+#[test]
+fn job_from_before_an_upgrade_is_reported_without_a_start_until_it_is_removed() {
+    for storage in [Storage::Log, Storage::Record] {
+        let mut server = upgraded_after_a_failure(storage);
+        assert!(server.change(None, JobAction::Adopt));
         assert_eq!(
-            (client.response.reason, server.view().state),
-            (Some(SkipName::Held), JobStateName::Overdue)
+            (server.view().state, server.view().every),
+            (JobStateName::Failed, seconds(DAY))
         );
+        server.pass(26 * HOUR);
+        assert_eq!(server.view().state, JobStateName::Overdue);
+        assert!(server.change(None, JobAction::Remove(operator())));
+        assert!(!server.change(None, JobAction::Adopt));
+    }
+}
+
+#[test]
+fn one_start_with_an_old_schedule_costs_no_later_run() {
+    for old in [cron("@monthly"), every(30 * DAY)] {
+        for (mut server, job) in daily_jobs() {
+            server.pass(30 * DAY);
+            server.run(&job);
+            server.pass(DAY);
+            assert!(server.run(&old).started);
+            assert!(server.run(&job).warning.unwrap().contains("This start is skipped"));
+            for day in 0..5 {
+                server.pass(DAY);
+                assert!(server.run(&job).started, "day {day} of {job:?} after {old:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn run_of_another_schedule_a_minute_earlier_does_not_count() {
+    for mut server in servers() {
+        server.pass(59 * MINUTE);
+        assert!(server.run(&cron("59 0 * * *")).started);
+        server.pass(MINUTE);
+        assert_eq!([(); 2].map(|()| server.run(&cron("0 1 * * *")).started), [true, false]);
+    }
+}
+
+#[test]
+fn zone_of_the_host_causes_a_warning_only_if_it_gives_other_times() {
+    for (expression, offsets, warns) in [
+        ("0 3 * * *", [0, 0], false),
+        ("0 3 * * *", [0, 3_600], true),
+        ("*/15 * * * *", [19_800; 2], false),
+        ("0 * * * *", [19_800; 2], true),
+        ("0 */2 * * *", [7_200; 2], false),
+        ("* * * * MON-FRI", [-18_000; 2], true),
+        ("* * * 1-11 *", [3_600; 2], true),
+    ] {
+        let ([mut server, _], mut job) = (servers(), cron(expression));
+        job.utc_offsets = Some(offsets);
+        assert_eq!(server.run(&job).warning.is_some(), warns, "{expression} at {offsets:?}");
+        job.time_zone = Some("UTC".into());
+        assert_eq!(server.run(&job).warning, None);
     }
 }
 
@@ -223,7 +312,7 @@ fn changed_schedule_warns_once_and_loses_no_night() {
 }
 
 #[test]
-fn machines_that_disagree_are_warned_and_run_once_a_day() {
+fn machines_that_disagree_are_warned_and_run_at_the_times_of_both() {
     for mut server in servers() {
         for day in 0..4 {
             let first = server.run(&cron("0 0 * * *"));
@@ -232,7 +321,7 @@ fn machines_that_disagree_are_warned_and_run_once_a_day() {
             let is_reported = first.warning.is_some()
                 && second.warning.is_some()
                 && server.view().conflict.is_some();
-            assert!(day == 0 || is_reported && first.started != second.started, "day {day}");
+            assert!(day == 0 || is_reported && first.started && second.started, "day {day}");
             server.pass(23 * HOUR);
         }
         server.pass(2 * HOUR);
@@ -323,6 +412,7 @@ fn delay_from_before_the_format_rose_counts_by_date() {
         for (server, job) in daily_jobs() {
             let mut server = Server::new(server.storage, format);
             assert!(run_as_earlier_client(&mut server) && server.machine.job(&name()).is_none());
+            server.machine.raise_format(FormatVersion::LATEST);
             server.date += HOUR;
             assert_eq!(server.run(&job).reason, Some(SkipName::Done));
             server.date += 23 * HOUR;

@@ -1,5 +1,5 @@
 //! A year of a job in Berlin, started by three machines with wrong clocks. The oracle has its own calendar, and sees
-//! only responses and views. `TENURE_JOB_SEEDS=100` runs more seeds.
+//! only responses and views.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -9,8 +9,8 @@ use tenure_api::{JobStateName, RunKindName};
 use super::*;
 
 /// The days of 2027 on which Berlin's clocks change, at 01:00 UTC.
-const SPRING: u64 = 86;
-const AUTUMN: u64 = 303;
+pub(super) const SPRING: u64 = 86;
+pub(super) const AUTUMN: u64 = 303;
 /// Periods between two large steps of the server's clock.
 const STEP_INTERVAL: usize = 9;
 
@@ -31,7 +31,7 @@ enum Event {
 struct Year {
     server: Server,
     job: StartJobRequest,
-    random: u64,
+    random: Random,
     /// By real time, then in order of insertion.
     events: BTreeMap<(u64, u64), Event>,
     event_count: u64,
@@ -70,9 +70,9 @@ impl Year {
     fn new(storage: Storage, seed: u64, job: StartJobRequest, times: Vec<u64>) -> Self {
         println!("seed {seed}, {storage:?}, {:?}", job.schedule);
         Year {
-            server: Server::new(storage, FormatVersion::JOBS),
+            server: Server::new(storage, FormatVersion::LATEST),
             job,
-            random: seed,
+            random: Random(seed),
             events: BTreeMap::new(),
             event_count: 0,
             now: NEW_YEAR,
@@ -104,14 +104,6 @@ impl Year {
         assert!(self.ran.len() > self.times.len() / 2, "the faults leave too few runs");
     }
 
-    fn below(&mut self, bound: u64) -> u64 {
-        self.random = self
-            .random
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (self.random >> 24) % bound
-    }
-
     fn add(&mut self, at: u64, event: Event) {
         self.event_count += 1;
         self.events.insert((at, self.event_count), event);
@@ -129,15 +121,17 @@ impl Year {
     fn plan(&mut self, period: usize) {
         let (time, length) = (self.times[period], self.length());
         for (host, error) in [("exact", 1000), ("drifting", MINUTE), ("wrong", 5 * MINUTE)] {
-            let (mut job, at) = (self.job.clone(), time - error + self.below(2 * error));
-            job.host = Note::new(host).ok();
-            if self.below(4) > 0 {
+            let (mut job, at) = (self.job.clone(), time - error + self.random.below(2 * error));
+            // One machine has an earlier client, which polls.
+            (job.host, job.hold) = (Note::new(host).ok(), HOLD.filter(|_| host != "drifting"));
+            if self.random.below(4) > 0 {
                 self.add(at, Event::Start(Box::new(job)));
             }
         }
-        let (mut job, sometime) = (self.job.clone(), time + self.below(length));
-        let (outage, error) = (self.below(3 * length), self.below(50_000) as i64 - 25_000);
-        match self.below(12) {
+        let (mut job, sometime) = (self.job.clone(), time + self.random.below(length));
+        let (outage, error) =
+            (self.random.below(3 * length), self.random.below(50_000) as i64 - 25_000);
+        match self.random.below(12) {
             0 => self.add(time + length / 2, Event::Outage(outage)),
             1 => self.add(time, Event::Outage(outage % (6 * MINUTE))),
             2 => self.add(time - 2 * MINUTE, Event::Step(error)),
@@ -159,7 +153,7 @@ impl Year {
         if period.is_multiple_of(STEP_INTERVAL) {
             let errors =
                 [-30 * DAY as i64, -(length as i64) / 2, 9 * DAY as i64, 4000 * DAY as i64];
-            let error = errors[self.below(4) as usize];
+            let error = errors[self.random.below(4) as usize];
             self.add(time + length / 3, Event::WrongDate(error));
         }
         self.add(time + length * 3 / 4, Event::Inspect);
@@ -177,13 +171,13 @@ impl Year {
             }
             Event::End(client) => {
                 // The fourth case is a crash.
-                if let Some(end) = [FINISHED, FINISHED, FAILED].get(self.below(4) as usize) {
+                if let Some(end) = [FINISHED, FINISHED, FAILED].get(self.random.below(4) as usize) {
                     assert!(self.server.finish(&client, *end));
                 }
                 self.server.disconnect(&client);
                 self.is_running = false;
             }
-            Event::AllowRerun | Event::WrongDate(_) if self.is_running => {}
+            Event::AllowRerun | Event::WrongDate(_) if self.server.holder().is_some() => {}
             Event::AllowRerun => drop(self.server.apply(None, break_any())),
             Event::Outage(span) => {
                 self.server.date += span;
@@ -201,7 +195,7 @@ impl Year {
         if client.request.rerun.is_none() {
             self.reached.insert(self.period());
         }
-        if self.below(10) == 0 {
+        if self.random.below(10) == 0 {
             let kind = client.response.kind;
             self.server.send(&mut client).unwrap();
             assert_eq!(client.response.kind, kind, "oracle: a repeated request has another result");
@@ -211,9 +205,10 @@ impl Year {
         }
         if client.response.started {
             assert!(!std::mem::replace(&mut self.is_running, true), "oracle: two runs overlap");
-            let ends = self.now + self.below(8 * MINUTE);
+            let ends = self.now + self.random.below(8 * MINUTE);
             self.add(ends, Event::End(client));
         } else if let Some(delay) = client.response.retry_after.filter(|_| self.clients_wait) {
+            let delay = client.request.hold.unwrap_or(delay);
             self.add(self.now + delay.get().as_millis() as u64, Event::StartAgain(client));
         } else {
             self.server.disconnect(&client);
@@ -265,8 +260,7 @@ impl Year {
 }
 
 fn run_seeds(storage: Storage) {
-    let seeds = std::env::var("TENURE_JOB_SEEDS").map_or(1, |count| count.parse().unwrap());
-    for seed in (0..seeds).map(|seed| 2 * seed + storage as u64) {
+    for seed in seeds(storage) {
         Year::new(storage, seed, in_berlin("15 2 * * *"), nightly_times()).run();
         for day in [SPRING, AUTUMN] {
             Year::new(storage, seed + day, in_berlin("15 * * * *"), hourly_times(day - 2..day + 2))

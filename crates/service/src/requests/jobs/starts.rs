@@ -1,0 +1,169 @@
+//! The start of a job, and its wait in the lock's queue.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tenure_api::{Code, JobStart, Seconds, StartJobRequest};
+use tenure_core::job::{Start, StartAnswer};
+use tenure_core::{
+    Acquire, Answer, Attributes, Claim, Command, LeaseRecord, Life, LockName, RequestId,
+    RequestKey, RequestName, Want,
+};
+
+use super::{check_name, ttl_max};
+use crate::host::CountedEvent;
+use crate::jobs::continuation::Continuation;
+use crate::jobs::start;
+use crate::requests::fields::{HOLD_MAX, at_most};
+use crate::requests::queue::{AcquireOutcome, Hold};
+use crate::service::unexpected;
+use crate::{Error, Identity, Service};
+
+/// The pause of a client whose response cannot be delayed, as when the queue is full.
+const UNHELD_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Shortest delay of a response at the end of a wait. The leader decides that end, and its date may be behind.
+const LAST_HOLD_MIN: Duration = Duration::from_millis(20);
+
+/// One request.
+struct StartCall<'a> {
+    service: &'a Service,
+    identity: &'a Identity,
+    name: LockName,
+    request: StartJobRequest,
+}
+
+impl Service {
+    /// Begins a run and takes its lock, or says why not.
+    pub fn start_job<'a>(
+        &'a self,
+        identity: &'a Identity,
+        name: LockName,
+        request: StartJobRequest,
+    ) -> BoxFuture<'a, Result<JobStart, Error>> {
+        Box::pin(async move {
+            check_name(identity, &name)?;
+            self.refuse_while_draining()?;
+            let call = StartCall { service: self, identity, name, request };
+            let hold = at_most("hold", call.request.hold, HOLD_MAX)?.unwrap_or_default();
+            let mut response = match Continuation::of(&call.request)? {
+                Some(continuation) => call.continue_wait(continuation, hold).await?,
+                None => call.begin().await?,
+            };
+            if hold.is_zero() {
+                add_pause(&mut response);
+            }
+            if let Some(warning) = &response.warning {
+                tracing::warn!(event = "job_warning", job = call.name.as_str(), warning);
+            }
+            Ok(response)
+        })
+    }
+}
+
+impl StartCall<'_> {
+    /// Responds at once, so that the client can show why it waits.
+    async fn begin(&self) -> Result<JobStart, Error> {
+        let ((mut start, mut answer), place_id) = (self.decide().await?, self.new_place_id()?);
+        let wait = answer.result.as_ref().err().and_then(|skipped| skipped.wait);
+        if let Some(wait) = wait.filter(|wait| wait.place.is_some()) {
+            self.wait_in_place(Continuation::new(wait, place_id), Duration::ZERO).await?;
+            // Only the order in the queue shows which of several simultaneous starts waits.
+            let first_warning = answer.warning;
+            (start, answer) = self.decide().await?;
+            answer.warning = answer.warning.or(first_warning);
+        }
+        Ok(start::response(&self.name, &self.request, &start, answer, place_id))
+    }
+
+    async fn continue_wait(
+        &self,
+        continuation: Continuation,
+        hold: Duration,
+    ) -> Result<JobStart, Error> {
+        // An invalid request must not get the lock.
+        self.read_start()?;
+        let left = continuation.until.since(self.service.date()).max(LAST_HOLD_MIN);
+        let has_place = self.wait_in_place(continuation, hold.min(left)).await?;
+        let place_id = match continuation.place {
+            Some((_, id)) if has_place => id,
+            _ => self.new_place_id()?,
+        };
+        let (start, answer) = self.decide().await?;
+        let mut response = start::response(&self.name, &self.request, &start, answer, place_id);
+        if !has_place {
+            add_pause(&mut response);
+        }
+        Ok(response)
+    }
+
+    async fn decide(&self) -> Result<(Start, StartAnswer), Error> {
+        let start = self.read_start()?;
+        let acquire = Box::new(Acquire { start: Some(Box::new(start.clone())), ..self.acquire()? });
+        let _reserved = self.service.admit_job(&self.name).await?;
+        let answer = match self.service.submit(self.identity, Command::Acquire(acquire)).await? {
+            Answer::Start(answer) => *answer,
+            other => return Err(unexpected(&other)),
+        };
+        if let Ok((granted, _)) = &answer.result {
+            self.service.host.count(CountedEvent::Granted(granted));
+        }
+        Ok((start, answer))
+    }
+
+    /// Returns when the place is granted, or after `hold`. False: it was refused, or has ended.
+    async fn wait_in_place(
+        &self,
+        continuation: Continuation,
+        hold: Duration,
+    ) -> Result<bool, Error> {
+        let Some(acquire) = continuation.acquire_place(self.acquire()?, self.service.date()) else {
+            return Ok(false);
+        };
+        let hold = Hold { at_most: hold, client_returns: true };
+        match self.service.run_acquire(self.identity, Box::new(acquire), hold).await {
+            Ok(outcome) => Ok(matches!(outcome, AcquireOutcome::Granted { .. })),
+            Err(error) if error.code == Code::Waiting => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn read_start(&self) -> Result<Start, Error> {
+        start::read_start(&self.request, ttl_max(self.identity), self.service.date())
+    }
+
+    /// What the start and its place have in common.
+    fn acquire(&self) -> Result<Acquire, Error> {
+        let request = &self.request;
+        Ok(Acquire {
+            caller: self.identity.caller(),
+            wants: vec![Want { name: self.name.clone(), claim: Claim::Exclusive }],
+            life: Life::Session(request.session.ok_or_else(|| Error::missing("session"))?),
+            wait: Duration::ZERO,
+            owner: request.owner.clone(),
+            reentrant: false,
+            lock_delay: Duration::ZERO,
+            at_least: Duration::ZERO,
+            note: request.note.clone(),
+            request: RequestName::Client(self.request_id()?.clone()),
+            lease: LeaseRecord::Plain(self.service.new_lease()),
+            under: request.under.map(|lease| lease.hash()),
+            attributes: Attributes::default(),
+            start: None,
+        })
+    }
+
+    /// The same for a repeated request, which must not get a second place.
+    fn new_place_id(&self) -> Result<u64, Error> {
+        Ok(RequestKey::of(&[self.request_id()?.as_str().as_bytes()]).short())
+    }
+
+    fn request_id(&self) -> Result<&RequestId, Error> {
+        self.request.request_id.as_ref().ok_or_else(|| Error::missing("request_id"))
+    }
+}
+
+fn add_pause(response: &mut JobStart) {
+    if response.retry_after == Some(Seconds(Duration::ZERO)) {
+        response.retry_after = Some(Seconds(UNHELD_RETRY_DELAY));
+    }
+}
