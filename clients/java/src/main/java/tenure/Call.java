@@ -23,6 +23,8 @@ final class Call implements Pool.Sender {
     private boolean isInFlight;
     private Failure lastFailure;
     private boolean mayHaveRun;
+    /** The latest attempt of a long poll, or null. */
+    private Servers.Attempt poll;
 
     private Call(
             Client client,
@@ -45,10 +47,15 @@ final class Call implements Pool.Sender {
     /** Starts a call that is repeated as long as the session, after a refused key and at a limit, too. */
     static Call deliver(Client client, Session session, Request request) {
         long deadlineNanos = System.nanoTime() + client.timing().connectNanos();
-        Predicate<Response> isFinal =
-                response -> response.status() != 401 && response.status() != 429 && response.status() != 500;
         BooleanSupplier isNeeded =
                 () -> session.isRenewed() || (!session.hasEnded() && deadlineNanos - System.nanoTime() > 0);
+        return deliverWhile(client, request, isNeeded);
+    }
+
+    /** Starts an essential call that is repeated after a refused key and at a limit, too. */
+    static Call deliverWhile(Client client, Request request, BooleanSupplier isNeeded) {
+        Predicate<Response> isFinal =
+                response -> response.status() != 401 && response.status() != 429 && response.status() != 500;
         return new Call(client, Pool.Priority.ESSENTIAL, request, isFinal, isNeeded).start();
     }
 
@@ -94,6 +101,17 @@ final class Call implements Pool.Sender {
     /** When the latest attempt began. */
     Moment sent() {
         return sent;
+    }
+
+    boolean isPoll() {
+        return request.holdNanos() > 0;
+    }
+
+    /** Closes the connection of a long poll that is no longer needed. It then counts as in flight for good. */
+    void cancelPoll() {
+        if (poll != null) {
+            poll.cancel();
+        }
     }
 
     boolean isInFlight() {
@@ -158,7 +176,12 @@ final class Call implements Pool.Sender {
     }
 
     private Call start() {
-        client.pool().submit(this);
+        if (!isPoll()) {
+            client.pool().submit(this);
+        } else if (nextRequest() != null) {
+            // In the pool, it would keep other requests waiting.
+            poll = client.servers().send(request, response -> receive(response, poll));
+        }
         return this;
     }
 }

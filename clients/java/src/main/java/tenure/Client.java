@@ -23,6 +23,7 @@ final class Client {
     private final Workers callbacks = new Workers("tenure-callback");
     private final Waiters waiters = new Waiters(this);
     private final Holdings holdings = new Holdings(this);
+    private final TimedLocks timedLocks = new TimedLocks(this);
     private final Shutdown shutdown = new Shutdown(this);
     private final Blocks blocks = new Blocks();
     private final Backoff openingBackoff = new Backoff();
@@ -151,6 +152,10 @@ final class Client {
 
     Holdings holdings() {
         return holdings;
+    }
+
+    TimedLocks timedLocks() {
+        return timedLocks;
     }
 
     Shutdown shutdown() {

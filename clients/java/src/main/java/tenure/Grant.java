@@ -2,6 +2,7 @@ package tenure;
 
 import java.lang.ref.Reference;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -30,6 +31,14 @@ public final class Grant implements AutoCloseable {
     /** Returns the fencing token of each lock, by its name. */
     public Map<String, Long> tokens() {
         return state.tokens();
+    }
+
+    /**
+     * Returns the time of the {@linkplain JobOptions#schedule schedule} that this run is for. A run can begin before or
+     * after it. A job with an interval has none, nor has any other grant.
+     */
+    public Optional<Instant> scheduledAt() {
+        return state.scheduledAt();
     }
 
     /** Returns whether the lock is still held. It reads the clock and sends no request. Once false, it stays false. */

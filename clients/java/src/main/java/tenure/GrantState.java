@@ -1,6 +1,7 @@
 package tenure;
 
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayDeque;
 import java.util.Collections;
 import java.util.Deque;
@@ -25,6 +26,7 @@ abstract class GrantState {
     private final Set<GrantState> inner = new HashSet<>();
     private GrantState outer;
     private volatile boolean isClosed;
+    private volatile Instant scheduledAt;
 
     GrantState(Map<String, Long> tokens, Executor callbacks) {
         this.tokens = Collections.unmodifiableMap(tokens);
@@ -52,6 +54,14 @@ abstract class GrantState {
 
     final Map<String, Long> tokens() {
         return tokens;
+    }
+
+    final Optional<Instant> scheduledAt() {
+        return Optional.ofNullable(scheduledAt);
+    }
+
+    final void setScheduledAt(Instant time) {
+        scheduledAt = time;
     }
 
     final Notice<Stop> stop() {

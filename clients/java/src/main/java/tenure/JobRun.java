@@ -1,6 +1,7 @@
 package tenure;
 
 import java.lang.System.Logger.Level;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -18,6 +19,7 @@ final class JobRun {
     private final CountDownLatch stopRequest = new CountDownLatch(1);
     private final CompletableFuture<Void> ended = new CompletableFuture<>();
     private CompletableFuture<Void> awaited = new CompletableFuture<>();
+    private CountDownLatch heldStartEnd = new CountDownLatch(0);
     private long deadlineNanos;
     private long startCount;
     private boolean hasCaller = true;
@@ -61,14 +63,18 @@ final class JobRun {
         }
     }
 
-    Response start(Map<String, ?> fields) {
+    /** With a hold, an interruption or a request to stop ends it with {@link LockHeldException}. */
+    Response start(Map<String, ?> fields, long holdNanos) {
         synchronized (client.scheduler()) {
             startCount++;
             start = send(new Request(
                     path("start"),
                     body(fields),
-                    0,
+                    holdNanos,
                     it -> isGrant(it) || it.text("started").equals("false")));
+        }
+        if (holdNanos > 0) {
+            awaitHeldStart(holdNanos);
         }
         return await(start);
     }
@@ -88,6 +94,7 @@ final class JobRun {
                 return Optional.empty();
             }
             granted.releaseBy(this);
+            response.time("scheduled_at").ifPresent(granted::setScheduledAt);
             client.holdings().add(granted);
             holding = granted;
             session.news().start();
@@ -122,6 +129,9 @@ final class JobRun {
                 return;
             }
             hasCaller = false;
+            if (start != null) {
+                start.cancelPoll();
+            }
             if (holding != null) {
                 // An error can have kept the caller from closing the grant.
                 holding.markClosed();
@@ -149,6 +159,7 @@ final class JobRun {
     /** Ends the caller's wait at a shutdown, inside the monitor. */
     void requestStop() {
         stopRequest.countDown();
+        heldStartEnd.countDown();
         if (client.shutdown().isClosing()) {
             awaited.complete(null);
         }
@@ -182,8 +193,14 @@ final class JobRun {
     private Call report(RunEnd end) {
         Call call = Call.deliver(client, session, Request.post(path("finish"), body(end.fields()), "recorded"));
         finish = call;
+        boolean wasWaiting =
+                start.isPoll() && start.response().filter(this::isGrant).isEmpty();
         call.whenOver(() -> {
-            if (call.response().filter(it -> it.text("recorded").equals("true")).isEmpty()) {
+            // A start that has only waited has no run to record.
+            boolean isSettled = call.response()
+                    .filter(it -> it.text("recorded").equals("true") || (it.isSuccess() && wasWaiting))
+                    .isPresent();
+            if (!isSettled) {
                 client.reporter().log(Level.WARNING, end.describeAsUnrecorded(claim.name()));
             }
         });
@@ -206,6 +223,31 @@ final class JobRun {
         synchronized (client.scheduler()) {
             requireOpen();
             return Call.whileNeeded(client, request, () -> hasCaller && deadlineNanos - System.nanoTime() > 0);
+        }
+    }
+
+    private void awaitHeldStart(long holdNanos) {
+        var end = new CountDownLatch(1);
+        long sentNanos = System.nanoTime();
+        synchronized (client.scheduler()) {
+            heldStartEnd = end;
+            deadlineNanos += holdNanos;
+            start.whenOver(end::countDown);
+        }
+        try {
+            if (stopRequest.getCount() > 0) {
+                end.await(deadlineNanos - sentNanos, TimeUnit.NANOSECONDS);
+            }
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+        }
+        synchronized (client.scheduler()) {
+            requireOpen();
+            // Only the time that was spent is added, so that starts that fail at once do not go on for ever.
+            deadlineNanos -= Math.max(holdNanos - (System.nanoTime() - sentNanos), 0);
+        }
+        if (stopRequest.getCount() == 0 || Thread.currentThread().isInterrupted()) {
+            throw new LockHeldException("held", claim.name() + " is still held", List.of());
         }
     }
 

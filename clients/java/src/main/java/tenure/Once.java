@@ -2,6 +2,8 @@ package tenure;
 
 import java.lang.System.Logger.Level;
 import java.time.Duration;
+import java.time.Instant;
+import java.time.ZoneId;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -16,6 +18,7 @@ final class Once {
     private final Claim claim;
     private final JobRun run;
     private final long startNanos = System.nanoTime();
+    private String lastWarning = "";
 
     Once(Client client, String name, JobOptions options) {
         this.client = client;
@@ -60,6 +63,7 @@ final class Once {
 
     private Grant acquireWithDelay() {
         run.leave();
+        warnOfOverdueAfter();
         return client.acquire(claim.names(), 0, claim.options(), claim.use()).awaitUninterruptibly();
     }
 
@@ -67,24 +71,20 @@ final class Once {
     private Optional<Grant> begin() {
         try {
             Response plan = run.plan(options.planFields());
-            return plan.isSuccess() ? start(options.ttlNanos().orElse(plan.nanos("ttl"))) : allowFallback(plan);
+            warn(plan.text("warning"));
+            return plan.isSuccess() ? start(plan) : allowFallback(plan);
         } catch (TenureException e) {
             client.reporter().report(listener -> listener.failed(claim.name(), e));
             throw e;
         }
     }
 
-    private Optional<Grant> start(long ttlNanos) {
-        Map<String, Object> fields = options.startFields();
-        fields.putAll(Map.of("owner", claim.use().ownerPrefix + "java", "host", client.host(), "note", client.note()));
-        claim.outerLease().ifPresent(lease -> fields.put("under", lease));
+    private Optional<Grant> start(Response plan) {
+        Map<String, Object> fields = startFields(plan);
         while (true) {
-            run.openSession(ttlNanos);
-            Response response = run.start(fields);
-            if (!response.text("warning").isEmpty()) {
-                client.reporter().log(Level.WARNING, response.text("warning"));
-                client.reporter().flush();
-            }
+            run.openSession(options.ttlNanos().orElse(plan.nanos("ttl")));
+            Response response = run.start(fields, fields.containsKey("continuation") ? holdNanos(plan) : 0);
+            warn(response.text("warning"));
             if (!response.isSuccess() && !CODES_OF_ENDED_STARTS.contains(response.code())) {
                 return allowFallback(response);
             }
@@ -96,11 +96,55 @@ final class Once {
             }
             if (!response.text("started").equals("false")) {
                 run.backOff();
-            } else if (response.has("retry_after") && run.awaitRetry(response.nanos("retry_after"))) {
+            } else if (response.has("retry_after") && awaitRetry(plan, response)) {
                 fields.put("continuation", response.text("continuation"));
             } else {
                 throw new LockHeldException("held", response.text("message"), response.holders());
             }
+        }
+    }
+
+    private Map<String, Object> startFields(Response plan) {
+        Map<String, Object> fields;
+        if (plan.has("hold")) {
+            fields = options.startFields(ZoneId.systemDefault(), Instant.now());
+            fields.put("hold", Json.seconds(holdNanos(plan)));
+        } else {
+            fields = options.earlierStartFields();
+            warnOfOverdueAfter();
+        }
+        fields.putAll(Map.of("owner", claim.use().ownerPrefix + "java", "host", client.host(), "note", client.note()));
+        claim.outerLease().ifPresent(lease -> fields.put("under", lease));
+        return fields;
+    }
+
+    private static long holdNanos(Response plan) {
+        return Math.min(plan.nanos("hold"), Request.HOLD_NANOS);
+    }
+
+    /** Returns whether to start again. A server whose plan has {@code hold} ends the wait itself. */
+    private boolean awaitRetry(Response plan, Response skip) {
+        long leftNanos = plan.has("hold") ? Long.MAX_VALUE : options.waitNanos() - (System.nanoTime() - startNanos);
+        if (leftNanos <= 0) {
+            warn("Skipped " + claim.name() + " at the limit of its wait: " + skip.text("message"));
+            return false;
+        }
+        return run.awaitRetry(Math.min(skip.nanos("retry_after"), leftNanos));
+    }
+
+    private void warnOfOverdueAfter() {
+        if (options.hasOverdueAfter()) {
+            warn("overdueAfter of " + claim.name()
+                    + " has no effect: upgrade the servers, and raise them to format version 9");
+        }
+    }
+
+    /** Each response of a long wait can have the same warning. */
+    private void warn(String warning) {
+        if (!warning.isEmpty() && !warning.equals(lastWarning)) {
+            lastWarning = warning;
+            client.reporter().log(Level.WARNING, warning);
+            client.reporter().flush();
         }
     }
 

@@ -1,10 +1,12 @@
 package tenure;
 
 import java.math.BigDecimal;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 
 /**
  * The result of an attempt: the {@code name=value} lines of Tenure, a nested part of them, or a failure without any.
@@ -95,6 +97,10 @@ final class Response {
 
     long nanos(String name) {
         return (long) (decimal(name).doubleValue() * 1e9);
+    }
+
+    Optional<Instant> time(String name) {
+        return has(name) ? Optional.of(Instant.parse(text(name))) : Optional.empty();
     }
 
     /** The items of a list, all of which have the given field. */

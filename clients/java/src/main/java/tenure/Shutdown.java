@@ -42,6 +42,10 @@ final class Shutdown {
         return phase != Phase.OPEN && phase != Phase.STOP_REQUESTED;
     }
 
+    boolean isClosed() {
+        return phase == Phase.CLOSED;
+    }
+
     boolean allows(Claim claim) {
         return claim.use() == Claim.Use.TERM ? phase == Phase.OPEN : !isClosing();
     }
@@ -104,7 +108,9 @@ final class Shutdown {
             phase = Phase.ENDING_SESSION;
             client.session().ifPresentOrElse(session -> session.close(this::awaitRuns), this::awaitRuns);
         }
-        if (phase == Phase.AWAITING_RUNS && runs.isEmpty()) {
+        if (phase == Phase.AWAITING_RUNS
+                && runs.isEmpty()
+                && client.timedLocks().unsettledNames().isEmpty()) {
             finish();
         }
         // Callers inside blocks wait neither for themselves nor for each other.
@@ -154,6 +160,15 @@ final class Shutdown {
                             "The client is closed, and these locks stay held until its session expires: " + names);
             client.holdings().stopAll(Stop.loss("closed"));
             client.session().ifPresent(Session::abandon);
+        }
+        List<String> timed = client.timedLocks().unsettledNames();
+        if (!timed.isEmpty()) {
+            hasLeftLocks = true;
+            String names = String.join(", ", timed);
+            client.reporter()
+                    .log(
+                            Level.WARNING,
+                            "The client is closed, and these locks can stay held for their whole time: " + names);
         }
         runs.forEach(JobRun::abandon);
         finish();

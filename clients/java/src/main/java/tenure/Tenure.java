@@ -188,6 +188,16 @@ public final class Tenure implements AutoCloseable {
         return client.acquire(only(name), 0, options, Claim.Use.PLAIN).awaitUnlessHeld();
     }
 
+    /**
+     * Takes an exclusive lock for a fixed time if it is free, and returns nothing if others hold it. This is for work that
+     * cannot be told to stop. It fails as {@link #tryAcquire(String)} does.
+     *
+     * @throws LockLostException if the lock has ended before it could be returned
+     */
+    public Optional<TimedLock> tryAcquireTimed(String name, Duration atMost) {
+        return new TimedAcquisition(client, Arguments.name(name), Arguments.positiveNanos(atMost, "atMost")).run();
+    }
+
     /** Returns a reentrant {@link java.util.concurrent.locks.Lock} for this name. */
     public TenureLock asLock(String name) {
         return asLock(name, LockOptions.exclusive());
@@ -215,8 +225,8 @@ public final class Tenure implements AutoCloseable {
      * Runs a task if the job is due, and no machine is running it. A run that throws counts. It is recorded as failed,
      * or as stopped after an interruption, a cancellation or a stop notice.
      *
-     * <p>The call can wait for another run to end, until the end of the period at most. An interruption or
-     * {@link #requestStop} ends that wait with the result false.
+     * <p>The call can wait for another run to end, until the end of the period or {@link JobOptions#waitAtMost}.
+     * An interruption or {@link #requestStop} ends that wait with the result false.
      *
      * @return whether the task has run
      * @throws IllegalArgumentException if the server rejects the schedule

@@ -3,6 +3,7 @@ package tenure;
 import static java.util.Objects.requireNonNull;
 
 import java.time.Duration;
+import java.time.Instant;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -17,6 +18,12 @@ public final class TestGrant {
     /** Makes a valid grant. */
     public TestGrant(String name, long token) {
         grant = new Grant(new State(Map.of(Arguments.name(name), token)));
+    }
+
+    /** Makes the valid grant of a run, with its {@linkplain Grant#scheduledAt scheduled time}. */
+    public TestGrant(String name, long token, Instant scheduledAt) {
+        this(name, token);
+        grant.state().setScheduledAt(requireNonNull(scheduledAt, "scheduledAt"));
     }
 
     /** Returns the grant for the code under test. */

@@ -1,13 +1,18 @@
 package example;
 
 import java.time.Duration;
+import java.time.ZoneId;
 import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
 import org.springframework.scheduling.annotation.Scheduled;
 import org.springframework.stereotype.Service;
+import tenure.JobOptions;
 import tenure.Tenure;
 
 @Service
 class Billing {
+    private static final String CRON = "0 15 2 * * MON-FRI";
+    private static final String ZONE = "Europe/Berlin";
+
     private final Tenure locks;
     private final Ledger ledger;
 
@@ -20,8 +25,14 @@ class Billing {
         locks.withLock("account/" + account, Duration.ofSeconds(30), ledger::book);
     }
 
+    @Scheduled(cron = CRON, zone = ZONE)
+    public void closeDay() {
+        JobOptions job = JobOptions.schedule(CRON, ZoneId.of(ZONE)).waitAtMost(Duration.ZERO);
+        locks.once("close-day", job, run -> ledger.close(run.scheduledAt().orElseThrow()));
+    }
+
     @Scheduled(fixedRateString = "PT1H")
-    @SchedulerLock(name = "invoices", lockAtMostFor = "PT12H")
+    @SchedulerLock(name = "invoices", lockAtMostFor = "PT50M")
     public void sendInvoices() {
         ledger.sendInvoices();
     }

@@ -2,6 +2,7 @@ package example;
 
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.time.Instant;
 import java.util.concurrent.CompletableFuture;
 import org.springframework.stereotype.Component;
 import tenure.Grant;
@@ -27,6 +28,10 @@ class Ledger {
         System.out.println("> client is closing");
         awaitInput();
         System.out.println("> booked, valid: " + grant.isValid());
+    }
+
+    void close(Instant day) {
+        System.out.println("closed " + day);
     }
 
     void sendInvoices() {

@@ -3,24 +3,19 @@ package tenure.spring;
 import static java.util.Objects.requireNonNull;
 
 import java.time.Duration;
-import java.time.Instant;
 import java.util.Optional;
-import java.util.concurrent.TimeUnit;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
 import net.javacrumbs.shedlock.core.ClockProvider;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import tenure.ClientClosedException;
-import tenure.Grant;
-import tenure.LockLostException;
-import tenure.LockOptions;
-import tenure.OutcomeUnknownException;
 import tenure.Tenure;
+import tenure.TimedLock;
 
 /**
- * Locks for ShedLock. As that prescribes, a lock is released after {@code lockAtMostFor} even if its job still runs. The
- * lock of a program that has died is free after the session's TTL, so that time can be long.
+ * Locks for ShedLock, which cannot stop a job. So each is a {@link TimedLock}: until its job ends, it is held for
+ * {@code lockAtMostFor}, even if the program is cut off or has died.
  */
 public final class TenureLockProvider implements ExtensibleLockProvider {
     private final Tenure locks;
@@ -32,71 +27,34 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
 
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
-        LockOptions options = LockOptions.exclusive()
-                .independent()
-                .atLeast(configuration.getLockAtLeastFor())
-                .atMost(configuration.getLockAtMostFor());
         try {
-            return locks.tryAcquire(configuration.getName(), options).map(grant -> hold(configuration, grant));
+            return locks.tryAcquireTimed(configuration.getName(), configuration.getLockAtMostFor())
+                    .map(lock -> new JobLock(configuration, lock));
         } catch (ClientClosedException e) {
             // A job that becomes due during the shutdown is left to the other programs.
             return Optional.empty();
         }
     }
 
-    @SuppressWarnings("FutureReturnValueIgnored") // The client logs the loss.
-    private static SimpleLock hold(LockConfiguration configuration, Grant grant) {
-        grant.lost().thenAccept(loss -> {
-            // ShedLock has no grace, and no way to tell a job to stop.
-            if (loss.reason().equals("at_most")) {
-                grant.closeAsync();
-            }
-        });
-        return new JobLock(configuration, grant, configuration.getLockAtLeastUntil());
-    }
-
     private static final class JobLock extends AbstractSimpleLock {
-        private final Grant grant;
-        /** Until then the server keeps others out, even after the release. An extension cannot change that. */
-        private final Instant delayedUntil;
+        private final TimedLock lock;
 
-        JobLock(LockConfiguration configuration, Grant grant, Instant delayedUntil) {
+        JobLock(LockConfiguration configuration, TimedLock lock) {
             super(configuration);
-            this.grant = grant;
-            this.delayedUntil = delayedUntil;
+            this.lock = lock;
         }
 
         @Override
         protected Optional<SimpleLock> doExtend(LockConfiguration extended) {
-            if (grant.extend(extended.getLockAtMostFor())) {
-                return Optional.of(new JobLock(extended, grant, delayedUntil));
-            }
-            // ShedLock allows no unlock after this.
-            release();
-            return Optional.empty();
+            return lock.extend(extended.getLockAtMostFor())
+                    ? Optional.of(new JobLock(extended, lock))
+                    : Optional.empty();
         }
 
         @Override
-        @SuppressWarnings("FutureReturnValueIgnored") // The client repeats the release, and logs a loss.
         protected void doUnlock() {
-            Instant until = lockConfiguration.getLockAtLeastUntil();
-            long leftMillis = Duration.between(ClockProvider.now(), until).toMillis();
-            if (leftMillis > 0 && until.isAfter(delayedUntil)) {
-                grant.stopRequested()
-                        .completeOnTimeout(null, leftMillis, TimeUnit.MILLISECONDS)
-                        .thenRun(grant::closeAsync);
-            } else {
-                release();
-            }
-        }
-
-        private void release() {
-            try {
-                grant.close();
-            } catch (LockLostException | OutcomeUnknownException ignored) {
-                // The client has logged it. ShedLock unlocks in a finally block, where it would replace the job's
-                // result.
-            }
+            Duration left = Duration.between(ClockProvider.now(), lockConfiguration.getLockAtLeastUntil());
+            lock.closeAfter(left.isNegative() ? Duration.ZERO : left);
         }
     }
 }

@@ -46,6 +46,29 @@ final class LockProviderTest extends Fixture {
     }
 
     @Test
+    void runningJobKeepsItsLockAfterItsClientIsClosedAndItsSessionHasExpired() throws Exception {
+        Tenure replica = server.client().sessionTtl(Duration.ofSeconds(3)).build();
+        SimpleLock running = new TenureLockProvider(replica)
+                .lock(new LockConfiguration(Instant.now(), "a", LIMIT, Duration.ZERO))
+                .orElseThrow();
+        replica.acquire("in-session");
+        assertFalse(replica.close(Duration.ZERO));
+        locks.acquire("in-session", LIMIT).close();
+        assertTrue(lock("a").isEmpty());
+        running.unlock();
+        assertFalse(isHeld("a"));
+    }
+
+    @Test
+    void extensionCanShortenAtLeastFor() {
+        lock("a", LIMIT)
+                .flatMap(lock -> lock.extend(LIMIT, Duration.ZERO))
+                .orElseThrow()
+                .unlock();
+        lock("a").orElseThrow().unlock();
+    }
+
+    @Test
     void lockIsUnavailableForAtLeastFor() throws Exception {
         lock("long", LIMIT).orElseThrow().unlock();
         assertTrue(lock("long").isEmpty());

@@ -1,0 +1,162 @@
+package tenure;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.time.Duration;
+import java.time.Instant;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+
+final class TimedLocksTest extends Fixture {
+    private static final Duration HOUR = Duration.ofHours(1);
+
+    private Proxy proxy;
+    private Tenure client;
+
+    @BeforeEach
+    void connect() throws Exception {
+        proxy = own(new Proxy(server));
+        client = own(builder(proxy.url).connectTimeout(Duration.ofSeconds(5)).build());
+    }
+
+    @Test
+    void lockOutlastsTheSessionOfAProgramThatIsCutOff() throws Exception {
+        Tenure brief = withShortTtl(proxy.url);
+        brief.tryAcquireTimed("a", HOUR).orElseThrow();
+        brief.acquire("in-session");
+        proxy.close();
+        rival.acquire("in-session").close();
+        assertTrue(rival.tryAcquireTimed("a", HOUR).isEmpty());
+        assertTrue(secondsLeft() > 3000);
+    }
+
+    @Test
+    void acquireWithoutAResponseHasOnlyTheTtlOfASessionAndIsCancelled() throws Exception {
+        loseResponsesFrom("/acquire ");
+        assertThrows(OutcomeUnknownException.class, () -> client.tryAcquireTimed("a", HOUR));
+        assertTrue(secondsLeft() > 0 && secondsLeft() <= 600);
+        proxy.rule = proxy::forward;
+        eventually(() -> server.isFree("a"));
+    }
+
+    @Test
+    void lockWhoseTimeIsNotConfirmedIsReleased() throws Exception {
+        loseResponsesFrom("/renew ");
+        assertThrows(OutcomeUnknownException.class, () -> client.tryAcquireTimed("a", HOUR));
+        proxy.rule = proxy::forward;
+        eventually(() -> server.isFree("a"));
+    }
+
+    @Test
+    void releaseInAnOutageIsSentBeforeTheNextAcquire() {
+        TimedLock lock = client.tryAcquireTimed("a", HOUR).orElseThrow();
+        proxy.rule = request -> null;
+        assertThrows(OutcomeUnknownException.class, () -> lock.extend(HOUR));
+        lock.close();
+        proxy.rule = proxy::forward;
+        assertTrue(client.tryAcquireTimed("a", HOUR).isPresent());
+    }
+
+    @Test
+    void delayWithoutAResponseStillEndsByARelease() throws Exception {
+        TimedLock lock = client.tryAcquireTimed("a", HOUR).orElseThrow();
+        proxy.rule = request -> {
+            if (!request.contains("/hand_over ")) {
+                return proxy.forward(request);
+            }
+            // A TTL that does not pass, as in an outage.
+            proxy.forward(request.replaceAll("(\"ttl\":\\d)\\.", "$19"));
+            return null;
+        };
+        lock.closeAfter(Duration.ofSeconds(2));
+        eventually(() -> server.isFree("a"));
+    }
+
+    @Test
+    void delayShortensTheTtlAndOutlastsItsProgramAlthoughEachRequestIsRepeated() throws Exception {
+        proxy.rule = request -> {
+            String response = proxy.forward(request);
+            return proxy.count(request) == 1 ? null : response;
+        };
+        Tenure patient = own(builder(proxy.url).build());
+        patient.tryAcquireTimed("a", HOUR).orElseThrow().closeAfter(Duration.ofMinutes(5));
+        assertTrue(patient.close(LIMIT));
+        proxy.close();
+        assertTrue(secondsLeft() <= 301);
+        assertTrue(rival.tryAcquireTimed("a", HOUR).isEmpty());
+        assertTrue(rival.tryAcquire("a").isEmpty());
+    }
+
+    @Test
+    void locksAndDelaysOfSessionsExcludeIt() throws Exception {
+        Grant earlier = rival.acquire("a", LockOptions.exclusive().atLeast(HOUR));
+        assertTrue(locks.tryAcquireTimed("a", HOUR).isEmpty());
+        earlier.close();
+        assertTrue(locks.tryAcquireTimed("a", HOUR).isEmpty());
+    }
+
+    @Test
+    void lockIsRenewedIfTheKeyLimitsItsTtl() throws Exception {
+        var body = Map.of("name", "brief", "roles", List.of("lock"), "max_ttl", 4);
+        String key = Call.await(locks.client, Request.post("/v1/keys", body, "key"), LIMIT.toNanos())
+                .text("key");
+        TimedLock lock = own(builder(server.url).apiKey(key).build())
+                .tryAcquireTimed("a", HOUR)
+                .orElseThrow();
+        awaitLog("within 4 s if this program is cut off");
+        eventually(() -> server.view("a").number("holders.0.held_for") >= 5);
+        lock.closeAfter(HOUR);
+        eventually(() -> server.view("a").number("history.0.ended_ago") >= 5);
+        assertFalse(server.isFree("a"));
+    }
+
+    @Test
+    void brokenLockCannotBeExtendedAndItsCloseLeavesTheNextAlone() throws Exception {
+        TimedLock first = locks.tryAcquireTimed("a", HOUR).orElseThrow();
+        server.breakLock("a");
+        TimedLock second = locks.tryAcquireTimed("a", HOUR).orElseThrow();
+        assertFalse(first.extend(HOUR));
+        awaitLog("broken");
+        server.breakLock("a");
+        rival.withLock("a", LIMIT, grant -> second.closeAfter(HOUR));
+        assertTrue(locks.close(LIMIT));
+    }
+
+    @Test
+    void closeOfTheClientWaitsForTheWork() throws Exception {
+        TimedLock lock = locks.tryAcquireTimed("a", HOUR).orElseThrow();
+        var closing = new Job<>(() -> locks.close(LIMIT));
+        eventually(() -> closing.thread.getState() == Thread.State.TIMED_WAITING);
+        assertThrows(ClientClosedException.class, () -> locks.tryAcquireTimed("b", HOUR));
+        lock.close();
+        assertTrue(closing.get());
+    }
+
+    @Test
+    void releaseDateKeepsTheFormsThatOtherVersionsRead() {
+        var date = new ReleaseDate("a", Instant.EPOCH);
+        assertEquals(Optional.of(date), ReleaseDate.ofNote("a", "x: done, held until 1970-01-01T00:00:00Z"));
+        assertEquals(Optional.empty(), ReleaseDate.ofNote("a", "x: done, held until noon"));
+        assertEquals("until-9d6a9958-9481-3c43-b434-46227d8784e9", date.requestId());
+    }
+
+    /** Requests with this text are executed, but from the first one on the client gets no responses. */
+    private void loseResponsesFrom(String text) {
+        proxy.rule = request -> {
+            if (request.contains(text)) {
+                proxy.forward(request);
+            }
+            return proxy.count(text) == 0 ? proxy.forward(request) : null;
+        };
+    }
+
+    private long secondsLeft() {
+        return server.view("a").number("holders.0.expires_in");
+    }
+}
