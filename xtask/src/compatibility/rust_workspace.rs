@@ -30,7 +30,8 @@ const TEST_THREADS: &str = "--test-threads=8";
 /// Runs the tests; those on the servers of databases only with [`Extent::All`].
 pub(super) fn test(baseline: &Baseline, extent: Extent) -> Outcome {
     let mut test = Command::new(build(baseline)?);
-    test.arg(TEST_THREADS);
+    // In the checkout, the library would find the key that a server has left in `tenure-data`.
+    test.arg(TEST_THREADS).current_dir(&baseline.directory);
     match extent {
         Extent::Quick => drop(test.args(DATABASES.iter().flat_map(|word| ["--skip", word]))),
         Extent::All => tools::provide(rust_tests::TOOLS)?,
