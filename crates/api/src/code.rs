@@ -5,14 +5,18 @@ use utoipa::ToSchema;
 
 // The texts are single tokens and no literals: what is in a group of its own the macro for the schema does not read.
 macro_rules! names {
-    ($(#[$meta:meta])* $enum:ident { $($(#[$doc:meta])* $variant:ident = $text:tt,)+ }) => {
+    // With `as`, a variant can be added while `Other` keeps its number in a cast.
+    ($(#[$meta:meta])* $enum:ident {
+        $($(#[$doc:meta])* $variant:ident = $text:tt $(as $number:literal)?,)+
+        $(_ as $other:literal,)?
+    }) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
         $(#[$meta])*
         pub enum $enum {
-            $($(#[$doc])* #[serde(rename = $text)] $variant,)+
+            $($(#[$doc])* #[serde(rename = $text)] $variant $(= $number)?,)+
             /// A name that this version does not know.
             #[serde(other, rename = "other")]
-            Other,
+            Other $(= $other)?,
         }
 
         impl $enum {

@@ -1,14 +1,17 @@
-//! Incidents: breaks, losses, requests that gave up, and long waits. They are stored in this form, so a new field needs
-//! a default.
+//! Incidents: breaks, losses, failed runs, requests that gave up, and long waits. They are stored in this form, so a new
+//! field needs a default.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tenure_core::{KeyName, LockChange, LockName, Note, Owner, Prefix, Reason, RowKey, Token};
+use tenure_core::{
+    Action, KeyName, LockChange, LockName, Note, Owner, Prefix, Reason, RowKey, RunEnd, Token,
+};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::change::ActionName;
 use crate::code::names;
+use crate::job::JobOutcome;
 use crate::lock::LockHolder;
 use crate::seconds::Seconds;
 use crate::wall::Timestamp;
@@ -45,6 +48,9 @@ pub struct IncidentsQuery {
     /// The length of the page, 1 to 1,000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
+    /// Most runs of one job on the page, 1 or more. Runs that an operator has ended are always listed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runs_per_job: Option<usize>,
 }
 
 /// A page of incidents.
@@ -100,6 +106,12 @@ pub struct Incident {
     /// How often it happened at this lock until the end of the minute. The other fields describe the first time.
     #[serde(default = "default_count")]
     pub count: u64,
+    /// Present if the grant was a run of a job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<IncidentRun>,
+    /// Whether `runs_per_job` has left out earlier runs of this job. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub more_runs: bool,
 }
 
 fn default_count() -> u64 {
@@ -124,12 +136,46 @@ impl Incident {
             blocked: None,
             limit_reached: false,
             count: 1,
+            run: IncidentRun::of(change),
+            more_runs: false,
         })
     }
 
     /// Whether it is about a request, and not a grant.
     pub fn is_wait(&self) -> bool {
         matches!(self.kind, IncidentKind::GaveUp | IncidentKind::LongWait)
+    }
+}
+
+/// A run that did not succeed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct IncidentRun {
+    /// `failed`, `stopped` or `lost`.
+    pub outcome: JobOutcome,
+    /// The exit status of a command that failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit_status: Option<u8>,
+    /// Its machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    /// The error, or why it was stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
+}
+
+impl IncidentRun {
+    /// A change has neither host nor detail.
+    fn of(change: &LockChange) -> Option<Self> {
+        let has_expired =
+            matches!(change.action, Action::Expired | Action::SessionEnded) && change.by.is_none();
+        let (outcome, exit_status) = match change.run_end()? {
+            RunEnd::Finished => return None,
+            RunEnd::Failed(exit_status) => (JobOutcome::Failed, exit_status),
+            RunEnd::Stopped if has_expired => (JobOutcome::Lost, None),
+            RunEnd::Stopped => (JobOutcome::Stopped, None),
+        };
+        Some(IncidentRun { outcome, exit_status, host: None, detail: None })
     }
 }
 
@@ -176,5 +222,8 @@ names! {
         GaveUp = "gave_up",
         /// A request got the lock after a long wait.
         LongWait = "long_wait",
+        /// A client ended its run without success. A run can also be `broken` or `lost`.
+        JobFailed = "job_failed" as 5,
+        _ as 4,
     }
 }

@@ -62,7 +62,7 @@ pub use consumer::{
     ConsumerLag, ConsumerRequest, ConsumerSeen, ConsumerState, Consumers, ConsumersQuery,
 };
 pub use folder::{Folder, FolderEntry, Folders, FoldersQuery};
-pub use incident::{Incident, IncidentKind, IncidentRoot, Incidents, IncidentsQuery};
+pub use incident::{Incident, IncidentKind, IncidentRoot, IncidentRun, Incidents, IncidentsQuery};
 pub use job::{
     FinishJobRequest, JobConflict, JobDue, JobFinish, JobOutcome, JobPlan, JobRemoval, JobRerun,
     JobRun, JobSkip, JobStart, JobStateName, JobView, Jobs, JobsQuery, PlanJobRequest,

@@ -1,12 +1,13 @@
 //! Incidents. Each server picks them from its changes (`intake`), adds the root that it has seen while the wait lasted
-//! (`roots`), and stores them as rows of an internal table (`keys`, `recorder`, `retention`). A lock without waiters costs
-//! nothing.
+//! (`roots`) or what the job has stored (`runs`), and stores them as rows of an internal table (`keys`, `recorder`,
+//! `retention`). A lock without waiters costs nothing.
 
 mod intake;
 mod keys;
 mod recorder;
 mod retention;
 mod roots;
+mod runs;
 #[cfg(test)]
 mod tests;
 
@@ -60,12 +61,16 @@ impl Service {
                     page.incomplete = incident_in(&row)
                         .is_some_and(|it| it.limit_reached && !is_redis_expiry(&it));
                 }
-                if at >= from && row.topic.as_ref().is_some_and(is_wanted) {
+                if at >= from
+                    && row.topic.as_ref().is_some_and(is_wanted)
+                    && let Some(incident) = incident_in(&row)
+                    && !runs::fold(&mut page.incidents, &incident, query.runs_per_job)
+                {
                     if page.incidents.len() == limit {
                         page.next = last.take();
                         return false;
                     }
-                    page.incidents.extend(incident_in(&row).map(|it| visible_part(identity, it)));
+                    page.incidents.push(visible_part(identity, incident));
                     last = Some(row.key);
                 }
                 true
@@ -105,8 +110,11 @@ impl Service {
 
 fn checked_prefixes(identity: &Identity, query: &IncidentsQuery) -> Result<Vec<String>, Error> {
     if query.kind == Some(IncidentKind::Other) {
-        let detail = "`kind` is `broken`, `lost`, `gave_up` or `long_wait`";
+        let detail = "`kind` is `broken`, `lost`, `job_failed`, `gave_up` or `long_wait`";
         return Err(Error::field("kind", BadReason::Syntax, detail));
+    }
+    if query.runs_per_job == Some(0) {
+        return Err(Error::field("runs_per_job", BadReason::Range, "`runs_per_job` is 1 or more"));
     }
     let prefix = match (&query.name, &query.prefix) {
         (Some(_), Some(_)) => return Err(Error::exclusive("name", "prefix")),
@@ -118,7 +126,10 @@ fn checked_prefixes(identity: &Identity, query: &IncidentsQuery) -> Result<Vec<S
 
 /// `None`: a later version has written a form that this one cannot read.
 fn incident_in(row: &RowView) -> Option<Incident> {
-    serde_json::from_str(row.value.as_str()).ok()
+    let mut incident: Incident = serde_json::from_str(row.value.as_str()).ok()?;
+    // A server that does not know the kind writes `other` when it sets `limit_reached`.
+    incident.kind = keys::parse(&row.key).map_or(incident.kind, |(_, kind)| kind);
+    Some(incident)
 }
 
 /// Leaves out what concerns names that the key does not cover.

@@ -42,6 +42,9 @@ def _fields(value: Any, path: str) -> set[str]:
     if isinstance(value, dict):
         return {path}.union(*(_fields(item, f"{path}/{name}") for name, item in value.items()))
     if isinstance(value, list):
+        # Earlier versions store no incident for a failed run.
+        if path.endswith("/incidents"):
+            value = [incident for incident in value if incident["ended"] != "released"]
         return {f"{path} has {len(value)}"}.union(
             *(_fields(item, f"{path}/{index}") for index, item in enumerate(value))
         )

@@ -5,7 +5,9 @@ use std::time::SystemTime;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use tenure::{Error, Refusal, Tenure};
-use tenure_api::{ActionName, Code, Incident, IncidentKind, Incidents, IncidentsQuery};
+use tenure_api::{
+    ActionName, Code, Incident, IncidentKind, IncidentRun, Incidents, IncidentsQuery,
+};
 use tenure_core::{Prefix, WallTime, limits};
 
 use crate::arguments::{self, Global};
@@ -14,13 +16,15 @@ use crate::failure::Failure;
 use crate::local_time;
 use crate::output::{self, Cell, Output, Style, format_duration, messages};
 
-const KINDS: [&str; 4] = ["broken", "lost", "gave_up", "long_wait"];
+const KINDS: [&str; 5] = ["broken", "lost", "job_failed", "gave_up", "long_wait"];
 const SHOWN_DEFAULT: usize = 20;
+/// Runs of one job in a list without a filter, on a terminal.
+const SHOWN_RUNS_MAX: usize = 3;
 
-/// List past breaks, losses and bad waits: each with the root of its wait chain, newest first
+/// List past breaks, losses, failed runs and bad waits: each with its cause, newest first
 ///
 /// A pipe gets one line for each, with tabs between: time in UTC, kind, lock, seconds, client, lock of the root, root,
-/// operator's key, reason. Repeats within a minute are one line; --json has their `count`.
+/// operator's key, reason or outcome. Repeats within a minute are one line; --json has their `count`.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  tenure incidents payments/ --since 02:00 --until 04:00")]
 pub(crate) struct IncidentsArgs {
@@ -51,6 +55,9 @@ pub(crate) fn run(arguments: IncidentsArgs, global: &Global) -> Result<(), Failu
         [query.from, query.to] =
             [arguments.since, arguments.until].map(|time| Some(WallTime::of(time?).into()));
         let limit = if out.is_interactive() { SHOWN_DEFAULT } else { usize::MAX };
+        if out.is_interactive() && query.prefix.is_none() && arguments.limit.is_none() {
+            query.runs_per_job = Some(SHOWN_RUNS_MAX);
+        }
         let found = read(&tenure, query, arguments.limit.unwrap_or(limit)).await?;
         let found = found.ok_or_else(|| Failure::usage("incidents need a newer server"))?;
         if out.json {
@@ -82,6 +89,13 @@ pub(super) async fn read(
         query.limit = Some((limit - all.incidents.len()).min(limits::PAGE_MAX));
         let page = match tenure.incidents(query.clone()).await {
             Err(Error::Refused(Refusal { code: Code::NotFound, .. })) => return Ok(None),
+            // A server of an earlier version does not know the parameter.
+            Err(Error::Refused(Refusal { code: Code::BadRequest, .. }))
+                if query.runs_per_job.is_some() =>
+            {
+                query.runs_per_job = None;
+                continue;
+            }
             page => page?,
         };
         all.incomplete |= page.incomplete;
@@ -94,19 +108,36 @@ pub(super) async fn read(
     Ok(Some(all))
 }
 
-/// Prints an incident for a terminal.
-pub(super) fn show(incident: &Incident, out: &Output) -> Result<(), Failure> {
+/// Prints incidents under a heading, or nothing if there is none.
+pub(super) fn show_section(
+    heading: &str,
+    incidents: &[Incident],
+    out: &Output,
+) -> Result<(), Failure> {
+    if !incidents.is_empty() {
+        out.line("")?;
+        out.cells(&[Cell::new(heading, Style::Faint)])?;
+    }
+    incidents.iter().try_for_each(|incident| show(incident, out))
+}
+
+fn show(incident: &Incident, out: &Output) -> Result<(), Failure> {
     let event = match (incident.kind, incident.ended) {
         (IncidentKind::GaveUp, _) => "gave up",
+        (IncidentKind::JobFailed, _) => "failed",
         (_, ActionName::SessionEnded) => "session ended",
         (_, ended) => ended.as_str(),
     };
     let activity = if incident.is_wait() { "waiting" } else { "holding" };
     let duration = format_duration(incident.duration.get());
+    let summary = match &incident.run {
+        Some(run) => format!("run {} after {duration}", describe_outcome(run)),
+        None => format!("{event} after {activity} {duration}"),
+    };
     out.fitted_cells(&[
         local_time::format(incident.at.into()).into(),
         Cell::new(incident.name.as_str(), Style::Strong),
-        Cell::new(format!("{event} after {activity} {duration}"), Style::Alert),
+        Cell::new(summary, Style::Alert),
     ])?;
     facts(incident).iter().try_for_each(|(label, text)| {
         out.fitted_cells(&[Cell::new(format!("  {label:<7}"), Style::Faint), text.into()])
@@ -116,9 +147,15 @@ pub(super) fn show(incident: &Incident, out: &Output) -> Result<(), Failure> {
 fn facts(incident: &Incident) -> Vec<(&'static str, String)> {
     let role = if incident.is_wait() { "waiter" } else { "holder" };
     let mut facts = vec![(role, messages::holder_name(incident.note.as_ref(), &incident.owner))];
+    if let Some(run) = &incident.run {
+        facts.extend(run.host.clone().map(|host| ("host", host)));
+        facts.extend(run.detail.clone().filter(|_| incident.by.is_none()).map(|it| ("detail", it)));
+    }
     let reason = incident.reason.as_ref().map_or(String::new(), |reason| format!(": {reason}"));
     facts.extend(incident.by.as_ref().map(|by| ("by", format!("{by}{reason}"))));
-    facts.push(("root", describe_root(incident)));
+    if incident.run.is_none() || incident.root.is_some() {
+        facts.push(("root", describe_root(incident)));
+    }
     if let Some(root) = incident.root.as_ref().filter(|root| !root.through.is_empty()) {
         let locks = root.through.iter().chain([&root.lock]).map(|lock| lock.as_str());
         facts.push(("chain", Vec::from_iter(locks).join(" -> ")));
@@ -130,7 +167,25 @@ fn facts(incident: &Incident) -> Vec<(&'static str, String)> {
     if incident.limit_reached {
         facts.push(("limit", "more of this kind at about this time are not stored".to_owned()));
     }
+    if incident.more_runs {
+        facts.push(("earlier", format!("tenure incidents {}", incident.name)));
+    }
     facts
+}
+
+fn describe_outcome(run: &IncidentRun) -> String {
+    let status = run.exit_status.map(|status| format!(" ({status})")).unwrap_or_default();
+    format!("{}{status}", run.outcome)
+}
+
+fn piped_reason(incident: &Incident) -> String {
+    let Some(run) = incident.run.as_ref().filter(|_| incident.kind == IncidentKind::JobFailed)
+    else {
+        return incident.reason.as_ref().map_or("-", |reason| reason.as_str()).to_owned();
+    };
+    let host = run.host.as_ref().map(|host| format!(" on {host}")).unwrap_or_default();
+    let detail = run.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default();
+    format!("{}{host}{detail}", describe_outcome(run))
 }
 
 fn describe_root(incident: &Incident) -> String {
@@ -149,7 +204,7 @@ fn piped_line(incident: &Incident) -> String {
         incident.root.as_ref().map_or("-", |root| root.lock.as_str()),
         &describe_root(incident),
         incident.by.as_ref().map_or("-", |by| by.as_str()),
-        incident.reason.as_ref().map_or("-", |reason| reason.as_str()),
+        &piped_reason(incident),
     ];
     fields.map(output::clean).join("\t")
 }

@@ -73,11 +73,7 @@ pub(crate) fn run(arguments: WhyArgs, global: &Global) -> Result<(), Failure> {
         if out.is_interactive() {
             bars::show(view, out)?;
         }
-        if !incidents.is_empty() {
-            out.line("")?;
-            out.cells(&[Cell::new("INCIDENTS", Style::Faint)])?;
-            incidents.iter().try_for_each(|incident| incidents::show(incident, out))?;
-        }
+        incidents::show_section("INCIDENTS", &incidents, out)?;
         chain.map_or(Ok(()), |chain| chain::show(&chain, out))
     })
 }

@@ -19,7 +19,7 @@ pub(super) async fn timeline(call: Call) -> Result<Response, Error> {
     call.ok(&call.app.service.timeline(&caller, call.query()?).await?)
 }
 
-/// Past breaks, losses, requests that gave up and long waits, newest first.
+/// Past breaks, losses, failed runs, requests that gave up and long waits, newest first.
 #[utoipa::path(
     get, path = "/v1/incidents", tag = "locks", params(IncidentsQuery),
     responses((status = 200, body = Incidents), (status = "default", body = Problem))

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use tenure_api::{ActionName, Incident, IncidentKind};
-use tenure_core::{Action, KeyName, LockChange, Note, Share, WallTime, marks};
+use tenure_core::{Action, KeyName, LockChange, LockName, Note, RunEnd, Share, WallTime, marks};
 
+use super::runs::is_failed_run;
 use crate::key_prefixes::KeyPrefixes;
 
 /// A client that gives up sooner only tries the lock.
@@ -15,6 +16,10 @@ const GIVEN_UP_WAIT_MIN: Duration = Duration::from_millis(500);
 pub(super) const PER_MINUTE_MAX: usize = 100;
 /// Incidents of one kind and one lock in a minute.
 pub(super) const PER_LOCK_MAX: usize = 20;
+/// The same for the runs of a job.
+pub(super) const PER_JOB_MAX: usize = 3;
+/// Runs that were handed over, and whose next grant has not expired yet.
+const HANDED_OVER_MAX: usize = 100;
 /// Expired Redis keys in a minute.
 pub(super) const REDIS_PER_MINUTE_MAX: usize = 10;
 /// The first incident of a key in a minute is accepted beyond those bounds, up to this one.
@@ -29,11 +34,17 @@ pub fn has_given_up(change: &LockChange) -> bool {
 }
 
 pub(super) fn kind_of(change: &LockChange, long_wait: Duration) -> Option<IncidentKind> {
+    let has_not_begun = change.attributes.as_ref().is_some_and(|it| it.has_not_begun);
+    // A run that is broken or lost keeps that kind: servers of earlier versions store it under the same key.
     match change.action {
         Action::Broken => Some(IncidentKind::Broken),
         Action::SessionEnded if change.by.is_some() => Some(IncidentKind::Broken),
+        Action::SessionEnded | Action::Expired | Action::Granted if has_not_begun => None,
         Action::SessionEnded | Action::Expired => Some(IncidentKind::Lost),
         Action::Granted if has_waited(change, long_wait) => Some(IncidentKind::LongWait),
+        _ if change.run_end().is_some_and(|end| end != RunEnd::Finished) => {
+            Some(IncidentKind::JobFailed)
+        }
         _ => has_given_up(change).then_some(IncidentKind::GaveUp),
     }
 }
@@ -58,6 +69,7 @@ pub(super) fn minute_of(at: WallTime) -> u64 {
 pub(super) struct Intake {
     /// By [`is_redis_expiry`] and kind, which is the order in which they are stored.
     minutes: BTreeMap<(bool, IncidentKind), VecDeque<Minute>>,
+    handed_over: VecDeque<(LockName, Option<Note>)>,
     /// The number of incidents that were given up and are not reported yet.
     pub(super) dropped: u64,
 }
@@ -82,6 +94,9 @@ struct IntakeEntry {
 impl Intake {
     /// Returns false if a limit has dropped it, unless it is the expiry of a Redis key.
     pub(super) fn add(&mut self, incident: Incident, keys: &KeyPrefixes, now: WallTime) -> bool {
+        if self.track_hand_over(&incident) {
+            return true;
+        }
         let (is_redis, number) = (is_redis_expiry(&incident), minute_of(incident.at.0));
         let minutes = self.minutes.entry((is_redis, incident.kind)).or_default();
         let index = minutes.iter().position(|it| it.number == number).unwrap_or_else(|| {
@@ -106,6 +121,21 @@ impl Intake {
     /// Lets those be stored again whose count has risen.
     pub(super) fn flush_repeats(&mut self) {
         self.entries().for_each(|entry| entry.is_due |= entry.taken < entry.incident.count);
+    }
+
+    /// A client that exits during a run hands its lock over to a grant that is meant to expire. Returns true for that
+    /// expiry, because the run has its incident.
+    fn track_hand_over(&mut self, incident: &Incident) -> bool {
+        let Incident { name, note, ended, .. } = incident;
+        if *ended == ActionName::HandedOver {
+            self.handed_over.truncate(HANDED_OVER_MAX - 1);
+            self.handed_over.push_front((name.clone(), note.clone()));
+        }
+        if *ended != ActionName::Expired {
+            return false;
+        }
+        let index = self.handed_over.iter().position(|it| (&it.0, &it.1) == (name, note));
+        index.and_then(|index| self.handed_over.remove(index)).is_some()
     }
 
     fn entries(&mut self) -> impl Iterator<Item = &mut IntakeEntry> {
@@ -142,11 +172,12 @@ impl Minute {
     /// locks that have none.
     fn entry_that_counts(&mut self, incident: &Incident, max: usize) -> Option<&mut IntakeEntry> {
         let is_half_full = self.entries.len() >= max / 2;
+        let lock_max = if is_failed_run(incident) { PER_JOB_MAX } else { PER_LOCK_MAX };
         let mut of_lock =
             Vec::from_iter(self.entries.iter_mut().filter(|it| it.incident.name == incident.name));
         match of_lock.iter().position(|it| is_repeat(&it.incident, incident)) {
             Some(index) => Some(of_lock.swap_remove(index)),
-            None if is_half_full || of_lock.len() == PER_LOCK_MAX => of_lock.pop(),
+            None if is_half_full || of_lock.len() >= lock_max => of_lock.pop(),
             None => None,
         }
     }

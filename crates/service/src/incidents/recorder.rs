@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use super::intake::{Intake, PER_MINUTE_MAX, kind_of};
 use super::retention::surplus;
 use super::roots::{RootHistory, SAMPLE_INTERVAL};
-use super::{incident_in, keys};
+use super::{incident_in, keys, runs};
 use crate::{CountedEvent, Error, Host, Identity, Service};
 
 /// Locks with waiters in one round of samples. The next round continues after them.
@@ -147,6 +147,11 @@ impl IncidentRecorder {
                 continue;
             };
             self.roots.lock().explain(&mut incident, seen_at);
+            if incident.run.is_some()
+                && let Ok(Some(job)) = service.backend.job(&incident.name).await
+            {
+                runs::complete(&mut incident, &job);
+            }
             if self.store_with_retries(service, &incident).await {
                 self.has_stored.store(true, Ordering::Relaxed);
             } else {
@@ -269,7 +274,12 @@ impl IncidentRecorder {
 fn merged(new: Incident, mut stored: Incident) -> Incident {
     let known = |it: &Incident| (it.root.as_ref().map(|root| root.through.len()), it.blocked);
     if known(&stored) < known(&new) {
-        (stored.root, stored.blocked) = (new.root, new.blocked);
+        (stored.root, stored.blocked) = (new.root.clone(), new.blocked);
+    }
+    let known =
+        |it: &Incident| it.run.as_ref().map(|run| (run.host.is_some(), run.detail.is_some()));
+    if known(&stored) < known(&new) {
+        stored.run = new.run;
     }
     stored.count = stored.count.max(new.count);
     stored.limit_reached |= new.limit_reached;

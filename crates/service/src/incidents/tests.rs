@@ -1,11 +1,15 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tenure_api::IncidentKind::{Broken, GaveUp, LongWait, Lost};
+use tenure_api::IncidentKind::{Broken, GaveUp, JobFailed, LongWait, Lost};
 use tenure_api::{Incident, IncidentKind, WaitChain};
-use tenure_core::{Action, Attributes, LockChange, LockName, Owner, Purpose, Revision, WallTime};
+use tenure_core::{
+    Action, Attributes, LockChange, LockName, Owner, Purpose, Revision, RunEnd, WallTime,
+};
 
-use super::intake::{Intake, PER_LOCK_MAX, PER_MINUTE_MAX, REDIS_PER_MINUTE_MAX, kind_of};
+use super::intake::{
+    Intake, PER_JOB_MAX, PER_LOCK_MAX, PER_MINUTE_MAX, REDIS_PER_MINUTE_MAX, kind_of,
+};
 use super::retention::{STORED_MAX, surplus};
 use super::roots::RootHistory;
 use crate::key_prefixes::KeyPrefixes;
@@ -184,6 +188,56 @@ fn flood_displaces_no_quiet_hour_and_no_other_kind_lock_or_key() {
     assert!(kept.iter().all(|it| left.contains(it)));
     assert!(left.iter().any(|it| it.name == name("a/quiet")));
     assert!(left.iter().any(|it| it.limit_reached));
+}
+
+fn end_of_run(job: &str, action: Action, outcome: Option<RunEnd>, end: u64) -> Option<Incident> {
+    let (purpose, has_not_begun) = (Some(Purpose::Job), outcome.is_none());
+    let attributes = Attributes { purpose, outcome, has_not_begun, ..Attributes::default() };
+    let owner = Owner::new(format!("once-{end}")).ok();
+    let change =
+        LockChange { attributes: Some(attributes.into()), owner, ..change(job, action, 99, end) };
+    Incident::of(kind_of(&change, Duration::ZERO)?, &change)
+}
+
+fn failure(job: &str, end: u64) -> Incident {
+    end_of_run(job, Action::Released, Some(RunEnd::Failed(Some(3))), end).unwrap()
+}
+
+#[test]
+fn run_that_has_finished_or_not_begun_is_no_incident() {
+    assert_eq!(end_of_run("a", Action::Released, Some(RunEnd::Finished), 1), None);
+    for action in [Action::Granted, Action::Released, Action::SessionEnded] {
+        assert_eq!(end_of_run("a", action, None, 1), None);
+    }
+}
+
+#[test]
+fn run_that_is_handed_over_at_an_exit_is_one_incident() {
+    let run = end_of_run("a", Action::HandedOver, Some(RunEnd::Stopped), 1);
+    let expiries =
+        [2, 99].map(|end| Incident::of(Lost, &change("a", Action::Expired, 1, end)).unwrap());
+    let taken = accepted(run.into_iter().chain(expiries), &teams());
+    assert_eq!(
+        Vec::from_iter(taken.iter().map(|it| (it.kind, it.at.0.0))),
+        [(Lost, 99_000), (JobFailed, 1_000)]
+    );
+}
+
+#[test]
+fn job_that_fails_each_second_is_counted() {
+    let taken = accepted((0..60).map(|end| failure("often", end)), &teams());
+    assert_eq!((taken.len(), taken.iter().map(|it| it.count).sum()), (PER_JOB_MAX, 60_u64));
+}
+
+#[test]
+fn job_that_fails_for_a_week_displaces_no_bad_night() {
+    let mut kept = Vec::from_iter((0..50).map(|it| failure(&format!("nightly/{it}"), 7_300)));
+    kept.extend([0, 600_000].map(|end| failure("often", end)));
+    let left = retained((1..1_200).map(|it| failure("often", it * 500)).chain(kept.clone()));
+    assert_eq!(left.len(), STORED_MAX);
+    assert!(
+        kept.iter().all(|kept| left.iter().any(|it| (&it.name, it.at) == (&kept.name, kept.at)))
+    );
 }
 
 #[cfg(feature = "log")]

@@ -80,7 +80,7 @@ fn bars_of(view: &LockView) -> Vec<Bar> {
 
 /// Whether a holder lost its lock, or a job did not finish.
 pub(super) fn is_incident(past: &HistoryView) -> bool {
-    !matches!(past.ended, EndedName::Released | EndedName::HandedOver)
+    !matches!(past.ended, EndedName::Released | EndedName::HandedOver | EndedName::Cancelled)
         || past.run.is_some_and(|run| run.outcome != RunOutcome::Finished)
 }
 
