@@ -1,21 +1,28 @@
 //! `tenure jobs`: scheduled jobs, their runs, and what operators do about them.
 
 mod display;
+pub(super) mod summary;
 
 use std::collections::BTreeMap;
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
+use serde::Serialize;
 use tenure::{Admin, Error, Refusal, Tenure};
-use tenure_api::{Code, JobStateName, JobView, JobsQuery, LockView, PurposeName};
+use tenure_api::{
+    Code, Incident, IncidentsQuery, JobStateName, JobView, JobsQuery, LockView, PurposeName,
+};
 use tenure_core::{LockName, Prefix, Reason, Token, limits};
 
+use super::incidents;
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::output::{Cell, Output};
 
 const STATES: [&str; 5] = ["ok", "running", "failed", "overdue", "hung"];
+/// Incidents that `show` lists after the stored runs.
+const EARLIER_INCIDENTS_MAX: usize = 5;
 
 /// List, show, rerun or remove scheduled jobs
 ///
@@ -38,9 +45,9 @@ pub(crate) struct JobsArgs {
 enum JobsAction {
     /// List jobs (the default)
     Ls(JobFilter),
-    /// Show a job and its last runs
+    /// Show a job, its last runs, and earlier failures
     Show(JobName),
-    /// Let the next start run, without moving the next scheduled run
+    /// Allow one more run, which `tenure schedule` starts at once; the next scheduled run does not move
     Rerun(RerunArgs),
     /// Remove jobs that are no longer started
     #[command(alias = "rm")]
@@ -89,6 +96,14 @@ struct RerunArgs {
     token: Option<Token>,
 }
 
+/// What `show --json` prints.
+#[derive(Serialize)]
+struct ShownJob<'a> {
+    #[serde(flatten)]
+    job: &'a JobView,
+    earlier_incidents: &'a [Incident],
+}
+
 /// Runs the subcommand.
 pub(crate) fn run(arguments: JobsArgs, global: &Global) -> Result<(), Failure> {
     Connection::new(global)?.run(async |connection| {
@@ -96,18 +111,14 @@ pub(crate) fn run(arguments: JobsArgs, global: &Global) -> Result<(), Failure> {
         let admin = tenure.admin();
         match arguments.action.unwrap_or(JobsAction::Ls(arguments.filter)) {
             JobsAction::Ls(filter) => list(admin, filter, out).await,
-            JobsAction::Show(JobName { name }) => {
-                let job = read_one(admin, &name).await?;
-                display::print_job(&job, out)?;
-                check_states(&[job])
-            }
+            JobsAction::Show(JobName { name }) => show(&tenure, name, out).await,
             JobsAction::Rerun(arguments) => allow_rerun(admin, arguments, out).await,
             JobsAction::Remove(arguments) => remove(admin, arguments, out).await,
         }
     })
 }
 
-/// The overdue and hung jobs with a prefix, which their locks do not show. Only read if a terminal shows the lock of a job.
+/// The unhealthy jobs with a prefix, whose locks may not show that. Only read if a terminal shows the lock of a job.
 pub(super) async fn read_late(
     tenure: &Tenure,
     prefix: &str,
@@ -118,7 +129,8 @@ pub(super) async fn read_late(
         return Ok(BTreeMap::new());
     }
     let mut query = JobsQuery::default();
-    (query.prefix, query.state) = (Prefix::new(prefix).ok(), Some("overdue,hung".to_owned()));
+    (query.prefix, query.state) =
+        (Prefix::new(prefix).ok(), Some("failed,overdue,hung".to_owned()));
     match read_all(tenure.admin(), query).await {
         Err(Error::NotSupported { .. } | Error::Refused(Refusal { code: Code::NotFound, .. })) => {
             Ok(BTreeMap::new())
@@ -140,6 +152,26 @@ async fn list(admin: Admin<'_>, filter: JobFilter, out: &Output) -> Result<(), F
     let jobs = read_all(admin, query).await.map_err(explain)?;
     display::print_list(&jobs, out)?;
     check_states(&jobs)
+}
+
+async fn show(tenure: &Tenure, name: LockName, out: &Output) -> Result<(), Failure> {
+    let job = read_one(tenure.admin(), &name).await?;
+    let mut query = IncidentsQuery::default();
+    (query.name, query.to) = (Some(name), job.runs.last().map(|oldest| oldest.started_at));
+    // Programs may parse piped text, so that has no incidents.
+    let limit = if out.json || out.is_interactive() { EARLIER_INCIDENTS_MAX } else { 0 };
+    let mut earlier = incidents::read(tenure, query, limit).await?.unwrap_or_default();
+    earlier.incidents.retain(|it| job.runs.iter().all(|run| Some(run.token) != it.token));
+    if out.json {
+        out.json(&ShownJob { job: &job, earlier_incidents: &earlier.incidents })?;
+    } else {
+        display::print_job(&job, out)?;
+        incidents::show_section("EARLIER INCIDENTS", &earlier.incidents, out)?;
+        if earlier.next.is_some() {
+            out.print_hint(&format!("and older ones (tenure incidents {})", job.name))?;
+        }
+    }
+    check_states(&[job])
 }
 
 async fn read_all(admin: Admin<'_>, mut query: JobsQuery) -> Result<Vec<JobView>, Error> {
@@ -168,7 +200,7 @@ async fn allow_rerun(admin: Admin<'_>, arguments: RerunArgs, out: &Output) -> Re
         ));
     }
     confirm("allowed", &format!("{name}: its next start will run"), out)?;
-    out.print_hint("Tenure starts nothing: run its `tenure once` command on one of its machines")
+    out.print_hint("`tenure schedule` starts it at once; otherwise run its `tenure once` command")
 }
 
 /// A job that is running or missing does not keep the others from being removed.

@@ -5,18 +5,19 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use tenure::config::{DEFAULT_URL, shown};
-use tenure::{Error, Tenure};
-use tenure_api::{ClusterStatus, Info, Stats};
+use tenure::{Error, Refusal, Tenure};
+use tenure_api::{ClusterStatus, Code, Info, Stats};
 use tokio::time::timeout;
 
 use super::cluster::members;
+use super::jobs::summary::JobSummary;
 use crate::arguments::Global;
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::output::{Cell, Output, Style, count, format_duration};
 use crate::server_health::{self, NotReady};
 
-/// Show the state of a server: node, durability, readiness, counts, longest queues
+/// Show the state of a server: node, durability, readiness, counts, longest queues, jobs
 ///
 /// Exit status: 1 the program of a node is too old for the cluster; 69 the server does not respond.
 #[derive(Args, Debug)]
@@ -25,6 +26,7 @@ pub(crate) struct StatusArgs {}
 
 /// Time limit for the state of a server that is not ready.
 const NOT_READY_TIMEOUT: Duration = Duration::from_secs(1);
+const JOBS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What `--json` prints.
 #[derive(Serialize)]
@@ -38,6 +40,8 @@ struct StatusOutput<'a> {
     stats: Option<&'a Stats>,
     /// Only for a ready node of a cluster.
     cluster: Option<&'a ClusterStatus>,
+    /// `None` if they could not be read. They do not count for `healthy`.
+    jobs: Option<JobSummary>,
 }
 
 /// Shows it.
@@ -66,6 +70,7 @@ pub(crate) fn run(_: StatusArgs, global: &Global) -> Result<(), Failure> {
             Ok(_) if is_member => Some(tenure.admin().cluster_status().await?),
             _ => None,
         };
+        let jobs = if ready.is_ok() { read_jobs(&tenure).await } else { Ok(None) };
         let out = connection.out();
         if out.json {
             out.json(&StatusOutput {
@@ -75,10 +80,15 @@ pub(crate) fn run(_: StatusArgs, global: &Global) -> Result<(), Failure> {
                 server: &info,
                 stats: stats.as_ref(),
                 cluster: cluster.as_ref(),
+                jobs: jobs.ok().flatten(),
             })?;
         } else {
             let url = shown(ready.as_deref().unwrap_or(url));
             show(&url, &info, stats.as_ref(), cluster.as_ref(), reason.as_deref(), out)?;
+            match jobs {
+                Ok(jobs) => show_rows(jobs.map(|it| it.rows()).unwrap_or_default(), out)?,
+                Err(why) => show_rows(vec![("jobs", format!("unknown: {why}"))], out)?,
+            }
         }
         cluster.as_ref().map_or(Ok(()), check_versions)
     })
@@ -134,6 +144,17 @@ async fn fetch(tenure: &Tenure) -> Result<(Info, Option<Stats>), Error> {
     Ok((info, Some(tenure.admin().stats().await?)))
 }
 
+/// `None`: the server or its format version has no jobs. An error does not change the exit status.
+async fn read_jobs(tenure: &Tenure) -> Result<Option<JobSummary>, String> {
+    match timeout(JOBS_TIMEOUT, JobSummary::read(tenure.admin())).await {
+        Ok(Err(
+            Error::NotSupported { .. } | Error::Refused(Refusal { code: Code::NotFound, .. }),
+        )) => Ok(None),
+        Ok(read) => read.map(Some).map_err(|error| error.to_string()),
+        Err(_) => Err(format!("no response in {}", format_duration(JOBS_TIMEOUT))),
+    }
+}
+
 fn show(
     url: &str,
     info: &Info,
@@ -169,6 +190,10 @@ fn show(
         )),
     }
     rows.extend(info.warnings.iter().map(|warning| ("warning", warning.clone())));
+    show_rows(rows, out)
+}
+
+fn show_rows(rows: Vec<(&str, String)>, out: &Output) -> Result<(), Failure> {
     for (what, value) in rows {
         out.cells(&[Cell::new(format!("{what:<12}"), Style::Faint), value.into()])?;
     }

@@ -123,6 +123,9 @@ pub(crate) fn describe_use(view: &LockView, late: Option<JobStateName>) -> Strin
         (_, None, Some(last)) if late == Some(JobStateName::Overdue) => {
             format!("overdue, last run {}", describe_end(last))
         }
+        (Some(PurposeName::Job), Some(held_for), _) if late == Some(JobStateName::Failed) => {
+            format!("failed, running for {held_for}")
+        }
         (Some(PurposeName::Job), Some(held_for), _) => format!("running for {held_for}"),
         (Some(PurposeName::Job), None, Some(last)) => match view.opens_in.get() {
             Duration::ZERO => format!("{}, due", describe_end(last)),

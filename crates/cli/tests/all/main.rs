@@ -23,6 +23,8 @@ mod guard;
 #[cfg(feature = "databases")]
 mod inspection;
 #[cfg(feature = "databases")]
+mod job_health;
+#[cfg(feature = "databases")]
 mod jobs;
 mod lock;
 #[cfg(feature = "databases")]

@@ -12,6 +12,7 @@ use crate::output::{self, Cell, Output, Style, format_duration};
 /// Marks in the strip of past runs.
 const STRIP_LENGTH: usize = 10;
 const MISSED: char = '·';
+const NO_JOB: &str = "no job was found (`tenure schedule` or `tenure once` creates one)";
 const LEGEND: &str = "runs, newest last: ✓ finished  ✗ did not finish  · missed  > running";
 
 pub(super) fn needs_attention(job: &JobView) -> bool {
@@ -25,30 +26,30 @@ pub(super) fn print_list(jobs: &[JobView], out: &Output) -> Result<(), Failure> 
     if !out.is_interactive() {
         return jobs.iter().try_for_each(|job| out.line(&piped_line(job)));
     }
-    let rows = Vec::from_iter(jobs.iter().map(job_row));
+    let rows = Vec::from_iter(jobs.iter().map(|job| job_row(job, out)));
     out.table(&["JOB", "STATE", "RUNS", "LAST RUN", "NEXT RUN", "HOST"], &rows)?;
-    out.print_hint(if jobs.is_empty() { "no job was found" } else { LEGEND })
+    out.print_hint(if jobs.is_empty() { NO_JOB } else { LEGEND })
 }
 
 pub(super) fn print_job(job: &JobView, out: &Output) -> Result<(), Failure> {
-    if out.json {
-        return out.json(job);
-    }
-    out.cells(&[Cell::new(&job.name, Style::Strong), state(job)])?;
+    out.cells(&[Cell::new(&job.name, Style::Strong), state(job, out)])?;
     for (label, text) in facts(job) {
         out.fitted_cells(&[Cell::new(format!("  {label:<13}"), Style::Faint), text.into()])?;
+    }
+    if job.runs.is_empty() {
+        return out.print_hint("it has not run yet");
     }
     let rows = Vec::from_iter(job.runs.iter().flat_map(run_rows));
     out.table(&["STARTED", "TOKEN", "KIND", "TOOK", "HOST", "OUTCOME"], &rows)
 }
 
-fn job_row(job: &JobView) -> Vec<Cell> {
+fn job_row(job: &JobView, out: &Output) -> Vec<Cell> {
     let last = job.runs.first();
     vec![
         Cell::new(&job.name, Style::Strong),
-        state(job),
+        state(job, out),
         strip(job).into(),
-        or_dash(last.map(|run| from_now(run.started_at))).into(),
+        last.map_or("none yet".to_owned(), |run| from_now(run.started_at)).into(),
         from_now(job.due_at).into(),
         or_dash(last.and_then(|run| run.host.as_ref())).into(),
     ]
@@ -120,7 +121,11 @@ fn run_rows(run: &JobRun) -> impl Iterator<Item = Vec<Cell>> {
     once(row).chain((run.missed_before > 0).then_some(missed))
 }
 
-fn state(job: &JobView) -> Cell {
+fn state(job: &JobView, out: &Output) -> Cell {
+    let is_running = job.runs.first().is_some_and(|run| run.outcome == JobOutcome::Running);
+    if job.state == JobStateName::Failed && is_running && out.is_interactive() {
+        return Cell::new("failed, running", Style::Alert);
+    }
     Cell::new(job.state.as_str(), if needs_attention(job) { Style::Alert } else { Style::Good })
 }
 
