@@ -46,18 +46,22 @@ export function allowRunAction({ name, holders, opens_in }) {
 
 /** Nothing while the job runs, or may run. @param {Job} job */
 export function rerunAction({ name, runs: [last], due_in, rerun_allowed }) {
-  if (!last || last.outcome === "running" || due_in === 0 || rerun_allowed) return undefined;
+  if (last?.outcome === "running" || due_in === 0 || rerun_allowed) return undefined;
+  const verb = last ? "Allow a rerun" : "Allow a run";
   return actionButton({
-    verb: "Allow a rerun",
-    title: `Allow a rerun of ${name}?`,
+    verb,
+    title: `${verb} of ${name}?`,
     subject: name,
-    effect: "This does not start the job. The next client that tries runs it. The next scheduled run does not move.",
+    effect:
+      "If “tenure schedule” runs this job, it starts it at once. Otherwise the next client that tries runs it. The next scheduled run does not move.",
     isDestructive: false,
     async run({ reason }) {
       /** @type {{ allowed: boolean } | undefined} */
-      const answer = await post(`v1/jobs/${pathSegment(name)}/rerun`, { token: last.token, reason }).catch(ignore(409));
+      const answer = await post(`v1/jobs/${pathSegment(name)}/rerun`, { token: last?.token ?? 0, reason }).catch(
+        ignore(409),
+      );
       if (!answer?.allowed) return ["warning", `Nothing was changed: another run of ${name} has begun since.`];
-      return ["good", `The next start of ${name} runs it.`];
+      return ["good", `${name} can run now.`];
     },
   });
 }

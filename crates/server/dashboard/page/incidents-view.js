@@ -1,5 +1,6 @@
 // The stored incidents: their own view, and a section for other views.
 
+import { ignore } from "./api.js";
 import {
   attribution,
   badge,
@@ -18,7 +19,9 @@ import {
 } from "./components.js";
 import { element } from "./dom.js";
 import { formatCount, formatDuration, formatMoment } from "./format.js";
+import { describeOutcome } from "./job-records.js";
 import { readPage } from "./lists.js";
+import { runClient } from "./runs.js";
 import { rangeOf, rangeToQuery, withMargin } from "./timeline-range.js";
 import { formatZone } from "./timeline-time.js";
 
@@ -26,10 +29,13 @@ import { formatZone } from "./timeline-time.js";
 /** @import { Content, Incident, View } from "./types.js" */
 
 const SECTION_ROWS_MAX = 5;
+/** So that a job that keeps failing does not fill the list. */
+const RUNS_PER_JOB_MAX = 3;
 const KINDS = {
   "": "All",
   broken: "Breaks",
   lost: "Losses",
+  job_failed: "Failed runs",
   gave_up: "Requests that gave up",
   long_wait: "Long waits",
 };
@@ -42,9 +48,10 @@ export const incidentsView = {
   async load({ query }) {
     const [name, prefix, kind, after] = ["name", "prefix", "show", "after"].map((field) => query.get(field));
     const page = { name, prefix, kind, after, limit: ROWS_MAX };
-    const { items, next, incomplete } = await readPage("v1/incidents", "incidents", page);
+    const { items, next, incomplete } = await readIncidents(page, RUNS_PER_JOB_MAX);
     const none =
-      noMatch(query, next, "incident") ?? emptyState("No break, loss, long wait or request that gave up is stored.");
+      noMatch(query, next, "incident") ??
+      emptyState("No break, loss, failed run, long wait or request that gave up is stored.");
     return [
       items.length > 0 ? [incidentTable("Incidents", items), details(`Times are in ${formatZone(Date.now())}`)] : none,
       details(incomplete === true && "Some may be missing: there were more than the server stores"),
@@ -55,16 +62,26 @@ export const incidentsView = {
 
 /** The latest incidents; nothing if there is none. @param {string} title @param {Query} filter */
 export async function loadIncidents(title, filter) {
-  const { items, next } = await readPage("v1/incidents", "incidents", { ...filter, limit: SECTION_ROWS_MAX });
+  const { items, next } = await readIncidents({ ...filter, limit: SECTION_ROWS_MAX }, 1);
   const more = next && link("#incidents", { name: filter.name, prefix: filter.prefix }, "More incidents");
   return items.length > 0 && section(title, incidentTable(title, items), details(more));
+}
+
+/** A server of an earlier version rejects `runs_per_job`. @param {Query & { limit: number }} query @param {number} runs_per_job */
+async function readIncidents(query, runs_per_job) {
+  const folded =
+    !query.name && (await readPage("v1/incidents", "incidents", { ...query, runs_per_job }).catch(ignore(400)));
+  return folded || readPage("v1/incidents", "incidents", query);
 }
 
 /** @param {string} label @param {Incident[]} incidents */
 function incidentTable(label, incidents) {
   return table(label, incidents, ({ at, name, owner }) => `${at} ${name} ${owner}`, [
     ["Time", timelineLink, "date"],
-    ["Lock", (incident) => [lockLink(incident.name), details(clientName(incident))]],
+    [
+      "Lock",
+      (incident) => [lockLink(incident.name), details(incident.run ? runClient(incident) : clientName(incident))],
+    ],
     ["Event", describeEvent],
     ["Root", describeRoot],
   ]);
@@ -85,24 +102,38 @@ function timelineLink(incident) {
 }
 
 /** @param {Incident} incident @returns {Content} */
-function describeEvent({ kind, ended, duration, by, reason, blocked, count, limit_reached }) {
+function describeEvent({ kind, ended, duration, by, reason, blocked, count, limit_reached, name, run, more_runs }) {
   const length = formatDuration(duration);
   const more = details(
     count > 1 && `${formatCount(count, "time")} in that minute`,
     limit_reached && "More of this kind at about this time are not stored",
+    more_runs && link("#incidents", { name }, "Earlier failures"),
   );
+  const waiters = blocked !== null && `blocked ${formatCount(blocked, "waiter")}`;
+  if (run) {
+    return [
+      [badge("bad", `run ${describeOutcome(run)}`), " ", attribution(by, reason ?? "")],
+      details(!by && run.detail && element("bdi", {}, run.detail)),
+      details(run.host && ["on ", element("bdi", {}, run.host)], `after ${length}`, waiters),
+      more,
+    ];
+  }
   if (kind === "long_wait") return [badge("warning", `waited ${length}`), more];
   if (kind === "gave_up") return [badge("bad", `gave up after ${length}`), " ", attribution(by, reason ?? ""), more];
   return [
-    [badge("bad", ended.replaceAll("_", " ")), " ", attribution(by, reason ?? "")],
-    details(`held for ${length}`, blocked !== null && `blocked ${formatCount(blocked, "waiter")}`),
+    [
+      badge("bad", kind === "job_failed" ? "run failed" : ended.replaceAll("_", " ")),
+      " ",
+      attribution(by, reason ?? ""),
+    ],
+    details(`held for ${length}`, waiters),
     more,
   ];
 }
 
 /** @param {Incident} incident @returns {Content} */
-function describeRoot({ root }) {
-  if (!root) return element("span", { class: "muted" }, "root unknown");
+function describeRoot({ root, run }) {
+  if (!root) return !run && element("span", { class: "muted" }, "root unknown");
   const chain = root.through.map((lock) => [element("bdi", {}, lock), " → "]);
   return [
     !root.certain && "possibly ",

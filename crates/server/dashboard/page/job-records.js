@@ -51,7 +51,10 @@ export function recordTable(label, jobs, info) {
     ],
     [
       "Runs",
-      (job) => [strip(marksOf(job).slice(-LISTED_MARKS_MAX)), details(job.runs[0] && describeRun(job.runs[0]))],
+      (job) => [
+        strip(marksOf(job).slice(-LISTED_MARKS_MAX)),
+        details(job.runs[0] ? describeRun(job.runs[0]) : "no run yet"),
+      ],
       "wide",
     ],
     ["Next run", nextRun, "date"],
@@ -60,8 +63,9 @@ export function recordTable(label, jobs, info) {
 }
 
 /** @param {Job} job */
-export function jobBadge({ state }) {
-  return badge(TONES[state] ?? "bad", state);
+export function jobBadge({ state, runs }) {
+  const isRunningAgain = state === "failed" && runs[0]?.outcome === "running";
+  return [badge(TONES[state] ?? "bad", state), isRunningAgain && [" ", badge("plain", "running again")]];
 }
 
 /** @param {Job} job @param {Info} info @returns {Content} */
@@ -81,7 +85,7 @@ export function jobSections(job, info) {
   const facts = definitions("properties", [
     ["Runs", describeSchedule(job)],
     ["Next run", nextRun(job)],
-    ["Last success", last_success ? formatDate(last_success) : "never"],
+    ["Last success", last_success ? formatDate(last_success) : runs.length > 0 ? "never" : "no run yet"],
     [
       "Skipped starts",
       [formatNumber(job.skipped), details(last_skip && `last ${describeStart(last_skip.at, last_skip.host)}`)],
@@ -149,6 +153,7 @@ function missedMarks(count) {
 
 /** @param {Mark[]} marks */
 function strip(marks) {
+  if (marks.length === 0) return undefined;
   const items = marks.map(({ style, sign, text }) => element("span", { class: style, role: "img", title: text }, sign));
   return element("div", { class: "run-strip", role: "group", "aria-label": "Past runs" }, items);
 }
@@ -175,8 +180,8 @@ function describeStart(at, host) {
   return host ? `${formatDate(at)} on \u2068${host}\u2069` : formatDate(at);
 }
 
-/** @param {JobRun} run */
-function describeOutcome({ outcome, exit_status }) {
+/** @param {Pick<JobRun, "outcome" | "exit_status">} run */
+export function describeOutcome({ outcome, exit_status }) {
   return exit_status === undefined ? outcome : `${outcome}, exit status ${exit_status}`;
 }
 

@@ -29,8 +29,8 @@ export const jobsView = {
     const locks = records ? undefined : await readPage("v1/locks", "locks", { ...page, state: "job" });
     const delays = locks?.items.filter((lock) => !state || state.includes(stateOf(lock))) ?? [];
     const next = (records ?? locks)?.next ?? null;
-    const example = element("code", {}, "tenure once backup --every 1d -- ./backup.sh");
-    const none = noMatch(query, next, "job") ?? emptyState("No job has run. Start one: ", example);
+    const example = element("code", {}, "tenure schedule backup '15 2 * * *' -- ./backup.sh");
+    const none = noMatch(query, next, "job") ?? emptyState("There is no job. Start one: ", example);
     const list = records?.items.length
       ? recordTable("Jobs", records.items, info)
       : delays.length > 0 && jobTable("Jobs", delays, info);

@@ -78,6 +78,7 @@ function jobPage(job, lock, chain, info) {
     chainSection(lock, chain),
     lock.holders.length > 0 && section("Holders", holderTable(lock, chain, info)),
     waiterCount(lock) > 0 && section("Queue", queueTable(lock)),
+    Boolean(lock.standby) && section("Standby for a retry", standbyTable(lock)),
     jobSections(job, info),
   ];
 }

@@ -6,7 +6,7 @@ import { element } from "./dom.js";
 import { formatDuration, formatMoment } from "./format.js";
 import { RUN_MARK } from "./timeline-spans.js";
 
-/** @import { Content, Info, Lock, PastGrant } from "./types.js" */
+/** @import { Client, Content, Info, Lock, PastGrant } from "./types.js" */
 
 /** @type {Record<string, string>} */
 const STOP_CAUSES = { expired: "its lock expired", session_ended: "its session ended", broken: "its lock was broken" };
@@ -56,7 +56,7 @@ export function runOutcome(past) {
   return [runBadge(past), details(causeText, attribution(past.by, past.why))];
 }
 
-/** @param {PastGrant} past */
+/** @param {Client} client */
 export function runClient({ owner, note }) {
   return clientName({ owner, note: note?.replace(RUN_MARK, "") });
 }

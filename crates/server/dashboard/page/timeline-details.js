@@ -45,9 +45,13 @@ export function spanDetails(span, explanation, commands) {
     button("Close", commands.close),
   );
   const blame = span.kind === "wait" ? blockers : blockedWaits;
-  const isElection = span.standby || (span.purpose === "election" && !explanation?.blocked.length);
-  const causes = isElection
-    ? element("p", {}, "This lock is an election: a standby takes over when the leader stops.")
+  const standbyText =
+    span.purpose === "job"
+      ? "This start waits for the outcome of a run, to repeat it if it fails."
+      : "This lock is an election: a standby takes over when the leader stops.";
+  const isRoutine = span.standby || (span.purpose === "election" && !explanation?.blocked.length);
+  const causes = isRoutine
+    ? element("p", {}, standbyText)
     : explanation
       ? [blame(span, explanation, commands), explanation.limits.map((limit) => details(limit))]
       : element("p", {}, "Loading…");

@@ -240,6 +240,8 @@ export interface Incident extends Client {
   blocked: number | null;
   limit_reached: boolean;
   count: number;
+  run?: Pick<JobRun, "outcome" | "exit_status" | "host" | "detail">;
+  more_runs?: boolean;
 }
 
 export interface Schedule {

@@ -85,3 +85,49 @@ test("allowing a run changes nothing if another operator was faster, and stops n
   await expectText(page, "Nothing was changed: b is running");
   await expectAll(rows(page, "Jobs"), /allowed now$/, /running once-2 for/);
 });
+
+test("a failed run stays an incident, and a job that keeps failing hides no other", async (t) => {
+  const server = await startServer(t, "--durability", "memory");
+  const again = { every: "1d", rerun: true };
+  await recordRun(server, "backup", { outcome: "failed", exit_status: 3, detail: "<b>disk</b>" });
+  const page = await openDashboard(t, server.url);
+  const failure = /backup .* run failed, exit status 3 <b>disk<\/b> on app1/;
+  await expectAll(rows(page, "Latest incidents"), failure);
+  for (let run = 0; run < 16; run++) await recordRun(server, "backup", { outcome: "finished" }, again);
+  for (const note of "abc") await recordRun(server, "often", { outcome: "failed" }, { ...again, note });
+  await expectAll(rows(page, "Latest incidents"), /often c run failed .* Earlier failures/, failure);
+  await follow(page, "Earlier failures");
+  await expectAll(rows(page, "Incidents"), /often c/, /often b/, /often a/);
+  await page.goto(`${server.url}/#lock?name=backup`);
+  await expectAll(rows(page, "Incidents"), failure);
+});
+
+test("a failed job that runs again has no button, and one without a run has", async (t) => {
+  const server = await startServer(t, "--durability", "memory");
+  await recordRun(server, "backup", { outcome: "failed" });
+  const { session } = await server.openSession("cron");
+  await server.request("POST", "/v1/jobs/backup/start", {
+    session,
+    request_id: "second-run",
+    every: "1d",
+    rerun: true,
+  });
+  await server.request("POST", "/v1/jobs/new/wait", { schedule: "0 0 29 2 *" });
+  const page = await openDashboard(t, `${server.url}/#jobs`);
+  await expectAll(rows(page, "Jobs"), /^backup failed running again (?!.*Allow)/, /^new ok .* no run yet/);
+  await press(page, "Allow a run");
+  await confirm(page, "try it");
+  await expectText(page, "rerun allowed");
+});
+
+test("a start that waits for a retry is a standby", async (t) => {
+  const server = await startServer(t, "--durability", "memory");
+  const start = { request_id: "the-only-run", every: "1d", retries: 1, hold: 20 };
+  for (const host of ["app1", "app2"]) {
+    const { session } = await server.openSession("cron");
+    await server.request("POST", "/v1/jobs/backup/start", { ...start, session, host, note: host });
+  }
+  const page = await openDashboard(t, `${server.url}/#lock?name=backup`);
+  await expectAll(rows(page, "Standby"), /app2/);
+  assert.equal(await page.locator("main .warning").or(chain(page)).count(), 0);
+});
