@@ -21,11 +21,11 @@ groups:
         annotations:
           summary: "A request has waited for {{ $value | humanizeDuration }}: tenure ls --waited --sort waiters"
       - alert: TenureJobFailed
-        # The range keeps the alert of a frequent job firing during its next run.
+        # With the range, a frequent job that fails now and then has one alert, and not many.
         expr: max by (job, name) (max_over_time(tenure_job_state{state="failed"}[5m])) == 1
         labels: { severity: warn }
         annotations:
-          summary: "The last run of {{ $labels.name }} did not finish: tenure jobs"
+          summary: "A run of {{ $labels.name }} has failed: tenure jobs show {{ $labels.name }}"
       - alert: TenureJobOverdue
         expr: max by (job, name) (tenure_job_state{state="overdue"}) == 1
         labels: { severity: warn }

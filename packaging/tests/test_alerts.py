@@ -9,6 +9,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
 import yaml
 
 from commands import run, wait_until
@@ -40,14 +41,14 @@ def record(servers: Servers, step: Callable[[], object] = lambda: None) -> list[
     return [(step(), scrape(servers))[1] for _ in range(SCRAPES)]
 
 
-def assert_firing(servers: Servers, scrapes: list[Samples], *alerts: str) -> None:
-    """Exactly these alerts fire after the last scrape."""
+def assert_firing(servers: Servers, scrapes: list[Samples], *alerts: str, names: str = ".*") -> None:
+    """Exactly these alerts fire after the last scrape, of those whose label `name` matches."""
     series = [
         {"series": name, "values": " ".join(f"{one[name]:f}" if name in one else "stale" for one in scrapes)}
         for name in set().union(*scrapes)
     ]
     check = {
-        "expr": 'group by (alertname) (ALERTS{alertstate="firing"})',
+        "expr": f'group by (alertname) (ALERTS{{alertstate="firing",name=~"{names}"}})',
         "eval_time": f"{len(scrapes) - 1}m",
         "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in alerts],
     }
@@ -118,13 +119,9 @@ def test_stuck_waiter(servers: Servers) -> None:
 
 def test_jobs_that_fail_are_not_started_or_hang(servers: Servers) -> None:
     server = servers.start_one()
-    session = server.call("POST", "/v1/sessions", {"ttl": 3600})["session"]
 
     def enter(state: str, outcome: str | None, **options: float) -> None:
-        start = {"session": session, "request_id": f"request-{state}"}
-        server.call("POST", f"/v1/jobs/{state}/start", start | options)
-        if outcome:
-            server.call("POST", f"/v1/jobs/{state}/finish", start | {"outcome": outcome})
+        run_job(server, state, outcome, **options)
         wait_until(f"the job is {state}", lambda: server.call("GET", f"/v1/jobs/{state}")["state"] == state)
 
     enter("ok", "finished", every=3600)
@@ -136,6 +133,35 @@ def test_jobs_that_fail_are_not_started_or_hang(servers: Servers) -> None:
     assert_firing(servers, record(servers), "TenureJobFailed", "TenureJobOverdue")
     enter("hung", None, every=3600, hung_after=0.1)
     assert_firing(servers, record(servers), "TenureJobFailed", "TenureJobOverdue", "TenureJobHung")
+
+
+def run_job(server: Server, name: str, outcome: str | None, **options: float) -> None:
+    start = {"session": server.call("POST", "/v1/sessions", {"ttl": 3600})["session"], "request_id": "the-only-run"}
+    assert server.call("POST", f"/v1/jobs/{name}/start", start | options)["started"]
+    if outcome:
+        server.call("POST", f"/v1/jobs/{name}/finish", start | {"outcome": outcome})
+
+
+def test_failed_job_that_runs_again(servers: Servers) -> None:
+    server = servers.start_one()
+    run_job(server, "report", "failed", every=3600)
+    run_job(server, "report", None, every=3600, rerun=True)
+    assert_firing(servers, record(servers), "TenureJobFailed")
+
+
+@pytest.mark.parametrize(("state", "every"), [("overdue", 0.1), ("failed", 3600)])
+def test_abandoned_jobs_hide_no_new_problem(servers: Servers, state: str, every: float) -> None:
+    server = servers.start_one()
+    for number in range(1_150):
+        run_job(server, f"abandoned/{number}", "failed", every=every)
+    run_job(server, "new/failed", "failed", every=3600)
+    run_job(server, "new/overdue", "finished", every=0.1)
+    wait_until("it is overdue", lambda: server.call("GET", "/v1/jobs/new/overdue")["state"] == "overdue")
+    assert_firing(servers, record(servers), "TenureJobFailed", "TenureJobOverdue", names="new/.*")
+    status = servers.directory / "status"
+    assert servers.run_in_background("status", log=status).wait() == 0
+    assert f"over 1100 {state}" in status.read_text()
+    assert " new/" in status.read_text()
 
 
 def test_release_after_a_loss(servers: Servers) -> None:

@@ -30,6 +30,7 @@ def test_each_query_has_results(servers: Servers, backend: str, exception: str) 
         for _ in range(2):
             servers.start_one(f"--store=sqlite:{servers.directory}/locks.db")
     client = functools.partial(servers.run_in_background, log=servers.directory / "clients")
+    assert client("once", "report", "--every=1d", "--", "false").wait(WAIT_SECONDS_MAX) == 1
     with prometheus(servers):
         expected = {title for title, panel in PANELS.items() if exception not in panel["description"]}
 
@@ -50,6 +51,7 @@ def test_each_query_has_results(servers: Servers, backend: str, exception: str) 
         wait_until("each server reports the waiter", lambda: query("min(tenure_waiters) == 1"))
         # Each server reports all locks, so a sum would be too high.
         assert shown("Waiting requests") == 1
+        assert shown("Jobs that need attention") == 1
         wait_until("two locks are held", lambda: shown("Held locks") == 2)
         wait_until("all servers are counted", lambda: shown("Ready servers") == len(servers.all))
         servers.close()

@@ -43,6 +43,7 @@ mod incidents;
 #[cfg(feature = "injected-bugs")]
 mod injected_bug;
 mod inspection;
+mod job_ranking;
 mod jobs;
 mod key_prefixes;
 mod messages;
@@ -65,7 +66,7 @@ pub use identity::{
     Forbidden, Identity, Limited, Needs, NotIdentified, Unauthenticated, role_name, role_named,
 };
 pub use incidents::{IncidentRecorder, has_given_up};
-pub use jobs::JobStatus;
+pub use jobs::{Calendar, JobStatus};
 pub use key_prefixes::KeyPrefixes;
 pub use messages::{INTERNAL_TOPIC_PREFIX, Listener, Messages};
 pub use reply::{Outcome, Reply};

@@ -59,7 +59,7 @@ async fn now(app: &App) -> ScrapedState {
     let (stats, usages) = app.backend.local_counts(&names).await.ok().unzip();
     ScrapedState {
         stats,
-        jobs: app.service.job_statuses().await.ok(),
+        jobs: app.service.ranked_job_statuses().await.ok(),
         usages: names.into_iter().zip(usages.unwrap_or_default()).collect(),
         made,
         status: app.backend.status(),

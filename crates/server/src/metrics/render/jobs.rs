@@ -45,8 +45,11 @@ fn with_series<'a>(
     jobs: &'a [JobStatus],
     keys: &KeyPrefixes,
 ) -> impl Iterator<Item = &'a JobStatus> {
-    let unhealthy =
-        UNHEALTHY.into_iter().flat_map(|state| jobs.iter().filter(move |job| job.state == state));
+    // The states take turns, too, so that many failed jobs displace no overdue one.
+    let in_state = |state| jobs.iter().filter(move |job| job.state == state).enumerate();
+    let mut unhealthy = Vec::from_iter(UNHEALTHY.into_iter().flat_map(in_state));
+    unhealthy.sort_by_key(|(turn, _)| *turn);
+    let unhealthy = unhealthy.into_iter().map(|(_, job)| job);
     let sorted = unhealthy.chain(jobs.iter().filter(|job| HEALTHY.contains(&job.state)));
     let mut turns = keys.in_turns(sorted, |job| job.name.as_str());
     if let Some(rest) = turns.get_mut(JOB_SERIES_MAX / 2..) {
