@@ -6,6 +6,7 @@ import (
 	"maps"
 	"runtime"
 	"sync/atomic"
+	"time"
 )
 
 // A Grant is a lock that a [Client] has acquired, or several. Its methods are safe for concurrent use.
@@ -32,6 +33,10 @@ func (g *Grant) Token() uint64 { return g.holding.tokens[g.holding.name] }
 
 // Tokens returns the fencing token of each lock, by name.
 func (g *Grant) Tokens() map[string]uint64 { return maps.Clone(g.holding.tokens) }
+
+// ScheduledAt returns the time of [WithSchedule] that a run of [Client.Once] is for, in UTC. The run can begin a little
+// earlier, or much later. For any other grant, it is the zero time.
+func (g *Grant) ScheduledAt() time.Time { return g.holding.scheduledAt }
 
 // String returns the name and the token.
 func (g *Grant) String() string { return fmt.Sprintf("%s (token %d)", g.Name(), g.Token()) }

@@ -20,6 +20,7 @@ type holding struct {
 	ctx               context.Context
 	isRun             bool          // of Once
 	run               *run          // nil also for a run that is a lock with a delay
+	scheduledAt       time.Time     // zero unless it is a run with a schedule
 	heldUntil         time.Time     // by WithAtMost
 	unlocked          chan struct{} // closed when the work has ended
 	released          chan struct{} // closed when the release has ended

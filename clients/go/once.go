@@ -13,8 +13,8 @@ const oncePrefix = "once-"
 
 // Once runs the job if it is due and no other run is in progress, and reports whether it ran. A job is due when 90 %
 // of every have passed since any program began its last scheduled run. With [WithSchedule], every must be 0. The call
-// waits if the server asks it to, such as for the end of the previous period's run. The errors are those of
-// [Client.Do]; an invalid schedule is an [*Error] with the code "bad_request".
+// waits if the server asks it to, such as for the end of the previous period's run: see [WithStartWait]. The errors
+// are those of [Client.Do]; an invalid schedule is an [*Error] with the code "bad_request".
 //
 // A run counts even if the job panics or returns an error. It is then recorded as failed, with the beginning of the
 // error's text, or as stopped if the context of the job has ended. That record releases the lock, so an earlier
@@ -53,6 +53,18 @@ func WithHungAfter(d time.Duration) LockOption {
 	return func(t *terms) { t.job.hungAfter = min(d, forever) }
 }
 
+// WithOverdueAfter sets how late the next run of [Client.Once] may begin before the server reports the job as overdue:
+// up to 366 days. The default is half a period, and an hour at most. Below format version 9, it only logs a warning.
+func WithOverdueAfter(d time.Duration) LockOption {
+	return func(t *terms) { t.job.overdueAfter = min(d, forever) }
+}
+
+// WithStartWait limits how long [Client.Once] waits for the lock of its job; with 0 it does not wait. The run is then
+// skipped, with a warning in the log. The default is until the end of the period.
+func WithStartWait(d time.Duration) LockOption {
+	return func(t *terms) { t.job.wait, t.job.hasWait = min(d, forever), true }
+}
+
 // WithRerun makes [Client.Once] run the job even if it is not due. That does not move the next run.
 func WithRerun() LockOption { return func(t *terms) { t.job.isRerun = true } }
 
@@ -66,8 +78,9 @@ func WithRunTTL(ttl time.Duration) LockOption {
 type jobTerms struct {
 	schedule, timeZone string
 	hungAfter, ttl     time.Duration
+	overdueAfter, wait time.Duration
 	retries            int
-	isRerun            bool
+	isRerun, hasWait   bool
 }
 
 func (j jobTerms) validate(every time.Duration) error {
@@ -78,6 +91,8 @@ func (j jobTerms) validate(every time.Duration) error {
 		return errors.New("WithTimeZone needs WithSchedule")
 	case j.retries < 0 || j.hungAfter < 0:
 		return errors.New("WithRetries and WithHungAfter need a value that is not negative")
+	case j.overdueAfter < 0 || j.wait < 0:
+		return errors.New("WithOverdueAfter and WithStartWait need a duration that is not negative")
 	case j.ttl != 0 && j.ttl < ttlMin:
 		return errors.New("WithRunTTL needs at least 100 ms")
 	}
@@ -104,8 +119,10 @@ func (c *Client) startRun(
 			return h, err
 		}
 		obstacle = fmt.Errorf("need format version 6, so upgrade the servers: %w", err)
+	} else if t.job.overdueAfter > 0 {
+		return nil, errors.New("WithOverdueAfter excludes WithShared and WithPermits")
 	}
-	if t.job != (jobTerms{ttl: t.job.ttl}) {
+	if t.job.schedule != "" || t.job.retries > 0 || t.job.hungAfter > 0 || t.job.isRerun {
 		return nil, fmt.Errorf("WithSchedule, WithRetries, WithHungAfter and WithRerun %w", obstacle)
 	}
 	return c.acquire(ctx, t.names, append(options, func(t *terms) { t.job = jobTerms{} }))

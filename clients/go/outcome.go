@@ -10,8 +10,8 @@ import (
 	"tenure.invalid/tenure/internal/wire"
 )
 
-// detailBytesMax is how much of an error's text the server stores.
-const detailBytesMax = 120
+// detailBytesMax is far more than the server stores, because it may not recognise a password in a URL that is cut.
+const detailBytesMax = 4096
 
 // recordingOutcome returns a job that leaves its outcome for the release.
 func (job Job) recordingOutcome(caller context.Context) Job {

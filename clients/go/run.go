@@ -22,7 +22,9 @@ type run struct {
 	path     string // the beginning of its routes
 	body     wire.Start
 	deadline time.Time // of the requests up to the next decision of the server
+	waitEnd  time.Time // of WithStartWait, if the server does not enforce it
 	starts   int
+	obstacle string   // why the last response has made it wait
 	isOpen   bool     // the server may have executed the last start, which then needs a finish
 	session  *session // changes under the client's mutex
 	ended    chan struct{}
@@ -42,6 +44,7 @@ func newRun(ctx context.Context, c *Client, t terms, every time.Duration) *run {
 			Rerun:     t.job.isRerun,
 		},
 		deadline: time.Now().Add(c.connectTimeout),
+		waitEnd:  time.Now().Add(forever),
 		ended:    make(chan struct{}),
 	}
 }
@@ -87,23 +90,70 @@ func (r *run) register() error {
 func (r *run) awaitDecision(ctx context.Context) (*holding, error) {
 	var plan wire.Plan
 	if _, err := r.send(ctx, call{path: r.path + "/plan", body: r.body.Timing}, &plan); err != nil {
+		if lacksJobs(err) {
+			r.adaptToOlderServer()
+		}
 		return nil, err
 	}
+	r.applyPlan(plan)
 	for failures := 0; ; {
 		h, err := r.startOnce(ctx, plan.TTL.Duration())
 		switch skip := detailsOf(err); {
 		case err == errStartOver:
 			backOff(ctx, failures, nil)
 			failures++
-		case skip.Code == "held" && skip.retryAfter > 0:
-			sleep(ctx, skip.retryAfter)
-			if ctx.Err() != nil {
-				return nil, errors.New(skip.Detail)
-			}
-			r.deadline = time.Now().Add(r.client.connectTimeout)
-		default:
+		case skip.Code != "held" || r.body.Continuation == "":
 			return h, err
+		case time.Until(r.waitEnd) <= 0:
+			r.warn("run skipped at the limit of WithStartWait: " + skip.Detail)
+			return nil, err
+		default:
+			sleep(ctx, min(skip.retryAfter, time.Until(r.waitEnd)))
+			if ctx.Err() != nil {
+				return nil, errors.New(r.obstacle)
+			}
+			// An outage can begin at the end of one hold, and the first response after it takes another.
+			r.deadline = time.Now().Add(r.client.connectTimeout + 2*r.body.Hold.Duration())
 		}
+	}
+}
+
+// applyPlan adds to the starts what the server accepts.
+func (r *run) applyPlan(plan wire.Plan) {
+	r.warn(plan.Warning)
+	if plan.Hold == nil {
+		r.adaptToOlderServer()
+		return
+	}
+	r.body.Hold = min(*plan.Hold, wire.SecondsOf(holdMax))
+	r.body.OverdueAfter = wire.SecondsOf(r.job.overdueAfter)
+	if wait := wire.SecondsOf(r.job.wait); r.job.hasWait && r.job.wait < forever {
+		r.body.Wait = &wait
+	}
+	if r.job.schedule != "" && r.job.timeZone == "" {
+		r.body.UTCOffsets = utcOffsets(time.Now())
+	}
+}
+
+func (r *run) adaptToOlderServer() {
+	if r.job.hasWait {
+		r.waitEnd = time.Now().Add(r.job.wait)
+	}
+	if r.job.overdueAfter > 0 {
+		r.warn("WithOverdueAfter is ignored: it needs format version 9, so upgrade the servers")
+	}
+}
+
+// utcOffsets returns the seconds by which the zone of now is ahead of UTC, then and half a year later.
+func utcOffsets(now time.Time) []int {
+	_, present := now.Zone()
+	_, later := now.AddDate(0, 0, 182).Zone()
+	return []int{present, later}
+}
+
+func (r *run) warn(message string) {
+	if message != "" {
+		r.client.log.warnAndWait(r.caller, "tenure: "+message, "name", r.names[0])
 	}
 }
 
@@ -125,21 +175,27 @@ func (r *run) startOnce(ctx context.Context, plannedTTL time.Duration) (*holding
 	id := fmt.Sprintf("seq-%08d", r.starts)
 	r.body.Session, r.body.RequestID, r.body.Owner = r.session.secret, id, oncePrefix+id
 	var response wire.Started
-	isUncertain, err := r.send(ctx, call{path: r.path + "/start", body: r.body}, &response)
+	isUncertain, err := r.send(ctx, r.startCall(), &response)
 	r.isOpen = isUncertain || err == nil && *response.Started
 	if err != nil {
 		return nil, r.explainStart(err)
 	}
-	if response.Warning != "" {
-		r.client.log.warnAndWait(r.caller, "tenure: "+response.Warning, "name", r.names[0])
-	}
+	r.warn(response.Warning)
 	if *response.Started {
-		return r.admit(response.Grant)
+		return r.admit(response.Grant, response.ScheduledAt)
 	}
-	r.body.Continuation = response.Continuation
+	r.body.Continuation, r.obstacle = response.Continuation, response.Message
 	return nil, &Error{
 		Code: "held", Detail: response.Message, Holders: holdersOf(response.Holders), retryAfter: response.RetryAfter.Duration(),
 	}
+}
+
+func (r *run) startCall() call {
+	c := call{path: r.path + "/start", body: r.body}
+	if r.body.Hold > 0 && r.body.Continuation != "" {
+		c.kind = heldCall
+	}
+	return c
 }
 
 func (r *run) explainStart(err error) error {
@@ -152,6 +208,8 @@ func (r *run) explainStart(err error) error {
 		return errStartOver
 	case codeOf(err) == "request_finished":
 		return errStartOver
+	case r.caller.Err() != nil && r.obstacle != "" && r.client.transport.outage.Load() == nil:
+		return errors.New(r.obstacle) // The caller's deadline has ended the wait, and no server has failed.
 	case r.isOpen && errors.As(err, &f):
 		return withCause(ErrUnknown, f)
 	default:
@@ -175,7 +233,7 @@ func (r *run) openSession(ctx context.Context, plannedTTL time.Duration) error {
 }
 
 // admit returns the holding of a grant, if the client can be sure of it and the caller still wants it.
-func (r *run) admit(grant *wire.Grant) (*holding, error) {
+func (r *run) admit(grant *wire.Grant, scheduledAt time.Time) (*holding, error) {
 	r.client.mu.Lock()
 	defer r.client.mu.Unlock()
 	if err := cmp.Or(r.client.closing.Err(), r.caller.Err()); err != nil {
@@ -186,7 +244,7 @@ func (r *run) admit(grant *wire.Grant) (*holding, error) {
 		return nil, errStartOver
 	}
 	h := newHoldingLocked(&r.claim, r.session, grant)
-	h.run = r
+	h.run, h.scheduledAt = r, scheduledAt
 	if recall != nil {
 		h.recallLocked(recall)
 	}
@@ -199,16 +257,10 @@ func (r *run) send(ctx context.Context, c call, response wire.Response) (isUncer
 	t := r.client.transport
 	ctx, cancel := context.WithDeadline(ctx, r.deadline)
 	defer cancel()
-	for failures := 0; ctx.Err() == nil && !t.trustsNoServer(last) && t.slotsFor(c).take(ctx); failures++ {
-		// An attempt outlasts its caller. Otherwise short deadlines would never cause a move from a silent server.
-		isCopyUncertain, err := isolate(ctx, func() (bool, error) {
-			defer t.slotsFor(c).give()
-			attempt, cancel := endingWith(context.WithoutCancel(ctx), r.client.closing)
-			defer cancel()
-			return t.sendHedged(attempt, c, response)
-		})
+	for failures := 0; ctx.Err() == nil && !t.trustsNoServer(last); failures++ {
+		isCopyUncertain, err := r.attempt(ctx, c, response)
 		if err == errNoResponse {
-			isUncertain = true
+			isUncertain = isUncertain || isCopyUncertain
 			break
 		}
 		isUncertain, last = isUncertain || isCopyUncertain || mayHaveEffect(err), err
@@ -218,6 +270,26 @@ func (r *run) send(ctx context.Context, c call, response wire.Response) (isUncer
 		backOff(ctx, failures, err)
 	}
 	return isUncertain, withCause(ErrUnavailable, &failure{cause: t.explain(last)})
+}
+
+// attempt returns errNoResponse if ctx ends first.
+func (r *run) attempt(ctx context.Context, c call, response wire.Response) (isUncertain bool, err error) {
+	t := r.client.transport
+	switch {
+	case c.kind == heldCall: // It takes no slot, which other calls need, and has no copies.
+		_, err = isolate(ctx, func() (bool, error) { return false, t.sendOn(ctx, t.route.Load(), c, response) })
+	case t.slotsFor(c).take(ctx):
+		// It outlasts its caller. Otherwise short deadlines would never cause a move from a silent server.
+		isUncertain, err = isolate(ctx, func() (bool, error) {
+			defer t.slotsFor(c).give()
+			attempt, cancel := endingWith(context.WithoutCancel(ctx), r.client.closing)
+			defer cancel()
+			return t.sendHedged(attempt, c, response)
+		})
+	default:
+		return false, errNoResponse
+	}
+	return isUncertain || err == errNoResponse, err
 }
 
 // finish reports the end of the last start until the server has responded.

@@ -24,6 +24,7 @@ type LockOption func(*terms)
 
 // WithWait limits the wait in the queue, after which the error is [ErrHeld] with the holders. If no server responds,
 // the call takes up to a second longer; with 0 it takes the connect timeout. The default is no limit but the context.
+// [Client.Once] ignores it, and has [WithStartWait].
 func WithWait(d time.Duration) LockOption { return func(t *terms) { t.wait = min(d, forever) } }
 
 // WithShared requests the lock together with other shared holders, such as readers.

@@ -1,6 +1,8 @@
 package tenuretest
 
 import (
+	"context"
+	"net/http"
 	"slices"
 	"time"
 
@@ -17,10 +19,11 @@ type run struct {
 	isRerun, isRetry bool
 	isPeriodOver     bool
 	dueAt            time.Time // of the next run; zero with a schedule
+	scheduledAt      time.Time // zero with an interval
 }
 
 // EndPeriod makes a job due. The server reads no cron expression, so only this ends a period of
-// [tenure.WithSchedule].
+// [tenure.WithSchedule], and [tenure.Grant.ScheduledAt] is the second of the start that begins a period.
 func (s *Server) EndPeriod(name string) {
 	s.update(func() {
 		for _, r := range s.runs[name] {
@@ -52,23 +55,63 @@ func (r *run) state() string {
 	}
 }
 
-func (s *Server) start(session *session, name string, fields body) wire.Started {
-	if r := nextRun(s.runs[name], fields, time.Now()); r != nil && session.tickets[fields.RequestID] == nil {
-		locks := []wire.Lock{{Name: name}}
-		request := wire.Acquire{RequestID: fields.RequestID, Owner: fields.Owner, Note: fields.Note, Locks: locks}
-		r.ticket = &ticket{Acquire: request, session: session}
-		s.enqueue(r.ticket)
-		if r.token > 0 {
-			s.runs[name] = append(s.runs[name], r)
+func (s *Server) start(ctx context.Context, session *session, name string, fields body) any {
+	if r := session.waiting; r != nil {
+		s.await(ctx, hold, func() bool { return !r.isWaiting() || s.isDown })
+		if s.isDown || ctx.Err() != nil {
+			return newProblem(http.StatusServiceUnavailable, "unavailable")
+		}
+	} else if session.tickets[fields.RequestID] == nil {
+		session.waiting = s.enqueueRun(session, name, fields)
+	}
+	response := wire.Started{Started: new(bool), Message: name + " is not due, or held", Holders: s.describeHolders(name)}
+	switch r := session.waiting; {
+	case r == nil:
+		response.Warning = s.describeFailure(name)
+	case r.isWaiting():
+		response.Continuation = r.RequestID
+		return response
+	case r.ended == "":
+		session.tickets[fields.RequestID] = r.ticket
+		s.runs[name] = append(s.runs[name], r)
+	case r.Wait > 0:
+		response.Warning = name + " is skipped: its lock was held until the end of the wait"
+	}
+	session.waiting = nil
+	for _, r := range s.runs[name] {
+		if r.ticket == session.tickets[fields.RequestID] && r.ended == "" {
+			hasStarted, grant := true, r.grant()
+			return wire.Started{Started: &hasStarted, Grant: &grant, ScheduledAt: r.scheduledAt}
 		}
 	}
-	t := session.tickets[fields.RequestID]
-	hasStarted := t != nil && t.ended == ""
-	if !hasStarted {
-		return wire.Started{Started: &hasStarted, Message: name + " is not due, or held", Holders: s.describeHolders(name)}
+	return response
+}
+
+// enqueueRun requests the lock for a start, or returns nil if no run is due.
+func (s *Server) enqueueRun(session *session, name string, fields body) *run {
+	r := nextRun(s.runs[name], fields, time.Now())
+	if r == nil {
+		return nil
 	}
-	grant := t.grant()
-	return wire.Started{Started: &hasStarted, Grant: &grant}
+	locks := []wire.Lock{{Name: name}}
+	request := wire.Acquire{RequestID: fields.RequestID, Owner: fields.Owner, Note: fields.Note, Locks: locks}
+	isOtherStart := func(t *ticket) bool { return t.session.waiting != nil && t.lock(name) != nil }
+	if fields.Every == 0 && !r.isRerun && !r.isRetry && !slices.ContainsFunc(s.tickets, isOtherStart) {
+		request.Wait = fields.Wait
+	}
+	r.ticket = &ticket{Acquire: request, session: session}
+	s.enqueue(r.ticket)
+	return r
+}
+
+// describeFailure returns the warning of a skip, or "".
+func (s *Server) describeFailure(name string) string {
+	if runs := s.runs[name]; len(runs) > 0 {
+		if state := runs[len(runs)-1].state(); state != "finished" && state != "running" {
+			return name + " is skipped, and the outcome of its last run is: " + state
+		}
+	}
+	return ""
 }
 
 // nextRun returns the run that a start begins if the lock is free, or nil.
@@ -81,17 +124,21 @@ func nextRun(runs []*run, start body, now time.Time) *run {
 			isDue, retries = r.isPeriodOver || !r.dueAt.IsZero() && !now.Before(r.dueAt), 0
 		}
 	}
+	var scheduledAt time.Time
+	if !isDue && start.Every == 0 {
+		scheduledAt = runs[len(runs)-1].scheduledAt
+	}
 	switch {
 	case isDue && start.Every == 0:
-		return &run{}
+		return &run{scheduledAt: now.UTC().Truncate(time.Second)}
 	case start.Rerun:
-		return &run{isRerun: true}
+		return &run{isRerun: true, scheduledAt: scheduledAt}
 	case isDue:
 		return &run{dueAt: now.Add(start.Every.Duration() / 10 * 9)}
 	}
 	last := runs[len(runs)-1]
 	if retries < start.Retries && last.outcome != "finished" && last.ended != "broken" && !last.isRerun {
-		return &run{isRetry: true}
+		return &run{isRetry: true, scheduledAt: scheduledAt}
 	}
 	return nil
 }

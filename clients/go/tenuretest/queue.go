@@ -15,6 +15,7 @@ type session struct {
 	tickets  map[string]*ticket // by request ID, also those that have ended
 	news     []wire.News
 	newsRead int
+	waiting  *run // its start that has not begun
 	hasEnded bool
 }
 
@@ -33,6 +34,8 @@ func (t *ticket) lock(name string) *wire.Lock {
 	}
 	return nil
 }
+
+func (t *ticket) isWaiting() bool { return t.token == 0 && t.ended == "" }
 
 func (t *ticket) grant() wire.Grant {
 	grant := wire.Grant{Lease: t.session.id + "/" + t.RequestID, Owner: t.Owner}
@@ -62,7 +65,7 @@ func (s *Server) enqueue(t *ticket) {
 }
 
 func (s *Server) endWait(t *ticket) {
-	if t.token == 0 && t.ended == "" {
+	if t.isWaiting() {
 		s.end(t, "timed_out")
 		s.report(t.session, wire.News{Changed: []wire.Change{{Owner: t.Owner}}})
 	}

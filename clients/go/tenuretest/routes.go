@@ -27,6 +27,7 @@ type body struct {
 	Requests []wire.Acquire `json:"requests"`
 	After    int            `json:"after,string"`
 	Every    wire.Seconds   `json:"every"`
+	Wait     wire.Seconds   `json:"wait"`
 	Owner    string         `json:"owner"`
 	Note     string         `json:"note"`
 	Retries  int            `json:"retries"`
@@ -68,7 +69,8 @@ func (s *Server) respond(request *http.Request, fields body) any {
 		s.sessions[id] = &session{id: id, ttl: fields.TTL, tickets: map[string]*ticket{}}
 		return wire.SessionOpened{ID: id, Session: id, ValidFor: fields.TTL, Cursor: "0"}
 	case "plan":
-		return wire.Plan{TTL: runTTL}
+		seconds := wire.SecondsOf(hold)
+		return wire.Plan{TTL: runTTL, Hold: &seconds}
 	case "changes":
 		after, _ := strconv.Atoi(request.URL.Query().Get("after")) // The cursor is one of this server.
 		s.await(request.Context(), hold, func() bool { return len(s.changes) > after })
@@ -90,7 +92,7 @@ func (s *Server) respondInSession(request *http.Request, verb string, fields bod
 	job := strings.TrimSuffix(strings.TrimPrefix(request.URL.Path, "/v1/jobs/"), "/"+verb)
 	switch verb {
 	case "start":
-		return s.start(session, job, fields)
+		return s.start(request.Context(), session, job, fields)
 	case "finish":
 		return s.finish(session, job, fields)
 	case "keepalive", "renew":

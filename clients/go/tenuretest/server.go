@@ -6,7 +6,8 @@
 //
 // Clients and grants are the real ones. The server is a substitute in memory, with queues, shared locks, semaphores,
 // several locks at once, Once and elections. It has no keys, limits, lock delays or detection of deadlocks, and its
-// sessions never expire. It never asks Once to wait, and has no calendar: see [Server.EndPeriod].
+// sessions never expire. It has no calendar: see [Server.EndPeriod]. Once waits only if it has [tenure.WithStartWait]
+// and a schedule that is due.
 package tenuretest
 
 import (

@@ -84,6 +84,49 @@ func TestScheduledJobHasRetriesRerunsAndPeriods(t *testing.T) {
 	}
 }
 
+func TestFirstDueStartWaitsUpToItsLimit(t *testing.T) {
+	server, result := tenuretest.NewServer(t), make(chan error)
+	c := server.Client()
+	once := func(ctx context.Context, job tenure.Job, options ...tenure.LockOption) error {
+		_, err := c.Once(ctx, "a", 0, job, append(options, tenure.WithSchedule("@daily"))...)
+		return err
+	}
+	blocker, patient := lock(t, c, "a"), tenure.WithStartWait(time.Hour)
+	expectError(t, once(background, nil), nil)
+	expectError(t, once(background, nil, tenure.WithStartWait(time.Millisecond)), nil)
+
+	ctx, cancel := context.WithCancel(background)
+	go func() { result <- once(ctx, nil, patient) }()
+	server.AwaitWaiters("a", 1)
+	cancel()
+	expectError(t, <-result, context.Canceled)
+	server.AwaitWaiters("a", 0)
+
+	go func() { result <- once(background, doNothing, patient) }()
+	server.AwaitWaiters("a", 1)
+	expectError(t, once(background, nil, patient), nil)
+	expectError(t, errors.Join(blocker.Unlock(), <-result), nil)
+	if outcomes := strings.Join(server.Outcomes("a"), " "); outcomes != "finished" {
+		t.Fatal(outcomes)
+	}
+}
+
+func TestRunsOfAPeriodHaveOneScheduledTime(t *testing.T) {
+	c := tenuretest.NewServer(t).Client()
+	var times []time.Time
+	record := func(_ context.Context, grant *tenure.Grant) error {
+		times = append(times, grant.ScheduledAt())
+		return nil
+	}
+	for range 2 {
+		c.Once(background, "a", 0, record, tenure.WithSchedule("@daily"), tenure.WithRerun())
+	}
+	c.Once(background, "b", time.Hour, record)
+	if times[0].IsZero() || !times[1].Equal(times[0]) || !times[2].IsZero() {
+		t.Fatal(times)
+	}
+}
+
 func TestLeadersAreFollowed(t *testing.T) {
 	c := tenuretest.NewServer(t).Client()
 	grant := lock(t, c, "a/b")

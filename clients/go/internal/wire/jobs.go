@@ -1,5 +1,7 @@
 package wire
 
+import "time"
+
 // Timing is the request for a plan.
 type Timing struct {
 	Every    Seconds `json:"every,omitempty"`
@@ -8,7 +10,9 @@ type Timing struct {
 }
 
 type Plan struct {
-	TTL Seconds `json:"ttl"`
+	TTL     Seconds  `json:"ttl"`
+	Warning string   `json:"warning"`
+	Hold    *Seconds `json:"hold"` // nil below format version 9
 }
 
 func (r *Plan) IsComplete() bool { return r.TTL > 0 }
@@ -25,16 +29,23 @@ type Start struct {
 	HungAfter    Seconds `json:"hung_after,omitempty"`
 	Rerun        bool    `json:"rerun,omitempty"`
 	Continuation string  `json:"continuation,omitempty"`
+
+	// A server whose plan has no hold rejects these.
+	Hold         Seconds  `json:"hold,omitempty"`
+	Wait         *Seconds `json:"wait,omitempty"`
+	OverdueAfter Seconds  `json:"overdue_after,omitempty"`
+	UTCOffsets   []int    `json:"utc_offsets,omitempty"`
 }
 
 type Started struct {
-	Started      *bool    `json:"started"`
-	Grant        *Grant   `json:"grant"`
-	Message      string   `json:"message"`
-	Holders      []Holder `json:"holders"`
-	Warning      string   `json:"warning"`
-	RetryAfter   Seconds  `json:"retry_after"`
-	Continuation string   `json:"continuation"`
+	Started      *bool     `json:"started"`
+	Grant        *Grant    `json:"grant"`
+	ScheduledAt  time.Time `json:"scheduled_at"`
+	Message      string    `json:"message"`
+	Holders      []Holder  `json:"holders"`
+	Warning      string    `json:"warning"`
+	RetryAfter   Seconds   `json:"retry_after"`
+	Continuation string    `json:"continuation"` // present if the client must start again
 }
 
 func (r *Started) IsComplete() bool {
