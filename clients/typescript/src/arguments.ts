@@ -40,6 +40,13 @@ export interface ScheduleOptions {
   retries?: number;
   /** When a run is reported as hung. Default: after the length of its period. */
   hungAfter?: number;
+  /**
+   * How late the next run may begin before the job is reported as overdue; at most 366 days. Default: half a period,
+   * and an hour at most. Below format version 9, it only logs a warning.
+   */
+  overdueAfter?: number;
+  /** How long to wait for the job's lock. Then the run is skipped, with a warning. Default: until the period ends. */
+  startWait?: number;
   /** Run even if the job is not due. That does not move the next run. */
   rerun?: boolean;
   /** How long the run's lock outlasts the last keep-alive; at least 1,000. Default: by the schedule, up to 600,000. */
@@ -89,8 +96,11 @@ export function toClaim(name: Names, options: LockOptions, ownerPrefix: OwnerPre
 /** The server checks the expression, the zone and the upper bounds. */
 export function toJob(schedule: number | string, options: ScheduleOptions): Job {
   const { timeZone, retries = 0, hungAfter = 1, rerun = false, sessionTtl = 1000 } = options;
+  const { overdueAfter = 1, startWait = Infinity } = options;
   demand(Number.isInteger(retries) && retries >= 0, "retries must be an integer, and not negative");
   demand(isAtLeast(hungAfter, 1), "hungAfter must be a positive number of milliseconds");
+  demand(isAtLeast(overdueAfter, 1), "overdueAfter must be a positive number of milliseconds");
+  demand(startWait === Infinity || isAtLeast(startWait, 0), "startWait must be a number of milliseconds");
   demand(typeof rerun === "boolean", "rerun must be a boolean");
   demand(isAtLeast(sessionTtl, 1000), "sessionTtl must be at least 1000 milliseconds");
   if (typeof schedule === "string") return { ...options, schedule };

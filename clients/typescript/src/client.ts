@@ -108,7 +108,7 @@ export class Tenure implements AsyncDisposable {
   /**
    * Runs a block if the job is due: once in each period of a cron expression, or after 90 % of an interval in
    * milliseconds. A run that throws counts. It is recorded as failed, or as stopped if the signal of its grant is
-   * aborted. The call can wait for another run to end, until the end of the period at most.
+   * aborted. The call can wait for another run to end: for `startWait`, and until the end of the period at most.
    *
    * If the block releases its grant, the run has finished at that moment. After `handOver`, no outcome is reported.
    */

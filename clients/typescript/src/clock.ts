@@ -25,6 +25,11 @@ export function now(): number {
   return monotonicMs + suspendedMs;
 }
 
+/** The seconds by which the local zone is ahead of UTC, now and in half a year. */
+export function utcOffsets(): number[] {
+  return [0, 182].map((days) => Math.round(-60 * new RealDate(RealDate.now() + days * 86_400_000).getTimezoneOffset()));
+}
+
 /** The pause after a failure that follows so many others: 50 ms, doubling up to 1 s. `random` is from 0 to 1. */
 export function backoffMs(failures: number, random = Math.random()): number {
   return (Math.min(50 * 2 ** failures, 1000) * (1 + random)) / 2;

@@ -13,6 +13,8 @@ export interface Grant extends AsyncDisposable {
   readonly tokens: Readonly<Record<string, number>>;
   /** Milliseconds from the call to the grant. */
   readonly waited: number;
+  /** Only in `once` with a cron expression: the time that the run is for. It can begin a little earlier, or much later. */
+  readonly scheduledAt?: Date;
   /** False once the lock is lost or released. It reads the clock, and sends no request. */
   readonly isValid: boolean;
   /** The loss, if the lock was lost. It reads the clock. */
@@ -49,6 +51,7 @@ export class PublicGrant implements Grant {
   readonly token: number;
   readonly tokens: Readonly<Record<string, number>>;
   readonly waited: number;
+  declare readonly scheduledAt?: Date;
   readonly #holding: Holding;
 
   constructor(holding: Holding) {
@@ -56,6 +59,7 @@ export class PublicGrant implements Grant {
     this.tokens = byName(holding.locks);
     this.token = this.tokens[this.name] as number;
     this.waited = holding.waitedMs;
+    if (holding.scheduledAt !== undefined) this.scheduledAt = new Date(holding.scheduledAt);
     this.#holding = holding;
   }
 

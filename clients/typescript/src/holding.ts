@@ -43,6 +43,8 @@ export class Holding {
   readonly finished: Promise<void>;
   outers: Holding[] = [];
   waitedMs = 0;
+  /** Of a run with a cron expression, in milliseconds since 1970. */
+  scheduledAt: number | undefined;
   isReleased = false;
   /** The first request to stop, or the loss. The caller's own signal is none. */
   notice: LockLostError | undefined;

@@ -1,6 +1,6 @@
 import { hostname } from "node:os";
 import type { Claim, Job } from "./arguments.js";
-import { backoffMs } from "./clock.js";
+import { backoffMs, now, utcOffsets } from "./clock.js";
 import { OutcomeUnknownError, RequestError, UnavailableError } from "./errors.js";
 import type { Holding, Issuer, Nesting } from "./holding.js";
 import { explainWrongSettings, SessionOpener } from "./opener.js";
@@ -15,6 +15,7 @@ import {
   calls,
   type Failure,
   type Granted,
+  HOLD_MS,
   type Rejection,
   type Reply,
   type RunId,
@@ -40,6 +41,11 @@ export class JobRun implements Issuer {
   #pending: RunId | undefined;
   #failure: Failure | undefined;
   #cancelLimit: Cancel | undefined;
+  /** The fields of a start that only a server with a `hold` in its plan accepts. */
+  #newerFields: object = {};
+  #holdMs = 0;
+  /** The end of `startWait`, if the server does not enforce it. */
+  #waitUntil = Infinity;
 
   constructor(backend: RemoteBackend, claim: Claim, job: Job, controller: AbortController) {
     this.settings = backend.settings;
@@ -56,7 +62,14 @@ export class JobRun implements Issuer {
     this.#limitAfter(0);
     try {
       const plan = await this.#send(calls.planJob(this.#claim.names[0], this.#job));
-      if (plan.kind === "rejected") return this.#allowFallback(plan.rejection);
+      if (plan.kind === "rejected") {
+        this.#allowFallback(plan.rejection);
+        this.#adaptToOlderServer();
+        return undefined;
+      }
+      if (plan.body.warning) this.settings.warn(plan.body.warning);
+      if (typeof plan.body.hold === "number") this.#useNewerFields(plan.body.hold * 1000);
+      else this.#adaptToOlderServer();
       this.#opener = new SessionOpener(this.#backend.servers, this.#sessionSettings(plan.body.ttl * 1000));
       holding = await this.#start(this.#opener, nesting);
       return holding;
@@ -95,6 +108,26 @@ export class JobRun implements Issuer {
     return this.#opener?.session as Session;
   }
 
+  #useNewerFields(plannedHoldMs: number): void {
+    const { schedule, timeZone, overdueAfter, startWait = Infinity } = this.#job;
+    this.#holdMs = Math.min(plannedHoldMs, HOLD_MS);
+    this.#newerFields = {
+      hold: this.#holdMs / 1000,
+      wait: startWait < Infinity ? Math.ceil(startWait) / 1000 : undefined,
+      overdue_after: overdueAfter && overdueAfter / 1000,
+      utc_offsets: schedule && !timeZone ? utcOffsets() : undefined,
+    };
+  }
+
+  #adaptToOlderServer(): void {
+    const { overdueAfter, startWait = Infinity } = this.#job;
+    this.#waitUntil = now() + startWait;
+    if (!overdueAfter) return;
+    this.settings.warn(
+      `overdueAfter of ${this.#claim.names[0]} is ignored: upgrade the servers, and raise them to format version 9`,
+    );
+  }
+
   /** A start has no `lock_delay`. The work gets the same time to stop if its loss is reported that much earlier. */
   #sessionSettings(plannedTtlMs: number): Settings {
     const { lockDelay = this.settings.lockDelay } = this.#claim;
@@ -125,23 +158,36 @@ export class JobRun implements Issuer {
         this.#pending = id;
         await session.awaitValidity(signal);
         const holding = session.admit(reply.body.grant, this.#claim, { id, issuer: this });
+        if (holding && reply.body.scheduled_at) holding.scheduledAt = Date.parse(reply.body.scheduled_at);
         if (holding) return holding;
       } else {
-        if (typeof reply.body.retry_after !== "number") throw toError({ status: 409, code: "held" });
         continuation = reply.body.continuation;
-        pauseMs = reply.body.retry_after * 1000;
-        this.#limitAfter(pauseMs);
+        pauseMs = this.#pauseOrSkip(reply.body);
+        // An outage can begin at the end of one hold, and the first response after it takes another.
+        this.#limitAfter(pauseMs + 2 * this.#holdMs);
       }
       await within(Infinity, this.#undo(), signal);
       await pause(pauseMs, signal);
     }
   }
 
+  /** Returns the milliseconds until the next start, or throws `LockHeldError`. */
+  #pauseOrSkip({ retry_after, message }: Started): number {
+    if (typeof retry_after === "number") {
+      const leftMs = this.#waitUntil - now();
+      if (leftMs > 0) return Math.min(retry_after * 1000, leftMs);
+      this.settings.warn(`a run is skipped at the limit of startWait: ${message}`);
+    }
+    throw toError({ status: 409, code: "held" });
+  }
+
   async #sendStart(id: RunId, { outers }: Nesting, continuation: string | undefined): Promise<Reply<Started>> {
     const { note = this.settings.note, ownerPrefix } = this.#claim;
     const under = outers.findLast((outer) => outer.isValid)?.lease;
-    const fields = { owner: `${ownerPrefix}1`, host: hostname(), note, under, continuation };
-    const reply = await this.#send(calls.startJob(id, this.#job, fields), id);
+    const fields = { owner: `${ownerPrefix}1`, host: hostname(), note, under, continuation, ...this.#newerFields };
+    // It outlasts a move. Otherwise the late keep-alives of a slow server could end each attempt before its response.
+    const longPoll = continuation ? { holdMs: this.#holdMs, onMove() {} } : {};
+    const reply = await this.#send({ ...calls.startJob(id, this.#job, fields), ...longPoll }, id);
     if (reply.kind === "done" && reply.body.warning) this.settings.warn(reply.body.warning);
     return reply;
   }
@@ -170,9 +216,9 @@ export class JobRun implements Issuer {
 
   /** Throws unless the server has no jobs, and the call needs none. */
   #allowFallback(rejection: Rejection): undefined {
-    const { every, retries, hungAfter, rerun } = this.#job;
+    const { every, retries, hungAfter, overdueAfter, rerun } = this.#job;
     const isOnlyInterval = every && !retries && !hungAfter && !rerun;
-    if (rejection.status === 400 && !isOnlyInterval) throw new TypeError(rejection.detail);
+    if (rejection.status === 400 && (!isOnlyInterval || overdueAfter)) throw new TypeError(rejection.detail);
     if (![404, 405, 501].includes(rejection.status)) throw toError(rejection);
     if (isOnlyInterval) return;
     throw new RequestError(

@@ -20,6 +20,7 @@ export class MemoryBackend implements Backend, Issuer {
   readonly #watchers = new Set<Mailbox<true>>();
   readonly #opensAt = new Map<string, number>();
   readonly #periods = new Map<string, Period>();
+  readonly #waitingJobs = new Set<string>();
   #lastToken = 0;
   #revision = 0;
 
@@ -31,27 +32,8 @@ export class MemoryBackend implements Backend, Issuer {
     return this.#entriesOf(name).flatMap(({ holding }) => holding ?? []);
   }
 
-  async acquire(claim: Claim, _: Nesting, { signal }: AbortController): Promise<Holding> {
-    if (claim.job) return this.#startJob(claim, claim.job);
-    const mailbox = new Mailbox<Holding>();
-    this.#waiters.set(claim, mailbox);
-    this.#serve();
-    try {
-      const holding = await mailbox.take(claim.wait, signal);
-      if (holding) return holding;
-      const holders = claim.names.flatMap((name) => this.#holdersOf(name));
-      throw toError({
-        status: 409,
-        code: claim.wait > 0 ? "timed_out" : "held",
-        detail: `${claim.names} is held`,
-        holders,
-      });
-    } catch (error) {
-      this.#waiters.delete(claim);
-      for (const [lease, entry] of this.#entries) if (entry.claim === claim) this.#entries.delete(lease);
-      this.#serve();
-      throw error;
-    }
+  acquire(claim: Claim, _: Nesting, { signal }: AbortController): Promise<Holding> {
+    return claim.job ? this.#startJob(claim, claim.job, signal) : this.#enqueue(claim, signal);
   }
 
   async resume({ names, atMost }: Claim, lease: string): Promise<Holding> {
@@ -89,20 +71,61 @@ export class MemoryBackend implements Backend, Issuer {
     return { kind: "done", body: this.#add((this.#entries.get(lease) as Entry).claim).granted };
   }
 
-  /** There is no calendar, so the period of a cron expression never ends. */
-  #startJob(claim: Claim, job: Job): Holding {
+  async #enqueue(claim: Claim, signal: AbortSignal): Promise<Holding> {
+    const mailbox = new Mailbox<Holding>();
+    this.#waiters.set(claim, mailbox);
+    this.#serve();
+    try {
+      const holding = await mailbox.take(claim.wait, signal);
+      if (holding) return holding;
+      const holders = claim.names.flatMap((name) => this.#holdersOf(name));
+      throw toError({
+        status: 409,
+        code: claim.wait > 0 ? "timed_out" : "held",
+        detail: `${claim.names} is held`,
+        holders,
+      });
+    } catch (error) {
+      this.#waiters.delete(claim);
+      for (const [lease, entry] of this.#entries) if (entry.claim === claim) this.#entries.delete(lease);
+      this.#serve();
+      throw error;
+    }
+  }
+
+  /** There is no calendar, so the period of a cron expression begins with its first run, and never ends. */
+  async #startJob(claim: Claim, job: Job, signal: AbortSignal): Promise<Holding> {
     const [name] = claim.names;
     const last = this.#periods.get(name);
     const outcome = last?.holding.runEnd?.outcome;
     const isDue = !last || outcome === "not_begun" || Date.now() >= last.endsAt;
     const mayRun = isDue || job.rerun || (outcome !== "finished" && last.retries < (job.retries ?? 0));
-    if (!mayRun || !this.#hasRoom(name, claim)) throw toError({ status: 409, code: "held" });
-    const holding = this.#grant(claim);
+    const hasRoom = this.#hasRoom(name, claim);
+    const mayWait = isDue && job.schedule && job.startWait && !last?.holding.isValid && !this.#waitingJobs.has(name);
+    if (!mayRun && hasRoom && outcome !== "finished")
+      this.settings.warn(`${name} is skipped, and the outcome of its last run is: ${outcome}`);
+    if (!mayRun || !(hasRoom || mayWait)) throw toError({ status: 409, code: "held" });
+    const holding = hasRoom ? this.#grant(claim) : await this.#enqueueJob(claim, job, signal);
+    this.#waitingJobs.delete(name);
+    if (job.schedule) holding.scheduledAt = last?.holding.scheduledAt ?? Math.floor(Date.now() / 1000) * 1000;
     if (isDue && !(job.rerun && job.every))
       this.#periods.set(name, { endsAt: Date.now() + dueAfterMs(job), retries: 0, holding });
     else if (last && !job.rerun) this.#periods.set(name, { ...last, retries: last.retries + 1, holding });
     this.#serve();
     return holding;
+  }
+
+  /** After a grant, the job counts as waiting until the caller has recorded its period. */
+  async #enqueueJob(claim: Claim, { startWait = 0 }: Job, signal: AbortSignal): Promise<Holding> {
+    const [name] = claim.names;
+    this.#waitingJobs.add(name);
+    try {
+      return await this.#enqueue({ ...claim, wait: startWait }, signal);
+    } catch (error) {
+      this.#waitingJobs.delete(name);
+      if (!signal.aborted) this.settings.warn(`${name} is skipped: its lock was held until the end of the wait`);
+      throw error;
+    }
   }
 
   /** Grants what is free, and lets no waiter pass an earlier one. */

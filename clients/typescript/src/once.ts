@@ -11,9 +11,10 @@ export async function runOnce<T>(
   name: string,
   schedule: number | string,
   block: Block<T>,
-  { timeZone, retries, hungAfter, rerun, sessionTtl, ...options }: LockOptions & ScheduleOptions,
+  allOptions: LockOptions & ScheduleOptions,
 ): Promise<Run<T>> {
-  const job = toJob(schedule, { timeZone, retries, hungAfter, rerun, sessionTtl });
+  const { timeZone, retries, hungAfter, overdueAfter, startWait, rerun, sessionTtl, ...options } = allOptions;
+  const job = toJob(schedule, { timeZone, retries, hungAfter, overdueAfter, startWait, rerun, sessionTtl });
   const holding = await work.tryAcquire(name, options, "once-", job);
   if (!holding) return { ran: false };
   const recordingOutcome = async (grant: Grant) => {

@@ -79,10 +79,10 @@ export class RemoteBackend implements Backend {
     this.servers.disconnect();
   }
 
-  /** One attempt, when the pool has room for it. Rejects with the reason of the signal. */
+  /** One attempt. Unless it is held back, it needs room in the pool. Rejects with the reason of the signal. */
   async attempt<T>(call: Call<T>, signal: AbortSignal): Promise<Outcome<T>> {
     const send = async () => (signal.aborted ? undefined : this.servers.send(call, signal));
-    const outcome = await within(Infinity, this.#pool.run("acquire", send), signal);
+    const outcome = await within(Infinity, call.holdMs ? send() : this.#pool.run("acquire", send), signal);
     if (!outcome) throw signal.reason;
     return outcome;
   }

@@ -14,9 +14,13 @@ export type Granted = { lease: string; owner: string } & (LockToken | { locks: L
 export type News = Notices & { cursor: string; granted: Granted[]; changed?: { owner: string }[]; resync?: boolean };
 export type View = { holders: Holder[]; cursor: string };
 export type Result = { grant: Granted } | { error: Rejection };
+/** Below format version 9, there is no `hold`. */
+export type Plan = { ttl: number; warning?: string; hold?: number };
 export type Started = {
   started: boolean;
   grant?: Granted;
+  scheduled_at?: string;
+  message?: string;
   warning?: string;
   retry_after?: number;
   continuation?: string;
@@ -66,7 +70,8 @@ export interface Call<T> {
 }
 
 export const HOLD_MS = 5000;
-const DETAIL_BYTES_MAX = 120;
+/** Far more than the server stores, because it may not recognise a password in a URL that is cut. */
+const DETAIL_BYTES_MAX = 4096;
 const hold = HOLD_MS / 1000;
 
 export const calls = {
@@ -120,7 +125,7 @@ export const calls = {
     body,
     isSuccess: isGranted,
   }),
-  planJob: (name: string, job: Job): Call<{ ttl: number }> => ({
+  planJob: (name: string, job: Job): Call<Plan> => ({
     path: `jobs/${encodeURIComponent(name)}/plan`,
     body: scheduleOf(job),
     isSuccess: ({ ttl }) => typeof ttl === "number",

@@ -90,3 +90,22 @@ testBoth("failed job is retried as often as allowed, and a rerun needs no period
   assert.ok(await locks.tryLock("retried"));
   for (const ran of [true, false]) assert.equal((await locks.once("leap", "0 0 29 2 *", () => {})).ran, ran);
 });
+
+testBoth("one due start waits, up to its limit", async (locks) => {
+  const once = (startWait: number) => locks.once("queued", "0 0 29 2 *", { startWait }, () => {});
+  const blocker = await locks.lock("queued");
+  for (const startWait of [0, 50]) assert.equal((await once(startWait)).ran, false);
+  const runs = [once(Infinity), once(Infinity)];
+  assert.equal((await Promise.race(runs)).ran, false);
+  await blocker.release();
+  assert.deepEqual((await Promise.all(runs)).map(({ ran }) => ran).sort(), [false, true]);
+});
+
+testBoth("runs of a period have one scheduled time, and those of an interval have none", async (locks) => {
+  const once = (name: string, schedule: string | number) =>
+    locks.once(name, schedule, { rerun: true }, ({ scheduledAt }) => scheduledAt);
+  const first = await once("dated", "0 0 29 2 *");
+  assert.ok(first.ran && first.value instanceof Date);
+  assert.deepEqual(await once("dated", "0 0 29 2 *"), first);
+  assert.deepEqual(await once("undated", 600_000), { ran: true, value: undefined });
+});

@@ -43,6 +43,9 @@ test("wrong schedule is rejected by name", async (t) => {
   await assert.rejects(locks.once("wrong", "61 * * * *", never), /TypeError.*schedule/);
   await assert.rejects(locks.once("wrong", LEAP_DAY, { timeZone: "Mars/Base" }, never), /TypeError.*Mars/);
   await assert.rejects(locks.once("wrong", HOUR, { retries: 11 }, never), /TypeError.*retries/);
+  await assert.rejects(locks.once("wrong", HOUR, { startWait: -1 }, never), /TypeError.*startWait/);
+  for (const overdueAfter of [0, 367 * 24 * HOUR])
+    await assert.rejects(locks.once("wrong", HOUR, { overdueAfter }, never), /TypeError.*overdue/);
 });
 
 test("start and finish are repeated, and the error is recorded", async (t) => {
@@ -80,6 +83,104 @@ test("due start waits for the lock, also in a new session, until close", async (
   await blocker.release();
   assert.ok((await run).ran);
   await Promise.all([locks.close(), closed]);
+});
+
+test("start waits longer than its TTL and the connect timeout", async (t) => {
+  const proxy = await FaultProxy.start(t, server);
+  const locks = server.client(t, { url: proxy.url, connectTimeout: 3000, grace: 0 });
+  const blocker = await server.client(t).lock("late");
+  const run = locks.once("late", LEAP_DAY, { sessionTtl: 3000 }, ({ isValid }) => isValid);
+  await eventually(() => proxy.sent("keepalive").length >= 4);
+  await server.waitForQueue("late", 1);
+  await blocker.release();
+  assert.deepEqual([await run, proxy.sent("sessions").length], [{ ran: true, value: true }, 1]);
+  assert.ok(proxy.sent("start").length < proxy.sent("keepalive").length);
+});
+
+test("waiting start keeps its place if a response is lost", async (t) => {
+  const { proxy, locks } = await connect(t);
+  const blocker = await server.client(t).lock("placed");
+  let starts = 0;
+  proxy.faults.start = async ({ execute, response }) => {
+    const respond = await execute();
+    if (++starts === 1) await server.client(t).once("placed", LEAP_DAY, never);
+    if (starts === 2) response.destroy();
+    else respond();
+  };
+  const run = locks.once("placed", LEAP_DAY, ({ token }) => token);
+  await eventually(() => starts && proxy.sent("start").length > 1);
+  const later = server.client(t).withLock("placed", ({ token }) => token);
+  await server.waitForQueue("placed", 2);
+  await eventually(() => proxy.sent("start").length > 3);
+  await blocker.release();
+  const result = await run;
+  assert.ok(result.ran && result.value < (await later));
+  assert.deepEqual(
+    locks.warnings.filter((warning) => warning.includes("may count")),
+    [],
+  );
+});
+
+test("waiting starts block no other call, and a signal frees their places", async (t) => {
+  const { proxy, locks } = await connect(t);
+  const names = Array.from({ length: 17 }, (_, index) => `many-${index}`);
+  const blocker = await server.client(t).lock(names);
+  const controller = new AbortController();
+  const options = { timeZone: "UTC", signal: controller.signal };
+  const runs = names.map((name) => assert.rejects(locks.once(name, LEAP_DAY, options, never), { name: "AbortError" }));
+  const isHeldBack = ({ body, response }: Exchange) => body.continuation && !response.headersSent;
+  await eventually(() => proxy.sent("start").filter(isHeldBack).length === names.length);
+  assert.ok((await locks.once("beside", HOUR, () => {})).ran);
+  controller.abort();
+  await Promise.all(runs);
+  for (const name of names) await server.waitForQueue(name, 0);
+  await blocker.release();
+  assert.ok((await locks.once("many-0", LEAP_DAY, { timeZone: "UTC" }, () => {})).ran);
+  assert.deepEqual(locks.warnings, []);
+});
+
+test("client ends the wait if the plan has no hold", async (t) => {
+  const { proxy, locks } = await connect(t);
+  proxy.faults.plan = ({ response }) => response.end('{"ttl":600}');
+  await using _ = await server.client(t).lock("polled");
+  for (const startWait of [0, 200]) {
+    await locks.once("polled", LEAP_DAY, { startWait, overdueAfter: HOUR }, never);
+    assert.match(locks.warnings.splice(0).join(), /format version 9.*startWait: polled/);
+    await server.waitForQueue("polled", 0);
+  }
+  for (const { body } of proxy.sent("start")) assert.doesNotMatch(Object.keys(body).join(), /hold|wait|overdue|utc/);
+});
+
+test("start has its lateness, and without a zone the offsets", async (t) => {
+  const proxy = await FaultProxy.start(t, server);
+  const source = `process.env.TZ = "Asia/Kolkata";
+    await locks.once("local", "${LEAP_DAY}", { overdueAfter: ${HOUR} }, () => {});
+    await locks.once("zoned", "${LEAP_DAY}", { timeZone: "Europe/Berlin" }, (grant) => console.log(grant.scheduledAt));
+    await locks.once("interval", ${HOUR}, () => {});`;
+  const { exit, readLine } = server.spawn(t, source, { url: proxy.url });
+  assert.match(String(await readLine()), /-02-28T23:00:00.000Z/);
+  assert.match((await exit).errors, /UTC/);
+  const starts = proxy.sent("start").map(({ body }) => body);
+  assert.deepEqual(
+    starts.map(({ utc_offsets }) => utc_offsets),
+    [[19_800, 19_800], undefined, undefined],
+  );
+  assert.equal(starts[0]?.overdue_after, 3600);
+});
+
+test("ambiguous schedule is logged", async (t) => {
+  const locks = server.client(t);
+  await locks.once("quartz", "0 0 9 ? * 2-6", { timeZone: "UTC" }, () => {});
+  assert.equal(locks.warnings.length, 1);
+});
+
+test("failure is stored without a long password, and logged at the next skip", async (t) => {
+  const locks = server.client(t);
+  const failure = new Error(`postgres://app:${"secret".repeat(100)}@db.invalid/app`);
+  await assert.rejects(locks.once("password", HOUR, () => Promise.reject(failure)));
+  assert.match(String((await lastRun("password")).detail), /^(?!.*secret).*db\.invalid/);
+  await locks.once("password", HOUR, never);
+  assert.match(locks.warnings.join(), /failed/);
 });
 
 test("block can release its grant, or hand it over", async (t) => {
@@ -130,7 +231,7 @@ for (const [verb, status] of [
       RangeError,
     );
     assert.deepEqual([proxy.acquires[0]?.at_least, (await lastRun(name)).outcome], [3240, "failed"]);
-    await locks.once(name, HOUR, never);
+    await locks.once(name, HOUR, { startWait: 0, overdueAfter: HOUR }, never);
     await assert.rejects(locks.once(name, LEAP_DAY, never), /format version 6/);
     await assert.rejects(locks.once(name, HOUR, { rerun: true }, never), /format version 6/);
   });

@@ -60,7 +60,7 @@ await compileExamples();
 
 test("examples of the page run", async (t) => {
   assert.equal(await node("0.mjs"), "settling with token 1\n");
-  assert.equal(await node("3.mjs"), "done\n");
+  assert.match(await node("3.mjs"), /^report for \S+T0[01]:15:00.000Z\n$/);
   await node("5.mjs");
   const { child, readLine, exit } = server.spawnNode(t, [join(cwd, "4.mjs")]);
   assert.equal(await readLine(), "scheduling");
