@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tenure_api::{Mode, ReleaseRequest, RenewRequest, Seconds};
 use tenure_core::{Lease, LockName, Note, Owner as OwnerText, RequestId, SessionHandle, Token};
@@ -200,6 +200,12 @@ impl Grant {
     /// The TTL of its session, or its own.
     pub fn ttl(&self) -> Duration {
         self.held.entry.lease.ttl
+    }
+
+    /// The time that the run of a [scheduled job](crate::Tenure::scheduled) is for, also if it is early, late or
+    /// repeated. `None` for a job with an interval, and for other locks.
+    pub fn scheduled_at(&self) -> Option<SystemTime> {
+        self.run.as_ref()?.scheduled_at
     }
 
     /// Whether it is valid now, and for how long at least. The library counts the time from when it sent the last

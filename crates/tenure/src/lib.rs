@@ -107,6 +107,8 @@ pub use error::{
 pub use grant::handle::GrantHandle;
 pub use grant::upgrade::UpgradeError;
 pub use grant::{Grant, State};
+#[doc(hidden)]
+pub use internal::job_start::JobNotice;
 pub use internal::url::BadUrl;
 pub use once::{Once, Turn};
 pub use owner::Owner;

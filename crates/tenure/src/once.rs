@@ -1,28 +1,34 @@
 //! Scheduled jobs: one run in each period, whichever program starts it.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::future::{BoxFuture, join};
-use tenure_api::{JobStart, Seconds, StartJobRequest};
+use jiff::tz::TimeZone;
+use tenure_api::{JobDue, JobStart, Seconds, StartJobRequest, WaitForJobRequest};
 use tenure_core::marks::JOB;
-use tenure_core::{BadText, Lease, LockName, Note};
+use tenure_core::{BadText, Lease, LockName, Note, limits};
 use tokio::sync::mpsc;
 
 use crate::config::host_name;
 use crate::error::{AcquireError, Error, Held, Refusal, RunError};
 use crate::grant::{Grant, GrantOptions};
-use crate::internal::job_start::Start;
+use crate::internal::calls::WaitForJob;
+use crate::internal::job_start::{JobNotice, Start};
+use crate::internal::retry::rule::RetryRule;
+use crate::internal::timeouts::HOLD_MAX;
 use crate::internal::{ClientHandle, Failure, logging, nesting};
 use crate::request::Attempt;
 use crate::run_outcome::RunOutcome;
 use crate::text::IntoText;
 
+const HALF_YEAR: Duration = Duration::from_secs(182 * 86_400);
+
 /// A start of a scheduled job; see [`Tenure::once`](crate::Tenure::once) and
 /// [`Tenure::scheduled`](crate::Tenure::scheduled). Of all starts in a period, in all programs, the first one runs.
 ///
 /// A start waits, at most until its period ends, if it is due while the job's lock is held, or if it could become a
-/// [retry](Once::retries). Dropping its future gives it up.
+/// [retry](Once::retries). [`wait`](Once::wait) limits that, and dropping its future gives it up.
 #[must_use = "nothing runs before `run`"]
 #[derive(Debug, Clone)]
 pub struct Once<'a> {
@@ -76,6 +82,19 @@ impl<'a> Once<'a> {
         self
     }
 
+    /// How late the next run may begin before the job is reported as overdue, from 1 ms to 366 days. The default is half
+    /// a period, and an hour at most.
+    pub fn overdue_after(mut self, span: Duration) -> Self {
+        self.body.overdue_after = Some(Seconds(span));
+        self
+    }
+
+    /// The longest wait for the job's lock; zero returns at once. After it, the start is skipped with a warning.
+    pub fn wait(mut self, limit: Duration) -> Self {
+        self.body.wait = Some(Seconds(limit.min(limits::TTL_MAX)));
+        self
+    }
+
     /// Runs the job even if it is not due, unless it is running. The next scheduled run does not move.
     pub fn rerun(mut self) -> Self {
         self.body.rerun = Some(true);
@@ -98,20 +117,34 @@ impl<'a> Once<'a> {
     /// Begins a run if the job is due. End it with [`Grant::finish`]. Releasing or dropping the grant reports a
     /// success, except during a panic.
     pub async fn try_acquire(self) -> Result<Attempt, Error> {
-        self.try_acquire_observed(log_warning).await
+        self.try_acquire_observed(|response| response.warning.into_iter().for_each(log_warning))
+            .await
     }
 
-    /// Like [`try_acquire`](Once::try_acquire), but passes each response of the server to `observe`, which has to show
+    /// Like [`try_acquire`](Once::try_acquire), but passes each response to a start to `observe`, which has to show
     /// its `warning`.
     pub async fn try_acquire_observed(
         self,
         mut observe: impl FnMut(JobStart),
     ) -> Result<Attempt, Error> {
-        let (client, (sender, mut responses)) = (self.client, mpsc::unbounded_channel());
+        self.try_acquire_with_notices(|notice| match notice {
+            JobNotice::Response(response) => observe(*response),
+            JobNotice::PlanWarning(text) | JobNotice::IgnoredOption(text) => log_warning(text),
+        })
+        .await
+    }
+
+    /// For the program `tenure`: like [`try_acquire`](Once::try_acquire), but logs nothing.
+    #[doc(hidden)]
+    pub async fn try_acquire_with_notices(
+        self,
+        mut observe: impl FnMut(JobNotice),
+    ) -> Result<Attempt, Error> {
+        let (client, (sender, mut notices)) = (self.client, mpsc::unbounded_channel());
         let start = self.start(sender)?;
         let observed = async {
-            while let Some(response) = responses.recv().await {
-                observe(response);
+            while let Some(notice) = notices.recv().await {
+                observe(notice);
             }
         };
         let mut attempt = Attempt::of(join(client.start(|_| start), observed).await.0?)?;
@@ -139,6 +172,30 @@ impl<'a> Once<'a> {
         self.run_and_report(work, outcome_of).await
     }
 
+    /// For `tenure schedule`: sends one wait for this job, and does not repeat it. Of `body`, only `after`, `hold` and
+    /// `host_time_zone` are used.
+    #[doc(hidden)]
+    pub async fn poll_due(self, mut body: WaitForJobRequest) -> Result<JobDue, Error> {
+        body.host = Some(self.host());
+        (body.schedule, body.time_zone) = (self.body.schedule, self.body.time_zone);
+        (body.retries, body.overdue_after) = (self.body.retries, self.body.overdue_after);
+        body.hold.get_or_insert(Seconds(HOLD_MAX));
+        let answer =
+            self.client.retry(WaitForJob { name: self.name?, body }, RetryRule::Attempts(1));
+        Ok(answer.await.map_err(Failure::of_repeatable)?)
+    }
+
+    /// For `tenure schedule`: the start that follows this response.
+    #[doc(hidden)]
+    pub fn following(mut self, due: &JobDue) -> Self {
+        self.body.scheduler = Some(true);
+        self.time_zone(&due.time_zone)
+    }
+
+    fn host(&self) -> Note {
+        self.body.host.clone().unwrap_or_else(|| Note::cleaned(&host_name()))
+    }
+
     async fn run_and_report<T>(
         self,
         work: impl AsyncFnOnce(&Grant) -> T,
@@ -163,19 +220,23 @@ impl<'a> Once<'a> {
     /// The task for the library's thread. Its grant reports a run that has not begun.
     fn start(
         self,
-        responses: mpsc::UnboundedSender<JobStart>,
+        notices: mpsc::UnboundedSender<JobNotice>,
     ) -> Result<BoxFuture<'static, Result<Grant, Failure>>, Refusal> {
+        let host = self.host();
         let (client, name, mut body) = (self.client.clone(), self.name?, self.body);
         body.note = self.note.transpose()?.or_else(|| client.options.note.clone());
         body.owner = Some(client.names.owner(JOB));
-        body.host.get_or_insert_with(|| Note::cleaned(&host_name()));
+        body.host = Some(host);
+        let lacks_zone = body.schedule.is_some() && body.time_zone.is_none();
+        body.utc_offsets = if lacks_zone { body.utc_offsets.or_else(utc_offsets) } else { None };
         let outer = nesting::outer_grants(body.under.and_then(|lease| client.work.find(lease)));
         let start = Start {
             client: Arc::clone(&**client),
             name: name.clone(),
             body,
             ttl: self.ttl,
-            responses,
+            wait_end: None,
+            notices,
         };
         Ok(Box::pin(client.work.clone().run_request(async move {
             let (granted, run) = start.run().await?;
@@ -186,8 +247,13 @@ impl<'a> Once<'a> {
     }
 }
 
-fn log_warning(response: JobStart) {
-    if let Some(warning) = response.warning {
-        logging::log(move || tracing::warn!(event = "job_warning", warning));
-    }
+fn log_warning(warning: String) {
+    logging::log(move || tracing::warn!(event = "job_warning", warning));
+}
+
+/// Seconds by which the local zone is ahead of UTC, now and in the other season.
+fn utc_offsets() -> Option<[i32; 2]> {
+    let (zone, now) = (TimeZone::try_system().ok()?, SystemTime::now());
+    let offset_at = |time: SystemTime| Some(zone.to_offset(time.try_into().ok()?).seconds());
+    Some([offset_at(now)?, offset_at(now + HALF_YEAR)?])
 }

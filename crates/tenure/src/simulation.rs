@@ -58,8 +58,9 @@ pub async fn embed(
     settings.start(runtime, None, router, Namespace::new(url::no_prefix()), RETRY_DEFAULT).await
 }
 
-/// Starts a job as if on the machine with this name, and not on the real one.
+/// Starts a job as if on the machine with this name and in UTC, and not on the real one.
 pub fn on_host<'a>(mut once: Once<'a>, host: &str) -> Once<'a> {
     once.body.host = Some(Note::cleaned(host));
+    once.body.utc_offsets = Some([0, 0]);
     once
 }

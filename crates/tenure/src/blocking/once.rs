@@ -35,6 +35,16 @@ impl Once<'_> {
         Once { inner: self.inner.hung_after(span) }
     }
 
+    /// See [`crate::Once::overdue_after`].
+    pub fn overdue_after(self, span: Duration) -> Self {
+        Once { inner: self.inner.overdue_after(span) }
+    }
+
+    /// See [`crate::Once::wait`].
+    pub fn wait(self, limit: Duration) -> Self {
+        Once { inner: self.inner.wait(limit) }
+    }
+
     /// See [`crate::Once::rerun`].
     pub fn rerun(self) -> Self {
         Once { inner: self.inner.rerun() }

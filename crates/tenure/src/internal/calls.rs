@@ -220,9 +220,22 @@ calls! {
     StartJob { name: LockName, body: StartJobRequest } -> JobStart, |c, b| Repeatable,
     HttpCall::post(paths::job(&c.name, "/start"), &c.body), b.service.start_job(&b.identity, c.name, c.body), {
         names_one_lock!(name);
+        fn hold(&self) -> Duration {
+            self.body.hold.filter(|_| self.body.continuation.is_some()).unwrap_or_default().get()
+        }
+        /// A start without `hold` would be answered at once.
+        fn set_hold(&mut self, hold: Option<Seconds>) {
+            self.body.hold = hold.or(self.body.hold);
+        }
         fn shorten(start: &mut JobStart, shorten: Shorten<'_>) {
             start.grant.iter_mut().for_each(|grant| Acquire::shorten(grant, shorten));
         }
+    };
+
+    WaitForJob { name: LockName, body: WaitForJobRequest } -> JobDue, |c, b| Repeatable,
+    HttpCall::post(paths::job(&c.name, "/wait"), &c.body), b.service.wait_for_job(&b.identity, c.name, c.body), {
+        waits!(body);
+        names_one_lock!(name);
     };
 
     FinishJob { name: LockName, body: FinishJobRequest } -> JobFinish, |c, b| Ending,

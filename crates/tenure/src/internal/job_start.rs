@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_api::{AcquireRequest, JobStart, PlanJobRequest, Seconds, StartJobRequest};
+use tenure_api::{AcquireRequest, JobPlan, JobStart, PlanJobRequest, Seconds, StartJobRequest};
 use tenure_core::job::due_after;
 use tenure_core::{LockName, Note};
 use tenure_runtime::Moment;
@@ -16,6 +16,7 @@ use super::cleanup::run::{Report, RunId, RunSession};
 use super::lease::Validity;
 use super::retry::rule::RetryRule;
 use super::retry::waiting::RetryState;
+use super::timeouts::HOLD_MAX;
 use super::{Client, Denied, Failure};
 use crate::error::Held;
 use crate::run_outcome::RunOutcome;
@@ -25,6 +26,19 @@ const NO_WAIT: Option<Duration> = Some(Duration::ZERO);
 const FALLBACK_TTL_MAX: Duration = Duration::from_secs(600);
 const NEEDS_JOBS: &str =
     "schedules, retries, reruns and hung runs (upgrade all servers to format version 6)";
+/// Shortest time between the requests of a start that waits, in case the server does not hold them.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// For the program `tenure`: what a start reports before it ends.
+#[derive(Debug)]
+pub enum JobNotice {
+    /// A common scheduler reads the expression in another way.
+    PlanWarning(String),
+    /// The server is too old for an option.
+    IgnoredOption(String),
+    /// A response to a start.
+    Response(Box<JobStart>),
+}
 
 /// One call for a run, which may need several requests.
 pub(crate) struct Start {
@@ -34,8 +48,9 @@ pub(crate) struct Start {
     pub(crate) body: StartJobRequest,
     /// `None`: the one that the server proposes.
     pub(crate) ttl: Option<Duration>,
-    /// Receives each response to a start.
-    pub(crate) responses: mpsc::UnboundedSender<JobStart>,
+    /// The end of the caller's `wait`, once the first start is sent.
+    pub(crate) wait_end: Option<Moment>,
+    pub(crate) notices: mpsc::UnboundedSender<JobNotice>,
 }
 
 /// A run whose work has not begun, or [`Denied::Held`] for a skipped start.
@@ -61,12 +76,15 @@ impl Start {
     }
 
     async fn start_job(&mut self) -> Started {
-        let proposed_ttl = self.plan().await?;
-        let mut session = self.open_session(proposed_ttl).await?;
+        let plan = self.plan().await?;
+        let mut session = self.open_session(plan.ttl.get()).await?;
+        self.adapt_to(plan);
         loop {
-            let (response, sent) = self.send_start(&mut session).await?;
-            let _unread = self.responses.send(response.clone());
+            let (mut response, sent) = self.send_start(&mut session).await?;
+            self.limit_wait(&mut response);
+            self.notify(JobNotice::Response(Box::new(response.clone())));
             if let Some(answer) = response.grant {
+                session.scheduled_at = response.scheduled_at.map(Into::into);
                 return Ok((self.accept(answer, sent, &session).await?, session));
             }
             let Some(delay) = response.retry_after else {
@@ -75,25 +93,79 @@ impl Start {
             if let Some(report) = &session.report {
                 report.deliver(&self.client).await?;
             }
-            self.body.continuation = response.continuation;
-            self.client.runtime.sleep(delay.get()).await;
+            let mut next = self.client.now() + delay.get();
+            if std::mem::replace(&mut self.body.continuation, response.continuation).is_some() {
+                next = next.max(sent + POLL_INTERVAL_MIN);
+            }
+            self.client.runtime.sleep_until(next).await;
         }
     }
 
-    /// Has the schedule checked, and returns the TTL for a run.
-    async fn plan(&self) -> Result<Duration, Failure> {
+    /// Leaves out the fields that the server would reject.
+    fn adapt_to(&mut self, plan: JobPlan) {
+        if let Some(warning) = plan.warning {
+            self.notify(JobNotice::PlanWarning(warning));
+        }
+        self.wait_end = self.wait_end.or(self.body.wait.map(|wait| self.client.now() + wait.get()));
+        self.body.hold = plan.hold.map(|hold| Seconds(hold.get().min(HOLD_MAX)));
+        if plan.hold.is_none() {
+            (self.body.wait, self.body.utc_offsets) = (None, None);
+            self.ignore_overdue_after();
+        }
+    }
+
+    fn ignore_overdue_after(&mut self) {
+        if self.body.overdue_after.take().is_some() {
+            self.notify(JobNotice::IgnoredOption(format!(
+                "{}: `overdue_after` is ignored (upgrade all servers to format version 9)",
+                self.name
+            )));
+        }
+    }
+
+    /// Applies the caller's `wait` in place of a server that does not know it.
+    fn limit_wait(&self, response: &mut JobStart) {
+        let (Some(end), None, Some(delay)) = (self.wait_end, self.body.wait, response.retry_after)
+        else {
+            return;
+        };
+        let left = end.since(self.client.now());
+        response.retry_after = Some(Seconds(delay.get().min(left)));
+        if left.is_zero() {
+            (response.retry_after, response.continuation) = (None, None);
+            let other = response.warning.take().map(|text| format!("; {text}")).unwrap_or_default();
+            response.warning = Some(format!(
+                "{} is skipped: its lock was held until the end of `wait`{other}",
+                self.name
+            ));
+        }
+    }
+
+    fn notify(&self, notice: JobNotice) {
+        let _unread = self.notices.send(notice);
+    }
+
+    /// A scheduler waits for a rate limit: if it began anew, its first requests would use up the allowance each time.
+    fn is_scheduler(&self) -> bool {
+        self.body.scheduler == Some(true)
+    }
+
+    /// Has the schedule checked.
+    async fn plan(&self) -> Result<JobPlan, Failure> {
         let mut body = PlanJobRequest::default();
         (body.every, body.schedule) = (self.body.every, self.body.schedule.clone());
         body.time_zone = self.body.time_zone.clone();
         let call = PlanJob { name: self.name.clone(), body };
-        let plan = self.client.retry(&call, RetryRule::DuringOutage).await;
-        Ok(plan.map_err(Failure::of_repeatable)?.ttl.get())
+        let rule =
+            if self.is_scheduler() { RetryRule::UntilAccepted } else { RetryRule::DuringOutage };
+        self.client.retry(&call, rule).await.map_err(Failure::of_repeatable)
     }
 
     async fn open_session(&self, default_ttl: Duration) -> Result<RunSession, Failure> {
         let client = &self.client;
         let ttl = self.ttl.unwrap_or(default_ttl.max(client.options.session_ttl));
-        Ok(RunSession::new(client.clone(), client.open_session(ttl, client.now(), NO_WAIT).await?))
+        let wait = if self.is_scheduler() { Some(client.options.retry.outage) } else { NO_WAIT };
+        Ok(RunSession::new(client.clone(), client.open_session(ttl, client.now(), wait).await?))
     }
 
     /// Sends one start under one ID. `session` has a report for as long as that start has begun a run, or a late copy
@@ -105,17 +177,27 @@ impl Start {
         let run = RunId::Start { name: self.name.clone(), session: handle, request };
         session.report = Some(Report { run, outcome: RunOutcome::NotBegun });
 
-        let mut limits = self.client.options.retry;
-        if self.body.continuation.is_some() {
-            // A client that was asked to wait outlasts the same outages as a run.
-            limits.outage = limits.outage.max(session.state.lease.ttl);
-        }
-        let mut state = RetryState::new(self.client.now(), NO_WAIT, limits);
+        let mut state = self.retry_state(session.state.lease.ttl);
         let (response, sent) = self.client.wait_for_answer(call, &mut state, |_, _| {}).await?;
         if !response.started && !state.may_have_happened {
             session.report = None;
         }
         Ok((response, sent))
+    }
+
+    fn retry_state(&self, ttl: Duration) -> RetryState {
+        let (now, mut limits) = (self.client.now(), self.client.options.retry);
+        let is_waiting = self.body.continuation.is_some();
+        if is_waiting {
+            // A client that was asked to wait outlasts the same outages as a run. One can begin at the end of a hold.
+            let longest =
+                limits.outage.max(ttl).saturating_add(self.body.hold.unwrap_or_default().get());
+            let allowed = self.wait_end.map(|end| end.since(now).saturating_add(limits.allowance));
+            limits.outage = longest.min(allowed.unwrap_or(longest));
+        }
+        let mut state = RetryState::new(now, NO_WAIT, limits);
+        state.was_queued = is_waiting || self.is_scheduler();
+        state
     }
 
     /// A grant in a session that is overdue would be lost at once, so this waits for a keep-alive if necessary.
@@ -136,7 +218,7 @@ impl Start {
     }
 
     /// At a server without jobs, a run is a grant that keeps its lock unavailable until the next one is due.
-    async fn acquire_with_delay(&self) -> Started {
+    async fn acquire_with_delay(&mut self) -> Started {
         let StartJobRequest {
             every: Some(every),
             time_zone: None,
@@ -151,6 +233,7 @@ impl Start {
         else {
             return Err(Failure::NotSupported(NEEDS_JOBS.to_owned()));
         };
+        self.ignore_overdue_after();
         let delay = due_after(every.get());
         let mut session = self.open_session(delay.min(FALLBACK_TTL_MAX)).await?;
         let (name, at_least) = (Some(self.name.clone()), Some(Seconds(delay)));

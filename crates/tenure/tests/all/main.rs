@@ -15,6 +15,7 @@ mod downloads;
 mod encrypted;
 mod failover;
 mod gaps;
+mod jobs;
 mod leftovers;
 mod messages;
 mod network;

@@ -1,6 +1,7 @@
 //! The end of a run of a scheduled job: its outcome is reported, and only then is its session ended.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use tenure_api::{FinishJobRequest, JobOutcome, ReleaseRequest, RenewRequest};
 use tenure_core::{Lease, LockName, Note, RequestId, SessionHandle};
@@ -19,6 +20,7 @@ pub(crate) struct RunSession {
     pub(crate) state: Arc<SessionState>,
     /// `None`: the server has no run of this session.
     pub(crate) report: Option<Report>,
+    pub(crate) scheduled_at: Option<SystemTime>,
     is_detached: bool,
 }
 
@@ -54,7 +56,7 @@ pub(crate) struct PendingRunEnd {
 
 impl RunSession {
     pub(crate) fn new(client: Arc<Client>, state: Arc<SessionState>) -> Self {
-        RunSession { client, state, report: None, is_detached: false }
+        RunSession { client, state, report: None, scheduled_at: None, is_detached: false }
     }
 
     /// Reports nothing, and leaves the session open until the client is closed.

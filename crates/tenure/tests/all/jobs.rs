@@ -1,0 +1,64 @@
+//! Starts of scheduled jobs that have to wait for their lock.
+
+use std::time::{Duration, SystemTime};
+
+use tenure::{Attempt, Once, State, Tenure};
+use tokio::time::Instant;
+
+use crate::paused;
+use crate::world::{World, soon, wait_until};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn job(tenure: &Tenure) -> Once<'_> {
+    tenure.scheduled("leap", "0 0 29 2 *").time_zone("UTC")
+}
+
+async fn await_waiters(tenure: &Tenure, count: usize) {
+    wait_until(async || tenure.why("leap").await.unwrap().queue_length == count).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn grant_that_comes_many_ttls_after_its_start_is_valid() {
+    let (tenure, _) = paused::connect(|settings| settings).await;
+    let holder = tenure.lock("leap").acquire().await.unwrap();
+    assert_eq!(holder.scheduled_at(), None);
+    let release = async {
+        tokio::time::sleep(MINUTE).await;
+        holder.release().await.unwrap();
+    };
+    let (began, mut responses) = (Instant::now(), 0);
+    let start = job(&tenure).ttl(Duration::from_secs(3)).try_acquire_observed(|_| responses += 1);
+    let grant = tokio::join!(start, release).0.unwrap().granted().unwrap();
+    assert!(
+        responses < 10 && began.elapsed().as_secs() == 60,
+        "{responses} in {:?}",
+        began.elapsed()
+    );
+    tokio::time::sleep(MINUTE).await;
+    assert!(matches!(grant.state(), State::Held { .. }));
+    let time = grant.scheduled_at().unwrap().duration_since(SystemTime::UNIX_EPOCH).unwrap();
+    assert_eq!(time.as_secs() % 86_400, 0);
+}
+
+#[tokio::test]
+async fn start_leaves_the_queue_at_its_limit_when_dropped_and_when_closed() {
+    for world in [World::server().await, World::server_over_a_store().await] {
+        let (tenure, other) = (&world.tenure, world.another().await);
+        let _holder = tenure.lock("leap").acquire().await.unwrap();
+        let limited = soon(job(&other).wait(Duration::from_millis(300)).try_acquire()).await;
+        assert!(matches!(limited, Ok(Attempt::Held(_))), "{limited:?}");
+        await_waiters(tenure, 0).await;
+        tokio::select! {
+            ended = job(&other).try_acquire() => panic!("{ended:?}"),
+            () = await_waiters(tenure, 1) => {}
+        }
+        await_waiters(tenure, 0).await;
+        let close = async {
+            await_waiters(tenure, 1).await;
+            other.clone().close().await.unwrap();
+        };
+        tokio::join!(job(&other).try_acquire(), close).0.unwrap_err();
+        await_waiters(tenure, 0).await;
+    }
+}
