@@ -28,6 +28,7 @@ mod resize;
 mod resource;
 #[cfg(feature = "sql")]
 mod rowlock;
+mod schedule;
 mod serve;
 mod sessions;
 mod status;
@@ -65,6 +66,7 @@ pub(crate) struct CommandLine {
 #[derive(Subcommand, Debug)]
 enum Command {
     Lock(lock::LockArgs),
+    Schedule(schedule::ScheduleArgs),
     Once(once::OnceArgs),
     Elect(elect::ElectArgs),
     Acquire(acquire::AcquireArgs),
@@ -147,6 +149,7 @@ fn report_parse_error(error: &clap::Error) -> ExitCode {
 fn run_command(command: Command, global: &Global) -> Result<(), Failure> {
     match command {
         Command::Lock(arguments) => lock::run(arguments, global),
+        Command::Schedule(arguments) => schedule::run(arguments, global),
         Command::Once(arguments) => once::run(arguments, global),
         Command::Elect(arguments) => elect::run(arguments, global),
         Command::Acquire(arguments) => acquire::run(arguments, global),

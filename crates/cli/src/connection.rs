@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use tenure::config::{self, Settings};
-use tenure::{Connect, Reachability, Tenure};
+use tenure::{Connect, Outage, Reachability, Tenure};
 use tenure_core::Note;
 use tenure_store::{PathResolver, UnclearPath};
 use tokio::runtime::Builder;
@@ -30,7 +30,7 @@ const REPORT_WAIT_AFTER_IN_LOGS: Duration = Duration::from_secs(30);
 const RENEWAL_DELAY_MAX: Duration = Duration::from_millis(200);
 
 /// Time limit for closing the session when the program exits.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// After how long a wait is reported.
 pub(crate) fn report_wait_after(out: &Output) -> Duration {
@@ -114,9 +114,14 @@ impl Connection {
         &self.settings
     }
 
+    /// The URL, or its default.
+    pub(crate) fn url(&self) -> &str {
+        self.settings.url.as_deref().unwrap_or(config::DEFAULT_URL)
+    }
+
     /// Whether the URL is that of a server and not of a database or a directory.
     pub(crate) fn uses_server(&self) -> bool {
-        let url = self.settings.url.as_deref().unwrap_or(config::DEFAULT_URL).trim_start();
+        let url = self.url().trim_start();
         let scheme = url.split(':').next().unwrap_or_default();
         scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https")
     }
@@ -131,17 +136,39 @@ impl Connection {
         &self,
         command: impl AsyncFnOnce(&Connection) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let runtime = Builder::new_current_thread().enable_all().build();
-        let cannot = |error| Failure::new(Exit::Unavailable, format!("cannot start: {error}"));
         // Boxed, so that the executor is compiled once and not for each command.
-        let command: Pin<Box<dyn Future<Output = Result<(), Failure>> + '_>> =
-            Box::pin(command(self));
-        runtime.map_err(cannot)?.block_on(async {
+        self.run_boxed(Box::pin(command(self)))
+    }
+
+    fn run_boxed(
+        &self,
+        command: Pin<Box<dyn Future<Output = Result<(), Failure>> + '_>>,
+    ) -> Result<(), Failure> {
+        self.run_unreported(async |_| {
             tokio::select! {
                 done = command => done,
                 never = self.report_outages() => match never {},
             }
         })
+    }
+
+    /// Like [`Self::run`], for a command that reports outages itself.
+    pub(crate) fn run_unreported(
+        &self,
+        command: impl AsyncFnOnce(&Connection) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let runtime = Builder::new_current_thread().enable_all().build();
+        runtime.map_err(Failure::cannot_start)?.block_on(command(self))
+    }
+
+    /// The outage that requests have now.
+    pub(crate) fn outage(&self) -> Option<Outage> {
+        self.reachability.of_requests()
+    }
+
+    /// The message for a wait until the server responds.
+    pub(crate) fn describe_outage(&self, outage: &Outage) -> String {
+        connect_errors::waiting_for_server(&config::shown(self.url()), &outage.why)
     }
 
     /// Reports when the server does not respond for a while, and when it responds again. Never ends.
@@ -166,20 +193,14 @@ impl Connection {
                 is_held.map_or(report_wait_after(&self.out), |ttl| REPORT_WAIT_AFTER.max(ttl / 4));
             if !is_reported && outage.lasts + REACHABILITY_CHECK_INTERVAL >= quiet {
                 is_reported = true;
-                let url =
-                    config::shown(self.settings.url.as_deref().unwrap_or(config::DEFAULT_URL));
-                output::print_message(&output::clean(&connect_errors::waiting_for_server(
-                    &url,
-                    &outage.why,
-                )));
+                output::print_message(&output::clean(&self.describe_outage(outage)));
             }
         }
     }
 
     /// A client; its first request opens the connection.
     pub(crate) async fn connect(&self) -> Result<Tenure, Failure> {
-        let url = self.settings.url.as_deref().unwrap_or(config::DEFAULT_URL);
-        Ok(self.client(url).connect().await?)
+        Ok(self.client(self.url()).connect().await?)
     }
 
     /// A client for another URL.
@@ -222,8 +243,7 @@ impl Connection {
         &self,
         act: impl AsyncFnOnce(&Tenure, &mut Signals) -> Result<u8, Failure>,
     ) -> Result<(), Failure> {
-        let cannot = |error| Failure::new(Exit::Unavailable, format!("cannot start: {error}"));
-        let mut signals = Signals::listen().map_err(cannot)?;
+        let mut signals = Signals::listen().map_err(Failure::cannot_start)?;
         let tenure = tokio::select! {
             connected = self.connect() => connected?,
             signal = signals.next_fatal() => return Err(Failure::silent(Exit::signalled(signal))),

@@ -75,6 +75,11 @@ impl Failure {
         Failure::new(Exit::Usage, message)
     }
 
+    /// The system refuses a thread, a file descriptor or a signal handler.
+    pub(crate) fn cannot_start(error: io::Error) -> Self {
+        Failure::new(Exit::Unavailable, format!("cannot start: {error}"))
+    }
+
     /// Standard output cannot be written.
     pub(crate) fn output(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
@@ -99,6 +104,11 @@ impl Failure {
             _ => message,
         });
         Failure { message, ..self }
+    }
+
+    /// What [`Self::report`] prints.
+    pub(crate) fn message(&self) -> Option<&str> {
+        self.message.as_deref()
     }
 
     /// The exit status.

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::civil::{Date, DateTime, Time, datetime};
-use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone, TimeZoneDatabase};
 use tenure_api::{Seconds, Timestamp};
 
 use crate::failure::Failure;
@@ -32,6 +32,33 @@ pub(crate) fn check_order(
 /// The time of day, with the date if that is not today.
 pub(crate) fn format(time: SystemTime) -> String {
     format_at(time, SystemTime::now(), &local_zone())
+}
+
+/// The IANA name of this machine's zone. `None` if it has none and is not UTC, as with a copied /etc/localtime, or if
+/// `TZ` is wrong.
+pub(crate) fn zone_name() -> Option<String> {
+    let zone = match (TimeZone::try_system(), std::env::var("TZ")) {
+        (Ok(zone), _) => zone,
+        // A container may have no files of zones.
+        (Err(_), Ok(name)) => TimeZoneDatabase::bundled().get(name.trim_start_matches(':')).ok()?,
+        (Err(_), Err(_)) => TimeZone::UTC,
+    };
+    let now = jiff::Timestamp::now();
+    let is_utc = zone.to_offset(now) == Offset::UTC && zone.following(now).next().is_none();
+    // UTC has many names, which would count as different schedules.
+    if is_utc { Some("UTC".to_owned()) } else { zone.iana_name().map(str::to_owned) }
+}
+
+/// The zone that a server has accepted under this name; UTC if this machine does not know it.
+pub(crate) fn zone_named(name: &str) -> TimeZone {
+    let name = name.trim();
+    TimeZone::get(name).or_else(|_| TimeZoneDatabase::bundled().get(name)).unwrap_or(TimeZone::UTC)
+}
+
+/// A time in a zone, in a format of strftime(3).
+pub(crate) fn format_in(time: SystemTime, zone: &TimeZone, form: &str) -> String {
+    let time = jiff::Timestamp::try_from(time).unwrap_or(jiff::Timestamp::MAX);
+    time.to_zoned_datetime(zone.clone()).strftime(form).to_string()
 }
 
 /// The zone in `TZ`; that of the system if `TZ` names none; otherwise UTC.

@@ -5,7 +5,7 @@
 //! client command gets its settings and its `Tenure` from a [`connection`], and prints through [`output`]. It never
 //! exits by itself: it returns a [`failure`], which is a message and an exit status.
 //!
-//! `lock`, `once` and `elect` take the same steps:
+//! `lock`, `schedule`, `once` and `elect` take the same steps:
 //!
 //! 1. [`acquire`] waits for the grant, and reports the position in the queue.
 //! 2. [`supervised_command`] starts the [`sentinel`], a second process, which starts the user's command.
@@ -23,6 +23,7 @@ mod connection;
 mod failure;
 mod flag_variables;
 mod grant_variables;
+mod job_options;
 mod lease;
 mod local_time;
 mod lock_completion;

@@ -28,7 +28,7 @@ mod protocol;
 mod runner;
 
 pub(crate) use exec_error::{explain_spawn_error, is_executable};
-pub(crate) use group::{FORWARDED_SIGNALS, end_group};
+pub(crate) use group::{FORWARDED_SIGNALS, TERMINATING_SIGNALS, end_group};
 pub(crate) use handle::{Launch, NAME as SENTINEL, Sentinel};
 pub(crate) use kill_schedule::Deadline;
 pub(crate) use options::SentinelOptions;
@@ -45,7 +45,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
 
 use crate::boottime::Boottime;
-use group::{ExitStatus, ProcessChange, TERMINATING_SIGNALS, signal_set};
+use group::{ExitStatus, ProcessChange, signal_set};
 use kill_schedule::{KillSchedule, KillStep};
 use platform::{Events, Platform};
 

@@ -7,7 +7,7 @@ pub(crate) use signals::{Signals, reap_adopted};
 
 use std::ffi::OsString;
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal};
 use tenure::{
@@ -50,8 +50,8 @@ pub(crate) struct SupervisedCommand {
     pub(crate) command: Vec<OsString>,
     /// The note of the grant, if it may be changed to show in the history that the command was stopped.
     pub(crate) note: Option<Note>,
-    /// Whether the grant is that of a scheduled job, which records the outcome.
-    pub(crate) is_job: bool,
+    /// Present if the grant is that of a scheduled job, which records the outcome.
+    pub(crate) job: Option<SupervisedJob>,
     /// Session TTL of the grant.
     pub(crate) ttl: Duration,
     /// Time between SIGTERM and SIGKILL.
@@ -64,6 +64,25 @@ pub(crate) struct SupervisedCommand {
     pub(crate) at_most: Option<Duration>,
 }
 
+/// What only the command of a scheduled job has.
+#[derive(Clone, Debug)]
+pub(crate) struct SupervisedJob {
+    /// The value of `TENURE_SCHEDULED_AT`.
+    pub(crate) scheduled_at: Option<String>,
+    /// Whether further runs follow in this process, so that Ctrl-C has to reach it, too.
+    pub(crate) repeats: bool,
+}
+
+/// The result of [`run_with_outcome`].
+pub(crate) struct RunEnd {
+    /// It does not count if the grant was lost.
+    pub(crate) outcome: RunOutcome,
+    /// Without the release.
+    pub(crate) took: Duration,
+    /// The result of [`run`].
+    pub(crate) status: Result<u8, Failure>,
+}
+
 impl SupervisedCommand {
     fn may_kill(&self) -> bool {
         self.kill || self.at_most.is_some()
@@ -71,7 +90,7 @@ impl SupervisedCommand {
 
     /// Printed even with `--quiet`, because a run that has succeeded may be repeated.
     fn warn_of_unconfirmed_outcome(&self, name: &str) {
-        if self.is_job {
+        if self.job.is_some() {
             output::print_message(&format!(
                 "{name}: the command has ended, but the server did not confirm its outcome; the run may count as lost"
             ));
@@ -82,7 +101,7 @@ impl SupervisedCommand {
     /// as if the command had finished. Returns the loss if the server reports one.
     async fn give_up(&self, tenure: &Tenure, grant: Grant) -> Option<Loss> {
         const WHY: &str = "lock lost";
-        if self.is_job {
+        if self.job.is_some() {
             return match grant.finish(RunOutcome::Stopped(WHY.to_owned())).await {
                 Err(ReleaseError::Lost(loss)) => Some(loss),
                 _ => None,
@@ -109,7 +128,19 @@ pub(crate) async fn run(
     signals: &mut Signals,
     out: &Output,
 ) -> Result<u8, Failure> {
-    let foreground = Foreground::new();
+    run_with_outcome(tenure, grant, task, signals, out).await.status
+}
+
+/// Like [`run`], but also returns how the command ended.
+pub(crate) async fn run_with_outcome(
+    tenure: &Tenure,
+    grant: Grant,
+    task: SupervisedCommand,
+    signals: &mut Signals,
+    out: &Output,
+) -> RunEnd {
+    let repeats = task.job.as_ref().is_some_and(|job| job.repeats);
+    let foreground = if repeats { Foreground::on_demand() } else { Foreground::new() };
     let ends_at = task.at_most.map(|at_most| Boottime::now().plus(at_most));
     let deadline = deadline(&grant, &task, ends_at);
     let options = SentinelOptions {
@@ -119,14 +150,15 @@ pub(crate) async fn run(
         foreground: foreground.starts_in_front(),
         command: task.command.clone(),
     };
-    let launch = Launch { options, environment: environment(&grant) };
+    let launch = Launch { options, environment: environment(&grant, &task) };
     let cannot = |error| Failure::new(Exit::Given(126), explain_spawn_error(&error));
     let sentinel = match Sentinel::start(launch) {
         Ok(sentinel) => sentinel,
         Err(error) => {
+            let outcome = CommandEnd::Exited(126).outcome();
             // The error of the start matters more than one of the release.
-            drop(release(grant, CommandEnd::Exited(126).outcome(), signals).await);
-            return Err(cannot(error));
+            drop(release(grant, outcome.clone(), signals).await);
+            return RunEnd { outcome, took: Duration::ZERO, status: Err(cannot(error)) };
         }
     };
     signals.exclude(sentinel.pid());
@@ -147,16 +179,18 @@ pub(crate) async fn run(
         recalled: false,
         delays: 0,
     };
+    let began = Instant::now();
     let ended = run.wait(signals).await;
-    run.finish(ended, tenure, signals).await
+    let (outcome, took) = (run.outcome(ended), began.elapsed());
+    RunEnd { outcome, took, status: run.finish(ended, tenure, signals).await }
 }
 
 /// The variables for the command.
-fn environment(grant: &Grant) -> Vec<(&'static str, OsString)> {
-    grant_variables::of_held_grant(grant)
-        .into_iter()
-        .map(|(name, value)| (name, value.into()))
-        .collect()
+fn environment(grant: &Grant, task: &SupervisedCommand) -> Vec<(&'static str, Option<OsString>)> {
+    let of_grant =
+        grant_variables::of_held_grant(grant).into_iter().map(|(name, value)| (name, Some(value)));
+    let of_job = task.job.as_ref().map(|job| ("TENURE_SCHEDULED_AT", job.scheduled_at.clone()));
+    of_grant.chain(of_job).map(|(name, value)| (name, value.map(OsString::from))).collect()
 }
 
 /// Until when the command may run, by the validity of the grant and by `--at-most`.
@@ -406,6 +440,7 @@ impl Supervisor<'_> {
             self.foreground.take_back(group);
         }
         self.sentinel.end();
+        signals.exclude(None);
         let name = &self.name;
         let lost =
             |why: String, then| Failure::new(Exit::Lost, format!("{name} lost ({why}); {then}"));
@@ -423,7 +458,7 @@ impl Supervisor<'_> {
                 return exit_status(ended);
             }
             let then = describe_stop(group).await;
-            if self.task.is_job || loss.reason == LossReason::Unreachable {
+            if self.task.job.is_some() || loss.reason == LossReason::Unreachable {
                 self.task.give_up(tenure, self.grant).await;
             }
             return Err(lost(messages::describe_loss(&loss.reason), then));
@@ -441,7 +476,7 @@ impl Supervisor<'_> {
                 let then = if self.is_terminated { describe_stop(group).await } else { by_itself };
                 return Err(lost(messages::describe_loss(&loss.reason), then));
             }
-            Some(Err(_)) if !self.task.is_job && !self.out.quiet => {
+            Some(Err(_)) if self.task.job.is_none() && !self.out.quiet => {
                 output::print_message(&format!(
                     "{name} may still be held: the server did not confirm the release; the lock expires by itself"
                 ));

@@ -67,7 +67,7 @@ async fn lead(connection: &Connection, arguments: ElectArgs) -> Result<(), Failu
         command,
         // Followers read the note as the leader's value.
         note: None,
-        is_job: false,
+        job: None,
         ttl,
         grace: grace.unwrap_or_else(|| supervised_command::default_grace(ttl)),
         kill: true,

@@ -80,7 +80,7 @@ pub(crate) fn run(arguments: LockArgs, global: &Global) -> Result<(), Failure> {
     let task = SupervisedCommand {
         command,
         note: Some(note.clone()),
-        is_job: false,
+        job: None,
         ttl: arguments.ttl,
         grace: arguments.grace.unwrap_or_else(|| supervised_command::default_grace(arguments.ttl)),
         kill: !arguments.no_kill,

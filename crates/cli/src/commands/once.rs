@@ -4,40 +4,31 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use tenure::{Attempt, Error, Grant, Once, Tenure};
-use tenure_api::{JobStart, SkipName};
-use tenure_core::{LockName, Note, limits};
+use tenure::{Attempt, Grant, Held, JobNotice, Once, Tenure};
+use tenure_api::JobStart;
 
+use crate::acquire;
 use crate::arguments::{self, Global, Name};
-use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
+use crate::job_options::{self, JobOptions, describe_wait, with_flag_names};
 use crate::output::{self, Output, messages};
-use crate::supervised_command::{self, Signals, SupervisedCommand};
-use crate::{acquire, grant_variables, sentinel};
-
-/// How much later a machine that lacks the program starts. Less than the 6 s by which `--every 1m` may be late.
-const MISSING_PROGRAM_DELAY: Duration = Duration::from_secs(5);
-/// Fields of the HTTP API in the server's errors, and the flags that set them.
-const FLAGS: [(&str, &str); 5] = [
-    ("`schedule`", "--schedule"),
-    ("`time_zone`", "--time-zone"),
-    ("`every`", "--every"),
-    ("`hung_after`", "--hung-after"),
-    ("`ttl`", "--ttl or TENURE_TTL"),
-];
+use crate::supervised_command::{self, Signals, SupervisedJob};
 
 /// Run a command once per period, on any number of machines
 ///
 /// Start this from cron on each machine. The first start in a period runs the command and returns its exit status. The
-/// others are skipped (exit status 0, or -E), and print why on a terminal only.
+/// others are skipped (exit status 0, or -E), and print why on a terminal only. Warnings are always printed. To do
+/// without cron, use tenure schedule.
 ///
 /// A failed run counts, unless you give --retries. The results of all jobs: tenure jobs.
+///
+/// With --schedule, TENURE_SCHEDULED_AT tells the command the time that the run is for: 2030-03-27T03:00:00+01:00.
 ///
 /// Needs a server, whose clock decides when a job is due.
 #[derive(Args, Debug)]
 #[command(
     override_usage = "tenure once NAME <--schedule CRON|--every DUR> [FLAGS] -- CMD [ARGS…]",
-    after_help = "Example, in the crontab of every machine:\n  0 3 * * *  tenure once nightly --schedule '0 3 * * *' -- ./nightly-report",
+    after_help = "Example, in the crontab of every machine:\n  0 3 * * *  tenure once nightly --schedule '0 3 * * *' --time-zone Europe/Berlin -- ./report",
     group = ArgGroup::new("period").required(true).args(["schedule", "every"])
 )]
 pub(crate) struct OnceArgs {
@@ -46,35 +37,27 @@ pub(crate) struct OnceArgs {
     /// One run for each time of this cron expression: five fields, or six with seconds first
     #[arg(long, value_name = "CRON")]
     schedule: Option<String>,
-    /// Time zone of --schedule, such as Europe/Berlin [default: UTC]
+    /// Time zone of --schedule: that of your cron, such as Europe/Berlin [default: UTC]
     #[arg(long, value_name = "ZONE", conflicts_with = "every")]
     time_zone: Option<String>,
     /// Run if the last scheduled run began at least 90 % of this ago
     #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
     every: Option<Duration>,
-    /// Let other starts repeat a failed run within its period, this often at most
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    #[arg(value_parser = clap::value_parser!(u32).range(..=i64::from(limits::JOB_RETRIES_MAX)))]
-    retries: u32,
     /// Run now, even if the job is not due; the next scheduled run does not move
     #[arg(long)]
     rerun: bool,
-    /// Report the run as hung after this long [default: the length of its period]
-    #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
-    hung_after: Option<Duration>,
-    /// Stop the command after this long
-    #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
-    at_most: Option<Duration>,
-    /// Session TTL: the command outlasts a server outage of about half of it, and after a crash of this program the
-    /// job counts as running for this long [default: 90 % of the period, at least 15s, at most 10m]
-    #[arg(long, value_name = "DUR", value_parser = arguments::duration, env = "TENURE_TTL", hide_env = true)]
-    ttl: Option<Duration>,
+    /// Skip the start if it has waited this long for the job's lock [default: until its period ends]
+    // Without TENURE_WAIT, which is meant for locks and would drop runs.
+    #[arg(short, long, value_name = "DUR", value_parser = arguments::duration)]
+    wait: Option<Duration>,
+    #[command(flatten)]
+    options: JobOptions,
     /// Exit status of a skipped start
     #[arg(short = 'E', long = "conflict-exit-code", value_name = "CODE", default_value_t = 0)]
     conflict: u8,
-    /// Shown to other clients as the holder (default: user@host:pid program)
-    #[arg(long, value_name = "TEXT", value_parser = arguments::note(), env = "TENURE_NOTE", hide_env = true)]
-    note: Option<Note>,
+    /// Exit status of a start that is skipped after a run without success [default: that of -E]
+    #[arg(long, value_name = "CODE")]
+    failed_exit_code: Option<u8>,
     /// The command and its arguments; they are not passed to a shell
     #[arg(last = true, required = true, value_name = "CMD")]
     command: Vec<OsString>,
@@ -82,12 +65,7 @@ pub(crate) struct OnceArgs {
 
 /// Runs the command; this process exits with its status.
 pub(crate) fn run(arguments: OnceArgs, global: &Global) -> Result<(), Failure> {
-    let connection = Connection::new(global)?.session_note(acquire::note_for(&arguments.command));
-    if !connection.uses_server() {
-        return Err(Failure::usage(
-            "`once` needs a server, whose clock decides when a job is due: set TENURE_URL",
-        ));
-    }
+    let connection = job_options::connection("once", &arguments.command, global)?;
     let act = async |tenure: &Tenure, signals: &mut Signals| {
         let grant = tokio::select! {
             // A signal that has arrived before the command begins gives the turn back.
@@ -95,16 +73,10 @@ pub(crate) fn run(arguments: OnceArgs, global: &Global) -> Result<(), Failure> {
             signal = signals.next_fatal() => return Err(Failure::silent(Exit::signalled(signal))),
             started = arguments.start(tenure, connection.out()) => started?,
         };
-        let task = SupervisedCommand {
-            command: arguments.command,
-            note: None,
-            is_job: true,
-            ttl: grant.ttl(),
-            grace: supervised_command::default_grace(grant.ttl()),
-            kill: true,
-            on_recall: None,
-            at_most: arguments.at_most,
-        };
+        let zone = arguments.time_zone.as_deref().unwrap_or("UTC");
+        let job =
+            SupervisedJob { scheduled_at: job_options::scheduled_at(&grant, zone), repeats: false };
+        let task = arguments.options.task(&arguments.command, &grant, job);
         supervised_command::run(tenure, grant, task, signals, connection.out()).await
     };
     connection.run(async |connection| connection.hold(act).await)
@@ -112,63 +84,58 @@ pub(crate) fn run(arguments: OnceArgs, global: &Global) -> Result<(), Failure> {
 
 impl OnceArgs {
     async fn start(&self, tenure: &Tenure, out: &Output) -> Result<Grant, Failure> {
-        let name = self.name.clone().get();
-        self.delay_if_program_is_missing(out).await;
-        // Skipping is the normal case, and cron sends mail for every output.
-        let explains = !out.quiet && (out.verbose || self.rerun || output::is_stderr_terminal());
-        let mut reason = None;
-        let observe = |response: JobStart| {
-            let waits = describe_wait(&response).filter(|_| explains && reason.is_none());
-            waits
-                .iter()
-                .chain(&response.warning)
-                .for_each(|text| output::print_message(&output::clean(text)));
-            reason = response.message;
+        if !self.rerun {
+            job_options::delay_if_program_is_missing(&self.command[0], out).await;
+        }
+        let print = |text: &str| output::print_message(&output::clean(&with_flag_names(text)));
+        let mut last = JobStart::default();
+        let observe = |notice| match notice {
+            JobNotice::PlanWarning(_) if out.quiet => {}
+            JobNotice::PlanWarning(text) | JobNotice::IgnoredOption(text) => print(&text),
+            JobNotice::Response(response) => {
+                let waits = describe_wait(&response)
+                    .filter(|_| self.explains(out) && last.message.is_none());
+                let warning =
+                    response.warning.as_ref().filter(|_| response.warning != last.warning);
+                waits.iter().chain(warning).for_each(|text| print(text));
+                last = *response;
+            }
         };
-        let attempt = self.request(tenure, &name).try_acquire_observed(observe).await;
-        let held = match attempt.map_err(with_flag_names)? {
+        let attempt = self.request(tenure).try_acquire_with_notices(observe).await;
+        match attempt.map_err(|error| job_options::failure(error, with_flag_names))? {
             Attempt::Granted(grant) => {
                 acquire::report_grant(&grant, out);
-                return Ok(grant);
+                Ok(grant)
             }
-            Attempt::Held(held) => held,
-        };
+            Attempt::Held(held) => Err(self.skip(last, &held, out)),
+        }
+    }
+
+    /// Skipping is the normal case, and cron sends mail for every output.
+    fn explains(&self, out: &Output) -> bool {
+        !out.quiet && (out.verbose || self.rerun || output::is_stderr_terminal())
+    }
+
+    fn skip(&self, response: JobStart, held: &Held, out: &Output) -> Failure {
+        let after_failure = self.failed_exit_code.filter(|_| response.failed == Some(true));
+        let exit = Exit::Given(after_failure.unwrap_or(self.conflict));
         // A server without jobs gives no reason, and no warning if the last run had a longer interval.
-        let is_unexpected = reason.is_none() && !out.quiet && Some(held.opens_in) > self.every;
-        let reason = reason.unwrap_or_else(|| {
-            format!("{name} is skipped: {}", messages::describe_conflict(&held))
+        let is_unexpected =
+            response.message.is_none() && !out.quiet && Some(held.opens_in) > self.every;
+        if !self.explains(out) && !is_unexpected {
+            return Failure::silent(exit);
+        }
+        let reason = response.message.unwrap_or_else(|| {
+            format!("{} is skipped: {}", self.name.clone().get(), messages::describe_conflict(held))
         });
-        let exit = Exit::Given(self.conflict);
-        Err(if explains || is_unexpected {
-            Failure::new(exit, reason)
-        } else {
-            Failure::silent(exit)
-        })
+        Failure::new(exit, with_flag_names(&reason))
     }
 
-    /// Lets a machine that has the program take the run. The start still follows, so that the job is reported as failed
-    /// if no machine has it.
-    async fn delay_if_program_is_missing(&self, out: &Output) {
-        let program = &self.command[0];
-        if self.rerun || sentinel::is_executable(program) {
-            return;
-        }
-        if !out.quiet {
-            output::print_message(&format!(
-                "{} is missing or not executable; waiting {} so that another machine can run the job",
-                output::clean(&program.to_string_lossy()),
-                output::format_duration(MISSING_PROGRAM_DELAY)
-            ));
-        }
-        tokio::time::sleep(MISSING_PROGRAM_DELAY).await;
-    }
-
-    fn request<'a>(&self, tenure: &'a Tenure, name: &LockName) -> Once<'a> {
+    fn request<'a>(&self, tenure: &'a Tenure) -> Once<'a> {
+        let name = self.name.clone().get();
         let mut once = match &self.schedule {
-            Some(schedule) => tenure.scheduled(name.clone(), schedule),
-            None => {
-                tenure.once(name.clone(), self.every.expect("one of the two flags is required"))
-            }
+            Some(schedule) => tenure.scheduled(name, schedule),
+            None => tenure.once(name, self.every.expect("one of the two flags is required")),
         };
         if let Some(zone) = &self.time_zone {
             once = once.time_zone(zone);
@@ -176,39 +143,9 @@ impl OnceArgs {
         if self.rerun {
             once = once.rerun();
         }
-        if let Some(span) = self.hung_after {
-            once = once.hung_after(span);
+        if let Some(limit) = self.wait {
+            once = once.wait(limit);
         }
-        if let Some(ttl) = self.ttl {
-            once = once.ttl(ttl);
-        }
-        if let Some(note) = &self.note {
-            once = once.note(note.clone());
-        }
-        if let Some(lease) = grant_variables::outer_lease() {
-            once = once.under(lease);
-        }
-        once.retries(self.retries)
-    }
-}
-
-fn describe_wait(response: &JobStart) -> Option<String> {
-    let (_, message) = response.retry_after.zip(response.message.as_ref())?;
-    let awaited =
-        if response.reason == Some(SkipName::Running) { "that run to end" } else { "the lock" };
-    Some(format!("{message}; waiting for {awaited}"))
-}
-
-fn with_flag_names(error: Error) -> Failure {
-    match error {
-        Error::Refused(mut refusal) => {
-            let sentence = refusal.sentence();
-            refusal.detail =
-                FLAGS.iter().fold(sentence, |text, (field, flag)| text.replace(field, flag));
-            refusal.field = None;
-            refusal.into()
-        }
-        Error::NotSupported { .. } => Failure::usage(error.to_string()),
-        other => other.into(),
+        self.options.apply(once)
     }
 }

@@ -11,7 +11,10 @@ use crate::output;
 
 /// Commands by purpose, in the order in which they are shown.
 const GROUPS: [(&str, &[&str]); 4] = [
-    ("Locks", &["lock", "once", "elect", "acquire", "renew", "release", "hand-over", "check"]),
+    (
+        "Locks",
+        &["lock", "schedule", "once", "elect", "acquire", "renew", "release", "hand-over", "check"],
+    ),
     ("Inspect", &["who", "why", "ls", "jobs", "incidents", "watch", "changes", "status", "health"]),
     ("Data", &["table", "resource", "rowlock", "publish", "subscribe"]),
     (

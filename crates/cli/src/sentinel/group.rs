@@ -19,7 +19,7 @@ pub(crate) const FORWARDED_SIGNALS: [Signal; 9] = [
 ];
 
 /// Signals that ask a command to end. It may handle them and continue.
-pub(super) const TERMINATING_SIGNALS: [Signal; 4] =
+pub(crate) const TERMINATING_SIGNALS: [Signal; 4] =
     [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 
 /// How a command ended.

@@ -31,8 +31,8 @@ const ANCILLARY_BYTES: usize = 64;
 pub(crate) struct Launch {
     /// Options of the sentinel.
     pub(crate) options: SentinelOptions,
-    /// Variables for the command.
-    pub(crate) environment: Vec<(&'static str, OsString)>,
+    /// Variables for the command; `None` removes an inherited one.
+    pub(crate) environment: Vec<(&'static str, Option<OsString>)>,
 }
 
 /// A running sentinel.
@@ -48,14 +48,22 @@ impl Sentinel {
     /// Starts the sentinel, which starts the command with our standard input, output and error.
     pub(crate) fn start(launch: Launch) -> io::Result<Self> {
         let (ours, theirs) = BlockingStream::pair()?;
-        let process = Command::new(platform().own_executable()?)
+        let mut command = Command::new(platform().own_executable()?);
+        for (name, value) in launch.environment {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
+        let process = command
             .arg0("tenure")
             .arg(NAME)
             .args(launch.options.write())
-            .envs(launch.environment)
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .process_group(0)
             .spawn()?;
+        // Closes our copy of the sentinel's end.
+        drop(command);
         send_input(&ours)?;
         ours.set_nonblocking(true)?;
         let (reading, socket) = UnixStream::from_std(ours)?.into_split();

@@ -20,6 +20,11 @@ impl Foreground {
         Foreground { terminal, given }
     }
 
+    /// The command gets the terminal only when it needs it.
+    pub(super) fn on_demand() -> Self {
+        Foreground { terminal: Terminal::open(), given: false }
+    }
+
     /// Whether the command enters the foreground before it starts.
     pub(super) fn starts_in_front(&self) -> bool {
         self.given

@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, getpid, kill_process};
 use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::sync::mpsc;
 
-use crate::sentinel::{FORWARDED_SIGNALS, platform};
+use crate::sentinel::{FORWARDED_SIGNALS, TERMINATING_SIGNALS, platform};
 
 /// Most signals that wait to be handled. More of them would add nothing new.
 const PENDING_MAX: usize = 16;
@@ -22,6 +22,7 @@ pub(crate) struct Signals {
     ended: unix::Signal,
     /// A child that other code reaps.
     excluded: Option<Pid>,
+    is_terminating: bool,
 }
 
 impl Signals {
@@ -43,7 +44,12 @@ impl Signals {
                 }
             });
         }
-        Ok(Signals { forwarded, ended: signal(SignalKind::child())?, excluded: None })
+        Ok(Signals {
+            forwarded,
+            ended: signal(SignalKind::child())?,
+            excluded: None,
+            is_terminating: false,
+        })
     }
 
     /// Leaves it to other code to reap this child.
@@ -56,9 +62,27 @@ impl Signals {
         loop {
             tokio::select! {
                 // No branch for `None`, when all are ignored: none will ever come.
-                Some(signal) = self.forwarded.recv() => return signal,
+                Some(signal) = self.forwarded.recv() => {
+                    self.is_terminating |= TERMINATING_SIGNALS.contains(&signal);
+                    return signal;
+                }
                 Some(()) = self.ended.recv() => platform().reap_orphans(self.excluded),
                 else => return std::future::pending().await,
+            }
+        }
+    }
+
+    /// Whether one of the signals so far was a request to end.
+    pub(crate) fn is_terminating(&self) -> bool {
+        self.is_terminating
+    }
+
+    /// The next request to end. SIGUSR1 and SIGUSR2 are meant for a command, and are dropped.
+    pub(crate) async fn termination(&mut self) -> Signal {
+        loop {
+            let signal = self.next_fatal().await;
+            if TERMINATING_SIGNALS.contains(&signal) {
+                return signal;
             }
         }
     }

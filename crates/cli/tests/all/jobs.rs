@@ -1,6 +1,7 @@
-//! `tenure once` and `tenure jobs`.
+//! `tenure once`, `tenure schedule` and `tenure jobs`.
 
 mod nights;
+mod schedule;
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -159,6 +160,100 @@ fn due_start_waits_for_the_lock_across_a_restart() {
         run(server.tenure(["release", "report"]).env("TENURE_LEASE", lease.as_str().unwrap()));
     assert_eq!(released.code, 0, "{}", released.stderr);
     assert_eq!(waiting.end().stdout, "ran\n");
+}
+
+#[test]
+fn due_start_gets_a_busy_lock_in_the_order_of_the_queue() {
+    for servers in [vec![Server::start()], nights::Site::over_postgres().servers] {
+        let (server, other) = (&servers[0], servers.last().unwrap());
+        let lock =
+            || Process::start(&mut server.tenure(["lock", "report", "-c", "echo on; read line"]));
+        let mut holder = lock();
+        assert_eq!(holder.line(), "on");
+        let before = lock();
+        server.await_waiters("report", 1);
+        let start = Process::start(&mut once(other, &RARELY, "echo on; read line"));
+        server.await_waiters("report", 2);
+        let after = lock();
+        server.await_waiters("report", 3);
+        holder.write("\n");
+        for mut next in [before, start, after] {
+            assert_eq!(next.line(), "on");
+            next.write("\n");
+            assert_eq!(next.end().code, 0);
+        }
+    }
+}
+
+#[test]
+fn start_is_skipped_with_a_warning_at_the_end_of_its_wait() {
+    for format in ["8", "9"] {
+        let server = Server::start_over_with("memory:", &["--format-version", format]);
+        server.json(&["acquire", "report", "--ttl", "1h"]);
+        for wait in ["0", "300ms"] {
+            let flags =
+                [&RARELY[..], &["-q", "-E", "7", "--wait", wait, "--overdue-after", "1h"]].concat();
+            let done = run(&mut once(&server, &flags, "true"));
+            assert!(done.code == 7 && done.stderr.contains("--wait"), "{format}: {}", done.stderr);
+            assert_eq!(done.stderr.contains("--overdue-after is ignored"), format == "8");
+        }
+    }
+}
+
+#[test]
+fn skip_after_a_failure_warns_and_can_have_its_own_status() {
+    let server = Server::start();
+    let start =
+        |flags: &[&str], script| run(&mut once(&server, &[&RARELY, flags].concat(), script));
+    start(&[], "exit 3");
+    let skipped = start(&["-q"], "true");
+    assert!(skipped.code == 0 && skipped.stderr.contains("--rerun"), "{}", skipped.stderr);
+    assert_eq!(start(&["-E", "7"], "true").code, 7);
+    assert_eq!(start(&["-E", "7", "--failed-exit-code", "9"], "true").code, 9);
+    start(&["--rerun"], "true");
+    assert_eq!(start(&["-E", "7", "--failed-exit-code", "9"], "true").code, 7);
+}
+
+#[test]
+fn quiet_hides_the_warning_about_the_expression_but_not_that_about_the_zone() {
+    let server = Server::start();
+    let warnings = |zone, flags: &[&str]| {
+        let flags = [&["--schedule", "0 0 9 ? * 2-6"], flags].concat();
+        run(once(&server, &flags, "true").env("TZ", zone)).stderr
+    };
+    assert!(warnings("UTC", &[]).contains("Quartz"));
+    assert_eq!(warnings("UTC", &["-q"]), "");
+    assert!(warnings("Europe/London", &["-q"]).contains("--time-zone"));
+    assert_eq!(warnings("Europe/London", &["-q", "--time-zone", "UTC"]), "");
+}
+
+#[test]
+fn command_is_told_its_time_in_the_zone_of_the_job() {
+    let server = Server::start();
+    let told = |flags: &[&str]| {
+        let mut command = once(&server, flags, "echo ${TENURE_SCHEDULED_AT-unset}");
+        run(command.env("TENURE_SCHEDULED_AT", "inherited")).stdout
+    };
+    let time = told(&[&RARELY[..], &["--time-zone", "Asia/Tokyo"]].concat());
+    assert_eq!(&time[4..], "-02-29T00:00:00+09:00\n");
+    assert_eq!(told(&["--every", "1d", "--rerun"]), "unset\n");
+}
+
+#[test]
+fn grace_is_read_from_its_variable_and_never_fails_the_job() {
+    let server = Server::start();
+    let flags = ["--every", "1d", "--rerun"];
+    for grace in ["1w", "nonsense"] {
+        let done = run(once(&server, &flags, "true").env("TENURE_GRACE", grace));
+        assert_eq!((done.code, done.stderr.as_str()), (0, ""));
+    }
+    // It needs longer than the default to stop.
+    let mut slow = once(
+        &server,
+        &[&flags[..], &["--at-most", "2s"]].concat(),
+        "trap '' TERM; sleep 8; echo done",
+    );
+    assert_eq!(run(slow.env("TENURE_GRACE", "1m")).stdout, "done\n");
 }
 
 #[test]

@@ -19,18 +19,22 @@ fn each_night_has_one_run_on_three_nodes() {
 
 #[test]
 fn each_night_has_one_run_over_postgres() {
-    let (login, database) = (POSTGRES.login(), POSTGRES.fresh_database().unwrap());
-    let url = format!("postgres://{login}@127.0.0.1:{}/{database}", POSTGRES.port);
-    Site::new(vec![Server::start_over(&url), Server::start_over(&url)]).pass_all_nights();
+    Site::over_postgres().pass_all_nights();
 }
 
 /// Servers, each with one machine that starts the job there.
-struct Site {
-    servers: Vec<Server>,
+pub(super) struct Site {
+    pub(super) servers: Vec<Server>,
 }
 
 impl Site {
-    fn new(servers: Vec<Server>) -> Self {
+    pub(super) fn over_postgres() -> Self {
+        let (login, database) = (POSTGRES.login(), POSTGRES.fresh_database().unwrap());
+        let url = format!("postgres://{login}@127.0.0.1:{}/{database}", POSTGRES.port);
+        Site::new(vec![Server::start_over(&url), Server::start_over(&url)])
+    }
+
+    pub(super) fn new(servers: Vec<Server>) -> Self {
         let mut site = Site { servers };
         site.set_date("03-27T01:15");
         site.restart_in_turn();
@@ -127,7 +131,7 @@ impl Site {
     }
 
     /// `date` is in 2030, in UTC.
-    fn set_date(&self, date: &str) {
+    pub(super) fn set_date(&self, date: &str) {
         let date = SystemTime::from(format!("2030-{date}:00Z").parse::<Timestamp>().unwrap());
         self.servers.iter().for_each(|server| server.set_date(date));
     }
@@ -139,7 +143,7 @@ impl Site {
         }
     }
 
-    fn with_outage(&mut self, meanwhile: impl FnOnce(&Self)) {
+    pub(super) fn with_outage(&mut self, meanwhile: impl FnOnce(&Self)) {
         self.servers.iter_mut().for_each(Server::kill);
         meanwhile(self);
         // All of them at once, because a node waits for the others.

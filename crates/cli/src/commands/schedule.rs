@@ -1,0 +1,149 @@
+//! `tenure schedule`: stays running, and starts a command whenever the server says that its job is due.
+
+mod journal;
+mod scheduler;
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::Args;
+use tenure_api::{Timestamp, today};
+use tenure_core::{LockName, limits};
+use tenure_service::Calendar;
+
+use crate::arguments::{self, Global};
+use crate::failure::{Exit, Failure};
+use crate::job_options::{self, JobOptions};
+use crate::output::{self, Output};
+use crate::{local_time, sentinel};
+use journal::reword;
+use scheduler::Job;
+
+const DRY_RUN_TIMES: usize = 5;
+const EXAMPLE: &str = "tenure schedule report '15 2 * * *' -- ./report";
+
+/// Run a command on a schedule, on one of any number of machines
+///
+/// Stays running, as a service or a container, in place of cron. At each time of the expression, one of the machines
+/// runs the command. If none can, the run is made up until the next time. A new job first runs at its next time.
+///
+/// TENURE_SCHEDULED_AT tells the command the time that the run is for: 2030-03-27T02:15:00+01:00.
+///
+/// It continues after failed runs and outages of the server, and prints each run on standard error (with -q, only
+/// failures and warnings). SIGTERM and SIGINT end it with status 0. During a run they go to the command, and it ends
+/// with the command's status.
+#[derive(Args, Debug)]
+#[command(
+    override_usage = "tenure schedule NAME 'CRON' [FLAGS] -- CMD [ARGS…]\n       tenure schedule --dry-run 'CRON' [--time-zone ZONE]",
+    after_help = "Examples:\n  tenure schedule report '15 2 * * *' --time-zone Europe/Berlin -- ./report\n  tenure schedule sync '*/5 * * * *' --retries 2 --at-most 1m -- ./sync\n  tenure schedule --dry-run '0 9-17 * * MON-FRI'"
+)]
+pub(crate) struct ScheduleArgs {
+    /// The name of the job, and of its lock
+    #[arg(value_name = "NAME")]
+    name: Option<String>,
+    /// A cron expression in quotes: five fields, or six with seconds first
+    #[arg(value_name = "CRON")]
+    expression: Option<String>,
+    /// What a shell has made of an expression without quotes.
+    #[arg(hide = true)]
+    surplus: Vec<OsString>,
+    /// The name of the job, in place of NAME, if it may begin with a hyphen
+    #[arg(long = "name", value_name = "NAME", allow_hyphen_values = true)]
+    named: Option<String>,
+    /// Time zone of CRON, such as Europe/Berlin [default: that of the job if it has this expression, or else that of
+    /// this machine]
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<String>,
+    /// Print the next five times, and run nothing; needs no server
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    options: JobOptions,
+    /// The command and its arguments; they are not passed to a shell
+    #[arg(last = true, value_name = "CMD")]
+    command: Vec<OsString>,
+}
+
+/// Runs until a signal ends it.
+pub(crate) fn run(arguments: ScheduleArgs, global: &Global) -> Result<(), Failure> {
+    let (name, expression) = arguments.name_and_expression()?;
+    let ScheduleArgs { time_zone, dry_run, options, command, .. } = arguments;
+    let host_time_zone = time_zone.is_none().then(local_time::zone_name).flatten();
+    let zone = time_zone.as_ref().or(host_time_zone.as_ref()).ok_or_else(|| {
+        Failure::usage("the time zone of this machine has no known name: give one, as in --time-zone Europe/Berlin")
+    })?;
+    let calendar = Calendar::new(&expression, zone)
+        .map_err(|error| Failure::usage(reword(error.detail.as_ref().unwrap_or(&error.title))))?;
+    let Some(name) = name.filter(|_| !dry_run) else {
+        return print_times(&calendar, &Output::new(global.json, global.quiet, global.verbose));
+    };
+    check_run(&command, &options)?;
+    let connection = job_options::connection("schedule", &command, global)?;
+    let job = Job { name, expression, time_zone, host_time_zone, options, command };
+    connection.run_unreported(async |connection| scheduler::run(&job, calendar, connection).await)
+}
+
+impl ScheduleArgs {
+    /// Only a dry run may lack the name.
+    fn name_and_expression(&self) -> Result<(Option<LockName>, String), Failure> {
+        let words =
+            Vec::from_iter([&self.named, &self.name, &self.expression].into_iter().flatten());
+        let is_expression =
+            |word: &str| word.starts_with('@') || word.split_whitespace().count() >= 5;
+        let advice = match words[..] {
+            [expression] if self.dry_run => return Ok((None, expression.clone())),
+            [name, expression] if self.surplus.is_empty() => {
+                let name = arguments::lock_name(name).map_err(Failure::usage)?;
+                return Ok((Some(name), expression.clone()));
+            }
+            [] | [_] => "give a name and a cron expression",
+            [_, second, ..] if is_expression(second) => "put the command after --",
+            _ => {
+                "put the cron expression in quotes, or the shell splits it and replaces * with names of files"
+            }
+        };
+        Err(Failure::usage(format!("{advice} (example: {EXAMPLE})")))
+    }
+}
+
+/// Finds now what would make the first run fail, hours later.
+fn check_run(command: &[OsString], options: &JobOptions) -> Result<(), Failure> {
+    let Some(program) = command.first() else {
+        return Err(Failure::usage(format!("no command to run: put it after --, as in {EXAMPLE}")));
+    };
+    if !sentinel::is_executable(program) {
+        let shown = program.to_string_lossy();
+        let advice = if shown.contains([' ', '=']) || shown == "cd" {
+            " (for a shell line: -- sh -c 'LINE')"
+        } else {
+            ""
+        };
+        let exists = shown.contains('/') && std::path::Path::new(program).exists();
+        let exit = Exit::Given(if exists { 126 } else { 127 });
+        return Err(Failure::new(exit, format!("{shown} is missing or not executable{advice}")));
+    }
+    if options
+        .hung_after
+        .is_some_and(|span| span < Duration::from_millis(1) || span > limits::TTL_MAX)
+    {
+        let longest = output::format_duration(limits::TTL_MAX);
+        return Err(Failure::usage(format!("--hung-after must be from 1ms to {longest}")));
+    }
+    Ok(())
+}
+
+fn print_times(calendar: &Calendar, out: &Output) -> Result<(), Failure> {
+    if let Some(warning) = calendar.warning().filter(|_| !out.quiet) {
+        output::print_message(&output::clean(&reword(&warning)));
+    }
+    let (zone, name) = (calendar.zone(), calendar.zone().iana_name().unwrap_or("UTC"));
+    let next = Vec::from_iter(calendar.times_after(today()).take(DRY_RUN_TIMES).map(Timestamp));
+    if out.json {
+        return out.json(
+            &serde_json::json!({ "time_zone": name, "next": next, "warning": calendar.warning() }),
+        );
+    }
+    out.line(&format!("time zone {name}"))?;
+    next.into_iter()
+        .try_for_each(|time| out.line(&local_time::format_in(time.into(), zone, "%a %F %T %:z")))
+}

@@ -1,0 +1,119 @@
+//! What `tenure schedule` prints. All times are in the zone of the job.
+
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::time::{Duration, SystemTime};
+
+use tenure::{Grant, RunOutcome};
+use tenure_api::{JobDue, RunKindName, Timestamp};
+use tenure_core::{LockName, WallTime};
+use tenure_service::Calendar;
+
+use crate::connection::Connection;
+use crate::{job_options, local_time, output};
+
+const OUTAGE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// A shorter outage, such as a change of the leader, is not reported.
+const REPORTED_OUTAGE_MIN: Duration = Duration::from_secs(2);
+
+/// The lines of one job.
+pub(super) struct Journal<'a> {
+    name: &'a LockName,
+    calendar: RefCell<Calendar>,
+    is_quiet: bool,
+    is_in_outage: Cell<bool>,
+}
+
+impl<'a> Journal<'a> {
+    pub(super) fn new(name: &'a LockName, calendar: Calendar, is_quiet: bool) -> Self {
+        Journal { name, calendar: RefCell::new(calendar), is_quiet, is_in_outage: Cell::new(false) }
+    }
+
+    /// Prints the zone that the server has chosen, and uses it from now on.
+    pub(super) fn report_schedule(&self, expression: &str, due: &JobDue) {
+        if let Ok(calendar) = Calendar::new(expression, &due.time_zone) {
+            self.calendar.replace(calendar);
+        }
+        let next = Vec::from_iter(due.next.iter().map(|time| self.format((*time).into())));
+        self.inform(&format!("{}: '{expression}' in time zone {}", self.name, due.time_zone));
+        self.inform(&format!("{}: next {}", self.name, next.join(", ")));
+    }
+
+    pub(super) fn report_begin(&self, kind: RunKindName, grant: &Grant) {
+        let kind = if kind == RunKindName::Scheduled { "run" } else { kind.as_str() };
+        let time = grant.scheduled_at().map(|time| format!(" for {}", self.format(time)));
+        self.inform(&format!("{}: {kind}{} begins", self.name, time.unwrap_or_default()));
+    }
+
+    pub(super) fn report_end(
+        &self,
+        outcome: &RunOutcome,
+        took: Duration,
+        scheduled_at: Option<SystemTime>,
+    ) {
+        let ended = match outcome {
+            RunOutcome::Finished if self.is_quiet => return,
+            RunOutcome::Finished => "finished".to_owned(),
+            RunOutcome::Failed { exit_status: Some(status), .. } => {
+                format!("failed (exit status {status})")
+            }
+            RunOutcome::Stopped(why) => format!("stopped ({why})"),
+            _ => "failed".to_owned(),
+        };
+        // The clock of this machine can be behind that of the server.
+        let now = SystemTime::now().max(scheduled_at.unwrap_or(SystemTime::UNIX_EPOCH));
+        let next = self.calendar.borrow().times_after(WallTime::of(now)).next();
+        let next = next.map(|time| format!("; next {}", self.format(Timestamp(time).into())));
+        let took = output::format_duration(took);
+        self.warn(&format!("{}: {ended} after {took}{}", self.name, next.unwrap_or_default()));
+    }
+
+    /// Prints one line when an outage begins.
+    pub(super) async fn report_outages(&self, connection: &Connection) -> Infallible {
+        loop {
+            tokio::time::sleep(OUTAGE_CHECK_INTERVAL).await;
+            if let Some(outage) = connection.outage().filter(|it| it.lasts >= REPORTED_OUTAGE_MIN)
+                && !self.is_in_outage.replace(true)
+            {
+                self.warn(&connection.describe_outage(&outage));
+            }
+        }
+    }
+
+    /// Prints the end of an outage, if its beginning was printed.
+    pub(super) fn report_recovery(&self) {
+        if self.is_in_outage.take() {
+            self.warn("the server responds again");
+        }
+    }
+
+    pub(super) fn is_in_outage(&self) -> bool {
+        self.is_in_outage.get()
+    }
+
+    /// Prints a line, except with `--quiet`.
+    pub(super) fn inform(&self, text: &str) {
+        if !self.is_quiet {
+            self.warn(text);
+        }
+    }
+
+    pub(super) fn warn(&self, text: &str) {
+        let now = local_time::format_in(SystemTime::now(), self.calendar.borrow().zone(), "%F %T");
+        output::print_message(&format!("{now} {}", output::clean(&reword(text))));
+    }
+
+    fn format(&self, time: SystemTime) -> String {
+        let text = local_time::format_in(time, self.calendar.borrow().zone(), "%a %F %T");
+        text.strip_suffix(":00").unwrap_or(&text).to_owned()
+    }
+}
+
+/// A text of the server, with the words of this command in place of fields.
+pub(super) fn reword(text: &str) -> String {
+    let text = text
+        .replace("`schedule`", "the schedule")
+        .replace("`rerun`", "tenure jobs rerun")
+        .replace("`host_time_zone`", "this machine's time zone");
+    job_options::with_flag_names(&text)
+}
