@@ -13,6 +13,7 @@ from tenure._arguments import Duration, Name
 from tenure._election import Leader
 from tenure._lease import Recall
 from tenure._resources import Resource
+from tenure._schedules import scheduled_at
 from tenure._settings import SettingsError
 from tenure._stop import Stop
 from tenure._streams import Change, Message
@@ -57,5 +58,6 @@ __all__ = [
     "Tenure",
     "TenureError",
     "UnavailableError",
+    "scheduled_at",
 ]
 __version__ = "0.1.0"

@@ -4,10 +4,11 @@ import logging
 import warnings
 import weakref
 from collections.abc import Callable, Coroutine, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar
 
-from tenure import _arguments, _locks, _scope
+from tenure import _arguments, _locks, _schedules, _scope
 from tenure._arguments import Duration
 from tenure._callbacks import Callback
 from tenure._client import NOTHING, Client
@@ -88,6 +89,14 @@ class GrantBase:
     def on_stop(self, act: Callable[[Stop], object]) -> None:
         """Calls `act` once, as soon as the work should stop, as `on_lost` does. A release does not call it."""
         self._entry.on_stop(Callback(act, "on_stop"))
+
+    def _running(self) -> AbstractContextManager[None]:
+        """Around the code of a decorated function."""
+        ticket = self._entry.ticket
+        if not ticket.run:
+            return nullcontext()
+        job = ticket.wanted.job if ticket.wanted else None
+        return _schedules.running_for(ticket.run.scheduled_at, job.time_zone if job else None)
 
     async def _wait_stop(self, timeout: Duration | None) -> Stop | None:
         entry, seconds = self._entry, _arguments.wait(timeout, "timeout")

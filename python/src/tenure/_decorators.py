@@ -32,6 +32,9 @@ class Checked(Protocol):
     def check(self) -> None:
         """Raises `LockLostError` if it is lost."""
 
+    def _running(self) -> AbstractContextManager[None]:
+        """Around the code of the function, but not that of a generator's caller."""
+
 
 class Cancelling(Checked, Protocol):
     """A grant that cancels its task when it is lost."""
@@ -54,7 +57,10 @@ def for_threads(
     def call(*arguments: Any, **named: Any) -> Any:
         filled = template.fill(arguments, named)
         with lock(filled) as grant:
-            result: Any = function(*arguments, **named) if grant else None
+            if not grant:
+                return None
+            with grant._running():
+                result: Any = function(*arguments, **named)
             if _is_generator(result) and not skips:
                 # As behind another decorator. Its body takes the lock again.
                 return iterate(filled, result)
@@ -87,7 +93,10 @@ def for_asyncio(
 
     async def call(*arguments: Any, **named: Any) -> Any:
         async with lock(template.fill(arguments, named)) as grant:
-            return await complete_async(function, function(*arguments, **named)) if grant else None
+            if not grant:
+                return None
+            with grant._running():
+                return await complete_async(function, function(*arguments, **named))
 
     async def generate(*arguments: Any, **named: Any) -> AsyncGenerator[Any, Any]:
         async with lock(template.fill(arguments, named)) as grant:
@@ -97,7 +106,8 @@ def for_asyncio(
                 resume, value = generator.asend, None
                 while True:
                     try:
-                        item = await resume(value)
+                        with grant._running():
+                            item = await resume(value)
                     except StopAsyncIteration:
                         return
                     grant.check()
@@ -120,7 +130,8 @@ def _while_held(generator: Generator[Any, Any, Any], grant: Checked) -> Generato
     with contextlib.closing(generator):
         while True:
             try:
-                item = resume(value)
+                with grant._running():
+                    item = resume(value)
             except StopIteration as end:
                 return end.value
             grant.check()

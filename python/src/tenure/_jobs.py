@@ -4,18 +4,20 @@ Each start has a session of its own, whose long TTL lets the run outlast an outa
 """
 
 import logging
+import math
 import socket
+import time
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, TypeVar
 
-from tenure import _arguments, _owners, _problems, _runs
+from tenure import _arguments, _owners, _problems, _runs, _schedules
 from tenure._client import NEW_SESSIONS_MAX, Client
 from tenure._clock import now
 from tenure._http import Request
 from tenure._io import result
 from tenure._keeper import Keeper
 from tenure._lease import Cause
-from tenure._pending import Pending, delay_after
+from tenure._pending import HOLD_MAX, Pending, delay_after
 from tenure._retry import ALLOWANCE, Waiting
 from tenure._route import HEDGE_DELAY
 from tenure._runs import Run
@@ -45,6 +47,7 @@ async def start(client: Client, wanted: Wanted, job: Job, entry: Entry) -> bool:
         if job.every is None or job.options():
             text = "schedule, retries, hung_after and rerun need format version 6: upgrade the servers"
             raise RequestError(text, code=error.code, fields=error.fields) from None
+        _warn_of_ignored_option(wanted, job)
         return False
     return True
 
@@ -68,6 +71,11 @@ async def finish(entry: Entry, run: Run, raised: BaseException | None) -> LockLo
     return loss or (ticket.error_for(cause) if cause else None)
 
 
+def _warn_of_ignored_option(wanted: Wanted, job: Job) -> None:
+    if job.overdue_after is not None:
+        log.warning("overdue_after of %s is ignored: it needs format version 9, so upgrade the servers", wanted.label())
+
+
 class _Start:
     """The requests of one call until its function begins."""
 
@@ -77,12 +85,17 @@ class _Start:
         self._path = f"/v1/jobs/{client.quote(self._name)}"
         self._ownership = _owners.choose(client, entry, wanted)
         self._transport = client.transport()
+        self._hold = 0.0
+        """How long the server may hold back a start with a continuation."""
+        self._give_up_at = math.inf
+        """The end of the wait, if the server does not end it."""
         self._waiting = self._new_limit()
         host = "".join(filter(str.isprintable, socket.gethostname()))
         self._fields = {**job.timing(), **job.options(), "host": host, "note": client.state().note}
 
     async def execute(self) -> None:
         plan = await self._repeat(self._plan)
+        self._apply(plan)
         keeper = self._client.state().keeper_for_run(float(plan["ttl"]), self._job.ttl)
         try:
             answer = await self._decision(keeper)
@@ -94,10 +107,27 @@ class _Start:
             raise LockHeldError(self._client.short(str(answer.get("message"))), code="held", fields=answer)
         assert self._entry.ticket.run
         self._entry.ticket.run.session_end = session_end
+        self._entry.ticket.run.scheduled_at = answer.get("scheduled_at")
 
     async def _plan(self) -> Any:
         request = Request("POST", f"{self._path}/plan", encode(self._job.timing()), None, HEDGE_DELAY, expects="ttl")
         return (await self._transport.send(request, self._transport.acquiring)).json()
+
+    def _apply(self, plan: Mapping[str, Any]) -> None:
+        """Logs the warnings about the schedule, and adds the fields that this server accepts."""
+        job = self._job
+        if warning := plan.get("warning"):
+            log.warning("%s", warning)
+        if job.schedule:
+            _schedules.warn_of_weekday_numbers(job.schedule)
+        if plan.get("hold") is None:
+            _warn_of_ignored_option(self._wanted, job)
+            self._give_up_at = math.inf if job.wait is None else now() + job.wait
+            return
+        self._hold = min(float(plan["hold"]), HOLD_MAX)
+        offsets = _schedules.utc_offsets(time.time()) if job.schedule and not job.time_zone else None
+        fields = {"hold": self._hold, "wait": job.wait, "overdue_after": job.overdue_after, "utc_offsets": offsets}
+        self._fields.update({name: value for name, value in fields.items() if value is not None})
 
     async def _decision(self, keeper: Keeper) -> Mapping[str, Any]:
         """Starts until the run begins or is skipped."""
@@ -115,7 +145,10 @@ class _Start:
             if answer and not answer["started"]:
                 if answer.get("retry_after") is None:
                     return answer
-                await io.wait(session.end, answer["retry_after"])
+                if (left := self._give_up_at - now()) <= 0:
+                    log.warning("%s is skipped, because its wait is over: %s", ticket.name, answer.get("message"))
+                    return answer
+                await io.wait(session.end, min(answer["retry_after"], left))
                 self._fields["continuation"], self._waiting, restarts = answer["continuation"], self._new_limit(), 0
             else:
                 restarts += 1
@@ -127,8 +160,9 @@ class _Start:
     async def _send(self, ticket: Ticket) -> Mapping[str, Any] | None:
         """The response to a start. `None`: its session or its ID is over."""
         fields = f"{encode(self._fields).decode()[1:-1]},{self._ownership.fields()}"
+        hold = self._hold if "continuation" in self._fields else 0.0
         try:
-            return await Pending(ticket, fields, self._waiting).start_job(f"{self._path}/start")
+            return await Pending(ticket, fields, self._waiting).start_job(f"{self._path}/start", hold)
         except TenureError as error:
             raise_if_from_handler(error)
             if not isinstance(error, RequestError) or error.code not in ("session_ended", "request_finished"):
@@ -155,5 +189,5 @@ class _Start:
         raise _problems.closed()
 
     def _new_limit(self) -> Waiting:
-        """Failures and rate limits are waited out for the time of `retry`."""
-        return Waiting(now(), self._transport.retry, 0.0)
+        """Failures and rate limits are waited out for the time of `retry`, also at the end of a long poll."""
+        return Waiting(now(), self._hold + self._transport.retry, 0.0)

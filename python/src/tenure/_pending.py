@@ -53,29 +53,33 @@ class Pending:
 
     async def send_alone(self, path: str, wait: float) -> None:
         """Uses requests of its own, which the server holds back while it waits."""
-        await self._accept(*await self._repeat_alone(path, wait, "lease"))
+        hold = min(wait, HOLD_MAX)
+        times = f',"wait":{wait},"hold":{hold}' if wait else ""
+        await self._accept(*await self._repeat_alone(path, times, hold, HEDGE_DELAY, "lease"))
 
-    async def start_job(self, path: str) -> Mapping[str, Any]:
-        """Returns the response to a start. The ticket gets its grant, if it has one."""
+    async def start_job(self, path: str, hold: float) -> Mapping[str, Any]:
+        """Returns the response to a start, which can take `hold`. The ticket gets its grant, if it has one."""
         try:
             self._waiters.add(self._mailbox)
-            answer, sent = await self._repeat_alone(path, 0.0, "started")
+            answer, sent = await self._repeat_alone(path, "", hold, math.inf if hold else HEDGE_DELAY, "started")
             if warning := answer.get("warning"):
                 self._ticket.session.reporter.log(logging.WARNING, "%s", warning)
             if answer["started"]:
-                await self._accept(answer["grant"], sent)
+                # A grant from the queue can belong to an earlier request.
+                await self._accept(answer["grant"], None if hold else sent)
             return answer
         finally:
             self._waiters.remove(self._mailbox)
 
-    async def _repeat_alone(self, path: str, wait: float, expects: str) -> tuple[Mapping[str, Any], float]:
+    async def _repeat_alone(
+        self, path: str, times: str, hold: float, hedge_delay: float, expects: str
+    ) -> tuple[Mapping[str, Any], float]:
         """Returns the successful response, and when its request was sent."""
-        ticket, transport, hold = self._ticket, self._transport, min(wait, HOLD_MAX)
-        times = f',"wait":{wait},"hold":{hold}' if wait else ""
+        ticket, transport = self._ticket, self._transport
         data = f'{{{self._fields},"session":{quoted(ticket.session.secret)}{times}}}'.encode()
         while True:
             request = Request(
-                "POST", path, data, None, HEDGE_DELAY, hold, expects=expects, deadline=self._waiting.deadline
+                "POST", path, data, None, hedge_delay, hold, expects=expects, deadline=self._waiting.deadline
             )
             if hold:
                 request.check_interval_min = self._waiters.count() / CHECKS_PER_SECOND_MAX
@@ -150,7 +154,7 @@ class Pending:
         await self._transport.io.wait(self._mailbox.signal, None if until == math.inf else until - now())
 
     async def _accept(self, grant: Mapping[str, Any], sent: float | None) -> None:
-        """`sent`: when its request was; `None` for a grant from the session's wait, which extends nothing."""
+        """`sent`: when its request was; `None` for a grant that extends nothing, as from the session's wait."""
         ticket, session = self._ticket, self._ticket.session
         ticket.may_exist = True
         if sent is not None:

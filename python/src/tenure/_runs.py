@@ -12,8 +12,9 @@ from tenure.errors import LockLostError, RequestError
 if TYPE_CHECKING:
     from tenure._ticket import Entry, Ticket
 
-# The limits of the server.
-DETAIL_BYTES_MAX = 120
+# More than the server stores, because it removes passwords before it cuts the text.
+DETAIL_BYTES_MAX = 1024
+# The limit of the server.
 EXIT_STATUS_MAX = 255
 
 Post = Callable[[str, Mapping[str, Any], str], Any]
@@ -46,6 +47,7 @@ class Run:
     def __init__(self, path: str | None = None) -> None:
         self.path = path
         """That of the job. `None` at a server without jobs, where a run is a lock with a delay."""
+        self.scheduled_at: str | None = None
         self.entry: Entry | None = None
         """That of the function, while it runs."""
         self.outcome = NOT_BEGUN

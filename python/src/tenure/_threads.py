@@ -455,7 +455,9 @@ class Tenure:
         schedule: str | None = None,
         time_zone: str | ZoneInfo | None = None,
         retries: int = 0,
+        wait: Duration | None = None,
         hung_after: Duration | None = None,
+        overdue_after: Duration | None = None,
         rerun: bool = False,
         ttl: Duration | None = None,
         template: bool = True,
@@ -466,9 +468,13 @@ class Tenure:
         `retries`: how often later calls repeat a run without success in its period. `hung_after`: when a run is
         reported as hung. `rerun`: it runs even if it is not due. `ttl`: how long the lock outlasts a crash, by default
         up to 10 minutes. `template` is as for `lock`.
+
+        `wait`: how long a call waits for the job's lock before it is skipped; by default until its period ends.
+        `overdue_after`: how late the next run may begin. `tenure.scheduled_at()` tells a run the time that it is for.
         """
         options = {"retries": retries, "hung_after": hung_after, "rerun": rerun, "ttl": ttl, "template": template}
-        wanted = _wanted.once(name, every=every, schedule=schedule, time_zone=time_zone, **options)
+        timing = {"every": every, "schedule": schedule, "time_zone": time_zone}
+        wanted = _wanted.once(name, wait=wait, overdue_after=overdue_after, **timing, **options)
         return Lock(self._client, wanted).skip_if_held
 
     def election(self, name: Name) -> Election:

@@ -22,6 +22,8 @@ class Job:
     hung_after: float | None
     rerun: bool
     ttl: float | None
+    wait: float | None
+    overdue_after: float | None
 
     def timing(self) -> dict[str, object]:
         """The fields of a plan."""
@@ -134,7 +136,9 @@ def once(
     schedule: object,
     time_zone: object,
     retries: object,
+    wait: object,
     hung_after: object,
+    overdue_after: object,
     rerun: object,
     ttl: object,
     template: object,
@@ -155,6 +159,8 @@ def once(
         None if hung_after is None else _arguments.seconds(hung_after, "hung_after", least=0.001),
         bool(rerun),
         None if ttl is None else _arguments.ttl(ttl, "ttl"),
+        _arguments.wait(wait),
+        None if overdue_after is None else _arguments.seconds(overdue_after, "overdue_after", least=0.001),
     )
     wanted = checked((name,), wait=0.0, at_least=0.9 * (job.every or 0.0), template=template)
     return replace(wanted, owner_prefix="once-", job=job)
