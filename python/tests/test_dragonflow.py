@@ -4,6 +4,7 @@ The released package is installed for these tests. What it imports and a driver 
 not install on today's Python, and the base of its test cases, which needs a running Neutron.
 """
 
+import contextlib
 import importlib
 import importlib.util
 import inspect
@@ -11,18 +12,19 @@ import re
 import subprocess
 import sys
 import threading
+import time
 import unittest
 import warnings
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 from typing import Any
 
 import pytest
-from conftest import KEY, SOON, Server, eventually
+from conftest import KEY, SOON, Proxy, Server, eventually
 
 import tenure
-from tenure.dragonflow import DbDriver, Publisher, PubSub, Subscriber
+from tenure.dragonflow import DbDriver, LockingDbDriver, Publisher, PubSub, Subscriber
 
 PACKAGE = Path(__file__).parents[1]
 PAGE = PACKAGE.parent / "docs/from-openstack.md"
@@ -167,6 +169,40 @@ def test_lost_lock_stops_writes_until_its_release(driver: DbDriver) -> None:
     assert driver.get_all_entries("lost") == ["before"]
     assert not driver.release_lock("n2", token)
     driver.delete_table("lost")
+
+
+@pytest.fixture
+def short_sessions(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Shortens the default TTL of the drivers' clients, and closes them."""
+    with contextlib.ExitStack() as clients:
+
+        def connect(url: str, session_ttl: float = 2) -> tenure.Tenure:
+            return clients.enter_context(tenure.Tenure(url, session_ttl=session_ttl))
+
+        monkeypatch.setattr("tenure.dragonflow.Tenure", connect)
+        yield
+
+
+@pytest.mark.usefixtures("short_sessions")
+def test_call_that_is_cut_off_keeps_its_lock_for_the_ttl_of_dragonflow(
+    driver: DbDriver, proxy: Proxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The real module needs Neutron.
+    locks = module("locks", LOCK_MAX_RETRIES=SOON, LOCK_MAX_RETRY_INTERVAL=1, wrap_db_lock=SimpleNamespace())
+    monkeypatch.setitem(sys.modules, "dragonflow.db.neutron.lockedobjects_db", locks)
+    cut_off = LockingDbDriver()
+    cut_off.initialize("", 0, config=SimpleNamespace(remote_db_hosts=[proxy.url], distributed_lock_ttl=6))
+    began = time.monotonic()
+    token = locks._acquire_lock("cut")
+    proxy.silence()
+    was_renewed = b"/keepalive" in proxy.received
+    assert driver.release_lock("cut", driver.acquire_lock("cut", wait=SOON))
+    assert time.monotonic() - began >= 6
+    assert was_renewed
+    proxy.silence_open_connections()
+    with pytest.raises(tenure.LockLostError):
+        cut_off.create_key("cut", "n1", "late")
+    assert not locks._release_lock("cut", token)
 
 
 class Events:

@@ -11,10 +11,11 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from pathlib import Path
+from typing import Any
 from xml.etree import ElementTree
 
 import pytest
-from conftest import KEY, SOON, Server, await_waiters, eventually
+from conftest import KEY, SOON, Proxy, Server, await_waiters, eventually
 from oslo_utils import netutils
 
 import tenure
@@ -42,8 +43,8 @@ def coordinate(url: str) -> Iterator[Coordinate]:
     """Starts coordinators for one test."""
     with contextlib.ExitStack() as running:
 
-        def start(member_id: bytes, url: str = url) -> TenureDriver:
-            driver = coordination.get_coordinator(url, member_id)
+        def start(member_id: bytes, url: str = url, **options: Any) -> TenureDriver:
+            driver = coordination.get_coordinator(url, member_id, **options)
             assert isinstance(driver, TenureDriver)
             driver.start()
             running.callback(driver.stop)
@@ -149,6 +150,79 @@ def test_locks_and_members_need_no_heartbeat(coordinate: Coordinate, url: str) -
         time.sleep(4)
         assert lock.acquired
         assert driver.get_members(b"group").get() == {b"a"}
+
+
+def test_holder_that_is_cut_off_has_the_whole_timeout(coordinate: Coordinate, url: str, proxy: Proxy) -> None:
+    rival = coordinate(b"b").get_lock(b"volume")
+    lock = coordinate(b"a", f"{_through(proxy, url)}&timeout=6").get_lock(b"volume")
+    # Real time: the last renewal of the session gets old.
+    time.sleep(1.5)
+    began = time.monotonic()
+    assert lock.acquire()
+    proxy.silence()
+    with rival(SOON):
+        assert time.monotonic() - began >= 6
+    proxy.silence_open_connections()
+
+
+def test_lock_timeout_counts_from_the_last_heartbeat(coordinate: Coordinate, url: str, proxy: Proxy) -> None:
+    rival, driver = coordinate(b"b"), coordinate(b"a", f"{_through(proxy, url)}&timeout=2", lock_timeout=9)
+    driver.join_group_create(b"group")
+    lock = driver.get_lock(b"volume")
+    assert lock.acquire()
+    # Real time: the last renewal of the session gets old.
+    time.sleep(1.5)
+    began = time.monotonic()
+    interval = driver.heartbeat()
+    proxy.silence()
+    eventually(lambda: not rival.get_members(b"group").get())
+    with rival.get_lock(b"volume")(SOON):
+        assert time.monotonic() - began >= 9
+    assert interval == 2
+    proxy.silence_open_connections()
+
+
+def _through(proxy: Proxy, url: str) -> str:
+    return re.sub(r"@[^?]*", proxy.url.replace("http://", "@"), url)
+
+
+@pytest.mark.parametrize(
+    ("place", "options", "ttls"),
+    [
+        ("//", {}, [30, 30, 30]),
+        ("//", {"timeout": 90}, [90, 90, 90]),
+        ("//?timeout=40&lock_timeout=600", {"timeout": 90}, [40, 600, 600]),
+        ("//?membership_timeout=20&leader_timeout=1m", {}, [20, 30, 60]),
+        ("sqlite:{}/locks.db?timeout=20&lock_timeout=600", {}, [30, 600, 600]),
+        ("file:{}/locks?lock_timeout=600", {}, [600, 600, 600]),
+    ],
+)
+def test_timeouts_of_other_drivers_apply(
+    start: Callable[..., Server],
+    coordinate: Coordinate,
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+    place: str,
+    options: dict[str, int],
+    ttls: list[int],
+) -> None:
+    monkeypatch.setenv("TENURE_URL", start("--durability", "memory").url)
+    monkeypatch.setenv("TENURE_API_KEY", KEY)
+    driver = coordinate(b"a", f"tenure:{place.format(tmp_path)}", **options)
+    driver.join_group_create(b"a")
+    driver.watch_elected_as_leader(b"a", lambda _: None)
+    driver.run_watchers()
+    with driver.get_lock(b"a"):
+        client = driver.client()
+        by_id = {session["id"]: session["ttl"] for session in client.call("GET", "/v1/sessions")["sessions"]}
+        holders = [client.why(f"tooz/{kind}/a")["holders"][0] for kind in ("member", "lock", "leader")]
+    assert [by_id[holder["session"]] for holder in holders] == ttls
+
+
+@pytest.mark.parametrize("value", ["soon", "0", "400d"])
+def test_wrong_timeout_is_named(url: str, value: str) -> None:
+    with pytest.raises(tooz.ToozError, match="lock_timeout"):
+        coordination.get_coordinator(f"{url}&lock_timeout={value}", b"a")
 
 
 def test_killed_member_leaves_everything(coordinate: Coordinate, url: str) -> None:

@@ -179,6 +179,8 @@ class Client:
 
     def __init__(self, options: Options) -> None:
         self._options, self.is_async = options, options.is_async
+        self.renews_at_grant = False
+        """Whether each grant begins with a whole TTL, for one more request. For work that cannot be told to stop."""
         self._states = _process.PerProcess(partial(ProcessState, options, {}))
         self.state = self._states.get
         """The state of this process."""

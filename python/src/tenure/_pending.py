@@ -159,7 +159,7 @@ class Pending:
         ticket.may_exist = True
         if sent is not None:
             session.extend(session.valid_until(sent, grant["valid_for"], grant["since_request"]), now())
-        while not session.is_valid(now()):
+        while ticket.client.renews_at_grant or not session.is_valid(now()):
             try:
                 await ticket.client.confirm(session, self._waiting.deadline)
                 break

@@ -26,7 +26,8 @@ from tenure import (
     Tenure,
     _scope,
 )
-from tenure._arguments import Duration
+from tenure._arguments import TTL_MAX, Duration
+from tenure._lease import DEFAULT_GRACE_MAX
 
 log = logging.getLogger("tenure")
 
@@ -40,9 +41,9 @@ SYNC: dict[str, Any] = {"table": None, "key": None, "action": "sync", "value": N
 Callback = Callable[[str | None, str | None, str, str | None, str | None], object]
 
 
-def _connect(hosts: Iterable[str]) -> Tenure:
+def _connect(hosts: Iterable[str], **options: Any) -> Tenure:
     """A client for `host:port` pairs. With TLS they are whole URLs. Its key is found as by the command `tenure`."""
-    return Tenure(",".join(host if "://" in host else f"http://{host}" for host in hosts))
+    return Tenure(",".join(host if "://" in host else f"http://{host}" for host in hosts), **options)
 
 
 def _exceptions() -> Any:
@@ -73,7 +74,10 @@ class DbDriver:
 
         If the lock is lost, this thread's writes raise `LockLostError` until `release_lock`.
         """
-        grant = self._tenure.lock(f"{LOCK_PREFIX}{name}", wait=wait, at_most=at_most).acquire()
+        return self._acquire(self._tenure, name, wait, at_most)
+
+    def _acquire(self, client: Tenure, name: str, wait: Duration | None, at_most: Duration | None) -> int:
+        grant = client.lock(f"{LOCK_PREFIX}{name}", wait=wait, at_most=at_most).acquire()
         self._grants[name, grant.token] = grant, _scope.current()
         return grant.token
 
@@ -161,12 +165,15 @@ class LockingDbDriver(DbDriver):
         super().initialize(db_ip, db_port, **args)
         module: Any = importlib.import_module("dragonflow.db.neutron.lockedobjects_db")
         at_most = args["config"].distributed_lock_ttl
+        # Dragonflow cannot stop a call, and promises it this time whatever happens to its connections.
+        client = _connect(args["config"].remote_db_hosts, session_ttl=min(at_most + DEFAULT_GRACE_MAX, TTL_MAX))
+        client._client.renews_at_grant = True
 
         def acquire(object_id: str) -> int:
             # As long as Dragonflow's own attempts take.
             wait = module.LOCK_MAX_RETRIES * module.LOCK_MAX_RETRY_INTERVAL
             try:
-                return self.acquire_lock(object_id, wait, at_most)
+                return self._acquire(client, object_id, wait, at_most)
             except LockHeldError as error:
                 raise _exceptions().DBLockFailed(oid=object_id, sid=None) from error
 

@@ -20,8 +20,8 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
-from urllib.parse import quote, unquote, unquote_to_bytes, urlunsplit
+from typing import TYPE_CHECKING, Any, Concatenate, NamedTuple, ParamSpec, TypeVar, cast
+from urllib.parse import parse_qs, quote, unquote, unquote_to_bytes, urlunsplit
 
 import tooz
 from tooz import coordination, locking, utils
@@ -37,11 +37,13 @@ from tenure import (
     Tenure,
     TenureError,
     UnavailableError,
+    _arguments,
     _process,
     _scope,
     _with,
 )
 from tenure._base import OpenGrants
+from tenure._clock import now
 from tenure._io import run
 from tenure._settings import seconds
 from tenure._with import Block, exit_method
@@ -56,12 +58,22 @@ T = TypeVar("T")
 log = logging.getLogger("tenure")
 
 PORT_DEFAULT = 7420
+# As in tooz's drivers for Redis, etcd and memcached, in seconds.
+TIMEOUT_DEFAULT = 30.0
 # How often the membership in groups is checked, in seconds. The check costs nothing while the session lasts.
 HEARTBEAT_INTERVAL = 10.0
 # How often a group is read again because members joined while it was being deleted.
 DELETIONS_MAX = 100
 # By which the rows of groups are found among those of their members.
 GROUPS_TOPIC = "groups"
+
+
+class _Timeouts(NamedTuple):
+    """The TTLs of a coordinator's sessions, named as the options of other drivers."""
+
+    membership_timeout: float
+    lock_timeout: float
+    leader_timeout: float
 
 
 @contextlib.contextmanager
@@ -109,7 +121,8 @@ class TenureLock(locking.Lock):
         blocking, timeout = utils.convert_blocking(blocking, timeout)
         wait = 0.0 if not blocking else None if timeout is None else max(timeout, 0.0)
         with _as_tooz():
-            lock = self._driver.client().lock(f"tooz/lock/{_text(self.name)}", wait=wait, shared=shared)
+            client = self._driver._client_with(self._driver._timeouts.lock_timeout)
+            lock = client.lock(f"tooz/lock/{_text(self.name)}", wait=wait, shared=shared)
             try:
                 run(self._open.acquire(lock._client, lock._wanted, _scope.current()))
             except LockHeldError:
@@ -199,7 +212,8 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
     - `tenure:etcd://host1,host2` and other databases: no server
     - `tenure://`: what the command `tenure` would use
 
-    `?timeout=10`: locks and members of a program that was killed disappear after 10 seconds instead of 30.
+    `?timeout=10`: locks and members of a program that was killed or cut off disappear after 10 seconds instead of 30.
+    `lock_timeout`, `leader_timeout` and `membership_timeout` set that time for one kind.
     `?prefix=region1.`: several clouds share a server.
     """
 
@@ -219,7 +233,9 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
     def __init__(self, member_id: bytes, parsed_url: netutils.SplitResult, options: dict[str, Any]) -> None:
         super().__init__(utils.to_binary(member_id, "utf-8"), parsed_url, options)
         self._settings = client_settings(parsed_url)
-        self._client: Tenure | None = None
+        self._timeouts = _timeouts_of(parsed_url, options)
+        # One for each TTL.
+        self._clients: dict[float, Tenure] = {}
         # Lost together with the session, which also ends the membership in groups.
         self._presence: Grant | None = None
         self._capabilities: dict[bytes, coordination.Capabilities | None] = {}
@@ -229,18 +245,31 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
 
     def client(self) -> Tenure:
         """The client, from `start` to `stop`."""
-        if self._client is None:
+        return self._client_with(self._timeouts.membership_timeout)
+
+    def _client_with(self, ttl: float) -> Tenure:
+        if not (client := self._clients.get(ttl)):
             raise tooz.ToozError("the coordinator has not been started")
-        return self._client
+        return client
 
     def _start(self) -> None:
-        self._client = Tenure(**self._settings)
         try:
             with _as_tooz():
+                self._connect()
                 self._presence = self._announce()
         except BaseException:
             self._stop()
             raise
+
+    def _connect(self) -> None:
+        for ttl in sorted(set(self._timeouts), reverse=True):
+            client = self._clients[ttl] = Tenure(**{**self._settings, "session_ttl": ttl})
+            # With other drivers, work that is shorter than the timeout is safe whenever the connection fails.
+            client._client.renews_at_grant = True
+            if str(client._client.state().target.database).startswith(("memory:", "file:")):
+                # Only one client can have these locks.
+                self._timeouts = _Timeouts(ttl, ttl, ttl)
+                return
 
     def stop(self) -> None:
         """Leaves all groups, stands down as a leader, releases the locks of this thread and waits for the others."""
@@ -249,12 +278,12 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
         super().stop()
 
     def _stop(self) -> None:
-        if self._client:
-            # These belong to the coordinator, on whichever thread it has acquired them.
-            for grant in filter(None, [self._presence, *self._leaderships.values()]):
-                grant._entry.abandon()
-            self._client.close()
-        self._client = self._presence = None
+        # These belong to the coordinator, on whichever thread it has acquired them.
+        for grant in filter(None, [self._presence, *self._leaderships.values()]):
+            grant._entry.abandon()
+        for client in self._clients.values():
+            client.close()
+        self._clients, self._presence = {}, None
         self._capabilities.clear()
         self._leaderships.clear()
 
@@ -268,12 +297,18 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
     def heartbeat(self) -> float:
         """Joins the groups again if the membership has ended, for example because the machine was suspended. Locks do
         not need it. Returns the number of seconds until the next call."""
+        interval = min(HEARTBEAT_INTERVAL, *self._timeouts)
+        for ttl, client in list(self._clients.items()):
+            # Other drivers renew everything at the pace of the shortest timeout.
+            if ttl > min(self._timeouts) and (session := client._client.state().keeper.open_session()):
+                with contextlib.suppress(TenureError):
+                    run(client._client.confirm(session, now() + interval))
         try:
             self._join_again()
         except tooz.ToozError as error:
             # If it were raised, `stop` would wait until a server can be reached.
             log.warning("%s has not joined its groups again yet: %s", _text(self._member_id), error)
-        return HEARTBEAT_INTERVAL
+        return interval
 
     def _join_again(self) -> None:
         with self._joining.get(), _as_tooz():
@@ -443,33 +478,55 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
         return cast("bytes", leader and unquote_to_bytes(leader.value))
 
     def _election(self, group_id: bytes) -> Election:
-        return self.client().election(f"tooz/leader/{_text(group_id)}")
+        return self._client_with(self._timeouts.leader_timeout).election(f"tooz/leader/{_text(group_id)}")
 
 
 def client_settings(parsed_url: netutils.SplitResult) -> dict[str, Any]:
     """The arguments for `Tenure`. What is missing it finds in the environment or in `client.toml`."""
-    scheme, netloc, path, query, _ = parsed_url
+    scheme, netloc, path, query, fragment = parsed_url
     user, _, hosts = netloc.rpartition("@")
     api_key = unquote(user.partition(":")[2]) or None
     if user and not api_key:
         raise tooz.ToozError("the API key is the password of the URL, as in tenure://:KEY@host:7420")
     kind = scheme.partition("+")[2]
-    if not hosts and kind != "unix":
-        # A database, whose URL is the path and may contain whatever a URL can.
-        return {"url": urlunsplit(parsed_url).partition(":")[2].removeprefix("//") or None, "api_key": api_key}
     settings: dict[str, Any] = {"api_key": api_key}
     others = []
     for part in filter(None, query.split("&")):
         name, _, value = part.partition("=")
-        if name == "timeout":
+        if name == "timeout" and not _is_database(parsed_url):
             with _as_tooz():
                 settings["session_ttl"] = seconds(value, name)
-        else:
+        elif name not in _Timeouts._fields:
             others.append(part)
+    if not hosts and kind != "unix":
+        # A database, whose URL is the path and may contain whatever a URL can.
+        url = urlunsplit((scheme, netloc, path, "&".join(others), fragment))
+        return {**settings, "url": url.partition(":")[2].removeprefix("//") or None}
     servers = [f"unix:{path}"]
     if kind != "unix":
         servers = [f"{kind or 'http'}://{_with_port(host)}{path}" for host in hosts.split(",")]
     return {**settings, "url": ",".join(servers) + ("?" + "&".join(others) if others else "")}
+
+
+def _timeouts_of(parsed_url: netutils.SplitResult, options: dict[str, Any]) -> _Timeouts:
+    """`options` has the keywords of `get_coordinator`."""
+    in_url = parse_qs(parsed_url.query)
+    given = utils.collapse({**options, **in_url})
+    if _is_database(parsed_url) and "timeout" in in_url:
+        # It limits the requests to the database.
+        del given["timeout"]
+
+    def read(name: str, default: float) -> float:
+        with _as_tooz():
+            return default if given.get(name) is None else _arguments.ttl(given[name], name)
+
+    timeout = read("timeout", TIMEOUT_DEFAULT)
+    of_locks = read("lock_timeout", timeout)
+    return _Timeouts(read("membership_timeout", timeout), of_locks, read("leader_timeout", of_locks))
+
+
+def _is_database(parsed_url: netutils.SplitResult) -> bool:
+    return bool(parsed_url.path) and not parsed_url.netloc and parsed_url.scheme != "tenure+unix"
 
 
 def _with_port(host: str) -> str:

@@ -73,7 +73,7 @@ def test_changes_of_one_object_take_turns(fork: Fork, steps: Steps, locks: tenur
 
 
 def test_killed_process_frees_its_lock(fork: Fork, steps: Steps, locks: tenure.Tenure) -> None:
-    killed, other = fork(), fork()
+    killed, other = fork(distributed_lock_ttl=20), fork()
     network = create_network(killed)
     killed.begin("create_subnet", network, "killed")
     steps.next()
