@@ -252,6 +252,8 @@ fn is_of_other_record(command: &Command) -> bool {
         RaiseEpoch { .. }
             | PutKey(_)
             | OpenSession(_)
+            | KeepAlive { .. }
+            | EndSession(_)
             | WriteRow(_)
             | MakeTable { .. }
             | TakeIds(_)

@@ -89,6 +89,8 @@ struct Known {
     /// From answers, so some are generated.
     request_ids: Vec<RequestId>,
     waits_until: Vec<WallTime>,
+    /// The starts that were asked to wait in the queue.
+    queued_starts: Vec<(Acquire, job::Wait)>,
 }
 
 /// The source of one command, or of the rest of a batch.
@@ -128,6 +130,14 @@ impl Generator {
     /// Remembers the ids in the result of a batch.
     pub(crate) fn learn(&mut self, applied: &Applied) {
         let known = &mut self.known;
+        for (command, answer) in known.commands.iter().rev().zip(applied.answers.iter().rev()) {
+            if let (Command::Acquire(start), Answer::Start(answer)) = (command, answer)
+                && let Err(job::Skipped { wait: Some(wait), .. }) = answer.result
+                && wait.place.is_some()
+            {
+                known.queued_starts.push(((**start).clone(), wait));
+            }
+        }
         for answer in &applied.answers {
             match answer {
                 Answer::Granted(it) => known.add_ticket(it.ticket, &it.request),
@@ -170,6 +180,9 @@ impl Known {
 
 impl Draw<'_> {
     fn command(&self) -> Command {
+        if let Some(acquire) = self.continue_wait() {
+            return Command::Acquire(acquire.into());
+        }
         self.one_in(8).then(|| self.repetition()).flatten().unwrap_or_else(|| self.new_command())
     }
 

@@ -44,6 +44,8 @@ fn check_stored(Backend { machine, stored, .. }: &Backend, storage: Storage, dat
     check_indexes(machine);
     for (_, job) in machine.jobs(Bound::Unbounded) {
         job.state(date);
+        let start = job::Start::new(job.declared.schedule.clone(), Some(*job.done_period()));
+        job.next_start(&job::Start { retries: 1, ..start }, date, None);
     }
     match storage {
         Storage::Log => {

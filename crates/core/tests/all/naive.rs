@@ -15,6 +15,7 @@ mod jobs;
 mod keys;
 mod listeners;
 mod operate;
+mod places;
 mod release;
 mod renew;
 mod schedule;
@@ -53,6 +54,8 @@ pub(crate) struct Naive {
     jobs: Vec<schedule::Job>,
     /// The latest end of the period of a run.
     periods_end: Time,
+    /// The past grants without a stored purpose.
+    unrecorded: Vec<Token>,
     keys: Vec<keys::Key>,
     /// When the old secrets of expired keys would have ended. The machine still asks for a tick then, which does nothing.
     unused_secret_ends: Vec<(KeyName, Time)>,

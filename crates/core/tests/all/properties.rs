@@ -102,7 +102,8 @@ impl Run {
                 reach.accepted.extend(&self.generator.drawn[place]);
             }
         }
-        let texts = self.compare_with_model(&batch, &applied)?;
+        let mut texts = self.compare_with_model(&batch, &applied)?;
+        texts.extend(applied.changes.iter().filter_map(end_of_place).map(String::from));
         reach.missing_answers.retain(|part| !texts.iter().any(|text| text.contains(part)));
         self.compare_with_twin(&batch, &applied)?;
         check_requirements(&batch, &applied)?;
@@ -180,6 +181,15 @@ impl Run {
         }
         Ok(())
     }
+}
+
+/// What has become of a granted place, which no answer shows.
+fn end_of_place(change: &Change) -> Option<&'static str> {
+    let Change::Lock(LockChange { action: Action::Released, attributes: Some(it), .. }) = change
+    else {
+        return None;
+    };
+    it.place.map(|_| if it.has_not_begun { "place without a run" } else { "run in a place" })
 }
 
 /// The service takes `Done` for the answer to the tick that replaces a command in a lower format.

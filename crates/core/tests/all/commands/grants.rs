@@ -133,6 +133,10 @@ impl Draw<'_> {
             has_no_ttl: self.one_in(2),
             has_not_begun: self.one_in(2),
             redis_details: bytes(),
+            place: self
+                .one_in(2)
+                .then(|| job::Place { group: self.group(), is_standby: self.one_in(2) }),
+            counts_if_cancelled: self.one_in(2),
             unknown: Sections::default(),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::job::{Finish, JobAction, JobCommand, Period, Schedule, Start};
+use tenure_core::job::{Finish, JobAction, JobCommand, Period, Schedule, Start, StartTerms};
 use tenure_core::*;
 
 use super::Draw;
@@ -10,16 +10,8 @@ use super::Draw;
 impl Draw<'_> {
     pub(super) fn make_start(&self, acquire: &mut Acquire) {
         let name = self.name();
-        let (schedule, period) = self.schedule(&name);
-        acquire.start = Some(Box::new(Start {
-            schedule,
-            period,
-            host: (!self.one_in(6)).then(|| self.note(&["app1", "app2"])),
-            retries: self.number(&[0, 1, 2, 2]) as u32,
-            hung_after: self.one_in(4).then(|| self.seconds(&[0, 1, 30])),
-            is_rerun: self.one_in(12),
-            waits_until: self.recent(&self.known.waits_until).filter(|_| self.one_in(3)),
-        }));
+        let terms = (!self.one_in(4)).then(|| self.terms());
+        acquire.start = Some(Box::new(Start { terms, ..self.start(&name) }));
         acquire.attributes.purpose = Some(Purpose::Job).filter(|_| !self.one_in(4));
         if !self.one_in(8) {
             (acquire.life, acquire.request) =
@@ -32,8 +24,59 @@ impl Draw<'_> {
     /// An earlier client sends only the purpose and `at_least`.
     pub(super) fn make_earlier_start(&self, acquire: &mut Acquire) {
         acquire.attributes.purpose = Some(Purpose::Job).filter(|_| !self.one_in(6));
+        acquire.attributes.counts_if_cancelled = self.one_in(2);
         acquire.at_least = self.seconds(&[9, 54, 54, 7]);
         self.make_run(acquire, self.name());
+    }
+
+    /// Sometimes the next request of a start that waits in the queue: for its place, or else the start again.
+    pub(super) fn continue_wait(&self) -> Option<Acquire> {
+        let (mut acquire, wait) = self.recent(&self.known.queued_starts)?;
+        let Life::Session(handle) = acquire.life else { return None };
+        let (lock, session) = (self.machine.lock(&acquire.wants[0].name), Some(handle.id));
+        let is_queued = lock.queue.iter().any(|it| it.session == session);
+        let is_granted = lock.holders.iter().any(|it| it.holder.session == session);
+        let is_urgent = is_granted || !is_queued && self.generator.wall < wait.until;
+        if !self.one_in(if is_urgent { 3 } else { 12 }) {
+            return None;
+        }
+        (acquire.lease, acquire.request) = (self.new_lease(), self.request());
+        let mut start = acquire.start.take()?;
+        if (is_queued || is_granted) != self.one_in(10) {
+            (start.period, start.waits_until) = (self.period_of(&start.schedule), Some(wait.until));
+            return Some(Acquire { start: Some(start), ..acquire });
+        }
+        let (purpose, place) = (Some(Purpose::Job), wait.place);
+        let attributes =
+            Attributes { purpose, place, has_not_begun: true, ..Attributes::default() };
+        Some(Acquire { wait: self.seconds(&[10, 180, 180]), attributes, ..acquire })
+    }
+
+    pub(super) fn group(&self) -> u64 {
+        self.number(&[1, 1, 2])
+    }
+
+    fn start(&self, name: &LockName) -> Start {
+        let schedule = self.schedule(name);
+        Start {
+            period: self.period_of(&schedule),
+            schedule,
+            host: (!self.one_in(6)).then(|| self.note(&["app1", "app2"])),
+            retries: self.number(&[0, 1, 2, 2]) as u32,
+            hung_after: self.one_in(4).then(|| self.seconds(&[0, 1, 30])),
+            is_rerun: self.one_in(12),
+            waits_until: self.recent(&self.known.waits_until).filter(|_| self.one_in(3)),
+            terms: None,
+        }
+    }
+
+    fn terms(&self) -> StartTerms {
+        StartTerms {
+            group: (!self.one_in(5)).then(|| self.group()),
+            wait: self.one_in(3).then(|| self.seconds(&[0, 2, 30, 300])),
+            overdue_after: self.one_in(4).then(|| self.seconds(&[1, 300])),
+            is_scheduler: self.one_in(5),
+        }
     }
 
     fn make_run(&self, acquire: &mut Acquire, name: LockName) {
@@ -47,9 +90,9 @@ impl Draw<'_> {
     }
 
     /// In most cases the one that the job has.
-    fn schedule(&self, name: &LockName) -> (Schedule, Option<Period>) {
+    fn schedule(&self, name: &LockName) -> Schedule {
         let declared = self.machine.job(name).map(|job| job.declared.schedule.clone());
-        let schedule = declared.filter(|_| !self.one_in(8)).unwrap_or_else(|| {
+        declared.filter(|_| !self.one_in(8)).unwrap_or_else(|| {
             variant!(self, Schedule {
                 Schedule::Every(_), 1 => Schedule::Every(self.seconds(&[10, 10, 60, 60, 60, 60, 0]));
                 Schedule::Calendar { .. }, 1 => Schedule::Calendar {
@@ -57,15 +100,17 @@ impl Draw<'_> {
                     time_zone: self.note(&["UTC"]),
                 };
             })
-        });
-        let period = match &schedule {
+})
+    }
+
+    fn period_of(&self, schedule: &Schedule) -> Option<Period> {
+        match schedule {
             _ if self.is_extreme() => self.one_in(2).then(|| self.extreme_period()),
             Schedule::Calendar { expression, .. } if !self.one_in(30) => {
                 Some(self.period(expression.as_str().parse().unwrap_or(1)))
             }
             Schedule::Calendar { .. } | Schedule::Every(_) => None,
-        };
-        (schedule, period)
+        }
     }
 
     /// The period of a calendar with a run after every so many seconds, as a node with a similar date computes it.
@@ -87,7 +132,10 @@ impl Draw<'_> {
     pub(super) fn job_command(&self) -> JobCommand {
         let starts = self.known.requests.iter().filter(|it| it.start.is_some());
         let starts = Vec::from_iter(starts);
-        let is_running = |it: &&Acquire| self.machine.ticket_of_lease(&it.lease.hash()).is_some();
+        // A run that has waited has the lease of its place.
+        let tickets = self.known.tickets.iter().filter_map(|id| self.machine.granted_to(*id));
+        let granted = Vec::from_iter(tickets.map(|it| RequestName::Client(it.request)));
+        let is_running = |it: &&Acquire| granted.contains(&it.request);
         let running = starts.iter().copied().rfind(is_running).filter(|_| !self.one_in(4));
         let start = running.or_else(|| self.recent(&starts));
         let first = start.and_then(|start| start.wants.first());
@@ -98,6 +146,8 @@ impl Draw<'_> {
             JobAction::Finish(_), 24 => JobAction::Finish(self.finish(start));
             JobAction::Rerun(..), 3 => JobAction::Rerun(token, self.operator());
             JobAction::Remove(_), 1 => JobAction::Remove(self.operator());
+            JobAction::Declare(..), 2 => JobAction::Declare(self.start(&name), self.terms());
+            JobAction::Adopt, 3 => JobAction::Adopt;
         });
         JobCommand { name, action }
     }

@@ -46,6 +46,12 @@ impl Naive {
                 want.claim = Claim::Permits { permits: Permits::ONE, weight: Weight::ONE };
             }
         }
+        let place = self.place_of(&request);
+        if let Some(start) = &request.start
+            && place.is_some_and(|id| self.ticket(id).granted.is_some())
+        {
+            return self.start_job(&request, body, start);
+        }
         let requester = owner_of_request(&request);
         if let Some(id) = self.reentrant_ticket(&request, requester.as_ref())? {
             return Ok((Some(id), self.reenter(id, &request, scope_of(&request), body)));
@@ -53,7 +59,7 @@ impl Naive {
         self.check_kinds(&request)?;
         let free = request.wants.iter().all(|want| self.is_available(&want.name, want.claim, None));
         self.check_unused(request.lease.hash())?;
-        self.check_quota(&request.caller, request.wants.len(), free)?;
+        self.check_quota(&request.caller, request.wants.len(), free || place.is_some())?;
         if let Some(start) = self.start_of(&request) {
             return self.start_job(&request, body, &start);
         }
@@ -149,7 +155,7 @@ impl Naive {
     }
 
     /// An unused lock takes the kind of its next request.
-    fn take_kind(&mut self, want: &Want) {
+    pub(super) fn take_kind(&mut self, want: &Want) {
         let idle = self.is_idle(&want.name);
         let permits = permits_of(want.claim);
         match self.locks.iter_mut().find(|lock| lock.name == want.name) {

@@ -14,7 +14,7 @@ impl Naive {
     /// As in changes.
     pub(super) fn shown_attributes(&self, id: TicketId) -> Attributes {
         let ticket = self.ticket(id);
-        let stored = without_redis(&ticket.attributes);
+        let stored = for_history(&ticket.attributes);
         let mut shown = with_marks(&stored, &ticket.shown_owner(), ticket.note.as_ref());
         if stored.purpose.is_none() && shown.purpose == Some(Purpose::Election) {
             shown.has_other_lock |= self.has_other_lock(id);
@@ -22,9 +22,10 @@ impl Naive {
         shown
     }
 
-    pub(super) fn is_candidate_without_lock(&self, id: TicketId) -> bool {
+    pub(super) fn is_standby(&self, id: TicketId) -> bool {
         let shown = self.shown_attributes(id);
         shown.purpose == Some(Purpose::Election) && !shown.has_other_lock
+            || shown.place.is_some_and(|it| it.is_standby)
     }
 
     pub(super) fn redis_key(&self, id: TicketId) -> Option<RedisKey> {
@@ -60,6 +61,10 @@ pub(super) fn add(stored: &mut Attributes, given: &Attributes) {
     stored.has_no_ttl |= given.has_no_ttl;
     stored.redis_value = given.redis_value.clone().or(stored.redis_value.take());
     stored.redis_details = given.redis_details.clone().or(stored.redis_details.take());
+}
+
+pub(super) fn for_history(stored: &Attributes) -> Attributes {
+    Attributes { counts_if_cancelled: false, ..without_redis(stored) }
 }
 
 pub(super) fn without_redis(stored: &Attributes) -> Attributes {

@@ -1,6 +1,6 @@
 //! The past grants of a lock, and the removal of idle locks.
 
-use super::attributes::{with_marks, without_redis};
+use super::attributes::{for_history, with_marks};
 use super::*;
 
 impl Naive {
@@ -16,7 +16,7 @@ impl Naive {
         let entry = HistoryEntry {
             key: (self.format.get() >= 8).then(|| ticket.key.clone()),
             token: Some(ticket.part(name).token),
-            attributes: with_marks(&without_redis(&ticket.attributes), &owner, note.as_ref()),
+            attributes: with_marks(&for_history(&ticket.attributes), &owner, note.as_ref()),
             owner,
             note,
             waited: ticket.granted.expect("it is granted").since(ticket.arrived),
@@ -27,6 +27,9 @@ impl Naive {
             by,
             why: self.force.clone().map(|force| force.reason),
         };
+        if ticket.attributes.purpose.is_none() {
+            self.unrecorded.extend(entry.token);
+        }
         let history = &mut self.lock_mut(name).expect("a held lock is known").history;
         history.push((now, entry));
         history.drain(..history.len().saturating_sub(limits::HISTORY_MAX));

@@ -1,10 +1,15 @@
 //! Jobs and their locks.
 
-use tenure_core::job::{Finish, JobAction, JobCommand, RunKind, RunResult, Schedule, Start};
+use tenure_core::job::{
+    Finish, JobAction, JobCommand, RunKind, RunResult, Schedule, SkipReason, Start,
+};
 
 use super::acquire::{scope, scope_of};
 use super::schedule::{Attempt, Job, interval_of};
 use super::*;
+
+/// The ticket of a run and the answer, or a refusal.
+type StartResult = Result<(Option<TicketId>, String), String>;
 
 impl Naive {
     pub(super) fn job(&self, name: &LockName) -> Option<&Job> {
@@ -32,46 +37,73 @@ impl Naive {
         request: &Acquire,
         body: String,
         start: &Start,
-    ) -> Result<(Option<TicketId>, String), String> {
+    ) -> StartResult {
         let (name, is_explicit) = (&request.wants[0].name, request.start.is_some());
         let session = match request.life {
             Life::Session(handle) if is_explicit => Some(handle.id),
             _ => None,
         };
-        let attempt = Attempt::new(start, (self.date, self.now), scope_of(request), session)?;
+        let mut attempt = Attempt::new(start, (self.date, self.now), scope_of(request), session)?;
+        attempt.is_represented = self.is_represented(request, start);
         let mut job = self.job(name).cloned().unwrap_or_else(|| Job::new(name, &attempt));
         if let Some(past) = self.delaying_grant(name) {
             job.adopt(&past, self.now, self.opens(name));
         }
-        let changed = if is_explicit || !job.has_calendar() { job.declare(&attempt) } else { None };
-        let warning = job.doubt_about_date(&attempt).or(changed).unwrap_or_default();
-        let is_free = self.is_available(name, Claim::Exclusive, None) || self.is_delayed_by(&job);
-        let result = match job.kind_of(&attempt).filter(|_| is_free) {
-            Some(kind) => {
-                let mut request = request.clone();
-                request.attributes.purpose = Some(Purpose::Job);
-                let id = self.admit(&request, body, true);
-                job.begin(&attempt, kind, id, self.ticket(id).parts[0].token);
-                if kind == RunKind::Scheduled {
-                    self.periods_end = self.periods_end.max(attempt.now.end_time());
-                }
-                let grant = self.describe_grant(id);
-                let started = format!("started {grant} {:?} {warning}", job.latest_run());
-                Ok((Some(id), if is_explicit { started } else { grant }))
-            }
-            None => match job.skip(&attempt, self.shown_holders(name)) {
-                (skipped, _) if !is_explicit => {
-                    let is_held = !skipped.holders.is_empty();
-                    Err(self
-                        .describe_held(name, if is_held { Duration::ZERO } else { skipped.due_in }))
-                }
-                (skipped, true) => Ok((None, format!("{skipped:?} PeriodMissed"))),
-                (skipped, false) => Ok((None, format!("{skipped:?} {warning}"))),
-            },
-        };
-        self.jobs.retain(|other| other.name != *name);
-        self.jobs.push(job);
+        if start.terms.is_some() {
+            self.adopt_last_run(&mut job);
+        }
+        let (result, unused_place) = self.run_or_skip(request, body, &attempt, &mut job);
+        self.store_job(job);
+        if let Some(id) = unused_place {
+            self.abandon(id);
+        }
         result
+    }
+
+    /// Also returns a place that is no longer needed.
+    fn run_or_skip(
+        &mut self,
+        request: &Acquire,
+        body: String,
+        attempt: &Attempt<'_>,
+        job: &mut Job,
+    ) -> (StartResult, Option<TicketId>) {
+        let (name, is_explicit) = (&request.wants[0].name, request.start.is_some());
+        let changed = if is_explicit || !job.has_calendar() { job.declare(attempt) } else { None };
+        let warning = job.doubt_about_date(attempt).or(changed).unwrap_or_default();
+        let place = self.place_of(request);
+        let granted = place.filter(|id| self.ticket(*id).granted.is_some());
+        let is_free = self.is_available(name, Claim::Exclusive, None) || self.is_delayed_by(job);
+        let Some(kind) = job.kind_of(attempt).filter(|_| is_free || granted.is_some()) else {
+            let holders = if granted.is_some() { vec![] } else { self.shown_holders(name) };
+            let (skipped, missed) = job.skip(attempt, holders);
+            let opens_in = if skipped.holders.is_empty() { skipped.due_in } else { Duration::ZERO };
+            let failure = job.failure().filter(|_| skipped.reason == SkipReason::Done);
+            let result = match is_explicit {
+                true => Ok((
+                    None,
+                    format!("{skipped:?} after {failure:?} {}", missed.unwrap_or(&warning)),
+                )),
+                false => Err(self.describe_held(name, opens_in)),
+            };
+            return (result, place.filter(|_| granted.is_some() || skipped.wait.is_none()));
+        };
+        let mut request = request.clone();
+        request.attributes.purpose = Some(Purpose::Job);
+        let id = match granted {
+            Some(id) => self.take_over(id, &request, body),
+            None => self.admit(&request, body, true),
+        };
+        job.begin(attempt, kind, id, self.ticket(id).parts[0].token);
+        if kind == RunKind::Scheduled {
+            self.periods_end = self.periods_end.max(attempt.now.end_time());
+        }
+        let grant = self.describe_grant(id);
+        let started = format!("started {grant} {:?} {warning}", job.latest_run());
+        (
+            Ok((Some(id), if is_explicit { started } else { grant })),
+            place.filter(|place| *place != id),
+        )
     }
 
     pub(super) fn repeat_start(&self, id: TicketId, grant: &str) -> ModelAnswer {
@@ -86,6 +118,10 @@ impl Naive {
             JobAction::Finish(finish) => self.finish(name, finish)?,
             JobAction::Rerun(token, operator) => self.rerun(name, *token, operator)?,
             JobAction::Remove(operator) => self.remove_job(name, operator)?,
+            JobAction::Declare(start, terms) => {
+                self.declare_job(name, &Start { terms: Some(*terms), ..start.clone() })?
+            }
+            JobAction::Adopt => self.adopt_job(name),
         };
         Ok(format!("job changed {is_accepted}"))
     }
@@ -97,7 +133,8 @@ impl Naive {
         }
         let ticket = self.ticket(id);
         let is_earlier = !ticket.at_least.is_zero();
-        let is_undelivered = self.held_for(id) < Duration::from_secs(15);
+        let is_undelivered =
+            self.held_for(id) < Duration::from_secs(15) && !ticket.attributes.counts_if_cancelled;
         let result = match ticket.attributes.outcome {
             Some(end) => Some(RunResult::Reported(end)),
             None if is_earlier && ended == Ended::Released => {
@@ -202,6 +239,49 @@ impl Naive {
             self.note_idle(name);
         }
         Ok(true)
+    }
+
+    fn declare_job(&mut self, name: &LockName, start: &Start) -> Result<bool, String> {
+        let attempt = Attempt::new(start, (self.date, self.now), None, None)?;
+        let is_known = self.job(name).is_some_and(|job| job.has_schedule(&start.schedule));
+        let mut job = self.job(name).cloned().unwrap_or_else(|| Job::new(name, &attempt));
+        job.declare(&attempt);
+        if !is_known {
+            job.expect_run_after(attempt.now);
+        }
+        self.store_job(job);
+        if self.lock(name).is_none() {
+            self.take_kind(&Want { name: name.clone(), claim: Claim::Exclusive });
+            self.note_idle(name);
+        }
+        Ok(!is_known)
+    }
+
+    fn adopt_job(&mut self, name: &LockName) -> bool {
+        let Some(past) = self.unrecorded_run(name) else { return false };
+        let new = || Job::of_delay(name, &past, self.now, self.opens(name));
+        let Some(mut job) = self.job(name).cloned().or_else(new) else { return false };
+        self.adopt_last_run(&mut job);
+        self.store_job(job);
+        true
+    }
+
+    fn adopt_last_run(&mut self, job: &mut Job) {
+        if let Some(past) = self.unrecorded_run(&job.name) {
+            job.adopt_outcome(&past);
+            self.unrecorded.retain(|token| Some(*token) != past.token);
+        }
+    }
+
+    fn unrecorded_run(&self, name: &LockName) -> Option<HistoryEntry> {
+        let past = views::last_run(&self.history(name))?.clone();
+        (self.lock(name)?.permits.is_none() && self.unrecorded.contains(&past.token?))
+            .then_some(past)
+    }
+
+    fn store_job(&mut self, job: Job) {
+        self.jobs.retain(|other| other.name != job.name);
+        self.jobs.push(job);
     }
 
     /// The delay of a job's own run does not hold back its starts.

@@ -1,13 +1,14 @@
 //! When a job is due, and the record of its runs. Of the machine's rule it uses only the types of commands and answers.
 
+mod waiting;
+
 use tenure_core::job::{
-    JobState, Period, RunKind, RunResult, Schedule, SkipReason, Skipped, Start, Wait,
+    JobState, Period, RunKind, RunResult, Schedule, SkipReason, Skipped, Start, StartTerms,
 };
 
 use super::*;
 
 const SKEW: Duration = Duration::from_secs(60);
-const WAITER_TIMEOUT: Duration = Duration::from_secs(30);
 const SUCCESS: RunResult = RunResult::Reported(RunEnd::Finished);
 
 #[derive(Clone)]
@@ -27,6 +28,7 @@ pub(super) struct Job {
     last_success: Option<WallTime>,
     skips: Vec<(Option<Scope>, WallTime, Option<Note>, SkipReason)>,
     waiter: Option<(SessionId, WallTime)>,
+    overdue_after: Option<Duration>,
 }
 
 #[derive(Clone)]
@@ -61,6 +63,8 @@ pub(super) struct Attempt<'a> {
     request: Option<Scope>,
     /// Set if the client can be asked to start again.
     session: Option<SessionId>,
+    /// Whether another start waits in its stead.
+    pub(super) is_represented: bool,
 }
 
 /// The public fields of a [`job::Run`].
@@ -86,6 +90,13 @@ impl Run {
 }
 
 impl Moment {
+    /// The start of a past run whose delay lasts until `opens`.
+    fn of_delay(past: &HistoryEntry, now: Time, opens: Time) -> Self {
+        let time = Time::ZERO + (now.since(Time::ZERO) - past.ended_ago - past.held);
+        let date = past.at.before(past.held);
+        Moment { period: period_from(date, interval_of(opens.since(time))), date, time }
+    }
+
     pub(super) fn end_time(&self) -> Time {
         self.time + self.period.ends.since(self.date)
     }
@@ -110,7 +121,22 @@ impl<'a> Attempt<'a> {
             Schedule::Calendar { .. } => start.period.ok_or("invalid schedule")?,
         };
         let date = WallTime(date.0.min(period.ends.0.saturating_sub(1)).max(period.begins.0));
-        Ok(Attempt { start, now: Moment { period, date, time }, request, session })
+        Ok(Attempt {
+            start,
+            now: Moment { period, date, time },
+            request,
+            session,
+            is_represented: false,
+        })
+    }
+
+    fn terms(&self) -> StartTerms {
+        self.start.terms.unwrap_or_default()
+    }
+
+    /// Only a scheduler waits for the scheduled time.
+    fn is_early(&self) -> bool {
+        self.terms().is_scheduler && self.now.date < self.now.period.scheduled_at
     }
 
     fn shares_period_with(&self, run: &Moment) -> bool {
@@ -145,7 +171,32 @@ impl Job {
             last_success: None,
             skips: vec![],
             waiter: None,
+            overdue_after: None,
         }
+    }
+
+    /// The job of a past run that has left a delay.
+    pub(super) fn of_delay(
+        name: &LockName,
+        past: &HistoryEntry,
+        now: Time,
+        opens: Time,
+    ) -> Option<Self> {
+        let run = Moment::of_delay(past, now, opens);
+        let start = Start::new(Schedule::Every(length(&run.period)), None);
+        let mut job = Job::new(name, &Attempt::new(&start, (run.date, run.time), None, None).ok()?);
+        job.adopt(past, now, opens);
+        (opens > run.time + past.held).then_some(job)
+    }
+
+    pub(super) fn has_schedule(&self, schedule: &Schedule) -> bool {
+        self.declared.schedule == *schedule
+    }
+
+    /// The last run that has ended, unless it succeeded.
+    pub(super) fn failure(&self) -> Option<&Run> {
+        let (_, run) = self.runs.get(usize::from(self.active.is_some()))?;
+        (run.end?.0 != SUCCESS).then_some(run)
     }
 
     pub(super) fn ticket(&self) -> Option<TicketId> {
@@ -182,21 +233,37 @@ impl Job {
     pub(super) fn adopt(&mut self, past: &HistoryEntry, now: Time, opens: Time) {
         let token = past.token.expect("a past grant has one");
         if token > self.last_token && attributes::purpose_of(&past.owner) == Some(Purpose::Job) {
-            let time = Time::ZERO + (now.since(Time::ZERO) - past.ended_ago - past.held);
-            let date = past.at.before(past.held);
-            self.use_period(Moment {
-                period: period_from(date, interval_of(opens.since(time))),
-                date,
-                time,
-            });
+            self.use_period(Moment::of_delay(past, now, opens));
             self.last_token = token;
         }
+    }
+
+    /// Lists a past run, if no other one has ended.
+    pub(super) fn adopt_outcome(&mut self, past: &HistoryEntry) {
+        let is_first = self.runs.iter().all(|(_, run)| run.end.is_none());
+        let Some(end) = past.run().filter(|_| is_first) else { return };
+        let run = Run {
+            token: past.token.expect("a past grant has one"),
+            kind: RunKind::Scheduled,
+            host: None,
+            scheduled_at: None,
+            started_at: past.at.before(past.held),
+            due_since: None,
+            end: Some((RunResult::Reported(end), past.held)),
+            detail: None,
+        };
+        self.runs.push((None, run));
+        self.last_success = (end == RunEnd::Finished).then_some(past.at);
+    }
+
+    pub(super) fn expect_run_after(&mut self, moment: Moment) {
+        self.progress.done = moment.period;
     }
 
     /// Returns the warning.
     pub(super) fn declare(&mut self, attempt: &Attempt<'_>) -> Option<String> {
         let (before, date) = (self.declared.clone(), attempt.now.date);
-        self.declared = attempt.declared();
+        (self.declared, self.overdue_after) = (attempt.declared(), attempt.terms().overdue_after);
         if before.schedule == attempt.start.schedule {
             return self.conflict(date);
         }
@@ -227,6 +294,7 @@ impl Job {
         let result = self.runs.first().and_then(|(_, run)| run.end).map(|(result, _)| result);
         let has_failed = result.is_some_and(|it| it != SUCCESS && it != RunResult::Broken);
         match self.done_by(attempt) {
+            _ if attempt.is_early() => None,
             None if attempt.start.is_rerun && attempt.start.period.is_none() => {
                 Some(RunKind::Rerun)
             }
@@ -277,8 +345,12 @@ impl Job {
         (self.active, self.waiter) = (Some((id, hung_at, before)), None);
     }
 
-    /// Also returns whether the period ends without a run.
-    pub(super) fn skip(&mut self, attempt: &Attempt<'_>, holders: Vec<Holder>) -> (Skipped, bool) {
+    /// Also returns the warning about a run that is lost.
+    pub(super) fn skip(
+        &mut self,
+        attempt: &Attempt<'_>,
+        holders: Vec<Holder>,
+    ) -> (Skipped, Option<&'static str>) {
         self.follow_schedule(attempt);
         let (done, date) = (self.done_by(attempt), attempt.now.date);
         let reason = match (&self.active, self.kind_of(attempt)) {
@@ -286,26 +358,23 @@ impl Job {
             (None, Some(_)) => SkipReason::Held,
             (None, None) => SkipReason::Done,
         };
-        let until = self.ask_to_wait(attempt);
-        let held_for = holders.first().map_or(Duration::ZERO, |holder| holder.held_for);
-        let wait = until.and_then(|until| {
-            let (left, millis) = (until.since(date), Duration::from_millis);
-            let pause =
-                (held_for / 4).max(millis(500)).min(left / 4).clamp(millis(100), millis(10_000));
-            (pause * 2 < left).then_some(Wait { retry_after: pause, until })
-        });
+        let (wait, warning) = match attempt.terms().group {
+            Some(group) => self.queue(attempt, group),
+            None => self.poll(attempt, &holders),
+        };
         let is_counted =
             self.skips.last().is_some_and(|(last, ..)| last.is_some() && *last == attempt.request);
-        if let Some((wait, session)) = wait.zip(attempt.session) {
-            self.waiter = Some((session, wait.until.min(date.after(WAITER_TIMEOUT))));
-        } else if !is_counted {
+        if wait.is_none() && !is_counted {
             self.skips.push((attempt.request.clone(), date, attempt.start.host.clone(), reason));
         }
         let ran_at = self.runs.first().map(|(_, run)| run.started_at).or(done.map(|it| it.date));
-        let due_in = if done.is_some() { self.due_from().since(date) } else { Duration::ZERO };
-        let skipped =
-            Skipped { reason, holders, ran_ago: ran_at.map(|at| date.since(at)), due_in, wait };
-        (skipped, done.is_none() && until.is_some() && wait.is_none())
+        let due_in = match done {
+            Some(_) => self.due_from().since(date),
+            None if attempt.is_early() => attempt.now.period.scheduled_at.since(date),
+            None => Duration::ZERO,
+        };
+        let ran_ago = ran_at.map(|at| date.since(at));
+        (Skipped { reason, holders, ran_ago, due_in, wait, failure: None }, warning)
     }
 
     /// Without a result, the run has not begun and does not count.
@@ -368,13 +437,14 @@ impl Job {
             let is_recent = run.started_at <= date && date.since(run.started_at) < length(done);
             run.kind == RunKind::Rerun && run.started_at >= done.ends && is_recent
         });
-        let is_late = date >= overdue_at(done) || done.begins.since(date) > length(done) + SKEW;
-        match (&self.active, last.and_then(|run| run.end)) {
+        let late_at = self.overdue_after.map_or(overdue_at(done), |it| done.next_at.after(it));
+        let is_late = date >= late_at || done.begins.since(date) > length(done) + SKEW;
+        match (&self.active, self.failure()) {
             (Some((_, Some(hung_at), _)), _) if date >= *hung_at => JobState::Hung,
-            (Some(_), _) => JobState::Running,
-            _ if is_late && !is_made_up && !length(done).is_zero() => JobState::Overdue,
-            (None, Some((result, _))) if result != SUCCESS => JobState::Failed,
-            (None, _) => JobState::Ok,
+            (None, _) if is_late && !is_made_up && !length(done).is_zero() => JobState::Overdue,
+            (_, Some(_)) => JobState::Failed,
+            (Some(_), None) => JobState::Running,
+            (None, None) => JobState::Ok,
         }
     }
 
@@ -383,39 +453,34 @@ impl Job {
         let now = attempt.now;
         let latest = self.progress.latest.filter(|run| {
             let is_just_ahead = now.period.ends <= run.date && run.date <= now.date.after(SKEW);
-            attempt.shares_period_with(run)
+            self.counts_for(attempt, run)
                 || attempt.start.period.is_some() && is_just_ahead
-                || self.conflict(now.date).is_some() && run.lasts_until(now)
+                || attempt.start.terms.is_none()
+                    && self.conflict(now.date).is_some()
+                    && run.lasts_until(now)
         });
-        latest.or(self.progress.earlier.filter(|run| attempt.shares_period_with(run)))
+        latest.or(self.progress.earlier.filter(|run| self.counts_for(attempt, run)))
+    }
+
+    /// A start with terms is due again once its own schedule has come round since the run.
+    fn counts_for(&self, attempt: &Attempt<'_>, run: &Moment) -> bool {
+        let has_come_round = match attempt.start.schedule {
+            Schedule::Calendar { .. } => {
+                let (own, other) = (attempt.now.period.scheduled_at, run.period.scheduled_at);
+                run.period.begins != other && other < own && run.date < own
+            }
+            Schedule::Every(every) => {
+                self.conflict(attempt.now.date).is_some()
+                    && attempt.now.date.since(run.date).as_millis() >= (every * 9 / 10).as_millis()
+            }
+        };
+        attempt.shares_period_with(run) && !(attempt.start.terms.is_some() && has_come_round)
     }
 
     fn has_retry_for(&self, attempt: &Attempt<'_>) -> bool {
         self.done_by(attempt) == self.progress.latest
             && self.progress.retries < attempt.start.retries
             && self.runs.first().is_some_and(|(_, run)| run.kind != RunKind::Rerun)
-    }
-
-    /// Until when a client starts again. One client waits at a time.
-    fn ask_to_wait(&mut self, attempt: &Attempt<'_>) -> Option<WallTime> {
-        let (start, date, done) = (attempt.start, attempt.now.date, self.done_by(attempt));
-        let running = self.active.as_ref().map(|_| self.latest_run());
-        let may_get_a_run = match done {
-            None => {
-                start.period.is_some() || running.is_some_and(|run| run.kind != RunKind::Scheduled)
-            }
-            Some(_) => {
-                running.is_some_and(|run| run.host != start.host) && self.has_retry_for(attempt)
-            }
-        };
-        let would_wait = may_get_a_run && attempt.session.is_some() && !start.is_rerun;
-        let takes_over = would_wait && done.is_none() && start.waits_until.is_none();
-        self.waiter = self.waiter.filter(|(session, until)| {
-            let is_expected = date < *until && until.since(date) <= WAITER_TIMEOUT + SKEW;
-            is_expected && !takes_over && Some(*session) != attempt.session
-        });
-        let ends = done.unwrap_or(attempt.now).period.ends;
-        (would_wait && self.waiter.is_none()).then(|| ends.min(start.waits_until.unwrap_or(ends)))
     }
 
     /// The next run is expected by the calendar of the latest start.

@@ -35,7 +35,7 @@ impl Naive {
             now: self.now,
             waited: ticket.granted.expect("it is granted").since(ticket.arrived),
             depth: ticket.depth,
-            was_standby: self.is_candidate_without_lock(id),
+            was_standby: self.is_standby(id),
         })
     }
 
@@ -158,7 +158,11 @@ fn start_text(answer: &StartAnswer) -> String {
         Ok((granted, run)) => {
             format!("started {} {:?} {warning}", granted_text(granted), schedule::Run::of(run))
         }
-        Err(skipped) => format!("{skipped:?} {warning}"),
+        Err(skipped) => {
+            let failure = skipped.failure.as_ref().map(schedule::Run::of);
+            let rest = job::Skipped { failure: None, ..skipped.clone() };
+            format!("{rest:?} after {failure:?} {warning}")
+        }
     }
 }
 

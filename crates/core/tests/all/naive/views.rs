@@ -175,7 +175,7 @@ impl Naive {
             wait_left: until.since(self.now),
             absent: self.is_absent(ticket.id),
             expected_in: None,
-            is_standby: ticket.granted.is_none() && self.is_candidate_without_lock(ticket.id),
+            is_standby: ticket.granted.is_none() && self.is_standby(ticket.id),
             under: self.outer_lock(ticket.id),
         });
         waiters.collect()
@@ -183,8 +183,8 @@ impl Naive {
 
     /// By the next waiter, the first holder or the last grant. An owner's purpose is that of its oldest request.
     fn purpose(&self, name: &LockName) -> Option<Purpose> {
-        if self.queue(name).first().is_some_and(|(id, _)| self.is_candidate_without_lock(*id)) {
-            return Some(Purpose::Election);
+        if let Some((id, _)) = self.queue(name).first().filter(|(id, _)| self.is_standby(*id)) {
+            return self.shown_attributes(*id).purpose;
         }
         let Some(&(_, id, _)) = self.holders(name).first() else {
             return last_run(&self.history(name)).map(|_| Purpose::Job);
@@ -195,7 +195,7 @@ impl Naive {
     }
 }
 
-fn last_run(history: &[HistoryEntry]) -> Option<&HistoryEntry> {
+pub(super) fn last_run(history: &[HistoryEntry]) -> Option<&HistoryEntry> {
     let last = history.iter().find(|past| !past.attributes.has_not_begun)?;
     if is_run(last) { Some(last) } else { run_extended_by(history, last) }
 }

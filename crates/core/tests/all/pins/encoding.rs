@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use tenure_core::job::{Job, StartAnswer, Warning};
+use tenure_core::job::{Job, JobState, StartAnswer, Warning};
 use tenure_core::*;
 
 macro_rules! encode {
@@ -107,12 +107,15 @@ fn start(answer: &StartAnswer) -> Vec<u8> {
         Warning::LongerInterval => encode!("longer interval"),
         Warning::ClockWentBack => encode!("clock went back"),
         Warning::PeriodMissed => encode!("period missed"),
+        Warning::WaitPassed => encode!("wait passed"),
     });
     match &answer.result {
         Ok((granted, run)) => encode!("started", grant(granted), run, warning),
         Err(it) => {
             let times = (it.ran_ago, it.due_in, it.wait.map(|wait| (wait.retry_after, wait.until)));
-            encode!("skipped", it.reason, each(&it.holders, holder), times, warning)
+            let place = it.wait.and_then(|wait| wait.place).map_or(vec![], |place| encode!(place));
+            [encode!("skipped", it.reason, each(&it.holders, holder), times, warning), place]
+                .concat()
         }
     }
 }
@@ -183,5 +186,11 @@ fn occupancy(occupancy: &Occupancy) -> Vec<u8> {
 }
 
 fn job(it: &Job, date: WallTime) -> Vec<u8> {
-    encode!(it.state(date) as u8, it.due_from(), it.done_period(), it.conflict(date))
+    // The pins have a failed job that runs again as running. No rule reads that view.
+    let is_running = it.runs.first().is_some_and(|run| run.end.is_none());
+    let state = match it.state(date) {
+        JobState::Failed if is_running => JobState::Running,
+        state => state,
+    };
+    encode!(state as u8, it.due_from(), it.done_period(), it.conflict(date))
 }
