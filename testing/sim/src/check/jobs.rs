@@ -2,12 +2,12 @@
 //!
 //! A run counts once its client has begun the work. That runs do not overlap is G1 for the lock of the job.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tenure::api::{JobOutcome, JobView};
 use tenure_core::job::RunKind;
-use tenure_core::{Action, WallTime};
+use tenure_core::{Action, Granted, SessionId, WallTime};
 
 use super::violation::{Finding, Violation, violated};
 use crate::engine::record::LockRecord;
@@ -31,6 +31,8 @@ pub(crate) struct JobRequest {
     pub(crate) has_calendar: bool,
     pub(crate) retries: u32,
     pub(crate) is_rerun: bool,
+    /// Whether a server has told it to start.
+    pub(crate) is_scheduler: bool,
     /// When it called the library, in true time.
     pub(crate) sent_at: u64,
 }
@@ -43,6 +45,8 @@ pub(crate) struct Jobs {
     /// How old the view of a job may be, in microseconds.
     reads_behind: u64,
     by_name: BTreeMap<String, JobHistory>,
+    /// The sessions whose starts have requested a place in the queue.
+    queued: BTreeSet<SessionId>,
 }
 
 #[derive(Debug, Default)]
@@ -59,6 +63,7 @@ struct JobHistory {
 
 #[derive(Debug, Default)]
 struct JobGrant {
+    /// When its run was committed, at the latest. The grant of a place comes before that.
     committed_at: u64,
     is_broken: bool,
     /// What a server has said about its run. Below format version 6 none does, and no run is recorded.
@@ -79,7 +84,7 @@ struct Run {
 
 impl Jobs {
     pub(super) fn new(clocks: Vec<Clock>, reads_behind: u64) -> Self {
-        Jobs { clocks, reads_behind, by_name: BTreeMap::new() }
+        Jobs { clocks, reads_behind, by_name: BTreeMap::new(), queued: BTreeSet::new() }
     }
 
     pub(super) fn committed(&mut self, name: &str, record: &LockRecord, now: u64) {
@@ -97,9 +102,24 @@ impl Jobs {
         }
     }
 
+    /// A start requests its place in the queue.
+    pub(crate) fn place_requested(&mut self, session: Option<SessionId>) -> Finding {
+        self.queued.extend(session);
+        Ok(())
+    }
+
     /// A server has answered a start with a run.
-    pub(crate) fn granted(&mut self, name: &str, run: &tenure_core::job::Run) -> Finding {
-        let grant = self.grant(name, run.token.get())?;
+    pub(crate) fn granted(
+        &mut self,
+        granted: &Granted,
+        run: &tenure_core::job::Run,
+        now: u64,
+    ) -> Finding {
+        let had_place = granted.session.is_some_and(|it| self.queued.contains(&it));
+        let grant = self.grant(granted.locks[0].name.as_str(), run.token.get())?;
+        if had_place && grant.kind.is_none() {
+            grant.committed_at = now;
+        }
         (grant.kind, grant.scheduled_at) = (Some(run.kind), run.scheduled_at);
         Ok(())
     }
@@ -125,9 +145,12 @@ impl Jobs {
     }
 
     /// A start has not run. The job must have been running, held or done at some time of the call.
-    pub(crate) fn skipped(&mut self, request: JobRequest) -> Finding {
+    pub(crate) fn skipped(&mut self, request: JobRequest, now: u64) -> Finding {
         let busy_until = self.job(request.job).busy_until;
-        if busy_until >= request.sent_at {
+        // The server that has called a scheduler may be ahead of the one that decides.
+        let (from, to) = (self.earliest_date(request.sent_at), self.latest_date(now));
+        let may_be_early = (from / PERIOD + 1) * PERIOD - PERIOD / 10 <= to;
+        if busy_until >= request.sent_at || request.is_scheduler && may_be_early {
             return Ok(());
         }
         let idle = self.earliest_date(request.sent_at).saturating_sub(self.latest_date(busy_until));
@@ -199,11 +222,13 @@ impl Jobs {
     }
 
     /// Whether the run belongs to a time of the calendar, in whose period some server was during the start.
+    /// That of a scheduler is never early.
     fn is_in_its_period(&self, grant: &JobGrant, request: JobRequest) -> bool {
         let Some(scheduled_at) = grant.scheduled_at.map(|at| at.0 * 1_000) else { return false };
         let begins = scheduled_at - PERIOD / 10;
+        let due_at = if request.is_scheduler { scheduled_at } else { begins };
         scheduled_at.is_multiple_of(PERIOD)
-            && begins <= self.latest_date(grant.committed_at)
+            && due_at <= self.latest_date(grant.committed_at)
             && self.earliest_date(request.sent_at) < begins + PERIOD
     }
 

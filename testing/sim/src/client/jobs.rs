@@ -1,10 +1,10 @@
-//! A client that starts scheduled jobs with the library. Sometimes it takes the lock of a job as a plain lock, reads a job,
-//! or allows a rerun.
+//! A client that starts scheduled jobs with the library. Sometimes it first waits until a job is due, takes the lock of a job
+//! as a plain lock, reads a job, or allows a rerun.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure::api::JobOutcome;
+use tenure::api::{JobDue, JobOutcome, WaitForJobRequest};
 use tenure::{AcquireError, Attempt, Error, Grant, Once, RunError, RunOutcome, Tenure, Turn};
 use tenure_core::{Claim, FormatVersion, Want};
 
@@ -16,6 +16,8 @@ use crate::check::{JOB_PERIOD, JobRequest};
 const JOBS: [&str; 2] = [LOCKS[0], LOCKS[1]];
 /// Starts after the faults, one in each period, of which one must run. Dates differ by a few periods.
 const FINAL_STARTS_MAX: usize = 12;
+/// Polls after which a scheduler turns to another task.
+const POLLS_MAX: usize = 4;
 
 /// One start, and what its run does.
 #[derive(Debug)]
@@ -23,6 +25,9 @@ struct JobTask {
     request: JobRequest,
     /// `None`: the one that the server proposes.
     ttl: Option<Duration>,
+    wait: Option<Duration>,
+    /// The response that a scheduler follows.
+    due: Option<JobDue>,
     lasts: Duration,
     fails: bool,
 }
@@ -32,13 +37,14 @@ impl Client {
         let tenure = self.connect().await;
         while let Some(name) = self.begin_task() {
             let (rest, job, kind) = self.with_rng(|rng| {
-                (rng.span(Duration::ZERO, JOB_PERIOD / 2), *rng.pick(&JOBS), rng.below(20))
+                (rng.span(Duration::ZERO, JOB_PERIOD / 2), *rng.pick(&JOBS), rng.below(23))
             });
             self.node.sleep(rest).await;
             match kind {
                 0 | 1 => self.take_plain_lock(&tenure, name, job).await,
                 2 => self.allow_rerun(&tenure, job).await,
                 3..12 => self.run_as_block(&tenure, &self.draw_task(job)).await,
+                12..15 => self.run_when_due(&tenure).await,
                 _ => drop(self.run_with_grant(&tenure, &self.draw_task(job)).await),
             }
             if self.with_rng(|rng| rng.chance(400)) {
@@ -69,14 +75,33 @@ impl Client {
 
     async fn runs_soon(&self, tenure: &Tenure, job: &'static str) -> bool {
         for _ in 0..FINAL_STARTS_MAX {
-            let request = self.plain_request(job);
-            let task = JobTask { request, ttl: None, lasts: Duration::ZERO, fails: false };
-            if self.run_with_grant(tenure, &task).await.is_some() {
+            if self.run_with_grant(tenure, &self.plain_task(job)).await.is_some() {
                 return true;
             }
             self.node.sleep(JOB_PERIOD).await;
         }
         false
+    }
+
+    /// One round of `tenure schedule`.
+    async fn run_when_due(&self, tenure: &Tenure) {
+        let mut task = JobTask { wait: None, ..self.draw_task(JOBS[1]) };
+        (task.request.is_rerun, task.request.is_scheduler) = (false, true);
+        let mut poll = WaitForJobRequest::default();
+        for _ in 0..POLLS_MAX {
+            // A poll is sent only once, so any fault ends it.
+            let Ok(response) = self.once(tenure, &task).poll_due(poll.clone()).await else {
+                return;
+            };
+            if response.due {
+                (task.due, task.request.sent_at) = (Some(response), self.deployment.world.now());
+                if self.run_with_grant(tenure, &task).await.is_some() {
+                    self.deployment.world.count("runs of schedulers");
+                }
+                return;
+            }
+            poll.after = Some(response.cursor);
+        }
     }
 
     /// Runs the job with [`Once::try_run`], and sometimes drops that future.
@@ -168,7 +193,7 @@ impl Client {
 
     fn note_skip(&self, task: &JobTask) {
         self.deployment.world.count("starts skipped");
-        self.deployment.checker.check_jobs(|jobs, _| jobs.skipped(task.request));
+        self.deployment.checker.check_jobs(|jobs, now| jobs.skipped(task.request, now));
     }
 
     fn note_error(&self, error: &Error) {
@@ -221,11 +246,17 @@ impl Client {
         if let Some(ttl) = task.ttl {
             once = once.ttl(ttl);
         }
+        if let Some(limit) = task.wait {
+            once = once.wait(limit);
+        }
+        if let Some(due) = &task.due {
+            once = once.following(due);
+        }
         tenure::simulation::on_host(once.retries(retries), &format!("host-{}", self.number))
     }
 
     fn draw_task(&self, job: &'static str) -> JobTask {
-        let plain = self.plain_request(job);
+        let plain = self.plain_task(job).request;
         self.with_rng(|rng| JobTask {
             request: JobRequest {
                 retries: *rng.pick(&[0, 0, 1, 2]),
@@ -233,6 +264,10 @@ impl Client {
                 ..plain
             },
             ttl: rng.chance(800).then(|| self.limits.ttl(rng)),
+            wait: rng
+                .chance(300)
+                .then(|| *rng.pick(&[Duration::ZERO, JOB_PERIOD / 4, 2 * JOB_PERIOD])),
+            due: None,
             lasts: {
                 let longest = *rng.pick(&[JOB_PERIOD / 6, JOB_PERIOD / 6, JOB_PERIOD * 3 / 2]);
                 rng.span(Duration::ZERO, longest)
@@ -241,9 +276,17 @@ impl Client {
         })
     }
 
-    fn plain_request(&self, job: &'static str) -> JobRequest {
+    fn plain_task(&self, job: &'static str) -> JobTask {
         let sent_at = self.deployment.world.now();
-        JobRequest { job, has_calendar: job == JOBS[1], retries: 0, is_rerun: false, sent_at }
+        let request = JobRequest {
+            job,
+            has_calendar: job == JOBS[1],
+            retries: 0,
+            is_rerun: false,
+            is_scheduler: false,
+            sent_at,
+        };
+        JobTask { request, ttl: None, wait: None, due: None, lasts: Duration::ZERO, fails: false }
     }
 }
 

@@ -65,6 +65,9 @@ impl Host for RequestHost {
                     Life::Session(session) => Some(session.id),
                     Life::Own(_) => None,
                 };
+                if acquire.attributes.place.is_some() {
+                    checker.check_jobs(|jobs, _| jobs.place_requested(session));
+                }
                 let key = RequestKey { session, id: id.as_str().to_owned() };
                 checker.submitted(&owner, key, acquire.wants.len());
                 let lock = match acquire.wants.as_slice() {
@@ -191,8 +194,10 @@ impl RequestHost {
             RunKind::Rerun => "reruns",
             RunKind::Retry => "retries",
         });
-        let job = granted.locks[0].name.as_str();
-        self.deployment.checker.check_jobs(|jobs, _| jobs.granted(job, run));
+        if !granted.waited.is_zero() {
+            self.deployment.world.count("runs after a wait in the queue");
+        }
+        self.deployment.checker.check_jobs(|jobs, now| jobs.granted(granted, run, now));
     }
 
     /// `since`: how long after the arrival of the request the grant was made.

@@ -22,6 +22,8 @@ fn survive_faults(all_seeds: u64, nodes: Option<usize>) {
             "requests above the format version",
             "reruns",
             "retries",
+            "runs after a wait in the queue",
+            "runs of schedulers",
             "starts that wait",
         ],
     );
