@@ -66,7 +66,7 @@ struct JobGrant {
     /// When its run was committed, at the latest. The grant of a place comes before that.
     committed_at: u64,
     is_broken: bool,
-    /// What a server has said about its run. Below format version 6 none does, and no run is recorded.
+    /// What a server has said about its run. Below format version 6 none does, and only the last run is recorded later.
     kind: Option<RunKind>,
     scheduled_at: Option<WallTime>,
     run: Option<Run>,
@@ -297,8 +297,11 @@ impl JobGrant {
             _ if run.and_then(|run| run.reported) == Some(outcome) => true,
             _ if is_confirmed => false,
             JobOutcome::Running | JobOutcome::Lost => true,
-            // A client that has found no jobs at a server reports a run that has not begun as stopped.
-            JobOutcome::Stopped => self.is_broken || self.kind.is_none() && run.is_none(),
+            // A client that has found no jobs at a server reports a run that has not begun as stopped. The history of a lock
+            // shows a lost one in the same way.
+            JobOutcome::Stopped => self.is_broken || self.kind.is_none(),
+            // If such a client never got its grant, the end of its session is a release like any other.
+            JobOutcome::Finished => self.kind.is_none() && run.is_none(),
             _ => false,
         }
     }
