@@ -18,7 +18,7 @@ use crate::examples::{self, Example, Kind, POSTGRES, Reader};
 use crate::server::{Process, STEP_TIMEOUT, TENURE, clean, eventually, run, wait_until};
 
 /// Commands that run until they are interrupted, and what they print once they have started.
-const LONG_RUNNING: [(&str, &str); 10] = [
+const LONG_RUNNING: [(&str, &str); 11] = [
     // It waits until it is added.
     (" --peers 1=", "cluster_awaited"),
     ("tenure serve", " serving at "),
@@ -27,6 +27,7 @@ const LONG_RUNNING: [(&str, &str); 10] = [
     ("tenure lock nightly -- ./nightly", "running"),
     ("tenure lock --connect-timeout", ""),
     ("tenure lock demo", ""),
+    ("tenure schedule nightly", ": next "),
     ("tenure watch", ""),
     ("tenure changes", "lport/p1"),
     ("curl -sSN", "event: "),
@@ -592,7 +593,12 @@ fn the_configuration_is_accepted_as_printed() {
 fn scheduled_jobs_work_as_printed() {
     let mut page = Walkthrough::new();
     page.command("tenure serve", "");
-    page.follow("jobs.md", &[]);
+    let left_out = [
+        ("tenure: 2027", "it is the output of a night"),
+        ("[Unit]", "it needs systemd"),
+        ("apiVersion", "it needs Kubernetes"),
+    ];
+    page.follow("jobs.md", &left_out);
 }
 
 #[test]
