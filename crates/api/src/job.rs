@@ -43,7 +43,7 @@ pub struct JobPlan {
     pub hold: Option<Seconds>,
 }
 
-/// `POST /v1/jobs/{name}/wait`.
+/// `POST /v1/schedules/{name}/wait`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]

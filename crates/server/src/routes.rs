@@ -52,8 +52,9 @@ macro_rules! routes {
 }
 
 /// The names that may contain `/`: everything up to the rest of the path belongs to them.
-const NAMES_WITH_SLASHES: [&str; 7] = [
+const NAMES_WITH_SLASHES: [&str; 8] = [
     "/v1/jobs/{name}",
+    "/v1/schedules/{name}",
     "/v1/locks/{name}",
     "/v1/wait_chains/{name}",
     "/v1/tables/{table}/rows/{key}",
@@ -99,12 +100,13 @@ routes! {
     "/v1/sessions" { GET sessions::list as Inspection, POST sessions::open }
 
     "/v1/jobs/{name}/plan" { POST jobs::plan }
-    "/v1/jobs/{name}/wait" { POST jobs::wait as SessionWait }
     "/v1/jobs/{name}/start" { POST jobs::start }
     "/v1/jobs/{name}/finish" { POST jobs::finish as Essential }
     "/v1/jobs/{name}/rerun" { POST jobs::rerun as Essential }
     "/v1/jobs/{name}" { GET jobs::one as Inspection, DELETE jobs::remove as Essential }
     "/v1/jobs" { GET jobs::list as Inspection }
+    // Not below `/v1/jobs`, where a new verb would hide the jobs whose names end with it.
+    "/v1/schedules/{name}/wait" { POST jobs::wait as SessionWait }
 
     "/v1/tables/{table}/rows/{key}" { GET tables::get, PUT tables::put, DELETE tables::delete }
     "/v1/tables/{table}/rows" { GET tables::rows }

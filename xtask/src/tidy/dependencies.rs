@@ -81,6 +81,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 21] = [
     (
         "tenure-cli",
         &[
+            "tenure-service",
             "tenure-core",
             "tenure-runtime",
             "tenure-store",

@@ -112,7 +112,7 @@ test("a failed job that runs again has no button, and one without a run has", as
     every: "1d",
     rerun: true,
   });
-  await server.request("POST", "/v1/jobs/new/wait", { schedule: "0 0 29 2 *" });
+  await server.request("POST", "/v1/schedules/new/wait", { schedule: "0 0 29 2 *" });
   const page = await openDashboard(t, `${server.url}/#jobs`);
   await expectAll(rows(page, "Jobs"), /^backup failed running again (?!.*Allow)/, /^new ok .* no run yet/);
   await press(page, "Allow a run");

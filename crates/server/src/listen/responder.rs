@@ -282,7 +282,7 @@ fn needs_client(request: &Request<Body>) -> bool {
 
 /// Whether requests of this route may wait, and so take long.
 fn may_wait(route: &str) -> bool {
-    ["acquire", "convert", "changes", "events", "getlock", "begin", "wait", "other"]
+    ["acquire", "convert", "changes", "events", "getlock", "begin", "start", "wait", "other"]
         .iter()
         .any(|waits| route.ends_with(waits))
 }

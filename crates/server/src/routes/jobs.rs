@@ -24,7 +24,7 @@ pub(super) async fn plan(mut call: Call) -> Result<Response, Error> {
 
 /// Creates the job if there is none, and waits until the client should start it.
 #[utoipa::path(
-    post, path = "/v1/jobs/{name}/wait", tag = "jobs", operation_id = "wait_for_job",
+    post, path = "/v1/schedules/{name}/wait", tag = "jobs", operation_id = "wait_for_job",
     params(("name" = String, Path, description = "The job")), request_body = WaitForJobRequest,
     responses((status = 200, body = JobDue), (status = "default", body = Problem))
 )]

@@ -233,7 +233,7 @@ calls! {
     };
 
     WaitForJob { name: LockName, body: WaitForJobRequest } -> JobDue, |c, b| Repeatable,
-    HttpCall::post(paths::job(&c.name, "/wait"), &c.body), b.service.wait_for_job(&b.identity, c.name, c.body), {
+    HttpCall::post(paths::schedule_wait(&c.name), &c.body), b.service.wait_for_job(&b.identity, c.name, c.body), {
         waits!(body);
         names_one_lock!(name);
     };

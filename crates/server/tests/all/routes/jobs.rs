@@ -34,8 +34,7 @@ async fn run(api: &Api, name: &str, outcome: &str) -> Value {
 }
 
 async fn repeated_start_has_one_place_and_one_run(api: Api) {
-    let ((_, holder), (_, session)) = (api.session().await, api.session().await);
-    api.post("/v1/locks/a/acquire", json!({"session": holder})).await;
+    let (lease, (_, session)) = (api.take("a").await, api.session().await);
     let mut body = json!({"session": session, "request_id": "request-1", "schedule": "0 0 29 2 *", "hold": 60});
     let first = api.post("/v1/jobs/a/start", body.clone()).await.json;
     assert_eq!(
@@ -46,7 +45,7 @@ async fn repeated_start_has_one_place_and_one_run(api: Api) {
 
     (body["request_id"], body["continuation"]) =
         (json!("request-2"), first["continuation"].clone());
-    let release = api.post("/v1/locks/a/release", json!({"session": holder}));
+    let release = api.post("/v1/locks/a/release", json!({"lease": lease}));
     let (started, _) = tokio::join!(api.post("/v1/jobs/a/start", body.clone()), release);
     assert_eq!(started.json["started"], true, "{}", started.json);
     let repeated = api.post("/v1/jobs/a/start", body).await.json;
@@ -56,14 +55,14 @@ async fn repeated_start_has_one_place_and_one_run(api: Api) {
 
 async fn wait_creates_its_job_and_ends_with_an_allowed_rerun(api: Api) {
     let mut body = json!({"schedule": "0 0 29 2 *", "host_time_zone": "asia/tokyo", "hold": 60});
-    let first = api.post("/v1/jobs/a/wait/wait", body.clone()).await.json;
+    let first = api.post("/v1/schedules/a/wait/wait", body.clone()).await.json;
     assert_eq!(json!([first["due"], first["time_zone"]]), json!([false, "Asia/Tokyo"]));
     let job = api.get("/v1/jobs/a/wait").await.json;
     assert_eq!(json!([job["state"], job["due_at"]]), json!(["ok", first["next"][0]]));
 
     body["after"] = first["cursor"].clone();
     let rerun = api.post("/v1/jobs/a/wait/rerun", json!({"token": 0, "reason": "a trial"}));
-    let (woken, _) = tokio::join!(api.post("/v1/jobs/a/wait/wait", body), rerun);
+    let (woken, _) = tokio::join!(api.post("/v1/schedules/a/wait/wait", body), rerun);
     assert_eq!(woken.json["due"], true);
 }
 

@@ -45,7 +45,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("/v1/jobs", "/v1/jobs", "GET, HEAD, OPTIONS"),
     ("/v1/jobs/{name}", "/v1/jobs/a", "GET, HEAD, DELETE, OPTIONS"),
     ("/v1/jobs/{name}/plan", "/v1/jobs/a/plan", "POST, OPTIONS"),
-    ("/v1/jobs/{name}/wait", "/v1/jobs/a/wait", "POST, OPTIONS"),
+    ("/v1/schedules/{name}/wait", "/v1/schedules/a/wait", "POST, OPTIONS"),
     ("/v1/jobs/{name}/start", "/v1/jobs/a/start", "POST, OPTIONS"),
     ("/v1/jobs/{name}/finish", "/v1/jobs/a/finish", "POST, OPTIONS"),
     ("/v1/jobs/{name}/rerun", "/v1/jobs/a/rerun", "POST, OPTIONS"),

@@ -29,6 +29,10 @@ pub(crate) fn job(name: &LockName, verb: &str) -> String {
     format!("/v1/jobs/{}{verb}", encode(name.as_str()))
 }
 
+pub(crate) fn schedule_wait(name: &LockName) -> String {
+    format!("/v1/schedules/{}/wait", encode(name.as_str()))
+}
+
 pub(crate) fn wait_chain(name: &LockName) -> String {
     format!("/v1/wait_chains/{}", encode(name.as_str()))
 }
