@@ -7,7 +7,7 @@
 //! | `format-N` | commands of this format, on the log's machine and, from format 4 on, on a single record |
 //! | `rising-to-N` | the same, while the format rises step by step |
 //! | `lowered-from-N` | commands of this format, with the digests of `for_version` for each lower one |
-//! | `queued-starts` | the commands of format 9 that `format-9` lacks: terms and places of starts, declarations and adoptions |
+//! | `queued-starts-STORAGE` | the commands of format 9 that `format-9` lacks: terms and places of starts, declarations and adoptions |
 //! | `rare-cases` | short runs, each for a branch of the rules of formats 1 to 8 that the others miss |
 //!
 //! For a new format, [`WRITE_PINS`] adds its three files.
@@ -77,7 +77,8 @@ fn rare_cases_have_their_pinned_results() {
 
 #[test]
 fn queued_starts_have_their_pinned_results() {
-    check("queued-starts");
+    check("queued-starts-log");
+    check("queued-starts-record");
 }
 
 /// Writes only files that do not exist.
