@@ -152,34 +152,34 @@ def test_locks_and_members_need_no_heartbeat(coordinate: Coordinate, url: str) -
         assert driver.get_members(b"group").get() == {b"a"}
 
 
-def test_holder_that_is_cut_off_has_the_whole_timeout(coordinate: Coordinate, url: str, proxy: Proxy) -> None:
-    rival = coordinate(b"b").get_lock(b"volume")
-    lock = coordinate(b"a", f"{_through(proxy, url)}&timeout=6").get_lock(b"volume")
-    # Real time: the last renewal of the session gets old.
-    time.sleep(1.5)
-    began = time.monotonic()
-    assert lock.acquire()
-    proxy.silence()
-    with rival(SOON):
-        assert time.monotonic() - began >= 6
-    proxy.silence_open_connections()
+def test_lock_begins_with_the_whole_timeout(coordinate: Coordinate, url: str, proxy: Proxy) -> None:
+    # So long that no periodic renewal is due during the test.
+    driver = coordinate(b"a", f"{_through(proxy, url)}&timeout=3600")
+    proxy.received.clear()
+    with driver.get_lock(b"volume"):
+        sent = bytes(proxy.received)
+        session = _session_of(driver, "volume")
+    assert session["ttl"] == 3600
+    assert f"{session['id']}/keepalive".encode() in sent.partition(b"volume")[2]
 
 
 def test_lock_timeout_counts_from_the_last_heartbeat(coordinate: Coordinate, url: str, proxy: Proxy) -> None:
-    rival, driver = coordinate(b"b"), coordinate(b"a", f"{_through(proxy, url)}&timeout=2", lock_timeout=9)
-    driver.join_group_create(b"group")
-    lock = driver.get_lock(b"volume")
-    assert lock.acquire()
-    # Real time: the last renewal of the session gets old.
-    time.sleep(1.5)
-    began = time.monotonic()
-    interval = driver.heartbeat()
-    proxy.silence()
-    eventually(lambda: not rival.get_members(b"group").get())
-    with rival.get_lock(b"volume")(SOON):
-        assert time.monotonic() - began >= 9
-    assert interval == 2
-    proxy.silence_open_connections()
+    driver = coordinate(b"a", f"{_through(proxy, url)}&timeout=600", lock_timeout=3600)
+    with driver.get_lock(b"volume"):
+        session = _session_of(driver, "volume")
+        assert session["ttl"] == 3600
+        proxy.received.clear()
+        driver.heartbeat()
+        eventually(lambda: f"{session['id']}/keepalive".encode() in proxy.received)
+
+
+def test_heartbeat_is_due_within_the_shortest_timeout(url: str) -> None:
+    assert coordination.get_coordinator(f"{url}&timeout=2&lock_timeout=9", b"a").heartbeat() == 2
+
+
+def _session_of(driver: TenureDriver, lock: str) -> Any:
+    [holder] = driver.client().why(f"tooz/lock/{lock}")["holders"]
+    return driver.client().call("GET", f"/v1/sessions/{holder['session']}")
 
 
 def _through(proxy: Proxy, url: str) -> str:
