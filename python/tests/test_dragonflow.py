@@ -187,9 +187,7 @@ def short_sessions(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 def test_call_that_is_cut_off_keeps_its_lock_for_the_ttl_of_dragonflow(
     driver: DbDriver, proxy: Proxy, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # The real module needs Neutron.
-    locks = module("locks", LOCK_MAX_RETRIES=SOON, LOCK_MAX_RETRY_INTERVAL=1, wrap_db_lock=SimpleNamespace())
-    monkeypatch.setitem(sys.modules, "dragonflow.db.neutron.lockedobjects_db", locks)
+    locks = replace_lock_module(monkeypatch)
     cut_off = LockingDbDriver()
     cut_off.initialize("", 0, config=SimpleNamespace(remote_db_hosts=[proxy.url], distributed_lock_ttl=6))
     began = time.monotonic()
@@ -203,6 +201,32 @@ def test_call_that_is_cut_off_keeps_its_lock_for_the_ttl_of_dragonflow(
     with pytest.raises(tenure.LockLostError):
         cut_off.create_key("cut", "n1", "late")
     assert not locks._release_lock("cut", token)
+
+
+@pytest.mark.parametrize(
+    ("line", "ttl"), [("", 125), ("tenure_quick_release = false", 125), ("tenure_quick_release = true", 30)]
+)
+def test_quick_release_shortens_the_ttl_of_locks(
+    settings: Any, server: Server, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, line: str, ttl: int
+) -> None:
+    file = tmp_path / "locks.ini"
+    file.write_text(f"[df]\nremote_db_hosts = {server.url}\n{line}\n")
+    importlib.import_module("oslo_config.cfg").CONF(args=["--config-file", str(file)], project="dragonflow")
+    locks = replace_lock_module(monkeypatch)
+    LockingDbDriver().initialize("", 0, config=settings)
+    token = locks._acquire_lock("quick")
+    with tenure.Tenure(server.url) as client:
+        [holder] = client.why("dragonflow/quick")["holders"]
+        session = client.call("GET", f"/v1/sessions/{holder['session']}")
+    assert locks._release_lock("quick", token)
+    assert session["ttl"] == ttl
+
+
+def replace_lock_module(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
+    # The real module needs Neutron.
+    locks = module("locks", LOCK_MAX_RETRIES=SOON, LOCK_MAX_RETRY_INTERVAL=1, wrap_db_lock=SimpleNamespace())
+    monkeypatch.setitem(sys.modules, "dragonflow.db.neutron.lockedobjects_db", locks)
+    return locks
 
 
 class Events:

@@ -165,9 +165,11 @@ class LockingDbDriver(DbDriver):
         super().initialize(db_ip, db_port, **args)
         module: Any = importlib.import_module("dragonflow.db.neutron.lockedobjects_db")
         at_most = args["config"].distributed_lock_ttl
-        # Dragonflow cannot stop a call, and promises it this time whatever happens to its connections.
-        client = _connect(args["config"].remote_db_hosts, session_ttl=min(at_most + DEFAULT_GRACE_MAX, TTL_MAX))
-        client._client.renews_at_grant = True
+        client = self._tenure
+        if not _has_quick_release(args["config"]):
+            # Dragonflow cannot stop a call, and promises it this time whatever happens to its connections.
+            client = _connect(args["config"].remote_db_hosts, session_ttl=min(at_most + DEFAULT_GRACE_MAX, TTL_MAX))
+            client._client.renews_at_grant = True
 
         def acquire(object_id: str) -> int:
             # As long as Dragonflow's own attempts take.
@@ -181,6 +183,14 @@ class LockingDbDriver(DbDriver):
         module._acquire_lock, module._release_lock = acquire, self.release_lock
         # Commits after 4.0.0 have this method. It counts the present call, too, so that they never take a lock.
         module.wrap_db_lock.is_within_wrapper = staticmethod(_is_nested)
+
+
+def _has_quick_release(config: Any) -> bool:
+    """Adds the option to the section `[df]`, and reads it. A `config` of the caller's own can lack it."""
+    cfg = importlib.import_module("oslo_config.cfg")
+    meaning = "Free the locks of a process within 30 s after it is killed or cut off."
+    cfg.CONF.register_opt(cfg.BoolOpt("tenure_quick_release", default=False, help=meaning), group="df")
+    return getattr(config, "tenure_quick_release", False)
 
 
 def _is_nested() -> bool:

@@ -11,6 +11,7 @@ import org.springframework.context.ApplicationListener;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.event.ContextClosedEvent;
+import org.springframework.core.env.Environment;
 import org.springframework.integration.support.locks.LockRegistry;
 import tenure.LockListener;
 import tenure.Tenure;
@@ -46,8 +47,10 @@ public class TenureAutoConfiguration {
     static class ShedLock {
         @Bean
         @ConditionalOnMissingBean(LockProvider.class)
-        TenureLockProvider tenureLockProvider(Tenure locks) {
-            return new TenureLockProvider(locks);
+        TenureLockProvider tenureLockProvider(Tenure locks, Environment environment) {
+            return environment.getProperty("tenure.shedlock.quick-release", Boolean.class, false)
+                    ? TenureLockProvider.withQuickRelease(locks)
+                    : new TenureLockProvider(locks);
         }
     }
 

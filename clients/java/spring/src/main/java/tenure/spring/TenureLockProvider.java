@@ -8,25 +8,45 @@ import net.javacrumbs.shedlock.core.AbstractSimpleLock;
 import net.javacrumbs.shedlock.core.ClockProvider;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.core.LockProvider;
 import net.javacrumbs.shedlock.core.SimpleLock;
+import org.springframework.beans.factory.annotation.Autowired;
 import tenure.ClientClosedException;
 import tenure.Tenure;
 import tenure.TimedLock;
 
 /**
- * Locks for ShedLock, which cannot stop a job. So each is a {@link TimedLock}: until its job ends, it is held for
+ * Locks for ShedLock, which cannot stop a job. So by default each is a {@link TimedLock}: until its job ends, it is held for
  * {@code lockAtMostFor}, even if the program is cut off or has died.
  */
 public final class TenureLockProvider implements ExtensibleLockProvider {
-    private final Tenure locks;
+    private final LockProvider provider;
 
     /** The caller closes the client. */
+    @Autowired // Otherwise Spring cannot choose a constructor when the class is imported as a bean.
     public TenureLockProvider(Tenure locks) {
-        this.locks = requireNonNull(locks, "locks");
+        requireNonNull(locks, "locks");
+        this.provider = configuration -> lockTimed(locks, configuration);
+    }
+
+    private TenureLockProvider(SessionLockProvider provider) {
+        this.provider = provider;
+    }
+
+    /**
+     * Returns a provider whose locks also end with the client's session. The lock of a program that has died is free after
+     * the session's TTL, but a program that is cut off or paused can get a second run beside it. The caller closes the client.
+     */
+    public static TenureLockProvider withQuickRelease(Tenure locks) {
+        return new TenureLockProvider(new SessionLockProvider(locks));
     }
 
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
+        return provider.lock(configuration);
+    }
+
+    private static Optional<SimpleLock> lockTimed(Tenure locks, LockConfiguration configuration) {
         try {
             return locks.tryAcquireTimed(configuration.getName(), configuration.getLockAtMostFor())
                     .map(lock -> new JobLock(configuration, lock));
