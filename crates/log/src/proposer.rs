@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use openraft::LogId;
 use openraft::error::{ClientWriteError, RaftError};
 use tenure_core::{Batch, Command, FormatVersion, Time, limits};
 
@@ -48,8 +47,6 @@ pub(crate) struct Proposer {
     log_clock: LogClock,
     stamped: (Time, Instant),
     term: Option<u64>,
-    // The newest snapshot that openraft knew of when the current one was requested.
-    snapshot_requested: Option<Option<LogId<u64>>>,
     full_disk_snapshot_at: Option<Instant>,
     idle_polling: IdlePolling,
 }
@@ -80,7 +77,6 @@ impl Proposer {
             log_clock: LogClock::new(last, Duration::ZERO),
             stamped: (last, clock),
             term: None,
-            snapshot_requested: None,
             full_disk_snapshot_at: None,
             idle_polling: IdlePolling::default(),
         }
@@ -290,23 +286,12 @@ impl Proposer {
         true
     }
 
-    // openraft starts no other snapshot until it has seen the end of the current one.
-    fn is_snapshot_in_progress(&self) -> bool {
-        self.snapshot_requested.is_some_and(|before| before == self.newest_snapshot())
-    }
-
-    fn newest_snapshot(&self) -> Option<LogId<u64>> {
-        self.raft.metrics().borrow().snapshot
-    }
-
+    // openraft ignores a request until it has seen the end of the previous snapshot, so the request is repeated until one
+    // begins. Its metrics do not show that end if the snapshot covers no new entry.
     async fn compact_log(&mut self) -> Result<(), RaftStopped> {
-        let is_snapshot_due = self.is_snapshot_due();
-        if !is_snapshot_due {
-            // It is complete, or the leader has sent a newer one.
-            self.snapshot_requested = None;
-        }
-        if (is_snapshot_due && !self.is_snapshot_in_progress()) || self.is_disk_snapshot_due() {
-            self.snapshot_requested = Some(self.newest_snapshot());
+        // Read first: a snapshot stays due until just before its end.
+        let is_building = self.state_machine.is_building_snapshot.load(Ordering::Acquire);
+        if (!is_building && self.is_snapshot_due()) || self.is_disk_snapshot_due() {
             self.raft.trigger().snapshot().await.map_err(|_| RaftStopped)?;
         }
         if let Some(upto) = self.state_machine.take_purge() {

@@ -146,6 +146,22 @@ async fn snapshots_continue_under_constant_load() {
 }
 
 #[tokio::test]
+async fn snapshots_continue_after_one_that_covers_no_new_entry() {
+    let disk = FaultDisk::default();
+    let node = start_with(&disk, Options { snapshot_log_bytes: 1, ..Options::memory() }).await;
+    let taking = async {
+        while node.monitor.metrics.snapshots() < 20 {
+            // Like an entry that is written, and not yet applied.
+            node.monitor.metrics.logged(1);
+            node.monitor.queue.wake();
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(SNAPSHOTS_MAX, taking).await.expect("snapshots are taken");
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn backup_can_be_made_while_snapshots_are_replaced() {
     let disk = FaultDisk::default();
     let node = start_with(&disk, Options { snapshot_log_bytes: 1, ..Options::memory() }).await;

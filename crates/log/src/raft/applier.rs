@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use openraft::storage::RaftStateMachine;
 use openraft::{
@@ -77,7 +78,9 @@ impl RaftStateMachine<Types> for Applier {
 impl RaftSnapshotBuilder<Types> for Applier {
     async fn build_snapshot(&mut self) -> Result<openraft::Snapshot<Types>, StorageError<u64>> {
         let state_machine = self.0.clone();
+        self.0.is_building_snapshot.store(true, Ordering::Release);
         let saved = blocking_io(move || state_machine.save_snapshot()).await;
+        self.0.is_building_snapshot.store(false, Ordering::Release);
         let meta =
             saved.map_err(|error| StorageIOError::write_snapshot(None, AnyError::new(&error)))?;
         Ok(stored_snapshot(&self.0, meta))

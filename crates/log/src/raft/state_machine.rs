@@ -45,6 +45,8 @@ pub(crate) struct StateMachine {
     live: AtomicBool,
     /// Whether the next snapshot is made from memory, however large the state is.
     pub(super) in_place_once: AtomicBool,
+    /// Whether a snapshot is being made or stored for openraft.
+    pub(crate) is_building_snapshot: AtomicBool,
     /// Held while a snapshot is made: the files that a copy is made from must not change.
     pub(super) snapshot_lock: Mutex<()>,
     /// The entry up to which the newest snapshot allows the log to be purged.
@@ -73,6 +75,7 @@ impl StateMachine {
             files: Mutex::new(Some(Arc::new(files))),
             live: AtomicBool::new(false),
             in_place_once: AtomicBool::new(false),
+            is_building_snapshot: AtomicBool::new(false),
             snapshot_lock: Mutex::default(),
             purge_upto: Mutex::new(None),
         };
