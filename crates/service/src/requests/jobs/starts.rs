@@ -24,6 +24,17 @@ const UNHELD_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Shortest delay of a response at the end of a wait. The leader decides that end, and its date may be behind.
 const LAST_HOLD_MIN: Duration = Duration::from_millis(20);
 
+/// What became of the request for a place.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PlaceOutcome {
+    /// It waits, or is granted.
+    Taken,
+    /// A limit of the server kept the request from the queue. A place from an earlier request may still be there.
+    NotAdmitted,
+    /// It was refused, or has ended.
+    Gone,
+}
+
 /// One request.
 struct StartCall<'a> {
     service: &'a Service,
@@ -65,14 +76,21 @@ impl StartCall<'_> {
     async fn begin(&self) -> Result<JobStart, Error> {
         let ((mut start, mut answer), place_id) = (self.decide().await?, self.new_place_id()?);
         let wait = answer.result.as_ref().err().and_then(|skipped| skipped.wait);
+        let mut must_pause = false;
         if let Some(wait) = wait.filter(|wait| wait.place.is_some()) {
-            self.wait_in_place(Continuation::new(wait, place_id), Duration::ZERO).await?;
+            let place =
+                self.wait_in_place(Continuation::new(wait, place_id), Duration::ZERO).await?;
+            must_pause = place == PlaceOutcome::NotAdmitted;
             // Only the order in the queue shows which of several simultaneous starts waits.
             let first_warning = answer.warning;
             (start, answer) = self.decide().await?;
             answer.warning = answer.warning.or(first_warning);
         }
-        Ok(start::response(&self.name, &self.request, &start, answer, place_id))
+        let mut response = start::response(&self.name, &self.request, &start, answer, place_id);
+        if must_pause {
+            add_pause(&mut response);
+        }
+        Ok(response)
     }
 
     async fn continue_wait(
@@ -83,14 +101,14 @@ impl StartCall<'_> {
         // An invalid request must not get the lock.
         self.read_start()?;
         let left = continuation.until.since(self.service.date()).max(LAST_HOLD_MIN);
-        let has_place = self.wait_in_place(continuation, hold.min(left)).await?;
+        let place = self.wait_in_place(continuation, hold.min(left)).await?;
         let place_id = match continuation.place {
-            Some((_, id)) if has_place => id,
+            Some((_, id)) if place != PlaceOutcome::Gone => id,
             _ => self.new_place_id()?,
         };
         let (start, answer) = self.decide().await?;
         let mut response = start::response(&self.name, &self.request, &start, answer, place_id);
-        if !has_place {
+        if place != PlaceOutcome::Taken {
             add_pause(&mut response);
         }
         Ok(response)
@@ -110,19 +128,21 @@ impl StartCall<'_> {
         Ok((start, answer))
     }
 
-    /// Returns when the place is granted, or after `hold`. False: it was refused, or has ended.
+    /// Returns when the place is granted, or after `hold`.
     async fn wait_in_place(
         &self,
         continuation: Continuation,
         hold: Duration,
-    ) -> Result<bool, Error> {
+    ) -> Result<PlaceOutcome, Error> {
         let Some(acquire) = continuation.acquire_place(self.acquire()?, self.service.date()) else {
-            return Ok(false);
+            return Ok(PlaceOutcome::Gone);
         };
         let hold = Hold { at_most: hold, client_returns: true };
         match self.service.run_acquire(self.identity, Box::new(acquire), hold).await {
-            Ok(outcome) => Ok(matches!(outcome, AcquireOutcome::Granted { .. })),
-            Err(error) if error.code == Code::Waiting => Ok(true),
+            Ok(AcquireOutcome::Granted { .. }) => Ok(PlaceOutcome::Taken),
+            Ok(AcquireOutcome::Refused { .. }) => Ok(PlaceOutcome::Gone),
+            Err(error) if error.code == Code::Waiting => Ok(PlaceOutcome::Taken),
+            Err(error) if error.limit.is_some() => Ok(PlaceOutcome::NotAdmitted),
             Err(error) => Err(error),
         }
     }
@@ -167,3 +187,6 @@ fn add_pause(response: &mut JobStart) {
         response.retry_after = Some(Seconds(UNHELD_RETRY_DELAY));
     }
 }
+
+#[cfg(all(test, feature = "log"))]
+mod tests;
