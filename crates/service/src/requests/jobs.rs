@@ -144,18 +144,24 @@ impl Service {
 
     /// All jobs in order of name, from memory. An error while the backend is not ready, because they may be outdated.
     pub fn job_statuses(&self) -> BoxFuture<'_, Result<Vec<JobStatus>, Error>> {
-        Box::pin(async move {
-            if let Some(reason) = self.backend.status().reason {
-                return Err(Error::unavailable(reason));
-            }
-            let (now, mut statuses) = (self.date(), Vec::new());
-            let visit = |(name, job): NamedJob| {
-                statuses.push(view::status(name, &job, now));
-                true
-            };
-            self.visit_jobs("", None, Freshness::Local, visit).await?;
-            Ok(statuses)
-        })
+        Box::pin(self.map_job_statuses(|status, _| status))
+    }
+
+    /// As [`Service::job_statuses`], with `map` applied to each status and its job.
+    pub(crate) async fn map_job_statuses<T>(
+        &self,
+        map: fn(JobStatus, &Job) -> T,
+    ) -> Result<Vec<T>, Error> {
+        if let Some(reason) = self.backend.status().reason {
+            return Err(Error::unavailable(reason));
+        }
+        let (now, mut mapped) = (self.date(), Vec::new());
+        let visit = |(name, job): NamedJob| {
+            mapped.push(map(view::status(name, &job, now), &job));
+            true
+        };
+        self.visit_jobs("", None, Freshness::Local, visit).await?;
+        Ok(mapped)
     }
 
     /// Passes jobs to `visit` until it returns false. Other requests are served between the pages.
