@@ -1,4 +1,4 @@
-//! Tests the Redis port from outside: its commands, faults on three nodes, and real lock libraries.
+//! Tests the Redis port from outside: its commands, faults on several nodes, and real lock libraries.
 
 use std::path::Path;
 
@@ -6,8 +6,18 @@ use crate::pytest::Pytest;
 use crate::tools::{self, GO, JDK, MAVEN, NODE, NPM, OPENSSL, PYTHON, Tool};
 use crate::{Outcome, rust_tests};
 
-pub(crate) const TOOLS: &[Tool] =
-    &[GO, JDK, MAVEN, NODE, NPM, OPENSSL, PYTHON, Tool::PythonVenv, Tool::Database("redis")];
+pub(crate) const TOOLS: &[Tool] = &[
+    GO,
+    JDK,
+    MAVEN,
+    NODE,
+    NPM,
+    OPENSSL,
+    PYTHON,
+    Tool::PythonVenv,
+    Tool::Database("postgres"),
+    Tool::Database("redis"),
+];
 /// What `--all` needs besides.
 pub(crate) const ALL_LIBRARIES_TOOLS: &[Tool] = &[
     Tool::Program("php", "php-cli"),

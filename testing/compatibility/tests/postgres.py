@@ -21,9 +21,12 @@ def serve() -> Iterator[str]:
         if USER:
             shutil.chown(directory, USER)
         _control(directory, "init", "--options=--username=tenure --auth=trust --no-sync --locale=C --encoding=UTF8")
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
-        _control(directory, "start", f"--options=-h 127.0.0.1 -p {port} -k ''")
+        # A socket that is bound and does not listen keeps other tests from the port.
+        with socket.socket() as reservation:
+            reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            reservation.bind(("127.0.0.1", 0))
+            port = reservation.getsockname()[1]
+            _control(directory, "start", f"--options=-h 127.0.0.1 -p {port} -k ''")
         try:
             yield f"postgres://tenure@127.0.0.1:{port}/postgres"
         finally:

@@ -46,6 +46,7 @@ class Node:
         self.is_faulty = False
         self.is_relayed = False
         self.is_cut_off = False
+        self.is_held_back = False
         self.arguments = [f"--data={number}"]
         """Those of the next start, besides its addresses."""
         self.log = directory / f"node{number}.log"
@@ -87,11 +88,18 @@ class Node:
         self._begin_fault("is cut off")
         self.is_cut_off = True
 
+    def hold_back(self) -> None:
+        """Its relayed traffic arrives when it recovers, as TCP delivers it after a loss of packets."""
+        if not self.is_relayed:
+            raise RuntimeError("the test needs `is_relayed=True`")
+        self._begin_fault("has its traffic held back")
+        self.is_held_back = True
+
     def recover(self) -> None:
-        """Ends the silence, or the loss of its traffic."""
+        """Ends the silence, or the loss or delay of its traffic."""
         log("suite", f"node {self.number} recovers")
         self._process.send_signal(signal.SIGCONT)
-        self.is_faulty = self.is_cut_off = False
+        self.is_faulty = self.is_cut_off = self.is_held_back = False
 
     def send_signal(self, number: signal.Signals) -> None:
         self._process.send_signal(number)
@@ -115,6 +123,8 @@ class Node:
         return status == 200
 
     def has_socket(self, inode: int) -> bool:
+        if self.exit_status() is not None:
+            return False
         for descriptor in Path(f"/proc/{self._process.pid}/fd").iterdir():
             with contextlib.suppress(FileNotFoundError):
                 if os.readlink(descriptor) == f"socket:[{inode}]":
@@ -147,7 +157,7 @@ class Cluster:
         """Before the start: makes the nodes separate servers over one SQLite file."""
         self._peers = {}
         for node in self.nodes:
-            node.arguments = [f"--store=sqlite:{self.directory}/locks.db"]
+            node.arguments[0] = f"--store=sqlite:{self.directory}/locks.db"
 
     async def start(self) -> None:
         for node in self.nodes:
@@ -243,18 +253,15 @@ class Cluster:
     async def _forward(self, callee: Node, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         # The traffic is encrypted, so only the socket shows which node calls.
         inode = relay.inode_of_other_end(writer)
+        caller = next((node for node in self.nodes if node.has_socket(inode)), None)
 
         def is_cut() -> bool:
-            return any(node is callee or node.has_socket(inode) for node in self.nodes if node.is_cut_off)
+            return any(node is callee or node is caller for node in self.nodes if node.is_cut_off)
 
-        async def copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
-            while data := await source.read(1 << 16):
-                if not is_cut():
-                    sink.write(data)
+        def is_held_back() -> bool:
+            return any(node is callee or node is caller for node in self.nodes if node.is_held_back)
 
-        from_callee, to_callee = await asyncio.open_connection("127.0.0.1", callee.peer_port)
-        with contextlib.closing(to_callee):
-            await relay.run_until_first_ends(copy(reader, to_callee), copy(from_callee, writer))
+        await relay.forward(callee.peer_port, is_held_back, reader, writer, is_cut)
 
 
 def reserve_port(cleanup: AsyncExitStack) -> int:

@@ -1,12 +1,15 @@
 """Accepts connections and forwards them: what the proxy and the network between the nodes have in common."""
 
 import asyncio
+import contextlib
+import math
 import socket
 import struct
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack
 from typing import Any
 
+from waiting import wait_until
 from wire import DISCONNECTED
 
 Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
@@ -38,6 +41,32 @@ async def listen(cleanup: AsyncExitStack, handler: Handler) -> int:
     server = await asyncio.start_server(lambda *ends: tasks.append(asyncio.create_task(handle(*ends))), "127.0.0.1", 0)
     cleanup.push_async_callback(stop)
     return int(server.sockets[0].getsockname()[1])
+
+
+async def forward(
+    port: int,
+    is_held_back: Callable[[], bool],
+    reader: asyncio.StreamReader,
+    writer: asyncio.StreamWriter,
+    is_lost: Callable[[], bool] = lambda: False,
+) -> None:
+    """Connects a caller with a port. What is held back arrives later and in order, also the end of the connection."""
+
+    async def wait_for_delivery() -> None:
+        await wait_until("the traffic passes", lambda: not is_held_back(), math.inf)
+
+    async def copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
+        with contextlib.suppress(*DISCONNECTED):
+            while data := await source.read(1 << 16):
+                await wait_for_delivery()
+                if not is_lost():
+                    sink.write(data)
+        await wait_for_delivery()
+
+    await wait_for_delivery()
+    from_callee, to_callee = await asyncio.open_connection("127.0.0.1", port)
+    with contextlib.closing(to_callee):
+        await run_until_first_ends(copy(reader, to_callee), copy(from_callee, writer))
 
 
 async def run_until_first_ends(*coroutines: Coroutine[Any, Any, None]) -> None:

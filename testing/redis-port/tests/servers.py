@@ -1,4 +1,4 @@
-"""The servers of one test: Redis, one node of Tenure, or three."""
+"""The servers of one test: Redis, one node of Tenure, or several."""
 
 import asyncio
 import contextlib
@@ -8,9 +8,13 @@ import tempfile
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Literal
+from urllib.parse import urlsplit
 
+import postgres
+import relay
 import wire
 from cluster import API_KEY, AUTHORIZATION, Cluster, Node, reserve_port
 from waiting import LIMIT, wait_until
@@ -19,7 +23,7 @@ HOST = "127.0.0.1"
 PASSWORD = API_KEY
 MASTER_NAME = "tenure"
 
-Storage = Literal["log", "sqlite"]
+Storage = Literal["log", "sqlite", "postgres"]
 STORAGES: tuple[Storage, ...] = ("log", "sqlite")
 
 
@@ -81,21 +85,26 @@ class Servers:
         tenure = self.prepare(1, arguments, config)
         if storage == "sqlite":
             tenure.node.arguments[0] = "--store=sqlite:locks.db"
+        if storage == "postgres":
+            tenure.node.arguments[0] = f"--store={await self.postgres()}"
         await tenure.cluster.start()
         return tenure
 
     async def three_nodes(self, is_relayed: bool = False, storage: Storage = "log") -> Tenure:
         """Each is a Sentinel for `MASTER_NAME`. The leader is the last. Only relayed nodes can be cut off."""
-        tenure = self.prepare(3, [f"--redis-sentinel={MASTER_NAME}"])
-        if storage == "sqlite":
-            settings = {node: node.arguments[1:] for node in tenure.ports}
-            tenure.cluster.share_database()
-            for node, arguments in settings.items():
-                node.arguments += arguments
-        if is_relayed:
-            await tenure.cluster.relay_traffic()
-        await tenure.cluster.start()
-        return tenure
+        return await self._sentinels(3, storage, is_relayed)
+
+    async def two_servers(self, is_relayed: bool = False) -> Tenure:
+        """Sentinels over one PostgreSQL. A relayed server that is cut off reaches it only when it has recovered."""
+        return await self._sentinels(2, "postgres", is_relayed)
+
+    async def postgres(self) -> str:
+        """The URL of an empty database."""
+        return await asyncio.to_thread(self.cleanup.enter_context, postgres.serve())
+
+    async def relayed_port(self, tenure: Tenure, node: Node) -> int:
+        """A way to the Redis port of a node on which `hold_back` also delays the traffic of clients."""
+        return await relay.listen(self.cleanup, partial(relay.forward, tenure.ports[node], lambda: node.is_held_back))
 
     def prepare(self, size: int, arguments: Sequence[str] = (), config: str = "") -> Tenure:
         """Nodes that are not started yet."""
@@ -106,6 +115,26 @@ class Servers:
         for node, port in ports.items():
             node.arguments += ["--config=tenure.toml", f"--redis-listen={HOST}:{port}", *arguments]
         return Tenure(cluster, ports)
+
+    async def _sentinels(self, size: int, storage: Storage, is_relayed: bool) -> Tenure:
+        tenure = self.prepare(size, [f"--redis-sentinel={MASTER_NAME}"])
+        if storage != "log":
+            tenure.cluster.share_database()
+        if storage == "postgres":
+            url = await self.postgres()
+            for node in tenure.ports:
+                node.arguments[0] = f"--store={await self._relay_database(node, url) if is_relayed else url}"
+        elif is_relayed:
+            await tenure.cluster.relay_traffic()
+        await tenure.cluster.start()
+        return tenure
+
+    async def _relay_database(self, node: Node, url: str) -> str:
+        port = urlsplit(url).port
+        assert port
+        node.is_relayed = True
+        forward = partial(relay.forward, port, lambda: node.is_held_back or node.is_cut_off)
+        return url.replace(f":{port}/", f":{await relay.listen(self.cleanup, forward)}/")
 
 
 async def wait_until_not_ready(node: Node) -> None:
