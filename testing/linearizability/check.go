@@ -13,9 +13,9 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// partitions splits a history by locks, rows and Redis keys.
+// partitions splits a history by locks, rows and groups of Redis keys.
 func partitions(calls []call) []partition {
-	locks, rows, redisKeys := map[string][]call{}, map[string][]call{}, map[string][]call{}
+	locks, rows, groups := map[string][]call{}, map[string][]call{}, map[string][]call{}
 	var sessions []call
 	var last int64
 	for _, c := range calls {
@@ -25,8 +25,8 @@ func partitions(calls []call) []partition {
 			locks[o.Lock] = append(locks[o.Lock], c)
 		case o.Key != "":
 			rows[o.Key] = append(rows[o.Key], c)
-		case o.RedisKey != "":
-			redisKeys[o.RedisKey] = append(redisKeys[o.RedisKey], c)
+		case o.Group != "":
+			groups[o.Group] = append(groups[o.Group], c)
 		case o.Session != "" || c.Answer.kind == "Opened":
 			sessions = append(sessions, c)
 		}
@@ -41,8 +41,8 @@ func partitions(calls []call) []partition {
 	for _, key := range slices.Sorted(maps.Keys(rows)) {
 		result = append(result, rowPartition("row-"+key, rows[key], last))
 	}
-	for _, key := range slices.Sorted(maps.Keys(redisKeys)) {
-		result = append(result, redisKeyPartition("redis-"+key, redisKeys[key], last))
+	for _, name := range slices.Sorted(maps.Keys(groups)) {
+		result = append(result, redisPartition("redis-"+name, groups[name]))
 	}
 	return slices.DeleteFunc(result, func(p partition) bool { return len(p.operations) == 0 })
 }

@@ -28,7 +28,6 @@ var (
 	open       = variant{kind: "OpenSession"}
 	opened     = variant{"Opened", fields{Session: "s", Promised: 100}}
 	wait       = variant{"Wait", fields{Session: "s"}}
-	get        = variant{"Get", fields{RedisKey: "k"}}
 	read       = variant{"Read", fields{Key: "k"}}
 
 	a, b, c   = acquire("a", 1, 1), acquire("b", 1, 1), acquire("c", 1, 1)
@@ -39,26 +38,18 @@ var (
 	aHolds    = at(0, a, granted(5))
 	aHoldsTwo = at(0, acquire("a", 2, 3), granted(5))
 	aQueues   = []call{at(0, open, opened), at(10, inSession, waiting)}
-	aSets     = at(0, swap("", "a"), done)
 	aCreates  = at(0, put("a", absent), written(5))
 )
 
-// Each history is linearizable with its correct call, and is not with the falsified one in its place.
-var cases = []struct {
+// A falsification is a history that is linearizable with its correct call, and is not with the falsified one in its place.
+type falsification struct {
 	name               string
 	others             []call
 	correct, falsified call
-}{
+}
+
+var cases = []falsification{
 	{"second holder", []call{aHolds}, at(20, b, held), at(20, b, granted(6))},
-	{"second holder of a Redis key", []call{aSets}, at(20, swap("", "b"), held), at(20, swap("", "b"), done)},
-	{"refusal of a missing Redis key", nil, at(20, swap("", "b"), unavailable), at(20, swap("", "b"), held)},
-	{"stale Redis key", []call{aSets, at(20, swap("a", "b"), done)}, at(40, get, value("b")), at(40, get, value("a"))},
-	{"rejected deletion", []call{aSets, at(90, get, value(""))}, at(20, swap(anyValue, ""), unknown), at(20, swap(anyValue, ""), unavailable)},
-	{
-		"abandoned release of a later grant",
-		[]call{aSets, at(20, swap("a", ""), unknown), at(40, swap("a", ""), done), at(60, swap("", "a"), done)},
-		at(80, get, value("a")), at(80, get, value("")),
-	},
 	{"early expiry", []call{aHolds}, at(95, b, granted(6)), at(85, b, granted(6))},
 	{"early loss", []call{aHolds}, at(95, renew, lost), at(50, renew, lost)},
 	{"forgotten grant", []call{aHolds}, at(50, release, done), at(50, release, lost)},
@@ -122,6 +113,10 @@ var cases = []struct {
 }
 
 func TestOnlyFalsifiedHistoriesAreRejected(t *testing.T) {
+	rejectOnlyFalsified(t, cases)
+}
+
+func rejectOnlyFalsified(t *testing.T, cases []falsification) {
 	for _, test := range cases {
 		t.Run(test.name, func(t *testing.T) {
 			for expected, extra := range []call{test.correct, test.falsified} {
@@ -191,14 +186,6 @@ func acquire(request string, weight, permits int) variant {
 
 func put(request string, expects int64) variant {
 	return variant{"Write", fields{Key: "k", Request: request, Expects: expects, Value: rowValue{By: request}}}
-}
-
-func swap(from, to string) variant {
-	return variant{"Swap", fields{RedisKey: "k", From: from, To: to}}
-}
-
-func value(text string) variant {
-	return variant{"Found", fields{Text: text}}
 }
 
 func found(revision int64, by string) variant {

@@ -14,7 +14,7 @@ import (
 const never int64 = math.MaxInt64
 
 // A call is one attempt of a client, as testing/torture/src/history.rs defines it. Those of Redis clients are in
-// redis_key.go.
+// redis_group.go.
 type call struct {
 	Client, Node      int
 	Sent, Ended       int64
@@ -35,7 +35,6 @@ type variant struct {
 
 type fields struct {
 	Lock, Key, Request, Session, Code string
-	RedisKey, From, To, Text          string
 	Permits, Weight                   int
 	Wait, Promised                    int64
 	Token, Expects, Revision          int64
@@ -43,6 +42,11 @@ type fields struct {
 	Holders                           []holder
 	// What the wait of a session reports.
 	Granted, Lost []update
+	// Those of Redis clients.
+	Group        string
+	Commands     []redisCommand
+	Replies      []string
+	Grace, Fence int64
 }
 
 // An update is a grant that a session has got or lost. A lost one has no request.
@@ -66,11 +70,11 @@ type history struct {
 var (
 	operationKinds = []string{
 		"Acquire", "Renew", "Release", "Cancel", "Inspect", "OpenSession", "KeepAlive", "Wait", "EndSession",
-		"Write", "Read", "AllocateIds", "ReadChanges", "Get", "Swap",
+		"Write", "Read", "AllocateIds", "ReadChanges", "Redis",
 	}
 	answerKinds = []string{
 		"Granted", "Waiting", "Prolonged", "Opened", "Done", "Holders", "Written", "Found", "Allocated", "Changes",
-		"Updates", "Lost", "Refused", "Unavailable", "Unknown", "Unsent", "Invalid",
+		"Updates", "Lost", "Refused", "Unavailable", "Unknown", "Unsent", "Invalid", "Replied",
 	}
 )
 
@@ -118,7 +122,9 @@ func (v *variant) UnmarshalJSON(text []byte) error {
 
 func (c call) isValid() bool {
 	return slices.Contains(operationKinds, c.Operation.kind) && slices.Contains(answerKinds, c.Answer.kind) &&
-		c.Sent <= c.Ended && (c.Operation.kind != "Acquire" || c.Operation.Weight > 0)
+		c.Sent <= c.Ended && (c.Operation.kind != "Acquire" || c.Operation.Weight > 0) &&
+		(c.Operation.kind != "Redis" || c.Operation.Group != "") &&
+		!slices.ContainsFunc(c.Operation.Commands, redisCommand.isInvalid)
 }
 
 // updatesAsCalls splits the response to a session's wait into a call about one lock for each update.

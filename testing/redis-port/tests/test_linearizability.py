@@ -1,161 +1,153 @@
-"""Histories of Redis clients while each node is stalled in turn. The model is `linearizability/redis_key.go`."""
+"""Porcupine checks the histories of concurrent clients, at Redis and at all nodes of Tenure, with the same model."""
 
 import asyncio
-import contextlib
 import json
 import random
 import subprocess
-import time
-from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-import lua
+import relay
 from cluster import ROOT, Node
-from resp import CLOSED, NOT_EXECUTED, OK, AnyError, Client, Command, evaluation
-from servers import PASSWORD, Servers, Storage, Tenure
-from waiting import wait_until
+from histories import Call, Recording, Route, microseconds
+from roster import wait_for_master
+from servers import Servers, Storage, Tenure
+from waiting import LIMIT
 
-CLIENTS, CLIENTS_OF_A_KEY = 16, 2
-TTL_MILLISECONDS = 3_600_000
-MISSING, ANY = "", "*"
-# In seconds.
-REPLY_TIMEOUT, PAUSE_MAX = 0.4, 0.1
-SHORT_STALLS, ALL_STALLS = [1.5], [0.5, 1, 2, 3, 5]
-
-
-def microseconds() -> int:
-    return time.monotonic_ns() // 1000
+# Seconds by which a key can outlast its TTL on a busy machine. A fault adds to it: TTLs are paused without a leader.
+GRACE = 5.0
+# Seconds. A term outlasts the first, and ends during the second.
+FEW_DELAYS, ALL_DELAYS = [1, 6], [1, 2, 3, 4, 6, 10]
+FEW_STALLS, ALL_STALLS = [1.5], [0.5, 1, 2, 3, 5]
 
 
-class Worker:
-    """Always uses the same value. After a timeout it disconnects, and repeats its command at another node."""
+class Checker:
+    def __init__(self, program: Path, directory: Path) -> None:
+        self._program, self._directory = program, directory
 
-    def __init__(self, tenure: Tenure, key: str, number: int, generator: random.Random) -> None:
-        self.calls: list[dict[str, object]] = []
-        self.replies = 0
-        self.is_stopping = False
-        self._tenure, self._key, self._number, self._generator = tenure, key, number, generator
-        self._connections: dict[Node, Client] = {}
-        self._avoided: Node | None = None
-
-    async def run(self) -> None:
-        try:
-            while not self.is_stopping:
-                await self._cycle(self._key, f"client-{self._number}")
-        finally:
-            for connection in self._connections.values():
-                connection.close()
-
-    async def _cycle(self, key: str, value: str) -> None:
-        await self._swap(f"SET {key} {value} NX PX {TTL_MILLISECONDS}", MISSING, value)
-        if await self._repeat(f"GET {key}", {"Get": {"RedisKey": key}}) != value:
-            return
-        if self._generator.random() < 0.3:
-            await self._swap(evaluation(lua.EXTEND, key, value, TTL_MILLISECONDS), value, value)
-        if self._generator.random() < 0.3:
-            await self._swap(f"SET {key} {value}+ IFEQ {value} PX {TTL_MILLISECONDS}", value, f"{value}+")
-            value += "+"
-        if self._generator.random() < 0.3:
-            await self._swap(f"DEL {key}", ANY, MISSING)
-        else:
-            await self._swap(evaluation(lua.RELEASE, key, value), value, MISSING)
-
-    async def _swap(self, command: Command, before: str, after: str) -> None:
-        await self._repeat(command, {"Swap": {"RedisKey": self._key, "From": before, "To": after}})
-
-    async def _repeat(self, command: Command, operation: dict[str, object]) -> Any:
-        while not self.is_stopping:
-            # Real time: clients work for random times, so that a stall meets them in each state.
-            await asyncio.sleep(self._generator.uniform(0, PAUSE_MAX))
-            node = self._generator.choice([node for node in self._tenure.ports if node is not self._avoided])
-            if node not in self._connections:
-                self._connections[node] = await Client.open(self._tenure.ports[node])
-                if await self._send(node, ("AUTH", PASSWORD)) != OK:
-                    continue
-            call = {"client": self._number, "node": node.number, "operation": operation, "sent": microseconds()}
-            reply = await self._send(node, command)
-            answer = answer_of(operation, reply)
-            self.calls.append({**call, "ended": microseconds(), "answer": answer})
-            if answer not in ("Unknown", "Unavailable"):
-                self.replies += 1
-                return reply
-        return None
-
-    async def _send(self, node: Node, command: Command) -> Any:
-        connection = self._connections[node]
-        connection.send(command)
-        receiving = asyncio.create_task(connection.receive())
-        await asyncio.wait([receiving], timeout=REPLY_TIMEOUT)
-        # Without a stall it waits on, or it would get no reply on a busy machine.
-        while not receiving.done() and not any(node.is_faulty for node in self._tenure.ports):
-            await asyncio.wait([receiving], timeout=REPLY_TIMEOUT)
-        if not receiving.done():
-            connection.close()
-        reply = await receiving
-        if connection.writer.is_closing() or reply in (CLOSED, NOT_EXECUTED):
-            self._connections.pop(node).close()
-            self._avoided = node
-            with contextlib.suppress(OSError):
-                await connection.writer.wait_closed()
-            return NOT_EXECUTED if reply == NOT_EXECUTED else CLOSED
-        return reply
+    async def check(self, recording: Recording, grace: float) -> None:
+        lines = [call.line(group.name, grace) for group in recording.groups for call in group.calls]
+        history = self._directory / "history.json"
+        history.write_text("\n".join(map(json.dumps, lines)))
+        print(f"{history}: {len(lines)} calls; unknown writes:", [group.unknown_writes for group in recording.groups])
+        process = await asyncio.create_subprocess_exec(self._program, "-timeout=5m", history)
+        assert await process.wait() == 0
 
 
-def answer_of(operation: dict[str, object], reply: object) -> object:
-    if reply == CLOSED:
-        return "Unknown"
-    if reply in (NOT_EXECUTED, AnyError("TRYAGAIN"), AnyError("ERR", "format version")):
-        return "Unavailable"
-    if "Get" in operation:
-        return {"Found": {"Text": reply or MISSING}}
-    return {OK: "Done", 1: "Done", None: "Refused", 0: "Refused"}[reply]
-
-
-async def wait_for_replies(workers: Iterable[Worker], count: int) -> None:
-    targets = {worker: worker.replies + count for worker in workers}
-    await wait_until("each client gets replies", lambda: all(it.replies >= target for it, target in targets.items()))
-
-
-async def record(tenure: Tenure, node: Node, stall: float, generator: random.Random) -> list[dict[str, object]]:
-    keys = [f"{node.number}-{stall}-{number // CLIENTS_OF_A_KEY}" for number in range(CLIENTS)]
-    workers = [Worker(tenure, key, number, generator) for number, key in enumerate(keys)]
-    async with asyncio.TaskGroup() as tasks:
-        for worker in workers:
-            tasks.create_task(worker.run())
-        await wait_for_replies(workers, 6)
-        event = {"at": microseconds(), "event": f"node {node.number} stalls for {stall} s"}
-        node.silence()
-        # Real time: the length of the stall is the subject.
-        await asyncio.sleep(stall)
-        node.recover()
-        await wait_until("the node is ready", node.is_ready)
-        await wait_for_replies(workers, 6)
-        for worker in workers:
-            worker.is_stopping = True
-    return [event, *(call for worker in workers for call in worker.calls)]
-
-
-@pytest.fixture(scope="module")
-def checker(tmp_path_factory: pytest.TempPathFactory) -> Path:
+@pytest.fixture(scope="session")
+def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
     path = tmp_path_factory.mktemp("checker") / "linearizability"
     subprocess.run(["go", "build", "-buildvcs=false", "-o", path], cwd=ROOT / "testing/linearizability", check=True)
     return path
 
 
+@pytest.fixture
+def checker(program: Path, tmp_path: Path) -> Checker:
+    return Checker(program, tmp_path)
+
+
+@pytest.fixture
+def is_long(pytestconfig: pytest.Config) -> bool:
+    return bool(pytestconfig.getoption("--all-libraries"))
+
+
+def route_to(node: Node, port: int) -> Route:
+    return Route(node.number, port, lambda: node.is_faulty)
+
+
+def direct_routes(tenure: Tenure) -> list[Route]:
+    return [route_to(node, port) for node, port in tenure.ports.items()]
+
+
+def calls_at(recording: Recording, node: Node) -> list[Call]:
+    return [call for group in recording.groups for call in group.calls if call.node == node.number]
+
+
+async def test_model_accepts_redis(servers: Servers, generator: random.Random, checker: Checker) -> None:
+    redis, held_back = await servers.redis(), asyncio.Event()
+    relayed = await relay.listen(servers.cleanup, partial(relay.forward, redis.port, held_back.is_set))
+    recording = Recording([Route(1, redis.port), Route(2, relayed, held_back.is_set)], generator, has_tokens=False)
+    async with recording.running("redis"):
+        await recording.work(seconds=3)
+        held_back.set()
+        # Real time: the length of the delay is the subject.
+        await asyncio.sleep(1)
+        held_back.clear()
+        await recording.work(seconds=1)
+    await checker.check(recording, grace=0.01)
+
+
+@pytest.mark.parametrize("storage", ["log", "postgres"])
+async def test_history_without_faults_is_linearizable_and_has_no_error(
+    servers: Servers, storage: Storage, generator: random.Random, checker: Checker, is_long: bool
+) -> None:
+    tenure = await (servers.three_nodes() if storage == "log" else servers.two_servers())
+    await wait_for_master(servers, tenure)
+    for number in range(8 if is_long else 1):
+        recording = Recording(direct_routes(tenure), generator)
+        async with recording.running(f"round{number}"):
+            await recording.work(seconds=9)
+        await checker.check(recording, GRACE)
+        for group in recording.groups:
+            failed = [call for call in group.calls if call.has_failed]
+            assert [call for call in failed if not (group.is_expiring and call.can_end_by_expiry)] == []
+
+
+async def hold_back(servers: Servers, tenure: Tenure, node: Node, seconds: float) -> int:
+    """Returns the time by which the other Sentinels had dropped the node, or 0."""
+
+    async def wait_until_dropped() -> int:
+        await wait_for_master(servers, tenure)
+        return microseconds()
+
+    node.hold_back()
+    dropping = asyncio.create_task(wait_until_dropped())
+    # Real time: the length of the delay is the subject.
+    await asyncio.sleep(seconds)
+    node.recover()
+    return 0 if dropping.cancel() else dropping.result()
+
+
+@pytest.mark.parametrize("storage", ["log", "postgres"])
+async def test_history_is_linearizable_while_packets_are_held_back(
+    servers: Servers, storage: Storage, generator: random.Random, checker: Checker, is_long: bool
+) -> None:
+    tenure = await (servers.three_nodes if storage == "log" else servers.two_servers)(is_relayed=True)
+    # On a direct route, clients still reach a node that does not reach its storage.
+    routes = direct_routes(tenure) + [route_to(it, await servers.relayed_port(tenure, it)) for it in tenure.ports]
+    for number, delay in enumerate(sorted(ALL_DELAYS * 2) if is_long else FEW_DELAYS):
+        master, leader = await wait_for_master(servers, tenure), await tenure.cluster.leader()
+        first = leader if storage == "log" else master
+        node = first if number % 2 else next(node for node in tenure.ports if node is not first)
+        recording = Recording(routes, generator)
+        async with recording.running(f"round{number}"):
+            await recording.work(seconds=2)
+            dropped_at = await hold_back(servers, tenure, node, delay)
+            await wait_for_master(servers, tenure)
+            await recording.work(seconds=2)
+        for call in calls_at(recording, node):
+            call.fence = dropped_at if call.sent < dropped_at else 0
+        await checker.check(recording, delay + LIMIT / 2)
+
+
 # `test_stalls.py` has the single cases on the log.
 @pytest.mark.parametrize("storage", ["sqlite", pytest.param("log", marks=pytest.mark.all_libraries)])
-async def test_history_is_linearizable_while_each_node_stalls(
-    servers: Servers, storage: Storage, generator: random.Random, checker: Path, pytestconfig: pytest.Config
+async def test_history_is_linearizable_while_a_node_stalls(
+    servers: Servers, storage: Storage, generator: random.Random, checker: Checker, is_long: bool
 ) -> None:
     tenure = await servers.three_nodes(storage=storage)
-    lines = []
-    for stall in ALL_STALLS if pytestconfig.getoption("--all-libraries") else SHORT_STALLS:
-        for node in tenure.cluster.nodes:
-            lines += await record(tenure, node, stall, generator)
-    history = servers.directory / "history.json"
-    history.write_text("\n".join(map(json.dumps, lines)))
-    print(f"{history}: {len(lines)} lines, {sum(line.get('answer') == 'Unknown' for line in lines)} without a reply")
-    assert await (await asyncio.create_subprocess_exec(checker, history)).wait() == 0
+    for number, stall in enumerate(sorted((ALL_STALLS if is_long else FEW_STALLS) * 3)):
+        node, recording = tenure.cluster.nodes[number % 3], Recording(direct_routes(tenure), generator)
+        async with recording.running(f"round{number}"):
+            await recording.work(seconds=1)
+            node.silence()
+            # Real time: the length of the stall is the subject.
+            await asyncio.sleep(stall)
+            node.recover()
+            await wait_for_master(servers, tenure)
+            await recording.work(seconds=1)
+        for call in calls_at(recording, node):
+            call.fence = call.ended
+        await checker.check(recording, stall + LIMIT / 2)
