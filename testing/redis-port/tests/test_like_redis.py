@@ -1,8 +1,8 @@
-"""Random commands, scripts and transactions get the replies of redis-server, or an error that names Tenure.
+"""Random commands, scripts and transactions get the replies of redis-server, or one of the errors in `REJECTIONS`.
 
 Redis does not get what Tenure has rejected, so a comparison of all keys shows that it has changed nothing. The only
 other allowances are the differences that `docs/redis-port.md` and its design page list. `SEED` and `STEPS` choose
-another run.
+another run. `test_linearizability.py` has concurrent clients.
 """
 
 import itertools
@@ -21,10 +21,18 @@ STEPS = int(os.environ.get("STEPS", "400"))
 # Seconds. TTLs are multiples of it, and times are rounded to it, so that the speed does not matter.
 TTL_STEP = 100_000
 BEGAN_AT = int(time.time())
-KEYS, VALUES = ["a", "b", "c\x01"], ["ann", "bob", "1"]
-# Only these are acquired together, and they get no TTL alone.
-GROUP = "g h"
-ALL_KEYS = [*KEYS, *GROUP.split()]
+KEYS, VALUES = ["a", "b", "c\x01", "g"], ["ann", "bob", "1"]
+# Parts of the errors that Redis does not have. None is about the keys that a command uses together.
+REJECTIONS = [
+    "acquire a key with SET NX",
+    "a hash or sorted set names one exclusive holder",
+    "a sorted set needs a TTL",
+    "a release cannot depend on a TTL",
+    "reads a TTL and changes the value",
+    "PUBLISH wakes waiters",
+    "cannot run this script",
+    "has discarded the writes of this script",
+]
 
 DUMP = """
 local found = {}
@@ -116,7 +124,7 @@ class Drawing:
             return self.transaction()
         if kind < 0.9:
             return [evaluation(f"return {self.expression(2)}", f"{self.pick(*KEYS)} g", self.pick(*VALUES))]
-        pattern = self.pick("*", "?", "[a-c]*", "[^a]", "c?", "\\a", "*h")
+        pattern = self.pick("*", "?", "[a-c]*", "[^a]", "c?", "\\a", "*g")
         scan = f"SCAN 0 COUNT 999 MATCH {pattern} {self.pick('', 'TYPE hash', 'TYPE string')}"
         return [self.pick("SELECT 0", "SELECT 1", f"KEYS {pattern}", scan, "EXEC", "DISCARD", self.pick(*INVALID))]
 
@@ -159,14 +167,18 @@ class Drawing:
         return pick(*self.generator.choice(kinds))
 
     def command_on_others(self) -> str:
-        keys = " ".join(self.generator.choices(ALL_KEYS, k=self.generator.randint(1, 3)))
+        keys = " ".join(self.generator.choices(KEYS, k=self.generator.randint(1, 3)))
+        if self.generator.random() < 0.4:
+            pairs = " ".join(f"{key} {self.pick(*VALUES)}" for key in keys.split())
+            return f"{self.pick('MSETNX', 'MSETNX', 'MSET')} {pairs}"
         return f"{self.pick('MGET', 'EXISTS', 'DEL')} {keys}"
 
     def commands(self, key: str) -> list[str]:
-        count = self.generator.randint(1, 4)
+        """Most are on this key."""
+        keys = [self.pick(key, self.pick(*KEYS)) for _ in range(self.generator.randint(1, 4))]
         return [
-            self.command(key) if self.generator.random() < 0.9 else self.pick("PING", "GET", "PUBLISH c m")
-            for _ in range(count)
+            self.command(it) if self.generator.random() < 0.9 else self.pick("PING", "GET", "PUBLISH c m")
+            for it in keys
         ]
 
     def script(self, key: str) -> Command:
@@ -176,11 +188,11 @@ class Drawing:
             words = ", ".join(f"'{word}'" for word in command.split())
             call = f"last = redis.{self.pick('call', 'pcall', 'pcall')}({words}) table.insert(results, last)"
             lines.append(f"if {self.pick('true', 'true', 'not last', 'last ~= 0')} then {call} end")
-        return evaluation(" ".join([*lines, "return results"]), " ".join(ALL_KEYS))
+        return evaluation(" ".join([*lines, "return results"]), " ".join(KEYS))
 
     def library_script(self) -> Command:
-        key, several = self.pick(*KEYS), " ".join(KEYS)
-        choices = [(script, keys) for script in [lua.ACQUIRE, lua.EXTEND, lua.RELEASE] for keys in [key, GROUP]]
+        key, several = self.pick(*KEYS), " ".join(self.generator.sample(KEYS, self.generator.randint(2, 3)))
+        choices = [(script, keys) for script in [lua.ACQUIRE, lua.EXTEND, lua.RELEASE] for keys in [key, several]]
         choices += [(script, key) for script in [lua.ACQUIRE_OR_REENTER, lua.ENTER, lua.LEAVE, lua.ACQUIRE_SORTED_SET]]
         choices += [(script, several) for script in [lua.RELEASE_REMAINING, lua.ACQUIRE_ANY, lua.EXTEND_ENTERED]]
         return evaluation(*self.generator.choice(choices), self.pick(*VALUES), self.seconds() * 1000, 0)
@@ -206,15 +218,15 @@ class Drawing:
 
 
 def is_rejection(reply: Any) -> bool:
-    return isinstance(reply, Error) and "Tenure" in reply.text
+    return isinstance(reply, Error) and "Tenure" in reply.text and any(part in reply.text for part in REJECTIONS)
 
 
 def comparable(reply: Any) -> Any:
-    """With rounded times, and only the codes of errors."""
+    """With rounded times, and only the codes of the errors that Redis has."""
     if isinstance(reply, list):
         return [comparable(item) for item in reply]
     if isinstance(reply, Error):
-        return Error(reply.code)
+        return reply if "Tenure" in reply.text else Error(reply.code)
     if isinstance(reply, int):
         for unit, origin in [(1, 0), (1000, 0), (1, BEGAN_AT), (1000, BEGAN_AT)]:
             if 1 <= (steps := round((reply / unit - origin) / TTL_STEP)) <= 5:
@@ -230,7 +242,7 @@ def assert_same(commands: list[Command], replies: list[Any], expected: list[Any]
         assert comparable(reply) == comparable(expectation), (command, reply, expectation)
 
 
-@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize(("storage", "protocol"), [("log", 2), ("log", 3), ("sqlite", 2), ("postgres", 3)])
 async def test_random_steps_get_the_replies_of_redis_or_change_nothing(
     servers: Servers, client: Client, generator: random.Random, protocol: int
 ) -> None:
@@ -238,7 +250,7 @@ async def test_random_steps_get_the_replies_of_redis_or_change_nothing(
     for connection in [client, redis]:
         await connection.call("HELLO", protocol)
     drawing, rejections = Drawing(generator, has_delex=await redis.call("DELEX a") == 0), 0
-    dump = [evaluation(DUMP, " ".join(ALL_KEYS))]
+    dump = [evaluation(DUMP, " ".join(KEYS))]
     for _ in range(STEPS // 4):
         steps = [*(drawing.step() for _ in range(4)), dump]
         client.send(*(command for step in steps for command in step))
@@ -252,7 +264,7 @@ async def test_random_steps_get_the_replies_of_redis_or_change_nothing(
             else:
                 assert_same(step, replies, await redis.pipeline(*step))
     print(f"{rejections} of {STEPS} steps were rejected")
-    assert rejections < STEPS / 4
+    assert rejections < STEPS / 5
 
 
 @pytest.mark.parametrize("storage", ["log"])
