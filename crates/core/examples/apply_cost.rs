@@ -45,6 +45,7 @@ fn cycles(machine: &mut Machine) -> Duration {
             target: Target::Lease(hash),
             names: vec![],
             request: None,
+            receipt: None,
         };
         apply(machine, Command::Release(Box::new(release)));
     }

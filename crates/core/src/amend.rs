@@ -10,7 +10,7 @@ use crate::id::Token;
 use crate::text::{LockName, Note};
 use crate::time::Time;
 
-/// Replaces the note of a grant of one lock, and its Redis value and details. The token stays.
+/// Replaces the note of a grant of one lock, and its Redis value and details.
 ///
 /// The lease changes, too. So each command that was decided on the earlier value is refused as lost, even if that value
 /// has returned.
@@ -26,6 +26,8 @@ pub struct Amend {
     pub note: Note,
     /// The new TTL. The grant must have one of its own.
     pub ttl: NewTtl,
+    /// Whether another note means another holder, to which the grant is handed over. Otherwise the token stays.
+    pub can_hand_over: bool,
     /// The new Redis value and details.
     pub attributes: Attributes,
 }
@@ -64,8 +66,7 @@ impl NewTtl {
     }
 }
 
-/// Extends a grant of one lock, whatever its lease is now. A [`Renew`](crate::Renew) could fail again and again while the holder
-/// amends the grant.
+/// Extends a grant of one lock, whatever its lease is now. Only earlier programs send it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RenewByToken {
     /// The lock.

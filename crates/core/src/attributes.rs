@@ -14,7 +14,7 @@ sections! {
         2 => has_other_lock: bool,
         /// The end of the run as its holder has reported it. A new note withdraws the report.
         3 => outcome: Option<RunEnd>,
-        /// The value of the key, if the Redis port has made the grant.
+        /// A copy of the Redis value in the note. Before format version 9, details count only beside it.
         4 => redis_value: Option<Arc<[u8]>>,
         /// Whether Redis clients see no TTL. A new TTL ends that.
         5 => has_no_ttl: bool,

@@ -15,6 +15,7 @@ use crate::claim::Claim;
 use crate::id::{LeaseRecord, Permits, SessionHandle, SessionId, SessionSecret, TicketId, Token};
 use crate::job::{JobCommand, Start};
 use crate::purpose::Purpose;
+use crate::receipt::Receipt;
 use crate::row::{TakeIds, WriteRow};
 use crate::stored::format::FormatVersion;
 use crate::text::{KeyName, LockName, Note, Owner, Prefix, Reason, RequestId, TableName};
@@ -296,6 +297,8 @@ pub struct Release {
     pub names: Vec<LockName>,
     /// Request id, so that a retry does not release a second level of a re-entrant grant.
     pub request: Option<RequestId>,
+    /// Kept for a short time if the lease is held: see [`Machine::has_receipt`](crate::Machine::has_receipt).
+    pub receipt: Option<Receipt>,
 }
 
 /// Cancels a request. The effect does not depend on the order of arrival: a waiting request leaves the queue,

@@ -68,6 +68,7 @@ mod machine;
 mod message;
 mod overload;
 mod purpose;
+mod receipt;
 mod row;
 mod search;
 mod sections;
@@ -117,6 +118,7 @@ pub use machine::state::sequences::Sequences;
 pub use message::{Backlog, ListenerEvent, Message, MessageData};
 pub use overload::{ReachedLimit, ReachedLimits, Share, Tally, WorkClass};
 pub use purpose::{Purpose, RunEnd};
+pub use receipt::Receipt;
 pub use row::{
     Condition, IdCounter, Ids, Put, Row, RowDecision, RowName, RowValue, RowWritten, TakeIds,
     WriteRow,

@@ -67,6 +67,12 @@ pub const WAITER_GRACE: Duration = Duration::from_secs(10);
 pub const RETURN_GRACE: Duration = Duration::from_secs(2);
 /// Ended leases remembered over all locks, so that a repeated release returns the same result.
 pub const ENDED_LEASES_MAX: usize = 100_000;
+/// How long the [receipt](crate::Receipt) of a release is kept, unless there are too many.
+pub const RECEIPT_RETENTION: Duration = Duration::from_secs(30);
+/// Receipts kept over all locks. Each takes 12 bytes.
+pub const RECEIPTS_MAX: usize = 500_000;
+/// Receipts kept for each lock that is stored in a database.
+pub const RECORD_RECEIPTS_MAX: usize = 64;
 /// Most lost grants that are reported in the keep-alives of one session.
 pub const LOST_GRANTS_MAX: usize = 256;
 /// Most ended sessions whose reason is remembered.

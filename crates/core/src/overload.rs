@@ -7,7 +7,7 @@ use std::collections::btree_map::Entry;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::command::Command;
-use crate::text::KeyName;
+use crate::text::{KeyName, TableName};
 
 /// A key gets more of a shared limit until it has this many times what is still free.
 const SHARE_FACTOR: usize = 7;
@@ -27,6 +27,7 @@ impl Command {
     /// The class of the command when a client sends it.
     pub fn class(&self) -> WorkClass {
         match self {
+            _ if self.is_of_redis_port() => WorkClass::Essential,
             Command::Acquire(_)
             | Command::Convert(_)
             | Command::OpenSession(_)
@@ -58,6 +59,15 @@ impl Command {
             | Command::EndDelay(_)
             | Command::PutKey(_)
             | Command::RemoveKey { .. } => WorkClass::Essential,
+        }
+    }
+
+    /// Whether it opens a session or writes the row of the Redis port itself. Without these, no Redis client can renew.
+    pub fn is_of_redis_port(&self) -> bool {
+        match self {
+            Command::OpenSession(open) => open.caller.key == KeyName::of_redis_port(),
+            Command::WriteRow(write) => *write.name.table() == TableName::of_redis_port(),
+            _ => false,
         }
     }
 

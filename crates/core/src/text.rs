@@ -194,6 +194,13 @@ text!(
 /// them.
 const RESERVED: char = '~';
 
+impl KeyName {
+    /// The name under which the Redis port opens its own sessions. Lists and statistics leave them out.
+    pub fn of_redis_port() -> Self {
+        KeyName(arcstr::literal!("tenure-redis-port"))
+    }
+}
+
 impl TableName {
     /// The internal table for the resources of one kind.
     pub fn of_resources(kind: &TableName) -> Result<Self, BadText> {
@@ -211,6 +218,11 @@ impl TableName {
     /// The internal table for incidents. No client writes its rows, so statistics leave them out.
     pub fn of_incidents() -> Self {
         TableName(ArcStr::from(format!("{RESERVED}incident")))
+    }
+
+    /// The internal table for the one row of the Redis port. Statistics leave it out.
+    pub fn of_redis_port() -> Self {
+        TableName(arcstr::literal!("~redis-port"))
     }
 
     /// The name of a stored table, internal or not.

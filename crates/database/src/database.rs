@@ -10,9 +10,10 @@ use futures::future::BoxFuture;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
     Command, FormatVersion, FoundLock, GrantView, Holder, HolderWait, KeyName, KeyRecord, LockName,
-    LockView, Occupancy, Page, ReachedLimit, RowName, RowView, RowsPage, RowsView, ScanPart,
-    Search, SessionEnd, SessionFilter, SessionHandle, SessionId, SessionReceiver, SessionView,
-    Sort, Stats, SubmitError, TableName, TableView, TablesView, Token, Usage, WallTime,
+    LockView, Occupancy, Page, ReachedLimit, Receipt, RowName, RowView, RowsPage, RowsView,
+    ScanPart, Search, SessionEnd, SessionFilter, SessionHandle, SessionId, SessionReceiver,
+    SessionView, Sort, Stats, SubmitError, TableName, TableView, TablesView, Token, Usage,
+    WallTime,
 };
 use tenure_store::{Cursor, Page as StorePage, Prefix, Store};
 use tokio::sync::watch;
@@ -119,6 +120,23 @@ impl Database {
         Box::pin(self.coordinator.locks.occupancy(name))
     }
 
+    /// Like [`Self::occupancy`], for several locks.
+    pub fn occupancies<'a>(
+        &'a self,
+        names: &'a [LockName],
+    ) -> BoxFuture<'a, Result<Vec<Occupancy>, SubmitError>> {
+        Box::pin(self.coordinator.locks.occupancies(names))
+    }
+
+    /// Whether a recent release of this lock had the receipt.
+    pub fn has_receipt<'a>(
+        &'a self,
+        name: &'a LockName,
+        receipt: Receipt,
+    ) -> BoxFuture<'a, Result<bool, SubmitError>> {
+        Box::pin(self.coordinator.locks.has_receipt(name, receipt))
+    }
+
     /// Like [`Self::occupancy`], as far as the lock was observed. The database is not asked.
     pub fn observed_occupancy(&self, name: &LockName) -> Occupancy {
         self.coordinator.locks.observed_occupancy(name)
@@ -214,7 +232,12 @@ impl Database {
     /// Whether a session has ended. A session without a keep-alive for its whole TTL is ended by this call.
     pub fn is_over(&self, id: SessionId) -> BoxFuture<'_, Result<bool, SubmitError>> {
         Box::pin(async move {
-            let status = self.coordinator.sessions.status(id).await?;
+            let sessions = &self.coordinator.sessions;
+            let is_of_port = sessions.view(id).is_some_and(|it| it.key == KeyName::of_redis_port());
+            let status = match is_of_port {
+                true => Lane::of_redis_port().run(sessions.status(id)).await?,
+                false => sessions.status(id).await?,
+            };
             let has_bug = self.coordinator.context.has(InjectedBug::TakesLivingForDead);
             Ok(has_bug || matches!(status, SessionStatus::Ended(..)))
         })
@@ -229,7 +252,7 @@ impl Database {
         Box::pin(self.coordinator.session_views(after, limit))
     }
 
-    /// The number of live sessions, as far as they were observed.
+    /// The number of live sessions of clients, as far as they were observed.
     pub fn session_count(&self) -> BoxFuture<'_, Result<usize, SubmitError>> {
         Box::pin(async move {
             self.coordinator.ensure_observed(&[SESSIONS]).await?;
@@ -287,7 +310,11 @@ impl Database {
         &'a self,
         name: &'a RowName,
     ) -> BoxFuture<'a, Result<Option<RowView>, SubmitError>> {
-        Box::pin(self.coordinator.rows.row_view(name))
+        let read = self.coordinator.rows.row_view(name);
+        match *name.table() == TableName::of_redis_port() {
+            true => Box::pin(Lane::of_redis_port().run(read)),
+            false => Box::pin(read),
+        }
     }
 
     /// A page of rows, read from the database.

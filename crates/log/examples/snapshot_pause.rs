@@ -83,5 +83,6 @@ fn release(lease: Lease) -> Command {
         target: Target::Lease(lease.hash()),
         names: Vec::new(),
         request: None,
+        receipt: None,
     }))
 }

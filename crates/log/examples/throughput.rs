@@ -87,6 +87,7 @@ async fn acquire_and_release(log: Log, caller: u32) -> Result<u64, tenure_log::S
             target: Target::Lease(lease.hash()),
             names: Vec::new(),
             request: None,
+            receipt: None,
         };
         log.submit(Command::Release(Box::new(release))).await?;
         commands += 2;

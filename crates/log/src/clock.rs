@@ -44,6 +44,20 @@ impl LogClock {
     }
 }
 
+/// A time that the leader's clock had not passed at an instant of this node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClockReading {
+    pub(crate) time: Time,
+    pub(crate) at: Instant,
+}
+
+impl ClockReading {
+    /// The time at a later instant. As in a timestamp, only one step of a pause counts.
+    pub(crate) fn time_at(self, now: Instant) -> Time {
+        self.time + now.since(self.at).min(STEP_MAX)
+    }
+}
+
 /// When the next tick is due if nothing else is written before. `last` is the last timestamp, assigned at `stamped`.
 pub(crate) fn next_tick_at(
     last: Time,

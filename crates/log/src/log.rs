@@ -6,11 +6,12 @@ use std::{fmt, io};
 use futures::future::BoxFuture;
 use tenure_core::{
     Command, Machine, Message, ReachedLimit, Revision, SessionFilter, SessionId, SessionReceiver,
-    SubmitError, Unready, WallTime, limits,
+    SubmitError, Time, Unready, WallTime, limits,
 };
 use tokio::sync::watch;
 
 use crate::backup::Backup;
+use crate::clock::ClockReading;
 use crate::cluster::broadcast::MessageHandler;
 use crate::cluster::change::{ChangeError, ClusterChange};
 use crate::cluster::report::Report;
@@ -21,7 +22,7 @@ use crate::node::Node;
 use crate::options::Options;
 use crate::outcome::Reply;
 use crate::queue::{TICKETS_PER_COMMAND_MAX, absent_commands};
-use crate::runtime::blocking;
+use crate::runtime::{Instant, blocking};
 use crate::status::NodeStatus;
 use crate::versions::NodeVersion;
 
@@ -87,17 +88,39 @@ impl Log {
     /// node first asks the leader, which needs a majority, how far it must have applied the log. Writes wait while
     /// `view` runs.
     pub async fn read<T>(&self, view: impl FnOnce(&Machine) -> T) -> Result<T, SubmitError> {
-        if let Some(cluster) = &self.node.cluster {
-            let mut status = self.watch_status();
-            tokio::select! {
-                biased;
-                _ = status.wait_for(|now| now.reason == Some(Unready::NoQuorum)) => {
-                    return Err(SubmitError::Unavailable(Unready::NoQuorum));
-                }
-                caught_up = cluster.catch_up() => caught_up?,
-            }
-        }
+        self.catch_up().await?;
         self.read_local(view)
+    }
+
+    /// Like [`Self::read`], with the leader's clock: the time of the machine advances only with entries. The clock can be
+    /// ahead by a round trip. `None`: the leader has just been elected, or is an earlier program.
+    pub async fn read_with_time<T>(
+        &self,
+        view: impl FnOnce(&Machine, Option<Time>) -> T,
+    ) -> Result<T, SubmitError> {
+        let of_leader = self.catch_up().await?.map(|clock| clock.time_at(Instant::now()));
+        let time = of_leader.or_else(|| self.local_time());
+        self.read_local(|machine| view(machine, time))
+    }
+
+    /// The timestamp that a single node would give an entry now. `None` in a cluster.
+    pub fn local_time(&self) -> Option<Time> {
+        if self.is_in_cluster() {
+            return None;
+        }
+        self.node.monitor.last_stamp.lock().map(|(clock, _)| clock.time_at(Instant::now()))
+    }
+
+    async fn catch_up(&self) -> Result<Option<ClockReading>, SubmitError> {
+        let Some(cluster) = &self.node.cluster else { return Ok(None) };
+        let mut status = self.watch_status();
+        tokio::select! {
+            biased;
+            _ = status.wait_for(|now| now.reason == Some(Unready::NoQuorum)) => {
+                Err(SubmitError::Unavailable(Unready::NoQuorum))
+            }
+            caught_up = cluster.catch_up() => caught_up,
+        }
     }
 
     /// Reads the state of this node at once. In a cluster it may be some seconds old.

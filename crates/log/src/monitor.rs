@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
+use crate::clock::ClockReading;
 use crate::metrics::{Metrics, Operation};
 use crate::queue::CommandQueue;
 use crate::runtime::{Instant, sleep};
@@ -23,6 +24,8 @@ pub(crate) struct Monitor {
     pub(crate) health: Arc<Health>,
     pub(crate) queue: Arc<CommandQueue>,
     pub(crate) metrics: Arc<Metrics>,
+    /// The last timestamp that this node has assigned, and its term at that time.
+    pub(crate) last_stamp: Mutex<Option<(ClockReading, Option<u64>)>>,
     stall: Mutex<Stall>,
     // Whether there is a stall. Lets a successful write skip the lock.
     stalled: AtomicBool,
@@ -50,8 +53,8 @@ impl Monitor {
     ) -> Self {
         let (stall, stalled) = (Mutex::default(), AtomicBool::new(false));
         let (stopping, stopped) = (Mutex::new(false), Condvar::new());
-        let alive_at = Mutex::default();
-        Monitor { health, queue, metrics, stall, stalled, alive_at, stopping, stopped }
+        let (alive_at, last_stamp) = Default::default();
+        Monitor { health, queue, metrics, last_stamp, stall, stalled, alive_at, stopping, stopped }
     }
 
     /// Reports that the log's thread is not blocked. After the first report it must be repeated.

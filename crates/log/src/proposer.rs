@@ -12,7 +12,7 @@ use std::time::Duration;
 use openraft::error::{ClientWriteError, RaftError};
 use tenure_core::{Batch, Command, FormatVersion, Time, limits};
 
-use crate::clock::{FIRST_TICK_DELAY, LogClock, next_tick_at};
+use crate::clock::{ClockReading, FIRST_TICK_DELAY, LogClock, next_tick_at};
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::monitor::Monitor;
 use crate::proposal::{Proposal, for_format};
@@ -215,10 +215,15 @@ impl Proposer {
     }
 
     fn stamp(&mut self, commands: Vec<Command>) -> Proposal {
+        let committed = self.state_machine.now();
+        // Locked before the clock is read, so that no later reader continues from the previous timestamp.
+        let mut last_stamp = self.monitor.last_stamp.lock();
         let now = Instant::now();
         let extra =
             if has_bug(InjectedBug::RunsClockFast) { now - self.clock } else { Duration::ZERO };
-        let stamp = self.log_clock.stamp(now - self.clock + extra / 10, self.state_machine.now());
+        let stamp = self.log_clock.stamp(now - self.clock + extra / 10, committed);
+        *last_stamp = Some((ClockReading { time: stamp, at: now }, self.term));
+        drop(last_stamp);
         let (last, stamped) = std::mem::replace(&mut self.stamped, (stamp, now));
         let dropped = (now - stamped).saturating_sub(stamp.since(last));
         // While nothing has a deadline nothing is written, and the time in between does not matter.

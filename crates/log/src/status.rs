@@ -107,6 +107,7 @@ impl HealthFlags {
 /// alive are executed in the remaining space.
 fn grows_state(command: &Command) -> bool {
     match command {
+        _ if command.is_of_redis_port() => false,
         Command::Acquire(_)
         | Command::OpenSession(_)
         | Command::PutKey(_)

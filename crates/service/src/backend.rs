@@ -15,10 +15,10 @@ use tenure_api::Timestamp;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
     Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder, HolderWait,
-    KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, ReachedLimit, RowName,
-    RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter, SessionHandle,
-    SessionId, SessionReceiver, SessionView, Stats, SubmitError, TableName, TableView, TablesView,
-    Token, Unready, Usage, WallTime,
+    KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, ReachedLimit, Receipt,
+    RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter,
+    SessionHandle, SessionId, SessionReceiver, SessionView, Stats, SubmitError, TableName,
+    TableView, TablesView, Token, Unready, Usage, WallTime,
 };
 
 use crate::feed::{Cursor, InvalidCursor, Subscription};
@@ -37,7 +37,7 @@ pub enum Freshness {
     Local,
     /// It includes everything that was acknowledged before the read.
     Current,
-    /// On a log, remaining times are not too high either. That costs a write.
+    /// On a log, remaining times are not too high either. They can be too low by a round trip.
     CurrentTimes,
 }
 
@@ -92,6 +92,9 @@ pub trait Backend: Any + Debug + Send + Sync {
         names: &'a [LockName],
         wanted: Freshness,
     ) -> BackendFuture<'a, (Vec<Occupancy>, Freshness)>;
+
+    /// Whether a recent release of this lock had the receipt.
+    fn has_receipt<'a>(&'a self, name: &'a LockName, receipt: Receipt) -> BackendFuture<'a, bool>;
 
     /// Waits until this process knows everything that was acknowledged before. Over a database, this covers only locks.
     fn catch_up(&self) -> BackendFuture<'_, ()>;

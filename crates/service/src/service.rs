@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tenure_core::{Answer, Command, FormatVersion, Lease, Refusal, RowKey, RowView, WallTime};
@@ -28,6 +28,8 @@ pub struct Service {
     pub(crate) job_signals: Arc<JobSignals>,
     /// Incidents for which the tables had no room. They are listed and deleted like the stored ones.
     pub(crate) unstored_incidents: Arc<Mutex<BTreeMap<RowKey, RowView>>>,
+    /// The random bytes that all Redis leases of this service have in common.
+    pub(crate) lease_tag: Arc<OnceLock<[u8; 4]>>,
 }
 
 impl fmt::Debug for Service {
@@ -55,6 +57,7 @@ impl Service {
             shares: Arc::default(),
             job_signals: Arc::default(),
             unstored_incidents: Arc::default(),
+            lease_tag: Arc::default(),
         }
     }
 

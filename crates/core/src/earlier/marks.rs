@@ -2,9 +2,10 @@
 //!
 //! Clients mark elections, jobs and the end of a run, and the service marks the grants of the Redis port. A command gets
 //! these marks as [`Attributes`]. Format versions without sections store only the marks, so they are read again to show such
-//! a grant.
+//! a grant. A Redis value is always read from its note, unless the grant has a copy.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
@@ -128,12 +129,14 @@ pub(crate) fn mark_end(note: &mut Note, end: RunEnd, detail: Option<&str>) {
 
 /// The Redis key that a grant is, by the hash of its lease, its note and its TTL.
 pub(crate) fn redis_key(lease: &[u8; 32], note: &Note, ttl: Duration) -> Option<RedisKey> {
+    let value = is_redis_lease(lease).then(|| redis_value(note))??;
+    Some(RedisKey { value, has_no_ttl: ttl == NO_TTL, details: None })
+}
+
+/// The reverse of [`redis_note`].
+pub(crate) fn redis_value(note: &Note) -> Option<Arc<[u8]>> {
     let encoded = note.as_str().strip_prefix(REDIS_NOTE_PREFIX)?;
-    is_redis_lease(lease).then(|| RedisKey {
-        value: Cow::from(percent_decode_str(encoded)).into(),
-        has_no_ttl: ttl == NO_TTL,
-        details: None,
-    })
+    Some(Cow::from(percent_decode_str(encoded)).into())
 }
 
 pub(super) fn purpose(owner: &Owner) -> Option<Purpose> {

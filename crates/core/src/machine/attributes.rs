@@ -99,8 +99,9 @@ impl Machine {
                     details: redis_details.clone(),
                 })
             }
-            (_, LeaseRecord::Hashed(lease), TicketLife::Own { ttl, .. }) => {
-                marks::redis_key(lease, ticket.note.as_ref()?, ttl.get())
+            (stored, LeaseRecord::Hashed(lease), TicketLife::Own { ttl, .. }) => {
+                let key = marks::redis_key(lease, ticket.note.as_ref()?, ttl.get())?;
+                Some(RedisKey { details: stored.and_then(|it| it.redis_details.clone()), ..key })
             }
             _ => None,
         }

@@ -24,10 +24,17 @@ pub struct TableUsage {
 }
 
 impl Machine {
-    /// What all tables use, including the internal ones.
+    /// What all tables use, including the internal ones to which the limits apply.
     pub fn table_usage(&self) -> TableUsage {
-        let rows = &self.index.rows;
-        TableUsage { tables: self.tables.by_name.len(), rows: rows.rows, bytes: rows.bytes }
+        let (tables, all) = (&self.tables.by_name, &self.index.rows);
+        let exempt = tables
+            .get(&TableName::of_redis_port())
+            .filter(|_| self.format.has_room_for_redis_port());
+        TableUsage {
+            tables: tables.len() - usize::from(exempt.is_some()),
+            rows: all.rows - exempt.map_or(0, |it| it.rows.len()),
+            bytes: all.bytes - exempt.map_or(0, |it| it.rows.values().map(Row::bytes).sum()),
+        }
     }
 
     /// What a write would add. Nothing if it is a retry, or its condition is not met.

@@ -1,7 +1,7 @@
 //! Everything that ends by time: sessions, grants, waits, grace periods, delays and API keys.
 
 use super::state::deadlines::{Due, NamedDeadline};
-use super::{Attribution, Machine};
+use super::{Attribution, Machine, Mode};
 use crate::answer::{Ended, Refusal, SessionEnd};
 use crate::change::Settled;
 use crate::id::TicketId;
@@ -61,9 +61,13 @@ impl Machine {
         self.end_and_grant_next(id, Ended::TimedOut, Attribution::default());
     }
 
-    /// Removes request ids and idle locks that have been kept for long enough.
+    /// Removes request ids, receipts and idle locks that have been kept for long enough.
     pub(super) fn purge_old_records(&mut self) {
         self.state.requests.forget_expired(self.state.now);
+        // A record is not written only for this.
+        if self.mode == Mode::Complete {
+            self.extensions.receipts.forget_expired(self.state.now);
+        }
         let retention = crate::long_timer(limits::IDLE_LOCK_RETENTION);
         for _ in 0..IDLE_LOCKS_CHECKED_MAX {
             let Some((since, _)) = self.state.idle.front() else { return };

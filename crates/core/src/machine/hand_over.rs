@@ -2,12 +2,13 @@
 
 use super::checks::{RuleResult, check_ttl, invalid};
 use super::state::requests::RequestIdentity;
-use super::state::ticket::{ColdTicket, OwnerName, Ticket, TicketLife, Ttl};
+use super::state::ticket::{ColdTicket, MaybeTime, OwnerName, Ticket, TicketLife, Ttl};
 use super::{Attribution, Machine};
+use crate::amend::Amend;
 use crate::answer::{Answer, Ended};
 use crate::change::Action;
 use crate::command::{HandOver, Life};
-use crate::id::TicketId;
+use crate::id::{LeaseRecord, TicketId};
 use crate::text::LockName;
 
 impl Machine {
@@ -31,22 +32,28 @@ impl Machine {
         if self.ticket_of_lease(&hand_over.new_lease.hash()).is_some() {
             return Err(invalid("lease", "is already in use (random id collision)"));
         }
-        let new = self.move_grant(old, hand_over, &identity);
+        let new = self.move_grant(old, self.successor(old, hand_over, &identity));
         self.remember_request(identity, new);
         Ok(Answer::Granted(Box::new(self.granted(new))))
     }
 
-    fn move_grant(
-        &mut self,
-        old: TicketId,
-        hand_over: &HandOver,
-        identity: &RequestIdentity,
-    ) -> TicketId {
-        let new = self.next_ticket();
-        let successor = self.successor(old, hand_over, identity);
+    /// Moves a grant to the holder that an amendment names. Its deadline stays.
+    pub(super) fn hand_over_by_amend(&mut self, old: TicketId, amend: &Amend) -> TicketId {
+        let successor = Ticket {
+            lease: LeaseRecord::Hashed(amend.new_lease),
+            note: Some(amend.note.clone()),
+            arrived_at: self.state.now,
+            granted_at: MaybeTime::at(self.state.now),
+            ..self.ticket(old).for_new_holder(&RequestIdentity::Unnamed)
+        };
+        self.move_grant(old, successor)
+    }
+
+    fn move_grant(&mut self, old: TicketId, successor: Ticket) -> TicketId {
+        let (new, key) = (self.next_ticket(), successor.key.clone());
         let names: Vec<LockName> =
             successor.parts.as_slice().iter().map(|part| part.name.clone()).collect();
-        let attribution = Attribution { by: Some(&hand_over.caller.key), reason: None };
+        let attribution = Attribution { by: Some(&key), reason: None };
         for name in &names {
             self.end_upgrade(old, name, Ended::HandedOver, attribution);
             self.end_run(old, name, Ended::HandedOver, attribution);
@@ -74,7 +81,7 @@ impl Machine {
     /// The ticket of the new holder.
     fn successor(&self, old: TicketId, hand_over: &HandOver, identity: &RequestIdentity) -> Ticket {
         let now = self.state.now;
-        let mut successor = self.ticket(old).clone();
+        let mut successor = self.ticket(old).for_new_holder(identity);
         successor.life = match hand_over.life {
             None => successor.life,
             Some(Life::Session(handle)) => TicketLife::Session(handle.id),
@@ -84,14 +91,17 @@ impl Machine {
         {
             *expires_at = now + ttl.get();
         }
-        // The new holder gets a new owner. Otherwise the old one could re-enter this grant.
-        successor.owner = match hand_over.life {
-            Some(Life::Session(_)) => OwnerName::Session,
-            _ => OwnerName::Fresh,
-        };
-        successor.key = hand_over.caller.key.clone();
-        successor.lease = hand_over.new_lease;
-        successor.depth = 1;
+        if let Some(Life::Session(_)) = hand_over.life {
+            successor.owner = OwnerName::Session;
+        }
+        Ticket { key: hand_over.caller.key.clone(), lease: hand_over.new_lease, ..successor }
+    }
+}
+
+impl Ticket {
+    fn for_new_holder(&self, identity: &RequestIdentity) -> Ticket {
+        // With the same owner, the old holder could re-enter this grant.
+        let mut successor = Ticket { owner: OwnerName::Fresh, depth: 1, ..self.clone() };
         if successor.cold.is_some() || identity.text().is_some() {
             // Delays and recalls belong to the lock. Everything else belonged to the old holder.
             let ColdTicket { lock_delay, at_least, recalls, .. } =

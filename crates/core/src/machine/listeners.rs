@@ -180,7 +180,8 @@ mod tests {
         let waiter =
             Acquire { life: Life::Session(opened.session), wait: ttl, lease, ..holder.clone() };
         let target = Target::Lease(holder.lease.hash());
-        let release = Release { caller, name: None, target, names: vec![], request: None };
+        let release =
+            Release { caller, name: None, target, names: vec![], request: None, receipt: None };
         let applied = apply(vec![
             Command::Acquire(Box::new(holder)),
             Command::Acquire(Box::new(waiter)),

@@ -13,9 +13,15 @@ use crate::change::Settled;
 use crate::command::{Cancel, Detach, Release, Target};
 use crate::id::{RequestKey, SessionId, TicketId};
 use crate::limits;
+use crate::receipt::Receipt;
 use crate::text::LockName;
 
 impl Machine {
+    /// Whether a recent release had this receipt. It looks at all that are kept.
+    pub fn has_receipt(&self, receipt: Receipt) -> bool {
+        self.extensions.receipts.contains(receipt)
+    }
+
     pub(super) fn release(&mut self, release: &Release) -> RuleResult<Answer> {
         match &release.target {
             Target::Lease(hash) => self.release_lease(release, hash),
@@ -47,7 +53,20 @@ impl Machine {
         if let Some(key) = retry {
             self.remember_release(key, id, &names)?;
         }
+        if let Some(receipt) = release.receipt {
+            self.keep_receipt(id, receipt);
+        }
         Ok(Answer::Released(self.release_names(id, &names)))
+    }
+
+    fn keep_receipt(&mut self, id: TicketId, receipt: Receipt) {
+        match self.mode {
+            Mode::Complete => self.extensions.receipts.add(receipt, self.state.now),
+            Mode::SingleRecord => {
+                let note = self.ticket(id).note.clone();
+                self.extensions.receipts.add_to_record(receipt, note.as_ref(), self.state.now);
+            }
+        }
     }
 
     /// The result of a retried partial release: the same as before, with the current depth.

@@ -72,11 +72,7 @@ impl Machine {
             }
             NewTtl::Exactly { .. } => return refuse(Refusal::DeadlineChanged),
         };
-        self.index.leases.remove(&lease_key(&amend.lease));
-        self.index.leases.insert(lease_key(&amend.new_lease), id);
-        let ticket = self.ticket_mut(id);
-        (ticket.lease, ticket.note) =
-            (LeaseRecord::Hashed(amend.new_lease), Some(amend.note.clone()));
+        let id = self.replace_lease_and_note(id, amend);
         // By the TTL, because a grant from before the format had sections has not stored it. A command
         // without attributes stores none.
         let has_no_ttl = ttl == marks::NO_TTL && !amend.attributes.is_empty();
@@ -86,6 +82,19 @@ impl Machine {
             (stored.outcome, stored.has_no_ttl) = (None, false);
         });
         Ok(self.confirm_renewal(id, ttl, expires_in))
+    }
+
+    /// Returns the ticket that has the grant afterwards.
+    fn replace_lease_and_note(&mut self, id: TicketId, amend: &Amend) -> TicketId {
+        if amend.can_hand_over && self.ticket(id).note.as_ref() != Some(&amend.note) {
+            return self.hand_over_by_amend(id, amend);
+        }
+        self.index.leases.remove(&lease_key(&amend.lease));
+        self.index.leases.insert(lease_key(&amend.new_lease), id);
+        let ticket = self.ticket_mut(id);
+        (ticket.lease, ticket.note) =
+            (LeaseRecord::Hashed(amend.new_lease), Some(amend.note.clone()));
+        id
     }
 
     pub(super) fn renew_by_token(&mut self, renew: &RenewByToken) -> RuleResult<Answer> {

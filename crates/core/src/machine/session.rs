@@ -17,6 +17,7 @@ use crate::change::{Change, Settled};
 use crate::command::{EndSession, EndedBy, NameScope, OpenSession, RequestName};
 use crate::id::{RequestKey, Revision, SessionHandle, SessionId, TicketId};
 use crate::limits;
+use crate::text::KeyName;
 
 impl Machine {
     /// Checks the handle of a session. The error says how the session ended.
@@ -54,7 +55,12 @@ impl Machine {
     }
 
     fn check_session_bounds(&self, caller: &Caller, has_request_id: bool) -> RuleResult<()> {
-        if self.state.sessions.len() >= limits::SESSIONS_MAX {
+        let open = match self.format.has_room_for_redis_port() {
+            true if caller.key == KeyName::of_redis_port() => return Ok(()),
+            true => self.session_count(),
+            false => self.state.sessions.len(),
+        };
+        if open >= limits::SESSIONS_MAX {
             return refuse(limit("sessions", limits::SESSIONS_MAX as u64));
         }
         if has_request_id && let Some(full) = self.state.requests.limit_reached_by(&caller.key) {

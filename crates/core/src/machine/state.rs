@@ -7,6 +7,7 @@ pub(crate) mod extensions;
 pub(crate) mod lock;
 pub(crate) mod nested;
 pub(crate) mod packed_map;
+pub(crate) mod receipts;
 pub(crate) mod requests;
 pub(crate) mod sequences;
 pub(crate) mod session;

@@ -42,14 +42,17 @@ impl Machine {
     }
 
     fn check_room(&self, name: &RowName, row: &Row) -> RuleResult<()> {
-        let before = self.row_at(name);
+        if self.format.has_room_for_redis_port() && *name.table() == TableName::of_redis_port() {
+            return Ok(());
+        }
+        let (before, used) = (self.row_at(name), self.table_usage());
         if before.is_none() {
-            if self.index.rows.rows >= limits::ROWS_MAX {
+            if used.rows >= limits::ROWS_MAX {
                 return refuse(limit("rows", limits::ROWS_MAX as u64));
             }
             self.check_tables(name.table())?;
         }
-        let bytes = self.index.rows.bytes - before.map_or(0, Row::bytes) + row.bytes();
+        let bytes = used.bytes - before.map_or(0, Row::bytes) + row.bytes();
         if bytes > limits::ROWS_BYTES_MAX {
             return refuse(limit("row_bytes", limits::ROWS_BYTES_MAX as u64));
         }
@@ -57,8 +60,9 @@ impl Machine {
     }
 
     fn check_tables(&self, table: &TableName) -> RuleResult<()> {
-        let tables = &self.tables.by_name;
-        if tables.len() >= limits::TABLES_MAX && !tables.contains_key(table) {
+        if !self.tables.by_name.contains_key(table)
+            && self.table_usage().tables >= limits::TABLES_MAX
+        {
             return refuse(limit("tables", limits::TABLES_MAX as u64));
         }
         Ok(())
@@ -168,7 +172,8 @@ impl Machine {
     }
 
     pub(super) fn rows_of_clients(&self) -> usize {
-        self.row_count() - self.table(&TableName::of_incidents()).map_or(0, |table| table.rows)
+        let rows_in = |name| self.table(&name).map_or(0, |table| table.rows);
+        self.row_count() - rows_in(TableName::of_incidents()) - rows_in(TableName::of_redis_port())
     }
 
     /// Number of rows that end with a session.

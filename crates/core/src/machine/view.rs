@@ -234,16 +234,17 @@ impl Machine {
         })
     }
 
-    /// Open sessions after the id `after`, in order of id.
+    /// Open sessions of clients after the id `after`, in order of id.
     pub fn sessions(&self, after: Option<SessionId>, limit: usize) -> Vec<SessionView> {
         let from = after.map_or(std::ops::Bound::Unbounded, std::ops::Bound::Excluded);
-        let ids = self.state.sessions.range((from, std::ops::Bound::Unbounded)).map(|(id, _)| *id);
+        let all = self.state.sessions.range((from, std::ops::Bound::Unbounded));
+        let ids = all.filter(|(_, it)| it.key != KeyName::of_redis_port()).map(|(id, _)| *id);
         ids.take(limit.min(limits::PAGE_MAX)).filter_map(|id| self.session(id)).collect()
     }
 
-    /// Number of open sessions.
+    /// Number of open sessions of clients.
     pub fn session_count(&self) -> usize {
-        self.state.sessions.len()
+        self.state.sessions.len() - self.usage(&KeyName::of_redis_port()).sessions as usize
     }
 
     /// Counts over the whole state.
@@ -256,7 +257,7 @@ impl Machine {
             waited: self.index.waited_locks.len(),
             idle: self.index.idle_locks,
             waiters: self.index.waiting.len() + self.state.upgrades.len(),
-            sessions: self.state.sessions.len(),
+            sessions: self.session_count(),
             grants,
             rows: self.rows_of_clients(),
             oldest_wait: self.oldest_wait().unwrap_or_default(),

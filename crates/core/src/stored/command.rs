@@ -14,6 +14,7 @@ use crate::command::{
 };
 use crate::id::{SessionHandle, TicketId};
 use crate::job::JobCommand;
+use crate::receipt::Receipt;
 use crate::row::{TakeIds, WriteRow};
 use crate::sections::Sections;
 use crate::text::{KeyName, TableName};
@@ -59,6 +60,8 @@ pub(super) enum StoredCommand<'a> {
     Job(Fields<'a, JobCommand>),
     Amend(Fields<'a, Amend>),
     RenewByToken(Fields<'a, RenewByToken>),
+    AmendOrHandOver(Fields<'a, Amend>),
+    ReleaseWithReceipt { release: Fields<'a, Release>, receipt: Receipt },
 }
 
 /// Encodes a command.
@@ -93,7 +96,10 @@ impl<'a> StoredCommand<'a> {
                 None => Self::Acquire(acquire.into()),
             },
             Command::Renew(it) => Self::Renew(it.into()),
-            Command::Release(it) => Self::Release(it.into()),
+            Command::Release(it) => match it.receipt {
+                Some(receipt) => Self::ReleaseWithReceipt { release: it.into(), receipt },
+                None => Self::Release(it.into()),
+            },
             Command::Cancel(it) => Self::Cancel(it.into()),
             &Command::Detach(Detach { ticket, returning }) => Self::Detach { ticket, returning },
             Command::Convert(it) => Self::Convert(it.into()),
@@ -122,6 +128,7 @@ impl<'a> StoredCommand<'a> {
             Command::EndDelay(it) => Self::EndDelay(it.into()),
             Command::RaiseFormat { to } => Self::RaiseFormat(*to),
             Command::Job(it) => Self::Job(it.into()),
+            Command::Amend(it) if it.can_hand_over => Self::AmendOrHandOver(it.into()),
             Command::Amend(it) => Self::Amend(it.into()),
             Command::RenewByToken(it) => Self::RenewByToken(it.into()),
         }
@@ -158,9 +165,7 @@ impl<'a> StoredCommand<'a> {
                 Command::Absent { tickets: tickets.into_owned(), within, gives_back }
             }
             Self::AcquireUnder { acquire, under } => {
-                let mut acquire = acquire.into_box();
-                acquire.under = Some(under);
-                Command::Acquire(acquire)
+                Command::Acquire(acquire.with(|it| it.under = Some(under)))
             }
             Self::Shorten(it) => Command::Shorten(it.into_box()),
             Self::EndDelay(it) => Command::EndDelay(it.into_box()),
@@ -173,6 +178,10 @@ impl<'a> StoredCommand<'a> {
             Self::Job(it) => Command::Job(it.into_box()),
             Self::Amend(it) => Command::Amend(it.into_box()),
             Self::RenewByToken(it) => Command::RenewByToken(it.into_box()),
+            Self::AmendOrHandOver(it) => Command::Amend(it.with(|it| it.can_hand_over = true)),
+            Self::ReleaseWithReceipt { release, receipt } => {
+                Command::Release(release.with(|it| it.receipt = Some(receipt)))
+            }
         })
     }
 }

@@ -30,6 +30,8 @@ impl FormatVersion {
     pub const PAGES: Self = FormatVersion(9);
     /// Adds starts that wait in the queue, and schedulers.
     pub const SCHEDULERS: Self = FormatVersion(9);
+    /// Adds receipts, a new token for a new Redis value, and room for the Redis port's own row and sessions.
+    pub const REDIS_HOLDERS: Self = FormatVersion(9);
     /// The highest version that this program knows.
     pub const LATEST: Self = Self::PAGES;
 
@@ -44,6 +46,10 @@ impl FormatVersion {
     /// Its number.
     pub const fn get(self) -> u64 {
         self.0
+    }
+
+    pub(crate) fn has_room_for_redis_port(self) -> bool {
+        self >= Self::REDIS_HOLDERS
     }
 
     pub(crate) fn has_history_keys(self) -> bool {

@@ -19,6 +19,13 @@ impl<T: Clone> Fields<'_, T> {
     pub(super) fn into_box(self) -> Box<T> {
         self.0.into_owned()
     }
+
+    /// Adds a field that the variant stores.
+    pub(super) fn with(self, add: impl FnOnce(&mut T)) -> Box<T> {
+        let mut fields = self.into_box();
+        add(&mut fields);
+        fields
+    }
 }
 
 impl<'a, T: Clone> From<&'a Box<T>> for Fields<'a, T> {
@@ -50,7 +57,7 @@ macro_rules! layouts {
 layouts! {
     Acquire { caller, wants, life, wait, owner, reentrant, lock_delay, at_least, note, request, lease }
         without { under, attributes, start };
-    Amend { name, lease, new_lease, note, ttl } without { attributes };
+    Amend { name, lease, new_lease, note, ttl } without { can_hand_over, attributes };
     Break { caller, scope, name, reason, token };
     Cancel { caller, names, session, request };
     Convert { caller, name, lease, to, wait };
@@ -60,7 +67,7 @@ layouts! {
     JobCommand { name, action };
     OpenSession { caller, ttl, note, request, secret };
     RecallHolders { caller, name, within, reason, token };
-    Release { caller, name, target, names, request };
+    Release { caller, name, target, names, request } without { receipt };
     Renew { caller, name, target, ttl, note } without { attributes };
     RenewByToken { name, token, ttl } without { attributes };
     Resize { caller, name, permits };

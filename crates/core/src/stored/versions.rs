@@ -10,6 +10,7 @@
 //! | 7 | [`Command::Amend`], [`Command::RenewByToken`], [`Attributes::redis_details`] | | |
 //! | 8 | | the API keys of history entries | an ended grant keeps its API key |
 //! | 9 | [`StartTerms`](crate::job::StartTerms), [`Attributes::place`], [`Attributes::counts_if_cancelled`], [`JobAction::Declare`], [`JobAction::Adopt`] | compact records and their pages, in a database | |
+//! | 9 | [`can_hand_over`](crate::Amend::can_hand_over), [`receipt`](crate::Release::receipt), details without [`Attributes::redis_value`] | receipts | no limit applies to the Redis port's own row and sessions |
 
 use std::time::Duration;
 
@@ -17,8 +18,9 @@ use super::format::{FormatVersion, Requirement};
 use crate::attributes::Attributes;
 use crate::caller::Caller;
 use crate::command::{Acquire, Command, EndDelay, NameScope, Shorten};
+use crate::earlier::marks;
 use crate::job::JobAction;
-use crate::text::{KeyName, LockName, Reason};
+use crate::text::{KeyName, LockName, Note, Reason};
 use crate::time::Time;
 
 impl Command {
@@ -74,6 +76,9 @@ impl Command {
         // No client is refused for these parts: a lower version does without them.
         let optional = match self {
             Command::RaiseFormat { to } => FormatVersion::SECTIONS.max(*to),
+            Command::Amend(amend) if amend.can_hand_over => FormatVersion::REDIS_HOLDERS,
+            Command::Release(release) if release.receipt.is_some() => FormatVersion::REDIS_HOLDERS,
+            _ if self.note_to_copy().is_some() => FormatVersion::REDIS_HOLDERS,
             _ if self.has_terms_of_start() => FormatVersion::SCHEDULERS,
             _ if self.attributes().is_some_and(|it| !it.is_empty()) => FormatVersion::SECTIONS,
             Command::Acquire(acquire) if acquire.under.is_some() => FormatVersion::NESTING,
@@ -89,6 +94,9 @@ impl Command {
     pub fn for_version(mut self, version: FormatVersion) -> Self {
         if self.requirement().is_some_and(|required| required.version > version) {
             return Command::Tick;
+        }
+        if version < FormatVersion::REDIS_HOLDERS {
+            self.lower_redis_parts();
         }
         if version < FormatVersion::SCHEDULERS {
             self.drop_terms_of_start();
@@ -130,6 +138,30 @@ impl Command {
                 reason: Reason::new(WORD).expect("a word is a reason"),
             })),
             to => Command::RaiseFormat { to },
+        }
+    }
+
+    /// The note with the value of a Redis key whose details an earlier program would ignore.
+    fn note_to_copy(&self) -> Option<&Note> {
+        self.attributes().filter(|it| it.redis_details.is_some() && it.redis_value.is_none())?;
+        let note = match self {
+            Command::Acquire(acquire) => acquire.note.as_ref()?,
+            Command::Amend(amend) => &amend.note,
+            _ => return None,
+        };
+        marks::is_redis_note(note).then_some(note)
+    }
+
+    fn lower_redis_parts(&mut self) {
+        if let Some(value) = self.note_to_copy().and_then(marks::redis_value)
+            && let Some(attributes) = self.attributes_mut()
+        {
+            attributes.redis_value = Some(value);
+        }
+        match self {
+            Command::Amend(amend) => amend.can_hand_over = false,
+            Command::Release(release) => release.receipt = None,
+            _ => {}
         }
     }
 

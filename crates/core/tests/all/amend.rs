@@ -33,7 +33,15 @@ fn acquire(ttl: Duration) -> Command {
 fn amend(lease: u8, ttl: NewTtl) -> Command {
     let note = Note::new("new").expect("valid note");
     let (lease, new_lease, attributes) = ([lease; 32], [lease + 1; 32], key("new", None));
-    Command::Amend(Box::new(Amend { name: name(), lease, new_lease, note, ttl, attributes }))
+    Command::Amend(Box::new(Amend {
+        name: name(),
+        lease,
+        new_lease,
+        note,
+        ttl,
+        can_hand_over: false,
+        attributes,
+    }))
 }
 
 fn renew_by_token(token: u64) -> Command {
@@ -98,7 +106,8 @@ fn command_that_has_read_an_earlier_value_is_refused() {
         note: None,
         attributes: Attributes::default(),
     };
-    let release = Release { caller, name: None, target, names: vec![], request: None };
+    let release =
+        Release { caller, name: None, target, names: vec![], request: None, receipt: None };
     for late in [
         amend(0, NewTtl::Keep),
         Command::Renew(renew.into()),
@@ -137,6 +146,24 @@ fn earlier_formats_get_a_command_that_does_nothing() {
         {
             assert_eq!(new.requirement().map(|it| it.version), Some(FormatVersion::AMEND));
             assert_eq!(new.for_version(version), Command::Tick);
+        }
+    }
+}
+
+#[test]
+fn value_is_copied_only_beside_details_and_for_earlier_formats() {
+    for details in [None, Some("1")] {
+        let command = Command::Acquire(Box::new(Acquire {
+            note: marks::redis_note(b"5%"),
+            lease: LeaseRecord::Hashed(marks::redis_lease([0; 16])),
+            attributes: Attributes { redis_value: None, ..key("", details) },
+            ..Acquire::exclusive("a", TTL)
+        }));
+        let expected = holder(&after(vec![with(acquire(TTL), key("5%", details))])).redis_key;
+        for (format, needs_copy) in [(8, details.is_some()), (9, false)] {
+            let stored = command.clone().for_version(FormatVersion::new(format));
+            assert_eq!(stored.attributes().unwrap().redis_value.is_some(), needs_copy);
+            assert_eq!(holder(&after(vec![stored])).redis_key, expected);
         }
     }
 }

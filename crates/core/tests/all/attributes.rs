@@ -31,7 +31,14 @@ fn renew(number: u8, ttl: Option<Duration>, note: Option<Note>) -> Command {
 fn release(number: u8) -> Command {
     let (caller, target) =
         (Acquire::exclusive("a", TTL).caller, Target::Lease(lease(number).hash()));
-    Command::Release(Box::new(Release { caller, name: None, target, names: vec![], request: None }))
+    Command::Release(Box::new(Release {
+        caller,
+        name: None,
+        target,
+        names: vec![],
+        request: None,
+        receipt: None,
+    }))
 }
 
 pub(crate) fn with(mut command: Command, attributes: Attributes) -> Command {

@@ -129,6 +129,7 @@ fn full_queue_refuses_waiters_and_a_release_grants_the_first() {
         target: Target::Lease(acquire("deploy", 0, None).lease.hash()),
         names: vec![],
         request: None,
+        receipt: None,
     };
     let batch = Batch::at(Time::ZERO, vec![Command::Release(Box::new(release))]);
     let applied = machine.apply(&batch);
@@ -148,6 +149,7 @@ fn oldest_idle_locks_are_removed_first() {
             target: Target::Lease(acquire.lease.hash()),
             names: vec![],
             request: None,
+            receipt: None,
         };
         let commands =
             vec![Command::Acquire(Box::new(acquire)), Command::Release(Box::new(release))];
@@ -175,4 +177,61 @@ fn skipped_request_numbers_count_as_used_after_many_gaps() {
     let over = Refusal::RequestFinished { ended: Ended::Over, token: None, force: None };
     assert_eq!(*refused(&answers[0]), over, "the lowest gap counts as used");
     assert!(matches!(answers[1], Answer::Granted(_)), "the next gap is still open");
+}
+
+#[test]
+fn busy_holders_do_not_displace_the_receipt_of_another_from_a_record() {
+    let mut machine = Machine::new_single_record(0, 0);
+    let cycle = |machine: &mut Machine, number: usize, holder: usize| {
+        let note = Note::new(format!("holder {holder}")).ok();
+        let request = Acquire { note, ..acquire("a", number as u64, None) };
+        let (caller, target) = (request.caller.clone(), Target::Lease(request.lease.hash()));
+        let receipt = Receipt::new(&caller.key, &name("a"), &number.to_le_bytes());
+        let release = Release {
+            caller,
+            name: None,
+            target,
+            names: vec![],
+            request: None,
+            receipt: Some(receipt),
+        };
+        apply(machine, 0, vec![Command::Acquire(request.into()), Command::Release(release.into())]);
+        receipt
+    };
+    let first = cycle(&mut machine, 0, 0);
+    for number in 1..500 {
+        cycle(&mut machine, number, 1 + number % (limits::RECORD_RECEIPTS_MAX - 1));
+    }
+    assert!(machine.has_receipt(first));
+    cycle(&mut machine, 500, limits::RECORD_RECEIPTS_MAX);
+    assert!(!machine.has_receipt(first));
+}
+
+#[test]
+fn row_and_sessions_of_the_redis_port_count_for_nothing() {
+    let mut machine = Machine::new();
+    let make = |number| Command::MakeTable { table: TableName::new(format!("t{number}")).unwrap() };
+    apply(&mut machine, 0, (0..limits::TABLES_MAX).map(make).collect());
+    let before = (machine.table_usage(), machine.stats());
+    let caller = Caller::new(KeyName::of_redis_port());
+    let write = Command::WriteRow(Box::new(WriteRow {
+        caller: caller.clone(),
+        name: RowName::new(TableName::of_redis_port(), RowKey::new("r").unwrap()).unwrap(),
+        condition: Condition::Absent,
+        put: Put::Value { value: RowValue::new("1").unwrap(), topic: None, session: None },
+        request: None,
+    }));
+    let open = Command::OpenSession(Box::new(OpenSession {
+        caller,
+        ttl: Duration::from_secs(3),
+        note: None,
+        request: RequestName::Unnamed,
+        secret: SessionSecret::from_random([0; 32]),
+    }));
+    assert_eq!([write.class(), open.class()], [WorkClass::Essential; 2]);
+    let raise = Command::raise_format(FormatVersion::REDIS_HOLDERS);
+    let answers = apply(&mut machine, 0, vec![write.clone(), raise, write, open]);
+    assert!(matches!(answers[..], [Answer::Refused(_), _, Answer::Written(_), Answer::Opened(_)]));
+    assert_eq!((machine.table_usage(), machine.stats()), before);
+    assert_eq!(machine.sessions(None, 1), []);
 }

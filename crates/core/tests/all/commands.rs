@@ -37,6 +37,11 @@ pub(crate) const NAMES: [&str; 3] = ["a", "b", "pool"];
 pub(crate) const KEYS: [&str; 2] = ["ci", "local"];
 pub(crate) const TABLES: [&str; 2] = ["t", "u"];
 
+pub(crate) fn receipts() -> [Receipt; 4] {
+    let key = KeyName::new(KEYS[0]).expect("valid key name");
+    [0, 1, 2, 3].map(|request| Receipt::new(&key, &name("a"), &[request]))
+}
+
 /// What the commands of a run are like.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {

@@ -49,6 +49,7 @@ pub(crate) struct Naive {
     locks: Vec<Lock>,
     seen: Vec<KnownRequest>,
     ended_leases: Vec<EndedLease>,
+    receipts: Vec<(Receipt, Time)>,
     /// Locks to remove after a day, in the order in which they are looked at.
     idle: Vec<(Time, LockName)>,
     jobs: Vec<schedule::Job>,

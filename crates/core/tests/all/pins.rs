@@ -8,6 +8,7 @@
 //! | `rising-to-N` | the same, while the format rises step by step |
 //! | `lowered-from-N` | commands of this format, with the digests of `for_version` for each lower one |
 //! | `queued-starts-STORAGE` | the commands of format 9 that `format-9` lacks: terms and places of starts, declarations and adoptions |
+//! | `redis-holders` | further commands of format 9, also lowered to 8: amendments that hand over, receipts, values without a copy |
 //! | `rare-cases` | short runs, each for a branch of the rules of formats 1 to 8 that the others miss |
 //!
 //! For a new format, [`WRITE_PINS`] adds its three files.
@@ -79,6 +80,11 @@ fn rare_cases_have_their_pinned_results() {
 fn queued_starts_have_their_pinned_results() {
     check("queued-starts-log");
     check("queued-starts-record");
+}
+
+#[test]
+fn redis_holders_have_their_pinned_results() {
+    check("redis-holders");
 }
 
 /// Writes only files that do not exist.

@@ -26,8 +26,7 @@ impl Coordinator {
             .known_entries()
             .into_iter()
             .map(|entry| TimerSubject::Lock(entry.name.clone()));
-        let sessions =
-            self.sessions.live.lock().page(None, usize::MAX).into_iter().map(TimerSubject::Session);
+        let sessions = self.sessions.live.lock().ids().into_iter().map(TimerSubject::Session);
         let mut subjects: Vec<_> =
             locks.chain(sessions).filter_map(|it| Some((self.countdown(&it)?.since, it))).collect();
         let now = self.context.now();

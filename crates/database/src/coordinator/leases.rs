@@ -297,8 +297,15 @@ impl Coordinator {
                     if let Some(lease) = own {
                         let (caller, target) = (hand_over.caller, Target::Lease(lease.hash()));
                         let names = Vec::new();
-                        self.release(Release { caller, name: None, target, names, request: None })
-                            .await?;
+                        self.release(Release {
+                            caller,
+                            name: None,
+                            target,
+                            names,
+                            request: None,
+                            receipt: None,
+                        })
+                        .await?;
                     }
                     return Ok(Reply::done(other));
                 }

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use futures::future::try_join_all;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
-    FoundLock, GrantView, Holder, HolderWait, LockName, LockView, Machine, Occupancy, Page,
-    Participant, Queued, RecalledGrant, RecordState, RecordTicket, Search, SessionId, SessionView,
-    Sort, SubmitError, TicketId, Token, WaitLink, limits,
+    FoundLock, GrantView, Holder, HolderWait, KeyName, LockName, LockView, Machine, Occupancy,
+    Page, Participant, Queued, RecalledGrant, Receipt, RecordState, RecordTicket, Search,
+    SessionId, SessionView, Sort, SubmitError, TicketId, Token, WaitLink, limits,
 };
 
 use crate::context::read_error;
@@ -69,10 +70,8 @@ impl Locks {
     async fn current_machine(
         self: &Arc<Self>,
         name: &LockName,
+        lane: Lane,
     ) -> Result<Option<Machine>, SubmitError> {
-        let is_held =
-            self.known_entry(name).is_some_and(|it| it.state.lock().summary.counts.is_held());
-        let lane = if is_held { Lane::HOLDER_READ } else { Lane::READ }.of_current_key();
         match self.context.reads_may_be_stale {
             true => {
                 Ok(Some(self.machine_of_snapshot(&lane.run(self.confirmed_snapshot(name)).await?)))
@@ -180,8 +179,40 @@ impl Locks {
         self: &Arc<Self>,
         name: &LockName,
     ) -> Result<Occupancy, SubmitError> {
-        let machine = self.current_machine(name).await?;
+        self.occupancy_in(Lane::of_redis_read(self.key_of_holder(name)), name).await
+    }
+
+    /// All are read in one lane: a renewal of several locks fails if the read of a released one is refused.
+    pub(crate) async fn occupancies(
+        self: &Arc<Self>,
+        names: &[LockName],
+    ) -> Result<Vec<Occupancy>, SubmitError> {
+        let lane = Lane::of_redis_read(names.iter().find_map(|name| self.key_of_holder(name)));
+        try_join_all(names.iter().map(|name| self.occupancy_in(lane.clone(), name))).await
+    }
+
+    async fn occupancy_in(
+        self: &Arc<Self>,
+        lane: Lane,
+        name: &LockName,
+    ) -> Result<Occupancy, SubmitError> {
+        let machine = self.current_machine(name, lane).await?;
         Ok(machine.map_or(Occupancy::Available, |machine| machine.occupancy(name)))
+    }
+
+    pub(crate) async fn has_receipt(
+        self: &Arc<Self>,
+        name: &LockName,
+        receipt: Receipt,
+    ) -> Result<bool, SubmitError> {
+        let machine = self.current_machine(name, Lane::of_redis_read(None)).await?;
+        Ok(machine.is_some_and(|machine| machine.has_receipt(receipt)))
+    }
+
+    /// The API key of an observed holder.
+    fn key_of_holder(&self, name: &LockName) -> Option<KeyName> {
+        let state = self.known_entry(name)?.state.lock().summary.state.clone();
+        state.tickets().iter().find(|it| it.is_granted()).map(|it| it.key().clone())
     }
 
     pub(crate) fn observed_occupancy(&self, name: &LockName) -> Occupancy {
@@ -239,7 +270,8 @@ impl Locks {
         name: &LockName,
         token: Token,
     ) -> Result<(bool, Option<Token>), SubmitError> {
-        let machine = self.current_machine(name).await?;
+        let lane = if self.key_of_holder(name).is_some() { Lane::HOLDER_READ } else { Lane::READ };
+        let machine = self.current_machine(name, lane.of_current_key()).await?;
         Ok(machine.unwrap_or_default().check(name, token))
     }
 

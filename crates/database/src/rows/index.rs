@@ -149,7 +149,8 @@ impl RowIndex {
     /// The number of rows that clients have written.
     pub(crate) fn count(&self) -> usize {
         let tables = &self.known.lock().counts.tables;
-        tables.values().sum::<usize>() - tables.get(&TableName::of_incidents()).unwrap_or(&0)
+        let own = [TableName::of_incidents(), TableName::of_redis_port()];
+        tables.values().sum::<usize>() - own.iter().filter_map(|it| tables.get(it)).sum::<usize>()
     }
 
     /// The tables with rows that clients cannot reach directly.

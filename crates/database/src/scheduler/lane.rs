@@ -48,7 +48,7 @@ pub(crate) enum Activity {
     /// Serves clients that are in a lock's queue already.
     Waiters,
     Read,
-    /// Redis clients read a held lock before they renew or release it.
+    /// Of a lock that is known to be held.
     HolderRead,
     List,
     /// Lists many records, or catches up with them.
@@ -73,15 +73,33 @@ impl Lane {
         Lane { class, activity, key: None }
     }
 
+    /// For the row and the sessions of the Redis port itself.
+    pub(crate) fn of_redis_port() -> Self {
+        Lane {
+            key: Some(KeyName::of_redis_port()),
+            ..Lane::new(WorkClass::Essential, Activity::Renewal)
+        }
+    }
+
+    /// Redis clients read locks before they renew or release them. `holder` is an API key that holds one of them.
+    pub(crate) fn of_redis_read(holder: Option<KeyName>) -> Self {
+        match holder {
+            None => Lane::new(WorkClass::Essential, Activity::Read).of_current_key(),
+            key => Lane { class: WorkClass::Essential, activity: Activity::HolderRead, key },
+        }
+    }
+
     pub(crate) fn of_command(command: &Command, is_known: impl Fn(&Target) -> bool) -> Self {
         let if_known =
             |target, activity| if is_known(&target) { activity } else { Activity::Lookup };
         let activity = match command {
+            _ if command.is_of_redis_port() => return Lane::of_redis_port(),
             Command::KeepAlive { session } => {
                 if_known(Target::Session(*session), Activity::KeepAlive)
             }
             Command::Renew(renew) => if_known(renew.target, Activity::Renewal),
             Command::Amend(amend) => if_known(Target::Lease(amend.lease), Activity::Renewal),
+            Command::Shorten(shorten) => if_known(Target::Lease(shorten.lease), Activity::Renewal),
             Command::RenewByToken(_) => Activity::Renewal,
             Command::Release(release) => if_known(release.target, Activity::Command),
             Command::PutKey(_) | Command::RemoveKey { .. } => Activity::ApiKeys,

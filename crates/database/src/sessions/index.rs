@@ -12,8 +12,9 @@ pub(crate) struct LiveSessions {
 }
 
 impl LiveSessions {
+    /// Those of clients.
     pub(crate) fn count(&self) -> usize {
-        self.keys.len()
+        self.keys.len() - self.count_of(&KeyName::of_redis_port())
     }
 
     pub(crate) fn count_of(&self, key: &KeyName) -> usize {
@@ -24,10 +25,16 @@ impl LiveSessions {
         self.keys.get(&id)
     }
 
-    /// In order of their ids.
+    pub(crate) fn ids(&self) -> Vec<SessionId> {
+        self.keys.keys().copied().collect()
+    }
+
+    /// Those of clients, in order of their ids.
     pub(crate) fn page(&self, after: Option<SessionId>, limit: usize) -> Vec<SessionId> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.keys.range((from, Bound::Unbounded)).map(|(id, _)| *id).take(limit).collect()
+        let all = self.keys.range((from, Bound::Unbounded));
+        let of_clients = all.filter(|(_, key)| **key != KeyName::of_redis_port());
+        of_clients.map(|(id, _)| *id).take(limit).collect()
     }
 
     pub(super) fn insert(&mut self, id: SessionId, key: KeyName) {

@@ -157,6 +157,7 @@ pub(crate) async fn release(coordinator: &Database, granted: &Granted) -> Answer
         target: Target::Lease(granted.lease.expect("it is known").hash()),
         names: vec![],
         request: None,
+        receipt: None,
     };
     let reply = coordinator.submit(Command::Release(Box::new(release))).await;
     reply.expect("the store answers").answer

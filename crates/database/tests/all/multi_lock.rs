@@ -33,7 +33,8 @@ async fn holders(coordinator: &Database, lock: &str) -> usize {
 async fn release_some(coordinator: &Database, lease: Lease, locks: &[&str]) -> Answer {
     let (target, names) = (Target::Lease(lease.hash()), locks.iter().map(|lock| name(lock)));
     let names = names.collect();
-    let release = Release { caller: caller(), name: None, target, names, request: None };
+    let release =
+        Release { caller: caller(), name: None, target, names, request: None, receipt: None };
     coordinator.submit(Command::Release(Box::new(release))).await.unwrap().answer
 }
 
@@ -243,7 +244,14 @@ async fn full_release_succeeds_after_a_failed_partial_release() {
     let (one, late) = (coordinator(&store, Scope::All).await, without_lock_b(&store).await);
     let lease = take(&one, both(None)).await.lease.unwrap();
     let (target, names) = (Target::Lease(lease.hash()), vec![name("b")]);
-    let some = Release { caller: caller(), name: Some(name("a")), target, names, request: None };
+    let some = Release {
+        caller: caller(),
+        name: Some(name("a")),
+        target,
+        names,
+        request: None,
+        receipt: None,
+    };
     late.submit(Command::Release(Box::new(some))).await.expect_err("`b` cannot be reached");
     release_all(&one, lease).await;
     assert_eq!((holders(&one, "a").await, holders(&one, "b").await), (0, 0));

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tenure_core::{
-    Acquire, Answer, Caller, Command, Granted, KeyName, Release, Renew, SubmitError, Target,
-    Unready,
+    Acquire, Answer, Caller, Command, Granted, KeyName, Release, Renew, RowKey, RowName,
+    SubmitError, TableName, Target, Unready,
 };
 use tenure_database::{Database, Scope, on_behalf_of};
 use tenure_store::Store;
@@ -152,6 +152,7 @@ async fn flood_of_unknown_leases_stops_nothing() {
             target,
             names: vec![],
             request: None,
+            receipt: None,
         }))
     };
     flood(&server, (0..2_000).map(unknown)).await;
@@ -188,4 +189,19 @@ async fn sessions_that_expire_at_once_do_not_end_another() {
         (stats.sessions, stats.held) == (1, 0)
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn floods_do_not_stop_the_reads_before_a_redis_renewal() {
+    let server = server().await;
+    take(&server, lasting("own/255", Duration::ZERO)).await;
+    for number in 0..1_000 {
+        let (server, name) = (server.clone(), name(&format!("other/{number}")));
+        tokio::spawn(async move { server.lock(&name).await.is_ok() });
+    }
+    flood(&server, new_names()).await;
+    let roster = RowName::new(TableName::of_redis_port(), RowKey::new("r").unwrap()).unwrap();
+    assert_eq!(timeout(SECOND / 2, server.row(&roster)).await, Ok(Ok(None)));
+    let names = Vec::from_iter((0..256).map(|number| name(&format!("own/{number}"))));
+    assert_eq!(server.occupancies(&names).await.map(|read| read.len()), Ok(256));
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tenure_core::{
     Acquire, Amend, Answer, Break, Command, LeaseRecord, NameScope, NewTtl, Note, Occupancy,
-    Reason, Release, Renew, SubmitError, Target,
+    Reason, Receipt, Release, Renew, SubmitError, Target,
 };
 use tenure_database::{Database, Scope};
 use tenure_store::{Store, StoreError};
@@ -42,6 +42,7 @@ fn amend(lock: &str) -> Command {
         new_lease,
         note,
         ttl: NewTtl::Keep,
+        can_hand_over: true,
         attributes: Default::default(),
     }))
 }
@@ -114,9 +115,46 @@ async fn ended_key_does_not_affect_the_other() {
     assert!(matches!(answer(&server, renew("a")).await, Answer::Refused(_)));
     assert!(matches!(answer(&server, renew("b")).await, Answer::Renewed(_)));
     let names = vec![name("a"), name("b")];
-    let release =
-        Release { caller: caller(), name: Some(name("a")), target: TARGET, names, request: None };
+    let release = Release {
+        caller: caller(),
+        name: Some(name("a")),
+        target: TARGET,
+        names,
+        request: None,
+        receipt: None,
+    };
     let released = answer(&server, Command::Release(Box::new(release))).await;
     assert!(matches!(&released, Answer::Released(it) if it.locks.len() == 1), "{released:?}");
     assert!(!is_held(&server, "b").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_token_and_receipt_are_known_at_another_server() {
+    let (store, a) = (store(), name("a"));
+    let (server, other) =
+        (coordinator(&store, Scope::All).await, coordinator(&store, Scope::All).await);
+    let lease = LeaseRecord::Hashed(REDIS_LEASE);
+    let old = take(&server, Acquire { lease, ..lasting("a", Duration::ZERO) }).await.token();
+    answer(&server, amend("a")).await;
+    let Ok(Occupancy::Held(new)) = other.occupancy(&a).await else { panic!("it is free") };
+    assert!(new.token > old);
+    assert_eq!(other.check(&a, old).await, Ok((false, Some(new.token))));
+    let receipt = Receipt::new(&caller().key, &a, b"unlock");
+    for (lease, is_held) in [(REDIS_LEASE, false), (new.hashed_lease.unwrap(), true)] {
+        let (name, target) = (Some(a.clone()), Target::Lease(lease));
+        let release = Release {
+            caller: caller(),
+            name,
+            target,
+            names: vec![],
+            request: None,
+            receipt: Some(receipt),
+        };
+        answer(&server, Command::Release(release.into())).await;
+        assert_eq!(other.has_receipt(&a, receipt).await, Ok(is_held));
+    }
+    // Paused clock.
+    tokio::time::sleep(tenure_core::limits::RECEIPT_RETENTION).await;
+    take(&other, lasting("a", Duration::ZERO)).await;
+    assert_eq!(server.has_receipt(&a, receipt).await, Ok(true));
 }

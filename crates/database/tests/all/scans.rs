@@ -93,7 +93,14 @@ pub(crate) async fn release_all(
     coordinator: &Database,
     target: Target,
 ) -> Result<bool, SubmitError> {
-    let release = Release { caller: caller(), name: None, target, names: vec![], request: None };
+    let release = Release {
+        caller: caller(),
+        name: None,
+        target,
+        names: vec![],
+        request: None,
+        receipt: None,
+    };
     let reply = coordinator.submit(Command::Release(Box::new(release))).await?;
     Ok(matches!(reply.answer, Answer::Released(it) if it.released))
 }

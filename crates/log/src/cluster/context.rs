@@ -11,10 +11,11 @@ use super::broadcast::Broadcaster;
 use super::dialer::Dialer;
 use super::leader_inbox::LeaderInbox;
 use super::membership::MembershipView;
-use super::message::{PingReply, Request};
+use super::message::{PingReply, ReadIndexReply, Request};
 use super::peer_connection::{PeerConnection, PeerConnections};
 use super::rollback_detector::RollbackDetector;
 use super::transport::Transport;
+use crate::clock::ClockReading;
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::queue::CommandQueue;
 use crate::raft::state_machine::StateMachine;
@@ -267,27 +268,33 @@ impl ClusterContext {
 
     /// The entry that a node must have applied to serve a linearizable read. `None` if this node does not lead, or no
     /// majority confirms that it does.
-    pub(super) async fn read_index(&self) -> Option<EntryId> {
+    pub(super) async fn read_index(&self) -> Option<ReadIndexReply> {
         // The confirmation is a heartbeat, too.
         if self.is_heartbeat_paused() {
             return None;
         }
+        let arrived_at = Instant::now();
+        let stamp = *self.state_machine.monitor.last_stamp.lock();
         let (read, _) = self.raft.get_read_log_id().await.ok()?;
-        read.map(entry_id)
+        let last = entry_id(read?);
+        let stamp = stamp.filter(|(_, term)| *term == Some(last.term));
+        Some(ReadIndexReply { last, time: stamp.map(|(clock, _)| clock.time_at(arrived_at)) })
     }
 
-    /// Waits until this node has applied everything that was acknowledged before the call.
-    pub(super) async fn catch_up(&self) -> Result<(), SubmitError> {
+    /// Waits until this node has applied everything that was acknowledged before the call. Returns the leader's clock, if
+    /// it has reported that.
+    pub(super) async fn catch_up(&self) -> Result<Option<ClockReading>, SubmitError> {
         if has_bug(InjectedBug::ReadsWithoutMajority) && self.membership.leading_term().is_some() {
-            return Ok(());
+            return Ok(None);
         }
         let catching_up = async {
             loop {
-                if let Some(last) = self.request_read_index().await
+                let at = Instant::now();
+                if let Some(ReadIndexReply { last, time }) = self.request_read_index().await
                     && (has_bug(InjectedBug::ReadsStaleState) || self.has_applied(last.index).await)
                     && self.is_consistent_with(last.term, [last])
                 {
-                    return;
+                    return time.map(|time| ClockReading { time, at });
                 }
                 sleep(LEADER_RETRY_DELAY).await;
             }
@@ -296,7 +303,7 @@ impl ClusterContext {
         caught_up.map_err(|_| SubmitError::Unavailable(Unready::NoQuorum))
     }
 
-    async fn request_read_index(&self) -> Option<EntryId> {
+    async fn request_read_index(&self) -> Option<ReadIndexReply> {
         let leader = self.membership.leadership().leader?;
         if leader == self.membership.node {
             return self.read_index().await;

@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::broadcast::Broadcaster;
 use super::change::{ChangeError, ChangeResult, ClusterChange};
 use super::report::Report;
+use crate::clock::ClockReading;
 use crate::runtime::{sleep, timeout};
 
 /// Reads that wait for the next read index.
@@ -24,7 +25,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const LINGER_TIME: Duration = Duration::from_millis(400);
 
 /// Receives the result of a read's wait.
-pub(super) type ReadSender = oneshot::Sender<Result<(), SubmitError>>;
+pub(super) type ReadSender = oneshot::Sender<Result<Option<ClockReading>, SubmitError>>;
 
 /// A request of an operator, with the sender for its result.
 pub(super) enum AdminRequest {
@@ -68,7 +69,7 @@ impl ClusterHandle {
     }
 
     /// Waits until this node has applied everything that was acknowledged before the call.
-    pub(crate) fn catch_up(&self) -> BoxFuture<'_, Result<(), SubmitError>> {
+    pub(crate) fn catch_up(&self) -> BoxFuture<'_, Result<Option<ClockReading>, SubmitError>> {
         Box::pin(async move {
             let (sender, result) = oneshot::channel();
             let waiting = async {

@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-use tenure_core::Command;
+use serde::{Deserialize, Deserializer, Serialize};
+use tenure_core::{Command, Time};
 
 use super::change::ClusterChange;
 use crate::snapshot::Meta;
@@ -27,8 +27,8 @@ pub(crate) enum Request<'a> {
     InstallSnapshot(#[serde(borrow)] SnapshotChunk<'a>),
     /// Commands for the leader: `bool`, whether it accepted them.
     Forward(Cow<'a, ForwardedBatch>),
-    /// The entry that a node must have applied before it can serve a linearizable read: `Option<EntryId>`. `None` if the
-    /// receiver does not lead.
+    /// The entry that a node must have applied before it can serve a linearizable read: an optional [`ReadIndexReply`].
+    /// `None` if the receiver does not lead.
     ReadIndex,
     /// The leader tells its chosen successor to start an election (Raft's *TimeoutNow*): `()`.
     TriggerElection,
@@ -43,6 +43,19 @@ pub(crate) enum Request<'a> {
         /// The last entry of the sender's log.
         last: Option<EntryId>,
     },
+}
+
+/// The reply to [`Request::ReadIndex`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReadIndexReply {
+    pub(crate) last: EntryId,
+    /// The leader's clock when the request arrived. Earlier programs end the reply before it, and ignore it.
+    #[serde(deserialize_with = "time_unless_missing")]
+    pub(crate) time: Option<Time>,
+}
+
+fn time_unless_missing<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Time>, D::Error> {
+    Option::deserialize(from).or(Ok(None))
 }
 
 /// The reply to a ping. Earlier versions send an empty one, and ignore this.
@@ -141,4 +154,21 @@ pub(crate) struct Broadcast<'a> {
     /// Pairs of topic and data.
     #[serde(borrow)]
     pub(super) messages: Vec<(&'a str, &'a str)>,
+}
+
+#[cfg(test)]
+mod tests {
+    use postcard::{from_bytes, to_stdvec};
+
+    use super::*;
+
+    #[test]
+    fn read_index_is_understood_with_and_without_the_time() {
+        let last = EntryId { term: 1, node: 2, index: 3 };
+        let reply = |time| Some(ReadIndexReply { last, time });
+        let new = to_stdvec(&reply(Some(Time::MAX))).unwrap();
+        assert_eq!(from_bytes(&new), Ok(reply(Some(Time::MAX))));
+        assert_eq!(from_bytes(&new), Ok(Some(last)));
+        assert_eq!(from_bytes(&to_stdvec(&Some(last)).unwrap()), Ok(reply(None)));
+    }
 }

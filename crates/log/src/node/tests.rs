@@ -49,6 +49,7 @@ pub(super) fn release(name: &str) -> Command {
         target: Target::Lease(lease(name).hash()),
         names: Vec::new(),
         request: None,
+        receipt: None,
     }))
 }
 

@@ -55,6 +55,7 @@ impl Proposer {
         let last = self.state_machine.last_stamp();
         self.log_clock = LogClock::new(last, self.clock.elapsed());
         self.stamped = (last, Instant::now());
+        self.term = Some(term);
         self.monitor.metrics.elected();
         context.inbox.open(term);
         // Clients of the former leader may be disconnected. The nodes announce the listeners that they have.

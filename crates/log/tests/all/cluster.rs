@@ -12,6 +12,8 @@ mod nodes;
 mod readiness;
 mod versions;
 
+use std::time::Duration;
+
 use tenure_core::{Answer, Command, Settled};
 use tenure_log::{Cursor, Event, Role};
 
@@ -133,6 +135,21 @@ async fn every_node_reports_all_members() {
         let roles: Vec<_> = report.members.iter().map(|member| (member.id, member.role)).collect();
         let role = |id| if id == leader { Role::Leader } else { Role::Follower };
         assert_eq!(roles, [1, 2, 3].map(|id| (id, role(id))));
+    }
+    nodes.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_node_reads_the_clock_of_the_leader_without_an_entry() {
+    let _clock = PausedClock::install();
+    let (nodes, pause) = (Nodes::start(3).await, Duration::from_millis(300));
+    let written = granted(submit(nodes.log(1), acquire("a", 1)).await).now;
+    tokio::time::sleep(pause).await;
+    for id in [1, 2, 3] {
+        let read = nodes.log(id).read_with_time(|machine, now| (machine.now(), now)).await;
+        let (applied, now) = read.unwrap();
+        assert_eq!(applied, written);
+        assert!((pause..2 * pause).contains(&now.unwrap().since(written)), "{now:?} at node {id}");
     }
     nodes.stop().await;
 }

@@ -41,6 +41,7 @@ pub(crate) fn release(random: u32) -> Command {
         target: Target::Lease(lease(random).hash()),
         names: Vec::new(),
         request: None,
+        receipt: None,
     }))
 }
 

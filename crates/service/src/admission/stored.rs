@@ -155,7 +155,7 @@ impl Service {
         };
         self.visit_jobs("", None, Freshness::Local, add).await?;
         let names = self.backend.read_machine(|it| Vec::from_iter(it.table_names().cloned()));
-        for table in names.unwrap_or_default() {
+        for table in names.into_iter().flatten().filter(|it| *it != TableName::of_redis_port()) {
             let mut name = prefix_of(&table);
             let start = name.len();
             tables.add(prefixes.key_of(&name), 1);

@@ -5,14 +5,14 @@ use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use futures::TryFutureExt;
-use futures::future::{BoxFuture, join_all, try_join_all};
+use futures::future::{BoxFuture, join_all};
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
     Change, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
-    HolderWait, KeyName, KeyRecord, LockName, LockView, Occupancy, Page, ReachedLimit, RowName,
-    RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter, SessionHandle,
-    SessionId, SessionReceiver, SessionView, Stats, SubmitError, TableName, TableView, TablesView,
-    Token, Unready, Usage, WallTime,
+    HolderWait, KeyName, KeyRecord, LockName, LockView, Occupancy, Page, ReachedLimit, Receipt,
+    RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter,
+    SessionHandle, SessionId, SessionReceiver, SessionView, Stats, SubmitError, TableName,
+    TableView, TablesView, Token, Unready, Usage, WallTime,
 };
 use tenure_database::Database;
 
@@ -95,8 +95,11 @@ impl Backend for Database {
         names: &'a [LockName],
         _: Freshness,
     ) -> BackendFuture<'a, (Vec<Occupancy>, Freshness)> {
-        let reads = try_join_all(names.iter().map(|name| self.occupancy(name)));
-        Box::pin(reads.map_ok(|read| (read, Freshness::CurrentTimes)))
+        Box::pin(self.occupancies(names).map_ok(|read| (read, Freshness::CurrentTimes)))
+    }
+
+    fn has_receipt<'a>(&'a self, name: &'a LockName, receipt: Receipt) -> BackendFuture<'a, bool> {
+        self.has_receipt(name, receipt)
     }
 
     fn catch_up(&self) -> BackendFuture<'_, ()> {

@@ -2,16 +2,17 @@
 
 use std::ops::{Bound, Range};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
     Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder, HolderWait,
-    KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, ReachedLimit, RowName,
-    RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter, SessionHandle,
-    SessionId, SessionReceiver, SessionView, Stats, SubmitError, TableName, TableView, TablesView,
-    Token, Unready, Usage, WallTime,
+    KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, ReachedLimit, Receipt,
+    RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter,
+    SessionHandle, SessionId, SessionReceiver, SessionView, Stats, SubmitError, TableName,
+    TableView, TablesView, Time, Token, Unready, Usage, WallTime,
 };
 use tenure_log::Log;
 
@@ -83,8 +84,9 @@ impl Backend for Log {
         &self,
         names: &[LockName],
     ) -> Result<(Vec<Occupancy>, Freshness), SubmitError> {
-        let read = self.read_local(|machine| occupancies_in(machine, names))?;
-        Ok((read, if self.is_in_cluster() { Freshness::Local } else { Freshness::Current }))
+        let now = self.local_time();
+        let (read, freshness) = self.read_local(|machine| occupancies_at(machine, names, now))?;
+        Ok((read, if self.is_in_cluster() { Freshness::Local } else { freshness }))
     }
 
     fn occupancies<'a>(
@@ -93,14 +95,19 @@ impl Backend for Log {
         wanted: Freshness,
     ) -> BackendFuture<'a, (Vec<Occupancy>, Freshness)> {
         Box::pin(async move {
-            if wanted < Freshness::CurrentTimes {
-                let read = self.read(|machine| occupancies_in(machine, names)).await?;
-                return Ok((read, Freshness::Current));
+            let (read, freshness) =
+                self.read_with_time(|machine, now| occupancies_at(machine, names, now)).await?;
+            if freshness >= wanted {
+                return Ok((read, freshness));
             }
-            // The clock of a log advances only with its entries.
+            // An entry brings the time, and ends what is overdue.
             self.submit(Command::Tick).await?;
             Ok((self.local_occupancies(names)?.0, wanted))
         })
+    }
+
+    fn has_receipt<'a>(&'a self, _: &'a LockName, receipt: Receipt) -> BackendFuture<'a, bool> {
+        Box::pin(self.read(move |machine| machine.has_receipt(receipt)))
     }
 
     fn catch_up(&self) -> BackendFuture<'_, ()> {
@@ -357,8 +364,33 @@ pub(super) async fn submit(log: &Log, command: Command) -> Result<Reply, SubmitE
     Ok(reply::of_log(log, log.submit(command).await?))
 }
 
-fn occupancies_in(machine: &Machine, names: &[LockName]) -> Vec<Occupancy> {
-    names.iter().map(|name| machine.occupancy(name)).collect()
+/// Reads a current machine. Remaining times count from `now`, unless that is unknown or one of them is over by then.
+fn occupancies_at(
+    machine: &Machine,
+    names: &[LockName],
+    now: Option<Time>,
+) -> (Vec<Occupancy>, Freshness) {
+    let mut read = Vec::from_iter(names.iter().map(|name| machine.occupancy(name)));
+    let Some(now) = now else { return (read, Freshness::Current) };
+    let passed = now.since(machine.now());
+    // A lock that is blocked by a waiter has no remaining time, although nothing is due.
+    if read.iter_mut().filter_map(remaining_time).any(|left| *left <= passed)
+        && machine.next_deadline().is_some_and(|deadline| deadline <= now)
+    {
+        return (read, Freshness::Current);
+    }
+    for left in read.iter_mut().filter_map(remaining_time) {
+        *left = left.saturating_sub(passed);
+    }
+    (read, Freshness::CurrentTimes)
+}
+
+fn remaining_time(occupancy: &mut Occupancy) -> Option<&mut Duration> {
+    match occupancy {
+        Occupancy::Available => None,
+        Occupancy::Blocked { opens_in } => Some(opens_in),
+        Occupancy::Held(holder) => Some(&mut holder.expires_in),
+    }
 }
 
 /// An event of a log.

@@ -1,6 +1,7 @@
 //! Grants whose clients have no lease, as on the Redis port. The server reads a lock, finds the hash of the lease there,
 //! and sends a command that fails if that grant has ended. A new value comes with a new lease, so it fails then, too.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,14 +9,17 @@ use futures::future::BoxFuture;
 use tenure_api::{Code, Seconds};
 use tenure_core::{
     Acquire, Amend, Answer, Attributes, Claim, Command, LeaseRecord, Life, LockName, NewTtl, Note,
-    Occupancy, Refusal, Release, Renew, RenewByToken, RequestName, ScanPart, Shorten, SubmitError,
-    Target, Time, Token, Unready, Want, limits, marks,
+    Occupancy, Receipt, Refusal, Release, Renew, RequestName, ScanPart, Shorten, SubmitError,
+    Target, Time, Unready, Want, limits, marks,
 };
 
 use super::fields::ttl;
 use crate::host::CountedEvent;
 use crate::service::unexpected;
 use crate::{Error, Freshness, Identity, Service};
+
+/// The bytes of a lease that tell which service has made it. A record identifies an ended lease by the first eight.
+const LEASE_TAG: Range<usize> = 12..16;
 
 /// Some or all locks of a grant that [`Service::acquire_by_name`] has made.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,14 +46,7 @@ impl NamedValue {
         let note = marks::redis_note(&value).filter(|_| fits);
         let note =
             note.ok_or_else(|| Error::with_detail(Code::BadRequest, "the value is too long"))?;
-        Ok((
-            note,
-            Attributes {
-                redis_value: Some(value),
-                redis_details: details,
-                ..Attributes::default()
-            },
-        ))
+        Ok((note, Attributes { redis_details: details, ..Attributes::default() }))
     }
 }
 
@@ -124,7 +121,7 @@ impl Service {
                 at_least: Duration::ZERO,
                 note: Some(note),
                 request: self.request_that_is_not_released(),
-                lease: LeaseRecord::Hashed(marks::redis_lease(self.random_bytes())),
+                lease: LeaseRecord::Hashed(self.new_redis_lease()),
                 under: None,
                 attributes,
                 start: None,
@@ -144,6 +141,20 @@ impl Service {
                 other => Err(unexpected(&other)),
             }
         })
+    }
+
+    /// Whether this service or a clone of it has made the lease, in an acquire or an amendment. Two services take each
+    /// other's leases for their own with a chance of 2⁻³².
+    pub fn has_made_lease(&self, lease: &[u8; 32]) -> bool {
+        marks::is_redis_lease(lease)
+            && self.lease_tag.get().is_some_and(|tag| lease[LEASE_TAG] == *tag)
+    }
+
+    fn new_redis_lease(&self) -> [u8; 32] {
+        let mut lease = marks::redis_lease(self.random_bytes());
+        let tag = self.lease_tag.get_or_init(|| lease[LEASE_TAG].try_into().expect("4 bytes"));
+        lease[LEASE_TAG].copy_from_slice(tag);
+        lease
     }
 
     /// A database releases the undelivered grant of a request without an id. A log does not, and would store each id for an
@@ -173,26 +184,11 @@ impl Service {
         })
     }
 
-    /// Like [`Self::renew_by_name`], for a grant whose value may have changed since it was read. The caller has checked
-    /// that it belongs to this API key. Needs the format version [`AMEND`](tenure_core::FormatVersion::AMEND).
-    pub fn renew_by_token<'a>(
-        &'a self,
-        identity: &'a Identity,
-        name: LockName,
-        token: Token,
-        new_ttl: Duration,
-    ) -> BoxFuture<'a, Result<bool, Error>> {
-        Box::pin(async move {
-            ttl(Some(Seconds(new_ttl)), identity)?;
-            let attributes = marks::of_redis_ttl(new_ttl);
-            let renew = RenewByToken { name: name.clone(), token, ttl: new_ttl, attributes };
-            let answer = self.execute(Command::RenewByToken(Box::new(renew))).await?.answer;
-            self.has_new_ttl(identity, &[name], answer)
-        })
-    }
-
-    /// Replaces the value and the lease of a grant, and keeps its token. False: the lease has ended, or the deadline is
-    /// not the expected one. It is an error if the grant has several locks.
+    /// Replaces the value and the lease of a grant. False: the lease has ended, or the deadline is not the expected one.
+    /// It is an error if the grant has several locks.
+    ///
+    /// From the format version [`REDIS_HOLDERS`](tenure_core::FormatVersion::REDIS_HOLDERS) on, another
+    /// [`NamedValue::value`] gets a new token.
     pub fn amend_by_name<'a>(
         &'a self,
         identity: &'a Identity,
@@ -208,9 +204,16 @@ impl Service {
             #[cfg(feature = "injected-bugs")]
             let lease = self.backend.lease_with_bug(name, lease);
             let (note, attributes) = value.into_parts()?;
-            let new_lease = marks::redis_lease(self.random_bytes());
-            let amend =
-                Amend { name: name.clone(), lease, new_lease, note, ttl: new_ttl, attributes };
+            let new_lease = self.new_redis_lease();
+            let amend = Amend {
+                name: name.clone(),
+                lease,
+                new_lease,
+                note,
+                ttl: new_ttl,
+                can_hand_over: true,
+                attributes,
+            };
             let answer = self.execute(Command::Amend(Box::new(amend))).await?.answer;
             self.has_new_ttl(identity, &names, answer)
         })
@@ -268,15 +271,21 @@ impl Service {
     }
 
     /// Releases these locks of a grant, and returns those that it has released. If some have ended, a log releases none,
-    /// and a database the others.
+    /// and a database the others. `request` is kept with the first lock, for [`Self::was_released_by`].
     pub fn release_by_name<'a>(
         &'a self,
         identity: &'a Identity,
         NamedGrant { names, lease }: NamedGrant,
+        request: Option<[u8; 32]>,
     ) -> BoxFuture<'a, Result<Vec<LockName>, Error>> {
         Box::pin(async move {
             let (name, target) = (names.first().cloned(), Target::Lease(lease));
-            let release = Release { caller: identity.caller(), name, target, names, request: None };
+            let receipt = name
+                .as_ref()
+                .zip(request)
+                .map(|(name, it)| Receipt::new(&identity.name, name, &it));
+            let release =
+                Release { caller: identity.caller(), name, target, names, request: None, receipt };
             match self.execute(Command::Release(Box::new(release))).await?.answer {
                 // A repeated release succeeds, without locks.
                 Answer::Released(released) => {
@@ -285,6 +294,18 @@ impl Service {
                 other => has_changed(other, identity).map(|()| Vec::new()),
             }
         })
+    }
+
+    /// Whether this API key has released the lock with this request, within [`limits::RECEIPT_RETENTION`] at least. Always
+    /// false below the format version [`REDIS_HOLDERS`](tenure_core::FormatVersion::REDIS_HOLDERS).
+    pub fn was_released_by<'a>(
+        &'a self,
+        identity: &'a Identity,
+        name: &'a LockName,
+        request: [u8; 32],
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        let receipt = Receipt::new(&identity.name, name, &request);
+        Box::pin(async move { self.backend.has_receipt(name, receipt).await.map_err(not_executed) })
     }
 }
 

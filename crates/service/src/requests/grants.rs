@@ -396,7 +396,7 @@ fn release(
     target: Target,
 ) -> Release {
     let (names, request) = (request.names.clone(), request.request_id.clone());
-    Release { caller: identity.caller(), name, target, names, request }
+    Release { caller: identity.caller(), name, target, names, request, receipt: None }
 }
 
 /// A lease or a session, not both.

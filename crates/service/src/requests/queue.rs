@@ -219,7 +219,8 @@ impl Drop for ReleaseOnDrop<'_> {
     fn drop(&mut self) {
         let Some((caller, lease)) = self.unknown_grant.take() else { return };
         let target = Target::Lease(lease.hash());
-        let release = Release { caller, name: None, target, names: Vec::new(), request: None };
+        let release =
+            Release { caller, name: None, target, names: Vec::new(), request: None, receipt: None };
         self.backend.submit_later(Command::Release(Box::new(release)));
     }
 }

@@ -7,10 +7,12 @@ use tenure_api::{
     AcquireRequest, BreakRequest, Code, EndSessionRequest, LocksQuery, Mode, OpenSessionRequest,
     ReleaseRequest, ResourcesQuery, Seconds, StatusName, Wanted,
 };
-use tenure_core::{FormatVersion, KeyName, LockName, Occupancy, Reason, Role, TableName};
+use tenure_core::{
+    Ended, FirstHolder, FormatVersion, KeyName, LockName, Occupancy, Reason, Role, TableName,
+};
 use tenure_log::{Log, Options};
 
-use crate::{Error, Identity, NamedGrant, NamedValue, NewTtl, Service};
+use crate::{Error, Freshness, Identity, NamedGrant, NamedValue, NewTtl, Service};
 
 async fn service() -> Service {
     let log = Log::open(Options::memory()).await.expect("memory needs no disk");
@@ -137,8 +139,65 @@ async fn amendments_and_details_need_their_format_version() {
         for result in [amended, acquired.map(|it| it.is_ok())] {
             assert_eq!(result.map_err(|error| error.code), expected);
         }
-        assert_eq!(service.release_by_name(&ops, grant).await.unwrap().is_empty(), is_known);
+        assert_eq!(service.release_by_name(&ops, grant, None).await.unwrap().is_empty(), is_known);
         let left = service.occupied_locks("", "").await.unwrap().found;
         assert_eq!(left.len(), if is_known { 2 } else { 0 });
+    }
+}
+
+async fn read_key(service: &Service, name: &LockName) -> (FirstHolder, NamedGrant) {
+    let names = vec![name.clone()];
+    let (mut read, _) =
+        service.occupancies(&names, Freshness::CurrentTimes).await.expect("it is ready");
+    let Some(Occupancy::Held(holder)) = read.pop() else { panic!("it is free") };
+    let lease = holder.hashed_lease.expect("it is a Redis key");
+    (holder, NamedGrant { names, lease })
+}
+
+#[tokio::test]
+async fn new_holders_get_a_token_and_releases_a_receipt_from_their_format_on() {
+    for version in [FormatVersion::HISTORY_KEYS, FormatVersion::REDIS_HOLDERS] {
+        let log = Log::open(Options { format_version: Some(version), ..Options::memory() });
+        let (service, ops) = (Service::in_process(Arc::new(log.await.unwrap())), operator());
+        let (a, is_known) = (LockName::new("a").unwrap(), version == FormatVersion::REDIS_HOLDERS);
+        let value =
+            |holder, count| NamedValue { value: [holder].into(), details: Some([count].into()) };
+        let ttl = Duration::from_secs(3600);
+        service.acquire_by_name(&ops, vec![a.clone()], value(1, 1), ttl).await.unwrap().unwrap();
+        for (next, has_new_token) in [(value(1, 2), false), (value(2, 1), is_known)] {
+            let (before, grant) = read_key(&service, &a).await;
+            assert!(service.amend_by_name(&ops, grant, next.clone(), NewTtl::Keep).await.unwrap());
+            let (after, _) = read_key(&service, &a).await;
+            assert_eq!(
+                (after.token > before.token, after.expires_at),
+                (has_new_token, before.expires_at)
+            );
+            assert_eq!(
+                after.redis_key.map(|it| (it.value, it.details)),
+                Some((next.value, next.details))
+            );
+        }
+        let history = service.backend().lock(&a).await.unwrap().history;
+        assert_eq!(history.first().map(|it| it.ended), is_known.then_some(Ended::HandedOver));
+        let (_, grant) = read_key(&service, &a).await;
+        for (request, is_kept) in [([1; 32], is_known), ([2; 32], false)] {
+            service.release_by_name(&ops, grant.clone(), Some(request)).await.unwrap();
+            assert_eq!(service.was_released_by(&ops, &a, request).await.unwrap(), is_kept);
+        }
+    }
+}
+
+#[tokio::test]
+async fn service_knows_its_own_leases_and_a_single_node_its_time() {
+    let (one, ops, ttl) = (service().await, operator(), Duration::from_secs(3600));
+    let other = Service::in_process(one.backend().clone());
+    for (maker, reader, name) in [(&one, &other, "a"), (&other, &one, "b"), (&one, &other, "c")] {
+        let (name, value) =
+            (LockName::new(name).unwrap(), NamedValue { value: [].into(), details: None });
+        maker.clone().acquire_by_name(&ops, vec![name.clone()], value, ttl).await.unwrap().unwrap();
+        let (holder, NamedGrant { names, lease }) = read_key(reader, &name).await;
+        assert!(maker.has_made_lease(&lease) && !reader.has_made_lease(&lease));
+        assert!(holder.expires_in < ttl);
+        assert_eq!(reader.local_occupancies(&names).unwrap().1, Freshness::CurrentTimes);
     }
 }

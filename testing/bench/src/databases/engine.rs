@@ -103,6 +103,7 @@ impl Client for EngineClient {
             target: Target::Lease(self.lease),
             names: vec![],
             request: None,
+            receipt: None,
         };
         let released = self.database.submit(Command::Release(Box::new(release))).await;
         match released.map_err(failed)?.answer {

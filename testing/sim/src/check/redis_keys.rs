@@ -17,6 +17,8 @@ pub(crate) struct KeyWrite {
     pub(crate) decided_on: Option<String>,
     pub(crate) new_value: Option<String>,
     pub(crate) is_release: bool,
+    /// Whether the new value may have a higher token.
+    pub(crate) may_hand_over: bool,
     /// The true time until which it keeps the key at least.
     pub(crate) keeps_until: Option<u64>,
     /// Whether it also ends a longer TTL.
@@ -58,11 +60,13 @@ struct WriteState {
 impl KeyHistory {
     pub(super) fn committed(&mut self, record: &LockRecord, now: u64) -> Finding {
         for change in &record.changes {
-            if let (Action::Released | Action::Expired | Action::Broken, Some(token)) =
-                (change.action, change.token)
+            if let (
+                Action::Released | Action::Expired | Action::Broken | Action::HandedOver,
+                Some(token),
+            ) = (change.action, change.token)
             {
                 self.ends.insert(token.get(), (change.action, now));
-                self.held_since = None;
+                self.held_since.take_if(|_| change.action != Action::HandedOver);
             }
         }
         self.held_since = (!record.holders.is_empty()).then(|| self.held_since.unwrap_or(now));
@@ -138,6 +142,11 @@ impl KeyHistory {
             Action::Released if self.writes_of(*token).next().is_some() => {
                 self.may_be_released(*token)
             }
+            Action::HandedOver
+                if !self.writes_of(*token).any(|it| it.write.may_hand_over && !it.has_failed) =>
+            {
+                violated("G3", format!("the grant {token} was handed over without a new value"))
+            }
             _ => Ok(()),
         })
     }
@@ -192,7 +201,8 @@ impl KeyHistory {
 impl WriteState {
     fn took_effect(&mut self, token: u64, now: u64) -> Finding {
         self.known_at.get_or_insert(now);
-        if *self.write.token.get_or_insert(token) == token {
+        let before = *self.write.token.get_or_insert(token);
+        if token == before || self.write.may_hand_over && token > before {
             return Ok(());
         }
         violated("G2", format!("a value has moved to the token {token}: {self:?}"))

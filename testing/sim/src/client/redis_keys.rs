@@ -43,8 +43,9 @@ impl Client {
         action: KeyAction,
         own: Option<Token>,
     ) -> Option<Token> {
-        if let Some(token) = own.filter(|_| action.is_shortening() || action == KeyAction::Release)
-        {
+        if let Some(token) = own.filter(|_| {
+            action.is_shortening() || matches!(action, KeyAction::HandOver | KeyAction::Release)
+        }) {
             // The command can take effect at any later time.
             self.deployment.checker.give_up(key.as_str(), token.get());
         }
@@ -82,13 +83,14 @@ impl Client {
 }
 
 fn draw_action(rng: &mut Rng, ttl: Duration, is_holder: bool) -> KeyAction {
-    match rng.below(if is_holder { 8 } else { 6 }) {
+    match rng.below(if is_holder { 9 } else { 6 }) {
         0 => KeyAction::Read,
         1 | 2 => KeyAction::Amend,
         3 => KeyAction::AmendAndExtend(ttl),
         4 => KeyAction::Extend(ttl),
         5 => KeyAction::ExtendByToken(ttl),
         6 => KeyAction::AmendAndShorten(ttl / 2),
+        7 => KeyAction::HandOver,
         _ => KeyAction::Shorten(ttl / 2),
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure::Code;
 use tenure_core::{
-    Answer, Command, FirstHolder, LockName, Occupancy, Role, SubmitError, Time, Token,
+    Answer, Command, FirstHolder, LockName, Occupancy, RenewByToken, Role, SubmitError, Time, Token,
 };
 use tenure_service::{
     Backend, Error, Freshness, Host, Identity, NamedGrant, NamedValue, NewTtl, Service,
@@ -20,7 +20,7 @@ use crate::world::Node;
 /// A command of a Redis client.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyCommand {
-    /// It is unique in the run, and is the value if the command writes one.
+    /// It is unique in the run, and is the value or the details that the command writes.
     pub(crate) name: String,
     pub(crate) key: LockName,
     pub(crate) action: KeyAction,
@@ -36,12 +36,16 @@ pub(crate) struct KeyCommand {
 pub(crate) enum KeyAction {
     Read,
     SetIfAbsent(Duration),
+    /// Changes the details, like the two that follow.
     Amend,
     AmendAndExtend(Duration),
     AmendAndShorten(Duration),
     Extend(Duration),
+    /// As an earlier program does it.
     ExtendByToken(Duration),
     Shorten(Duration),
+    /// Changes the value, which may change the token.
+    HandOver,
     Release,
 }
 
@@ -159,15 +163,29 @@ impl Execution {
         match self.command.action {
             KeyAction::Extend(ttl) => service.renew_by_name(identity, grant, ttl).await,
             KeyAction::ExtendByToken(ttl) => {
-                service.renew_by_token(identity, key, holder.token, ttl).await
+                let renew = RenewByToken {
+                    name: key,
+                    token: holder.token,
+                    ttl,
+                    attributes: Default::default(),
+                };
+                let reply = service.backend().submit(Command::RenewByToken(renew.into())).await?;
+                Ok(matches!(reply.answer, Answer::Renewed(_)))
             }
             KeyAction::Shorten(ttl) => {
                 service.shorten_by_name(identity, grant, ttl, holder.expires_at).await
             }
-            KeyAction::Release => Ok(!service.release_by_name(identity, grant).await?.is_empty()),
+            KeyAction::Release => {
+                Ok(!service.release_by_name(identity, grant, Some(lease)).await?.is_empty())
+            }
             action => {
                 let ttl = action.new_ttl(holder.expires_at).expect("all others amend");
-                service.amend_by_name(identity, grant, self.value(), ttl).await
+                let value = match holder.redis_key.clone().filter(|_| action != KeyAction::HandOver)
+                {
+                    Some(key) => NamedValue { value: key.value, details: Some(self.value().value) },
+                    None => self.value(),
+                };
+                service.amend_by_name(identity, grant, value, ttl).await
             }
         }
     }
@@ -181,6 +199,7 @@ impl Execution {
             decided_on: holder.filter(|_| is_conditional).map(|holder| content_of(holder).value),
             new_value: has_value.then(|| name.clone()),
             is_release: *action == KeyAction::Release,
+            may_hand_over: *action == KeyAction::HandOver,
             keeps_until: action.ttl().map(|ttl| self.node.world().now() + sure(ttl)),
             shortens: action.is_shortening(),
         }
@@ -199,7 +218,7 @@ impl KeyAction {
     /// How long the key lasts at least afterwards.
     pub(crate) fn ttl(self) -> Option<Duration> {
         match self {
-            KeyAction::Read | KeyAction::Amend | KeyAction::Release => None,
+            KeyAction::Read | KeyAction::Amend | KeyAction::HandOver | KeyAction::Release => None,
             KeyAction::SetIfAbsent(ttl)
             | KeyAction::AmendAndExtend(ttl)
             | KeyAction::AmendAndShorten(ttl)
@@ -216,7 +235,7 @@ impl KeyAction {
     /// `None` unless it amends.
     fn new_ttl(self, if_expires_at: Time) -> Option<NewTtl> {
         match self {
-            KeyAction::Amend => Some(NewTtl::Keep),
+            KeyAction::Amend | KeyAction::HandOver => Some(NewTtl::Keep),
             KeyAction::AmendAndExtend(ttl) => Some(NewTtl::AtLeast(ttl)),
             KeyAction::AmendAndShorten(ttl) => Some(NewTtl::Exactly { ttl, if_expires_at }),
             _ => None,
@@ -233,6 +252,7 @@ impl KeyAction {
             KeyAction::Extend(_) => "keys extended",
             KeyAction::ExtendByToken(_) => "keys extended by token",
             KeyAction::Shorten(_) => "keys shortened",
+            KeyAction::HandOver => "keys with another holder",
             KeyAction::Release => "keys released",
         }
     }
@@ -253,7 +273,8 @@ impl Host for KeyHost {
 
 /// A grant that is no Redis key has a value that was never written.
 fn content_of(holder: &FirstHolder) -> KeyContent {
-    let value = holder.redis_key.as_ref().map(|key| String::from_utf8_lossy(&key.value));
+    let value = holder.redis_key.as_ref().map(|key| key.details.as_ref().unwrap_or(&key.value));
+    let value = value.map(|bytes| String::from_utf8_lossy(bytes));
     KeyContent { token: holder.token.get(), value: value.unwrap_or_default().into_owned() }
 }
 

@@ -18,6 +18,7 @@ fn survive_faults(all_seeds: u64, nodes: Option<usize>) {
             "answered unknown",
             "client crashes",
             "format versions raised",
+            "hand-overs",
             "server crashes",
             "keys extended by token",
             "keys shortened",

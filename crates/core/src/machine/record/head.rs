@@ -45,6 +45,7 @@ impl RecordHead {
                 ticket_attributes: Default::default(),
                 history_attributes: extensions.history_attributes.clone(),
                 jobs: extensions.jobs.clone(),
+                receipts: extensions.receipts.clone(),
                 unknown: extensions.unknown.clone(),
                 ..*extensions
             },

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::nested::Nested;
+use super::receipts::Receipts;
 use crate::attributes::Attributes;
 use crate::id::{TicketId, Token};
 use crate::job::Job;
@@ -24,5 +25,6 @@ sections! {
         /// The latest end of a job's period. As a deadline it keeps machine time running, which reveals a date that was set back.
         6 => periods_end: Time,
         // 7 has the API keys of history entries: see `stored/state.rs`.
+        8 => receipts: Receipts,
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tenure_core::*;
 
-use super::Draw;
 use super::values::Grant;
+use super::{Draw, receipts};
 
 impl Draw<'_> {
     /// A client reports the end of a run in its note, and the service adds the attribute.
@@ -42,7 +42,7 @@ impl Draw<'_> {
         let note = self.redis_value(&mut attributes);
         let new_lease = if self.one_in(16) { self.grant().lease } else { self.redis_lease() };
         let attributes = if self.one_in(8) { Attributes::default() } else { attributes };
-        Amend { name, lease, new_lease, note, ttl, attributes }
+        Amend { name, lease, new_lease, note, ttl, can_hand_over: self.one_in(2), attributes }
     }
 
     pub(super) fn renew_by_token(&self) -> RenewByToken {
@@ -54,7 +54,8 @@ impl Draw<'_> {
         let (name, target) = self.target();
         let names = (0..self.of(&[0, 0, 0, 0, 1, 1, 2])).map(|_| self.name()).collect();
         let request = self.one_in(2).then(|| self.request_id());
-        Release { caller: self.caller(), name, target, names, request }
+        let receipt = self.one_in(2).then(|| self.of(&receipts()));
+        Release { caller: self.caller(), name, target, names, request, receipt }
     }
 
     pub(super) fn convert(&self) -> Convert {
@@ -101,11 +102,11 @@ impl Draw<'_> {
         lease
     }
 
-    /// Adds a value to the attributes, and returns the note that shows it.
+    /// Returns the note with a value, and may add a copy and details to the attributes.
     pub(super) fn redis_value(&self, attributes: &mut Attributes) -> Note {
         let values = [(&b"v"[..], "redis:v"), (b"", "redis:"), (b"5%\n\xff", "redis:5%25%0A%FF")];
         let (value, note) = self.of(&values);
-        attributes.redis_value = Some(value.into());
+        attributes.redis_value = self.one_in(2).then(|| value.into());
         let has_details = self.machine.format() >= FormatVersion::AMEND;
         if self.one_in(if has_details { 3 } else { 12 }) {
             let details = self.text(&["hash", "set", ""], limits::REDIS_DETAILS_BYTES_MAX);

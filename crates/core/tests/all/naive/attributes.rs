@@ -30,16 +30,15 @@ impl Naive {
 
     pub(super) fn redis_key(&self, id: TicketId) -> Option<RedisKey> {
         let Ticket { attributes, lease, life, note, .. } = self.ticket(id);
+        let details = attributes.redis_details.clone();
         if let Some(value) = attributes.redis_value.clone() {
-            let details = attributes.redis_details.clone();
             return Some(RedisKey { value, has_no_ttl: attributes.has_no_ttl, details });
         }
         let (LeaseRecord::Hashed(lease), Lifetime::Own { ttl, .. }) = (lease, life) else {
             return None;
         };
         let value = percent_decode(note.as_ref()?.as_str().strip_prefix("redis:")?.as_bytes());
-        let key =
-            RedisKey { value: value.into(), has_no_ttl: *ttl == limits::TTL_MAX, details: None };
+        let key = RedisKey { value: value.into(), has_no_ttl: *ttl == limits::TTL_MAX, details };
         lease.ends_with(b"no lease: named.").then_some(key)
     }
 

@@ -185,7 +185,6 @@ impl Naive {
     fn move_grant(&mut self, old: TicketId, hand_over: &HandOver) -> TicketId {
         let now = self.now;
         let mut successor = self.ticket(old).clone();
-        successor.id = self.next_ticket();
         successor.life = match (hand_over.life, successor.life) {
             (Some(Life::Session(handle)), _) => Lifetime::Session(handle.id),
             (Some(Life::Own(ttl)), _) | (None, Lifetime::Own { ttl, .. }) => {
@@ -195,18 +194,23 @@ impl Naive {
         };
         successor.key = hand_over.caller.key.clone();
         successor.lease = hand_over.new_lease;
-        (successor.attributes, successor.parent) = (Attributes::default(), None);
-        successor.upgraded = vec![];
         successor.owner = match hand_over.life {
             Some(Life::Session(_)) => OwnerName::Session,
             _ => OwnerName::Fresh,
         };
+        self.replace_holder(old, successor)
+    }
+
+    pub(super) fn replace_holder(&mut self, old: TicketId, mut successor: Ticket) -> TicketId {
+        successor.id = self.next_ticket();
+        (successor.attributes, successor.parent) = (Attributes::default(), None);
+        successor.upgraded = vec![];
         successor.depth = 1;
         successor.ids = vec![];
         successor.text = None;
         successor.grace_until = None;
         let names: Vec<LockName> = successor.parts.iter().map(|part| part.name.clone()).collect();
-        let by = Some(hand_over.caller.key.clone());
+        let by = Some(successor.key.clone());
         for name in &names {
             self.end_upgrade(old, name, Ended::HandedOver);
             self.end_run(old, name, Ended::HandedOver);

@@ -36,7 +36,13 @@ impl Naive {
             return Err("lost Unknown None 0".into());
         }
         self.ticket_mut(id).grace_until = None;
+        self.receipts.extend(release.receipt.map(|receipt| (receipt, self.now)));
         Ok(self.release_ticket(&ticket, release, scope))
+    }
+
+    pub(super) fn has_receipt(&self, receipt: Receipt) -> bool {
+        let second = |time: Time| time.as_micros() / 1_000_000;
+        self.receipts.iter().any(|(it, at)| *it == receipt && second(self.now) - second(*at) <= 30)
     }
 
     fn release_ticket(

@@ -46,7 +46,7 @@ impl Naive {
 
     pub(super) fn amend(&mut self, amend: &Amend) -> ModelAnswer {
         amend.ttl.duration().map(check_ttl).transpose()?;
-        let id = self.held(&amend.lease, Some(&amend.name))?;
+        let mut id = self.held(&amend.lease, Some(&amend.name))?;
         if self.ticket(id).session().is_some() {
             return Err("invalid ttl".into());
         }
@@ -56,9 +56,15 @@ impl Naive {
         self.check_unused(amend.new_lease)?;
         self.change_ttl(id, amend.ttl)?;
         let has_no_ttl = self.ttl(id) == limits::TTL_MAX;
+        let (lease, note) = (LeaseRecord::Hashed(amend.new_lease), Some(amend.note.clone()));
+        let amended = Ticket { lease, note, ..self.ticket(id).clone() };
+        if amend.can_hand_over && amended.note != self.ticket(id).note {
+            let (owner, arrived, granted) = (OwnerName::Fresh, self.now, Some(self.now));
+            id = self.replace_holder(id, Ticket { owner, arrived, granted, ..amended });
+        } else {
+            *self.ticket_mut(id) = amended;
+        }
         let ticket = self.ticket_mut(id);
-        (ticket.lease, ticket.note) =
-            (LeaseRecord::Hashed(amend.new_lease), Some(amend.note.clone()));
         ticket.attributes =
             Attributes { outcome: None, ..attributes::without_redis(&ticket.attributes) };
         Ok(self.confirm(id, &Attributes { has_no_ttl, ..amend.attributes.clone() }))

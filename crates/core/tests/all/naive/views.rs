@@ -6,7 +6,7 @@ use tenure_core::job::{JobState, Period, Schedule, SkipReason};
 
 use super::schedule::Run;
 use super::*;
-use crate::commands::{KEYS, NAMES, name};
+use crate::commands::{KEYS, NAMES, name, receipts};
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct Views {
@@ -17,6 +17,7 @@ pub(crate) struct Views {
     tables: Vec<(TableName, Vec<RowView>)>,
     keys: Vec<KeyRecord>,
     usage: [Usage; KEYS.len()],
+    receipts: [bool; 4],
     format: FormatVersion,
 }
 
@@ -81,6 +82,7 @@ impl Views {
             tables: tables.collect(),
             keys: machine.keys(),
             usage: key_names().map(|key| machine.usage(&key)),
+            receipts: receipts().map(|it| machine.has_receipt(it)),
             format: machine.format(),
         }
     }
@@ -112,6 +114,7 @@ impl Naive {
             tables: self.shown_tables(),
             keys: self.keys.iter().map(|key| key.shown(self.now)).collect(),
             usage: key_names().map(|key| self.usage(&key)),
+            receipts: receipts().map(|it| self.has_receipt(it)),
             format: self.format,
         }
     }

@@ -134,8 +134,14 @@ impl World {
 
     fn release(&mut self, words: &mut Words) -> Read<(String, Command)> {
         let (label, target) = self.target(words)?;
-        let mut release =
-            Release { caller: caller(), name: None, target, names: vec![], request: None };
+        let mut release = Release {
+            caller: caller(),
+            name: None,
+            target,
+            names: vec![],
+            request: None,
+            receipt: None,
+        };
         while let Some(word) = words.next() {
             match word.as_str() {
                 "only" => release.names = names(words)?,

@@ -115,7 +115,14 @@ impl Client {
             Message::Acquire(_) => Command::Acquire(Box::new(self.acquire())),
             Message::Release => {
                 let (names, request) = (vec![], None);
-                Command::Release(Box::new(Release { caller, name, target, names, request }))
+                Command::Release(Box::new(Release {
+                    caller,
+                    name,
+                    target,
+                    names,
+                    request,
+                    receipt: None,
+                }))
             }
             Message::Renew(_) => match self.handle() {
                 Some(session) => Command::KeepAlive { session },

@@ -83,6 +83,7 @@ async fn try_release(
         target: tenure_core::Target::Lease(lease.hash()),
         names: vec![],
         request: None,
+        receipt: None,
     };
     coordinator.submit(Command::Release(Box::new(release))).await.map(drop)
 }

@@ -238,6 +238,7 @@ impl StressTest {
                 target: Target::Lease(granted.lease.expect("it is known").hash()),
                 names: vec![],
                 request: None,
+                receipt: None,
             };
             drop(self.coordinator().submit(Command::Release(Box::new(release))).await);
         }

@@ -31,6 +31,7 @@ fn release(server: &mut Server, acquire: &Acquire) {
             target,
             names: vec![],
             request: None,
+            receipt: None,
         })),
     );
 }
