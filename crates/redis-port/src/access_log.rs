@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use tenure_core::{KeyName, LockName};
+use tenure_core::{KeyName, LockName, limits};
 use tokio::time::Instant;
 
 use crate::error::Error;
@@ -33,7 +33,8 @@ impl AccessLine {
     }
 
     pub(crate) fn set_locks(&mut self, names: &[LockName]) {
-        self.locks = Some(Vec::from_iter(names.iter().map(LockName::as_str)).join(" "));
+        let shown = names.iter().take(limits::LOCKS_IN_REQUEST_MAX).map(LockName::as_str);
+        self.locks = Some(Vec::from_iter(shown).join(" "));
     }
 
     pub(crate) fn set_result(&mut self, result: &Result<Reply, Error>) {

@@ -146,7 +146,7 @@ impl Channels {
     async fn receive(&self, mut receiver: PeerReceiver) {
         loop {
             match receiver.next().await {
-                PeerEvent::Fields(_, fields) => {
+                PeerEvent::Fields(fields) => {
                     for publication in Publication::all_in(&fields) {
                         self.deliver(&publication);
                     }

@@ -1,14 +1,14 @@
 //! Serves one connection. Its commands run at the same time, so that they share a sync, and are answered in order.
 
 mod in_progress;
-mod key_order;
 #[cfg(test)]
 mod tests;
 
 use std::future::{Ready, ready};
+use std::pin::pin;
 
 use bytes::{Bytes, BytesMut};
-use futures::future::{BoxFuture, Either};
+use futures::future::{BoxFuture, Either, OptionFuture};
 use futures::{FutureExt, StreamExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -18,10 +18,11 @@ use crate::error::Error;
 use crate::job::Pacing;
 use crate::origin::{Departure, Origin};
 use crate::reply::{Protocol, Reply};
+use crate::request::Parser;
 use crate::session::{Session, Step, secret_of_login};
-use crate::{Client, Port, Socket, Stream, request};
+use crate::term::{Term, Terms};
+use crate::{Client, Port, Socket, Stream};
 use in_progress::InProgress;
-use key_order::KeyOrder;
 
 /// Commands in progress, and the bytes that they and their replies can take, above which no more are read.
 const COMMANDS_MAX: usize = 1_024;
@@ -53,32 +54,35 @@ struct Connection<'a> {
     client: &'a mut dyn Client,
     session: Session<'a>,
     input: BytesMut,
+    parser: Parser,
     output: Vec<u8>,
     in_progress: InProgress<Either<Ready<Response>, BoxFuture<'a, Response>>>,
     reserved_bytes: usize,
-    key_order: KeyOrder,
     pacing: &'a Pacing,
     /// False: no further command is started, and the connection ends after those in progress.
     is_accepting: bool,
     /// False: the client gets no further reply. Commands in progress still end, as they would in Redis.
     is_replying: bool,
-    /// That of the commands in `input`.
-    origin: Origin<'a>,
+    departure: &'a Departure<'a>,
+    /// `None` on a single node.
+    term: Option<Term<'a>>,
 }
 
 impl Port {
-    /// Serves a connection until it ends. When `closing` resolves, it ends after the commands in progress.
+    /// Serves a connection until it ends. When `closing` resolves, it ends after the commands in progress, and when
+    /// `closed` does, they get no reply. The future must not be dropped: a write would then lose its place in the order.
     pub fn serve<'a>(
         &'a self,
         stream: &'a mut dyn Stream,
         client: &'a mut dyn Client,
         socket: &'a dyn Socket,
         closing: BoxFuture<'a, ()>,
+        closed: BoxFuture<'a, ()>,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let pacing = Pacing::default();
-            let departure = Departure::new(socket, self.has_other_nodes);
-            let connection = Connection {
+            let departure = Departure::new(socket);
+            let mut connection = Connection {
                 pacing: &pacing,
                 port: self,
                 stream,
@@ -88,23 +92,30 @@ impl Port {
                 output: Vec::new(),
                 in_progress: InProgress::new(),
                 reserved_bytes: 0,
-                key_order: KeyOrder::default(),
+                parser: Parser::default(),
                 is_accepting: true,
                 is_replying: true,
-                origin: Origin::now(&departure),
+                departure: &departure,
+                term: self.terms.as_ref().map(Terms::current),
             };
-            connection.run(closing).await;
+            tokio::select! {
+                biased;
+                () = connection.run(closing) => {}
+                () = closed => departure.mark_input_ended(),
+            }
+            while connection.in_progress.next().await.is_some() {}
         })
     }
 }
 
 impl Connection<'_> {
-    async fn run(mut self, mut closing: BoxFuture<'_, ()>) {
+    async fn run(&mut self, mut closing: BoxFuture<'_, ()>) {
+        let mut term_ended = pin!(OptionFuture::from(self.term.map(Term::ended)));
         while self.is_accepting || !self.in_progress.is_empty() {
             let is_reading = self.is_accepting && self.has_room();
             let is_subscribed = is_reading && !self.session.subscriptions.is_empty();
             if !self.has_room() {
-                self.origin.departure.mark_full();
+                self.departure.mark_full();
             }
             if self.input.capacity() - self.input.len() < READ_BYTES / 4 {
                 self.input.reserve(READ_BYTES);
@@ -113,6 +124,7 @@ impl Connection<'_> {
                 biased;
                 Some(response) = self.in_progress.next() => self.respond(response).await,
                 () = &mut closing, if self.is_accepting => self.is_accepting = false,
+                Some(()) = &mut term_ended, if self.is_accepting => self.is_accepting = false,
                 read = self.stream.read_buf(&mut self.input), if is_reading => {
                     self.is_accepting = read.is_ok_and(|bytes| bytes > 0);
                     self.check_presence().await;
@@ -127,10 +139,9 @@ impl Connection<'_> {
 
     async fn check_presence(&mut self) {
         if self.is_accepting {
-            self.origin = Origin::now(self.origin.departure);
-            self.origin.departure.check_after_stall().await;
+            self.in_progress.during(self.departure.check_after_stall()).await;
         } else {
-            self.origin.departure.mark_input_ended();
+            self.departure.mark_input_ended();
         }
     }
 
@@ -149,19 +160,21 @@ impl Connection<'_> {
     }
 
     fn has_room(&self) -> bool {
-        self.in_progress.len() < COMMANDS_MAX && self.reserved_bytes < RESERVED_BYTES_MAX
+        self.in_progress.len() < COMMANDS_MAX
+            && self.reserved_bytes < RESERVED_BYTES_MAX
+            && !self.in_progress.has_barrier()
     }
 
     async fn start_commands(&mut self) {
         while self.is_accepting && self.has_room() {
             let before = self.input.len();
             let (name, step) =
-                match request::take(&mut self.input, self.session.command_bytes_max()) {
+                match self.parser.take(&mut self.input, self.session.command_bytes_max()) {
                     Ok(None) => return,
                     Ok(Some(words)) if words.is_empty() => continue,
                     Ok(Some(words)) => {
                         if let Some(secret) = secret_of_login(&words) {
-                            self.client.load_key(secret).await;
+                            self.in_progress.during(self.client.load_key(secret)).await;
                         }
                         (words[0].clone(), self.session.begin(words, self.client))
                     }
@@ -192,12 +205,17 @@ impl Connection<'_> {
         let response = move |result| Response { result, name, protocol, reserved_bytes, access };
         let result = match step {
             Ok(Step::Job(job)) => {
-                let mut turn = self.key_order.enter(job.order());
-                let (port, pacing, origin) = (self.port, self.pacing, self.origin);
-                return self.in_progress.push_back(Either::Right(Box::pin(async move {
-                    turn.wait().await;
-                    response(job.run(port, pacing, origin).await.map(Outcome::Reply))
-                })));
+                let (port, pacing, is_scan) = (self.port, self.pacing, job.is_scan());
+                let origin =
+                    Origin::new(self.departure, self.term, &port.service, job.changeable_names());
+                let turn = port.key_order.enter(job.ordered_names());
+                let running = async move {
+                    response(job.run(port, pacing, origin, turn).await.map(Outcome::Reply))
+                };
+                return match is_scan {
+                    true => self.in_progress.push_barrier(Either::Right(running.boxed())),
+                    false => self.in_progress.push_back(Either::Right(running.boxed())),
+                };
             }
             Ok(Step::Reply(reply)) => Ok(Outcome::Reply(reply)),
             Ok(Step::Publish(publication)) => Ok(Outcome::Publication(publication)),
@@ -218,14 +236,16 @@ impl Connection<'_> {
         {
             self.encode(next);
         }
-        let written = self.stream.write_all(&self.output).await;
-        if written.is_err() || self.stream.flush().await.is_err() {
+        let writing = async {
+            self.stream.write_all(&self.output).await?;
+            self.stream.flush().await
+        };
+        if self.in_progress.during(writing).await.is_err() {
             (self.is_accepting, self.is_replying) = (false, false);
         }
         self.output.clear();
         self.output.shrink_to(WRITE_BYTES_MAX);
         if self.in_progress.is_empty() {
-            self.key_order.clear();
             self.client.set_busy(false);
         }
     }

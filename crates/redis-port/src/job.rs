@@ -5,25 +5,31 @@ mod commit;
 mod decision;
 mod pacing;
 mod program;
+mod progress;
 mod shortcut;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use tenure_core::{LockName, limits};
 use tenure_service::Identity;
 
 use crate::error::Error;
+use crate::key_order::Turn;
 use crate::keys::{Database, Entry};
 use crate::origin::Origin;
 use crate::reply::Reply;
 use crate::scan::{KEYS_MAX, Scan};
+use crate::transaction::Change;
 use crate::{Client, Port};
 use attempts::Attempts;
+use decision::Runner;
 pub(crate) use pacing::Pacing;
 pub(crate) use program::{Call, Program, QUEUED_BYTES_MAX, Watch};
+
+/// Redisson's watchdog extends as many locks in one script as its user has set.
+const SCRIPT_KEYS_MAX: usize = 32_000;
 
 pub(crate) struct Job {
     identity: Arc<Identity>,
@@ -31,6 +37,8 @@ pub(crate) struct Job {
     /// The locks of its keys in that database, and the watched ones; sorted and distinct.
     names: Vec<LockName>,
     work: Work,
+    /// The reply if it turns out to acquire a lock.
+    exceeded_limit: Option<Error>,
 }
 
 pub(crate) enum Work {
@@ -38,11 +46,10 @@ pub(crate) enum Work {
     Scan(Scan),
 }
 
-/// With which other jobs of its connection a job keeps its order.
-pub(crate) enum Order<'a> {
-    /// Those that have one of these distinct names.
-    Keys(Cow<'a, [LockName]>),
-    All,
+impl Work {
+    fn is_script(&self) -> bool {
+        matches!(self, Work::Run(Program::Single(Call::Script { .. })))
+    }
 }
 
 impl Job {
@@ -58,59 +65,83 @@ impl Job {
         }
         names.sort();
         names.dedup();
-        if names.len() > limits::LOCKS_IN_REQUEST_MAX {
-            let max = limits::LOCKS_IN_REQUEST_MAX;
+        let max = if work.is_script() { SCRIPT_KEYS_MAX } else { limits::LOCKS_IN_REQUEST_MAX };
+        if names.len() > max {
             return Err(Error::limit(format_args!("it has more than {max} keys")));
         }
         // A script may select another database, or use a key as a channel. Its keys are checked when it uses them.
-        if !matches!(work, Work::Run(Program::Single(Call::Script { .. }))) {
+        if !work.is_script() {
             names.iter().try_for_each(|name| identity.must_cover(name))?;
         }
-        Ok(Job { identity, database, names, work })
+        Ok(Job { identity, database, names, work, exceeded_limit: None })
     }
 
     /// Applies the limits of the server and of the API key.
-    pub(crate) fn admit(&self, port: &Port, client: &mut dyn Client) -> Result<(), Error> {
+    pub(crate) fn admit(&mut self, port: &Port, client: &mut dyn Client) -> Result<(), Error> {
         let commands = match &self.work {
             Work::Run(program) => program.calls().len().max(1),
             Work::Scan(_) => 1,
         };
-        client
-            .admit(&self.identity.name, commands, &|| self.is_essential(port))
-            .map_err(Error::limit)
+        let is_essential = || self.held_locks(port) == self.names.len().max(1);
+        let mut admitted = client.admit(&self.identity.name, commands, &is_essential);
+        // A batch of renewals also has keys that were released meanwhile.
+        if admitted.is_err() && self.work.is_script() && self.held_locks(port) > 0 {
+            self.exceeded_limit = admitted.err().map(Error::limit);
+            admitted = client.admit(&self.identity.name, commands, &|| true);
+        }
+        admitted.map_err(Error::limit)
     }
 
-    /// Whether it may be a step of an extension or a release. Libraries use scripts, reads and transactions for these, so
-    /// it is anything but a plain acquire on locks that its API key holds.
-    fn is_essential(&self, port: &Port) -> bool {
-        let is_own = |lock| Entry::of(lock, &self.identity.name).is_some_and(|entry| entry.is_own);
-        matches!(&self.work, Work::Run(program) if !program.calls().iter().any(Call::is_acquire))
-            && !self.names.is_empty()
-            && port
-                .service
-                .local_occupancies(&self.names)
-                .is_ok_and(|(locks, _)| locks.into_iter().all(is_own))
+    /// Applies the limits that depend on the changes, before any of them is made.
+    fn check_limits(&self, changes: &[Change]) -> Result<(), Error> {
+        let longest = changes.iter().filter_map(|change| change.action.ttl()).max();
+        if let Some(max) = self.identity.ttl_max.filter(|max| longest > Some(*max)) {
+            return Err(Error::limit(format_args!("the max_ttl of the API key is {max:?}")));
+        }
+        let acquires = changes.iter().any(|change| change.lease.is_none());
+        self.exceeded_limit.clone().filter(|_| acquires).map_or(Ok(()), Err)
+    }
+
+    /// The number of locks that it may extend or release: those that its API key holds. Libraries use scripts, reads and
+    /// transactions for that.
+    fn held_locks(&self, port: &Port) -> usize {
+        let (locks, _) =
+            port.service.local_occupancies(self.changeable_names()).unwrap_or_default();
+        let entries = locks.into_iter().filter_map(|lock| Entry::of(lock, &self.identity.name));
+        entries.filter(|entry| entry.is_own).count()
     }
 
     pub(crate) fn names(&self) -> &[LockName] {
         &self.names
     }
 
-    /// A script can select any database, so a key has one order in all of them.
-    pub(crate) fn order(&self) -> Order<'_> {
+    /// Its locks, unless it has a plain acquire.
+    pub(crate) fn changeable_names(&self) -> &[LockName] {
         match &self.work {
-            Work::Scan(_) => Order::All,
-            _ if self.names.iter().all(|name| !name.as_str().starts_with("db")) => {
-                Order::Keys(Cow::Borrowed(&self.names))
-            }
-            _ => {
-                let name = |name| Database::default().lock_name(ordered_part(name).as_bytes());
-                let mut names: Vec<_> = self.names.iter().map(name).collect();
-                names.sort();
-                names.dedup();
-                Order::Keys(names.into())
-            }
+            Work::Run(program) if program.calls().iter().any(Call::is_acquire) => &[],
+            _ => &self.names,
         }
+    }
+
+    pub(crate) fn is_scan(&self) -> bool {
+        matches!(self.work, Work::Scan(_))
+    }
+
+    /// The names by which it is ordered. A script can select any database, so a key has one order in all of them. It
+    /// delays no command on a key that its API key cannot use.
+    pub(crate) fn ordered_names(&self) -> Vec<LockName> {
+        let is_usable = |name: &&LockName| {
+            let key = Database::split(name.as_str().as_bytes()).1;
+            let mut in_any = Database::all()
+                .flat_map(|it| [key, name.as_str().as_bytes()].map(|key| it.lock_name(key)));
+            self.identity.covers(name.as_str())
+                || in_any.any(|it| self.identity.covers(it.as_str()))
+        };
+        let mut names: Vec<_> =
+            self.names.iter().filter(is_usable).map(without_databases).collect();
+        names.sort();
+        names.dedup();
+        names
     }
 
     /// About how large its reply can be, with what it keeps of earlier commands.
@@ -126,21 +157,21 @@ impl Job {
         port: &Port,
         pacing: &Pacing,
         origin: Origin<'_>,
+        mut turn: Turn<'_>,
     ) -> Result<Reply, Error> {
+        turn.wait().await;
         match &self.work {
-            Work::Run(program) => Attempts::new(self, program, port, pacing, origin).run().await,
+            Work::Run(program) => {
+                Attempts::new(Runner::new(self, program, pacing), port, origin, turn).run().await
+            }
             Work::Scan(scan) => Box::pin(scan.run(port, &self.identity, self.database)).await,
         }
     }
 }
 
-/// A name without its databases.
-fn ordered_part(name: &LockName) -> &str {
-    let mut rest = name.as_str();
-    loop {
-        match Database::split(rest.as_bytes()).1.len() {
-            bytes if bytes == rest.len() => return rest,
-            bytes => rest = &rest[rest.len() - bytes..],
-        }
+fn without_databases(name: &LockName) -> LockName {
+    match Database::split(name.as_str().as_bytes()) {
+        (database, _) if database == Database::default() => name.clone(),
+        (_, key) => without_databases(&Database::default().lock_name(key)),
     }
 }

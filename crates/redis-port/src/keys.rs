@@ -13,7 +13,7 @@ pub(crate) use tenure_core::marks::NO_TTL;
 use tenure_core::{FirstHolder, Holder, KeyName, LockName, Occupancy, Time, Token, limits};
 
 use crate::error::Error;
-pub(crate) use value::{Field, Latch, Member, Value, checked};
+pub(crate) use value::{Field, Latch, LatchId, Member, Value, checked};
 
 /// The longest TTL that a client can ask for.
 pub(crate) const TTL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -24,14 +24,20 @@ const ESCAPED_SUFFIX: &str = "~escaped";
 const HASH_SEPARATOR: &str = "~sha256:";
 const BYTES_BEFORE_HASH: usize = 400;
 
+const DATABASES: u8 = 16;
+
 /// The number that `SELECT` has chosen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Database(u8);
 
 impl Database {
     pub(crate) fn new(number: i64) -> Result<Self, Error> {
-        let number = u8::try_from(number).ok().filter(|number| *number < 16);
+        let number = u8::try_from(number).ok().filter(|number| *number < DATABASES);
         number.map(Database).ok_or_else(|| Error::usual("DB index is out of range"))
+    }
+
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        (0..DATABASES).map(Database)
     }
 
     /// The database and the rest of a name.
@@ -159,12 +165,6 @@ impl Entry {
             entry.expires_in.take_if(|left| *left > TTL_MAX);
         }
         entry
-    }
-
-    /// A made-up holder that no client takes for itself, for a trial run.
-    pub(crate) fn of_stranger() -> Self {
-        let grant = Grant { lease: [0; 32], expires_at: Time::from_micros(0), expires_in: TTL_MAX };
-        Entry { grant: Some(grant), is_own: true, ..Entry::of_native(Token::default(), TTL_MAX) }
     }
 
     /// Whether nothing was written between the two reads.

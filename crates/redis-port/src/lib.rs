@@ -6,13 +6,14 @@
 //!    accepted the connection, and is its [`Client`].
 //! 2. `session` checks the API key, and answers what concerns only the connection or the node. In `commands`, a command on
 //!    keys, a script or the queue of `MULTI` becomes a `Job`.
-//! 3. `job` reads the locks, and runs the command or the `script` on a private copy of them, a `transaction`. The
+//! 3. The job waits for the earlier ones on its keys (`key_order`), and for the right of its node to execute (`term`).
+//! 4. `job` reads the locks, and runs the command or the `script` on a private copy of them, a `transaction`. The
 //!    usual acquire and release take a shortcut.
-//! 4. The difference between the copy and what was read is one command of the service for each grant. That fails if the
-//!    grant has ended or has another value, and then the job begins again.
+//! 5. `origin` checks that the term has lasted, and that the client has not given up the command.
+//! 6. Each changed key is one command of the service. That fails if the grant has ended or has another value, and then
+//!    the job reads again.
 //!
-//! Before each write, `origin` checks that the client has not given up the command. Beside the commands, `channels` wakes
-//! waiters and `sentinel` sends clients to a ready node; both talk to the other nodes through `peers`.
+//! Beside the commands, `channels` wakes waiters at all nodes (`peers`), and `sentinel` sends all clients to one node.
 
 mod access_log;
 mod channels;
@@ -24,6 +25,7 @@ mod error;
 mod fuzz;
 mod glob;
 mod job;
+mod key_order;
 mod keys;
 mod node;
 mod origin;
@@ -35,6 +37,7 @@ mod script;
 mod sentinel;
 mod session;
 mod subscriptions;
+mod term;
 mod transaction;
 mod verb;
 
@@ -44,7 +47,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use tenure_core::KeyName;
 use tenure_service::{Identity, Limited, Messages, NotIdentified, Service};
@@ -53,9 +56,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub use access_log::AccessLine;
 use channels::Channels;
 pub use error::{Reason, refusal_of_connection};
-pub use origin::CLIENT_TIMEOUT_MIN;
+use key_order::KeyOrder;
 use script::Scripts;
 use sentinel::SentinelState;
+use term::Terms;
 
 /// Kinds of rejected commands that are logged. A client can invent any number of commands.
 const LOGGED_KINDS_MAX: usize = 64;
@@ -63,8 +67,9 @@ const LOGGED_KINDS_MAX: usize = 64;
 /// What all connections share.
 pub struct Port {
     service: Service,
-    /// Whether clients can reach the same locks at another server.
-    has_other_nodes: bool,
+    key_order: KeyOrder,
+    /// `None`: no other server has the same locks.
+    terms: Option<Terms>,
     sentinel: Option<SentinelState>,
     channels: Channels,
     scripts: Scripts,
@@ -120,9 +125,6 @@ pub trait Socket: Sync {
     /// `None` unless the server has stalled; then the future fails if the client has left.
     fn check_presence(&self) -> Option<BoxFuture<'static, io::Result<()>>>;
 
-    /// Whether a command that is read now may have waited for seconds, because the server has stalled.
-    fn is_after_long_stall(&self, now: tokio::time::Instant) -> bool;
-
     /// Whether the client has closed its side.
     fn has_ended(&self) -> bool;
 }
@@ -134,13 +136,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 impl Port {
     /// A port in front of this service.
     pub fn new(service: Service, sentinel: Option<Sentinel>) -> Self {
-        let (scripts, cursors, connections_opened, logged_kinds) = Default::default();
+        let (key_order, scripts, cursors, connections_opened, logged_kinds) = Default::default();
         let has_other_nodes = service.backend().status().is_shared();
         let channels = Channels::new(service.clone(), has_other_nodes);
+        let terms = has_other_nodes.then(|| Terms::new(service.clone(), sentinel.clone()));
         let sentinel = sentinel.map(SentinelState::new);
         Port {
             service,
-            has_other_nodes,
+            key_order,
+            terms,
             sentinel,
             channels,
             scripts,
@@ -156,14 +160,20 @@ impl Port {
         messages: &'a Messages,
         draining: BoxFuture<'a, ()>,
     ) -> BoxFuture<'a, ()> {
-        let sentinel = async {
-            if let Some(sentinel) = self.sentinel.as_ref().filter(|_| self.has_other_nodes) {
-                sentinel.run(self, messages, draining).await;
-            }
-        };
         Box::pin(async {
-            tokio::join!(self.channels.run(messages), sentinel);
+            let Some(terms) = &self.terms else { return self.channels.run(messages).await };
+            let sentinel = self.sentinel.as_ref().map(|it| it.run(&self.service, terms, messages));
+            tokio::join!(
+                self.channels.run(messages),
+                terms.run(messages, draining),
+                OptionFuture::from(sentinel)
+            );
         })
+    }
+
+    /// Tells the other nodes that this one executes no more commands. Needs [`Self::run`] and the backend.
+    pub async fn leave(&self) {
+        OptionFuture::from(self.terms.as_ref().map(Terms::leave)).await;
     }
 
     /// Logs the first rejection of each kind, because cache layers hide errors.

@@ -11,7 +11,7 @@ use tenure_core::{ListenerEvent, Message, MessageData, Topic};
 use tenure_service::{INTERNAL_TOPIC_PREFIX, Listener, Messages};
 
 /// Identifies one start of a server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerId(pub(crate) [u8; 8]);
 
 pub(crate) struct PeerSender {
@@ -26,7 +26,7 @@ pub(crate) struct PeerReceiver {
 }
 
 pub(crate) enum PeerEvent {
-    Fields(PeerId, Vec<Bytes>),
+    Fields(Vec<Bytes>),
     /// Earlier messages may be missing.
     Gap,
 }
@@ -59,7 +59,7 @@ impl PeerReceiver {
             };
             match decode(message.data.as_str()) {
                 Some((sender, fields)) if sender != self.own => {
-                    return PeerEvent::Fields(sender, fields);
+                    return PeerEvent::Fields(fields);
                 }
                 _ => {}
             }

@@ -6,28 +6,75 @@ use bytes::{Bytes, BytesMut};
 
 use crate::error::Error;
 
-/// Most words of a command. An incomplete command is parsed again when more arrives, so this also bounds that work.
+pub(crate) const COMMAND_BYTES_MAX: usize = 256 * 1024;
 pub(crate) const WORDS_MAX: usize = 2_048;
+/// `EVAL` and `EVALSHA` can have this many times as much, for their keys.
+const SCRIPT_FACTOR: usize = 32;
 /// The longest line with a length: `$`, ten digits and the line end.
 const LENGTH_LINE_BYTES_MAX: usize = 13;
 
 /// The size of a command in bytes, and where its words are.
 type Parsed = (usize, Vec<Range<usize>>);
 
-/// Removes the first command from `input`. `None`: it is not complete. An empty line is a command without words. After an
-/// error, the start of the next command is not known.
-pub(crate) fn take(input: &mut BytesMut, bytes_max: usize) -> Result<Option<Vec<Bytes>>, Error> {
-    let allowed = &input[..input.len().min(bytes_max)];
-    let parsed = match allowed.first() {
-        None => return Ok(None),
-        Some(b'*') => parse_array(allowed, bytes_max)?,
-        Some(_) => parse_line(allowed)?,
-    };
-    let Some((size, words)) = parsed else {
-        return if allowed.len() == bytes_max { Err(too_large(bytes_max)) } else { Ok(None) };
-    };
-    let command = input.split_to(size).freeze();
-    Ok(Some(words.into_iter().map(|word| command.slice(word)).collect()))
+/// Keeps the words of an incomplete array, so that each is parsed once.
+#[derive(Default)]
+pub(crate) struct Parser {
+    words: Vec<Range<usize>>,
+}
+
+impl Parser {
+    /// Removes the first command from `input`. `None`: it is not complete. An empty line is a command without words. After
+    /// an error, the start of the next command is not known.
+    pub(crate) fn take(
+        &mut self,
+        input: &mut BytesMut,
+        bytes_max: usize,
+    ) -> Result<Option<Vec<Bytes>>, Error> {
+        let parsed = match input.first() {
+            None => None,
+            Some(b'*') => self.parse_array(input, bytes_max)?,
+            Some(_) => parse_line(input, bytes_max)?,
+        };
+        let Some((size, words)) = parsed else { return Ok(None) };
+        let command = input.split_to(size).freeze();
+        if size > COMMAND_BYTES_MAX {
+            // An idle connection must not keep the large buffer.
+            *input = BytesMut::from(&input[..]);
+        }
+        Ok(Some(words.into_iter().map(|word| command.slice(word)).collect()))
+    }
+
+    fn parse_array(&mut self, input: &[u8], bytes_max: usize) -> Result<Option<Parsed>, Error> {
+        let Some((count, first)) = parse_length(input, 0, b'*')? else { return Ok(None) };
+        let mut at = self.words.last().map_or(first, |word| word.end + 2);
+        self.words.reserve(count.min(WORDS_MAX).saturating_sub(self.words.len()));
+        while self.words.len() < count {
+            if count > WORDS_MAX && count > WORDS_MAX * self.factor(input, bytes_max) {
+                return Err(too_many_words(WORDS_MAX * self.factor(input, bytes_max)));
+            }
+            let Some((length, start)) = parse_length(input, at, b'$')? else { return Ok(None) };
+            at = start + length + 2;
+            if at > bytes_max {
+                let factor = if length > bytes_max { 1 } else { self.factor(input, bytes_max) };
+                if at > bytes_max * factor {
+                    return Err(too_large(bytes_max * factor));
+                }
+            }
+            match input.get(start + length..at) {
+                None => return Ok(None),
+                Some(b"\r\n") => self.words.push(start..start + length),
+                Some(_) => return Err(malformed("invalid bulk length")),
+            }
+        }
+        Ok(Some((at, std::mem::take(&mut self.words))))
+    }
+
+    /// By how much the command may exceed the limits, as far as it is known. Lower limits are those before a login.
+    fn factor(&self, input: &[u8], bytes_max: usize) -> usize {
+        let name = self.words.first().map(|name| UpperCase::of(&input[name.clone()]));
+        let can_be_script = name.is_none_or(|name| matches!(name.bytes(), b"EVAL" | b"EVALSHA"));
+        if can_be_script && bytes_max == COMMAND_BYTES_MAX { SCRIPT_FACTOR } else { 1 }
+    }
 }
 
 /// An integer as Redis accepts it: no `+`, no space, no leading zero.
@@ -57,27 +104,6 @@ impl UpperCase {
     }
 }
 
-fn parse_array(input: &[u8], bytes_max: usize) -> Result<Option<Parsed>, Error> {
-    let Some((count, mut at)) = parse_length(input, 0, b'*')? else { return Ok(None) };
-    if count > WORDS_MAX {
-        return Err(too_many_words());
-    }
-    let mut words = Vec::with_capacity(count);
-    for _ in 0..count {
-        let Some((length, start)) = parse_length(input, at, b'$')? else { return Ok(None) };
-        if length > bytes_max {
-            return Err(too_large(bytes_max));
-        }
-        at = start + length + 2;
-        match input.get(start + length..at) {
-            None => return Ok(None),
-            Some(b"\r\n") => words.push(start..start + length),
-            Some(_) => return Err(malformed("invalid bulk length")),
-        }
-    }
-    Ok(Some((at, words)))
-}
-
 /// The number in the line at `at`, and the start of the next line.
 fn parse_length(input: &[u8], at: usize, mark: u8) -> Result<Option<(usize, usize)>, Error> {
     let line = &input[at..input.len().min(at + LENGTH_LINE_BYTES_MAX)];
@@ -94,8 +120,10 @@ fn parse_length(input: &[u8], at: usize, mark: u8) -> Result<Option<(usize, usiz
 }
 
 /// A word can be in quotes, but has no escapes.
-fn parse_line(input: &[u8]) -> Result<Option<Parsed>, Error> {
-    let Some(end) = memchr::memchr(b'\n', input) else { return Ok(None) };
+fn parse_line(input: &[u8], bytes_max: usize) -> Result<Option<Parsed>, Error> {
+    let Some(end) = memchr::memchr(b'\n', &input[..input.len().min(bytes_max)]) else {
+        return if input.len() < bytes_max { Ok(None) } else { Err(too_large(bytes_max)) };
+    };
     let (mut words, mut at) = (Vec::new(), 0);
     while let Some(start) = (at..end).find(|at| !input[*at].is_ascii_whitespace()) {
         let word = match input[start] {
@@ -110,7 +138,11 @@ fn parse_line(input: &[u8]) -> Result<Option<Parsed>, Error> {
         at = word.end + 1;
         words.push(word);
     }
-    if words.len() > WORDS_MAX { Err(too_many_words()) } else { Ok(Some((end + 1, words))) }
+    if words.len() > WORDS_MAX {
+        Err(too_many_words(WORDS_MAX))
+    } else {
+        Ok(Some((end + 1, words)))
+    }
 }
 
 fn malformed(why: &str) -> Error {
@@ -121,8 +153,8 @@ fn too_large(bytes_max: usize) -> Error {
     Error::limit(format_args!("it has more than {} KiB", bytes_max / 1024))
 }
 
-fn too_many_words() -> Error {
-    Error::limit(format_args!("it has more than {WORDS_MAX} arguments"))
+fn too_many_words(max: usize) -> Error {
+    Error::limit(format_args!("it has more than {max} arguments"))
 }
 
 #[cfg(test)]
@@ -137,10 +169,11 @@ mod tests {
     /// The commands and the error, if the input arrives in parts of this size.
     fn read(input: &[u8], part_bytes: usize) -> (Vec<Vec<Bytes>>, Option<Error>) {
         let (mut buffer, mut commands) = (BytesMut::new(), Vec::new());
+        let mut parser = Parser::default();
         for part in input.chunks(part_bytes) {
             buffer.extend_from_slice(part);
             loop {
-                match take(&mut buffer, BYTES_MAX) {
+                match parser.take(&mut buffer, BYTES_MAX) {
                     Ok(Some(command)) => commands.push(command),
                     Ok(None) => break,
                     Err(error) => return (commands, Some(error)),
@@ -165,6 +198,23 @@ mod tests {
         for head in [&b"*1\r\n$1025\r\n"[..], b"*2049\r\n", &[b'x'; BYTES_MAX]] {
             assert!(matches!(read(head, 100).1, Some(Error::Rejected(..))));
         }
+    }
+
+    #[test]
+    fn only_a_script_after_a_login_can_be_larger() {
+        let is_read = |(name, words, bytes_max): (&str, usize, usize)| {
+            let word = format!("$100\r\n{:100}\r\n", "");
+            let command = format!("*{}\r\n$4\r\n{name}\r\n{}", words + 1, word.repeat(words));
+            matches!(Parser::default().take(&mut command[..].into(), bytes_max), Ok(Some(_)))
+        };
+        let full = COMMAND_BYTES_MAX;
+        let cases = [
+            ("eval", 65_535, full),
+            ("EVAL", 65_536, full),
+            ("MGET", 2_048, full),
+            ("EVAL", 10, BYTES_MAX),
+        ];
+        assert_eq!(cases.map(is_read), [true, false, false, false]);
     }
 
     #[test]

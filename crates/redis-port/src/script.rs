@@ -15,7 +15,6 @@ use sha1::{Digest, Sha1};
 use crate::error::Error;
 
 const SCRIPT_BYTES_MAX: usize = 16 * 1024;
-pub(crate) const RESULT_BYTES_MAX: usize = 16 * 1024;
 const SCRIPTS_MAX: usize = 1_024;
 
 /// SHA-1 of a script, in lower-case hexadecimal.
@@ -75,6 +74,11 @@ impl Scripts {
     pub(crate) fn clear(&self) {
         self.0.lock().clear();
     }
+}
+
+/// The largest result of a script with this many keys.
+pub(crate) fn result_bytes_max(keys: usize) -> usize {
+    16 * 1024 + 32 * keys
 }
 
 fn hash_of(source: &[u8]) -> ScriptHash {

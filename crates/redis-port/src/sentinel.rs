@@ -1,39 +1,32 @@
-//! A node as a Sentinel.
-//!
-//! Each ready node executes all commands, so no lock depends on which one is called the master. The nodes still name the same
-//! one, because Redisson asks a random Sentinel each second, and reconnects whenever the answer changes.
+//! A node as a Sentinel. The master is the oldest one in the roster, so it changes only when its term or its process has ended.
 
-mod roster;
+mod earlier;
+mod probe;
 
-use std::net::SocketAddr;
-use std::time::{Duration, UNIX_EPOCH};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tenure_core::LockName;
-use tenure_service::{Freshness, Messages, Service};
-use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tenure_runtime::system_time;
+use tenure_service::{Messages, Service};
+use tokio::sync::watch;
+use tokio::time::Instant;
 
+use crate::Sentinel;
 use crate::error::{Error, shown};
-use crate::peers::{self, PeerEvent, PeerId, PeerReceiver, PeerSender};
 use crate::reply::Reply;
 use crate::request::UpperCase;
-use crate::{Port, Sentinel};
-use roster::{Address, Heartbeat, News, Roster, SILENT_INTERVALS_MAX};
+use crate::term::{Address, Node, Terms};
 
 pub(crate) const SWITCH_CHANNEL: &[u8] = b"+switch-master";
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
-/// Time limit of the read by which a node finds out that it is not the one that is cut off.
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct SentinelState {
     settings: Sentinel,
-    id: PeerId,
-    roster: Mutex<Roster>,
-    heartbeat_wanted: Notify,
+    /// The Sentinels of earlier versions, with their latest heartbeats.
+    earlier: Mutex<BTreeMap<Address, Instant>>,
+    /// The Sentinels that refuse connections.
+    refusing: Mutex<Vec<Address>>,
     switches: watch::Sender<Switch>,
 }
 
@@ -58,10 +51,8 @@ impl Switch {
 
 impl SentinelState {
     pub(crate) fn new(settings: Sentinel) -> Self {
-        let id = PeerId::random();
-        let roster = Mutex::new(Roster::new(id, settings.advertise.clone(), date_micros()));
-        let (heartbeat_wanted, switches) = Default::default();
-        SentinelState { settings, id, roster, heartbeat_wanted, switches }
+        let (earlier, refusing, switches) = Default::default();
+        SentinelState { settings, earlier, refusing, switches }
     }
 
     pub(crate) fn switches(&self) -> watch::Receiver<Switch> {
@@ -71,20 +62,21 @@ impl SentinelState {
     /// Executes `SENTINEL` on a ready node.
     pub(crate) fn execute(
         &self,
+        terms: Option<&Terms>,
         arguments: &[Bytes],
         local: Option<SocketAddr>,
     ) -> Result<Reply, Error> {
         let Some((subcommand, rest)) = arguments.split_first() else {
             return Err(Error::arity(b"sentinel"));
         };
-        let (roster, own_name) = (self.roster.lock(), &self.settings.name);
-        let address = roster.master().cloned().or(local.map(address_of)).ok_or_else(|| {
+        let (others, own_name) = (self.others(terms), &self.settings.name);
+        let address = self.master(terms)?.or(local.map(address_of)).ok_or_else(|| {
             Error::usual("Tenure has no address for a client of a Unix socket: set redis.advertise")
         })?;
         let master = || {
             let mut fields = describe(own_name, &address, "master");
             fields.push(("num-slaves", Reply::text("0")));
-            fields.push(("num-other-sentinels", Reply::text(roster.others().len().to_string())));
+            fields.push(("num-other-sentinels", Reply::text(others.len().to_string())));
             Reply::Map(fields)
         };
         let sentinel =
@@ -99,90 +91,75 @@ impl SentinelState {
                 Err(Error::usual("No such master with that name"))
             }
             (b"MASTER", [_]) => Ok(master()),
-            (b"SENTINELS", [_]) => {
-                Ok(Reply::Array(roster.others().into_iter().map(sentinel).collect()))
-            }
+            (b"SENTINELS", [_]) => Ok(Reply::Array(others.iter().map(sentinel).collect())),
             (b"REPLICAS" | b"SLAVES", [_]) => Ok(Reply::Array(Vec::new())),
             _ => Err(Error::unknown_command(format!("SENTINEL {}", shown(subcommand)).as_bytes())),
         }
     }
 
-    /// Exchanges heartbeats with the other nodes. Never returns.
-    pub(crate) async fn run(&self, port: &Port, messages: &Messages, draining: BoxFuture<'_, ()>) {
-        let (sender, receiver) = peers::open(messages, "sentinels", self.id);
+    /// Never returns.
+    pub(crate) async fn run(&self, service: &Service, terms: &Terms, messages: &Messages) {
         tokio::join!(
-            self.send_heartbeats(port, sender, draining),
-            self.receive_heartbeats(port, receiver),
-            self.remove_silent_nodes(port),
+            self.announce_ended_terms(terms),
+            self.probe_after_gaps(terms, messages),
+            self.join_earlier(service, terms, messages)
         );
     }
 
-    async fn send_heartbeats(&self, port: &Port, sender: PeerSender, draining: BoxFuture<'_, ()>) {
-        let (mut draining, mut sent_at) = (draining.fuse(), Instant::now());
-        loop {
-            let was_silent = sent_at.elapsed() > SILENT_INTERVALS_MAX * HEARTBEAT_INTERVAL;
-            let is_ready = port.check_ready().is_ok();
-            sent_at = Instant::now();
-            if was_silent || !is_ready {
-                self.roster.lock().set_ready_since(date_micros());
-            }
-            let heartbeat = Heartbeat { is_ready, ..self.roster.lock().own_heartbeat() };
-            sender.send(&heartbeat.into_fields(&self.settings.name)).await;
-            tokio::select! {
-                () = sleep(HEARTBEAT_INTERVAL) => {}
-                () = self.heartbeat_wanted.notified() => {}
-                () = &mut draining => {}
-            }
-        }
-    }
-
-    async fn receive_heartbeats(&self, port: &Port, mut receiver: PeerReceiver) {
-        loop {
-            let PeerEvent::Fields(sender, fields) = receiver.next().await else {
-                // In a cluster, this is the first sign that a process has ended. The others reply at once.
-                self.roster.lock().suspect_all();
-                self.heartbeat_wanted.notify_one();
-                continue;
-            };
-            if let Some(heartbeat) = Heartbeat::of_fields(&fields, &self.settings.name) {
-                let news = self.roster.lock().receive(sender, heartbeat);
-                match news {
-                    Some(News::Joined) => self.heartbeat_wanted.notify_one(),
-                    Some(News::Left(address)) => self.announce(port, address),
-                    None => {}
+    async fn announce_ended_terms(&self, terms: &Terms) {
+        let (mut changes, mut listed) = (terms.nodes(), self.listed(terms));
+        while changes.changed().await.is_ok() {
+            for Node { id, term, address, .. } in std::mem::replace(&mut listed, self.listed(terms))
+            {
+                if id != terms.id && !listed.iter().any(|node| (node.id, node.term) == (id, term)) {
+                    self.announce(terms, address);
                 }
             }
         }
     }
 
-    /// Counts intervals and not time, so that a stall of this node is not taken for the silence of the others.
-    async fn remove_silent_nodes(&self, port: &Port) {
-        loop {
-            sleep(HEARTBEAT_INTERVAL).await;
-            if port.check_ready().is_err() {
-                self.roster.lock().forget_silence();
-                continue;
-            }
-            let is_one_silent = self.roster.lock().count_interval();
-            if is_one_silent && can_read(&port.service).await {
-                let removed = self.roster.lock().remove_silent();
-                removed.into_iter().for_each(|address| self.announce(port, address));
-            }
+    fn announce(&self, terms: &Terms, from: Option<Address>) {
+        if let Ok(to) = self.master(Some(terms)) {
+            self.switches.send_replace(Switch { name: self.settings.name.clone(), from, to });
         }
     }
 
-    fn announce(&self, port: &Port, from: Option<Address>) {
-        if port.check_ready().is_ok() {
-            let (name, to) = (self.settings.name.clone(), self.roster.lock().master().cloned());
-            self.switches.send_replace(Switch { name, from, to });
+    /// `None`: this node has no single address, and names itself.
+    fn master(&self, terms: Option<&Terms>) -> Result<Option<Address>, Error> {
+        let own = &self.settings.advertise;
+        let is_usable = |it: &Address| self.is_reachable(it) && !self.refusing.lock().contains(it);
+        let master = self.addresses(terms).find(is_usable).or(own.clone());
+        // A node that is cut off stays ready for some seconds. It must not call clients to itself.
+        if master == *own && terms.is_some_and(|it| it.current().has_lapsed_since(system_time())) {
+            return Err(Error::unavailable("another node may be the master by now"));
         }
+        Ok(master)
     }
-}
 
-/// A node that is cut off stays ready for some seconds. It must not call the clients of the others to itself.
-async fn can_read(service: &Service) -> bool {
-    let any = [LockName::new("sentinel").expect("it is a name")];
-    matches!(timeout(READ_TIMEOUT, service.occupancies(&any, Freshness::Current)).await, Ok(Ok(_)))
+    /// The other Sentinels.
+    fn others(&self, terms: Option<&Terms>) -> BTreeSet<Address> {
+        let is_other = |address: &Address| Some(address) != self.settings.advertise.as_ref();
+        let earlier = self.earlier.lock().clone().into_keys();
+        self.addresses(terms)
+            .chain(earlier)
+            .filter(|it| is_other(it) && self.is_reachable(it))
+            .collect()
+    }
+
+    fn addresses(&self, terms: Option<&Terms>) -> impl Iterator<Item = Address> {
+        terms.into_iter().flat_map(|terms| self.listed(terms)).filter_map(|node| node.address)
+    }
+
+    /// The ready Sentinels for this master, the oldest first.
+    fn listed(&self, terms: &Terms) -> Vec<Node> {
+        let is_sentinel = |node: &&Node| node.sentinel.as_ref() == Some(&self.settings.name);
+        terms.nodes().borrow().iter().filter(is_sentinel).cloned().collect()
+    }
+
+    /// Whether this node can send its clients there. A loopback address is useless on other machines.
+    fn is_reachable(&self, address: &Address) -> bool {
+        self.settings.advertise.as_ref().is_some_and(|own| is_loopback(own) == is_loopback(address))
+    }
 }
 
 fn describe(name: &str, (host, port): &Address, flags: &str) -> Vec<(&'static str, Reply)> {
@@ -198,6 +175,6 @@ fn address_of(local: SocketAddr) -> Address {
     (local.ip().to_canonical().to_string(), local.port())
 }
 
-fn date_micros() -> u128 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_micros()
+fn is_loopback((host, _): &Address) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }

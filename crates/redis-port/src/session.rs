@@ -13,11 +13,10 @@ use crate::error::{Error, shown};
 use crate::job::Job;
 use crate::keys::Database;
 use crate::reply::{Protocol, Reply};
-use crate::request::{UpperCase, integer};
+use crate::request::{COMMAND_BYTES_MAX, UpperCase, integer};
 use crate::subscriptions::Subscriptions;
 use crate::{Client, Port, node};
 
-pub(crate) const COMMAND_BYTES_MAX: usize = 256 * 1024;
 const UNAUTHENTICATED_COMMAND_BYTES_MAX: usize = 4 * 1024;
 
 pub(crate) struct Session<'a> {
@@ -115,7 +114,7 @@ impl<'a> Session<'a> {
             }
             b"SENTINEL" if let Some(sentinel) = &self.port.sentinel => {
                 self.port.check_ready()?;
-                sentinel.execute(arguments, client.local_address())
+                sentinel.execute(self.port.terms.as_ref(), arguments, client.local_address())
             }
             b"ECHO" | b"SELECT" | b"INFO" | b"ROLE" | b"TIME" | b"CONFIG" | b"CLUSTER"
             | b"WAIT" | b"WAITAOF" => {
@@ -135,8 +134,8 @@ impl<'a> Session<'a> {
 
     fn begin_on_keys(&mut self, words: Vec<Bytes>, client: &mut dyn Client) -> Result<Step, Error> {
         let identity = self.identify(client);
-        let step = self.commands.begin(self.port, identity, self.database, words)?;
-        if let Step::Job(job) = &step {
+        let mut step = self.commands.begin(self.port, identity, self.database, words)?;
+        if let Step::Job(job) = &mut step {
             job.admit(self.port, client)?;
         }
         Ok(step)

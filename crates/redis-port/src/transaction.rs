@@ -16,7 +16,7 @@ use bytes::Bytes;
 use tenure_core::LockName;
 
 use crate::error::{Error, Reason, shown};
-use crate::keys::{Database, Entry, NO_TTL, Value};
+use crate::keys::{Database, Entry, LatchId, NO_TTL, Value};
 use crate::reply::Reply;
 pub(crate) use changes::{Action, Change};
 
@@ -25,6 +25,7 @@ pub(crate) struct Transaction {
     database: Database,
     /// Since 1970, by the clock of this node.
     now: Duration,
+    /// Sorted by name.
     keys: Vec<Key>,
     /// Channels and their messages.
     messages: Vec<(Bytes, Bytes)>,
@@ -32,6 +33,14 @@ pub(crate) struct Transaction {
     effects: usize,
     /// The key that has ended the run because it is not in the copy.
     absent_key: Option<(Database, Bytes)>,
+    /// The latch of an earlier release.
+    pub(crate) stored_latch: Option<LatchId>,
+    /// The latch that was looked for in vain.
+    absent_latch: Option<LatchId>,
+    /// The latch of the release in this run.
+    new_latch: Option<LatchId>,
+    /// Nodes without format version 7 ignore a protected `SELECT` in a script, and would grant the same key under another name.
+    pub(crate) is_select_refused: bool,
 }
 
 #[derive(Debug)]
@@ -58,7 +67,7 @@ enum Write {
 }
 
 impl Transaction {
-    /// A copy of the keys with these names, which are distinct.
+    /// A copy of the keys with these names, which are sorted and distinct.
     pub(crate) fn new(
         database: Database,
         now: Duration,
@@ -115,6 +124,14 @@ impl Transaction {
         self.keys.iter().map(|key| (&key.name, &key.stored))
     }
 
+    pub(crate) fn stored_entry(&self, name: &LockName) -> Option<&Entry> {
+        self.keys[self.position(name.as_str().as_bytes())?].stored.as_ref()
+    }
+
+    pub(crate) fn absent_latch(&self) -> Option<LatchId> {
+        self.absent_latch
+    }
+
     pub(crate) fn messages(&self) -> &[(Bytes, Bytes)] {
         &self.messages
     }
@@ -135,23 +152,20 @@ impl Transaction {
         self.keys.iter().all(|key| key.was_value_read || !key.is_changed())
     }
 
-    /// The locks whose values were read.
-    pub(crate) fn read_values(&self) -> impl Iterator<Item = &LockName> {
-        self.keys.iter().filter(|key| key.was_value_read).map(|key| &key.name)
+    /// Whether one conditional write cannot check all that the run depends on.
+    pub(crate) fn has_used_several_keys(&self) -> bool {
+        self.keys.iter().filter(|key| key.was_read).nth(1).is_some()
     }
 
-    /// The locks that were read and are not changed. No command checks them.
-    pub(crate) fn only_read(&self) -> impl Iterator<Item = &LockName> {
-        self.keys.iter().filter(|key| key.was_read && !key.is_changed()).map(|key| &key.name)
+    fn position(&self, name: &[u8]) -> Option<usize> {
+        self.keys.binary_search_by_key(&name, |key| key.name.as_str().as_bytes()).ok()
     }
 
     fn key(&mut self, key: &[u8]) -> Result<&mut Key, Error> {
-        let find =
-            |name: &[u8]| self.keys.iter().position(|known| known.name.as_str().as_bytes() == name);
         // Most keys are their own names, and need no allocation.
-        let plain = if self.database == Database::default() { find(key) } else { None };
+        let plain = if self.database == Database::default() { self.position(key) } else { None };
         let Some(position) =
-            plain.or_else(|| find(self.database.lock_name(key).as_str().as_bytes()))
+            plain.or_else(|| self.position(self.database.lock_name(key).as_str().as_bytes()))
         else {
             self.absent_key = Some((self.database, Bytes::copy_from_slice(key)));
             return Err(Error::script(format_args!("the key '{}' is not in KEYS", shown(key))));

@@ -362,6 +362,9 @@ impl Service {
             };
             // The server does not wait longer for clients that stay connected.
             let _ = timeout_at(deadline, closed).await;
+            if let Some(redis) = &self.redis {
+                redis.leave().await;
+            }
             self.app().backend.stop().await;
         })
     }

@@ -141,6 +141,21 @@ async def test_holder_extends_and_releases_above_the_rate(servers: Servers, tenu
     assert replies[-1] == [1]
 
 
+async def test_batch_with_a_released_key_extends_above_the_rate(servers: Servers, tenure: Tenure) -> None:
+    limited = await connect_with_new_key(servers, tenure, requests_per_second=3)
+    assert await limited.run(lua.ENTER, "k", "ann", 600_000) == 1
+    batch = evaluation(lua.EXTEND_ENTERED, "released k", "ann", 700_000)
+    acquires = [evaluation("return redis.call('setnx', KEYS[2], 'ann')", f"k l{number}") for number in range(100)]
+    replies = await limited.pipeline(*acquires, *[batch] * 20)
+    assert REJECTED in replies[:100]
+    assert replies[100:] == [[None, 1]] * 20
+
+
+async def test_command_that_exceeds_a_quota_with_one_key_acquires_none(servers: Servers) -> None:
+    limited = await connect_with_new_key(servers, await servers.tenure(), held=2)
+    assert await limited.pipeline("MSETNX a 1 b 2 c 3", "EXISTS a b c", "MSETNX a 1 b 2") == [REJECTED, 0, 1]
+
+
 async def test_ttl_above_max_ttl_is_an_error(servers: Servers, tenure: Tenure) -> None:
     limited = await connect_with_new_key(servers, tenure, max_ttl=600)
     assert await limited.pipeline("SET k ann NX PX 600001", "SET k ann NX", "SETNX k ann") == [REJECTED] * 3

@@ -42,12 +42,11 @@ async def test_each_form_of_acquire_succeeds_once(client: Client) -> None:
 async def test_msetnx_acquires_all_keys_or_none(client: Client) -> None:
     assert await client.call("SETNX b bob") == 1
     assert await client.call("MSETNX a ann b ann c ann") == 0
-    assert await client.call("MSETNX a ann c bob") == REJECTED
     assert await client.call("MGET a b c") == [None, "bob", None]
-    assert await client.call("MSETNX a ann a ann") == 1
+    assert await client.pipeline("MSETNX a ann a ann c cid", "MGET a c") == [1, ["ann", "cid"]]
 
 
-async def test_conditional_set_changes_value_and_ttl_and_keeps_the_token(client: Client) -> None:
+async def test_conditional_set_changes_the_token_only_with_the_value(client: Client) -> None:
     assert await client.pipeline("SET k ann XX EX 60", "SET k ann IFEQ ann EX 60", "EXISTS k") == [None, None, 0]
     assert await client.call("SET k ann NX EX 3600") == OK
     token = await client.call("TENURE.TOKEN k ann")
@@ -56,7 +55,7 @@ async def test_conditional_set_changes_value_and_ttl_and_keeps_the_token(client:
     assert await client.call("SET k ann XX EX 10800") == OK
     assert await hours_left(client, "k") == 3
     assert await client.call("SET k ann IFEQ ann PX 7200000") == OK
-    assert await hours_left(client, "k") == 2
+    assert [await hours_left(client, "k"), await client.call("TENURE.TOKEN k ann")] == [2, token]
     for command, hours in [
         ("SET k bob XX EX 36000", 10),
         ("SET k cid IFEQ bob KEEPTTL", 10),
@@ -64,7 +63,9 @@ async def test_conditional_set_changes_value_and_ttl_and_keeps_the_token(client:
     ]:
         assert await client.pipeline(command, "GET k", "DELIFEQ k ann") == [OK, command.split()[2], 0]
         assert await hours_left(client, "k") == hours
-    assert await client.pipeline("SET k ann XX", "TTL k", "TENURE.TOKEN k ann") == [OK, -1, token]
+        earlier, token = token, await client.call("TENURE.TOKEN k", command.split()[2])
+        assert token > earlier
+    assert await client.pipeline("SET k dan XX", "TTL k", "TENURE.TOKEN k dan") == [OK, -1, token]
 
 
 async def test_use_as_a_cache_is_rejected(client: Client) -> None:
@@ -144,11 +145,11 @@ async def test_token_is_that_of_the_holder_and_rises(client: Client, tenure: Ten
     assert tokens[0] < tokens[1] < tokens[2]
 
 
-async def test_keys_that_are_acquired_together_are_one_grant(client: Client) -> None:
+async def test_keys_that_are_acquired_together_have_their_own_ttls(client: Client) -> None:
     assert await client.run(lua.ACQUIRE, "a b c", "ann", 7_200_000) == 3
     assert await client.call("EXPIRE a 18000") == 1
-    assert await client.call("EXPIRE a 3600") == REJECTED
-    assert [await hours_left(client, key) for key in "abc"] == [5, 5, 5]
+    assert await client.call("EXPIRE b 3600") == 1
+    assert [await hours_left(client, key) for key in "abc"] == [5, 1, 2]
     assert await client.run(lua.EXTEND, "a b c", "ann", 10_800_000) == 3
     assert [await hours_left(client, key) for key in "abc"] == [3, 3, 3]
     assert await client.pipeline("DEL b", "MGET a b c") == [1, ["ann", None, "ann"]]
@@ -261,7 +262,6 @@ async def test_rejected_transaction_changes_nothing(client: Client) -> None:
     rests: list[list[Command]] = [
         ["INCR n"],
         ["SET l v"],
-        ["SETNX l bob"],
         ["SELECT 1"],
         ["GET k"] * 2048,
         [evaluation("return 1")] * 17,
@@ -275,7 +275,6 @@ async def test_rejected_transaction_changes_nothing(client: Client) -> None:
 @pytest.mark.parametrize("storage", ["log"])
 async def test_command_has_at_most_256_keys(client: Client) -> None:
     keys = [f"k{number}" for number in range(257)]
-    assert await client.run(lua.ACQUIRE, " ".join(keys), "ann", 600_000) == REJECTED
     assert await client.pipeline(("MGET", *keys), ("DEL", *keys)) == [REJECTED] * 2
     assert await client.run(lua.ACQUIRE, " ".join(keys[1:]), "ann", 600_000) == 256
     assert await client.call("EXISTS", *keys[1:]) == 256

@@ -140,10 +140,10 @@ async def test_error_with_input_in_it_is_one_line(client: Client) -> None:
 
 
 @on_the_log
-async def test_command_has_at_most_2048_arguments_and_256_kib(servers: Servers, tenure: Tenure, client: Client) -> None:
-    assert await client.run("return #ARGV", "", *["a"] * 2045) == 2045
+async def test_command_has_limits_of_arguments_and_bytes(servers: Servers, tenure: Tenure, client: Client) -> None:
+    assert await client.run("return #ARGV", "", *["a"] * 65_533) == 65_533
     assert await client.call("ECHO", "a" * 255 * KIB) == "a" * 255 * KIB
-    for command in [evaluation("return #ARGV", "", *["a"] * 2047), ("ECHO", "a" * 256 * KIB)]:
+    for command in [evaluation("return #ARGV", "", *["a"] * 65_534), "MGET" + " a" * 2048, ("ECHO", "a" * 256 * KIB)]:
         assert await (await connect(servers, tenure.port)).pipeline(command) == [REJECTED]
 
 

@@ -22,7 +22,7 @@ from resp import (
     evaluation,
     repeat_until_answered,
 )
-from servers import HOST, MASTER_NAME, Servers, wait_until_not_ready
+from servers import HOST, MASTER_NAME, PASSWORD, Servers, wait_until_not_ready
 from waiting import wait_until
 
 FIND_MASTER = f"SENTINEL GET-MASTER-ADDR-BY-NAME {MASTER_NAME}"
@@ -178,15 +178,15 @@ async def test_node_without_a_majority_returns_no_result(servers: Servers) -> No
     *followers, leader = tenure.cluster.nodes
     commands = ["SET k ann NX", "SETNX held bob", "GET k", "EXISTS held", "DEL held", "PTTL held", "PEXPIRE k 9000"]
     scripts = [evaluation(lua.ACQUIRE, "l", "ann", 600_000), evaluation(lua.RELEASE, "held", "bob")]
-    clients = {command: await connect(servers, tenure.ports[leader]) for command in [*commands, *scripts]}
     await hold(servers, tenure.ports[leader], "held")
     for follower in followers:
         follower.kill()
     await wait_until_not_ready(leader)
-    for command, client in clients.items():
-        client.send(command)
-    for command, client in clients.items():
-        assert [await client.receive(), await client.receive()] == [NOT_EXECUTED, CLOSED], command
+    for command in [*commands, *scripts]:
+        client = await connect_anonymously(servers, tenure.ports[leader])
+        _, reply = await client.pipeline(("AUTH", PASSWORD), command)
+        assert reply in (NOT_EXECUTED, CLOSED), command
+        assert await client.receive() == CLOSED
     tenure.cluster.start_again(followers[0])
     assert [len(await tenure.cluster.tokens(name)) for name in ["held", "k", "l"]] == [1, 0, 0]
 

@@ -44,30 +44,29 @@ async def test_release_frees_what_the_grant_still_has(client: Client) -> None:
 
 
 async def test_each_slot_of_a_limiter_gets_one_holder(servers: Servers, tenure: Tenure) -> None:
-    clients = [await connect(servers, tenure.port) for _ in range(5)]
-    slots = await asyncio.gather(*(client.run(lua.ACQUIRE_ANY, "a b c", id(client), 600_000) for client in clients))
-    assert sorted(slots, key=str) == [1, 2, 3, None, None]
+    clients = [await connect(servers, tenure.port) for _ in range(32)]
+    keys = " ".join(f"slot{number}" for number in range(30))
+    slots = await asyncio.gather(*(client.run(lua.ACQUIRE_ANY, keys, id(client), 600_000) for client in clients))
+    assert sorted(slot or 0 for slot in slots) == [0, 0, *range(1, 31)]
 
 
-@on_the_log
-async def test_write_that_depends_on_another_key_is_rejected(client: Client) -> None:
-    assert await client.pipeline("SETNX a ann", "SETNX b ann") == [1, 1]
-    for condition in ["not redis.call('get', 'y')", "redis.call('get', 'b') == 'ann'"]:
-        for write in ["'setnx', 'x', 'ann'", "'del', 'a'", "'expire', 'a', 1", "'getset', 'a', 'bob'"]:
-            assert await client.run(f"if {condition} then redis.call({write}) end", "a b x y") == REJECTED
+async def test_select_is_rejected_while_a_node_can_ignore_it(servers: Servers) -> None:
+    client = await connect(servers, (await servers.tenure(arguments=["--format-version=6"])).port)
+    scripts = [f"redis.pcall('select', {database}) {lua.ACQUIRE}" for database in [1, 0]]
+    assert [await client.run(script, "k", "ann", 600_000) for script in scripts] == [REJECTED, 1]
 
 
 async def test_repeated_unlock_counts_down_once(client: Client) -> None:
     leave_once = f"""
         if redis.call('get', KEYS[2]) then return 'repeated' end
         local left = (function() {lua.LEAVE} end)()
-        return left and redis.call('set', KEYS[2], 0, 'px', 9000) and left"""
+        return left and redis.call('set', KEYS[2], left == 0 and 1 or 0, 'px', 9000) and left"""
     assert await client.run(lua.ENTER, "k", "ann", 600_000) == 1
     token = await client.call("TENURE.TOKEN k ann")
     assert [await client.run(lua.ENTER, "k", holder, 600_000) for holder in ["ann", "bob", "ann"]] == [2, 0, 3]
     assert await client.pipeline("TENURE.TOKEN k ann", "HSETNX k bob 1") == [token, REJECTED]
-    replies = [await client.run(leave_once, f"k redisson_unlock_latch:{{k}}:{request}", "ann") for request in "aabbcc"]
-    assert replies == [2, "repeated", 1, "repeated", 0, None]
+    replies = [await client.run(leave_once, f"k redisson_unlock_latch:{{k}}:{call}", "ann") for call in "aabbccd"]
+    assert replies == [2, "repeated", 1, "repeated", 0, "repeated", None]
     assert await client.call("KEYS *") == []
 
 
@@ -79,6 +78,15 @@ async def test_watchdog_extends_the_locks_that_are_not_lost(client: Client, tenu
     replies = await client.run(lua.EXTEND_ENTERED, " ".join(["missing", "taken", "native", *keys]), "ann", 6_000_000)
     assert replies == [None] * 3 + [1] * 97
     assert [ttl > 600 for ttl in await client.pipeline("TTL k0", "TTL k96", "TTL taken")] == [True, True, False]
+
+
+@on_the_log
+async def test_script_has_at_most_32000_keys(client: Client) -> None:
+    keys = [f"k{number}" for number in range(32_001)]
+    assert await client.run("return #KEYS", " ".join(keys)) == REJECTED
+    assert await client.run("return #KEYS", " ".join(keys[1:])) == 32_000
+    assert await client.run(lua.ACQUIRE, " ".join(keys[:600]), "ann", 600_000) == 600
+    assert await client.run(lua.RELEASE_REMAINING, " ".join(keys[:700]), "ann") == 600
 
 
 async def test_clock_that_is_ahead_removes_no_holder_of_a_sorted_set(client: Client) -> None:
@@ -96,18 +104,10 @@ async def test_set_without_a_condition_needs_a_read(client: Client) -> None:
         assert await client.call("DELIFEQ k bob") == 1
 
 
-async def test_script_that_is_no_single_operation_changes_nothing(client: Client) -> None:
+async def test_rejected_script_changes_nothing(client: Client) -> None:
     assert await client.pipeline("SETNX a ann", "SETNX b ann", "MSETNX c ann d ann") == [1, 1, 1]
     token = await client.call("TENURE.TOKEN a ann")
     for calls in [
-        ["'setnx', 'x', 'ann'", "'setnx', 'y', 'bob'"],
-        ["'set', 'x', 'ann', 'nx', 'ex', 600", "'set', 'y', 'ann', 'nx', 'ex', 900"],
-        ["'setnx', 'x', 'ann'", "'del', 'a'"],
-        ["'expire', 'a', 600", "'expire', 'b', 900"],
-        ["'expire', 'c', 600", "'expire', 'd', 900"],
-        ["'expire', 'c', 600", "'del', 'd'"],
-        ["'getset', 'c', 'bob'"],
-        ["'get', 'y'", "'setnx', 'x', 'ann'"],
         ["'pttl', 'a'", "'del', 'a'"],
         ["'setnx', 'undeclared', 'ann'"],
         ["'setnx', 'x', 'ann'", "'publish', 'x', 'ann'"],

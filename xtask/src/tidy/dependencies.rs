@@ -37,7 +37,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 21] = [
             "tenure-api",
         ],
     ),
-    ("tenure-redis-port", &["tenure-core", "tenure-api", "tenure-service"]),
+    ("tenure-redis-port", &["tenure-core", "tenure-api", "tenure-runtime", "tenure-service"]),
     (
         "tenure-server",
         &[

@@ -1,6 +1,8 @@
 //! The commands of a connection that have no reply yet.
 
-use std::pin::Pin;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
 use futures::stream::FuturesOrdered;
@@ -11,18 +13,27 @@ use futures::{FutureExt, Stream, StreamExt};
 /// Most clients send one command at a time. It runs outside of the [`FuturesOrdered`], which would allocate for it and
 /// wake the connection a second time.
 pub(super) struct InProgress<F: Future> {
+    /// The results that were ready [`during`](Self::during) other work.
+    finished: VecDeque<F::Output>,
     /// Set only while `several` is empty.
     single: Option<F>,
     several: FuturesOrdered<F>,
+    /// It begins when the others have ended. No future is added meanwhile.
+    barrier: Option<F>,
 }
 
-impl<F: Future> InProgress<F> {
+impl<F: Future + Unpin> InProgress<F> {
     pub(super) fn new() -> Self {
-        InProgress { single: None, several: FuturesOrdered::new() }
+        InProgress {
+            finished: VecDeque::new(),
+            single: None,
+            several: FuturesOrdered::new(),
+            barrier: None,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
-        usize::from(self.single.is_some()) + self.several.len()
+        self.finished.len() + self.several.len() + self.single.iter().chain(&self.barrier).count()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -37,19 +48,50 @@ impl<F: Future> InProgress<F> {
             self.several.push_back(future);
         }
     }
-}
 
-impl<F: Future + Unpin> Stream for InProgress<F> {
-    type Item = F::Output;
+    pub(super) fn push_barrier(&mut self, future: F) {
+        self.barrier = Some(future);
+    }
 
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<F::Output>> {
+    pub(super) fn has_barrier(&self) -> bool {
+        self.barrier.is_some()
+    }
+
+    /// Keeps the futures running while the connection waits for something else, because other connections wait for them.
+    pub(super) async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        poll_fn(|context| {
+            let polled = work.as_mut().poll(context);
+            while polled.is_pending()
+                && let Poll::Ready(Some(output)) = self.poll_running(context)
+            {
+                self.finished.push_back(output);
+            }
+            polled
+        })
+        .await
+    }
+
+    fn poll_running(&mut self, context: &mut Context<'_>) -> Poll<Option<F::Output>> {
         if !self.several.is_empty() {
             return self.several.poll_next_unpin(context);
         }
-        let Some(single) = &mut self.single else { return Poll::Ready(None) };
-        let output = ready!(single.poll_unpin(context));
-        self.single = None;
+        let next = if self.single.is_some() { &mut self.single } else { &mut self.barrier };
+        let Some(future) = next else { return Poll::Ready(None) };
+        let output = ready!(future.poll_unpin(context));
+        *next = None;
         Poll::Ready(Some(output))
+    }
+}
+
+impl<F: Future<Output: Unpin> + Unpin> Stream for InProgress<F> {
+    type Item = F::Output;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<F::Output>> {
+        match self.finished.pop_front() {
+            None => self.poll_running(context),
+            finished => Poll::Ready(finished),
+        }
     }
 }
 

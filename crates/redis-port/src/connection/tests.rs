@@ -7,7 +7,7 @@ use tenure_service::{Identity, Limited, NotIdentified, Service};
 
 use super::*;
 use crate::Reason;
-use crate::origin::tests::FakeSocket;
+use crate::job::tests::FakeSocket;
 
 struct Anyone;
 
@@ -49,6 +49,11 @@ impl Client for Anyone {
     fn count_rejection(&self, _: Reason) {}
 }
 
+async fn serve(port: &Port, stream: &mut dyn Stream) {
+    let never = || std::future::pending().boxed();
+    port.serve(stream, &mut Anyone, &FakeSocket { has_ended: false }, never(), never()).await;
+}
+
 /// The replies to a client that sends all its commands and then closes its side.
 async fn replies(commands: &str) -> String {
     let log = Log::open(Options::memory()).await.unwrap();
@@ -56,7 +61,7 @@ async fn replies(commands: &str) -> String {
     let (mut near, mut far) = tokio::io::duplex(1 << 20);
     near.write_all(commands.as_bytes()).await.unwrap();
     near.shutdown().await.unwrap();
-    port.serve(&mut far, &mut Anyone, &FakeSocket::Open, Box::pin(std::future::pending())).await;
+    serve(&port, &mut far).await;
     let mut replies = String::new();
     near.read_to_string(&mut replies).await.unwrap();
     replies
@@ -70,6 +75,26 @@ async fn commands_on_one_key_keep_their_order_in_a_long_pipeline() {
     };
     let commands: String = (0..keys).map(cycle).collect();
     assert!(replies(&commands).await == "+OK\r\n+OK\r\n$1\r\nv\r\n:1\r\n:1\r\n".repeat(keys));
+}
+
+#[tokio::test]
+async fn client_that_reads_no_replies_delays_no_other_on_its_key() {
+    let log = Log::open(Options::memory()).await.unwrap();
+    let port = Port::new(Service::in_process(Arc::new(log)), None);
+    let [(mut slow, mut slow_end), (mut other, mut other_end)] = [64; 2].map(tokio::io::duplex);
+    let clients = async {
+        // The reply to `INFO` fills the pipe.
+        slow.write_all(b"INFO\nSETNX k a\nDEL k\nSETNX k b\n").await.unwrap();
+        slow.read_u8().await.unwrap();
+        other.write_all(b"GET k\n").await.unwrap();
+        let mut reply = [0; 5];
+        other.read_exact(&mut reply).await.unwrap();
+        reply
+    };
+    tokio::select! {
+        reply = clients => assert_eq!(&reply, b"$1\r\nb"),
+        _ = futures::future::join(serve(&port, &mut slow_end), serve(&port, &mut other_end)) => panic!("closed"),
+    }
 }
 
 #[tokio::test]

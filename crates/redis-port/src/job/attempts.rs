@@ -1,29 +1,34 @@
 //! Executes a job: reads its locks, runs it on a copy, and commits its changes, again after a conflict.
+//!
+//! No other command of this node uses the keys meanwhile. So only an expiry, a native client or another node causes a conflict.
 
-use std::collections::BTreeMap;
+use std::slice;
 use std::time::Duration;
 
-use futures::future::join_all;
 use tenure_api::Code;
-use tenure_core::{LockName, Refusal, Time, Token};
-use tenure_service::{Freshness, NewTtl};
-use tokio::time::{Instant, sleep};
+use tenure_core::{LockName, Occupancy, limits};
+use tenure_runtime::system_time;
+use tenure_service::{Freshness, Service};
+use tokio::time::sleep;
 
 use super::commit::{Commit, Committed};
 use super::decision::{Decision, Runner};
+use super::progress::Progress;
 use super::shortcut::Shortcut;
-use super::{Job, Pacing, Program};
 use crate::Port;
-use crate::channels::Publication;
 use crate::error::{Error, Reason};
-use crate::keys::{Entry, Value};
-use crate::origin::{Origin, WriteGuard, WriteKind};
+use crate::key_order::{Read, Turn};
+use crate::keys::Entry;
+use crate::origin::Origin;
 use crate::reply::Reply;
+use crate::term::{Access, OUTAGE_WAIT_MAX, Permit};
 use crate::transaction::{Action, Change, Transaction};
 
-pub(super) const CONFLICTS_MAX: usize = 8;
-/// How long a job that was not executed is repeated, and the delay before each attempt.
-const RETRY_MAX: Duration = Duration::from_secs(5);
+/// After these conflicts, the other nodes have to wait for the job.
+const SHARED_CONFLICTS_MAX: usize = 3;
+/// Besides one for each key. Only a server of an earlier version can cause so many.
+const CONFLICTS_MAX: usize = 100;
+/// Before a job that was not executed is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Right after an election, a node may not know yet which commands the new leader has.
 const UNSUPPORTED_RETRIES_MAX: usize = 3;
@@ -31,16 +36,15 @@ const UNSUPPORTED_RETRIES_MAX: usize = 3;
 pub(super) struct Attempts<'a> {
     runner: Runner<'a>,
     port: &'a Port,
-    guard: WriteGuard<'a>,
-    received_at: Instant,
+    commit: Commit<'a>,
+    origin: Origin<'a>,
+    turn: Turn<'a>,
+    access: Access,
+    permit: Option<Permit<'a>>,
     /// How recent the next read must be.
     wanted: Freshness,
     conflicts: usize,
-    /// See [`Commit::first_deadline`].
-    first_deadlines: BTreeMap<LockName, Time>,
-    /// The locks that an attempt has changed although it has failed for others, as they were before. Later runs see them
-    /// like that, and must make the same change.
-    committed: BTreeMap<LockName, (Option<Entry>, Action)>,
+    progress: Progress,
 }
 
 #[derive(Debug)]
@@ -51,26 +55,24 @@ pub(super) enum Failure {
 }
 
 impl<'a> Attempts<'a> {
+    /// For a job whose turn has come.
     pub(super) fn new(
-        job: &'a Job,
-        program: &'a Program,
+        runner: Runner<'a>,
         port: &'a Port,
-        pacing: &'a Pacing,
         origin: Origin<'a>,
+        turn: Turn<'a>,
     ) -> Self {
-        Attempts {
-            runner: Runner::new(job, program, pacing),
-            port,
-            guard: origin.guard(),
-            received_at: origin.received_at,
-            wanted: Freshness::Local,
-            conflicts: 0,
-            first_deadlines: BTreeMap::new(),
-            committed: BTreeMap::new(),
-        }
+        // The second key of a script may be only a channel. Its run shows that.
+        let (access, wanted) = match runner.names.len() {
+            0..=2 => (Access::Shared, Freshness::Local),
+            _ => (Access::Exclusive, Freshness::Current),
+        };
+        let commit = Commit { service: &port.service, identity: &runner.job.identity };
+        let (permit, conflicts, progress) = Default::default();
+        Attempts { runner, port, commit, origin, turn, access, permit, wanted, conflicts, progress }
     }
 
-    pub(super) async fn run(mut self) -> Result<Reply, Error> {
+    pub(super) async fn run(&mut self) -> Result<Reply, Error> {
         let mut retries = 0;
         let error = loop {
             match self.attempt().await {
@@ -85,10 +87,22 @@ impl<'a> Attempts<'a> {
             }
         };
         // An error would say that nothing has changed.
-        Err(if self.committed.is_empty() { error } else { Error::Unknown })
+        Err(if self.progress.has_committed() { Error::Unknown } else { error })
     }
 
+    /// What was not executed is repeated, unless the client is better served by another node.
+    fn can_retry(&self, code: Code, retries: usize) -> bool {
+        let is_temporary = match code {
+            Code::NotSupported => retries < UNSUPPORTED_RETRIES_MAX,
+            code => code == Code::Unavailable,
+        };
+        let age = system_time().since(self.origin.arrival);
+        is_temporary && self.port.check_ready().is_ok() && age < OUTAGE_WAIT_MAX
+    }
+
+    /// `None`: the job needs another attempt.
     async fn attempt(&mut self) -> Result<Option<Reply>, Failure> {
+        self.get_permit().await?;
         if let Some((reply, change)) = self.decide_by_shortcut() {
             return Ok(self.commit_shortcut(&change).await?.then_some(reply));
         }
@@ -100,68 +114,106 @@ impl<'a> Attempts<'a> {
         .await
     }
 
+    async fn get_permit(&mut self) -> Result<(), Error> {
+        if let (None, Some(term)) = (&self.permit, self.origin.term) {
+            // Other nodes must not wait for a whole pipeline of slow scripts.
+            self.runner.pacing.pause().await;
+            self.permit = Some(term.permit(self.access, self.origin.arrival).await?);
+        }
+        Ok(())
+    }
+
+    /// True: the job must read again, when the other nodes have paused.
+    fn demand_exclusive_access(&mut self) -> bool {
+        let is_lacking = self.access == Access::Shared && self.origin.term.is_some();
+        if is_lacking {
+            (self.access, self.permit) = (Access::Exclusive, None);
+            self.wanted = self.wanted.max(Freshness::Current);
+            self.progress.forget_refusals();
+        }
+        is_lacking
+    }
+
+    fn count_conflict(&mut self) -> Result<(), Error> {
+        self.wanted = self.wanted.max(Freshness::Current);
+        self.conflicts += 1;
+        if self.conflicts >= SHARED_CONFLICTS_MAX {
+            self.demand_exclusive_access();
+        }
+        if self.conflicts > CONFLICTS_MAX + self.runner.names.len() {
+            let text = "TRYAGAIN Tenure has not executed this command: its keys keep changing";
+            return Err(Error::Rejected(Reason::Conflict, text.to_owned()));
+        }
+        Ok(())
+    }
+
     /// What this node knows is enough, because the commit checks it.
     fn decide_by_shortcut(&self) -> Option<(Reply, Change)> {
         let shortcut = Shortcut::of(self.runner.program).filter(|_| self.conflicts == 0)?;
         let names @ [name] = &self.runner.names[..] else { return None };
         let lock = self.port.service.local_occupancies(names).ok()?.0.pop()?;
-        shortcut.decide(name, Entry::of(lock, &self.runner.job.identity.name))
+        shortcut.decide(name, Entry::of(lock, &self.commit.identity.name))
     }
 
     /// False: the lock has changed.
     async fn commit_shortcut(&mut self, change: &Change) -> Result<bool, Failure> {
-        self.guard
-            .check(change.lease.map_or(WriteKind::Acquire, WriteKind::ReleaseByValue))
-            .await?;
-        let (service, identity) = (&self.port.service, &self.runner.job.identity);
-        let commit = Commit { service, identity, first_deadline: None, token: None };
-        let is_committed = matches!(commit.send(change).await?, Committed::All);
-        if !is_committed {
-            self.count_conflict();
+        self.origin.confirm_term().await?;
+        self.begin_write(slice::from_ref(change), change.lease.is_some())?;
+        match self.commit.send(change).await? {
+            Committed::All => return Ok(true),
+            Committed::Refused(refusal) => self.progress.record_refusal(&change.names[0], &refusal),
+            Committed::Only(_) => {}
         }
-        Ok(is_committed)
+        self.count_conflict()?;
+        Ok(false)
     }
 
-    fn count_conflict(&mut self) {
-        self.wanted = self.wanted.max(Freshness::Current);
-        self.conflicts += 1;
-    }
-
-    /// What was not executed is repeated, unless the client is better served by another node.
-    fn can_retry(&self, code: Code, retries: usize) -> bool {
-        let is_temporary = match code {
-            Code::NotSupported => retries < UNSUPPORTED_RETRIES_MAX,
-            code => code == Code::Unavailable,
-        };
-        is_temporary && self.port.check_ready().is_ok() && self.received_at.elapsed() < RETRY_MAX
+    fn begin_write(&mut self, changes: &[Change], is_release_by_value: bool) -> Result<(), Error> {
+        self.turn.last_read = None;
+        self.origin.check_write(&self.port.service, changes, is_release_by_value)
     }
 
     /// Runs the program until the copy has all its keys, and is recent enough for its result.
     pub(super) async fn decide(&mut self) -> Result<Decision, Failure> {
+        let Commit { service, identity } = self.commit;
         loop {
-            let (names, service) = (&self.runner.names, &self.port.service);
-            let (locks, freshness) = match self.wanted {
-                _ if names.is_empty() => (Vec::new(), Freshness::CurrentTimes),
-                Freshness::Local => service.local_occupancies(names)?,
-                wanted => service.occupancies(names, wanted).await?,
-            };
-            let stored =
-                names.iter().zip(locks).map(|(name, lock)| match self.committed.get(name) {
-                    Some((before, _)) => before.clone(),
-                    None => Entry::of(lock, &self.runner.job.identity.name),
-                });
-            let decision = self.runner.decide(stored.collect()).await;
-            if let Some((database, key)) = decision.copy.absent_key()
-                && self.runner.add_database(*database, key)?
-            {
-                continue;
-            }
+            self.get_permit().await?;
+            let (locks, freshness) = self.read().await?;
+            let entry = |(name, lock)| self.progress.entry(name, Entry::of(lock, &identity.name));
+            let stored = self.runner.names.iter().zip(locks).map(entry).collect();
+            let decision = self.runner.decide(stored, service.format_version()).await;
             let needed = decision.needed_freshness();
             self.wanted = freshness.max(needed);
-            if freshness >= needed {
+            let must_run_again = self.runner.add_absent_key(&decision.copy)?
+                || decision.copy.has_used_several_keys() && self.demand_exclusive_access()
+                || freshness < needed
+                // A refusal does not show whether the client may change the key.
+                || decision.result.is_err() && self.progress.forget_refusals()
+                || self.runner.add_latch(&decision, service).await?;
+            if !must_run_again {
                 return Ok(decision);
             }
         }
+    }
+
+    async fn read(&mut self) -> Result<(Vec<Occupancy>, Freshness), tenure_service::Error> {
+        let (service, wanted) = (&self.port.service, self.wanted);
+        let name = match &self.runner.names[..] {
+            [name] if wanted > Freshness::Local => name,
+            names => return read_all(service, names, wanted).await,
+        };
+        if let Some(read) = &self.turn.last_read
+            && (read.name == *name
+                && read.began_at > self.origin.arrival
+                && read.freshness >= wanted)
+        {
+            return Ok((vec![read.lock.clone()], read.freshness));
+        }
+        let began_at = system_time();
+        let (locks, freshness) = service.occupancies(&self.runner.names, wanted).await?;
+        let read = Read { name: name.clone(), began_at, lock: locks[0].clone(), freshness };
+        self.turn.last_read = Some(Box::new(read));
+        Ok((locks, freshness))
     }
 
     /// Commits a decision. `None`: a lock has changed, and the job needs another attempt.
@@ -169,182 +221,112 @@ impl<'a> Attempts<'a> {
         &mut self,
         Decision { copy, result }: Decision,
     ) -> Result<Option<Reply>, Failure> {
+        self.origin.confirm_term().await?;
         let (reply, mut changes) = result?;
-        if !changes.is_empty() && copy.only_read().next().is_some() {
-            Box::pin(self.runner.check_independence(&copy, &changes)).await?;
-        }
-        let publications = self.publications(&copy, &changes)?;
-        if !self.committed.is_empty() {
-            self.remove_committed(&mut changes)?;
-        }
-        match self.commit(&copy, &changes).await? {
-            Committed::All => {
-                if let Program::Watch(watch) = self.runner.program {
-                    watch.record(&copy);
-                }
-                for publication in publications {
-                    self.port.channels.publish(publication);
-                }
-                return Ok(Some(reply));
-            }
-            // Reads could find a busy lock available again and again. After an old read, the holder may be this client.
-            Committed::Refused(refusal) if self.wanted >= Freshness::Current => {
-                if let Some(reply) =
-                    Box::pin(self.reply_to_refusal(&changes[0].names, &refusal)).await
-                {
-                    return Ok(Some(reply));
-                }
-            }
-            _ => {}
-        }
-        self.count_conflict();
-        if self.conflicts < CONFLICTS_MAX {
+        self.runner.job.check_limits(&changes)?;
+        let publications = self.runner.publications(&copy, &changes)?;
+        self.progress.remove_committed(&mut changes)?;
+        if !changes.is_empty() && !self.commit(&copy, changes).await? {
+            self.count_conflict()?;
             return Ok(None);
         }
-        let text = format!(
-            "TRYAGAIN Tenure has not executed this command: its keys changed {CONFLICTS_MAX} times meanwhile"
-        );
-        Err(Error::Rejected(Reason::Conflict, text).into())
+        self.runner.program.record_watch(&copy);
+        for publication in publications {
+            self.port.channels.publish(publication);
+        }
+        Ok(Some(reply))
     }
 
-    fn publications(
-        &self,
+    /// False: a lock has changed.
+    async fn commit(&mut self, copy: &Transaction, changes: Vec<Change>) -> Result<bool, Failure> {
+        let is_release_by_value =
+            changes.iter().all(|it| matches!(it.action, Action::Release { .. }))
+                && self.runner.program.can_compare_values()
+                && copy.has_read_changed_values();
+        self.begin_write(&changes, is_release_by_value)?;
+        if copy.has_used_several_keys() {
+            return Box::pin(self.commit_several(copy, changes)).await;
+        }
+        let outcome = self.commit.send(&changes[0]).await?;
+        let is_done = matches!(outcome, Committed::All);
+        if !is_done {
+            self.progress.record(copy, &changes[0], &outcome);
+        }
+        Ok(is_done)
+    }
+
+    /// Acquires go first: a native client or a quota can refuse one, and only they can be undone.
+    async fn commit_several(
+        &mut self,
         copy: &Transaction,
-        changes: &[Change],
-    ) -> Result<Vec<Publication>, Error> {
-        if copy.messages().is_empty() {
-            return Ok(Vec::new());
+        changes: Vec<Change>,
+    ) -> Result<bool, Failure> {
+        let (acquires, others): (Vec<_>, Vec<_>) =
+            changes.into_iter().partition(|it| it.lease.is_none());
+        let mut result = self.send_all(copy, &acquires).await;
+        if let Ok(true) = result {
+            result = self.send_all(copy, &others).await;
         }
-        let about = changes.first().map(|change| &change.names[0]).or(self.runner.names.first());
-        let (messages, identity) = (copy.messages().iter(), &self.runner.job.identity);
-        messages
-            .map(|(channel, message)| Publication::new(channel, message, about, identity))
-            .collect()
+        match &result {
+            // The access was exclusive only while the term lasted.
+            Ok(true) => self.origin.confirm_term().await?,
+            Err(error) if is_unknown(error) => {}
+            _ => self.undo_acquires().await.map_err(|_| Error::Unknown)?,
+        }
+        Ok(result?)
     }
 
-    fn remove_committed(&self, changes: &mut Vec<Change>) -> Result<(), Error> {
-        for (name, (_, action)) in &self.committed {
-            let same =
-                changes.iter_mut().find(|it| it.action == *action && it.names.contains(name));
-            same.ok_or(Error::Unknown)?.names.retain(|other| other != name);
-        }
-        changes.retain(|change| !change.names.is_empty());
-        Ok(())
-    }
-
-    async fn commit(
+    async fn send_all(
         &mut self,
         copy: &Transaction,
         changes: &[Change],
-    ) -> Result<Committed, Failure> {
-        let Some(first) = changes.first() else { return Ok(Committed::All) };
-        let has_compared = matches!(first.action, Action::Release)
-            && self.runner.program.can_compare_values()
-            && copy.has_read_changed_values();
-        self.guard.check(write_kind(changes, has_compared)).await?;
-        if changes.len() > 1 {
-            return Box::pin(self.commit_each(copy, changes)).await;
-        }
-        let outcome = self.prepare(copy, first).send(first).await?;
-        if let Committed::Only(names) = &outcome {
-            self.record(copy, names, &first.action);
-        }
-        Ok(outcome)
-    }
-
-    /// Sends the changes of several grants at the same time, so that they share a sync.
-    async fn commit_each(
-        &mut self,
-        copy: &Transaction,
-        changes: &[Change],
-    ) -> Result<Committed, Failure> {
-        let commits: Vec<_> =
-            changes.iter().map(|change| self.prepare(copy, change).send(change)).collect();
-        let (mut whole, mut errors) = (Committed::All, Vec::new());
-        for (change, outcome) in changes.iter().zip(join_all(commits).await) {
+    ) -> Result<bool, tenure_service::Error> {
+        let (mut is_done, mut errors) = (true, Vec::new());
+        for (change, outcome) in changes.iter().zip(self.commit.send_all(changes).await) {
+            is_done &= matches!(outcome, Ok(Committed::All));
             match outcome {
-                Ok(Committed::All) => self.record(copy, &change.names, &change.action),
-                Ok(Committed::Only(names)) => {
-                    self.record(copy, &names, &change.action);
-                    whole = Committed::Only(names);
-                }
-                Ok(Committed::Refused(_)) => {
-                    unreachable!("an acquire is the only change of its job")
-                }
+                Ok(outcome) => self.progress.record(copy, change, &outcome),
                 Err(error) => errors.push(error),
             }
         }
-        let worst =
-            errors.into_iter().max_by_key(|error| matches!(error.code, Code::Unknown | Code::Bug));
-        worst.map_or(Ok(whole), |error| Err(error.into()))
+        errors.into_iter().max_by_key(is_unknown).map_or(Ok(is_done), Err)
     }
 
-    fn prepare(&mut self, copy: &Transaction, change: &Change) -> Commit<'a> {
-        let first_deadline = match change.action {
-            // It must check the TTL that it has read.
-            Action::Amend { .. } if copy.has_read_ttl() => None,
-            Action::Shorten { if_expires_at, .. }
-            | Action::Amend { ttl: NewTtl::Exactly { if_expires_at, .. }, .. } => {
-                Some(*self.first_deadlines.entry(change.names[0].clone()).or_insert(if_expires_at))
-            }
-            _ => None,
+    /// While the term lasts, no Redis client can have seen them, or acquired one of these locks.
+    async fn undo_acquires(&mut self) -> Result<(), Failure> {
+        let Some(names) = self.progress.only_acquired().filter(|it| !it.is_empty()) else {
+            return Ok(());
         };
-        // A holder that re-enters all the time would otherwise keep its own watchdog from extending.
-        let token = if self.conflicts > 0 { token_of_hash(copy, change) } else { None };
-        Commit {
-            service: &self.port.service,
-            identity: &self.runner.job.identity,
-            first_deadline,
-            token,
-        }
-    }
-
-    fn record(&mut self, copy: &Transaction, names: &[LockName], action: &Action) {
-        for (name, before) in copy.stored().filter(|(name, _)| names.contains(name)) {
-            self.committed.insert(name.clone(), (before.clone(), action.clone()));
-        }
-    }
-
-    /// Runs the program on what a refusal shows: the locks that are in the way, and the holders of the first one.
-    async fn reply_to_refusal(&self, wanted: &[LockName], refusal: &Refusal) -> Option<Reply> {
-        let (blocked, holders) = match refusal {
-            Refusal::Held(held) => (&held.blocked_by[..], &held.holders[..]),
-            Refusal::CapacityMismatch { name, .. } => (std::slice::from_ref(name), &[][..]),
-            _ => (wanted, &[][..]),
+        let Commit { service, identity } = self.commit;
+        let (locks, _) = read_all(service, &names, Freshness::Current).await?;
+        self.origin.confirm_term().await?;
+        let release = |(name, lock)| {
+            let lease = Entry::of(lock, &identity.name)?.grant?.lease;
+            service.has_made_lease(&lease).then(|| Change::release(name, lease))
         };
-        let entry = |name| {
-            let position = blocked.iter().position(|blocked| blocked == name)?;
-            Some(Entry::of_refusal(holders.first().filter(|_| position == 0)))
-        };
-        let Decision { copy, result } =
-            self.runner.decide(self.runner.names.iter().map(entry).collect()).await;
-        let shows_all = blocked.len() == 1 && !holders.is_empty();
-        let is_enough = shows_all
-            || !copy.has_read_ttl()
-                && copy.read_values().all(|name| !blocked.iter().skip(1).any(|it| it == name));
-        let is_known = is_enough && copy.only_read().all(|name| wanted.contains(name));
-        let (reply, changes) = result.ok()?;
-        (is_known && changes.is_empty() && copy.messages().is_empty()).then_some(reply)
+        let releases: Vec<_> = names.into_iter().zip(locks).filter_map(release).collect();
+        self.commit.send_all(&releases).await.into_iter().try_for_each(|it| it.map(drop))?;
+        self.progress.forget_committed();
+        Ok(())
     }
 }
 
-/// The leases of several grants are combined, so that the result differs if a later attempt turns to another grant.
-fn write_kind(changes: &[Change], has_compared_values: bool) -> WriteKind {
-    let can_end_grant =
-        |change: &&Change| !matches!(change.action, Action::Renew { .. } | Action::RenewIf { .. });
-    let leases = changes.iter().filter(can_end_grant).filter_map(|change| change.lease);
-    let combined = leases.reduce(|all, lease| std::array::from_fn(|at| all[at] ^ lease[at]));
-    match (&changes[0].action, combined) {
-        (Action::Acquire { .. }, _) => WriteKind::Acquire,
-        (_, None) => WriteKind::Extend,
-        (Action::Release, Some(lease)) if has_compared_values => WriteKind::ReleaseByValue(lease),
-        (_, Some(lease)) => WriteKind::Other(lease),
+async fn read_all(
+    service: &Service,
+    names: &[LockName],
+    wanted: Freshness,
+) -> Result<(Vec<Occupancy>, Freshness), tenure_service::Error> {
+    let (mut all, mut least) = (Vec::new(), Freshness::CurrentTimes);
+    for part in names.chunks(limits::LOCKS_IN_REQUEST_MAX) {
+        let (locks, freshness) = service.occupancies(part, wanted).await?;
+        all.extend(locks);
+        least = least.min(freshness);
     }
+    Ok((all, least))
 }
 
-fn token_of_hash(copy: &Transaction, change: &Change) -> Option<Token> {
-    let (_, entry) = copy.stored().find(|(name, _)| **name == change.names[0])?;
-    entry.as_ref().filter(|entry| matches!(entry.value, Value::Hash(_)))?.token
+fn is_unknown(error: &tenure_service::Error) -> bool {
+    matches!(error.code, Code::Unknown | Code::Bug)
 }
 
 impl From<Error> for Failure {

@@ -17,11 +17,8 @@ pub(crate) struct Pacing(Mutex<Option<Instant>>);
 impl Pacing {
     /// Does the work when no pause is in effect, and begins one if it was slow.
     pub(super) async fn run<T>(&self, work: impl FnOnce() -> T) -> T {
-        let mut began = Instant::now();
-        while let Some(end) = self.pause_after(began) {
-            sleep_until(end).await;
-            began = Instant::now();
-        }
+        self.pause().await;
+        let began = Instant::now();
         let result = work();
         let ended = Instant::now();
         if ended - began > SLOW {
@@ -30,7 +27,13 @@ impl Pacing {
         result
     }
 
-    fn pause_after(&self, now: Instant) -> Option<Instant> {
-        self.0.lock().filter(|end| *end > now)
+    pub(super) async fn pause(&self) {
+        while let Some(end) = self.end_of_pause() {
+            sleep_until(end).await;
+        }
+    }
+
+    fn end_of_pause(&self) -> Option<Instant> {
+        self.0.lock().filter(|end| *end > Instant::now())
     }
 }

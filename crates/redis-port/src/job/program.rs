@@ -9,7 +9,7 @@ use tenure_core::{LockName, limits};
 use crate::error::{Error, Reason};
 use crate::keys::{Auxiliary, Database, Entry};
 use crate::reply::Reply;
-use crate::script::{RESULT_BYTES_MAX, Script};
+use crate::script::{Script, result_bytes_max};
 use crate::transaction::Transaction;
 use crate::verb::Verb;
 
@@ -53,10 +53,6 @@ impl Watch {
         Watch { names, seen: OnceLock::new() }
     }
 
-    pub(super) fn record(&self, transaction: &Transaction) {
-        self.seen.get_or_init(|| transaction.stored().map(|(_, entry)| entry.clone()).collect());
-    }
-
     fn is_unchanged(&self, transaction: &mut Transaction) -> Result<bool, Error> {
         let seen = self.seen.get().ok_or_else(|| {
             let text =
@@ -88,6 +84,13 @@ impl Program {
                 };
                 calls.iter().map(execute).collect::<Result<_, _>>().map(Reply::Array)
             }
+        }
+    }
+
+    /// Lets a `WATCH` keep what it has read.
+    pub(super) fn record_watch(&self, copy: &Transaction) {
+        if let Program::Watch(watch) = self {
+            watch.seen.get_or_init(|| copy.stored().map(|(_, entry)| entry.clone()).collect());
         }
     }
 
@@ -164,7 +167,7 @@ impl Call {
             Call::Command(_, words) | Call::WithoutKeys(words) => {
                 words.len() * limits::NOTE_BYTES_MAX
             }
-            Call::Script { .. } => RESULT_BYTES_MAX,
+            Call::Script { keys, .. } => result_bytes_max(*keys),
             Call::Decided(_) => limits::NOTE_BYTES_MAX,
         }
     }

@@ -38,17 +38,17 @@ impl<'a> Shortcut<'a> {
 
     /// The reply and the change, if the command succeeds on this key.
     pub(super) fn decide(self, name: &LockName, stored: Option<Entry>) -> Option<(Reply, Change)> {
-        let change = |lease, action| Change { names: vec![name.clone()], lease, action };
         match (self, stored) {
             (Shortcut::Acquire { value, ttl }, None) => {
                 let value = NamedValue { value: checked(value).ok()?, details: None };
-                Some((Reply::OK, change(None, Action::Acquire { value, ttl })))
+                let action = Action::Acquire { value, ttl };
+                Some((Reply::OK, Change { names: vec![name.clone()], lease: None, action }))
             }
             (
                 Shortcut::Release { value },
                 Some(Entry { value: Value::Text(text), grant: Some(grant), is_own: true, .. }),
             ) if *text == *value => {
-                Some((Reply::Integer(1), change(Some(grant.lease), Action::Release)))
+                Some((Reply::Integer(1), Change::release(name.clone(), grant.lease)))
             }
             _ => None,
         }

@@ -1,49 +1,82 @@
-//! Another client acts between the read and the commit of a job, at a point that the test chooses.
+//! Two nodes over one log. A client of the second acts between the read and the commit of a job at the first.
 
 use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
 use tenure_core::{KeyName, Role};
 use tenure_log::{Log, Options};
-use tenure_service::Service;
+use tenure_service::{Backend, Service};
 
-use super::attempts::{CONFLICTS_MAX, Failure};
+use super::attempts::Failure;
 use super::*;
+use crate::Socket;
 use crate::commands::Commands;
+use crate::origin::Departure;
 use crate::session::Step;
+use crate::term::Terms;
 
-const ENTER: &str =
-    "EVAL|redis.call('exists', KEYS[1]) return redis.call('hincrby', KEYS[1], 'ann', 1)|1|a";
+static STAYING: Departure = Departure::new(&FakeSocket { has_ended: false });
+static LEFT: Departure = Departure::new(&FakeSocket { has_ended: true });
+
+pub(crate) struct FakeSocket {
+    pub(crate) has_ended: bool,
+}
+
+impl Socket for FakeSocket {
+    fn check_presence(&self) -> Option<BoxFuture<'static, std::io::Result<()>>> {
+        None
+    }
+
+    fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+}
 
 struct Fixture {
-    port: Port,
+    ports: [Arc<Port>; 2],
     commands: Commands,
+    departure: &'static Departure<'static>,
 }
 
 impl Fixture {
+    /// The second node has no term, and ignores the queue like a native client or an expiry.
     async fn after(commands: &[&str]) -> Self {
-        let log = Log::open(Options::memory()).await.unwrap();
-        let port = Port::new(Service::in_process(Arc::new(log)), None);
-        let mut fixture = Fixture { port, commands: Commands::default() };
+        let mut fixture = Fixture::with_terms([true, false]).await;
         for command in commands {
             fixture.run(command).await;
         }
         fixture
     }
 
+    async fn with_terms(have_terms: [bool; 2]) -> Self {
+        let log = Arc::new(Log::open(Options::memory()).await.unwrap());
+        let messages = log.open_messages();
+        let ports = have_terms.map(|has_terms| {
+            let service = Service::in_process(log.clone());
+            let terms = has_terms.then(|| Terms::new(service.clone(), None));
+            let port = Arc::new(Port { terms, ..Port::new(service, None) });
+            let (running, messages) = (port.clone(), messages.clone());
+            tokio::spawn(
+                async move { running.run(&messages, Box::pin(std::future::pending())).await },
+            );
+            port
+        });
+        Fixture { ports, commands: Commands::default(), departure: &STAYING }
+    }
+
     async fn run(&mut self, command: &str) -> Reply {
-        run(&self.port, &mut self.commands, command).await
+        run(&self.ports[0], &mut self.commands, command).await
     }
 
     /// Each of the first attempts of `command` is overtaken by one of `rivals`.
     async fn race(&mut self, command: &str, rivals: &[&str]) -> Result<Reply, Error> {
-        let Step::Job(job) = begin(&self.port, &mut self.commands, command) else {
-            panic!("no job")
-        };
+        let ([port, other], pacing) = (&self.ports, Pacing::default());
+        let Step::Job(job) = begin(port, &mut self.commands, command) else { panic!("no job") };
         let Work::Run(program) = &job.work else { panic!("no program") };
-        let pacing = Pacing::default();
-        let mut attempts = Attempts::new(&job, program, &self.port, &pacing, Origin::present());
+        let (origin, turn) = arrive(port, &job, self.departure);
+        let mut attempts = Attempts::new(Runner::new(&job, program, &pacing), port, origin, turn);
         for rival in rivals {
             let decision = attempts.decide().await.unwrap();
-            run(&self.port, &mut Commands::default(), rival).await;
+            run(other, &mut Commands::default(), rival).await;
             match attempts.conclude(decision).await {
                 Ok(None) => {}
                 Ok(Some(reply)) => return Ok(reply),
@@ -53,6 +86,19 @@ impl Fixture {
         }
         attempts.run().await
     }
+
+    /// Sends all commands at once, to the two nodes in turn.
+    async fn run_together(&self, commands: Vec<String>) -> Vec<Reply> {
+        let at_ports = commands.iter().zip(self.ports.iter().cycle());
+        join_all(at_ports.map(async |(it, port)| run(port, &mut Commands::default(), it).await))
+            .await
+    }
+}
+
+fn arrive<'a>(port: &'a Port, job: &Job, departure: &'a Departure) -> (Origin<'a>, Turn<'a>) {
+    let term = port.terms.as_ref().map(Terms::current);
+    let origin = Origin::new(departure, term, &port.service, job.changeable_names());
+    (origin, port.key_order.enter(job.ordered_names()))
 }
 
 /// `|` separates the words if there is one, and otherwise a space.
@@ -73,29 +119,49 @@ fn begin(port: &Port, commands: &mut Commands, command: &str) -> Step {
 
 async fn run(port: &Port, commands: &mut Commands, command: &str) -> Reply {
     match begin(port, commands, command) {
-        Step::Job(job) => job.run(port, &Pacing::default(), Origin::present()).await.unwrap(),
+        Step::Job(job) => {
+            let (origin, turn) = arrive(port, &job, &STAYING);
+            job.run(port, &Pacing::default(), origin, turn).await.unwrap()
+        }
         Step::Reply(reply) => reply,
         _ => panic!("no command on keys"),
     }
 }
 
 #[tokio::test]
-async fn script_whose_lock_keeps_changing_gets_tryagain() {
-    let toggle =
-        "EVAL|return redis.call('del', KEYS[1]) == 1 or redis.call('setnx', KEYS[1], 'ann')|1|k";
-    let mut fixture = Fixture::after(&[]).await;
-    assert_eq!(fixture.race(toggle, &[toggle; CONFLICTS_MAX - 1]).await, Ok(Reply::Integer(1)));
-    let error = fixture.race(toggle, &[toggle; CONFLICTS_MAX]).await.unwrap_err();
-    assert!(error.text().unwrap().starts_with("TRYAGAIN Tenure"), "{error:?}");
-    assert_eq!(fixture.run("GET k").await, Reply::Nil);
+async fn contention_at_two_nodes_loses_no_command() {
+    let enter =
+        "EVAL|redis.call('exists', KEYS[1]) return redis.call('hincrby', KEYS[1], 'ann', 1)|1|a";
+    let mut fixture = Fixture::with_terms([true; 2]).await;
+    fixture.run_together(vec![enter.to_owned(); 400]).await;
+    assert_eq!(fixture.run("HGET a ann").await, Reply::text("400"));
 }
 
 #[tokio::test]
-async fn late_shortening_does_not_undo_a_later_extension() {
-    for shortening in ["EXPIRE a 5000", "SET a w XX EX 5000"] {
-        let mut fixture = Fixture::after(&["SET a v NX EX 10000"]).await;
-        fixture.race(shortening, &["EXPIRE a 20000"]).await.unwrap();
+async fn script_can_depend_on_a_key_that_it_only_reads() {
+    let script =
+        "EVAL|return redis.call('exists', KEYS[2]) == 0 and redis.call('setnx', KEYS[1], 'v')|2";
+    let fixture = Fixture::with_terms([true; 2]).await;
+    let pairs =
+        (0..50).flat_map(|n| [format!("{script}|a{n}|b{n}"), format!("{script}|b{n}|a{n}")]);
+    for pair in fixture.run_together(pairs.collect()).await.chunks(2) {
+        assert!(pair.contains(&Reply::Nil) && pair.contains(&Reply::Integer(1)), "{pair:?}");
+    }
+}
+
+#[tokio::test]
+async fn command_of_a_client_that_has_left_undoes_no_later_write() {
+    let cases = [
+        ("EXPIRE a 5000", "EXPIRE a 20000"),
+        ("SET a w XX EX 5000", "EXPIRE a 20000"),
+        ("DEL a", "SET a w XX EX 20000"),
+    ];
+    for (late, rival) in cases {
+        let mut fixture =
+            Fixture { departure: &LEFT, ..Fixture::after(&["SET a v NX EX 10000"]).await };
+        assert!(matches!(fixture.race(late, &[rival]).await, Err(Error::Unavailable(_))), "{late}");
         assert!(matches!(fixture.run("TTL a").await, Reply::Integer(10_001..)));
+        assert!(fixture.race(late, &[]).await.is_ok(), "{late}");
     }
 }
 
@@ -125,22 +191,20 @@ async fn exec_fails_if_a_watched_key_changes_before_the_commit() {
 }
 
 #[tokio::test]
-async fn reentry_does_not_starve_an_extension() {
-    let mut fixture = Fixture::after(&[ENTER, "EXPIRE a 10000"]).await;
-    assert_eq!(
-        fixture.race("EXPIRE a 20000", &[ENTER; CONFLICTS_MAX]).await,
-        Ok(Reply::Integer(1))
-    );
-    assert!(matches!(fixture.run("TTL a").await, Reply::Integer(10_001..)));
+async fn acquires_are_undone_if_one_of_them_is_refused() {
+    let mut fixture = Fixture::after(&[]).await;
+    assert_eq!(fixture.race("MSETNX a 1 b 2 c 3", &["SETNX b w"]).await, Ok(Reply::Integer(0)));
+    assert_eq!(fixture.run("KEYS *").await, Reply::Array(vec![Reply::text("b")]));
 }
 
 #[tokio::test]
-async fn refused_acquire_reads_the_ttl_without_another_attempt() {
-    let acquire =
-        "EVAL|return redis.call('set', KEYS[1], 'v', 'nx') or redis.call('ttl', KEYS[1])|1|a";
-    let reply =
-        Fixture::after(&[]).await.race(acquire, &["SET a w NX EX 10000", "no attempt"]).await;
-    assert!(matches!(reply, Ok(Reply::Integer(1..=10_000))), "{reply:?}");
+async fn batch_of_renewals_reports_each_key_that_has_ended_meanwhile() {
+    let keys: Vec<_> = (0..12).map(|number| format!("k{number}")).collect();
+    let mut fixture = Fixture::after(&[&format!("MSETNX {} v", keys.join(" v "))]).await;
+    let script = "local n = 0 for _, key in ipairs(KEYS) do n = n + redis.call('expire', key, 900) end return n";
+    let batch = format!("EVAL|{script}|12|{}", keys.join("|"));
+    assert_eq!(fixture.race(&batch, &["DEL k1 k7"]).await, Ok(Reply::Integer(10)));
+    assert!(matches!(fixture.run("TTL k9").await, Reply::Integer(1..=900)));
 }
 
 #[tokio::test]

@@ -33,10 +33,13 @@ pub(crate) struct Field {
     pub(crate) latch: Option<Latch>,
 }
 
+/// The hash of the key of a [`Latch`].
+pub(crate) type LatchId = [u8; 32];
+
 /// The result of Redisson's last unlock, which keeps a repetition from counting down again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Latch {
-    key_hash: [u8; 32],
+    pub(crate) id: LatchId,
     pub(crate) value: Arc<[u8]>,
 }
 
@@ -80,7 +83,7 @@ impl Value {
                 let length = u16::try_from(field.content.len()).expect("the content is checked");
                 let mut details = [&[HASH_TAG][..], &length.to_be_bytes(), &field.content].concat();
                 if let Some(latch) = &field.latch {
-                    details.extend(latch.key_hash.iter().chain(&*latch.value));
+                    details.extend(latch.id.iter().chain(&*latch.value));
                 }
                 (&field.name, Some(details))
             }
@@ -101,7 +104,7 @@ impl Value {
                     rest.split_at_checked(u16::from_be_bytes([*high, *low]).into())?;
                 let latch = rest
                     .split_first_chunk()
-                    .map(|(hash, value)| Latch { key_hash: *hash, value: value.into() });
+                    .map(|(hash, value)| Latch { id: *hash, value: value.into() });
                 Some(Value::Hash(Box::new(Field { name, content: content.into(), latch })))
             }
             Some([SORTED_SET_TAG, score @ ..]) => {
@@ -118,11 +121,11 @@ impl Value {
 
 impl Latch {
     pub(crate) fn new(key: &[u8], value: &[u8]) -> Result<Self, Error> {
-        Ok(Latch { key_hash: Sha256::digest(key).into(), value: checked(value)? })
+        Ok(Latch { id: Latch::id_of(key), value: checked(value)? })
     }
 
-    pub(crate) fn has_key(&self, key: &[u8]) -> bool {
-        self.key_hash[..] == Sha256::digest(key)[..]
+    pub(crate) fn id_of(key: &[u8]) -> LatchId {
+        Sha256::digest(key).into()
     }
 }
 

@@ -11,16 +11,17 @@ use mlua::{Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, V
 use rustix::time::{ClockId, clock_gettime};
 
 use super::values::{Word, reply_of, value_of};
-use super::{Script, ScriptHash, hash_of};
+use super::{Script, ScriptHash, hash_of, result_bytes_max};
 use crate::error::{Error, shown};
 use crate::reply::Reply;
-use crate::request::WORDS_MAX;
-use crate::session::COMMAND_BYTES_MAX;
+use crate::request::{COMMAND_BYTES_MAX, WORDS_MAX};
 use crate::transaction::Transaction;
 
 const INSTRUCTIONS_MAX: u32 = 100_000;
 /// One instruction can copy or compare megabytes.
 const PROCESSOR_TIME_MAX: Duration = Duration::from_millis(100);
+/// Both limits apply to each started group of this many keys.
+const KEYS_PER_GROUP: usize = 1_000;
 const INSTRUCTIONS_PER_CHECK: u32 = 100;
 const MEMORY_BYTES_MAX: usize = 4 << 20;
 /// Garbage of one run above which it is collected at once. Otherwise it would add to the memory of the next run.
@@ -44,16 +45,19 @@ impl Script {
         keys: &[Bytes],
         arguments: &[Bytes],
     ) -> Result<Reply, Error> {
+        let groups = keys.len().div_ceil(KEYS_PER_GROUP).max(1) as u32;
         INTERPRETER.with_borrow_mut(|interpreter| {
-            interpreter
-                .run
-                .replace(Run { transaction: std::mem::take(transaction), ..Run::default() });
+            interpreter.run.replace(Run {
+                transaction: std::mem::take(transaction),
+                groups,
+                ..Run::default()
+            });
             let result = interpreter.call(self, keys, arguments);
             let run = interpreter.run.take();
             *transaction = run.transaction;
             match run.error {
                 Some(error) => Err(error),
-                None => reply_of(&result.map_err(failure)?),
+                None => reply_of(&result.map_err(failure)?, result_bytes_max(keys.len())),
             }
         })
     }
@@ -74,6 +78,8 @@ struct Run {
     transaction: Transaction,
     /// What has ended the script from outside: a command or a limit.
     error: Option<Error>,
+    /// See [`KEYS_PER_GROUP`].
+    groups: u32,
     instructions: u32,
     /// The processor time of this thread when it was first read. Most scripts end before.
     first_checked_at: Option<Duration>,
@@ -136,7 +142,7 @@ impl Interpreter {
         let used = self.lua.used_memory();
         self.variables.raw_set("KEYS", self.table_of(keys)?)?;
         self.variables.raw_set("ARGV", self.table_of(arguments)?)?;
-        self.lua.set_memory_limit(used + MEMORY_BYTES_MAX)?;
+        self.lua.set_memory_limit(self.lua.used_memory() + MEMORY_BYTES_MAX)?;
         let result = function.call(());
         // Zero: no limit.
         self.lua.set_memory_limit(0)?;
@@ -167,10 +173,12 @@ impl Run {
     }
 
     fn check_limits(&mut self) -> mlua::Result<VmState> {
+        let (instructions_max, time_max) =
+            (self.groups * INSTRUCTIONS_MAX, self.groups * PROCESSOR_TIME_MAX);
         self.instructions += INSTRUCTIONS_PER_CHECK;
-        if self.instructions > INSTRUCTIONS_MAX {
+        if self.instructions > instructions_max {
             return Err(self.fail(Error::script(format_args!(
-                "it needs more than {INSTRUCTIONS_MAX} instructions"
+                "it needs more than {instructions_max} instructions"
             ))));
         }
         // Lua counts on from run to run, so even a short script can get one check. It is spared the system call.
@@ -178,10 +186,8 @@ impl Run {
             return Ok(VmState::Continue);
         }
         let now = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
-        if now.saturating_sub(*self.first_checked_at.get_or_insert(now)) > PROCESSOR_TIME_MAX {
-            return Err(
-                self.fail(Error::script(format_args!("it needs more than {PROCESSOR_TIME_MAX:?}")))
-            );
+        if now.saturating_sub(*self.first_checked_at.get_or_insert(now)) > time_max {
+            return Err(self.fail(Error::script(format_args!("it needs more than {time_max:?}"))));
         }
         Ok(VmState::Continue)
     }

@@ -5,7 +5,6 @@ use std::ops::Range;
 use bytes::Bytes;
 use mlua::{BorrowedBytes, Lua, Table, Value};
 
-use super::RESULT_BYTES_MAX;
 use crate::error::Error;
 use crate::reply::Reply;
 
@@ -71,8 +70,8 @@ pub(super) fn value_of(lua: &Lua, reply: Reply) -> mlua::Result<Value> {
 }
 
 /// The result of a script. One that is an error fails the script, so that nothing is changed.
-pub(super) fn reply_of(value: &Value) -> Result<Reply, Error> {
-    let mut bytes_left = RESULT_BYTES_MAX;
+pub(super) fn reply_of(value: &Value, bytes_max: usize) -> Result<Reply, Error> {
+    let mut bytes_left = bytes_max;
     match convert(value, RESULT_LEVELS_MAX, &mut bytes_left) {
         Some(Reply::Error(text)) => Err(Error::Usual(text)),
         Some(reply) => Ok(reply),

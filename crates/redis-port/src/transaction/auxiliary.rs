@@ -2,9 +2,12 @@
 
 use super::{Transaction, Write};
 use crate::error::Error;
-use crate::keys::{Auxiliary, Latch, Value};
+use crate::keys::{Auxiliary, Latch, LatchId, Value};
 use crate::reply::Reply;
 use crate::verb::Verb;
+
+/// The value of the latch of an unlock that has released its lock.
+const RELEASED: &[u8] = b"1";
 
 impl Transaction {
     pub(super) fn execute_on_auxiliary(
@@ -22,7 +25,7 @@ impl Transaction {
             (Auxiliary::Latch, Verb::Set, [value, option, _]) if is_px(option) => {
                 self.set_latch(Latch::new(key, value)?)
             }
-            (Auxiliary::Latch, Verb::Get, []) => Some(self.latch(key)),
+            (Auxiliary::Latch, Verb::Get, []) => Some(self.latch(Latch::id_of(key))),
             // Each unlock has a key of its own, so an old latch does no harm.
             (Auxiliary::Latch, Verb::Del, []) => Some(Reply::Integer(0)),
             _ => None,
@@ -30,21 +33,24 @@ impl Transaction {
         reply.ok_or_else(|| Error::reserved_key(key))
     }
 
-    fn latch(&self, key: &[u8]) -> Reply {
+    fn latch(&mut self, id: LatchId) -> Reply {
+        if self.stored_latch == Some(id) {
+            return Reply::bytes(RELEASED);
+        }
         let found = self.keys.iter().find_map(|lock| match lock.value()? {
-            Value::Hash(field) => field.latch.as_ref().filter(|latch| latch.has_key(key)),
+            Value::Hash(field) => field.latch.as_ref().filter(|latch| latch.id == id),
             _ => None,
         });
+        self.absent_latch = found.is_none().then_some(id);
         found.map_or(Reply::Nil, |latch| Reply::bytes(&latch.value))
     }
 
-    /// Stores it in the lock that the script has written; `None` if there is none.
+    /// Stores it in the lock that the script has written, or with its release; `None` if there is none.
     fn set_latch(&mut self, latch: Latch) -> Option<Reply> {
         match self.keys.iter_mut().find_map(|lock| lock.write.as_mut())? {
             Write::Set { value: Value::Hash(field), .. } => field.latch = Some(latch),
             Write::Set { .. } => return None,
-            // A repetition finds no field, and changes nothing.
-            Write::Deleted => {}
+            Write::Deleted => self.new_latch = (*latch.value == *RELEASED).then_some(latch.id),
         }
         Some(Reply::OK)
     }

@@ -1,5 +1,6 @@
 //! The difference between the copy and what was read, as commands of the service.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tenure_core::{LockName, Time};
@@ -7,11 +8,12 @@ use tenure_service::{NamedValue, NewTtl};
 
 use super::{Key, Transaction, Write};
 use crate::error::Error;
-use crate::keys::{Grant, NO_TTL, Value};
+use crate::keys::{Grant, LatchId, NO_TTL, Value};
 
 /// One command of the service. It fails if its locks are not as they were read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
+    /// Only an earlier version makes a grant of several.
     pub(crate) names: Vec<LockName>,
     /// `None` for an acquire.
     pub(crate) lease: Option<[u8; 32]>,
@@ -40,36 +42,49 @@ pub(crate) enum Action {
         ttl: Duration,
         if_expires_at: Time,
     },
-    Release,
+    Release {
+        latch: Option<LatchId>,
+    },
+}
+
+impl Change {
+    pub(crate) fn release(name: LockName, lease: [u8; 32]) -> Self {
+        Change { names: vec![name], lease: Some(lease), action: Action::Release { latch: None } }
+    }
+
+    /// Adds a further lock of the grant.
+    fn add(&mut self, name: LockName, action: Action) -> Result<(), Error> {
+        if matches!(action, Action::Amend { .. }) || action.ttl() != self.action.ttl() {
+            return Err(Error::unsupported(
+                "keys that an earlier version has acquired together have one value and one TTL",
+            ));
+        }
+        if let Action::Renew { .. } = self.action {
+            // The service compares the deadline of the first name.
+            self.names.insert(0, name);
+            self.action = action;
+        } else {
+            self.names.push(name);
+        }
+        Ok(())
+    }
 }
 
 impl Transaction {
-    /// One change for each grant. Several grants can only be released, or get the same TTL.
+    /// One change for each grant.
     pub(crate) fn changes(&self) -> Result<Vec<Change>, Error> {
-        let mut changes: Vec<Change> = Vec::new();
+        let (mut changes, mut positions) = (Vec::<Change>::new(), BTreeMap::new());
         for key in self.keys.iter().filter(|key| key.is_changed()) {
             let grant = key.stored.as_ref().and_then(|entry| entry.grant);
-            let (lease, action) = (grant.map(|grant| grant.lease), key.action(grant)?);
-            if changes.first().is_some_and(|first| !first.action.is_compatible(&action)) {
-                return Err(Error::unsupported(
-                    "a script or transaction can acquire keys with one value and one TTL, give keys one TTL, release \
-                     keys, or change one value; use one command for each lock",
-                ));
-            }
+            let (lease, action) = (grant.map(|it| it.lease), key.action(grant, self.new_latch)?);
             if lease.is_none() && !self.messages.is_empty() {
                 return Err(Error::unsupported(
                     "PUBLISH wakes waiters, and cannot be part of an acquire",
                 ));
             }
-            match changes.iter_mut().find(|change| change.lease == lease) {
-                // The service compares the deadline of the first name.
-                Some(change)
-                    if matches!(change.action, Action::Renew { .. }) && change.action != action =>
-                {
-                    change.names.insert(0, key.name.clone());
-                    change.action = action;
-                }
-                Some(change) => change.names.push(key.name.clone()),
+            let position = lease.map(|lease| *positions.entry(lease).or_insert(changes.len()));
+            match position.and_then(|position| changes.get_mut(position)) {
+                Some(change) => change.add(key.name.clone(), action)?,
                 None => changes.push(Change { names: vec![key.name.clone()], lease, action }),
             }
         }
@@ -78,34 +93,43 @@ impl Transaction {
 }
 
 impl Action {
-    /// The new TTL, if nothing else changes.
-    fn only_ttl(&self) -> Option<Duration> {
-        match self {
-            Action::Renew { ttl } | Action::Shorten { ttl, .. } | Action::RenewIf { ttl, .. } => {
-                Some(*ttl)
-            }
-            _ => None,
+    /// The new TTL.
+    pub(crate) fn ttl(&self) -> Option<Duration> {
+        match *self {
+            Action::Acquire { ttl, .. }
+            | Action::Renew { ttl }
+            | Action::Shorten { ttl, .. }
+            | Action::RenewIf { ttl, .. } => Some(ttl),
+            Action::Amend { ttl, .. } => ttl.duration(),
+            Action::Release { .. } => None,
         }
     }
 
-    fn is_compatible(&self, other: &Action) -> bool {
-        match self {
-            Action::Acquire { .. } | Action::Release => self == other,
-            Action::Amend { .. } => false,
-            _ => self.only_ttl() == other.only_ttl(),
+    pub(crate) fn is_extension(&self) -> bool {
+        matches!(self, Action::Renew { .. } | Action::RenewIf { .. })
+    }
+
+    /// The deadline that it may replace with an earlier one.
+    pub(crate) fn replaced_deadline(&self) -> Option<Time> {
+        match *self {
+            Action::Shorten { if_expires_at, .. }
+            | Action::Amend { ttl: NewTtl::Exactly { if_expires_at, .. }, .. } => {
+                Some(if_expires_at)
+            }
+            _ => None,
         }
     }
 }
 
 impl Key {
     /// For a key that is changed.
-    fn action(&self, grant: Option<Grant>) -> Result<Action, Error> {
+    fn action(&self, grant: Option<Grant>, latch: Option<LatchId>) -> Result<Action, Error> {
         let Some(Write::Set { value, ttl }) = &self.write else {
             return match self.was_stored_ttl_read {
                 true => Err(Error::unsupported(
                     "a release cannot depend on a TTL; compare the value instead",
                 )),
-                false => Ok(Action::Release),
+                false => Ok(Action::Release { latch }),
             };
         };
         if matches!(value, Value::SortedSet(_)) && *ttl == Some(NO_TTL) {

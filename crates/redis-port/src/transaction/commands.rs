@@ -22,10 +22,7 @@ impl Transaction {
             Err(error) => error,
         };
         match (UpperCase::of(name).bytes(), arguments) {
-            (b"SELECT", [number]) => {
-                self.database = Database::new(integer(number)?)?;
-                Ok(Reply::OK)
-            }
+            (b"SELECT", [number]) => self.select(Database::new(integer(number)?)?),
             (b"TIME", []) => {
                 let parts = [self.now.as_secs(), self.now.subsec_micros().into()];
                 Ok(Reply::Array(parts.map(|part| Reply::text(part.to_string())).into()))
@@ -73,6 +70,14 @@ impl Transaction {
         }
     }
 
+    fn select(&mut self, database: Database) -> Result<Reply, Error> {
+        if self.is_select_refused && database != self.database {
+            return Err(Error::script("SELECT needs format version 7; see docs/upgrading.md"));
+        }
+        self.database = database;
+        Ok(Reply::OK)
+    }
+
     /// The message is sent after the commit, so its receivers are not known.
     fn publish(&mut self, channel: &[u8], message: &[u8]) -> Result<Reply, Error> {
         if self.messages.len() == MESSAGES_MAX || channel.len() + message.len() > MESSAGE_BYTES_MAX
@@ -88,10 +93,11 @@ impl Transaction {
 
     fn token(&mut self, key: &[u8], holder: &[u8]) -> Result<Reply, Error> {
         let key = self.read(key)?;
-        if key.value().map(Value::encode).transpose()?.is_none_or(|it| *it.value != *holder) {
+        let is_holder = |value: &Value| value.encode().is_ok_and(|it| *it.value == *holder);
+        if !key.value().is_some_and(is_holder) {
             return Ok(Reply::Nil);
         }
-        let Some(stored) = &key.stored else {
+        let Some(stored) = key.stored.as_ref().filter(|it| is_holder(&it.value)) else {
             return Err(Error::script(
                 "a lock has no token yet; send TENURE.TOKEN after the script",
             ));

@@ -17,14 +17,10 @@ pub(crate) fn transaction() -> Transaction {
         is_own: lease.is_some(),
         grant: lease.map(|it| Grant { lease: [it; 32], expires_at: DEADLINE, expires_in: LEFT }),
     };
-    let held = [Some(1), Some(1), Some(2), None].map(|lease| Some(entry(lease)));
-    let names = names(&["free", "spare", "mine", "mine2", "other", "theirs"]);
-    Transaction::new(
-        Database::default(),
-        Duration::from_secs(1_000),
-        &names,
-        [None, None].into_iter().chain(held),
-    )
+    let [mine, mine2, other, theirs] = [Some(1), Some(1), Some(2), None].map(|it| Some(entry(it)));
+    let names = names(&["free", "mine", "mine2", "other", "spare", "theirs"]);
+    let stored = [None, mine, mine2, other, None, theirs];
+    Transaction::new(Database::default(), Duration::from_secs(1_000), &names, stored)
 }
 
 fn names(keys: &[&str]) -> Vec<LockName> {
@@ -64,14 +60,17 @@ fn writes_become_one_change_for_each_grant() {
         assert_eq!(run(commands).unwrap().1, [change(&["mine"], Some(1), action)], "{commands}");
     }
     assert_eq!(
-        run("MSETNX free x spare x; PEXPIRE free 3000; EXPIRE spare 3").unwrap().1,
-        [change(&["free", "spare"], None, Action::Acquire { value, ttl })]
+        run("MSETNX free x spare x; PEXPIRE free 3000; EXPIRE spare 10").unwrap().1,
+        [
+            change(&["free"], None, Action::Acquire { value: value.clone(), ttl }),
+            change(&["spare"], None, Action::Acquire { value, ttl: LEFT })
+        ]
     );
     assert_eq!(
         run("DEL mine other; PEXPIRE mine2 0").unwrap().1,
         [
-            change(&["mine", "mine2"], Some(1), Action::Release),
-            change(&["other"], Some(2), Action::Release)
+            change(&["mine", "mine2"], Some(1), Action::Release { latch: None }),
+            change(&["other"], Some(2), Action::Release { latch: None })
         ]
     );
     assert_eq!(run("SETNX free x; DEL free").unwrap().1, []);
@@ -98,13 +97,12 @@ fn what_one_command_cannot_do_or_check_is_rejected() {
         ("ZADD free 1 reader; EXPIRE free 9", Reason::Unsupported),
         ("SETNX free x; PUBLISH channel x", Reason::Unsupported),
         ("SET redisson_unlock_latch:a 1 PX 9", Reason::Unsupported),
-        ("MSETNX free x spare y", Reason::Unsupported),
-        ("SET mine x XX; SET other x XX", Reason::Unsupported),
-        ("DEL mine; SETNX free v", Reason::Unsupported),
+        ("SET mine x XX; SET mine2 x XX", Reason::Unsupported),
         ("EXPIRE mine 20; EXPIRE mine2 30", Reason::Unsupported),
         ("PTTL mine; DEL mine", Reason::Unsupported),
         ("DEL theirs", Reason::Forbidden),
         ("SET theirs v XX", Reason::Forbidden),
+        ("SET mine x XX; TENURE.TOKEN mine x", Reason::Script),
         ("GET undeclared", Reason::Script),
         ("SETNX free x; TENURE.TOKEN free x", Reason::Script),
         ("SET free x NX EX 31536001", Reason::Limit),

@@ -25,6 +25,10 @@ impl NoPort {
     pub(crate) fn spawn(self: Arc<Self>, _: App, _: &mut JoinSet<()>) {
         unreachable!("there is no Redis port")
     }
+
+    pub(crate) async fn leave(&self) {
+        unreachable!("there is no Redis port")
+    }
 }
 
 pub(super) fn refusal(_: impl std::fmt::Display) -> Vec<u8> {

@@ -9,9 +9,9 @@ use futures::future::BoxFuture;
 use http::HeaderMap;
 use tenure_core::KeyName;
 pub(super) use tenure_redis_port::refusal_of_connection as refusal;
-use tenure_redis_port::{AccessLine, CLIENT_TIMEOUT_MIN, Client, Port, Reason, Sentinel, Socket};
+use tenure_redis_port::{AccessLine, Client, Port, Reason, Sentinel, Socket};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::admission::{Demand, ExceededLimit};
 use super::connection_tracker::{ConnectionPermit, InProgress, RequestPermit};
@@ -36,9 +36,14 @@ impl RedisPort {
         RedisPort(Port::new(app.service.clone(), config.sentinel.clone().map(sentinel)))
     }
 
-    /// Starts what serves subscriptions and Sentinels.
+    /// Starts what keeps the term, and serves subscriptions and Sentinels.
     pub(crate) fn spawn(self: Arc<Self>, app: App, tasks: &mut JoinSet<()>) {
         tasks.spawn(async move { self.0.run(&app.messages, Box::pin(app.drain.begun())).await });
+    }
+
+    /// For a port that was started, before the backend stops.
+    pub(crate) async fn leave(&self) {
+        self.0.leave().await;
     }
 }
 
@@ -70,26 +75,20 @@ pub(super) async fn serve(
         in_progress: None,
         admitted: Default::default(),
     };
-    let mut serving =
-        context.redis.0.serve(&mut stream, &mut client, &presence, Box::pin(state.closing_begun()));
-    tokio::select! {
-        biased;
-        () = &mut serving => return,
-        () = state.close_requested() => {}
-    }
-    if state.may_finish() {
-        // A client that does not read its last reply in time is disconnected.
-        let _ = timeout(CLOSE_TIMEOUT, serving).await;
-    }
+    let closed = Box::pin(async {
+        state.close_requested().await;
+        if state.may_finish() {
+            // A client that does not read its last reply in time is disconnected.
+            sleep(CLOSE_TIMEOUT).await;
+        }
+    });
+    let closing = Box::pin(state.closing_begun());
+    context.redis.0.serve(&mut stream, &mut client, &presence, closing, closed).await;
 }
 
 impl Socket for Presence {
     fn check_presence(&self) -> Option<BoxFuture<'static, io::Result<()>>> {
         self.check(Instant::now())
-    }
-
-    fn is_after_long_stall(&self, now: Instant) -> bool {
-        self.stalls.recent_stall(now) > CLIENT_TIMEOUT_MIN
     }
 
     fn has_ended(&self) -> bool {

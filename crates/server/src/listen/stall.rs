@@ -37,19 +37,12 @@ pub(crate) struct StallDetector {
     began: Instant,
     stalled_from: AtomicU64,
     recovered_at: AtomicU64,
-    /// The longest stall of the latest recovery.
-    stall_millis: AtomicU64,
 }
 
 impl StallDetector {
     pub(crate) fn new(began: Instant) -> Self {
         let stalled_from = AtomicU64::new(STALL_MIN.as_millis() as u64);
-        StallDetector {
-            began,
-            stalled_from,
-            recovered_at: AtomicU64::new(0),
-            stall_millis: AtomicU64::new(0),
-        }
+        StallDetector { began, stalled_from, recovered_at: AtomicU64::new(0) }
     }
 
     /// Must run for as long as the server.
@@ -60,19 +53,8 @@ impl StallDetector {
         }
     }
 
-    /// The length of the stall from which the process recovers; otherwise zero.
-    pub(super) fn recent_stall(&self, now: Instant) -> Duration {
-        let now = self.millis(now);
-        let overdue = now.checked_sub(self.stalled_from.load(SeqCst));
-        let unrecorded = overdue.map(|millis| STALL_MIN + Duration::from_millis(millis));
-        let recorded = (now < self.recovered_at.load(SeqCst))
-            .then(|| Duration::from_millis(self.stall_millis.load(SeqCst)));
-        unrecorded.max(recorded).unwrap_or_default()
-    }
-
     fn record_heartbeat(&self, now: Instant) {
         if self.is_heartbeat_late(now) {
-            self.stall_millis.store(self.recent_stall(now).as_millis() as u64, SeqCst);
             self.recovered_at.store(self.millis(now + RECOVERY_TIME), SeqCst);
         }
         self.stalled_from.store(self.millis(now + STALL_MIN), SeqCst);
@@ -80,7 +62,7 @@ impl StallDetector {
 
     /// After a stall, a request can run before the next heartbeat does.
     fn is_recovering(&self, now: Instant) -> bool {
-        !self.recent_stall(now).is_zero()
+        self.is_heartbeat_late(now) || self.millis(now) < self.recovered_at.load(SeqCst)
     }
 
     fn is_heartbeat_late(&self, now: Instant) -> bool {

@@ -51,6 +51,8 @@ pub struct Service {
     is_new: bool,
     listeners: Vec<ListenerInfo>,
     zmq_address: Option<SocketAddr>,
+    /// Set if it has a listener.
+    pub(super) redis: Option<Arc<RedisPort>>,
     _tasks: JoinSet<()>,
 }
 
@@ -109,6 +111,7 @@ impl Service {
                 running.spawn(publisher.run());
             }
             tracing::info!(event = "started", version = env!("CARGO_PKG_VERSION"));
+            let redis = (!config.redis.listen.is_empty()).then_some(context.redis);
             Ok(Service {
                 app,
                 connections,
@@ -119,6 +122,7 @@ impl Service {
                 is_new,
                 listeners: infos,
                 zmq_address,
+                redis,
                 _tasks: running,
             })
         })
