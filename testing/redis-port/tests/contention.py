@@ -33,7 +33,7 @@ REPLY_TIMEOUT = 0.7
 POLL_INTERVAL = 0.05
 LOST_REPLY_PROBABILITY = 0.1
 # What a client gets in place of a result.
-NO_RESULT = (CLOSED, AnyError("LOADING", "Tenure"), AnyError("TRYAGAIN", "Tenure"))
+NO_RESULT = (CLOSED, AnyError("LOADING", "Tenure"))
 
 
 @dataclass

@@ -35,7 +35,7 @@ COMMANDS = {
     "node": [["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"]],
     # Without optimization, the libraries compile sooner. The standard library is shared with other builds.
     "go": [["go", "build", "-gcflags=github.com/...=-N -l -dwarf=false", "-ldflags=-s -w", "-o", "programs/", "./..."]],
-    "java-redisson": _java_commands("redisson", "RedissonDriver Unsupported"),
+    "java-redisson": _java_commands("redisson", "RedissonDriver Unsupported Watchdog"),
     "java-current": _java_commands("current", "JedisDriver ShedLockSafeDriver SpringDriver TemplateDriver"),
     "java-earlier": _java_commands("earlier", "RedissonDriver ShedLockJedisDriver"),
     "java-earliest": _java_commands("earliest", "RedissonDriver"),

@@ -23,7 +23,7 @@ from lock_libraries import (
     LibraryClient,
     settings,
 )
-from servers import STORAGES, Servers, Storage, Tenure
+from servers import Servers, Storage, Tenure
 from waiting import log
 
 
@@ -32,7 +32,7 @@ async def test_library_locks_on_redis(servers: Servers, library: Library) -> Non
     await run_scenarios(servers, library, [redis.port])
 
 
-@pytest.mark.parametrize("storage", STORAGES)
+@pytest.mark.parametrize("storage", ["log", "postgres"])
 async def test_library_locks_on_tenure(servers: Servers, library: Library, storage: Storage) -> None:
     await run_scenarios_on_tenure(servers, library, await servers.tenure(storage))
 

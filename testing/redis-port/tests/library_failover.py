@@ -1,0 +1,66 @@
+"""Faults of the master, and lock libraries that find it through Sentinels."""
+
+import signal
+from collections.abc import Awaitable, Callable
+
+from cluster import Node
+from lock_libraries import Library, LibraryClient
+from resp import connect_anonymously
+from servers import MASTER_NAME, Servers, Storage, Tenure
+from waiting import wait_until
+
+Fault = Callable[[Node], Awaitable[None]]
+
+
+async def killed(node: Node) -> None:
+    node.kill()
+
+
+async def drained(node: Node) -> None:
+    node.is_faulty = True
+    node.send_signal(signal.SIGTERM)
+    await wait_until(f"node {node.number} has ended", lambda: node.exit_status() is not None)
+
+
+async def silent(node: Node) -> None:
+    node.silence()
+
+
+async def prepare_sentinels(servers: Servers, storage: Storage) -> Tenure:
+    """Three nodes, or two servers over PostgreSQL, with a short drain. They are not started yet."""
+    tenure = servers.prepare(3 if storage == "log" else 2, [f"--redis-sentinel={MASTER_NAME}", "--drain=1s"])
+    if storage != "log":
+        tenure.cluster.share_database()
+    if storage == "postgres":
+        url = await servers.postgres()
+        for node in tenure.ports:
+            node.arguments[0] = f"--store={url}"
+    return tenure
+
+
+async def start_with_sentinels(
+    servers: Servers, library: Library, tenure: Tenure, detects_silence: bool = False
+) -> LibraryClient:
+    """The master is the first Sentinel, so that a fault hits both."""
+    master = await find_master(servers, tenure)
+    ports = [tenure.ports[node] for node in sorted(tenure.ports, key=lambda node: node is not master)]
+    client = await LibraryClient.start(servers.cleanup, library, ports, MASTER_NAME, detects_silence)
+    await client.warm_up()
+    return client
+
+
+async def find_master(servers: Servers, tenure: Tenure) -> Node:
+    async def ask(port: int) -> int | None:
+        client = await connect_anonymously(servers, port)
+        others, address = await client.pipeline(
+            f"SENTINEL SENTINELS {MASTER_NAME}", f"SENTINEL GET-MASTER-ADDR-BY-NAME {MASTER_NAME}"
+        )
+        client.close()
+        knows_all = isinstance(others, list) and len(others) == len(tenure.ports) - 1
+        return int(address[1]) if knows_all and isinstance(address, list) else None
+
+    async def find() -> Node | None:
+        named = {await ask(port) for port in tenure.ports.values()}
+        return next((node for node, port in tenure.ports.items() if named == {port}), None)
+
+    return await wait_until("all nodes name one master", find)
