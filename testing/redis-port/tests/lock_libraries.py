@@ -36,13 +36,13 @@ class Library:
     has_binary_keys: bool = False
     compares_value: bool = True
     """Otherwise a late release or extension changes the lock of the next holder, also in Redis."""
+    keeps_value: bool = True
+    """Otherwise each extension writes a new value, which gets a new fencing token."""
     is_reentrant: bool = False
     subscribes: bool = False
     has_minimum_hold: bool = False
     renewed_ttl: int = 0
     """Seconds of a short TTL that it renews by itself, if it can."""
-    failover_ttl: int = 30
-    """Seconds of a TTL that it first renews after its client has left a failed node."""
     hides_failover: bool = True
     """Its client repeats a command at another node, so the program sees no error."""
     forgets_failed_sentinels: bool = False
@@ -83,9 +83,8 @@ SHEDLOCK = Library(
     compares_value=False,
     has_minimum_hold=True,
     renewed_ttl=30,
-    failover_ttl=60,
 )
-SHEDLOCK_5 = replace(SHEDLOCK, name="shedlock-5", installation="java-earlier")
+SHEDLOCK_5 = replace(SHEDLOCK, name="shedlock-5", installation="java-earlier", keeps_value=False)
 ONE_FOR_EACH_LANGUAGE = [REDISSON, REDIS_PY, REDLOCK_5, REDSYNC]
 SUPPORTED = [
     *ONE_FOR_EACH_LANGUAGE,

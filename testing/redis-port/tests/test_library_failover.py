@@ -1,43 +1,27 @@
 """Real lock libraries with Sentinels, when the node that they use fails."""
 
-import signal
 import time
-from collections.abc import Awaitable, Callable
 
 import pytest
 
-from cluster import Node
+from library_failover import Fault, drained, find_master, killed, prepare_sentinels, silent, start_with_sentinels
 from lock_libraries import LONG_TTL, Library, LibraryClient
-from resp import connect_anonymously, repeat_until_answered
-from servers import MASTER_NAME, Servers, Tenure
+from resp import repeat_until_answered
+from servers import Servers, Tenure
 from waiting import LIMIT, log, wait_until
 
 EXAMPLE_ATTEMPTS_MAX = 5
-
-Fault = Callable[[Node], Awaitable[None]]
-
-
-async def killed(node: Node) -> None:
-    node.kill()
-
-
-async def drained(node: Node) -> None:
-    node.is_faulty = True
-    node.send_signal(signal.SIGTERM)
-    await wait_until(f"node {node.number} has ended", lambda: node.exit_status() is not None)
-
-
-async def silent(node: Node) -> None:
-    node.silence()
+# Seconds. The least that the manual recommends.
+FAILOVER_TTL = 30
 
 
 @pytest.mark.parametrize("fault", [killed, drained, pytest.param(silent, marks=pytest.mark.all_libraries)])
 async def test_holder_keeps_its_lock_when_its_node_fails(servers: Servers, library: Library, fault: Fault) -> None:
-    tenure = servers.prepare(3, [f"--redis-sentinel={MASTER_NAME}", "--drain=1s"])
+    tenure = await prepare_sentinels(servers, "log")
     await tenure.cluster.start()
     holder = await start_with_sentinels(servers, library, tenure, detects_silence=fault is silent)
     if library.renewed_ttl:
-        assert await holder.acquire_in_mode("keep", "job", library.failover_ttl)
+        assert await holder.acquire_in_mode("keep", "job", FAILOVER_TTL)
     else:
         assert await holder.acquire("job")
     [token] = await tenure.cluster.tokens(library.path("job"))
@@ -53,7 +37,7 @@ async def test_holder_keeps_its_lock_when_its_node_fails(servers: Servers, libra
 async def test_holder_keeps_its_lock_when_its_server_over_a_database_is_killed(
     servers: Servers, library: Library
 ) -> None:
-    tenure = await servers.three_nodes(storage="sqlite")
+    tenure = await servers.two_servers()
     holder = await start_with_sentinels(servers, library, tenure)
     assert await holder.acquire("job")
     [token] = await tenure.cluster.tokens(library.path("job"))
@@ -80,7 +64,7 @@ async def test_holder_sees_no_error_while_each_node_is_killed_in_turn(servers: S
     [token] = await cluster.tokens(name)
     for node in reversed(cluster.nodes[1:] if library.forgets_failed_sentinels else cluster.nodes):
         node.kill()
-        assert await cluster.tokens(name) == [token]
+        await check_held(library, tenure, token)
         assert not await other.acquire("job")
         if library.has_extension:
             assert await holder.extend()
@@ -88,34 +72,6 @@ async def test_holder_sees_no_error_while_each_node_is_killed_in_turn(servers: S
         await wait_until(f"node {node.number} is ready", node.is_ready)
     assert await holder.release()
     assert await other.acquire("job")
-
-
-async def start_with_sentinels(
-    servers: Servers, library: Library, tenure: Tenure, detects_silence: bool = False
-) -> LibraryClient:
-    """The master is the first Sentinel, so that a fault hits both."""
-    master = await find_master(servers, tenure)
-    ports = [tenure.ports[node] for node in sorted(tenure.ports, key=lambda node: node is not master)]
-    client = await LibraryClient.start(servers.cleanup, library, ports, MASTER_NAME, detects_silence)
-    await client.warm_up()
-    return client
-
-
-async def find_master(servers: Servers, tenure: Tenure) -> Node:
-    async def ask(port: int) -> int | None:
-        client = await connect_anonymously(servers, port)
-        others, address = await client.pipeline(
-            f"SENTINEL SENTINELS {MASTER_NAME}", f"SENTINEL GET-MASTER-ADDR-BY-NAME {MASTER_NAME}"
-        )
-        client.close()
-        knows_all = isinstance(others, list) and len(others) == len(tenure.ports) - 1
-        return int(address[1]) if knows_all and isinstance(address, list) else None
-
-    async def find() -> Node | None:
-        named = {await ask(port) for port in tenure.ports.values()}
-        return next((node for node, port in tenure.ports.items() if named == {port}), None)
-
-    return await wait_until("all nodes name one master", find)
 
 
 async def wait_for_renewal(servers: Servers, tenure: Tenure, key: str) -> None:
@@ -131,8 +87,13 @@ async def wait_for_renewal(servers: Servers, tenure: Tenure, key: str) -> None:
     await wait_until("the library renews its lock", has_risen, 2 * LIMIT)
 
 
+async def check_held(library: Library, tenure: Tenure, first_token: int) -> None:
+    [token] = await tenure.cluster.tokens(library.path("job"))
+    assert token == first_token if library.keeps_value else token >= first_token
+
+
 async def check_and_release(library: Library, holder: LibraryClient, tenure: Tenure, token: int) -> None:
-    assert await tenure.cluster.tokens(library.path("job")) == [token]
+    await check_held(library, tenure, token)
     # The reply is `lost` if an attempt without a reply has released it.
     await holder.repeat_after_errors("release")
     assert await tenure.cluster.tokens(library.path("job")) == []

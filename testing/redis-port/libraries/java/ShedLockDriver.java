@@ -31,7 +31,9 @@ final class ShedLockDriver extends Driver {
         if (mode.equals("at-least")) {
             return remember(provider.lock(new LockConfiguration(Instant.now(), name, Duration.ofMinutes(10), time)));
         }
-        var keepAlive = new KeepAliveLockProvider(provider, Executors.newSingleThreadScheduledExecutor());
+        ExtensibleLockProvider wrapped =
+                mode.equals("keep-retrying") ? settings -> provider.lock(settings).map(RetryingLock::new) : provider;
+        var keepAlive = new KeepAliveLockProvider(wrapped, Executors.newSingleThreadScheduledExecutor());
         return remember(keepAlive.lock(new LockConfiguration(Instant.now(), name, time, Duration.ZERO)));
     }
 

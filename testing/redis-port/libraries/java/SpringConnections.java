@@ -14,7 +14,7 @@ final class SpringConnections {
         var client = LettuceClientConfiguration.builder();
         if (Driver.DETECTS_SILENCE) {
             // Only with `readFrom` does Lettuce subscribe to the Sentinels.
-            client.readFrom(ReadFrom.UPSTREAM).commandTimeout(Duration.ofSeconds(5));
+            client.readFrom(ReadFrom.UPSTREAM).commandTimeout(Duration.ofSeconds(2));
         }
         var factory = new LettuceConnectionFactory(configure(), client.build());
         factory.start();
