@@ -188,5 +188,6 @@ fn add_pause(response: &mut JobStart) {
     }
 }
 
-#[cfg(all(test, feature = "log"))]
+#[cfg(test)]
+#[cfg(feature = "log")]
 mod tests;
