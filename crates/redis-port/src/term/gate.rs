@@ -9,7 +9,8 @@ use super::roster::{Access, Place, Roster};
 pub(super) struct Gate {
     place: Place,
     phase: Phase,
-    running: usize,
+    /// By [`Access`].
+    running: [usize; 2],
     /// By [`Access`].
     waiting: [usize; 2],
     /// How often those that waited were admitted, by [`Access`].
@@ -41,7 +42,7 @@ impl Gate {
         Gate {
             place,
             phase: Phase::Queued,
-            running: 0,
+            running: [0; 2],
             waiting: [0; 2],
             openings: [0; 2],
             needed: Access::Shared,
@@ -60,7 +61,7 @@ impl Gate {
         self.needed = self.needed.max(access);
         let opening = self.openings[access as usize];
         if self.phase == Phase::Open && access <= self.place.access {
-            self.running += 1;
+            self.running[access as usize] += 1;
             return Entrant { access, opening };
         }
         self.waiting[access as usize] += 1;
@@ -73,13 +74,13 @@ impl Gate {
 
     pub(super) fn leave(&mut self, entrant: Entrant) {
         match self.has_admitted(entrant) {
-            true => self.running -= 1,
+            true => self.running[entrant.access as usize] -= 1,
             false => self.waiting[entrant.access as usize] -= 1,
         }
     }
 
     pub(super) fn is_drained(&self) -> bool {
-        self.phase == Phase::Closing && self.running == 0
+        self.phase == Phase::Closing && self.running == [0; 2]
     }
 
     pub(super) fn close(&mut self) {
@@ -88,9 +89,10 @@ impl Gate {
         }
     }
 
-    /// Gives up an exclusive place that no command has asked for since the last call.
+    /// Gives up an exclusive place that no command uses, or has asked for since the last call.
     pub(super) fn close_if_needless(&mut self) {
         if replace(&mut self.needed, Access::Shared) < self.place.access
+            && self.running[Access::Exclusive as usize] == 0
             && self.phase == Phase::Open
         {
             self.close();
@@ -116,7 +118,7 @@ impl Gate {
         if opens {
             self.phase = Phase::Open;
             for access in all.filter(|access| *access <= self.place.access) {
-                self.running += take(&mut self.waiting[access as usize]);
+                self.running[access as usize] += take(&mut self.waiting[access as usize]);
                 self.openings[access as usize] += 1;
             }
         }

@@ -2,6 +2,7 @@
 
 use tenure_core::SessionId;
 
+use super::gate::Phase;
 use super::roster::Roster;
 use super::state::SESSION_TTL;
 use super::*;
@@ -141,6 +142,20 @@ fn term_outlasts_its_session_unless_another_node_has_removed_it() {
             [true, false]
         );
     }
+}
+
+#[test]
+fn exclusive_place_is_kept_until_a_long_command_has_ended() {
+    let mut world = World::new();
+    let entrant = world.servers[0].state.gate.enter(Access::Exclusive);
+    world.keep_alive(0);
+    (0..4).for_each(|_| world.sync(0, 0, true));
+    let gate = &mut world.servers[0].state.gate;
+    (0..3).for_each(|_| gate.close_if_needless());
+    assert_eq!((gate.has_admitted(entrant), gate.phase()), (true, Phase::Open));
+    gate.leave(entrant);
+    gate.close_if_needless();
+    assert!(gate.is_drained());
 }
 
 #[test]
