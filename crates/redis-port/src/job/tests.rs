@@ -60,6 +60,10 @@ impl Fixture {
             );
             port
         });
+        // Otherwise the first node in the roster would be ahead of the other.
+        for port in &ports {
+            run(port, &mut Commands::default(), "GET a").await;
+        }
         Fixture { ports, commands: Commands::default(), departure: &STAYING }
     }
 
