@@ -109,8 +109,12 @@ impl SentinelState {
     async fn announce_ended_terms(&self, terms: &Terms) {
         let (mut changes, mut listed) = (terms.nodes(), self.listed(terms));
         while changes.changed().await.is_ok() {
-            for Node { id, term, address, .. } in std::mem::replace(&mut listed, self.listed(terms))
-            {
+            let before = std::mem::replace(&mut listed, self.listed(terms));
+            let [old, new] = [&before, &listed].map(|nodes| nodes.first()?.address.as_ref());
+            if let Some((host, port)) = new.filter(|_| new != old) {
+                tracing::info!(event = "redis_master", host, port);
+            }
+            for Node { id, term, address, .. } in before {
                 if id != terms.id && !listed.iter().any(|node| (node.id, node.term) == (id, term)) {
                     self.announce(terms, address);
                 }

@@ -99,7 +99,11 @@ impl Terms {
         let mut state = self.state.lock();
         let result = change(&mut state);
         if *self.number.borrow() != state.term {
-            tracing::info!(event = "redis_term_ended");
+            if !state.is_leaving {
+                let reason =
+                    if state.is_ready { "another node has removed it" } else { "it is not ready" };
+                tracing::info!(event = "redis_term_ended", reason);
+            }
             self.number.send_replace(state.term);
         }
         if *self.nodes.borrow() != state.roster.nodes {

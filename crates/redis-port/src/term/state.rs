@@ -23,8 +23,8 @@ pub(super) struct State {
     /// That of another node.
     pub(super) ended_session: Option<SessionId>,
     pub(super) is_leaving: bool,
+    pub(super) is_ready: bool,
     sentinel: Option<Sentinel>,
-    is_ready: bool,
     /// With the end of its validity.
     session: Option<(SessionId, Moment)>,
     /// The term lasts at least until the end of this time, and has been known to since its start. `None`: not yet.
