@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from cluster import Node
+from cluster import Node, reserve_port
 from resp import CLOSED, Client, connect_anonymously, repeat_until_answered
 from servers import HOST, MASTER_NAME, Servers, Storage, Tenure
 from waiting import wait_until
@@ -64,6 +64,24 @@ async def test_node_that_is_cut_off_calls_no_clients_to_itself(servers: Servers)
     assert await subscriber.receive() == CLOSED
     tenure.node.recover()
     await wait_for_agreement(servers, tenure, tenure.cluster.nodes)
+
+
+async def test_nodes_agree_although_their_advertised_addresses_refuse_them(servers: Servers) -> None:
+    """As in containers whose ports are mapped to the loopback address of the host."""
+    tenure = servers.prepare(3, [f"--redis-sentinel={MASTER_NAME}"])
+    for node in tenure.ports:
+        node.arguments.append(f"--redis-advertise={HOST}:{reserve_port(servers.cleanup)}")
+    await tenure.cluster.start()
+
+    async def agree() -> bool:
+        ports = [port for node, port in tenure.ports.items() if not node.is_faulty]
+        masters = [await repeat_until_answered(servers, port, f"SENTINEL MASTER {MASTER_NAME}") for port in ports]
+        others = int(masters[0][masters[0].index("num-other-sentinels") + 1])
+        return others == len(ports) - 1 and all(master == masters[0] for master in masters)
+
+    await wait_until("three Sentinels agree", agree)
+    tenure.node.kill()
+    await wait_until("two Sentinels agree", agree)
 
 
 async def test_channels_of_lettuce_need_no_password(servers: Servers) -> None:

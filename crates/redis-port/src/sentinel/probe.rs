@@ -15,21 +15,31 @@ use crate::term::{Address, Terms};
 /// A process that ends closes its sockets one by one.
 const EXIT_TIME: Duration = Duration::from_millis(10);
 const INTERVAL: Duration = Duration::from_millis(500);
+/// By then the term of a dead node has ended. One that is still listed has an address that only clients can reach.
+const PROBES_MAX: usize = 12;
 
 impl SentinelState {
     /// In a cluster, a gap in the messages is the first sign that a process has ended.
     pub(super) async fn probe_after_gaps(&self, terms: &Terms, messages: &Messages) {
         let (_, mut receiver) = peers::open(messages, "roster", PeerId::random());
         loop {
-            if !self.refusing.lock().is_empty() {
-                sleep(INTERVAL).await;
-            } else if !matches!(receiver.next().await, PeerEvent::Gap) {
-                continue;
+            if let PeerEvent::Gap = receiver.next().await {
+                sleep(EXIT_TIME).await;
+                self.probe(terms).await;
             }
-            sleep(EXIT_TIME).await;
+        }
+    }
+
+    async fn probe(&self, terms: &Terms) {
+        for _ in 0..PROBES_MAX {
             let probes = self.others(Some(terms)).into_iter().map(if_refusing);
             *self.refusing.lock() = join_all(probes).await.into_iter().flatten().collect();
+            if self.refusing.lock().is_empty() {
+                return;
+            }
+            sleep(INTERVAL).await;
         }
+        self.refusing.lock().clear();
     }
 }
 
