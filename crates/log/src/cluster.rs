@@ -1,7 +1,8 @@
 //! A cluster of nodes that replicate one log. openraft replicates entries and counts votes; this module adds everything
 //! around that. `tasks` starts the parts, and they share one `context`.
 //!
-//! - **Start.** `bootstrap` forms a new cluster, waits to be added to one, or resumes as a member.
+//! - **Start.** `bootstrap` forms a new cluster, waits to be added to one, or resumes as a member. `standing` decides which, and
+//!   whether the node may lead, from its data and its `sightings` of other nodes. `discovery` looks for those.
 //! - **Connections.** A node keeps a `peer_connection` to each other node, which carries concurrent calls. The `dialer` opens it
 //!   over the caller's `transport`. At the other end, the `acceptor` reads the `handshake`, `admission` checks that the caller is
 //!   a member with the data that it joined with and a program that is new enough, and `rpc_handlers`
@@ -29,6 +30,7 @@ pub(crate) mod change;
 pub(crate) mod config;
 pub(crate) mod context;
 pub(crate) mod dialer;
+mod discovery;
 mod failure_detector;
 mod forwarder;
 mod frame;
@@ -45,6 +47,8 @@ mod readiness;
 pub(crate) mod report;
 mod rollback_detector;
 mod rpc_handlers;
+mod sightings;
 mod slow_leader;
+mod standing;
 pub(crate) mod tasks;
 pub(crate) mod transport;

@@ -51,6 +51,8 @@ pub enum InjectedBug {
     RejectsReplacements,
     /// Lets a new node that replays the log take the vote of an earlier node with its id.
     TrustsOldMemberLists,
+    /// Looks for an existing cluster only among the configured peers.
+    IgnoresCallers,
 }
 
 /// Whether the bug is injected: by the simulation, or into a real node by `testing/torture`.

@@ -79,9 +79,25 @@ impl Network {
 
     /// The transport of a node that starts. It replaces the previous one of that node.
     pub fn of(&self, node: u64) -> impl Transport + use<> {
-        let (listening, calls) = mpsc::unbounded_channel();
-        self.0.state.lock().listening.insert(node, listening);
-        NodeTransport { network: self.clone(), node, calls: tokio::sync::Mutex::new(calls) }
+        self.listen(node)
+    }
+
+    /// The same for a node that must not start cut off. Waits until the handshake of a caller has arrived, which the node
+    /// then accepts after `delay`.
+    pub async fn once_called(&self, node: u64, delay: Duration) -> impl Transport + use<> {
+        let (mut transport, world) = (self.listen(node), self.0.world.clone());
+        let mut waiting: Vec<End> = Vec::new();
+        while waiting.iter().all(|end| end.read.content.lock().arrived.is_empty()) {
+            world.sleep(LINK_POLL_INTERVAL).await;
+            waiting.extend(std::iter::from_fn(|| transport.calls.get_mut().try_recv().ok()));
+        }
+        let listening = self.0.state.lock().listening[&node].clone();
+        self.0.world.spawn(async move {
+            world.sleep(delay).await;
+            // The node may have crashed.
+            waiting.into_iter().for_each(|end| drop(listening.send(end)));
+        });
+        transport
     }
 
     /// Cuts these links, each from one node to another, and opens all others.
@@ -120,6 +136,12 @@ impl Network {
             content.ended = true;
             content.wake_reader();
         }
+    }
+
+    fn listen(&self, node: u64) -> NodeTransport {
+        let (listening, calls) = mpsc::unbounded_channel();
+        self.0.state.lock().listening.insert(node, listening);
+        NodeTransport { network: self.clone(), node, calls: tokio::sync::Mutex::new(calls) }
     }
 
     fn pipe(&self, from: u64, to: u64) -> Arc<Pipe> {

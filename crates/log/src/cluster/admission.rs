@@ -9,9 +9,10 @@ use super::context::ClusterContext;
 use super::handshake::{
     Handshake, HandshakeReply, NodeInfo, Rejection, other_data, read_handshake, send_response,
 };
+use super::sightings::Encounter;
 use super::transport::Stream;
 use crate::injected_bug::{InjectedBug, has_bug};
-use crate::wal::record::Member;
+use crate::wal::record::{FIRST_NODE, Member};
 
 /// Answers the handshake of a caller. `None`: it was only a probe.
 pub(super) async fn accept_handshake(
@@ -65,12 +66,16 @@ async fn verify_caller(
     handshake: Handshake,
 ) -> Result<Option<NodeInfo>, Rejection> {
     let (dialer, from) = (context.dialer(), handshake.from);
+    // Before the checks: a caller that is rejected also shows that its cluster exists.
+    if !has_bug(InjectedBug::IgnoresCallers) {
+        dialer.membership.observe(|sightings| sightings.record(from, encounter(&handshake)));
+    }
     let (members, is_removed) = (dialer.membership.members(), was_removed(context, &from));
     check_handshake(dialer.membership.own_info(), &members, is_removed, &handshake)?;
     if handshake.is_probe {
         return Ok(None);
     }
-    dialer.membership.check_not_stale_leader(&from)?;
+    dialer.membership.check_connectable()?;
     // A caller that is not in the list may have joined while this node was down, and may lead now: only it can update this
     // node. A node that was single when this node's log begins has no address in the list.
     let known =
@@ -95,6 +100,14 @@ async fn verify_caller(
     Err(Rejection::from(format!(
         "another process with the data of node {node} runs at {address}: stop the one with the copy"
     )))
+}
+
+/// A caller that only tries an address, for its `peers` or for a new member, does not expect a node of its cluster there.
+fn encounter(handshake: &Handshake) -> Encounter {
+    match handshake.log != 0 || handshake.is_probe && handshake.to == FIRST_NODE {
+        true => Encounter::Caller { expected_log: handshake.log },
+        false => Encounter::Other,
+    }
 }
 
 fn check_handshake(

@@ -12,8 +12,8 @@ pub struct Cluster {
     /// The node id. After a loss of data, the node must be added again.
     pub node: u64,
     /// The address of each node, this one included, for connections between nodes. Start all nodes of a new cluster with the
-    /// same addresses; node 1 forms it. Later the list is read only by a node without data, and by a single node, which
-    /// invites the others.
+    /// same addresses; node 1 forms it. Later the list is read by a node without data, by a single node, which invites
+    /// the others, and to call a node 1 that was removed.
     pub peers: BTreeMap<u64, String>,
     /// Opens the connections between nodes.
     pub transport: Arc<dyn Transport>,

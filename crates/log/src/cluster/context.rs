@@ -54,15 +54,10 @@ pub(crate) struct ClusterContext {
     pub(super) leader_committed: AtomicU64,
     /// When this node last voted for another one.
     pub(super) voted_at: Mutex<Option<Instant>>,
-    /// Whether this node may start an election. A single node first checks for a rival cluster: its TTLs would run
-    /// while it led.
-    pub(super) may_lead: AtomicBool,
     /// Whether this node leads and is transferring its leadership.
     pub(super) is_transferring: AtomicBool,
     is_heartbeat_paused: AtomicBool,
     is_stop_announced: AtomicBool,
-    /// Whether this node is the only voter and waits, because another cluster may have granted the same locks.
-    pub(super) is_on_standby: AtomicBool,
     /// Held during a change of the members, so that there is one at a time.
     pub(super) changing: tokio::sync::Mutex<()>,
 }
@@ -88,11 +83,9 @@ impl ClusterContext {
             last_leader_contact,
             leader_committed: AtomicU64::new(0),
             voted_at: Mutex::default(),
-            may_lead: AtomicBool::new(false),
             is_transferring: AtomicBool::new(false),
             is_heartbeat_paused: AtomicBool::new(false),
             is_stop_announced: AtomicBool::new(false),
-            is_on_standby: AtomicBool::new(false),
             changing,
         }
     }
@@ -205,7 +198,7 @@ impl ClusterContext {
     /// that of the other nodes.
     pub(crate) fn proposing_term(&self) -> Option<u64> {
         let has_diverged = self.rollback_detector().has_diverged();
-        let is_waiting = has_diverged || self.is_on_standby.load(Ordering::Acquire);
+        let is_waiting = has_diverged || self.membership.last_standing().is_standby();
         self.membership.leading_term().filter(|_| !is_waiting)
     }
 

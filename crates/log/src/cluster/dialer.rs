@@ -12,6 +12,7 @@ use super::handshake::{
 };
 use super::membership::MembershipView;
 use super::rollback_detector::RollbackDetector;
+use super::sightings::Encounter;
 use super::transport::{Stream, Transport};
 use crate::raft::state_machine::StateMachine;
 use crate::runtime::timeout;
@@ -67,7 +68,8 @@ impl Dialer {
         }
         let reply = reply?;
         self.check_version(node)?;
-        self.membership.check_not_stale_leader(&reply.node)?;
+        self.membership.observe(|sightings| sightings.record(reply.node, Encounter::Other));
+        self.membership.check_connectable()?;
         if let Some(known_position) = reply.known_position {
             self.rollback_detector.report_known_position(known_position);
         }

@@ -6,10 +6,12 @@ use std::sync::{Arc, OnceLock};
 
 use openraft::ServerState;
 use openraft::metrics::RaftServerMetrics;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::handshake::{NodeInfo, rejected};
-use crate::injected_bug::{InjectedBug, has_bug};
+use super::sightings::Sightings;
+use super::standing::{Facts, StandbyReason, Standing, decide};
 use crate::raft::types::entry_id;
 use crate::runtime::random;
 use crate::status::Health;
@@ -30,17 +32,35 @@ pub(crate) struct Leadership {
 pub(crate) struct MembershipView {
     /// The id of this node.
     pub(crate) node: u64,
+    /// The configured addresses. A change of the members does not update them.
+    pub(super) peers: BTreeMap<u64, String>,
     log: u64,
     incarnation: u64,
     health: Arc<Health>,
     // Empty until openraft has started.
     metrics: OnceLock<RaftMetrics>,
+    observed: Mutex<Observed>,
+}
+
+/// The facts that end with the process, and the standing that was last decided.
+struct Observed {
+    sightings: Sightings,
+    has_served: bool,
+    standing: Standing,
 }
 
 impl MembershipView {
     /// The view of a node that knows no other yet.
-    pub(crate) fn new(node: u64, log: u64, health: Arc<Health>) -> Self {
-        MembershipView { node, log, incarnation: random(), health, metrics: OnceLock::new() }
+    pub(crate) fn new(
+        node: u64,
+        log: u64,
+        peers: BTreeMap<u64, String>,
+        health: Arc<Health>,
+    ) -> Self {
+        let (sightings, standing) = (Sightings::default(), Standing::Undecided);
+        let observed = Mutex::new(Observed { sightings, has_served: false, standing });
+        let (incarnation, metrics) = (random(), OnceLock::new());
+        MembershipView { node, peers, log, incarnation, health, metrics, observed }
     }
 
     /// Connects the view to openraft.
@@ -73,23 +93,52 @@ impl MembershipView {
         voters.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// Whether this node has a vote. A new node that still replays the start of the log may find an earlier node with
-    /// its id there.
-    pub(super) fn has_vote(&self) -> bool {
-        // Earlier versions did not store the log id of a single node. Unlike its replacement, that node follows no other.
-        let is_own = |own: Member| own.log == self.log || own.log == 0 && !self.follows_another();
-        let is_own = |own| is_own(own) || has_bug(InjectedBug::TrustsOldMemberLists);
-        self.member(self.node).is_some_and(is_own) && self.voters().contains(&self.node)
+    /// The configured addresses of the other nodes.
+    pub(super) fn other_peers(&self) -> impl Iterator<Item = (&u64, &String)> {
+        self.peers.iter().filter(|(node, _)| **node != self.node)
     }
 
-    fn follows_another(&self) -> bool {
-        let vote = self.metrics.get().map(|metrics| metrics.borrow().vote);
-        vote.and_then(|vote| vote.leader_id.voted_for()).is_some_and(|node| node != self.node)
+    /// What this node is to its cluster now.
+    pub(super) fn standing(&self) -> Standing {
+        self.observe(|_| {})
     }
 
-    /// Whether this node has the only vote.
-    pub(super) fn is_only_voter(&self) -> bool {
-        self.has_vote() && self.voters().len() == 1
+    /// For the path of a request. It reflects all sightings, but may be a round behind the list of members.
+    pub(super) fn last_standing(&self) -> Standing {
+        self.observed.lock().standing
+    }
+
+    /// Changes the sightings, and decides the standing again. On standby the node stops serving at once.
+    pub(super) fn observe(&self, change: impl FnOnce(&mut Sightings)) -> Standing {
+        let mut observed = self.observed.lock();
+        change(&mut observed.sightings);
+        observed.standing = decide(&Facts {
+            own: self.own_info(),
+            members: &self.members(),
+            voters: &self.voters(),
+            voted_for: self.voted_for(),
+            peers: &self.peers,
+            sightings: &observed.sightings,
+            has_served: observed.has_served,
+        });
+        match observed.standing {
+            Standing::Standby(_) => self.health.change(|flags| flags.starting = true),
+            // They must not stop this node if its cluster shrinks later.
+            Standing::Voter => observed.sightings.forget_nodes(),
+            _ => {}
+        }
+        observed.standing
+    }
+
+    /// Ends the start, or a standby.
+    pub(super) fn begin_serving(&self) {
+        self.observed.lock().has_served = true;
+        self.health.change(|flags| flags.starting = false);
+    }
+
+    fn voted_for(&self) -> Option<u64> {
+        let vote = self.metrics.get()?.borrow().vote;
+        vote.leader_id.voted_for().filter(|_| self.leadership().term > 0)
     }
 
     /// Whether these nodes are a majority. During a membership change they must be one of the old and one of the new
@@ -140,15 +189,13 @@ impl MembershipView {
         (metrics.state == ServerState::Leader).then(|| metrics.vote.leader_id().term)
     }
 
-    /// Rejects another node if this one leads as the only voter and the other has a later list of members. The members have
-    /// that list from their leader, so this node's data is an older copy, and no node must follow it.
-    pub(super) fn check_not_stale_leader(&self, other: &NodeInfo) -> io::Result<()> {
-        let own = self.own_info();
-        let is_sole_leader = self.leading_term().is_some() && self.is_only_voter();
-        if is_sole_leader && other.cluster == own.cluster && other.members_from > own.members_from {
+    /// Rejects connections while this node leads with an older copy of its data: no node must follow it.
+    pub(super) fn check_connectable(&self) -> io::Result<()> {
+        let is_old = self.standing() == Standing::Standby(StandbyReason::OldData);
+        if is_old && self.leading_term().is_some() {
             return Err(rejected(format!(
                 "node {} leads with an older copy of its data, from before other nodes joined",
-                own.node
+                self.node
             )));
         }
         Ok(())
@@ -189,7 +236,7 @@ mod tests {
 
     fn view(node: u64, first: Member, vote: Vote<u64>) -> MembershipView {
         let health = Health::new(Durability::Disk, node, Arc::new(crate::metrics::Metrics::new()));
-        let membership = MembershipView::new(node, 22, Arc::new(health));
+        let membership = MembershipView::new(node, 22, BTreeMap::new(), Arc::new(health));
         let first = BTreeMap::from([(1, first)]);
         let members_from = Membership::new(vec![BTreeSet::from([1])], first);
         let (_library, metrics) = watch::channel(RaftServerMetrics {
@@ -213,12 +260,12 @@ mod tests {
     fn vote_of_an_earlier_node_with_the_same_id_does_not_count() {
         let replacement = joining_node(1);
         assert_eq!(replacement.voters(), [1]);
-        assert!(!replacement.has_vote() && !replacement.is_only_voter());
+        assert_eq!(replacement.standing(), Standing::Learner);
     }
 
     #[test]
     fn vote_without_a_log_id_counts_only_for_the_single_node() {
-        assert!(view(1, Member::default(), Vote::new(5, 1)).has_vote());
-        assert!(!view(1, Member::default(), Vote::new(5, 3)).has_vote());
+        assert!(view(1, Member::default(), Vote::new(5, 1)).standing().has_only_vote());
+        assert!(!view(1, Member::default(), Vote::new(5, 3)).standing().has_only_vote());
     }
 }

@@ -180,7 +180,8 @@ impl ClusterContext {
         _: &ChangeGuard<'_>,
         write: impl Future<Output = RaftResult<T>>,
     ) -> ChangeResult {
-        let term = self.membership.leading_term().ok_or(ChangeError::NoLeader)?;
+        // Not on standby, which more voters would end.
+        let term = self.proposing_term().ok_or(ChangeError::NoLeader)?;
         tokio::select! {
             biased;
             result = write => to_change_result(result),
@@ -215,7 +216,7 @@ impl ClusterContext {
     // A single node gives votes to all invited nodes at once.
     fn has_promotable_nodes(&self) -> bool {
         let is_leading =
-            self.membership.leading_term().is_some() && !self.membership.is_only_voter();
+            self.membership.leading_term().is_some() && !self.membership.standing().has_only_vote();
         is_leading && !self.promotable_nodes().is_empty()
     }
 

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -55,12 +54,11 @@ pub(super) async fn run(context: Arc<ClusterContext>) {
 
 impl ClusterContext {
     fn can_start_election(&self) -> bool {
-        let may_lead = self.may_lead.load(Ordering::Acquire) && self.rollback_detector().can_vote();
-        self.membership.has_vote()
-            && !self.has_just_voted()
-            && may_lead
-            && self.membership.leading_term().is_none()
+        self.membership.leading_term().is_none()
             && self.is_leader_missing()
+            && !self.has_just_voted()
+            && self.rollback_detector().can_vote()
+            && self.membership.standing().is_electable()
     }
 
     /// Whether another node may be winning an election now, with this node's vote.

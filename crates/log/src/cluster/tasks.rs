@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use super::config::Cluster;
 use super::context::ClusterContext;
 use super::handle::{AdminRequest, ClusterRequests, ReadSender, WAITING_READS_MAX};
 use super::{acceptor, bootstrap, broadcast, failure_detector, forwarder, pre_vote, slow_leader};
@@ -20,7 +19,6 @@ const STOP_TRANSFER_MAX: Duration = Duration::from_secs(1);
 /// for an election.
 pub(crate) async fn run(
     context: ClusterContext,
-    cluster: Cluster,
     requests: ClusterRequests,
     proposer: Proposer,
     stopping: Arc<AtomicBool>,
@@ -33,7 +31,7 @@ pub(crate) async fn run(
     tasks.spawn(slow_leader::run(context.clone()));
     let changes = context.clone();
     tasks.spawn(async move { changes.finish_changes().await });
-    tasks.spawn(bootstrap::run(context.clone(), cluster.peers));
+    tasks.spawn(bootstrap::run(context.clone()));
     tasks.spawn(broadcast::run(
         context.membership.clone(),
         context.connections.clone(),

@@ -76,8 +76,8 @@ pub(super) async fn run(
     let incarnation = if has_bug(InjectedBug::ReusesIncarnations) { 0 } else { random() };
     state_machine.monitor.queue.begin_incarnation(identity.node, incarnation);
     let log = if has_bug(InjectedBug::IgnoresLogIds) { identity.node } else { identity.log };
-    let membership =
-        Arc::new(MembershipView::new(identity.node, log, state_machine.monitor.health.clone()));
+    let health = state_machine.monitor.health.clone();
+    let membership = Arc::new(MembershipView::new(identity.node, log, cluster.peers, health));
     let dialer =
         Dialer::new(cluster.transport.clone(), membership.clone(), state_machine.clone(), versions);
     let connections = Arc::new(PeerConnections::new(dialer));
@@ -104,6 +104,6 @@ pub(super) async fn run(
         state_machine,
         requests.broadcaster.clone(),
     );
-    tasks::run(context, cluster, requests, proposer, stopping).await;
+    tasks::run(context, requests, proposer, stopping).await;
     close(&raft).await;
 }

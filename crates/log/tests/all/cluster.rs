@@ -9,6 +9,7 @@ mod lost_data;
 mod members;
 mod messages;
 mod nodes;
+mod outdated_peers;
 mod readiness;
 mod versions;
 

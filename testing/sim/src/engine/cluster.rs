@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tenure_core::{Change, FormatVersion, Machine, WallTime};
 use tenure_log::{
-    Cluster, FaultDisk, InjectedBug, Log, OpenError, Options, Program, Simulation, Sleep,
+    Cluster, FaultDisk, InjectedBug, Log, OpenError, Options, Program, Simulation, Sleep, Transport,
 };
 use tenure_service::Backend;
 
@@ -23,7 +23,7 @@ use crate::store::SimStore;
 use crate::world::{Node, NodeId, World};
 
 /// Every bug that can be injected into a cluster.
-pub const CLUSTER_BUGS: [InjectedBug; 19] = [
+pub const CLUSTER_BUGS: [InjectedBug; 20] = [
     InjectedBug::AcknowledgesUnsynced,
     InjectedBug::CommitsUnwritten,
     InjectedBug::ForgetsVotes,
@@ -43,6 +43,7 @@ pub const CLUSTER_BUGS: [InjectedBug; 19] = [
     InjectedBug::IgnoresLogIds,
     InjectedBug::RejectsReplacements,
     InjectedBug::TrustsOldMemberLists,
+    InjectedBug::IgnoresCallers,
 ];
 
 /// The size of a log segment: so small that a run has several.
@@ -62,6 +63,8 @@ const OLDER_PROGRAMS_PER_MILLE: u64 = 300;
 
 /// The longest time for which a node is cut off during its replay: enough for an election and some grants.
 const REPLAY_CUT_MAX: Duration = Duration::from_secs(8);
+/// The longest time until a member calls a node 1 that depends on that call.
+const FIRST_CALL_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// How the first node starts, if a cluster begins as one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,6 +101,8 @@ struct Settings {
     format: Option<FormatVersion>,
     /// `None`: node 1 lists all peers, as the others do.
     founder: Option<Founder>,
+    /// Whether node 1 has lost a disk.
+    has_founder_lost_disk: bool,
     /// Whether nodes take no snapshots, so that a new one replays the whole log.
     keeps_whole_log: bool,
     /// The nodes that are cut off when they apply their next entry.
@@ -188,11 +193,11 @@ impl ClusterState {
             (settings.founder.filter(|_| number == 1), settings.keeps_whole_log)
         };
         let known = if founder.is_some() { 1 } else { size };
-        let cluster = (founder != Some(Founder::SingleNode)).then(|| Cluster {
-            node: number,
-            peers: (1..=known).chain([number]).map(|node| (node, node.to_string())).collect(),
-            transport: Arc::new(self.network.of(number)),
-        });
+        let peers = (1..=known).chain([number]).map(|node| (node, node.to_string())).collect();
+        let cluster = match founder {
+            Some(Founder::SingleNode) => None,
+            _ => Some(Cluster { node: number, peers, transport: self.transport(number).await }),
+        };
         let options = Options {
             snapshot_log_bytes: if keeps_whole_log { 1 << 30 } else { SNAPSHOT_LOG_BYTES },
             changes_max: CHANGES_KEPT,
@@ -212,6 +217,20 @@ impl ClusterState {
             }
             Err(_) => None,
         }
+    }
+
+    /// An empty node 1 that lists only itself forms a second cluster if no member can call it, so it never starts cut off.
+    async fn transport(&self, number: u64) -> Arc<dyn Transport> {
+        let needs_call = {
+            let settings = self.settings.lock();
+            number == 1 && settings.founder.is_some() && settings.has_founder_lost_disk
+        };
+        if !needs_call {
+            return Arc::new(self.network.of(number));
+        }
+        self.world.count("starts with outdated peers after a lost disk");
+        let delay = self.world.with_rng(|rng| rng.span(Duration::ZERO, FIRST_CALL_DELAY_MAX));
+        Arc::new(self.network.once_called(number, delay).await)
     }
 
     /// Returns a node after a crash: any part of its unsynced data may be lost, and its program may be a later one.
@@ -276,8 +295,7 @@ impl Clusters {
     /// Gives a node another disk, and the latest program, for its next start. Returns the disk that it had.
     pub fn swap_disk(&self, id: NodeId, disk: FaultDisk) -> FaultDisk {
         if self.number(id) == 1 {
-            // With an empty disk and itself as its only peer, it would form a second cluster.
-            self.give_founder_its_peers();
+            self.state().settings.lock().has_founder_lost_disk = true;
         }
         let member = Member { number: self.number(id), disk, format_max: FormatVersion::LATEST };
         self.state().members.lock().insert(id, member).expect("the node has run").disk

@@ -87,7 +87,12 @@ fn single_node_grows_into_a_cluster_and_loses_its_disk() {
     all_are_frequent(&reports, &["replays cut off"]);
     all_happen(
         &reports,
-        &["clusters grown by additions", "clusters grown by invitation", "disks of node 1 lost"],
+        &[
+            "clusters grown by additions",
+            "clusters grown by invitation",
+            "disks of node 1 lost",
+            "starts with outdated peers after a lost disk",
+        ],
     );
 }
 
@@ -141,7 +146,7 @@ fn plan_for(bug: ClusterBug) -> Plan {
         ClusterBug::IgnoresLogIds => Plan { lost_disks: true, ..plan(3) },
         // Of three nodes, none can miss a replacement.
         ClusterBug::RejectsReplacements => Plan { lost_disks: true, ..plan(5) },
-        ClusterBug::TrustsOldMemberLists => growing(),
+        ClusterBug::TrustsOldMemberLists | ClusterBug::IgnoresCallers => growing(),
         _ => plan(3),
     }
 }

@@ -14,7 +14,7 @@ use super::nodes::{Nodes, opened, submit_until_answered};
 use crate::clock::{PausedClock, TIMEOUT, eventually, wait_until};
 use crate::commands::{acquire, granted, open, release, submit};
 
-fn copy_of(dir: &Path) -> tempfile::TempDir {
+pub(super) fn copy_of(dir: &Path) -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
     for file in std::fs::read_dir(dir).unwrap() {
         let file = file.unwrap();

@@ -24,6 +24,8 @@ pub(super) struct Node {
     pub(super) transport: Arc<Loopback>,
     pub(super) program: Program,
     pub(super) format_version: Option<FormatVersion>,
+    /// Whether its `peers` lack all other nodes.
+    pub(super) lists_only_itself: bool,
     log: Option<Log>,
 }
 
@@ -35,6 +37,7 @@ impl Nodes {
             transport: Arc::new(Loopback::new()),
             program: Program::default(),
             format_version: None,
+            lists_only_itself: false,
             log: None,
         };
         let nodes = (1..=count).map(|id| (id, node(id))).collect();
@@ -67,6 +70,7 @@ impl Nodes {
     pub(super) fn options(&self, id: u64) -> Options {
         let peers = self.nodes.iter().map(|(id, node)| (*id, node.transport.address()));
         let node = &self.nodes[&id];
+        let peers = peers.filter(|(peer, _)| *peer == id || !node.lists_only_itself);
         let cluster =
             Cluster { node: id, peers: peers.collect(), transport: node.transport.clone() };
         Options {
