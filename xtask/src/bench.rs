@@ -6,7 +6,7 @@ use std::process::Command;
 use tenure_test_databases::{Database, Running};
 
 use crate::step::{cargo, program_path, run_command};
-use crate::tools::{GO, JDK, MAVEN, NODE, NPM, Tool};
+use crate::tools::{GO, JDK, LIBSECCOMP, MAVEN, NODE, NPM, Tool};
 use crate::{Outcome, rust_tests, scratch, servers, tools};
 
 /// The figures are those of the program that users install.
@@ -27,7 +27,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let (databases, tools): (&[&str], &[Tool]) = match mode {
         None | Some("--write" | "--scale" | "--tables") => (DATABASES, &[]),
         Some("--clients") => (&[], CLIENT_TOOLS),
-        Some("--cluster" | "--http" | "--library" | "--redis-port") => (&[], &[]),
+        Some("--cluster" | "--cycles" | "--http" | "--library") => (&[], &[]),
         Some("--costs") => return measure_costs(root, arguments),
         Some("--counts") => {
             count_allocations(root)?;
@@ -68,6 +68,7 @@ fn measure_costs(root: &Path, arguments: &[&str]) -> Outcome {
 }
 
 fn build(root: &Path) -> Outcome {
+    tools::provide(&[LIBSECCOMP])?;
     let mut build = cargo(root, &["build", "--locked", "--profile", PROFILE]);
     build.args(["-p", "tenure-cli", "-p", BENCHMARK]);
     build.args(["--bin", "tenure", "--bin", BENCHMARK]);

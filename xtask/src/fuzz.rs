@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::Outcome;
 use crate::step::{cargo, run_command};
+use crate::tools::{self, LIBSECCOMP};
 
 const INPUTS: &str = "100000";
 
@@ -15,6 +16,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
         [inputs] if inputs.parse::<u32>().is_ok() => inputs,
         _ => return Err("usage: cargo xtask fuzz [INPUTS]".to_owned()),
     };
+    tools::provide(&[LIBSECCOMP])?;
     let seed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
     // With the features of the suite, so that no dependency is built twice.
     let mut tests =

@@ -82,8 +82,8 @@ usage: cargo xtask COMMAND
   newest [--write | NAME...]
                             run `tenure vet` on the newest MySQL, PostgreSQL, Redis, Valkey and NATS; --write updates the manual
   bench [--quick] [--write] measure all figures of docs/performance.md; --write updates that page and the README
-  bench --redis-port [--quick]
-                            only its comparison of one node with Redis, and of three nodes with etcd
+  bench --cycles [--quick] [--sync-delay LIST] [--round-trip LIST] [--clients LIST] [--beside PATH] ...
+                            compare one node with Redis and three with etcd, also on a slower disk and network; see `--help`
   bench --clients           compare the processor time of the clients for Go, TypeScript and Java with Redis lock libraries
   bench --costs [--quick | --check | --write] [--database NAME] [--rows NAME] [--names N] [--program PATH]
                             count the statements and bytes of locks in PostgreSQL, MariaDB, Redis and etcd; see `--help`

@@ -13,9 +13,9 @@ use serde_json::Value;
 use crate::Outcome;
 use crate::jobs::{IS_BUILT, Job};
 use crate::step::{cargo, command_line};
-use crate::tools::{OPENSSL, Tool};
+use crate::tools::{self, LIBSECCOMP, OPENSSL, Tool};
 
-/// What the tests start, besides the program.
+/// What the tests need, besides the program.
 pub(crate) const TOOLS: &[Tool] = &[
     Tool::Database("cassandra"),
     Tool::Database("etcd"),
@@ -30,6 +30,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     Tool::Program("jq", "jq"),
     Tool::Program("pgbouncer", "pgbouncer"),
     Tool::Program("sqlite3", "sqlite3"),
+    LIBSECCOMP,
     OPENSSL,
 ];
 
@@ -65,6 +66,7 @@ pub(crate) struct TestProgram {
 
 /// Builds all test programs, and with them the program `tenure` and the examples.
 pub(crate) fn build(root: &Path) -> Result<Vec<TestProgram>, String> {
+    tools::provide(&[LIBSECCOMP])?;
     run_build(cargo(root, &["test", "--workspace"]))
 }
 

@@ -47,6 +47,8 @@ pub(crate) const MICROMAMBA: Tool = toolchain(
     "micromamba, which gets programs from conda-forge",
 );
 pub(crate) const JDK: Tool = Tool::Program("javac", "openjdk-17-jdk-headless");
+/// The benchmarks link it, and so each build of the whole workspace needs it.
+pub(crate) const LIBSECCOMP: Tool = Tool::Library("libseccomp-dev");
 pub(crate) const MAVEN: Tool = Tool::Program("mvn", "maven");
 pub(crate) const OPENSSL: Tool = Tool::Program("openssl", "openssl");
 pub(crate) const SHELLCHECK: Tool = Tool::Program("shellcheck", "shellcheck");

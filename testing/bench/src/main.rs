@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use tenure_versus::versus::{self, Match};
-use tenure_versus::{cluster, costs, databases, idle, idle_programs, page, scale, tables};
+use tenure_versus::{cluster, costs, cycles, databases, idle, idle_programs, page, scale, tables};
 
 const USAGE: &str =
     "usage: tenure-versus PROGRAM [URL...] [--write | BENCHMARK] [--quick] [--leader-kills N]";
@@ -30,6 +30,11 @@ fn main() -> ExitCode {
         [program, mode, rest @ ..] if mode == "--costs" => {
             let default = [format!("--program={program}")];
             costs::run(&costs::Options::parse_from(default.iter().chain(rest)), DISK.as_ref())
+        }
+        [program, rest @ ..] if rest.iter().any(|word| word == "--cycles") => {
+            let options =
+                cycles::CycleOptions::parse_from(rest.iter().filter(|it| *it != "--cycles"));
+            cycles::run(program.as_ref(), DISK.as_ref(), &options).map_err(Box::from)
         }
         [program, rest @ ..] if !program.starts_with('-') => {
             parse(rest).and_then(|arguments| measure(program, arguments))
@@ -101,10 +106,6 @@ fn run_other(
         "--http" => versus::run(plan)?.to_string(),
         "--idle" => idle::run(plan, &urls, if is_quick { 200 } else { 5_000 })?,
         "--library" => versus::one_connection::run(plan)?,
-        "--redis-port" => {
-            let loads = versus::redis_port::run(plan)?;
-            format!("{}\n\nThree nodes:\n\n{}", loads.one_node(), loads.three_nodes())
-        }
         "--scale" => scale::run(&program, &urls, is_quick)?,
         "--tables" => {
             let plan = tables::Plan { program, disk, urls, rounds, period, subscribers: 1_000 };

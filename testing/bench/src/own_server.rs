@@ -98,14 +98,14 @@ pub(crate) fn reached(address: SocketAddr, launched: &Launched, disk: &Path) -> 
 }
 
 /// Gives the command of a server a Redis port, and returns its address.
-pub(crate) fn add_redis_port(command: &mut Command) -> Result<SocketAddr, BenchError> {
+fn add_redis_port(command: &mut Command) -> Result<SocketAddr, BenchError> {
     let address = free_address()?;
     command.arg("--redis-listen").arg(address.to_string());
     Ok(address)
 }
 
 /// How to reach that port.
-pub(crate) fn redis_port(address: SocketAddr, launched: &Launched) -> Redis {
+fn redis_port(address: SocketAddr, launched: &Launched) -> Redis {
     Redis { address, password: Some(KEY), process: launched.process() }
 }
 

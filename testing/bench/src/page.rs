@@ -13,8 +13,8 @@ use crate::cluster::table::next_holder;
 use crate::cluster::{MEMBERS, fail_over};
 use crate::markdown::grouped;
 use crate::peers::etcd_server;
-use crate::versus::{Match, redis_port};
-use crate::{databases, own_server, setting};
+use crate::versus::Match;
+use crate::{cycles, databases, own_server, setting};
 
 /// How a user starts this benchmark.
 const COMMAND: &str = "cargo xtask bench";
@@ -64,12 +64,12 @@ pub fn run(
     let (memory, hand_over) = on_own_thread(async || memory_and_hand_over(plan).await)?;
     let fail_over = on_own_thread(async || kill_leaders(plan).await)?;
     let sync = floor::fdatasync(&plan.disk).map_err(BenchError::io("measuring fdatasync"))?;
-    let loads = redis_port::run(plan)?;
+    let tables = cycles::manual::measure(plan)?;
     report(SETTING, format!("{setting} A disk sync takes {:.0} µs.", micros(sync)))?;
-    report(ONE_NODE, format!("{}\n\n{hand_over}", loads.one_node()))?;
-    report(THREE_NODES, format!("{}\n\n{fail_over}", loads.three_nodes()))?;
+    report(ONE_NODE, format!("{}\n\n{hand_over}", tables.one_node))?;
+    report(THREE_NODES, format!("{}\n\n{fail_over}", tables.three_nodes))?;
     report(MEMORY, memory)?;
-    report(HEADLINE, loads.headline())?;
+    report(HEADLINE, tables.headline)?;
     let period = plan.period / SHORTER;
     report(DATABASES, on_own_thread(async || databases::rates(urls, plan.rounds, period).await)?)
 }

@@ -2,7 +2,6 @@
 
 pub mod clients;
 pub mod one_connection;
-pub mod redis_port;
 pub mod system_calls;
 mod table;
 
@@ -143,7 +142,7 @@ async fn take_turns(
     Ok((Floor::median(&floors), all))
 }
 
-async fn start_redis(disk: &Path) -> Result<(Launched, Redis), BenchError> {
+pub(crate) async fn start_redis(disk: &Path) -> Result<(Launched, Redis), BenchError> {
     let (address, data) = place(disk)?;
     let mut command = Command::new("redis-server");
     command.args(["--bind", "127.0.0.1", "--port", &address.port().to_string(), "--save", ""]);

@@ -59,8 +59,8 @@ pub(crate) async fn run(nodes: &mut Nodes, kills: usize) -> Result<Option<FailOv
     Ok((kills > 0).then_some(FailOver { kills, latency }))
 }
 
-/// Waits until all nodes are ready and name the same leader.
-async fn agreed_leader(servers: &[Server]) -> Result<usize, BenchError> {
+/// Waits until all nodes are ready and name the same leader, and returns its number. Numbers begin at 1.
+pub(crate) async fn agreed_leader(servers: &[Server]) -> Result<usize, BenchError> {
     let began = Instant::now();
     loop {
         let mut named = Vec::new();

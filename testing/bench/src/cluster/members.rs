@@ -17,11 +17,17 @@ const POLL: Duration = Duration::from_millis(50);
 pub(crate) struct Together<C> {
     members: Vec<C>,
     next: Cell<usize>,
+    selected: Option<usize>,
 }
 
 impl<C: Contender> Together<C> {
     pub(crate) fn new(members: Vec<C>) -> Self {
-        Together { members, next: Cell::new(0) }
+        Together { members, next: Cell::new(0), selected: None }
+    }
+
+    /// Sends new clients only to the member with this index, or with `None` to all again.
+    pub(crate) fn select(&mut self, member: Option<usize>) {
+        self.selected = member;
     }
 
     pub(crate) fn members(&self) -> &[C] {
@@ -37,7 +43,7 @@ impl<C: Contender> Contender for Together<C> {
     type Client = C::Client;
 
     async fn client(&self, lock: &str) -> Result<C::Client, BenchError> {
-        let place = self.next.get();
+        let place = self.selected.unwrap_or(self.next.get());
         self.next.set((place + 1) % self.members.len());
         self.members[place].client(lock).await
     }
@@ -119,6 +125,16 @@ mod tests {
         fn cpu_time(&self) -> Option<Duration> {
             Some(Duration::from_secs(1))
         }
+    }
+
+    #[tokio::test]
+    async fn selected_member_gets_all_clients() {
+        let mut together = Together::new(vec![Member::default(), Member::default()]);
+        together.select(Some(1));
+        for lock in ["a", "b"] {
+            assert!(together.client(lock).await.is_ok());
+        }
+        assert_eq!(*together.members()[1].0.borrow(), ["a", "b"]);
     }
 
     #[tokio::test]

@@ -2,13 +2,14 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use tenure_bench::BenchError;
 use tenure_bench::tenure::Tenure;
 
+use crate::delays::network::Link;
 use crate::own_server;
-use crate::peers::launch::{Launched, free_address, place};
-use crate::peers::redis::Redis;
+use crate::peers::launch::{Launched, links, place};
 
 /// The secret that the nodes of a cluster share. It only lives for minutes, on the loopback interface.
 const SECRET: &str = "bench-of-all-nodes-and-only-of-them";
@@ -17,7 +18,6 @@ const SECRET: &str = "bench-of-all-nodes-and-only-of-them";
 pub(crate) struct Nodes {
     disk: PathBuf,
     nodes: Vec<(SocketAddr, Launched)>,
-    redis_addresses: Vec<SocketAddr>,
 }
 
 impl Nodes {
@@ -27,26 +27,34 @@ impl Nodes {
         disk: &Path,
         count: usize,
     ) -> Result<Self, BenchError> {
-        let peers = (0..count).map(|_| free_address()).collect::<Result<Vec<_>, _>>()?;
-        let pairs = peers.iter().zip(1..).map(|(peer, number)| format!("{number}={peer}"));
+        Self::start_linked(program, disk, &links(count, Duration::ZERO)?).await
+    }
+
+    /// The same with one node for each link.
+    pub(crate) async fn start_linked(
+        program: &Path,
+        disk: &Path,
+        links: &[Link],
+    ) -> Result<Self, BenchError> {
+        let pairs =
+            links.iter().zip(1..).map(|(link, number)| format!("{number}={}", link.advertised));
         let all = pairs.collect::<Vec<_>>().join(",");
-        let (mut nodes, mut redis_addresses) = (Vec::new(), Vec::new());
-        for (peer, number) in peers.iter().zip(1..) {
+        let mut nodes = Vec::new();
+        for (link, number) in links.iter().zip(1..) {
             let (address, data) = place(disk)?;
             let secret = data.path().join("secret");
             std::fs::write(&secret, SECRET).map_err(BenchError::io("writing the secret"))?;
             let mut command = own_server::serve(program, address, data.path())?;
             command.args(["--node-id", &format!("{number}"), "--peers", &all]);
-            command.arg("--peer-listen").arg(peer.to_string());
+            command.arg("--peer-listen").arg(link.node.to_string());
             command.arg("--peer-secret-file").arg(secret);
-            redis_addresses.push(own_server::add_redis_port(&mut command)?);
             nodes.push((address, Launched::begin(command, address, data)?));
         }
         // Only now, because the nodes wait for each other.
         for (_, node) in &mut nodes {
             node.listening().await?;
         }
-        Ok(Nodes { disk: disk.to_owned(), nodes, redis_addresses })
+        Ok(Nodes { disk: disk.to_owned(), nodes })
     }
 
     /// The address of each node, and its current process.
@@ -56,12 +64,6 @@ impl Nodes {
             .iter()
             .map(|(address, node)| own_server::reached(*address, node, &self.disk));
         options.map(|options| Tenure::find(&options)).collect()
-    }
-
-    /// The Redis port of each node.
-    pub(crate) fn redis_ports(&self) -> Vec<Redis> {
-        let ports = self.redis_addresses.iter().zip(&self.nodes);
-        ports.map(|(address, (_, node))| own_server::redis_port(*address, node)).collect()
     }
 
     /// Kills a node without a shutdown. Numbers begin at 1.

@@ -19,6 +19,7 @@ use super::etcd_messages::*;
 const LEASE_SECONDS: i64 = 3600;
 /// Requests of one client's watch in progress: it has one watch at a time.
 const WATCHES_MAX: usize = 8;
+const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// A running etcd.
@@ -45,6 +46,17 @@ impl Contender for Etcd {
     fn process(&self) -> Option<Process> {
         self.process
     }
+}
+
+/// The index of the member that leads.
+pub(crate) async fn find_leader(members: &[Etcd]) -> Result<usize, BenchError> {
+    for (index, member) in members.iter().enumerate() {
+        let status: StatusResponse = unary(&mut connect(&member.url).await?, STATUS, ()).await?;
+        if status.header.is_some_and(|header| header.member_id == status.leader) {
+            return Ok(index);
+        }
+    }
+    Err(BenchError::answer(STATUS, "no member leads"))
 }
 
 /// One connection, with its lease and its key below the lock's name.

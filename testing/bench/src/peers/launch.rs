@@ -9,6 +9,8 @@ use tempfile::TempDir;
 use tenure_bench::BenchError;
 use tenure_bench::process::Process;
 
+use crate::delays::network::Link;
+
 /// How long a server may take until it listens.
 const LISTENING_MAX: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(20);
@@ -113,6 +115,11 @@ pub(crate) fn place(disk: &Path) -> Result<(SocketAddr, TempDir), BenchError> {
     let data = tempfile::tempdir_in(disk)
         .map_err(BenchError::io(format!("a folder in {}", disk.display())))?;
     Ok((free_address()?, data))
+}
+
+/// A link to a free address for each node of a cluster.
+pub(crate) fn links(nodes: usize, round_trip: Duration) -> Result<Vec<Link>, BenchError> {
+    (0..nodes).map(|_| Link::open(free_address()?, round_trip)).collect()
 }
 
 /// A port that was free a moment ago: the other servers cannot choose one and report it.

@@ -1,0 +1,43 @@
+//! Compares the cycles of one node with Redis, and of three nodes with etcd, also on a slower disk and network.
+
+pub(crate) mod manual;
+mod one_node;
+mod options;
+mod table;
+mod three_nodes;
+mod turns;
+
+use std::path::Path;
+
+use tenure_bench::BenchError;
+
+use crate::setting;
+pub use options::CycleOptions;
+use turns::Turns;
+
+/// Starts the servers with their data below `disk`, measures them in turns, and prints Markdown tables. Blocks until it is
+/// done.
+///
+/// # Errors
+/// If a server does not start or rejects a request, or the kernel cannot delay syncs.
+pub fn run(program: &Path, disk: &Path, options: &CycleOptions) -> Result<(), BenchError> {
+    std::fs::create_dir_all(disk).map_err(BenchError::io(disk.display().to_string()))?;
+    let (rounds, period) = (options.rounds(), options.period);
+    let turns = Turns { program, beside: &options.beside, disk, rounds, period };
+    println!("{}", setting::describe(options::COMMAND, &[setting::ETCD, setting::REDIS], rounds));
+    if options.has_nodes("1") {
+        let mut loads = Vec::new();
+        for delays in options.one_node_delays() {
+            loads.extend(one_node::measure(&turns, delays, options.one_node_clients())?);
+        }
+        println!("\nOne node, Redis port:\n\n{}", table::one_node(&loads));
+    }
+    if options.has_nodes("3") {
+        let mut loads = Vec::new();
+        for delays in options.three_nodes_delays() {
+            loads.extend(three_nodes::measure(&turns, delays, &options.three_nodes_clients())?);
+        }
+        println!("\nThree nodes, HTTP:\n\n{}", table::three_nodes(&loads));
+    }
+    Ok(())
+}
