@@ -7,7 +7,7 @@
 //!   over the caller's `transport`. At the other end, the `acceptor` reads the `handshake`, `admission` checks that the caller is
 //!   a member with the data that it joined with and a program that is new enough, and `rpc_handlers`
 //!   answers its requests.
-//! - **Writes.** Each node accepts commands. Its `forwarder` sends one batch at a time to the `leader_inbox`, where the leader
+//! - **Writes.** Each node accepts commands. Its `forwarder` sends batches to the `leader_inbox`, where the leader
 //!   adds the time and proposes it. The leader sends no answers: each node applies the committed entry and replies to its own
 //!   clients. A batch belongs to one term, so after a change of leader the log shows whether it was executed.
 //! - **Reads.** A node asks the leader how far the log is committed, and waits until it has applied that much. The rest of the

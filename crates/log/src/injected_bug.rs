@@ -13,7 +13,7 @@ use crate::runtime::simulation;
 pub enum InjectedBug {
     /// Acknowledges writes that were not synced.
     AcknowledgesUnsynced,
-    /// Lets a leader commit entries that it has not written.
+    /// Reports entries to openraft as written before they are.
     CommitsUnwritten,
     /// Does not store votes.
     ForgetsVotes,
@@ -53,6 +53,8 @@ pub enum InjectedBug {
     TrustsOldMemberLists,
     /// Looks for an existing cluster only among the configured peers.
     IgnoresCallers,
+    /// Counts entries without a reply as replicated if later ones are in flight.
+    SkipsLostReplies,
 }
 
 /// Whether the bug is injected: by the simulation, or into a real node by `testing/torture`.

@@ -26,7 +26,7 @@
 //! 2. The `proposer` drains the queue into one batch, adds the time (`clock`), and proposes it as one Raft entry. A single node
 //!    is a cluster of one. In a larger `cluster`, each node forwards its batches to the leader.
 //! 3. The Raft library, openraft, calls the adapters in `raft`. The log store appends the entry to the write-ahead log (`wal`)
-//!    and syncs it.
+//!    and syncs it, on another thread if this one has other work.
 //! 4. Once the entry is committed, the state machine applies it to the rules, sends the replies, resolves the [`Outcome`]s of
 //!    waiters, and appends the changes to the `feed`.
 //!
@@ -34,7 +34,7 @@
 //! second. [`Log::read`] writes nothing: it reads the applied state.
 //!
 //! From time to time the whole state is written as a `snapshot`, and old segments of the log are freed. A start reads the newest
-//! snapshot and replays the rest. A second thread, the `monitor`, fails pending requests when the disk hangs.
+//! snapshot and replays the rest. A further thread, the `monitor`, fails pending requests when the disk hangs.
 //!
 //! Time, tasks and random numbers come only from `runtime`, and files only from `disk`, so tests and the simulation can replace
 //! them.

@@ -9,7 +9,7 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::clock::ClockReading;
 use crate::metrics::{Metrics, Operation};
-use crate::queue::CommandQueue;
+use crate::queue::{CommandQueue, Responder};
 use crate::runtime::{Instant, sleep};
 use crate::status::Health;
 use tenure_core::Unready;
@@ -82,6 +82,16 @@ impl Monitor {
             self.update(|stall| *stall = Stall::default());
             tracing::info!(event = "log_written_again");
         }
+    }
+
+    /// Reports that a single node has applied its oldest batch. Returns the callers that still wait for it.
+    pub(crate) fn complete_batch(&self) -> Vec<Responder> {
+        let responders = self.queue.take_in_flight();
+        if self.stalled.load(Ordering::Relaxed) {
+            // The write of the next batch may have failed.
+            self.update(|stall| stall.late = false);
+        }
+        responders
     }
 
     /// Watches for a batch that takes too long, until the node stops. Runs on its own thread, because the one that
@@ -172,7 +182,7 @@ mod tests {
     #[test]
     fn batch_that_completes_during_a_check_leaves_no_stall() {
         let monitor = monitor();
-        monitor.queue.set_in_flight(Vec::new(), Instant::now() - STALL_MAX);
+        monitor.queue.add_in_flight(Vec::new(), Instant::now() - STALL_MAX);
         // The write ends while the watcher still sees its batch in flight.
         monitor.disk_succeeded();
         monitor.check();
@@ -185,11 +195,10 @@ mod tests {
     #[test]
     fn stall_ends_as_soon_as_the_late_batch_completes() {
         let monitor = monitor();
-        monitor.queue.set_in_flight(Vec::new(), Instant::now() - STALL_MAX);
+        monitor.queue.add_in_flight(Vec::new(), Instant::now() - STALL_MAX);
         monitor.check();
         assert!(is_stalled(&monitor));
-        monitor.queue.take_in_flight();
-        monitor.disk_succeeded();
+        monitor.complete_batch();
         assert!(!is_stalled(&monitor), "the next caller is not rejected because of the last one");
     }
 
@@ -217,6 +226,7 @@ mod tests {
     fn stall_after_a_failed_write_lasts_until_one_succeeds() {
         let monitor = monitor();
         monitor.disk_failed(Operation::Sync, &io::Error::other("EIO"), false);
+        monitor.complete_batch();
         monitor.check();
         assert!(is_stalled(&monitor));
         monitor.disk_succeeded();

@@ -15,12 +15,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use openraft::{Config, SnapshotPolicy};
+use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 use parking_lot::Mutex;
 use tenure_core::Time;
 use tokio::sync::{oneshot, watch};
 
 use crate::cluster::config::Cluster;
+use crate::cluster::context::LEADER_TIMEOUT;
 use crate::cluster::handle::ClusterHandle;
 use crate::disk::{Directory, Disk};
 use crate::error::OpenError;
@@ -30,13 +31,13 @@ use crate::monitor::Monitor;
 use crate::options::{Options, Storage};
 use crate::proposer::Proposer;
 use crate::queue::CommandQueue;
-use crate::raft::applier::Applier;
+use crate::raft::applier::{Applier, Raft};
 use crate::raft::log_store::LogStore;
+use crate::raft::log_writer::LogWriter;
 use crate::raft::network::Network;
 use crate::raft::state::AppliedState;
 use crate::raft::state_files::{IN_PLACE_RECORDS_MAX, StateFiles};
 use crate::raft::state_machine::StateMachine;
-use crate::raft::types::Raft;
 use crate::runtime::{blocking, random, timeout};
 use crate::snapshot::{self, Snapshots};
 use crate::status::{Durability, Health};
@@ -50,10 +51,8 @@ use threads::LogThread;
 
 /// How long a stop waits for the disk, and then again for the threads.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
-/// Bytes of a snapshot in one request to another node.
-const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
-/// How long that request may take. The last one is answered when the receiver has restored the state.
-const SNAPSHOT_CHUNK_MILLIS_MAX: u64 = 60_000;
+/// Time between two heartbeats of a leader.
+const HEARTBEAT_MILLIS: u64 = 250;
 /// How long opening waits for the first write. If the disk takes longer, the node is open but not ready.
 const FIRST_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -263,7 +262,6 @@ fn on_disk(
     let uncovered = log.appended.iter().filter(|(last, _)| Some(*last) > covered);
     monitor.metrics.logged(uncovered.map(|(_, bytes)| bytes).sum());
     let store = LogStore::on_disk(wal, monitor.metrics.clone());
-    covered.iter().for_each(|last| store.cover(*last));
     let feed = Feed::new(options.changes_kept, options.changes_max, 0);
     let newest = found.newest.map(|newest| newest.meta);
     let snapshots = Snapshots::on_disk(disk, identity.log, newest);
@@ -328,15 +326,8 @@ async fn run_single_node(
     let format = parts.versions.allowed();
     let NodeParts { store, state_machine, stamp, snapshot_log_bytes, identity, dir, .. } = parts;
     let starting = async {
-        let raft = start_raft(
-            identity.node,
-            SINGLE_NODE,
-            Network(None),
-            store,
-            state_machine.clone(),
-            &dir,
-        )
-        .await?;
+        let raft =
+            start_raft(identity.node, Network(None), store, state_machine.clone(), &dir).await?;
         initialize_single_node(&raft, identity, &dir).await?;
         Ok(raft)
     };
@@ -357,43 +348,41 @@ async fn close(raft: &Raft) {
     }
 }
 
-/// Election timing in milliseconds.
-struct ElectionTiming {
-    heartbeat: u64,
-    election_min: u64,
-    election_timeout: u64,
-    /// Whether openraft starts elections by itself.
-    elects: bool,
-}
-
-/// A single node sends no heartbeats: this is only how often openraft wakes up.
-const SINGLE_NODE: ElectionTiming =
-    ElectionTiming { heartbeat: 500, election_min: 1_500, election_timeout: 3_000, elects: true };
-
 async fn start_raft(
     node: u64,
-    pace: ElectionTiming,
     network: Network,
     store: LogStore,
     state_machine: Arc<StateMachine>,
     dir: &Path,
 ) -> Result<Raft, OpenError> {
+    let has_peers = network.0.is_some();
+    // openraft binds a vote to a leader for its longest election timeout.
+    let vote_lease = u64::try_from(LEADER_TIMEOUT.as_millis()).expect("a short time");
     let config = Config {
         cluster_name: "tenure".into(),
-        heartbeat_interval: pace.heartbeat,
-        election_timeout_min: pace.election_min,
-        election_timeout_max: pace.election_timeout,
-        enable_elect: pace.elects,
-        install_snapshot_timeout: SNAPSHOT_CHUNK_MILLIS_MAX,
-        snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
+        heartbeat_interval: HEARTBEAT_MILLIS,
+        enable_heartbeat: has_peers,
+        election_timeout_min: vote_lease - 1,
+        election_timeout_max: vote_lease,
+        // `cluster/pre_vote.rs` decides when there is an election, also after a restart.
+        enable_elect: false,
+        enable_leader_restore: Some(false),
+        removed_leader_step_down: StepDownPolicy::After(0),
+        // A node that was given an older copy of its data gets again what it lacks.
+        allow_log_reversion: Some(true),
         // The proposer requests snapshots by the size of the log, and purges the log up to the older snapshot.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         ..Config::default()
     };
     let config = Arc::new(config.validate().map_err(|error| not_replayed(dir, error))?);
-    let started = Raft::new(node, config, network, store, Applier(state_machine)).await;
-    started.map_err(|error| not_replayed(dir, error))
+    let no_thread = |error| OpenError::Io { what: "start a thread for", path: dir.into(), error };
+    let writer = LogWriter::start(store, node, has_peers).map_err(no_thread)?;
+    let started = Raft::new(node, config, network, writer, Applier(state_machine)).await;
+    let raft = started.map_err(|error| not_replayed(dir, error))?;
+    // Its metrics are those of an empty node until it answers requests.
+    raft.with_raft_state(|_| ()).await.map_err(|error| not_replayed(dir, error))?;
+    Ok(raft)
 }
 
 fn not_replayed(dir: &Path, error: impl std::error::Error) -> OpenError {
@@ -401,7 +390,7 @@ fn not_replayed(dir: &Path, error: impl std::error::Error) -> OpenError {
     OpenError::Io { what: "replay", path: dir.into(), error }
 }
 
-/// Makes a new log a cluster of one node. Rejects the data of a node that has other members.
+/// Makes a new log a cluster of one node, and has that node elect itself. Rejects the data of a node that has other members.
 async fn initialize_single_node(
     raft: &Raft,
     identity: Identity,
@@ -413,12 +402,11 @@ async fn initialize_single_node(
         let members = std::collections::BTreeMap::from([(node, Member::alone(log))]);
         raft.initialize(members).await.map_err(|error| not_replayed(dir, error))?;
     }
-    let members = raft.server_metrics().borrow().membership_config.clone();
+    let members = raft.with_raft_state(|state| state.membership_state.effective().clone()).await;
+    let members = members.map_err(|error| not_replayed(dir, error))?;
     if members.nodes().all(|(id, _)| *id == node) {
-        // A node that was restored from a backup has not voted yet, and no other node can win.
-        let has_voted = raft.server_metrics().borrow().vote != openraft::Vote::default();
-        if !is_new && !has_voted {
-            raft.trigger().elect().await.map_err(|error| not_replayed(dir, error))?;
+        if !is_new {
+            raft.trigger().elect(false).await.map_err(|error| not_replayed(dir, error))?;
         }
         return Ok(());
     }

@@ -1,5 +1,7 @@
 //! A batch on its way through the log: the commands for the state machine, and their encoding for the disk.
 
+use std::fmt;
+
 use tenure_core::{Batch, Command, FormatVersion, Time};
 
 use crate::wal::record::Origin;
@@ -43,6 +45,13 @@ impl Proposal {
             return Err(format!("there are {} extra bytes after a batch", rest.len()));
         }
         Ok(Proposal { batch, body: body.to_vec(), is_local: false, origin: None })
+    }
+}
+
+// For openraft's log output, which must not have the leases in the commands.
+impl fmt::Display for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} commands", self.batch.commands.len())
     }
 }
 

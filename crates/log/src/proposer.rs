@@ -1,32 +1,29 @@
 //! Turns queued commands into log entries: drains the queue, assigns a timestamp and writes the batch through Raft.
 //! Commands that arrive while one entry is synced form the next, so many callers share a sync, and a single caller
-//! waits for no other.
+//! waits for no other. The next entry does not wait until the one before is committed or applied.
 
 mod clustered;
 mod idle_polling;
+mod pipeline;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use openraft::error::{ClientWriteError, RaftError};
+use openraft::{ReadPolicy, ServerState};
 use tenure_core::{Batch, Command, FormatVersion, Time, limits};
 
 use crate::clock::{ClockReading, FIRST_TICK_DELAY, LogClock, next_tick_at};
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::monitor::Monitor;
 use crate::proposal::{Proposal, for_format};
-use crate::queue::{
-    BATCH_COMMANDS_MAX, Disconnect, DrainedBatch, Responder, absent_commands, send_replies,
-};
+use crate::queue::{BATCH_COMMANDS_MAX, Disconnect, DrainedBatch, Responder, absent_commands};
+use crate::raft::applier::Raft;
 use crate::raft::state_machine::StateMachine;
-use crate::raft::types::Raft;
-use crate::runtime::{Instant, poll_until, sleep, sleep_until, wall_time};
+use crate::runtime::{Instant, poll_until, sleep_until, wall_time};
 use idle_polling::{IdlePolling, POLL_MAX};
-use tenure_core::SubmitError;
+use pipeline::{Pipeline, RaftStopped};
 
-/// Pause before another attempt to become the leader.
-const ELECTION_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Smaller differences are rounding errors of microseconds.
 const DROPPED_MIN: Duration = Duration::from_millis(1);
 /// Snapshots up to this size are taken as often as configured.
@@ -39,6 +36,7 @@ const LAST_BATCHES_MAX: usize = 64;
 /// Proposes the entries of a node.
 pub(crate) struct Proposer {
     raft: Raft,
+    pipeline: Pipeline,
     state_machine: Arc<StateMachine>,
     monitor: Arc<Monitor>,
     stopping: Arc<AtomicBool>,
@@ -50,10 +48,6 @@ pub(crate) struct Proposer {
     full_disk_snapshot_at: Option<Instant>,
     idle_polling: IdlePolling,
 }
-
-/// openraft has ended: nothing can be proposed any more.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct RaftStopped;
 
 impl Proposer {
     /// A proposer for a log whose last batch has this timestamp.
@@ -69,6 +63,7 @@ impl Proposer {
         let last = stamp.max(state_machine.now());
         Proposer {
             raft,
+            pipeline: Pipeline::default(),
             state_machine,
             monitor,
             stopping,
@@ -113,8 +108,14 @@ impl Proposer {
         self.monitor.health.change(|flags| flags.starting = false);
         let mut first_tick = Some(Instant::now() + FIRST_TICK_DELAY);
         while !self.stopping.load(Ordering::Acquire) {
+            let queue = &self.monitor.queue;
+            // The next entry is synced while the last one is applied.
+            let overlaps = !queue.is_empty() && !queue.has_disconnects();
+            self.pipeline.drain_to(overlaps.into()).await?;
             let due = self.next_tick(first_tick);
-            self.wait_for_work(due).await;
+            if !overlaps {
+                self.wait_for_work(due).await;
+            }
             self.monitor.queue.collect_keep_alives(|| self.state_machine.session_count()).await;
             if self.stopping.load(Ordering::Acquire) {
                 break;
@@ -137,6 +138,7 @@ impl Proposer {
     // Commits the commands that were accepted before the stop, and a last tick, so that a restart loses no time.
     async fn finish(&mut self) -> Result<(), RaftStopped> {
         for _ in 0..LAST_BATCHES_MAX {
+            self.pipeline.drain().await?;
             let batch = drain_queue(&self.state_machine, disconnect_command);
             if batch.commands.is_empty() {
                 break;
@@ -144,15 +146,16 @@ impl Proposer {
             self.propose(batch).await?;
         }
         if self.state_machine.deadline().is_some() {
-            let commands = vec![Command::Tick];
-            self.propose(DrainedBatch { commands, responders: vec![Responder::Detached] }).await?;
+            self.propose_own(vec![Command::Tick]).await?;
         }
-        Ok(())
+        self.pipeline.drain().await
     }
 
+    // None while entries are not applied: they change the deadlines.
     fn next_tick(&self, first: Option<Instant>) -> Option<Instant> {
+        let deadline = self.state_machine.deadline().filter(|_| self.pipeline.is_empty());
         let (last, stamped) = self.stamped;
-        let due = next_tick_at(last, stamped, self.state_machine.deadline())?;
+        let due = next_tick_at(last, stamped, deadline)?;
         Some(first.map_or(due, |first| due.min(first)))
     }
 
@@ -185,33 +188,23 @@ impl Proposer {
         self.monitor.metrics.batch_written(commands.len());
         let format = self.state_machine.format();
         let proposal = self.stamp(for_format(commands, format));
-        self.monitor.queue.set_in_flight(responders, Instant::now());
-        let written = self.raft.client_write(Arc::new(proposal)).await;
-        let responders = self.monitor.queue.take_in_flight();
-        match written {
-            Ok(response) => {
-                // The stall may have had another cause than the disk.
-                self.monitor.disk_succeeded();
-                send_replies(responders, response.data);
-                if self.term != Some(response.log_id.leader_id.term) {
-                    self.begin_term(format).await?;
-                }
-                Ok(())
-            }
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-                fail_all(responders, SubmitError::Unknown);
-                self.begin_term(format).await
-            }
-            Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(_))) => {
-                fail_all(responders, SubmitError::Unknown);
-                Ok(())
-            }
-            Err(RaftError::Fatal(error)) => {
-                tracing::debug!(event = "log_ended", %error);
-                fail_all(responders, SubmitError::Unknown);
-                Err(RaftStopped)
-            }
-        }
+        self.monitor.queue.add_in_flight(responders, Instant::now());
+        self.write(proposal).await
+    }
+
+    /// Proposes commands for which no client waits, and waits until they are applied.
+    async fn propose_own(&mut self, commands: Vec<Command>) -> Result<(), RaftStopped> {
+        let proposal = self.stamp(commands);
+        self.monitor.queue.add_in_flight(Vec::new(), Instant::now());
+        self.write(proposal).await?;
+        self.pipeline.drain().await
+    }
+
+    /// Resolves once the proposal is on this node's disk.
+    async fn write(&mut self, proposal: Proposal) -> Result<(), RaftStopped> {
+        self.pipeline.append(&self.raft, proposal).await?;
+        let log = self.state_machine.files().map_err(|_| RaftStopped)?.log.clone();
+        log.written(u64::MAX).await.map_err(|_| RaftStopped)
     }
 
     fn stamp(&mut self, commands: Vec<Command>) -> Proposal {
@@ -235,30 +228,15 @@ impl Proposer {
 
     // The clock continues from the last entry of the log. No client is connected for the requests of an earlier term.
     async fn begin_term(&mut self, format: FormatVersion) -> Result<(), RaftStopped> {
-        loop {
-            let last = self.stamped.0.max(self.state_machine.now());
-            self.log_clock = LogClock::new(last, self.clock.elapsed());
-            let raise =
-                (format > self.state_machine.format()).then(|| Command::raise_format(format));
-            let commands = raise.into_iter().chain([Command::NewTerm]).collect();
-            let proposal = Arc::new(self.stamp(commands));
-            match self.raft.client_write(proposal).await {
-                Ok(response) => {
-                    let term = response.log_id.leader_id.term;
-                    self.term = Some(term);
-                    self.monitor.health.set_term(term);
-                    return Ok(());
-                }
-                Err(RaftError::Fatal(_)) => return Err(RaftStopped),
-                Err(RaftError::APIError(_)) if self.stopping.load(Ordering::Acquire) => {
-                    return Err(RaftStopped);
-                }
-                Err(RaftError::APIError(_)) => {
-                    self.raft.trigger().elect().await.map_err(|_| RaftStopped)?;
-                    sleep(ELECTION_RETRY_DELAY).await;
-                }
-            }
-        }
+        let elected = self.raft.wait(None).state(ServerState::Leader, "own election").await;
+        let term = elected.map_err(|_| RaftStopped)?.current_term;
+        self.term = Some(term);
+        self.monitor.health.set_term(term);
+        // The last entries of the earlier process may raise the format.
+        self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.map_err(|_| RaftStopped)?;
+        self.log_clock = LogClock::new(self.stamped.0, self.clock.elapsed());
+        let raise = (format > self.state_machine.format()).then(|| Command::raise_format(format));
+        self.propose_own(raise.into_iter().chain([Command::NewTerm]).collect()).await
     }
 
     // Sessions whose client waited when the process ended have some time to reconnect before others are granted the
@@ -266,11 +244,7 @@ impl Proposer {
     async fn mark_waiters_absent(&mut self) -> Result<(), RaftStopped> {
         let waiters = self.state_machine.state.read().machine.returning_waiters();
         for absent in absent_commands(&waiters, limits::WAITER_GRACE) {
-            self.propose(DrainedBatch {
-                commands: vec![absent],
-                responders: vec![Responder::Detached],
-            })
-            .await?;
+            self.propose_own(for_format(vec![absent], self.state_machine.format())).await?;
         }
         Ok(())
     }
@@ -363,10 +337,6 @@ pub(crate) fn drain_queue(
     });
     state_machine.waiters.lock().retain_listeners(&mut batch.commands);
     batch
-}
-
-fn fail_all(responders: Vec<Responder>, error: SubmitError) {
-    responders.into_iter().for_each(|responder| responder.fail(error));
 }
 
 #[cfg(test)]

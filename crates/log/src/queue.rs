@@ -138,7 +138,7 @@ pub(crate) struct CommandQueue {
 struct QueueState {
     backlog: Backlog,
     disconnects: VecDeque<Disconnect>,
-    in_flight: Option<InFlight>,
+    in_flight: VecDeque<InFlight>,
     // Whether the proposer waits for more keep-alives, which then do not wake it.
     collects_keep_alives: bool,
     is_in_cluster: bool,
@@ -227,10 +227,20 @@ impl CommandQueue {
         inner.backlog.is_empty() && inner.disconnects.is_empty()
     }
 
-    /// Takes connections that stopped waiting.
+    /// Whether anything is queued but keep-alives, which can wait for each other.
+    pub(crate) fn has_urgent_commands(&self) -> bool {
+        !self.is_empty() && !self.inner.lock().has_only_keep_alives()
+    }
+
+    /// Whether connections have stopped waiting.
+    pub(crate) fn has_disconnects(&self) -> bool {
+        !self.inner.lock().disconnects.is_empty()
+    }
+
+    /// Takes connections that stopped waiting. None while a single node has a batch in flight: it may repeat their requests.
     pub(crate) fn take_disconnects(&self, max: usize) -> Vec<Disconnect> {
         let mut inner = self.inner.lock();
-        let count = inner.disconnects.len().min(max);
+        let count = if inner.in_flight.is_empty() { inner.disconnects.len().min(max) } else { 0 };
         inner.disconnects.drain(..count).collect()
     }
 
@@ -243,19 +253,24 @@ impl CommandQueue {
         self.inner.lock().backlog.take(batch, refuse);
     }
 
-    /// Records the batch that is being written, so that its callers can be answered if it takes too long.
-    pub(crate) fn set_in_flight(&self, responders: Vec<Responder>, now: Instant) {
-        self.inner.lock().in_flight = Some(InFlight { since: now, responders });
+    /// Records a batch that is being written, so that its callers can be answered if it takes too long.
+    pub(crate) fn add_in_flight(&self, responders: Vec<Responder>, now: Instant) {
+        self.inner.lock().in_flight.push_back(InFlight { since: now, responders });
     }
 
-    /// The batch was written. Returns the responders that are still waiting.
+    /// The oldest batch was applied. Returns the responders that are still waiting.
     pub(crate) fn take_in_flight(&self) -> Vec<Responder> {
-        self.inner.lock().in_flight.take().map(|in_flight| in_flight.responders).unwrap_or_default()
+        self.inner
+            .lock()
+            .in_flight
+            .pop_front()
+            .map(|in_flight| in_flight.responders)
+            .unwrap_or_default()
     }
 
-    /// How long a single node has been writing its current batch.
+    /// How long a single node has been writing its oldest batch.
     pub(crate) fn in_flight_for(&self, now: Instant) -> Option<Duration> {
-        self.inner.lock().in_flight.as_ref().map(|in_flight| now.since(in_flight.since))
+        self.inner.lock().in_flight.front().map(|in_flight| now.since(in_flight.since))
     }
 
     /// How long the oldest forwarded batch has had no result.
@@ -267,8 +282,8 @@ impl CommandQueue {
     /// executed. Detached commands stay in the queue.
     pub(crate) fn fail_pending(&self, reason: Unready) {
         let mut inner = self.inner.lock();
-        let in_flight =
-            inner.in_flight.as_mut().map(|in_flight| std::mem::take(&mut in_flight.responders));
+        let in_flight: Vec<_> =
+            inner.in_flight.iter_mut().flat_map(|batch| batch.responders.drain(..)).collect();
         let awaited = inner.backlog.take_awaited();
         drop(inner);
         let sent = self.forwarded.lock().take_responders();
@@ -276,7 +291,7 @@ impl CommandQueue {
             true => SubmitError::Unavailable(reason),
             false => SubmitError::Unknown,
         };
-        for responder in in_flight.into_iter().flatten().chain(sent) {
+        for responder in in_flight.into_iter().chain(sent) {
             responder.fail(unknown);
         }
         for submission in awaited {
@@ -640,7 +655,7 @@ mod tests {
     fn commands_in_flight_fail_as_unknown_and_queued_ones_as_unavailable() {
         let queue = CommandQueue::default();
         let pending = queue.enqueue(Command::Tick).unwrap();
-        queue.set_in_flight(drained(&queue).responders, Instant::now());
+        queue.add_in_flight(drained(&queue).responders, Instant::now());
         let queued = queue.enqueue(Command::Tick).unwrap();
         queue.enqueue_detached(Command::Tick);
         queue.fail_pending(Unready::NoQuorum);

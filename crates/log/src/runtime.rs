@@ -6,6 +6,7 @@
 mod instant;
 mod raft;
 mod tasks;
+mod worker;
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -20,6 +21,7 @@ use tenure_core::{Change, Machine, WallTime};
 pub(crate) use instant::Instant;
 pub(crate) use raft::RaftRuntime;
 pub(crate) use tasks::{Task, Tasks, spawn};
+pub(crate) use worker::Worker;
 
 /// A future that resolves at a certain time.
 #[cfg_attr(

@@ -41,11 +41,6 @@ impl Meta {
         Meta { id: format!("{RECEIVED}{}", self.id), ..self }
     }
 
-    /// The id without the prefix: the same on every node.
-    pub(crate) fn name(&self) -> &str {
-        self.id.strip_prefix(RECEIVED).unwrap_or(&self.id)
-    }
-
     /// Whether another node sent it. Then the log may end before it.
     pub(crate) fn is_received(&self) -> bool {
         self.id.starts_with(RECEIVED)

@@ -1,6 +1,7 @@
 //! Reads and checks the state in a directory, and changes no file.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use tenure_core::{FormatVersion, Machine};
 
@@ -21,7 +22,8 @@ pub(crate) const UNFINISHED_RESTORE: &str = "restore.unfinished";
 /// The state in the directory of a stopped node, after all its entries. A follower does not store which of them are
 /// committed, and their clients were told nothing else than success or an unknown outcome.
 pub(crate) fn read_state(dir: &Path) -> Result<Machine, OpenError> {
-    let disk = &Directory::open_read_only(dir)?;
+    let directory = Arc::new(Directory::open_read_only(dir)?);
+    let disk = &*directory;
     let identity_file = IdentityFile::open(disk, dir)?;
     let identity = identity_file.identity();
     let (state, mut found) = read_snapshot(disk, dir, &identity_file, FormatVersion::LATEST)?;
@@ -30,7 +32,8 @@ pub(crate) fn read_state(dir: &Path) -> Result<Machine, OpenError> {
     let covered = found.newest.and_then(|snapshot| snapshot.meta.last);
     let entries = covered.map_or(0, |last| last.index + 1)..log.index.range().end;
     let mut machine = state.machine;
-    let replayed = EntryReader { disk, identity, index: &log.index }.read(entries, |entry| {
+    let reader = EntryReader { disk: directory, identity, index: Arc::new(log.index.into()) };
+    let replayed = reader.read(entries, |entry| {
         apply_entry(&mut machine, &from_stored_entry(entry)?);
         Ok(())
     });

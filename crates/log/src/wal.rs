@@ -20,6 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use tenure_core::{FormatVersion, Time};
 
 use crate::disk::{Disk, DiskFile};
@@ -50,6 +51,12 @@ const SEGMENT_WAIT: Duration = Duration::from_millis(100);
 #[error("the log stopped before its disk took a write")]
 pub(crate) struct Stopped;
 
+impl From<Stopped> for io::Error {
+    fn from(stopped: Stopped) -> Self {
+        io::Error::other(stopped)
+    }
+}
+
 /// An open log.
 pub(crate) struct Wal {
     disk: Arc<dyn Disk>,
@@ -57,7 +64,7 @@ pub(crate) struct Wal {
     identity: Identity,
     identity_file: IdentityFile,
     durable: LogMetadata,
-    index: Index,
+    index: Arc<RwLock<Index>>,
     next_sequence: u64,
     chain: VecDeque<Link>,
     active: Option<Active>,
@@ -128,7 +135,7 @@ impl Wal {
             identity,
             identity_file,
             durable: log.durable,
-            index: log.index,
+            index: Arc::new(RwLock::new(log.index)),
             next_sequence: log.next_sequence,
             chain: log.chain,
             end: active.as_ref().map(|active| (active.number, active.end)),
@@ -145,9 +152,9 @@ impl Wal {
         &self.durable
     }
 
-    /// The range of entries that the log has.
-    pub(crate) fn entries(&self) -> std::ops::Range<u64> {
-        self.index.range()
+    /// Reads the entries that are on disk, also while others are written.
+    pub(crate) fn reader(&self) -> EntryReader {
+        EntryReader { disk: self.disk.clone(), identity: self.identity, index: self.index.clone() }
     }
 
     /// Sets the last committed entry. It is written with the next frame.
@@ -168,16 +175,6 @@ impl Wal {
         let (segment, offset) = written?;
         self.note(&record.step, segment, offset);
         Ok(bytes)
-    }
-
-    /// Reads entries from the disk and calls `each` for them, in order.
-    pub(crate) fn read(
-        &self,
-        range: std::ops::Range<u64>,
-        each: impl FnMut(&record::Entry<'_>) -> Result<(), String>,
-    ) -> io::Result<()> {
-        EntryReader { disk: &*self.disk, identity: self.identity, index: &self.index }
-            .read(range, each)
     }
 
     /// Makes older programs refuse the log, before it gets entries of this format version. A failure must not stop the
@@ -331,24 +328,25 @@ impl Wal {
 
     fn note(&mut self, step: &Step<'_>, segment: u64, offset: u64) {
         let offset = u32::try_from(offset).expect("a segment is below 4 GiB");
+        let mut index = self.index.write();
         match step {
             Step::Vote(vote) => self.durable.vote = Some(*vote),
             Step::Append(entries) => {
                 for (position, entry) in entries.iter().enumerate() {
                     let position = u32::try_from(position).expect("few entries in a frame");
-                    self.index.push(entry.id, Slot { segment, offset, position });
+                    index.push(entry.id, Slot { segment, offset, position });
                     self.durable.last = Some(entry.id);
                 }
             }
             Step::Truncate(since) => {
-                self.index.truncate(*since);
+                index.truncate(*since);
                 self.durable.last = since
                     .checked_sub(1)
-                    .and_then(|index| self.index.id(index))
+                    .and_then(|before| index.id(before))
                     .or(self.durable.purged);
             }
             Step::Purge(upto) => {
-                self.index.purge(upto.index);
+                index.purge(upto.index);
                 self.durable.purged = Some(*upto);
                 if self.durable.last.is_none_or(|last| last.index < upto.index) {
                     self.durable.last = Some(*upto);

@@ -157,7 +157,8 @@ async fn serve(
             }
             let permit = permits.clone().acquire_owned().await.expect("it is never closed");
             let (context, replies) = (context.clone(), replies.clone());
-            calls.spawn(async move {
+            // Entries reach openraft, and batches the inbox, before anything waits.
+            calls.begin(async move {
                 let _permit = permit;
                 let reply = context.handle_request(call, &request).await;
                 if let Some(reply) = reply.filter(|_| call != NOTICE) {

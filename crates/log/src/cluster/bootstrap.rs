@@ -98,7 +98,7 @@ async fn serve(context: &ClusterContext) {
     wait_until(context, || !membership.standing().is_standby()).await;
     if membership.standing() == Standing::OnlyVoter && membership.leading_term().is_none() {
         // No other node can win. If openraft has ended, the proposer notices.
-        drop(context.raft.trigger().elect().await);
+        drop(context.raft.trigger().elect(false).await);
     }
     become_current(context).await;
     state_machine.start_observing();

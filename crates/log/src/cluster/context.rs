@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver;
+use openraft::{RaftMetrics, ReadPolicy};
 use parking_lot::Mutex;
 use tenure_core::{FormatVersion, SubmitError, Unready};
 
@@ -18,8 +20,10 @@ use super::transport::Transport;
 use crate::clock::ClockReading;
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::queue::CommandQueue;
+use crate::raft::applier::Raft;
+use crate::raft::snapshot_transfer::PartialSnapshot;
 use crate::raft::state_machine::StateMachine;
-use crate::raft::types::{Raft, entry_id};
+use crate::raft::types::{Types, entry_id};
 use crate::runtime::{Instant, sleep, timeout};
 use crate::versions::{NodeVersion, Versions, agreed_format};
 use crate::wal::position::LogPosition;
@@ -48,6 +52,7 @@ pub(crate) struct ClusterContext {
     pub(crate) raft: Raft,
     pub(crate) state_machine: Arc<StateMachine>,
     pub(crate) inbox: LeaderInbox,
+    pub(super) partial_snapshot: Mutex<PartialSnapshot>,
     pub(super) broadcaster: Arc<Broadcaster>,
     last_leader_contact: Mutex<Instant>,
     /// The index that the leader last reported as committed.
@@ -79,6 +84,7 @@ impl ClusterContext {
             raft,
             state_machine,
             inbox,
+            partial_snapshot: Mutex::default(),
             broadcaster,
             last_leader_contact,
             leader_committed: AtomicU64::new(0),
@@ -88,6 +94,11 @@ impl ClusterContext {
             is_stop_announced: AtomicBool::new(false),
             changing,
         }
+    }
+
+    /// Reads what openraft has last reported of itself.
+    pub(super) fn raft_metrics<T>(&self, read: impl FnOnce(&RaftMetrics<Types>) -> T) -> T {
+        read(&self.raft.metrics().borrow_watched())
     }
 
     pub(super) fn queue(&self) -> &Arc<CommandQueue> {
@@ -157,7 +168,7 @@ impl ClusterContext {
     pub(super) fn ping_reply(&self) -> PingReply {
         let syncs = self.state_machine.monitor.metrics.recent_syncs();
         let is_stopping = self.is_stop_announced.load(Ordering::Relaxed);
-        PingReply { is_stopping, slowest_sync: syncs.map(|syncs| *syncs.end()) }
+        PingReply { is_stopping, slowest_sync: syncs.map(|syncs| *syncs.end()), keeps_order: true }
     }
 
     /// Reports that this node is about to stop. Resolves once there are other nodes, and each is down or about to stop.
@@ -225,12 +236,15 @@ impl ClusterContext {
 
     fn time_since_quorum(&self) -> Duration {
         let mut last_contact = self.last_leader_contact.lock();
-        let acknowledged = self.raft.metrics().borrow().millis_since_quorum_ack;
+        let acknowledged = match self.membership.is_majority(&[self.membership.node].into()) {
+            true => Some(Instant::now()),
+            false => self.raft_metrics(|metrics| metrics.last_quorum_acked.map(|at| *at)),
+        };
         if self.membership.leading_term().is_some()
-            && let Some(millis) = acknowledged
+            && let Some(at) = acknowledged
         {
             // Recorded for when this leader is deposed: until now it had contact to a majority.
-            *last_contact = Instant::now() - Duration::from_millis(millis);
+            *last_contact = at;
         }
         last_contact.elapsed()
     }
@@ -249,11 +263,8 @@ impl ClusterContext {
         term: u64,
         led: impl IntoIterator<Item = EntryId>,
     ) -> bool {
-        let (applied, known) = {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow();
-            (metrics.last_applied.map(entry_id), metrics.vote.leader_id().term)
-        };
+        let (applied, known) =
+            self.raft_metrics(|metrics| (metrics.last_applied.map(entry_id), metrics.current_term));
         // A deposed leader may have uncommitted entries, of later terms than entries that are committed by now.
         let applied = applied.filter(|_| term >= known);
         self.rollback_detector().check_history(term, led, applied)
@@ -268,8 +279,8 @@ impl ClusterContext {
         }
         let arrived_at = Instant::now();
         let stamp = *self.state_machine.monitor.last_stamp.lock();
-        let (read, _) = self.raft.get_read_log_id().await.ok()?;
-        let last = entry_id(read?);
+        let confirmed = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
+        let last = entry_id(*confirmed.read_log_id().log_id());
         let stamp = stamp.filter(|(_, term)| *term == Some(last.term));
         Some(ReadIndexReply { last, time: stamp.map(|(clock, _)| clock.time_at(arrived_at)) })
     }
@@ -313,7 +324,7 @@ impl ClusterContext {
     async fn has_applied(&self, index: u64) -> bool {
         let mut metrics = self.raft.metrics();
         let applied =
-            metrics.wait_for(|known| known.last_applied.map(|id| id.index) >= Some(index));
+            metrics.wait_until(|known| known.last_applied.map(|id| id.index) >= Some(index));
         // If openraft has ended, the proposer notices.
         applied.await.is_ok()
     }

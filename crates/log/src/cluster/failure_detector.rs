@@ -12,6 +12,8 @@ use crate::runtime::sleep;
 
 /// Time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// An entry that is not on disk after this time blocks the node.
+const UNWRITTEN_MAX: Duration = Duration::from_millis(250);
 /// A node that was silent for this long is taken to have ended, with all its client connections.
 const NODE_GONE_AFTER: Duration = Duration::from_secs(5);
 
@@ -24,6 +26,7 @@ pub(super) async fn run(context: Arc<ClusterContext>) {
             () = context.membership.changed() => {}
             () = sleep(CHECK_INTERVAL) => {}
         }
+        wait_for_slow_disk(&context);
         let monitor = &context.state_machine.monitor;
         monitor.report_alive();
         let leadership = context.membership.leadership();
@@ -40,10 +43,19 @@ pub(super) async fn run(context: Arc<ClusterContext>) {
     }
 }
 
+/// Blocks the log's thread while the disk hangs. The node then sends nothing, and the others treat it like one that is down.
+/// Otherwise a leader that can apply nothing would keep its followers by heartbeats.
+fn wait_for_slow_disk(context: &ClusterContext) {
+    if let Ok(files) = context.state_machine.files()
+        && files.log.unwritten_for().is_some_and(|time| time >= UNWRITTEN_MAX)
+    {
+        files.log.flush();
+    }
+}
+
 /// On the leader: how many entries each other node lacks. One that has not replied in this term may lack all.
 fn follower_lags(context: &ClusterContext) -> BTreeMap<u64, u64> {
-    let metrics = context.raft.metrics();
-    let metrics = metrics.borrow();
+    let metrics = context.raft_metrics(Clone::clone);
     let last = metrics.last_log_index.unwrap_or(0);
     let others = metrics.replication.iter().flatten().filter(|(node, _)| **node != metrics.id);
     others

@@ -1,10 +1,12 @@
-//! Forwards the commands of this node's clients to the leader, one batch after the other. The replies come from this
+//! Forwards the commands of this node's clients to the leader, in batches. The replies come from this
 //! node's own state machine when it applies the batch, so what a node has acknowledged can also be read there.
 //!
-//! A batch is for one term. It is sent until the leader of that term has it. When the term is over, the log shows
+//! A batch is for one term. It is sent until the leader of that term has it, and the next ones follow
+//! without waiting for that. When the term is over, the log shows
 //! whether the batch was committed; if not, it never will be.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -13,6 +15,7 @@ use tenure_core::{Command, Unready};
 use super::context::{ClusterContext, LEADER_RETRY_DELAY, NO_QUORUM_AFTER};
 use super::membership::Leadership;
 use super::message::{ForwardedBatch, Request};
+use super::peer_connection::PeerConnection;
 use crate::proposal::for_format;
 use crate::proposer::drain_queue;
 use crate::queue::Disconnect;
@@ -73,9 +76,18 @@ async fn forward_next(context: &ClusterContext, leadership: Leadership) {
         // A new term or a snapshot also makes room, and does not wake this task.
         return timeout(LEADER_RETRY_DELAY, context.queue().woken()).await.unwrap_or_default();
     }
+    let Some(batch) = take_batch(context, leadership) else { return };
+    if leadership.leader == Some(context.membership.node) {
+        forward_to_self(context, batch).await;
+    } else {
+        forward_to_peer(context, leadership, batch).await;
+    }
+}
+
+fn take_batch(context: &ClusterContext, leadership: Leadership) -> Option<ForwardedBatch> {
     let mut drained = drain_queue(&context.state_machine, disconnect_command);
     if drained.commands.is_empty() {
-        return;
+        return None;
     }
     // An older leader must be able to decode the batch. Each leader converts it to the format of the log.
     if let Some(known) =
@@ -84,7 +96,7 @@ async fn forward_next(context: &ClusterContext, leadership: Leadership) {
         drained.commands = for_format(drained.commands, known);
     }
     let (id, commands) = context.queue().forward(leadership.term, drained);
-    forward(context, ForwardedBatch { term: leadership.term, id, commands }).await;
+    Some(ForwardedBatch { term: leadership.term, id, commands })
 }
 
 // The client may have connected to another node by now, which then announces it.
@@ -118,32 +130,72 @@ async fn reachable_leader(context: &ClusterContext) -> Leadership {
     }
 }
 
-async fn forward(context: &ClusterContext, mut batch: ForwardedBatch) {
-    loop {
-        let leadership = context.membership.leadership();
-        if leadership.term != batch.term {
+async fn forward_to_self(context: &ClusterContext, mut batch: ForwardedBatch) {
+    while context.membership.leadership().term == batch.term
+        && let Err(rejected) = context.inbox.receive(batch)
+    {
+        batch = rejected;
+        sleep(LEADER_RETRY_DELAY).await;
+    }
+}
+
+/// Forwards this batch and further ones, until the leader has accepted all or its term has ended.
+async fn forward_to_peer(context: &ClusterContext, leadership: Leadership, first: ForwardedBatch) {
+    let mut unaccepted = VecDeque::from([first]);
+    while context.membership.leadership().term == leadership.term {
+        if let Some(connection) = leadership.leader.and_then(|leader| context.connection(leader)) {
+            tokio::select! {
+                biased;
+                () = context.membership.changed() => {}
+                () = send_batches(context, leadership, &connection, &mut unaccepted) => {}
+            }
+        }
+        if unaccepted.is_empty() {
             return;
         }
-        if leadership.leader == Some(context.membership.node) {
-            match context.inbox.receive(batch) {
-                Ok(()) => return,
-                Err(rejected) => batch = rejected,
-            }
-        } else if let Some(connection) =
-            leadership.leader.and_then(|leader| context.connection(leader))
-        {
-            let request = Request::Forward(Cow::Borrowed(&batch));
-            let sending = async {
-                tokio::select! {
-                    biased;
-                    accepted = connection.call(&request) => accepted == Ok(true),
-                    () = context.membership.changed() => false,
+        sleep(LEADER_RETRY_DELAY).await;
+    }
+}
+
+/// Sends the batches in order, adds new ones, and removes those that the leader accepts. Ends at the first failure.
+async fn send_batches(
+    context: &ClusterContext,
+    leadership: Leadership,
+    connection: &PeerConnection,
+    unaccepted: &mut VecDeque<ForwardedBatch>,
+) {
+    let mut calls = VecDeque::new();
+    while !unaccepted.is_empty() {
+        let has_room = calls.len() < connection.pipelined_calls_max();
+        if has_room && let Some(batch) = unaccepted.get(calls.len()) {
+            let request = if calls.is_empty() { Request::Forward } else { Request::ForwardNext };
+            let Ok(call) = connection.send(&request(Cow::Borrowed(batch))).await else { return };
+            calls.push_back(call);
+            continue;
+        }
+        tokio::select! {
+            biased;
+            is_accepted = calls[0].reply() => {
+                if is_accepted != Ok(true) {
+                    return;
                 }
-            };
-            if sending.await {
-                return;
+                calls.pop_front();
+                unaccepted.pop_front();
+            }
+            () = more_commands(context, leadership.term), if has_room => {
+                unaccepted.extend(take_batch(context, leadership));
             }
         }
-        sleep(LEADER_RETRY_DELAY).await;
+    }
+}
+
+/// Resolves when another batch should follow those in flight.
+async fn more_commands(context: &ClusterContext, term: u64) {
+    let queue = context.queue();
+    while !queue.has_urgent_commands()
+        || !queue.can_forward()
+        || context.state_machine.term() > term
+    {
+        queue.woken().await;
     }
 }

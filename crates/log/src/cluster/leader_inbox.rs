@@ -1,7 +1,6 @@
 //! The leader's queue of batches, forwarded by other nodes and by itself.
 
 use std::collections::{HashMap, VecDeque};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -9,7 +8,6 @@ use tokio::sync::Notify;
 use super::message::ForwardedBatch;
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::queue::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, QUEUED_BYTES_MAX, approximate_bytes};
-use crate::runtime::Instant;
 use crate::wal::record::BatchId;
 
 /// Commands that wait in the inbox. Their bytes are bounded, too. A node whose batch is rejected keeps it and tries
@@ -27,12 +25,11 @@ pub(crate) struct LeaderInbox {
 struct InboxState {
     is_open: bool,
     term: u64,
-    since: Option<Instant>,
     /// Each batch with its approximate size in bytes.
     queue: VecDeque<(ForwardedBatch, usize)>,
     commands: usize,
     bytes: usize,
-    // The number of the last batch, by node and incarnation. A process sends one at a time, and repeats it if it got no
+    // The number of the last batch, by node and incarnation. A process sends them in order, and repeats those without a
     // reply. A batch of an ended process can arrive after those of its successor.
     latest: HashMap<(u64, u64), u64>,
 }
@@ -43,7 +40,7 @@ impl LeaderInbox {
     pub(crate) fn open(&self, term: u64) {
         let mut inner = self.inner.lock();
         if inner.term != term {
-            *inner = InboxState { term, since: Some(Instant::now()), ..InboxState::default() };
+            *inner = InboxState { term, ..InboxState::default() };
         }
         inner.is_open = true;
     }
@@ -51,11 +48,6 @@ impl LeaderInbox {
     /// Whether batches are accepted.
     pub(crate) fn is_open(&self) -> bool {
         self.inner.lock().is_open
-    }
-
-    /// How long ago the term began.
-    pub(crate) fn term_age(&self) -> Duration {
-        self.inner.lock().since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Accepts no more batches. Those in the inbox can still be proposed.
@@ -86,6 +78,14 @@ impl LeaderInbox {
         drop(inner);
         self.notify.notify_one();
         Ok(())
+    }
+
+    /// Accepts a batch only after the one before it. That one may have been rejected, and its repetition would count as known.
+    pub(crate) fn receive_next(&self, batch: ForwardedBatch) -> Result<(), ForwardedBatch> {
+        let BatchId { node, incarnation, number, .. } = batch.id;
+        let latest = self.inner.lock().latest.get(&(node, incarnation)).copied();
+        let follows = latest.is_some_and(|latest| number <= latest + 1);
+        if follows { self.receive(batch) } else { Err(batch) }
     }
 
     /// Resolves once a batch was received, also if that was before the call.
@@ -119,6 +119,8 @@ impl LeaderInbox {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use tenure_core::{Acquire, Command, Note, limits};
 
     use super::*;
@@ -146,6 +148,21 @@ mod tests {
             assert!(inbox.receive(batch(5, incarnation, 1)).is_ok());
         }
         assert_eq!(inbox.take().len(), 2);
+    }
+
+    #[test]
+    fn batch_does_not_overtake_one_that_was_rejected() {
+        let inbox = LeaderInbox::default();
+        for (rejected, next) in [(1, 2), (3, 4)] {
+            inbox.close();
+            assert!(inbox.receive(batch(5, 7, rejected)).is_err());
+            inbox.open(5);
+            assert!(inbox.receive_next(batch(5, 7, next)).is_err());
+            assert!(inbox.receive(batch(5, 7, rejected)).is_ok());
+            assert!(inbox.receive_next(batch(5, 7, next)).is_ok());
+        }
+        let numbers: Vec<_> = inbox.take().iter().map(|batch| batch.id.number).collect();
+        assert_eq!(numbers, [1, 2, 3, 4]);
     }
 
     #[test]

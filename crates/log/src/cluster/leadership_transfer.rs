@@ -14,8 +14,6 @@ use crate::runtime::{sleep, timeout};
 const SUCCESSOR_READY_MAX: Duration = Duration::from_secs(5);
 /// How long a leader then waits for the successor to take over. It accepts no commands meanwhile.
 const TAKE_OVER_MAX: Duration = Duration::from_secs(3);
-/// A vote is bound to a new leader for this long, the leader's own vote included.
-const VOTE_LEASE_MAX: Duration = Duration::from_millis(1_100);
 /// Pause between two checks, and after the first request to the successor.
 const TRANSFER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -42,11 +40,9 @@ impl ClusterContext {
         if took_over { Ok(()) } else { Err(refused()) }
     }
 
-    // Whether the successor will soon have every entry, and can win with this node's vote. Before this node's own vote
-    // is free, an election would only depose the leader.
+    // Whether the successor will soon have every entry.
     fn is_ready(&self, successor: u64) -> bool {
-        let has_votes = self.inbox.term_age() >= VOTE_LEASE_MAX;
-        has_votes && self.is_responsive(successor) && self.is_nearly_current(successor)
+        self.is_responsive(successor) && self.is_nearly_current(successor)
     }
 
     async fn transfer_to(&self, successor: u64, connection: &PeerConnection) {
@@ -72,7 +68,7 @@ impl ClusterContext {
 
     // A batch in the inbox would become an entry that the successor lacks.
     fn is_fully_replicated_to(&self, successor: u64) -> bool {
-        let metrics = self.raft.metrics().borrow().clone();
+        let metrics = self.raft_metrics(Clone::clone);
         let is_all_applied = metrics.last_applied.map(|last| last.index) == metrics.last_log_index;
         self.inbox.is_empty() && is_all_applied && self.entries_missing(successor) == Some(0)
     }
@@ -87,7 +83,8 @@ impl ClusterContext {
             Some(to) if voters.contains(&to) => Ok(to),
             Some(to) => Err(ChangeError::NoMember(to)),
             None => {
-                let matched = self.raft.metrics().borrow().replication.clone().unwrap_or_default();
+                let matched =
+                    self.raft_metrics(|metrics| metrics.replication.clone()).unwrap_or_default();
                 let best = voters
                     .into_iter()
                     .max_by_key(|voter| (self.is_responsive(*voter), matched.get(voter).copied()));

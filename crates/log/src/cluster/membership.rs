@@ -5,19 +5,21 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 
 use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
+use openraft::type_config::alias::WatchReceiverOf;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::Notify;
 
 use super::handshake::{NodeInfo, rejected};
 use super::sightings::Sightings;
 use super::standing::{Facts, StandbyReason, Standing, decide};
-use crate::raft::types::entry_id;
+use crate::raft::types::{Types, entry_id, voted_for};
 use crate::runtime::random;
 use crate::status::Health;
 use crate::wal::record::{EntryId, Member};
 
-type RaftMetrics = watch::Receiver<RaftServerMetrics<u64, Member>>;
+type RaftMetrics = WatchReceiverOf<Types, RaftServerMetrics<Types>>;
 
 /// The current term and its leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,6 +41,7 @@ pub(crate) struct MembershipView {
     health: Arc<Health>,
     // Empty until openraft has started.
     metrics: OnceLock<RaftMetrics>,
+    changed: Notify,
     observed: Mutex<Observed>,
 }
 
@@ -59,8 +62,8 @@ impl MembershipView {
     ) -> Self {
         let (sightings, standing) = (Sightings::default(), Standing::Undecided);
         let observed = Mutex::new(Observed { sightings, has_served: false, standing });
-        let (incarnation, metrics) = (random(), OnceLock::new());
-        MembershipView { node, peers, log, incarnation, health, metrics, observed }
+        let (incarnation, metrics, changed) = (random(), OnceLock::new(), Notify::new());
+        MembershipView { node, peers, log, incarnation, health, metrics, changed, observed }
     }
 
     /// Connects the view to openraft.
@@ -71,13 +74,13 @@ impl MembershipView {
     /// All members by id. Empty while the node is new.
     pub(super) fn members(&self) -> BTreeMap<u64, Member> {
         let Some(metrics) = self.metrics.get() else { return BTreeMap::new() };
-        let members = metrics.borrow().membership_config.clone();
+        let members = metrics.borrow_watched().membership_config.clone();
         members.nodes().map(|(id, member)| (*id, member.clone())).collect()
     }
 
     /// The log entry that the member list is from.
     fn membership_entry(&self) -> Option<EntryId> {
-        self.metrics.get()?.borrow().membership_config.log_id().map(entry_id)
+        self.metrics.get()?.borrow_watched().membership_config.log_id().map(entry_id)
     }
 
     /// A member's entry in the list.
@@ -87,7 +90,8 @@ impl MembershipView {
 
     /// The members with a vote.
     pub(super) fn voters(&self) -> Vec<u64> {
-        let metrics = self.metrics.get().map(|metrics| metrics.borrow().membership_config.clone());
+        let metrics =
+            self.metrics.get().map(|metrics| metrics.borrow_watched().membership_config.clone());
         // During a change, openraft lists the old voters and then the new ones.
         let voters = metrics.iter().flat_map(|members| members.membership().voter_ids());
         voters.collect::<BTreeSet<_>>().into_iter().collect()
@@ -137,24 +141,37 @@ impl MembershipView {
     }
 
     fn voted_for(&self) -> Option<u64> {
-        let vote = self.metrics.get()?.borrow().vote;
-        vote.leader_id.voted_for().filter(|_| self.leadership().term > 0)
+        let vote = self.metrics.get()?.borrow_watched().vote;
+        voted_for(&vote).filter(|_| self.leadership().term > 0)
     }
 
     /// Whether these nodes are a majority. During a membership change they must be one of the old and one of the new
     /// voters.
     pub(super) fn is_majority(&self, votes: &BTreeSet<u64>) -> bool {
         let Some(metrics) = self.metrics.get() else { return false };
-        let members = metrics.borrow().membership_config.clone();
+        let members = metrics.borrow_watched().membership_config.clone();
         members.membership().get_joint_config().iter().all(|voters| {
             let given = voters.iter().filter(|voter| votes.contains(voter)).count();
             given > voters.len() / 2
         })
     }
 
-    /// Whether a membership change is in progress, which needs majorities of the old and of the new voters.
+    /// Whether a change of the voters is in progress.
     pub(super) fn is_changing(&self) -> bool {
-        let members = self.metrics.get().map(|metrics| metrics.borrow().membership_config.clone());
+        let is_uncommitted = |metrics: &RaftMetrics| {
+            let metrics = metrics.borrow_watched();
+            metrics
+                .membership_config
+                .voter_ids()
+                .ne(metrics.committed_membership_config.voter_ids())
+        };
+        self.is_joint() || self.metrics.get().is_some_and(is_uncommitted)
+    }
+
+    /// Whether a change is between its two steps, where it needs majorities of the old and of the new voters.
+    pub(super) fn is_joint(&self) -> bool {
+        let members =
+            self.metrics.get().map(|metrics| metrics.borrow_watched().membership_config.clone());
         members.is_some_and(|members| members.membership().get_joint_config().len() > 1)
     }
 
@@ -179,13 +196,15 @@ impl MembershipView {
     /// The current term and its leader.
     pub(crate) fn leadership(&self) -> Leadership {
         let Some(metrics) = self.metrics.get() else { return Leadership::default() };
-        let metrics = metrics.borrow();
-        Leadership { term: metrics.vote.leader_id().term, leader: metrics.current_leader }
+        let metrics = metrics.borrow_watched();
+        // openraft reports a leader before the vote that has its term.
+        let leader = metrics.current_leader.filter(|node| Some(*node) == voted_for(&metrics.vote));
+        Leadership { term: metrics.vote.leader_id().term, leader }
     }
 
     /// The term that this node leads. `None` if it does not lead.
     pub(crate) fn leading_term(&self) -> Option<u64> {
-        let metrics = self.metrics.get()?.borrow();
+        let metrics = self.metrics.get()?.borrow_watched();
         (metrics.state == ServerState::Leader).then(|| metrics.vote.leader_id().term)
     }
 
@@ -210,12 +229,18 @@ impl MembershipView {
 
     /// Resolves when the members, the term or the leader change.
     pub(crate) async fn changed(&self) {
-        let Some(metrics) = self.metrics.get() else { return std::future::pending().await };
-        let mut metrics = metrics.clone();
-        metrics.mark_unchanged();
-        if metrics.changed().await.is_err() {
-            // openraft has ended. The proposer notices that.
-            std::future::pending::<()>().await;
+        self.changed.notified().await;
+    }
+
+    /// Wakes the callers of [`Self::changed`], until openraft ends. Its metrics also change with each message of the leader.
+    pub(super) async fn report_changes(self: Arc<Self>) {
+        let mut metrics = self.metrics.get().expect("openraft has started").clone();
+        let mut reported = None;
+        while metrics.changed().await.is_ok() {
+            let now = Some((self.leadership(), self.leading_term(), self.membership_entry()));
+            if std::mem::replace(&mut reported, now) != now {
+                self.changed.notify_waiters();
+            }
         }
     }
 }
@@ -224,9 +249,11 @@ impl MembershipView {
 mod tests {
     use std::sync::Arc;
 
-    use openraft::{Membership, StoredMembership, Vote};
+    use openraft::type_config::TypeConfigExt;
+    use openraft::{Membership, StoredMembership};
 
     use super::*;
+    use crate::raft::types::Vote;
     use crate::status::Durability;
 
     /// A node that has only the first entries of the log of node 1, from when that was a single node.
@@ -234,16 +261,18 @@ mod tests {
         view(node, Member::alone(11), Vote::new(5, 3))
     }
 
-    fn view(node: u64, first: Member, vote: Vote<u64>) -> MembershipView {
+    fn view(node: u64, first: Member, vote: Vote) -> MembershipView {
         let health = Health::new(Durability::Disk, node, Arc::new(crate::metrics::Metrics::new()));
         let membership = MembershipView::new(node, 22, BTreeMap::new(), Arc::new(health));
         let first = BTreeMap::from([(1, first)]);
-        let members_from = Membership::new(vec![BTreeSet::from([1])], first);
-        let (_library, metrics) = watch::channel(RaftServerMetrics {
+        let members_from = Membership::new(vec![BTreeSet::from([1])], first).unwrap();
+        let (_library, metrics) = Types::watch_channel(RaftServerMetrics {
             id: node,
             vote,
             state: ServerState::Learner,
             current_leader: None,
+            last_leader_contact: None,
+            committed_membership_config: Arc::default(),
             membership_config: Arc::new(StoredMembership::new(None, members_from)),
         });
         assert_eq!(membership.own_info().cluster, None, "it is new");

@@ -5,11 +5,12 @@ use std::io;
 use std::time::Duration;
 
 use openraft::ChangeMembers;
-use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 
 use super::change::{ChangeError, ChangeResult, ClusterChange};
 use super::context::{ClusterContext, NO_QUORUM_AFTER};
 use super::message::Request;
+use crate::raft::types::Types;
 use crate::runtime::{random, sleep, timeout};
 use crate::wal::record::Member;
 
@@ -22,7 +23,7 @@ const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Held during a change, so that its checks still hold when it is written.
 type ChangeGuard<'a> = tokio::sync::MutexGuard<'a, ()>;
-type RaftResult<T> = Result<T, RaftError<u64, ClientWriteError<u64, Member>>>;
+type RaftResult<T> = Result<T, RaftError<Types, ClientWriteError<Types>>>;
 
 impl ClusterContext {
     /// Sends a change to the leader.
@@ -180,6 +181,8 @@ impl ClusterContext {
         _: &ChangeGuard<'_>,
         write: impl Future<Output = RaftResult<T>>,
     ) -> ChangeResult {
+        // openraft rejects the change unless a majority has just responded, and has an entry of this term.
+        self.catch_up().await.map_err(|_| ChangeError::NoLeader)?;
         // Not on standby, which more voters would end.
         let term = self.proposing_term().ok_or(ChangeError::NoLeader)?;
         tokio::select! {
@@ -221,7 +224,7 @@ impl ClusterContext {
     }
 
     fn is_change_unfinished(&self) -> bool {
-        self.membership.leading_term().is_some() && self.membership.is_changing()
+        self.membership.leading_term().is_some() && self.membership.is_joint()
     }
 
     async fn remove(&self, guard: &ChangeGuard<'_>, id: u64) -> ChangeResult {
@@ -272,11 +275,11 @@ impl ClusterContext {
         self.entries_missing(node).is_some_and(|missing| missing <= PROMOTION_LAG_MAX)
     }
 
-    // `None`: not known yet.
+    // Entries that are not committed do not count: many can be in flight. `None`: not known yet.
     pub(super) fn entries_missing(&self, node: u64) -> Option<u64> {
-        let metrics = self.raft.metrics().borrow().clone();
+        let metrics = self.raft_metrics(Clone::clone);
         let matched = metrics.replication?.get(&node).copied().flatten()?;
-        Some(metrics.last_log_index.unwrap_or(0).saturating_sub(matched.index))
+        Some(metrics.local_committed?.index.saturating_sub(matched.index))
     }
 
     /// Gives a single node an address, so that others can join, and a new cluster id. Older copies of its data then
@@ -307,7 +310,7 @@ fn to_change_result<T>(result: RaftResult<T>) -> ChangeResult {
         Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(why))) => {
             Err(ChangeError::Refused(why.to_string()))
         }
-        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)) | RaftError::Fatal(_)) => {
+        Err(RaftError::APIError(_) | RaftError::Fatal(_)) => {
             Err(ChangeError::Unknown)
         }
     }

@@ -43,6 +43,8 @@ pub(crate) enum Request<'a> {
         /// The last entry of the sender's log.
         last: Option<EntryId>,
     },
+    /// Like [`Request::Forward`], but the leader accepts it only if it has accepted the sender's batch before it.
+    ForwardNext(Cow<'a, ForwardedBatch>),
 }
 
 /// The reply to [`Request::ReadIndex`].
@@ -50,12 +52,14 @@ pub(crate) enum Request<'a> {
 pub(crate) struct ReadIndexReply {
     pub(crate) last: EntryId,
     /// The leader's clock when the request arrived. Earlier programs end the reply before it, and ignore it.
-    #[serde(deserialize_with = "time_unless_missing")]
+    #[serde(deserialize_with = "default_if_missing")]
     pub(crate) time: Option<Time>,
 }
 
-fn time_unless_missing<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Time>, D::Error> {
-    Option::deserialize(from).or(Ok(None))
+fn default_if_missing<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    from: D,
+) -> Result<T, D::Error> {
+    Ok(T::deserialize(from).unwrap_or_default())
 }
 
 /// The reply to a ping. Earlier versions send an empty one, and ignore this.
@@ -65,6 +69,10 @@ pub(crate) struct PingReply {
     pub(crate) is_stopping: bool,
     /// The slowest of its recent syncs.
     pub(crate) slowest_sync: Option<Duration>,
+    /// Whether it handles the requests of a connection in their order, and knows [`Request::ForwardNext`]. Earlier programs
+    /// end the reply before this.
+    #[serde(deserialize_with = "default_if_missing")]
+    pub(crate) keeps_order: bool,
 }
 
 /// A leader's entries. Without entries it is a heartbeat.
@@ -124,7 +132,7 @@ pub(crate) struct SnapshotChunk<'a> {
 /// The reply to [`SnapshotChunk`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum SnapshotReply {
-    /// The receiver's current vote. The chunk was stored if it is for the sender.
+    /// The receiver's current vote. The chunk was stored unless it is of a later term.
     Vote(Ballot),
     /// The receiver expected another chunk. The sender has to start again.
     UnexpectedOffset,
@@ -161,6 +169,16 @@ mod tests {
     use postcard::{from_bytes, to_stdvec};
 
     use super::*;
+
+    #[test]
+    fn ping_reply_of_an_earlier_program_promises_no_order() {
+        let earlier = (true, Some(Duration::from_secs(1)));
+        let read: PingReply = from_bytes(&to_stdvec(&earlier).unwrap()).unwrap();
+        assert_eq!(((read.is_stopping, read.slowest_sync), read.keeps_order), (earlier, false));
+        let new = to_stdvec(&PingReply { keeps_order: true, ..read }).unwrap();
+        assert_eq!(from_bytes(&new), Ok(earlier));
+        assert!(from_bytes::<PingReply>(&new).unwrap().keeps_order);
+    }
 
     #[test]
     fn read_index_is_understood_with_and_without_the_time() {

@@ -26,6 +26,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Messages that wait to be sent on one connection. A sender waits while there are more.
 pub(super) const QUEUED_FRAMES_MAX: usize = 64;
+/// Appends, or forwarded batches, that are sent to one node before the first has a reply.
+const PIPELINED_CALLS_MAX: usize = 100;
 /// Queued messages are sent together up to this size.
 const WRITE_BYTES_MAX: usize = 64 * 1024;
 /// The call number of a ping.
@@ -71,6 +73,16 @@ impl PeerConnection {
         let mut keeper = Tasks::default();
         keeper.spawn(maintain(dialer, node, member, current, contact.clone()));
         PeerConnection { calls, contact, furthest_position: Mutex::default(), _keeper: keeper }
+    }
+
+    /// Whether the node is connected.
+    pub(crate) fn is_open(&self) -> bool {
+        self.calls.borrow().is_some()
+    }
+
+    /// How many calls whose order matters may wait for their replies.
+    pub(crate) fn pipelined_calls_max(&self) -> usize {
+        if self.ping_reply().keeps_order { PIPELINED_CALLS_MAX } else { 1 }
     }
 
     /// Resolves once the node is connected.
@@ -181,6 +193,7 @@ async fn maintain(
                 tracing::info!(event = "peer_reached", peer = node, address = member.peer);
                 logged = None;
                 let (frames, to_send) = mpsc::channel(QUEUED_FRAMES_MAX);
+                frames.try_send(frame(PING, &())).expect("the channel is new");
                 let calls = Arc::new(Calls { frames, pending: Mutex::default() });
                 *contact.lock() = Contact::now();
                 current.send_replace(Some(calls.clone()));

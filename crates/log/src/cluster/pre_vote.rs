@@ -1,6 +1,6 @@
 //! Elections with pre-vote (§9.6 of Ongaro's thesis on Raft): a node starts an election only if a majority has lost
-//! contact to the leader, too, and would vote for it. openraft has no pre-vote: with its own elections, a node that was
-//! cut off deposes the leader when it returns.
+//! contact to the leader, too, and would vote for it. openraft's own elections are off: they know a node by its id
+//! alone, and would let one lead that has lost its data.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use openraft::async_runtime::WatchReceiver;
 
 use super::context::{ClusterContext, LEADER_TIMEOUT};
 use super::message::Request;
@@ -46,7 +47,7 @@ pub(super) async fn run(context: Arc<ClusterContext>) {
             || context.can_start_election() && context.membership.leadership().term == term;
         if context.can_start_election() && context.could_win().await && is_still_needed() {
             // If openraft has ended, the proposer notices.
-            let _ = context.raft.trigger().elect().await;
+            let _ = context.raft.trigger().elect(false).await;
             sleep(context.election_timeout()).await;
         }
     }
@@ -108,6 +109,6 @@ impl ClusterContext {
     }
 
     fn last_entry(&self) -> Option<EntryId> {
-        self.raft.data_metrics().borrow().last_log.map(entry_id)
+        self.raft.data_metrics().borrow_watched().last_log.map(entry_id)
     }
 }

@@ -37,7 +37,8 @@ impl ClusterContext {
     /// What keeps this node from granting locks. Must be called regularly, because `delay` is measured by the calls.
     pub(super) fn fault(&self, delay: &mut ApplyDelay) -> Option<Fault> {
         let (now, committed) = (Instant::now(), self.leader_committed.load(Ordering::Relaxed));
-        let applied = self.raft.metrics().borrow().last_applied.map_or(0, |last| last.index);
+        let applied =
+            self.raft_metrics(|metrics| metrics.last_applied).map_or(0, |last| last.index);
         let delay = delay.measure(committed, applied, now);
         if self.rollback_detector().has_diverged() {
             Some(Fault::Diverged)

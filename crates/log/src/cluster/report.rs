@@ -72,7 +72,7 @@ impl ClusterContext {
         let is_member = self.membership.member(self.membership.node).is_some();
         // A node without a majority, or one that was removed, only knows a former leader.
         let leader = leadership.leader.filter(|_| is_member && !self.has_no_quorum());
-        let metrics = self.raft.metrics().borrow().clone();
+        let metrics = self.raft_metrics(Clone::clone);
         let members = self.membership.members().into_iter().map(|(id, member)| {
             let role = match leader {
                 Some(leader) if leader == id => Role::Leader,

@@ -1,11 +1,10 @@
 //! Handles the requests of other nodes.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::error::{InstallSnapshotError, RaftError};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, VoteRequest,
-};
+use openraft::Snapshot;
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest};
 use serde::Serialize;
 
 use super::context::ClusterContext;
@@ -14,6 +13,8 @@ use super::message::{
     AppendReply, AppendRequest, Request, SnapshotChunk, SnapshotReply, VoteReply,
 };
 use crate::injected_bug::{InjectedBug, has_bug};
+use crate::raft::snapshot_content::SnapshotContent;
+use crate::raft::snapshot_transfer::ChunkOutcome;
 use crate::raft::state::to_raft_meta;
 use crate::raft::types::{ballot, entry_id, from_stored_entry, log_id, vote};
 use crate::runtime::{Instant, timeout};
@@ -36,10 +37,13 @@ impl ClusterContext {
             Request::Forward(batch) => {
                 encode_reply(call, &self.inbox.receive(batch.into_owned()).is_ok())
             }
+            Request::ForwardNext(batch) => {
+                encode_reply(call, &self.inbox.receive_next(batch.into_owned()).is_ok())
+            }
             Request::ReadIndex => encode_reply(call, &self.read_index().await),
             Request::PreVote { last } => encode_reply(call, &self.would_vote(last)),
             Request::TriggerElection => {
-                encode_reply(call, &self.raft.trigger().elect().await.ok()?)
+                encode_reply(call, &self.raft.trigger().elect(false).await.ok()?)
             }
             Request::Report => encode_reply(call, &self.report()),
             Request::ClusterChange(change) => {
@@ -60,32 +64,20 @@ impl ClusterContext {
         if !self.is_consistent_with(append.vote.term, led) {
             return None;
         }
-        let committed = append.committed.map(log_id);
-        let request = |entries| AppendEntriesRequest {
+        let appending = self.raft.append_entries(AppendEntriesRequest {
             vote: vote(append.vote),
             prev_log_id: append.before.map(log_id),
             entries,
-            leader_commit: committed,
-        };
-        let heartbeat = self.raft.append_entries(request(Vec::new()));
-        let appended = if entries.is_empty() {
-            timeout(HEARTBEAT_REPLY_MAX, heartbeat).await.ok()?
-        } else if committed > self.raft.metrics().borrow().last_applied {
-            // First, because clients wait for the commands that are committed now, and the disk must sync the entries.
-            match heartbeat.await {
-                Ok(AppendEntriesResponse::Success) => {
-                    self.raft.append_entries(request(entries)).await
-                }
-                rejected => rejected,
-            }
-        } else {
-            self.raft.append_entries(request(entries)).await
+            leader_commit: append.committed.map(log_id),
+        });
+        let appended = match append.entries.is_empty() {
+            true => timeout(HEARTBEAT_REPLY_MAX, appending).await.ok()?,
+            false => appending.await,
         };
         let appended = match appended.ok()? {
-            AppendEntriesResponse::Success => AppendReply::All,
-            AppendEntriesResponse::PartialSuccess(upto) => AppendReply::Upto(upto.map(entry_id)),
-            AppendEntriesResponse::Conflict => AppendReply::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => AppendReply::HigherVote(ballot(&vote)),
+            Ok(_) => AppendReply::All,
+            Err(AppendError::Conflict { .. }) => AppendReply::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendReply::HigherVote(ballot(&vote)),
         };
         if !matches!(appended, AppendReply::HigherVote(_)) {
             self.note_leader_contact(append.committed);
@@ -101,7 +93,12 @@ impl ClusterContext {
             true => Some(EntryId { term: u64::MAX, node: 0, index: u64::MAX }),
             false => last,
         };
-        let request = VoteRequest { vote: vote(candidate), last_log_id: last.map(log_id) };
+        let mut request = VoteRequest::new(vote(candidate), last.map(log_id));
+        if self.is_transferring.load(Ordering::Acquire) && self.membership.leading_term().is_some()
+        {
+            // Otherwise a leader with a majority votes for no other node.
+            request.leadership_transfer_from = Some(self.raft_metrics(|metrics| metrics.vote));
+        }
         let reply = self.raft.vote(request).await.ok()?;
         if reply.vote_granted {
             *self.voted_at.lock() = Some(Instant::now());
@@ -114,30 +111,26 @@ impl ClusterContext {
         if !self.is_consistent_with(chunk.vote.term, chunk.meta.last) {
             return None;
         }
+        let own_vote = ballot(&self.raft_metrics(|metrics| metrics.vote));
+        if own_vote.term > chunk.vote.term {
+            return Some(SnapshotReply::Vote(own_vote));
+        }
         self.note_leader_contact(chunk.meta.last);
         if chunk.offset == 0 {
             tracing::info!(event = "snapshot_receiving", peer = chunk.vote.node);
         }
-        let request = InstallSnapshotRequest {
-            vote: vote(chunk.vote),
-            meta: to_raft_meta(&chunk.meta),
-            offset: chunk.offset,
-            data: chunk.bytes.0.to_vec(),
-            done: chunk.last,
+        let state = match self.partial_snapshot.lock().add(&chunk) {
+            ChunkOutcome::Added => return Some(SnapshotReply::Vote(own_vote)),
+            ChunkOutcome::Unexpected => return Some(SnapshotReply::UnexpectedOffset),
+            ChunkOutcome::Completed(state) => state,
         };
-        match self.raft.install_snapshot(request).await {
-            Ok(reply) => {
-                if chunk.last && reply.vote == vote(chunk.vote) {
-                    let bytes = chunk.offset + chunk.bytes.0.len() as u64;
-                    tracing::info!(event = "snapshot_received", peer = chunk.vote.node, bytes);
-                }
-                Some(SnapshotReply::Vote(ballot(&reply.vote)))
-            }
-            Err(RaftError::APIError(InstallSnapshotError::SnapshotMismatch(_))) => {
-                Some(SnapshotReply::UnexpectedOffset)
-            }
-            Err(RaftError::Fatal(_)) => None,
+        let (bytes, meta) = (state.len(), to_raft_meta(&chunk.meta));
+        let snapshot = Snapshot { meta, snapshot: SnapshotContent::Received(state) };
+        let reply = self.raft.install_full_snapshot(vote(chunk.vote), snapshot).await.ok()?;
+        if reply.vote == vote(chunk.vote) {
+            tracing::info!(event = "snapshot_received", peer = chunk.vote.node, bytes);
         }
+        Some(SnapshotReply::Vote(ballot(&reply.vote)))
     }
 }
 

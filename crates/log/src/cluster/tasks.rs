@@ -25,6 +25,7 @@ pub(crate) async fn run(
 ) {
     let context = Arc::new(context);
     let mut tasks = Tasks::default();
+    tasks.spawn(context.membership.clone().report_changes());
     tasks.spawn(acceptor::run(context.clone()));
     tasks.spawn(failure_detector::run(context.clone()));
     tasks.spawn(pre_vote::run(context.clone()));

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::{ElectionTiming, Node, NodeParts, close, start_raft};
-use crate::cluster::context::{ClusterContext, LEADER_TIMEOUT};
+use super::{Node, NodeParts, close, start_raft};
+use crate::cluster::context::ClusterContext;
 use crate::cluster::dialer::Dialer;
 use crate::cluster::handle::ClusterRequests;
 use crate::cluster::membership::MembershipView;
@@ -20,13 +20,6 @@ use crate::proposer::Proposer;
 use crate::raft::network::Network;
 use crate::runtime::{random, sleep};
 
-/// A vote is bound to a leader for the longest of these times. `cluster/pre_vote.rs` decides when there is an election.
-const CLUSTERED: ElectionTiming = ElectionTiming {
-    heartbeat: 250,
-    election_min: 750,
-    election_timeout: LEADER_TIMEOUT.as_millis() as u64,
-    elects: false,
-};
 /// How often the node logs that it waits for a majority.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -72,7 +65,7 @@ pub(super) async fn run(
         dir,
     } = parts;
     let cluster = cluster.expect("only a cluster node has cluster requests");
-    store.join_cluster(identity.node);
+    store.cache_for_peers();
     let incarnation = if has_bug(InjectedBug::ReusesIncarnations) { 0 } else { random() };
     state_machine.monitor.queue.begin_incarnation(identity.node, incarnation);
     let log = if has_bug(InjectedBug::IgnoresLogIds) { identity.node } else { identity.log };
@@ -81,9 +74,8 @@ pub(super) async fn run(
     let dialer =
         Dialer::new(cluster.transport.clone(), membership.clone(), state_machine.clone(), versions);
     let connections = Arc::new(PeerConnections::new(dialer));
-    let network = Network(Some((connections.clone(), store.clone())));
-    let starting =
-        start_raft(identity.node, CLUSTERED, network, store, state_machine.clone(), &dir);
+    let network = Network(Some(connections.clone()));
+    let starting = start_raft(identity.node, network, store, state_machine.clone(), &dir);
     let raft = match starting.await {
         Ok(raft) => raft,
         Err(error) => return drop(started.send(Err(error))),

@@ -90,11 +90,10 @@ async fn corrupt_snapshot_is_replaced_when_another_node_needs_it() {
     let newest = disk.names().into_iter().filter(|name| name.ends_with(".snap")).max().unwrap();
     disk.edit(&newest, |bytes| bytes[100] ^= 1);
     let mut applier = Applier(node.state_machine.clone());
-    let mut sent = applier.get_current_snapshot().await.unwrap().unwrap();
+    let sent = applier.get_current_snapshot().await.unwrap().unwrap();
     sent.snapshot.fetch().await.expect_err("it is corrupt, and a new one is made");
-    let mut sent = applier.get_current_snapshot().await.unwrap().unwrap();
-    sent.snapshot.fetch().await.unwrap();
-    tenure_core::Machine::restore(&Vec::from(*sent.snapshot)).unwrap();
+    let sent = applier.get_current_snapshot().await.unwrap().unwrap();
+    tenure_core::Machine::restore(&sent.snapshot.fetch().await.unwrap()).unwrap();
     node.stop().await;
 }
 

@@ -1,7 +1,7 @@
-//! The threads of a node: one for the log, and one that watches it.
+//! The main threads of a node: one for the log, and one that watches it.
 //!
 //! openraft, the state machine and the proposer run on the log's thread, so that a caller with a blocked executor
-//! delays no other caller, and a blocking write delays nothing that could continue. The connections of a cluster node
+//! delays no other caller. The connections of a cluster node
 //! run there, too, because their requests are for openraft. In a simulation both threads are tasks.
 
 use std::io;

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::error::RaftError;
+use futures::FutureExt;
+use openraft::async_runtime::WatchReceiver;
 use tenure_core::Command;
 
-use super::{Proposer, RaftStopped};
+use super::Proposer;
+use super::pipeline::{Pipeline, RaftStopped};
 use crate::clock::LogClock;
 use crate::cluster::context::ClusterContext;
 use crate::injected_bug::{InjectedBug, has_bug};
@@ -14,6 +16,8 @@ use crate::proposal::{Proposal, for_format};
 use crate::runtime::{Instant, after_ready_tasks, sleep, sleep_until};
 use crate::wal::record::Origin;
 
+/// Entries that a leader replicates at the same time. Each node bounds the bytes that it has forwarded.
+const UNAPPLIED_ENTRIES_MAX: usize = 256;
 /// How often an idle node checks whether the log needs a snapshot.
 const COMPACTION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest time in a simulation until the batches that have arrived are read.
@@ -29,7 +33,13 @@ impl Proposer {
     async fn serve_clustered(&mut self, context: &ClusterContext) -> Result<(), RaftStopped> {
         self.check_raft_running()?;
         if let Some(term) = context.proposing_term() {
-            self.lead(context, term).await?;
+            // Each node sees in its log which entries were committed. A leader whose term has ended does not wait for that.
+            tokio::select! {
+                biased;
+                () = context.membership.deposed(term) => {}
+                led = self.lead(context, term) => led?,
+            }
+            self.pipeline = Pipeline::default();
             context.inbox.close();
         }
         self.compact_log().await?;
@@ -44,9 +54,10 @@ impl Proposer {
     // openraft stops on a storage error but keeps reporting the last leader. After a panic its metrics channel is
     // closed.
     fn check_raft_running(&self) -> Result<(), RaftStopped> {
-        let metrics = self.raft.metrics();
-        let has_ended = metrics.borrow().running_state.is_err() || metrics.has_changed().is_err();
-        if has_ended { Err(RaftStopped) } else { Ok(()) }
+        let mut metrics = self.raft.metrics();
+        let has_failed = metrics.borrow_and_update().running_state.is_err();
+        let is_closed = matches!(metrics.changed().now_or_never(), Some(Err(_)));
+        if has_failed || is_closed { Err(RaftStopped) } else { Ok(()) }
     }
 
     // The clock continues from the last entry of the log, committed or not: it stood still since. Timestamps of this
@@ -60,8 +71,7 @@ impl Proposer {
         context.inbox.open(term);
         // Clients of the former leader may be disconnected. The nodes announce the listeners that they have.
         let raise = context.next_format().map(Command::raise_format);
-        self.write_own(context, raise.into_iter().chain([Command::NewTerm]).collect(), term)
-            .await?;
+        self.write_own(raise.into_iter().chain([Command::NewTerm]).collect(), term).await?;
         // Waiting clients in sessions count as connected: most are connected to another node, and a lock that is
         // released now is granted to the next of them at once.
         while context.proposing_term() == Some(term) {
@@ -69,11 +79,16 @@ impl Proposer {
             // During a leadership transfer nothing is added, so that the successor can catch up.
             let ticks = context.inbox.is_open() && !has_bug(InjectedBug::NeverTicks);
             let due = self.next_tick(None).filter(|_| ticks);
-            wait_for_batches(context, due).await;
+            tokio::select! {
+                biased;
+                () = wait_for_batches(context, due) => {}
+                drained = self.pipeline.drain(), if !self.pipeline.is_empty() => drained?,
+            }
+            self.pipeline.drain_to(UNAPPLIED_ENTRIES_MAX - 1).await?;
             // Batches that have arrived during the last sync are read first, and share this entry.
             after_ready_tasks(SIMULATED_READ_DELAY_MAX).await;
             if let Some(format) = context.next_format().filter(|_| context.inbox.is_open()) {
-                self.write_own(context, vec![Command::raise_format(format)], term).await?;
+                self.write_own(vec![Command::raise_format(format)], term).await?;
             }
             let batches = context.inbox.take();
             let ids = batches.iter().map(|batch| batch.id).collect();
@@ -85,49 +100,23 @@ impl Proposer {
             if !commands.is_empty() {
                 let commands = for_format(commands, self.state_machine.format());
                 let proposal = self.forwarded_proposal(commands, Origin { term, batches: ids });
-                self.write(context, proposal, term).await?;
+                self.write(proposal).await?;
             }
             self.compact_log().await?;
         }
         Ok(())
     }
 
-    /// Writes commands for which no client waits.
-    async fn write_own(
-        &mut self,
-        context: &ClusterContext,
-        commands: Vec<Command>,
-        term: u64,
-    ) -> Result<(), RaftStopped> {
+    /// Writes commands for which no client waits, and waits until they are applied.
+    async fn write_own(&mut self, commands: Vec<Command>, term: u64) -> Result<(), RaftStopped> {
         let proposal = self.forwarded_proposal(commands, Origin { term, batches: Vec::new() });
-        self.write(context, proposal, term).await
+        self.write(proposal).await?;
+        self.pipeline.drain().await
     }
 
     fn forwarded_proposal(&mut self, commands: Vec<Command>, origin: Origin) -> Proposal {
         self.monitor.metrics.batch_written(commands.len());
         Proposal { is_local: false, origin: Some(origin), ..self.stamp(commands) }
-    }
-
-    // Each node sees in its log whether the entry was committed. A leader whose term has ended does not wait for that.
-    async fn write(
-        &self,
-        context: &ClusterContext,
-        proposal: Proposal,
-        term: u64,
-    ) -> Result<(), RaftStopped> {
-        tokio::select! {
-            biased;
-            written = self.raft.client_write(Arc::new(proposal)) => match written {
-                Ok(_) => self.monitor.disk_succeeded(),
-                Err(RaftError::APIError(_)) => {}
-                Err(RaftError::Fatal(error)) => {
-                    tracing::debug!(event = "log_ended", %error);
-                    return Err(RaftStopped);
-                }
-            },
-            () = context.membership.deposed(term) => {}
-        }
-        Ok(())
     }
 }
 

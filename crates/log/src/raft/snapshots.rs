@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::snapshot_stream::SnapshotSource;
+use super::snapshot_content::SnapshotSource;
 use super::state::AppliedState;
 use super::state_files::{Fingerprint, StateFiles};
 use super::state_machine::StateMachine;
@@ -79,7 +79,6 @@ impl StateMachine {
         loop {
             match files.snapshots.save(snapshot) {
                 Ok(purge) => {
-                    files.cover(snapshot);
                     self.monitor.metrics.set_snapshot_bytes(snapshot.state.len());
                     return Ok(purge);
                 }

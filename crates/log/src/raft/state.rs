@@ -1,20 +1,21 @@
 //! The state machine's data as of one log entry, and its conversion to and from snapshots.
 
-use openraft::{LogId, SnapshotMeta, StoredMembership};
+use openraft::type_config::alias::{SnapshotMetaOf, StoredMembershipOf};
+use openraft::{SnapshotMeta, StoredMembership};
 use tenure_core::{BadSnapshot, Machine};
 
-use super::types::{entry_id, log_id, members, membership};
+use super::types::{LogId, Types, entry_id, log_id, members, membership};
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::snapshot::{Meta, Snapshot};
-use crate::wal::record::Member;
+use crate::wal::record::EntryId;
 
-pub(super) type Membership = StoredMembership<u64, Member>;
+pub(super) type Membership = StoredMembershipOf<Types>;
 
 /// The lock rules' state, with the last applied entry and the cluster's members as of that entry.
 #[derive(Default)]
 pub(crate) struct AppliedState {
     pub(crate) machine: Machine,
-    pub(super) applied: Option<LogId<u64>>,
+    pub(super) applied: Option<LogId>,
     pub(super) membership: Membership,
 }
 
@@ -38,33 +39,26 @@ impl AppliedState {
         {
             last.index -= 1;
         }
-        let from = self.membership.log_id().map(entry_id);
-        let id = last.map_or_else(
-            || "empty".into(),
-            |last| format!("{}-{}-{}", last.term, last.node, last.index),
-        );
-        let members = (from, members(self.membership.membership()));
-        Meta { log, last, members, id }
+        meta_of(log, last, &self.membership)
     }
 }
 
 /// Converts a snapshot's metadata to openraft's type.
-pub(crate) fn to_raft_meta(meta: &Meta) -> SnapshotMeta<u64, Member> {
+pub(crate) fn to_raft_meta(meta: &Meta) -> SnapshotMetaOf<Types> {
     let (from, members) = &meta.members;
     SnapshotMeta {
         last_log_id: meta.last.map(log_id),
         last_membership: StoredMembership::new(from.map(log_id), membership(members)),
-        snapshot_id: meta.name().to_owned(),
     }
 }
 
 /// Converts openraft's metadata back. `log` is the id of the log that will store the snapshot.
-pub(super) fn from_raft_meta(meta: &SnapshotMeta<u64, Member>, log: u64) -> Meta {
-    let from = meta.last_membership.log_id().map(entry_id);
-    Meta {
-        log,
-        last: meta.last_log_id.map(entry_id),
-        members: (from, members(meta.last_membership.membership())),
-        id: meta.snapshot_id.clone(),
-    }
+pub(super) fn from_raft_meta(meta: &SnapshotMetaOf<Types>, log: u64) -> Meta {
+    meta_of(log, meta.last_log_id.map(entry_id), &meta.last_membership)
+}
+
+fn meta_of(log: u64, last: Option<EntryId>, membership: &Membership) -> Meta {
+    let name = |last: EntryId| format!("{}-{}-{}", last.term, last.node, last.index);
+    let members = (membership.log_id().map(entry_id), members(membership.membership()));
+    Meta { log, last, members, id: last.map_or_else(|| "empty".into(), name) }
 }

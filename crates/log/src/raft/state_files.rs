@@ -6,10 +6,10 @@ use std::io;
 use openraft::EntryPayload;
 use tenure_core::{Machine, Revision, Time};
 
-use super::log_store::LogStore;
+use super::log_store::{LogStore, index_after};
 use super::state::AppliedState;
 use super::types::RaftEntry;
-use crate::snapshot::{Snapshot, Snapshots};
+use crate::snapshot::Snapshots;
 use crate::wal::record::EntryId;
 
 /// Records that are serialized while writers wait, which takes some ten milliseconds. A larger state is copied first.
@@ -34,13 +34,6 @@ impl Fingerprint {
 }
 
 impl StateFiles {
-    /// Allows the log to be purged up to a snapshot that was saved.
-    pub(super) fn cover(&self, snapshot: &Snapshot) {
-        if let Some(last) = snapshot.meta.last {
-            self.log.cover(last.index);
-        }
-    }
-
     /// Rebuilds the state as of entry `last`. An error if the result does not have this fingerprint, or once `stop` returns
     /// true.
     pub(super) fn copy(
@@ -49,7 +42,7 @@ impl StateFiles {
         fingerprint: Fingerprint,
         stop: impl Fn() -> bool,
     ) -> io::Result<Machine> {
-        let machine = self.replay(after(last), stop)?;
+        let machine = self.replay(index_after(last), stop)?;
         if Fingerprint::of(&machine) != fingerprint {
             return Err(io::Error::other(
                 "the state that was rebuilt from the log differs from the current one",
@@ -71,7 +64,7 @@ impl StateFiles {
     fn base(&self) -> io::Result<(Machine, u64)> {
         let Some(newest) = self.snapshots.newest()? else { return Ok((Machine::new(), 0)) };
         let state = AppliedState::restore(&newest).map_err(io::Error::other)?;
-        Ok((state.machine, after(newest.meta.last)))
+        Ok((state.machine, index_after(newest.meta.last)))
     }
 }
 
@@ -82,8 +75,4 @@ pub(crate) fn apply_entry(machine: &mut Machine, entry: &RaftEntry) {
     {
         machine.apply(&proposal.batch);
     }
-}
-
-fn after(last: Option<EntryId>) -> u64 {
-    last.map_or(0, |last| last.index + 1)
 }

@@ -158,10 +158,7 @@ impl StateMachine {
 
     /// Releases the directory and ends the feed.
     pub(crate) fn close(&self) {
-        if let Some(files) = self.files.lock().take() {
-            // A purge may be waiting for a snapshot that will never be saved.
-            files.log.end_coverage();
-        }
+        drop(self.files.lock().take());
         self.feed.close();
     }
 
@@ -177,8 +174,8 @@ impl StateMachine {
         self.now_micros.store(machine.now().as_micros(), Ordering::Release);
     }
 
-    /// Applies a committed entry. Returns the replies if a client of this process proposed it on a single node.
-    pub(super) fn apply(self: &Arc<Self>, entry: RaftEntry) -> Vec<Reply> {
+    /// Applies a committed entry, and answers the clients of this node.
+    pub(super) fn apply(self: &Arc<Self>, entry: RaftEntry) {
         let mut state = self.state.write();
         let (before, term) = (state.applied, entry.log_id.leader_id.term);
         state.applied = Some(entry.log_id);
@@ -187,12 +184,12 @@ impl StateMachine {
             self.monitor.queue.settle_terms_before(term);
         }
         let proposal = match entry.payload {
-            EntryPayload::Blank => return Vec::new(),
+            EntryPayload::Blank => return,
             EntryPayload::Membership(membership) => {
                 state.membership = StoredMembership::new(Some(entry.log_id), membership);
-                return Vec::new();
+                return;
             }
-            EntryPayload::Normal(proposal) if proposal.is_void(term) => return Vec::new(),
+            EntryPayload::Normal(proposal) if proposal.is_void(term) => return,
             EntryPayload::Normal(proposal) => proposal,
         };
         let format = state.machine.format();
@@ -211,7 +208,7 @@ impl StateMachine {
         self.feed.push(epoch, revision, &applied.changes, Instant::now());
         self.signal_absences(&state.machine, &proposal.batch.commands);
         drop(state);
-        self.answer(&proposal, applied)
+        self.answer(&proposal, applied);
     }
 
     // With a log, no other command makes a waiter absent.
@@ -224,11 +221,11 @@ impl StateMachine {
         }
     }
 
-    fn answer(&self, proposal: &Proposal, applied: Applied) -> Vec<Reply> {
+    fn answer(&self, proposal: &Proposal, applied: Applied) {
         let Applied { answers, settled, changes } = applied;
         let mut waiters = self.waiters.lock();
         // Before the outcomes are delivered: a request may be queued and granted in the same batch.
-        let (mut replies, mut pending_replies) = (Vec::new(), Vec::new());
+        let mut pending_replies = Vec::new();
         match &proposal.origin {
             Some(origin) => {
                 let commands = &proposal.batch.commands;
@@ -236,8 +233,8 @@ impl StateMachine {
             }
             None if proposal.is_local => {
                 let answers = answers.into_iter();
-                replies =
-                    answers.map(|answer| reply(answer, &mut waiters, &self.monitor)).collect();
+                let replies = answers.map(|answer| reply(answer, &mut waiters, &self.monitor));
+                pending_replies.push((self.monitor.complete_batch(), replies.collect()));
             }
             None => {}
         }
@@ -252,16 +249,15 @@ impl StateMachine {
             waiters.prune(|ticket| state.machine.is_granted(ticket).is_none());
         }
         drop(waiters);
-        for (responders, replies) in pending_replies {
-            queue::send_replies(responders, replies);
-        }
         if !changes.is_empty() {
             self.feed.notify();
             if let Some(observer) = self.observer.as_ref().filter(|_| self.is_live()) {
                 observer(&changes);
             }
         }
-        replies
+        for (responders, replies) in pending_replies {
+            queue::send_replies(responders, replies);
+        }
     }
 
     // Each node answers its own clients. If a client has repeated its request at another node, the older connection here

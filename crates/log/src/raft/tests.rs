@@ -1,22 +1,24 @@
-//! openraft's test suite for storages, run on this one.
+//! The storage for openraft: its test suite, and what is on disk when.
 
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
-use openraft::testing::{StoreBuilder, Suite};
-use openraft::{CommittedLeaderId, Entry, EntryPayload, LogId, RaftLogReader, StorageError, Vote};
+use openraft::storage::{IOFlushed, RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::type_config::TypeConfigExt;
+use openraft::{Entry, EntryPayload, RaftLogReader, StorageError};
 use tenure_core::{Batch, Time};
 
 use super::applier::Applier;
 use super::log_store::LogStore;
+use super::log_writer::LogWriter;
 use super::state::AppliedState;
 use super::state_files::StateFiles;
 use super::state_machine::StateMachine;
-use super::types::Types;
-use crate::disk::Disk;
+use super::types::{LogId, RaftEntry, Types, Vote, log_id};
 use crate::disk::fault::FaultDisk;
 use crate::feed::Feed;
 use crate::metrics::Metrics;
@@ -27,6 +29,7 @@ use crate::snapshot::Snapshots;
 use crate::status::{Durability, Health};
 use crate::wal::Wal;
 use crate::wal::identity::IdentityFile;
+use crate::wal::record::EntryId;
 use crate::wal::segment::Identity;
 
 struct Builder {
@@ -39,25 +42,52 @@ fn monitor(durability: Durability) -> Arc<Monitor> {
     Arc::new(Monitor::new(health, Arc::new(CommandQueue::default()), metrics))
 }
 
+fn new_disk() -> FaultDisk {
+    let disk = FaultDisk::default();
+    IdentityFile::create(&disk, Identity { log: 5, node: 1 }).unwrap();
+    disk
+}
+
+fn open_with(disk: &FaultDisk, monitor: &Arc<Monitor>) -> LogStore {
+    let dir = Path::new("log");
+    let file = IdentityFile::open(disk, dir).unwrap();
+    let opened = Wal::open(Arc::new(disk.clone()), dir, file, 64 << 10, monitor.clone());
+    LogStore::on_disk(opened.unwrap().0, monitor.metrics.clone())
+}
+
+fn open(disk: &FaultDisk) -> LogStore {
+    open_with(disk, &monitor(Durability::Disk))
+}
+
+fn writer(store: &LogStore) -> LogWriter {
+    LogWriter::start(store.clone(), 1, true).unwrap()
+}
+
+fn id(index: u64) -> LogId {
+    log_id(EntryId { term: 3, node: 0, index })
+}
+
+fn blank(index: u64) -> RaftEntry {
+    Entry { log_id: id(index), payload: EntryPayload::Blank }
+}
+
+fn last_after_crash(disk: &FaultDisk) -> Option<u64> {
+    open(&disk.after_crash(|| false)).metadata().last.map(|last| last.index)
+}
+
 impl Builder {
     fn parts(&self) -> (LogStore, Applier) {
         let monitor = monitor(self.durability);
-        let metrics = monitor.metrics.clone();
         let (store, snapshots) = match self.durability {
-            Durability::Memory => {
-                (LogStore::in_memory(metrics), Snapshots::Memory(Default::default()))
-            }
+            Durability::Memory => (
+                LogStore::in_memory(monitor.metrics.clone()),
+                Snapshots::Memory(Default::default()),
+            ),
             Durability::Disk => {
-                let disk: Arc<dyn Disk> = Arc::new(FaultDisk::default());
-                let identity = Identity { log: 5, node: 1 };
-                let dir = Path::new("log");
-                let identity_file = IdentityFile::create(&*disk, identity).unwrap();
-                let opened = Wal::open(disk.clone(), dir, identity_file, 64 << 10, monitor.clone());
-                (LogStore::on_disk(opened.unwrap().0, metrics), Snapshots::on_disk(disk, 5, None))
+                let disk = new_disk();
+                (open_with(&disk, &monitor), Snapshots::on_disk(Arc::new(disk), 5, None))
             }
         };
-        // The suite purges without a snapshot.
-        store.cover(1_000);
         let feed = Feed::new(Duration::from_secs(60), 1_000, 0);
         let files = StateFiles { snapshots, log: store.clone(), in_place_records_max: usize::MAX };
         let state_machine = StateMachine::new(AppliedState::default(), feed, monitor, None, files);
@@ -65,84 +95,87 @@ impl Builder {
     }
 }
 
-impl StoreBuilder<Types, LogStore, Applier, ()> for Builder {
-    async fn build(&self) -> Result<((), LogStore, Applier), StorageError<u64>> {
+impl StoreBuilder<Types, LogWriter, Applier, ()> for Builder {
+    async fn build(&self) -> Result<((), LogWriter, Applier), StorageError<Types>> {
         let (store, machine) = self.parts();
-        Ok(((), store, machine))
+        // The suite reads applied entries again.
+        store.cache_for_peers();
+        Ok(((), writer(&store), machine))
     }
 }
 
-#[test]
-fn storage_on_disk_passes_the_openraft_suite() {
-    Suite::test_all(Builder { durability: Durability::Disk }).unwrap();
+#[tokio::test]
+async fn storage_on_disk_passes_the_openraft_suite() {
+    Suite::test_all(Builder { durability: Durability::Disk }).await.unwrap();
+}
+
+#[tokio::test]
+async fn storage_in_memory_passes_the_openraft_suite() {
+    Suite::test_all(Builder { durability: Durability::Memory }).await.unwrap();
 }
 
 #[tokio::test]
 async fn vote_survives_a_restart_and_a_failing_disk_acknowledges_nothing() {
-    let (disk, dir) = (FaultDisk::default(), Path::new("log"));
-    IdentityFile::create(&disk, Identity { log: 5, node: 1 }).unwrap();
-    let open = |monitor: &Arc<Monitor>| {
-        let identity_file = IdentityFile::open(&disk, dir).unwrap();
-        let opened =
-            Wal::open(Arc::new(disk.clone()), dir, identity_file, 64 << 10, monitor.clone());
-        LogStore::on_disk(opened.unwrap().0, monitor.metrics.clone())
-    };
-    let vote = Vote::new_committed(3, 1);
-    open(&monitor(Durability::Disk)).save_vote(&vote).await.unwrap();
+    let (disk, vote) = (new_disk(), Vote::new_committed(3, 1));
+    writer(&open(&disk)).save_vote(&vote).await.unwrap();
     let monitor = monitor(Durability::Disk);
-    let mut store = open(&monitor);
+    let mut store = open_with(&disk, &monitor);
     assert_eq!(store.read_vote().await.unwrap(), Some(vote));
     // All of them: the thread that prepares segments syncs, too.
     disk.set(|faults| faults.sync_failures = u32::MAX);
     monitor.stop();
-    let log_id = LogId::new(CommittedLeaderId::new(3, 1), 0);
-    let entry = Entry { log_id, payload: EntryPayload::Blank };
-    assert!(store.blocking_append([entry]).await.is_err());
+    assert!(writer(&store).blocking_append([blank(0)]).await.is_err());
+    assert!(store.written(0).await.is_err());
 }
 
 #[tokio::test]
-async fn leader_of_a_cluster_writes_its_entries_before_they_are_committed() {
-    let (disk, dir) = (FaultDisk::default(), Path::new("log"));
-    IdentityFile::create(&disk, Identity { log: 5, node: 1 }).unwrap();
-    let open = |disk: &FaultDisk| {
-        let (file, monitor) = (IdentityFile::open(disk, dir).unwrap(), monitor(Durability::Disk));
-        let opened = Wal::open(Arc::new(disk.clone()), dir, file, 64 << 10, monitor.clone());
-        LogStore::on_disk(opened.unwrap().0, monitor.metrics.clone())
-    };
+async fn entries_can_be_sent_at_once_and_are_reported_after_their_sync() {
+    let disk = new_disk();
     let mut store = open(&disk);
-    store.join_cluster(1);
-    let id = |index| LogId::new(CommittedLeaderId::new(3, 1), index);
-    let entry = |index| Entry { log_id: id(index), payload: EntryPayload::Blank };
-    store.save_vote(&Vote::new(3, 1)).await.unwrap();
-    store.blocking_append([entry(0)]).await.unwrap();
-    assert!(store.has_written(Some(id(0))), "it does not lead yet");
-    store.save_vote(&Vote::new_committed(3, 1)).await.unwrap();
-    store.blocking_append([entry(1)]).await.unwrap();
-    store.blocking_append([entry(2)]).await.unwrap();
-    assert!(store.has_written(Some(id(0))) && !store.has_written(Some(id(1))));
-    assert_eq!(store.try_get_log_entries(0..3).await.unwrap().len(), 3, "they can be sent");
-    store.save_committed(Some(id(1))).await.unwrap();
-    assert!(store.has_written(Some(id(2))));
-    store.blocking_append([entry(3)]).await.unwrap();
-    store.save_vote(&Vote::new(4, 2)).await.unwrap();
-    let last = open(&disk.after_crash(|| false)).get_log_state().await.unwrap().last_log_id;
-    assert_eq!(last, Some(id(3)));
+    let mut reports = [0, 1].map(|index| {
+        let (callback, report) = Types::oneshot();
+        store.append([blank(index)], IOFlushed::signal(callback));
+        report
+    });
+    assert_eq!(store.try_get_log_entries(0..2).await.unwrap().len(), 2);
+    assert!(reports.iter().all(|report| report.is_empty()) && store.position().end == 0);
+    store.flush();
+    assert!(reports.iter_mut().all(|report| report.try_recv().unwrap().is_ok()));
+    assert_eq!(last_after_crash(&disk), Some(1));
 }
 
 #[tokio::test]
-async fn only_a_cluster_node_keeps_committed_entries_in_memory() {
+async fn vote_is_written_after_the_entries_before_it() {
+    let disk = new_disk();
+    let store = open(&disk);
+    store.append([blank(0)], IOFlushed::noop());
+    writer(&store).save_vote(&Vote::new(4, 2)).await.unwrap();
+    assert_eq!(last_after_crash(&disk), Some(0));
+}
+
+#[tokio::test]
+async fn entry_that_other_nodes_have_committed_is_applied_after_its_sync() {
+    let (store, mut applier) = Builder { durability: Durability::Disk }.parts();
+    store.append([blank(0)], IOFlushed::noop());
+    let mut applying = pin!(applier.apply(futures::stream::iter([Ok((blank(0), None))])));
+    assert!((&mut applying).now_or_never().is_none());
+    store.flush();
+    applying.await.unwrap();
+}
+
+#[tokio::test]
+async fn only_a_cluster_node_keeps_applied_entries_in_memory() {
     for is_in_cluster in [false, true] {
-        let (mut store, _) = Builder { durability: Durability::Disk }.parts();
+        let mut store = open(&new_disk());
         if is_in_cluster {
-            store.join_cluster(1);
+            store.cache_for_peers();
         }
         let proposals = [0; 3].map(|_| Arc::new(Proposal::new(Batch::at(Time::ZERO, Vec::new()))));
         for (index, proposal) in (0..).zip(&proposals) {
-            let log_id = LogId::new(CommittedLeaderId::new(3, 1), index);
             let payload = EntryPayload::Normal(proposal.clone());
-            store.blocking_append([Entry { log_id, payload }]).await.unwrap();
-            store.save_committed(Some(log_id)).await.unwrap();
+            writer(&store).blocking_append([Entry { log_id: id(index), payload }]).await.unwrap();
         }
+        store.note_applied(id(0));
         let is_kept = proposals.each_ref().map(|proposal| Arc::strong_count(proposal) > 1);
         assert_eq!(is_kept, [is_in_cluster, true, true]);
         assert_eq!(store.try_get_log_entries(0..3).await.unwrap().len(), 3);
@@ -151,42 +184,16 @@ async fn only_a_cluster_node_keeps_committed_entries_in_memory() {
 
 #[tokio::test]
 async fn last_timestamp_is_read_from_the_log_after_restart_and_truncation() {
-    let (disk, dir) = (FaultDisk::default(), Path::new("log"));
-    IdentityFile::create(&disk, Identity { log: 5, node: 1 }).unwrap();
-    let open = || {
-        let (file, monitor) = (IdentityFile::open(&disk, dir).unwrap(), monitor(Durability::Disk));
-        let opened = Wal::open(Arc::new(disk.clone()), dir, file, 64 << 10, monitor.clone());
-        LogStore::on_disk(opened.unwrap().0, monitor.metrics.clone())
-    };
-    let id = |index| LogId::new(CommittedLeaderId::new(3, 1), index);
+    let disk = new_disk();
     let stamped = |seconds: u64| {
         let batch = Batch::at(Time::from_micros(seconds * 1_000_000), Vec::new());
         EntryPayload::Normal(Arc::new(Proposal::new(batch)))
     };
     let payloads = [stamped(1), stamped(2), stamped(9), EntryPayload::Blank];
     let entries = (0..).zip(payloads).map(|(index, payload)| Entry { log_id: id(index), payload });
-    open().blocking_append(entries).await.unwrap();
-    let mut store = open();
+    writer(&open(&disk)).blocking_append(entries).await.unwrap();
+    let store = open(&disk);
     assert_eq!(store.last_stamp(), Time::from_micros(9_000_000));
-    store.truncate(id(2)).await.unwrap();
+    writer(&store).truncate_after(Some(id(1))).await.unwrap();
     assert_eq!(store.last_stamp(), Time::from_micros(2_000_000));
-}
-
-#[tokio::test]
-async fn log_is_purged_only_after_its_snapshot_is_saved() {
-    let (disk, dir) = (FaultDisk::default(), Path::new("log"));
-    let identity_file = IdentityFile::create(&disk, Identity { log: 5, node: 1 }).unwrap();
-    let monitor = monitor(Durability::Disk);
-    let opened = Wal::open(Arc::new(disk), dir, identity_file, 64 << 10, monitor.clone());
-    let mut store = LogStore::on_disk(opened.unwrap().0, monitor.metrics.clone());
-    let log_id = LogId::new(CommittedLeaderId::new(3, 1), 7);
-    assert!(store.purge(log_id).now_or_never().is_none(), "the snapshot is not saved yet");
-    store.cover(7);
-    store.purge(log_id).await.unwrap();
-    assert_eq!(store.get_log_state().await.unwrap().last_purged_log_id, Some(log_id));
-}
-
-#[test]
-fn storage_in_memory_passes_the_openraft_suite() {
-    Suite::test_all(Builder { durability: Durability::Memory }).unwrap();
 }

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use openraft::{CommittedLeaderId, EntryPayload, LeaderId, LogId, Membership, Vote};
+use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
+use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
+use openraft::{EntryPayload, Membership};
 
-use super::snapshot_stream::SnapshotStream;
-use crate::outcome::Reply;
 use crate::proposal::Proposal;
 use crate::runtime::RaftRuntime;
 use crate::wal::record::{Ballot, Bytes, Entry, EntryId, Member, Members, Payload};
@@ -15,43 +15,46 @@ openraft::declare_raft_types!(
     /// The types of this crate's Raft. Cache, log and state machine share one copy of each proposal.
     pub(crate) Types:
         D = Arc<Proposal>,
-        R = Vec<Reply>,
+        R = (),
         NodeId = u64,
         Node = Member,
-        SnapshotData = SnapshotStream,
+        LeaderId = LeaderId<u64, u64>,
         AsyncRuntime = RaftRuntime,
 );
 
 /// A log entry as openraft has it.
-pub(crate) type RaftEntry = openraft::Entry<Types>;
-/// The handle of a running openraft node.
-pub(crate) type Raft = openraft::Raft<Types>;
+pub(crate) type RaftEntry = EntryOf<Types>;
+pub(crate) type LogId = LogIdOf<Types>;
+pub(crate) type Vote = VoteOf<Types>;
 
 /// Stored in a ballot that names no candidate. No node has this id.
 const NO_VOTE: u64 = u64::MAX;
 
-pub(crate) fn entry_id(id: LogId<u64>) -> EntryId {
+pub(crate) fn entry_id(id: LogId) -> EntryId {
     EntryId { term: id.leader_id.term, node: 0, index: id.index }
 }
 
-pub(crate) fn log_id(id: EntryId) -> LogId<u64> {
-    LogId::new(CommittedLeaderId::new(id.term, id.node), id.index)
+pub(crate) fn log_id(id: EntryId) -> LogId {
+    LogId::new(CommittedLeaderId::new(id.term), id.index)
 }
 
-pub(crate) fn ballot(vote: &Vote<u64>) -> Ballot {
-    let node = vote.leader_id.voted_for().unwrap_or(NO_VOTE);
-    Ballot { term: vote.leader_id.term, node, committed: vote.committed }
+pub(crate) fn ballot(vote: &Vote) -> Ballot {
+    Ballot { term: vote.leader_id.term, node: vote.leader_id.voted_for, committed: vote.committed }
 }
 
-pub(crate) fn vote(ballot: Ballot) -> Vote<u64> {
+pub(crate) fn vote(ballot: Ballot) -> Vote {
     let Ballot { term, node, committed } = ballot;
-    let voted_for = (node != NO_VOTE).then_some(node);
-    Vote { leader_id: LeaderId { term, voted_for }, committed }
+    Vote { leader_id: LeaderId { term, voted_for: node }, committed }
+}
+
+/// The candidate that a vote names.
+pub(crate) fn voted_for(vote: &Vote) -> Option<u64> {
+    Some(vote.leader_id.voted_for).filter(|node| *node != NO_VOTE)
 }
 
 /// The vote in a reply to a leader whose own vote is `own`. A later vote for the same id is for the node that has replaced
 /// this one. openraft would take it for its own, and lead that term without an election.
-pub(crate) fn replied_vote(replied: Ballot, own: &Vote<u64>) -> Vote<u64> {
+pub(crate) fn replied_vote(replied: Ballot, own: &Vote) -> Vote {
     let own = ballot(own);
     match replied.node == own.node && replied.term > own.term {
         true => vote(Ballot { term: replied.term, node: NO_VOTE, committed: false }),
@@ -69,8 +72,10 @@ pub(crate) fn members(membership: &Membership<u64, Member>) -> Members {
 
 pub(crate) fn membership(members: &Members) -> Membership<u64, Member> {
     let voters = members.voters.iter().map(|set| BTreeSet::from_iter(set.iter().copied()));
-    let nodes = members.nodes.iter().cloned();
+    let unlisted = members.voters.iter().flatten().map(|id| (*id, Member::default()));
+    let nodes = unlisted.chain(members.nodes.iter().cloned());
     Membership::new(voters.collect(), nodes.collect::<BTreeMap<_, _>>())
+        .expect("each voter is a member")
 }
 
 /// Converts an entry to the format of the disk and of the network.
@@ -109,7 +114,7 @@ mod tests {
     fn leader_is_deposed_by_the_vote_for_its_replacement() {
         let own = Vote::new_committed(5, 1);
         let seen = replied_vote(ballot(&Vote::new_committed(7, 1)), &own);
-        assert!(seen > own && seen.leader_id.voted_for().is_none(), "{seen:?}");
+        assert!(seen > own && voted_for(&seen).is_none(), "{seen:?}");
         for other in [own, Vote::new_committed(7, 2)] {
             assert_eq!(replied_vote(ballot(&other), &own), other);
         }

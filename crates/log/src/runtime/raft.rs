@@ -1,18 +1,20 @@
 //! The runtime as openraft needs it.
 
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
-use rand::RngCore;
+use openraft::{AsyncRuntime, OptionalSend};
+use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime, TokioWatch};
+use rand::TryRng;
 
 use super::tasks::TaskFailed;
 use super::{Elapsed, Instant, Sleep, Task, random, sleep, sleep_until, spawn};
 
-/// The runtime of openraft.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct RaftRuntime;
+/// The runtime of openraft. Only its test suites create a value of this type.
+#[derive(Debug)]
+pub(crate) struct RaftRuntime(TokioRuntime);
 
 /// Work with a time limit. If both end together, the work counts.
 pub(crate) struct Timeout<T> {
@@ -34,23 +36,21 @@ impl<T: Future> Future for Timeout<T> {
 /// Random numbers for openraft.
 pub(crate) struct RuntimeRng;
 
-impl RngCore for RuntimeRng {
-    fn next_u32(&mut self) -> u32 {
-        u32::try_from(random() >> 32).expect("the upper half")
+impl TryRng for RuntimeRng {
+    type Error = Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+        Ok(u32::try_from(random() >> 32).expect("the upper half"))
     }
 
-    fn next_u64(&mut self) -> u64 {
-        random()
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+        Ok(random())
     }
 
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
         for chunk in bytes.chunks_mut(8) {
             chunk.copy_from_slice(&random().to_le_bytes()[..chunk.len()]);
         }
-    }
-
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), rand::Error> {
-        self.fill_bytes(bytes);
         Ok(())
     }
 }
@@ -63,9 +63,10 @@ impl AsyncRuntime for RaftRuntime {
     type TimeoutError = Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
     type ThreadLocalRng = RuntimeRng;
-    type OneshotSender<T: OptionalSend> = <TokioRuntime as AsyncRuntime>::OneshotSender<T>;
-    type OneshotReceiver<T: OptionalSend> = <TokioRuntime as AsyncRuntime>::OneshotReceiver<T>;
-    type OneshotReceiverError = <TokioRuntime as AsyncRuntime>::OneshotReceiverError;
+    type Mpsc = TokioMpsc;
+    type Watch = TokioWatch;
+    type Oneshot = TokioOneshot;
+    type Mutex<T: OptionalSend + 'static> = TokioMutex<T>;
 
     fn spawn<T>(future: T) -> Task<T::Output>
     where
@@ -99,7 +100,11 @@ impl AsyncRuntime for RaftRuntime {
         RuntimeRng
     }
 
-    fn oneshot<T: OptionalSend>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>) {
-        TokioRuntime::oneshot()
+    fn new(threads: usize) -> Self {
+        RaftRuntime(TokioRuntime::new(threads))
+    }
+
+    fn block_on<F: Future<Output = T>, T>(&mut self, work: F) -> T {
+        self.0.block_on(work)
     }
 }

@@ -44,6 +44,15 @@ pub(crate) fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 's
 pub(crate) struct Tasks(Vec<(AbortHandle, Weak<()>)>);
 
 impl Tasks {
+    /// Runs work now until it first has to wait, and the rest in a task. So calls begin in their order.
+    pub(crate) fn begin(&mut self, work: impl Future<Output = ()> + Send + 'static) {
+        let mut work = work.boxed();
+        // Otherwise tokio makes it wait when the caller has run for long.
+        if tokio::task::unconstrained(&mut work).now_or_never().is_none() {
+            self.spawn(work);
+        }
+    }
+
     /// Starts another task.
     pub(crate) fn spawn(&mut self, work: impl Future<Output = ()> + Send + 'static) {
         self.0.retain(|(_, running)| running.strong_count() > 0);

@@ -1,6 +1,10 @@
 //! Reads entries from the segments, and changes no file.
 
 use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use super::frame::{FRAME_HEADER_BYTES, frame_at};
 use super::index::{Index, Slot};
@@ -9,23 +13,30 @@ use super::segment::{Identity, segment_name};
 use crate::disk::{Disk, DiskFile};
 
 /// The segments of a log, and where their entries are.
-pub(crate) struct EntryReader<'a> {
-    pub(crate) disk: &'a dyn Disk,
+pub(crate) struct EntryReader {
+    pub(crate) disk: Arc<dyn Disk>,
     pub(crate) identity: Identity,
-    pub(crate) index: &'a Index,
+    pub(crate) index: Arc<RwLock<Index>>,
 }
 
-impl EntryReader<'_> {
+impl EntryReader {
+    /// The range of entries that the log has.
+    pub(crate) fn entries(&self) -> Range<u64> {
+        self.index.read().range()
+    }
+
     /// Reads entries from the disk and calls `each` for them, in order.
     pub(crate) fn read(
         &self,
-        range: std::ops::Range<u64>,
+        range: Range<u64>,
         mut each: impl FnMut(&record::Entry<'_>) -> Result<(), String>,
     ) -> io::Result<()> {
         let mut frame: Option<(Slot, Vec<u8>)> = None;
         let mut file: Option<(u64, Box<dyn DiskFile>)> = None;
+        // Held throughout, so that no purge frees the segments.
+        let slots = self.index.read();
         for index in range {
-            let Some(slot) = self.index.slot(index) else { break };
+            let Some(slot) = slots.slot(index) else { break };
             let known = frame
                 .take()
                 .filter(|(at, _)| (at.segment, at.offset) == (slot.segment, slot.offset));

@@ -74,15 +74,16 @@ fn filled(entries: u64) -> FaultDisk {
 
 // Checks that all entries are complete and in order, and returns their number.
 fn count(wal: &Wal) -> u64 {
-    let range = wal.entries();
+    let range = wal.reader().entries();
     let mut next = range.start;
-    wal.read(range.clone(), |entry| {
-        assert_eq!(entry.payload, Payload::Commands(Bytes(&body(entry.id.index))));
-        assert_eq!(entry.id, id(next));
-        next += 1;
-        Ok(())
-    })
-    .unwrap();
+    wal.reader()
+        .read(range.clone(), |entry| {
+            assert_eq!(entry.payload, Payload::Commands(Bytes(&body(entry.id.index))));
+            assert_eq!(entry.id, id(next));
+            next += 1;
+            Ok(())
+        })
+        .unwrap();
     assert_eq!(next, range.end);
     range.end - range.start
 }
@@ -119,7 +120,7 @@ fn votes_truncations_and_purges_are_there_after_a_restart() {
     wal.retire();
     drop(wal);
     let (wal, _) = open(&disk).unwrap();
-    assert_eq!((wal.entries(), count(&wal)), (21..29, 8));
+    assert_eq!((wal.reader().entries(), count(&wal)), (21..29, 8));
     let durable = wal.durable();
     assert_eq!((durable.vote, durable.purged), (Some(vote), Some(id(20))));
     assert_eq!((durable.committed, durable.last), (Some(id(27)), Some(id(28))));
@@ -167,7 +168,7 @@ fn reused_segment_has_no_valid_old_frames_after_a_crash() {
     assert!(!disk.names().contains(&oldest), "it is reused");
     for left in [disk.after_crash(|| false), disk.after_crash(|| true)] {
         let (wal, _) = open(&left).unwrap_or_else(|error| panic!("{error}"));
-        assert_eq!(wal.entries(), 36..41);
+        assert_eq!(wal.reader().entries(), 36..41);
         count(&wal);
     }
 }
@@ -484,7 +485,7 @@ fn live_until_power_off(
 ) -> (FaultDisk, u64) {
     let monitor = monitor();
     let (mut wal, _) = open_with(disk, monitor.clone()).unwrap();
-    let kept = wal.entries().end.max(1) - 1;
+    let kept = wal.reader().entries().end.max(1) - 1;
     assert!(kept == acknowledged || kept == acknowledged + 1, "{kept} of {acknowledged}");
     count(&wal);
     let mut last = kept;
@@ -519,7 +520,7 @@ fn acknowledged_entries_survive_power_failures() {
             (disk, acknowledged) = live_until_power_off(&disk, acknowledged, &mut random);
         }
         let (wal, _) = open(&disk).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-        assert!(wal.entries().end > acknowledged, "seed {seed}");
+        assert!(wal.reader().entries().end > acknowledged, "seed {seed}");
     }
 }
 
@@ -564,7 +565,7 @@ fn log_can_be_opened_after_a_crash_during_creation_or_rotation() {
         for (kind, left) in left.iter().enumerate() {
             let at = format!("power off after {operations}, kind {kind}");
             let (wal, _) = open(left).unwrap_or_else(|error| panic!("{at}: {error}"));
-            assert!(wal.entries().end.max(1) > acknowledged, "{at}: {acknowledged}");
+            assert!(wal.reader().entries().end.max(1) > acknowledged, "{at}: {acknowledged}");
             count(&wal);
         }
     }

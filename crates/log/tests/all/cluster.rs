@@ -10,6 +10,7 @@ mod members;
 mod messages;
 mod nodes;
 mod outdated_peers;
+mod pipeline;
 mod readiness;
 mod versions;
 

@@ -23,9 +23,10 @@ use crate::store::SimStore;
 use crate::world::{Node, NodeId, World};
 
 /// Every bug that can be injected into a cluster.
-pub const CLUSTER_BUGS: [InjectedBug; 20] = [
+pub const CLUSTER_BUGS: [InjectedBug; 21] = [
     InjectedBug::AcknowledgesUnsynced,
     InjectedBug::CommitsUnwritten,
+    InjectedBug::SkipsLostReplies,
     InjectedBug::ForgetsVotes,
     InjectedBug::TruncatesInMemoryOnly,
     InjectedBug::CountsEntriesTwice,

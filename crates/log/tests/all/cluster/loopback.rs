@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_log::{Accepting, Opening, Stream, Transport};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, copy, duplex, join, split};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, join, split};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
@@ -44,6 +45,8 @@ struct State {
     unreachable: Vec<String>,
     /// The delay after each full packet on connections that the node opened.
     delay: Option<Duration>,
+    /// Locked while the replies to this node are held back.
+    replies: Arc<RwLock<()>>,
     /// The task of each connection, with the address to which the node opened it. `None`: it accepted it.
     relays: Vec<(Option<String>, AbortHandle)>,
 }
@@ -89,6 +92,11 @@ impl Loopback {
     /// Delays each [`PACKET_BYTES`] that this node sends on connections that it opened.
     pub(super) fn slow_down(&self, pace: Duration) {
         self.state.lock().delay = Some(pace);
+    }
+
+    /// Holds back the replies to this node's requests until the result is dropped.
+    pub(super) fn hold_replies(&self) -> OwnedRwLockWriteGuard<()> {
+        self.state.lock().replies.clone().try_write_owned().unwrap()
     }
 
     /// Lets incoming connections break after this many bytes from now on.
@@ -156,8 +164,15 @@ async fn relay(caller: DuplexStream, callee: DuplexStream, state: Arc<Mutex<Stat
             }
         }
     };
+    let replies = async {
+        let (mut packet, held) = (vec![0; PACKET_BYTES], state.lock().replies.clone());
+        while let Ok(length @ 1..) = from_callee.read(&mut packet).await {
+            drop(held.read().await);
+            let _ = to_caller.write_all(&packet[..length]).await;
+        }
+    };
     tokio::select! {
         () = requests => {}
-        _ = copy(&mut from_callee, &mut to_caller) => {}
+        () = replies => {}
     }
 }

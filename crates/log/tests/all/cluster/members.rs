@@ -107,8 +107,16 @@ async fn interrupted_membership_change_is_completed() {
     let nodes = Nodes::start(5).await;
     let (leader, follower) = (nodes.leader().await, nodes.follower().await);
     let others: Vec<u64> = (1..=5).filter(|node| ![leader, follower].contains(node)).collect();
+    let removal = ClusterChange::Remove { id: others[0] };
+    let mut removing = Box::pin(nodes.log(follower).change_cluster(removal));
+    // The clock stands still meanwhile, so no disk of another node can complete a sync.
+    for _ in 0..10_000 {
+        assert!(futures::poll!(&mut removing).is_pending());
+        if nodes.log(leader).cluster().await.unwrap().changing {
+            break;
+        }
+    }
     others.iter().for_each(|node| nodes.cut(*node, true));
-    let removing = nodes.log(follower).change_cluster(ClusterChange::Remove { id: others[0] });
     assert!(timeout(Duration::from_millis(300), removing).await.is_err(), "there is no majority");
     assert!(nodes.log(leader).cluster().await.unwrap().changing);
     // The task on the leader ends with the connection, before the first step is committed.
