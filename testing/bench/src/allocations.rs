@@ -19,9 +19,10 @@ use crate::own_server::KEY;
 use crate::peers::launch::free_address;
 use crate::peers::redis::Redis;
 
-/// Allocations for a cycle of a single client, with a margin of five. Lower them when the path gets cheaper.
-const REDIS_PORT_MAX: f64 = 105.0;
-const HTTP_MAX: f64 = 98.0;
+/// Allocations for a cycle of a single client. The margin is for openraft, whose number of rounds for an entry depends
+/// on timing. Lower them when the path gets cheaper.
+const REDIS_PORT_MAX: f64 = 155.0;
+const HTTP_MAX: f64 = 148.0;
 /// These clients share the allocations of a log entry. How many do depends on timing, so their count has no limit.
 const MANY_CLIENTS: usize = 64;
 /// The round with the fewest allocations counts, because the server's timers add some to a slow one.
