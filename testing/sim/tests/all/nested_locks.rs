@@ -33,7 +33,7 @@ fn nested_locks_over_a_database_survive_faults() {
 
 #[test]
 fn nested_locks_in_a_cluster_survive_faults() {
-    survive_faults(100, Some(3));
+    survive_faults(200, Some(3));
 }
 
 #[test]
