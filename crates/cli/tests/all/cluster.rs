@@ -153,7 +153,7 @@ fn leader_with_a_corrupt_log_exits_and_is_replaced() {
     nodes[away].kill();
     // More than a leader caches for its followers.
     let value = format!("\"{}\"", "x".repeat(60_000));
-    for key in 0..10 {
+    for key in 0..30 {
         nodes[leader].stdout_of(&["table", "put", "--create", "t", &key.to_string(), &value]);
     }
     damage(&nodes[leader].file("data"), &[b'x'; 1_000]);
