@@ -63,7 +63,7 @@ pub(crate) struct Permit<'a> {
 impl Terms {
     pub(crate) fn new(service: Service, sentinel: Option<Sentinel>) -> Self {
         let (id, is_sentinel) = (u64::from_be_bytes(PeerId::random().0), sentinel.is_some());
-        let state = Mutex::new(State::new(id, sentinel));
+        let state = Mutex::new(State::new(id, sentinel, system_time()));
         let (updated, number, nodes, sync_wanted, left) = Default::default();
         Terms { id, service, is_sentinel, state, updated, number, nodes, sync_wanted, left }
     }
@@ -81,7 +81,7 @@ impl Terms {
     pub(crate) async fn leave(&self) {
         self.update(|state| {
             state.is_leaving = true;
-            state.end_term();
+            state.end_term(system_time());
         });
         // Otherwise they do wait.
         let _ = timeout(LEAVE_TIMEOUT, self.left.notified()).await;

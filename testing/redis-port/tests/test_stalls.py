@@ -222,8 +222,6 @@ async def test_late_release_leaves_a_later_grant_with_the_same_value(servers: Se
     tenure = await servers.three_nodes()
     other = tenure.ports[tenure.cluster.nodes[-1]]
     await acquire_again(servers, other)
-    # A node notices the lapse of a term only after it has confirmed that term once.
-    await repeat_until_answered(servers, tenure.port, "SET confirmed v NX")
     client = await connect(servers, tenure.port)
     await stall(tenure, STALL if action == "closes" else LONG_STALL)
     client.send(evaluation(lua.RELEASE, "k", "v"))

@@ -27,12 +27,14 @@ pub(super) struct State {
     sentinel: Option<Sentinel>,
     /// With the end of its validity.
     session: Option<(SessionId, Moment)>,
-    /// The term lasts at least until the end of this time, and has been known to since its start. `None`: not yet.
-    valid: Option<Range<Moment>>,
+    /// The latest time without a lapse. It ends when the next confirmation of the term is due.
+    timely: Range<Moment>,
+    /// Whether the term is known to last until then.
+    is_confirmed: bool,
 }
 
 impl State {
-    pub(super) fn new(id: u64, sentinel: Option<Sentinel>) -> Self {
+    pub(super) fn new(id: u64, sentinel: Option<Sentinel>, now: Moment) -> Self {
         State {
             id,
             term: 0,
@@ -43,17 +45,18 @@ impl State {
             sentinel,
             is_ready: false,
             session: None,
-            valid: None,
+            timely: Moment::default()..now + VALIDITY,
+            is_confirmed: false,
         }
     }
 
     pub(super) fn lasts_until(&self, moment: Moment) -> bool {
-        self.valid.as_ref().is_some_and(|valid| moment < valid.end)
+        self.is_confirmed && moment < self.timely.end
     }
 
-    /// Whether the term was unconfirmed for a part of this time.
+    /// Whether a confirmation of the term was overdue for a part of this time.
     pub(super) fn has_lapsed(&self, during: Range<Moment>) -> bool {
-        self.valid.as_ref().is_some_and(|it| during.start < it.start || it.end <= during.end)
+        during.start < self.timely.start || self.timely.end <= during.end
     }
 
     pub(super) fn record_keep_alive(&mut self, session: SessionId, sent_at: Moment, now: Moment) {
@@ -65,21 +68,22 @@ impl State {
         let was_listed = self.listed().is_some();
         self.roster = roster;
         if was_listed && self.listed().is_none() {
-            self.end_term();
+            self.end_term(now);
         }
         self.extend_validity(now);
     }
 
     /// The clients of a node that is not ready go to another one.
-    pub(super) fn set_ready(&mut self, is_ready: bool) {
+    pub(super) fn set_ready(&mut self, is_ready: bool, now: Moment) {
         if std::mem::replace(&mut self.is_ready, is_ready) && !is_ready {
-            self.end_term();
+            self.end_term(now);
         }
     }
 
-    pub(super) fn end_term(&mut self) {
+    pub(super) fn end_term(&mut self, now: Moment) {
         self.term += 1;
-        self.valid = None;
+        self.is_confirmed = false;
+        self.expect_confirmation(now + VALIDITY, now);
         self.gate.close();
     }
 
@@ -113,8 +117,13 @@ impl State {
     fn extend_validity(&mut self, now: Moment) {
         let Some((session, end)) = self.session else { return };
         if self.listed().is_some_and(|node| node.session == session) {
-            let start = |valid: Range<Moment>| if now < valid.end { valid.start } else { now };
-            self.valid = Some(self.valid.take().map(start).unwrap_or_default()..end);
+            self.is_confirmed = true;
+            self.expect_confirmation(end, now);
         }
+    }
+
+    fn expect_confirmation(&mut self, due: Moment, now: Moment) {
+        let start = if now < self.timely.end { self.timely.start } else { now };
+        self.timely = start..due;
     }
 }

@@ -4,7 +4,7 @@ use tenure_core::SessionId;
 
 use super::gate::Phase;
 use super::roster::Roster;
-use super::state::SESSION_TTL;
+use super::state::{SESSION_TTL, VALIDITY};
 use super::*;
 use crate::fuzz::Fuzzer;
 
@@ -30,7 +30,7 @@ struct Server {
 impl World {
     fn new() -> Self {
         let server = |id| Server {
-            state: State::new(id as u64, None),
+            state: State::new(id as u64, None, Moment::default()),
             revision: 0,
             session: None,
             commands: Vec::new(),
@@ -49,7 +49,7 @@ impl World {
                 state.gate.enter(fuzzer.pick(&[Access::Shared, Access::Exclusive])),
             )),
             2 => commands.pop().into_iter().for_each(|(_, entrant)| state.gate.leave(entrant)),
-            3 => state.set_ready(fuzzer.pick(&[true, true, false])),
+            3 => state.set_ready(fuzzer.pick(&[true, true, false]), self.now),
             8 => state.gate.close_if_needless(),
             4 | 5 => self.keep_alive(node),
             _ => self.sync(node, fuzzer.pick(&[0, 0, 1, 2]), fuzzer.pick(&[true, true, false])),
@@ -141,6 +141,24 @@ fn term_outlasts_its_session_unless_another_node_has_removed_it() {
             [Moment::default(), world.now].map(|from| state.has_lapsed(from..world.now)),
             [true, false]
         );
+    }
+}
+
+#[test]
+fn stall_before_the_first_confirmation_of_a_term_is_a_lapse() {
+    for (pause, is_lapse) in [(VALIDITY / 2, false), (VALIDITY, true)] {
+        let mut world = World::new();
+        for term in 0..2 {
+            let during = world.now..world.now + pause;
+            world.now = during.end;
+            assert_eq!(world.servers[0].state.has_lapsed(during.clone()), is_lapse, "{term}");
+            world.keep_alive(0);
+            world.sync(0, 0, true);
+            let state = &mut world.servers[0].state;
+            assert!(state.lasts_until(world.now));
+            assert_eq!(state.has_lapsed(during), is_lapse, "{term}");
+            state.end_term(world.now);
+        }
     }
 }
 

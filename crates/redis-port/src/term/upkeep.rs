@@ -45,7 +45,7 @@ impl Terms {
             // Without Sentinels, nothing sends the clients of a draining node to another.
             let resigns = self.is_sentinel && self.service.refuse_while_draining().is_err();
             let is_ready = !resigns && self.service.outage().is_none();
-            self.update(|state| state.set_ready(is_ready));
+            self.update(|state| state.set_ready(is_ready, system_time()));
             tokio::select! {
                 () = sleep(INTERVAL) => {}
                 () = &mut draining => {}
