@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::SentinelState;
-use crate::peers::{self, PeerEvent, PeerId};
+use crate::peers::{self, PeerEvent, PeerId, PeerReceiver};
 use crate::term::{Address, Terms};
 
 /// A process that ends closes its sockets one by one.
@@ -19,28 +19,33 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const PROBES_MAX: usize = 12;
 
 impl SentinelState {
-    /// In a cluster, a gap in the messages is the first sign that a process has ended.
+    /// In a cluster, a gap in the messages is the first sign that a process has ended. A node that starts may have missed one.
     pub(super) async fn probe_after_gaps(&self, terms: &Terms, messages: &Messages) {
         let (_, mut receiver) = peers::open(messages, "roster", PeerId::random());
+        let (mut nodes, mut probes) = (terms.nodes(), 0);
         loop {
-            if let PeerEvent::Gap = receiver.next().await {
-                sleep(EXIT_TIME).await;
-                self.probe(terms).await;
+            let is_probing = probes < PROBES_MAX;
+            *self.refusing.lock() = if is_probing { self.probe(terms).await } else { Vec::new() };
+            tokio::select! {
+                () = next_gap(&mut receiver) => {
+                    sleep(EXIT_TIME).await;
+                    probes = 0;
+                }
+                () = sleep(INTERVAL), if is_probing => probes += 1,
+                _ = nodes.changed(), if is_probing => {}
             }
         }
     }
 
-    async fn probe(&self, terms: &Terms) {
-        for _ in 0..PROBES_MAX {
-            let probes = self.others(Some(terms)).into_iter().map(if_refusing);
-            *self.refusing.lock() = join_all(probes).await.into_iter().flatten().collect();
-            if self.refusing.lock().is_empty() {
-                return;
-            }
-            sleep(INTERVAL).await;
-        }
-        self.refusing.lock().clear();
+    /// Returns the Sentinels that refuse connections. If all do, it is likelier that only clients can reach their addresses.
+    async fn probe(&self, terms: &Terms) -> Vec<Address> {
+        let refusals = join_all(self.others(Some(terms)).into_iter().map(if_refusing)).await;
+        if refusals.contains(&None) { refusals.into_iter().flatten().collect() } else { Vec::new() }
     }
+}
+
+async fn next_gap(receiver: &mut PeerReceiver) {
+    while let PeerEvent::Fields(_) = receiver.next().await {}
 }
 
 async fn if_refusing(address: Address) -> Option<Address> {
