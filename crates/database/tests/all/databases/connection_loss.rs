@@ -98,9 +98,10 @@ async fn delayed_write_does_not_grant_a_lock_twice(server: Server) {
     let failures = failed_writes(&wired);
     proxy.hold_requests();
     let submitted = submit(&wired, &late);
-    let held = take(&direct, lasting("a", Duration::ZERO)).await;
     // The driver gives up its first connection, but what it sent there arrives.
     wait_until(async || failed_writes(&wired) > failures).await;
+    // Only now: a coordinator that has heard of this grant would not write at all.
+    let held = take(&direct, lasting("a", Duration::ZERO)).await;
     proxy.let_go();
     let told = expect_soon(submitted).await.unwrap();
     assert!(!matches!(told, Ok(Some(_))), "another client holds the lock: {told:?}");
