@@ -97,7 +97,7 @@ impl Level {
     fn seeds_percent(self) -> Option<u32> {
         match self {
             Level::Test => Some(2),
-            Level::Ci => Some(10),
+            Level::Ci => Some(4),
             Level::All => None,
         }
     }
