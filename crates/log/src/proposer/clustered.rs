@@ -115,7 +115,6 @@ impl Proposer {
     }
 
     fn forwarded_proposal(&mut self, commands: Vec<Command>, origin: Origin) -> Proposal {
-        self.monitor.metrics.batch_written(commands.len());
         Proposal { is_local: false, origin: Some(origin), ..self.stamp(commands) }
     }
 }
