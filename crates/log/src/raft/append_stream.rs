@@ -9,6 +9,7 @@ use futures::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 
 use super::entry_cache::written_bytes;
+use super::log_store::index_after;
 use super::types::{LogId, Types, Vote, ballot, entry_id, log_id, replied_vote, to_stored_entry};
 use crate::cluster::message::{AppendReply, AppendRequest, Request};
 use crate::cluster::peer_connection::{PeerConnection, PendingCall, RpcError};
@@ -106,7 +107,7 @@ impl<S: Stream<Item = RaftRequest> + Unpin> AppendStream<S> {
         self.has_failed = !matches!(reply, Ok(AppendReply::All));
         Ok(match reply? {
             AppendReply::All => {
-                let end = sent.last.map_or(0, |last| last.index + 1);
+                let end = index_after(sent.last.map(entry_id));
                 self.connection.note_position(LogPosition { term: sent.vote.leader_id.term, end });
                 Ok(sent.last)
             }
