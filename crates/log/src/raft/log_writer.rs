@@ -11,6 +11,9 @@ use super::types::{LogId, RaftEntry, Types, Vote, ballot, entry_id, log_id};
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::runtime::Worker;
 
+/// Commands in an entry from which further clients are likely to send the next ones during its sync.
+pub(super) const BUSY_COMMANDS_MIN: usize = 16;
+
 /// The only writer of a log. Dropping it waits for the current write.
 pub(crate) struct LogWriter {
     store: LogStore,
@@ -31,9 +34,16 @@ impl LogWriter {
         self.store.metadata().vote.is_some_and(|vote| vote.node == self.node)
     }
 
-    /// Whether the log's thread can do something else during the next sync. If not, it saves two wake-ups by syncing itself.
-    fn has_other_work(&self) -> bool {
-        !self.store.is_in_memory() && (self.has_peers || self.store.has_unapplied())
+    /// Whether the log's thread syncs this entry itself. That saves two wake-ups if it has nothing else to do.
+    fn syncs_in_place(&self, entry: &RaftEntry) -> bool {
+        match &entry.payload {
+            _ if self.store.is_in_memory() => true,
+            // A list of members is sent after its sync: an only voter that finds a later one at another node takes
+            // its own data for an older copy.
+            EntryPayload::Membership(_) if self.leads() => true,
+            EntryPayload::Normal(it) if it.batch.commands.len() >= BUSY_COMMANDS_MIN => false,
+            _ => !self.has_peers && !self.store.has_unapplied(),
+        }
     }
 }
 
@@ -78,16 +88,12 @@ impl RaftLogStorage<Types> for LogWriter {
             return Ok(());
         }
         let entries = Vec::from_iter(entries);
-        // A list of members is sent after its sync: an only voter that finds a later one at another node takes
-        // its own data for an older copy.
-        let has_members =
-            entries.iter().any(|entry| matches!(entry.payload, EntryPayload::Membership(_)));
-        let is_written_later = self.has_other_work() && !(has_members && self.leads());
+        let syncs_in_place = entries.iter().any(|entry| self.syncs_in_place(entry));
         self.store.append(entries, callback);
-        if is_written_later {
-            self.thread.wake();
-        } else {
+        if syncs_in_place {
             self.store.flush();
+        } else {
+            self.thread.wake();
         }
         Ok(())
     }

@@ -10,11 +10,13 @@ use openraft::storage::{IOFlushed, RaftLogStorage, RaftLogStorageExt, RaftStateM
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
 use openraft::{Entry, EntryPayload, RaftLogReader, StorageError};
-use tenure_core::{Batch, Time};
+use tenure_core::{Batch, Command, Time};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 use super::applier::Applier;
 use super::log_store::LogStore;
-use super::log_writer::LogWriter;
+use super::log_writer::{BUSY_COMMANDS_MIN, LogWriter};
 use super::state::AppliedState;
 use super::state_files::StateFiles;
 use super::state_machine::StateMachine;
@@ -142,6 +144,25 @@ async fn entries_can_be_sent_at_once_and_are_reported_after_their_sync() {
     store.flush();
     assert!(reports.iter_mut().all(|report| report.try_recv().unwrap().is_ok()));
     assert_eq!(last_after_crash(&disk), Some(1));
+}
+
+#[tokio::test]
+async fn single_node_goes_on_during_the_sync_of_many_commands() {
+    let disk = new_disk();
+    let store = open(&disk);
+    let mut writer = LogWriter::start(store.clone(), 1, false).unwrap();
+    let batch = Batch::at(Time::ZERO, vec![Command::Tick; BUSY_COMMANDS_MIN]);
+    let entry = Entry { payload: EntryPayload::Normal(Arc::new(Proposal::new(batch))), ..blank(0) };
+    disk.set(|faults| faults.stuck = true);
+    let appending = spawn_blocking(move || {
+        writer.append([entry], IOFlushed::noop()).now_or_never().unwrap().unwrap();
+        writer
+    });
+    let appended = timeout(Duration::from_secs(60), appending).await;
+    disk.set(|faults| faults.stuck = false);
+    let _writer = appended.expect("it does not wait for the disk").unwrap();
+    store.written(0).await.unwrap();
+    assert_eq!(last_after_crash(&disk), Some(0));
 }
 
 #[tokio::test]
