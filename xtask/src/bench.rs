@@ -43,6 +43,8 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
         build(root)?;
     }
     let running = databases.iter().map(|name| start(name)).collect::<Result<Vec<_>, _>>()?;
+    // Linux would write the files of the build and the databases half a minute later, and stall a measured sync.
+    run_command(Command::new("sync"))?;
     let mut benchmark = Command::new(program_path(PROFILE, BENCHMARK));
     benchmark.arg(program_path(PROFILE, "tenure")).args(running.iter().map(|server| &server.url));
     benchmark.args(arguments).current_dir(root);
