@@ -185,6 +185,7 @@ impl Proposer {
         if commands.is_empty() {
             return Ok(());
         }
+        self.monitor.metrics.batch_written(commands.len());
         let format = self.state_machine.format();
         let proposal = self.stamp(for_format(commands, format));
         self.monitor.queue.add_in_flight(responders, Instant::now());
@@ -207,7 +208,6 @@ impl Proposer {
     }
 
     fn stamp(&mut self, commands: Vec<Command>) -> Proposal {
-        self.monitor.metrics.batch_written(commands.len());
         let committed = self.state_machine.now();
         // Locked before the clock is read, so that no later reader continues from the previous timestamp.
         let mut last_stamp = self.monitor.last_stamp.lock();

@@ -115,6 +115,7 @@ impl Proposer {
     }
 
     fn forwarded_proposal(&mut self, commands: Vec<Command>, origin: Origin) -> Proposal {
+        self.monitor.metrics.batch_written(commands.len());
         Proposal { is_local: false, origin: Some(origin), ..self.stamp(commands) }
     }
 }
