@@ -72,9 +72,19 @@ fn describe(program: &Path) -> Result<String, String> {
 fn build_static(root: &Path) -> Result<PathBuf, String> {
     tools::provide(&[Tool::Program("musl-gcc", "musl-tools")])?;
     let program = program_path("packaging", "tenure");
-    let mut build = Command::new(root.join("packaging/static.sh"));
-    build.arg(&program);
+    let mut build = Command::new(root.join("packaging/optimised.sh"));
+    build.arg(&program).env("LLVM_PROFDATA", install_profdata(root)?);
     run_command(build).map(|()| program)
+}
+
+/// The format of profiles changes with the major version of LLVM.
+fn install_profdata(root: &Path) -> Result<PathBuf, String> {
+    let mut rustc = Command::new("rustc");
+    rustc.arg("-vV").current_dir(root);
+    let versions = read_output(rustc)?;
+    let llvm = versions.split_once("LLVM version: ").and_then(|(_, it)| it.split_once('.'));
+    let (major, _) = llvm.ok_or("`rustc -vV` names no version of LLVM")?;
+    conda_program(&format!("llvm-tools={major}"), "llvm-profdata")
 }
 
 fn make_and_install(root: &Path, program: &Path, directory: &Path) -> Outcome {
