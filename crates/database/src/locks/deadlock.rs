@@ -13,17 +13,18 @@ use tenure_core::{
     Refusal, RequestKey, SubmitError,
 };
 use tenure_runtime::Moment;
+use tenure_store::Expected;
 
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::decide::BatchResult;
-use crate::locks::entry::PendingCommand;
+use crate::locks::entry::{LockEntry, PendingCommand};
 
 /// Owners visited before the search is given up.
 const OWNERS_MAX: usize = 10_000;
 
-/// Holders and waiters of each lock whose record is being written, as if the write had succeeded.
-pub(crate) type PlannedParticipants = BTreeMap<LockName, Arc<RecordState>>;
+/// For each lock whose record is being written: the condition of the write, and the holders and waiters if it succeeds.
+pub(crate) type PlannedParticipants = BTreeMap<LockName, (Expected, Arc<RecordState>)>;
 
 /// An owner that the search visited: it blocks `at`, for which the owner at index `before` waits.
 struct PathStep {
@@ -61,7 +62,7 @@ impl Locks {
     }
 
     /// Reads the locks of each cycle again unless they were read since the request arrived, because no request may be
-    /// rejected by an outdated record. Returns whether any was read.
+    /// rejected by an outdated record. Returns whether the decision must be made again.
     pub(crate) async fn reread_cycles(
         &self,
         decision: &BatchResult,
@@ -75,8 +76,18 @@ impl Locks {
                 self.snapshot(&entry, newest).await?;
                 reread = true;
             }
+            reread |= self.forget_outdated_plan(&entry);
         }
         Ok(reread)
+    }
+
+    /// Once a later record is known, a write without a response is either part of it or will fail. Returns whether there was one.
+    fn forget_outdated_plan(&self, entry: &LockEntry) -> bool {
+        let mut planned = self.planned.lock();
+        let state = entry.state.lock();
+        let plan_and_record = planned.get(&entry.name).zip(state.snapshot.as_ref());
+        plan_and_record.is_some_and(|((expected, _), known)| *expected != known.expected)
+            && planned.remove(&entry.name).is_some()
     }
 
     fn cycle(
@@ -123,7 +134,7 @@ impl Locks {
     }
 
     fn planned_state(&self, name: &LockName, planned: &PlannedParticipants) -> Arc<RecordState> {
-        planned.get(name).cloned().unwrap_or_else(|| self.observed_state(name))
+        planned.get(name).map_or_else(|| self.observed_state(name), |(_, state)| state.clone())
     }
 
     /// Adds whether a candidate holds another lock. The rules cannot know that, because they see one record.
@@ -160,7 +171,8 @@ impl Locks {
         let known = self.index.lock().locks_of_owner(owner_hash);
         let is_so = |state: &RecordState| state.has_participant(*owner_hash, holds);
         let known = known.into_iter().filter(|name| is_so(&self.planned_state(name, planned)));
-        let new = planned.iter().filter(|(_, state)| is_so(state)).map(|(name, _)| name.clone());
+        let new =
+            planned.iter().filter(|(_, (_, state))| is_so(state)).map(|(name, _)| name.clone());
         BTreeSet::from_iter(known.chain(new)).into_iter().collect()
     }
 }

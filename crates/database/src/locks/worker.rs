@@ -318,7 +318,7 @@ impl Locks {
         let decision = apply(input);
         let cycles = self.cycles(&entry.name, &batch.pending, &decision, &planned);
         if cycles.is_empty() {
-            planned.insert(entry.name.clone(), decision.content.state.clone());
+            planned.insert(entry.name.clone(), (snapshot.expected, decision.content.state.clone()));
             return decision;
         }
         let mut input = input.clone();
