@@ -206,7 +206,7 @@ impl Checker {
     pub fn believe(&self, belief: Belief) {
         self.world.log(|| format!("believes {belief:?}"));
         self.check(|state, now| {
-            state.liveness.idle_ends(&belief.name, belief.token, now)?;
+            state.liveness.used(&belief.name, belief.token, now)?;
             state.beliefs.begin(belief, now)
         });
     }

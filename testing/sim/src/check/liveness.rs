@@ -17,6 +17,8 @@ pub(super) struct Liveness {
     is_expected: bool,
     /// Since when each is idle, in true time, by lock and token.
     idle_since: BTreeMap<(String, u64), u64>,
+    /// The token that an upgrade has given to a grant, by its lock and earlier token.
+    upgrades: BTreeMap<(String, u64), u64>,
 }
 
 impl Liveness {
@@ -31,7 +33,17 @@ impl Liveness {
         }
     }
 
-    /// A client has learned of its grant, or the grant has ended.
+    pub(super) fn upgraded(&mut self, name: &str, from: u64, to: u64) {
+        self.upgrades.insert((name.to_owned(), from), to);
+    }
+
+    /// A client uses its grant. A late copy of a refused upgrade may have given that another token (G10).
+    pub(super) fn used(&mut self, name: &str, token: u64, now: u64) -> Finding {
+        let token = self.upgrades.get(&(name.to_owned(), token)).copied().unwrap_or(token);
+        self.idle_ends(name, token, now)
+    }
+
+    /// A grant is used, or has ended.
     pub(super) fn idle_ends(&mut self, name: &str, token: u64, now: u64) -> Finding {
         match self.idle_since.remove(&(name.to_owned(), token)).map(|since| now - since) {
             Some(idle) if idle > IDLE_MAX => {

@@ -134,6 +134,11 @@ impl CheckerState {
             if !self.original_owners.contains_key(&(name.to_owned(), new.token)) {
                 self.liveness.idle_begins(name, new.token.get(), now);
             }
+            if let Some(old) = before.holders.iter().find(|old| old.owner == new.owner)
+                && old.claim != new.claim
+            {
+                self.liveness.upgraded(name, old.token.get(), new.token.get());
+            }
         }
         let mut gone = before.holders.iter().filter(|holder| !after.has_token(holder.token));
         gone.try_for_each(|holder| self.liveness.idle_ends(name, holder.token.get(), now))
