@@ -72,8 +72,10 @@ impl Client {
             attributes: Default::default(),
         };
         let command = Command::Shorten(Box::new(shorten));
+        // A database skips the locks that have ended.
         if let Ok(Answer::Renewed(renewed)) =
             self.deployment.ask(&self.node, server, patience, command).await
+            && renewed.locks.len() == tokens.len()
         {
             self.deployment.world.count("grants shortened");
             self.believe(&task.wants, tokens, None, began + sure(renewed.expires_in));
