@@ -1,4 +1,4 @@
-# One static executable in an empty image, run by a user without rights: see docs/install.md.
+# One static executable in an empty image, run by a user without rights: see docs/operate/install.md.
 FROM rust:1.95-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates musl-tools python3
 WORKDIR /tenure
@@ -18,7 +18,7 @@ USER 65532:65532
 ENV PATH=/bin TENURE_DATA=/data
 VOLUME /data
 EXPOSE 7420
-# A port in place of a command starts DoubleDutch's server: see docs/doubledutch.md.
+# A port in place of a command starts DoubleDutch's server: see docs/reference/doubledutch.md.
 ENTRYPOINT ["/tenure"]
 CMD ["serve"]
 # Alive, not ready: a server that reads a long log, drains or waits for its database must not be replaced.

@@ -1,10 +1,10 @@
-# Replaces a DoubleDutch server: docker compose up --build. For `tenure serve` see docs/install.md.
+# Replaces a DoubleDutch server: docker compose up --build. For `tenure serve` see docs/operate/install.md.
 services:
   dd_server:
     build: .
     image: tenure:0.1.0          # after `docker load` of a release, leave out --build
     pull_policy: never
-    command: ["8000"]            # the port comes first, always; see docs/doubledutch.md for the letters after it
+    command: ["8000"]            # the port comes first, always; see docs/reference/doubledutch.md for the letters after it
     ports:
       - "8000:8000"
     volumes:

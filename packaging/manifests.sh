@@ -6,7 +6,7 @@ out=${1:-$packaging/kubernetes}
 
 # generate DESCRIPTION [FLAG…]
 generate() {
-    echo "# $1. Set the image and create the secrets first: see docs/kubernetes.md."
+    echo "# $1. Set the image and create the secrets first: see docs/operate/kubernetes.md."
     echo "# Generated from the chart by packaging/manifests.sh."
     # A manifest can be applied in any namespace.
     "${HELM:-helm}" template tenure "$packaging/chart" --kube-version=1.34.0 --namespace=all-namespaces \

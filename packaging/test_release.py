@@ -66,7 +66,8 @@ class Project:
 
 
 def page(name: str) -> str:
-    return subprocess.check_output(["tar", "-xOf", MANUAL, f"tenure-manual/docs/{name}.md"], text=True)
+    pattern = f"tenure-manual/docs/*/{name}.md"
+    return subprocess.check_output(["tar", "-xOf", MANUAL, "--wildcards", pattern], text=True)
 
 
 def installation(language: str) -> str:

@@ -10,9 +10,9 @@ import (
 	"testing"
 )
 
-// pageBlocks returns the blocks of docs/go.md in a language.
+// pageBlocks returns the blocks of docs/program/go.md in a language.
 func pageBlocks(language string) (blocks []string) {
-	page := string(must(os.ReadFile("../../docs/go.md")))
+	page := string(must(os.ReadFile("../../docs/program/go.md")))
 	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(page, -1) {
 		blocks = append(blocks, match[1])
 	}

@@ -1,4 +1,4 @@
-# Three nodes with a volume each. Set the image and create the secrets first: see docs/kubernetes.md.
+# Three nodes with a volume each. Set the image and create the secrets first: see docs/operate/kubernetes.md.
 # Generated from the chart by packaging/manifests.sh.
 ---
 apiVersion: networking.k8s.io/v1

@@ -1,4 +1,4 @@
-# Several servers over one database. Set the image and create the secrets first: see docs/kubernetes.md.
+# Several servers over one database. Set the image and create the secrets first: see docs/operate/kubernetes.md.
 # Generated from the chart by packaging/manifests.sh.
 ---
 apiVersion: policy/v1

@@ -16,7 +16,7 @@ def package(pattern: str) -> Path:
     return path
 
 
-def examples(heading: str, page: str = "install.md") -> list[str]:
+def examples(heading: str, page: str = "operate/install.md") -> list[str]:
     """The shell blocks of a section."""
     section = (ROOT / "docs" / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
     return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)

@@ -27,7 +27,7 @@ import tenure
 from tenure.dragonflow import DbDriver, LockingDbDriver, Publisher, PubSub, Subscriber
 
 PACKAGE = Path(__file__).parents[1]
-PAGE = PACKAGE.parent / "docs/from-openstack.md"
+PAGE = PACKAGE.parent / "docs/program/from-openstack.md"
 # The port of OpenFlow, the only thing that the configuration needs from Ryu.
 OPENFLOW_PORT = 6653
 

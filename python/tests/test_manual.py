@@ -50,7 +50,7 @@ def test_examples_work_as_printed(
     created: list[Any] = []
     controller = SimpleNamespace(create_network=lambda value, token: created.append((value, token)))
     names: dict[str, Any] = {"db": db, "controller": controller, "jobs": [SimpleNamespace(run=list)]}
-    for heading, code in examples("python.md").items():
+    for heading, code in examples("program/python.md").items():
         exec(compile(code.replace("/var/lib/app", str(tmp_path)), heading, "exec"), names)
         assert capsys.readouterr().out.splitlines() == PRINTED.get(heading, []), heading
     assert db.execute("SELECT state, token FROM payment").fetchall() == [("done", 1)]
@@ -75,6 +75,6 @@ def test_tutorial_works_as_printed(
 ) -> None:
     monkeypatch.setenv("TENURE_URL", f"{server.url}?prefix=tutorial.")
     monkeypatch.setenv("TENURE_API_KEY", KEY)
-    [code] = examples("start.md").values()
-    exec(compile(code, "start.md", "exec"), {})
+    [code] = examples("learn/start.md").values()
+    exec(compile(code, "learn/start.md", "exec"), {})
     assert re.fullmatch(r"UPDATE payments SET … WHERE id = 42 AND token <= \d+\n", capsys.readouterr().out)

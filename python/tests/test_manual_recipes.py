@@ -11,7 +11,7 @@ from projects import Project, Site, project_fixture  # noqa: F401
 
 import tenure
 
-PAGE = Path(__file__).parents[2] / "docs/python-recipes.md"
+PAGE = Path(__file__).parents[2] / "docs/program/python-recipes.md"
 # FastAPI runs routes and dependencies with `def` on so many threads.
 FASTAPI_THREADS = 40
 

@@ -15,7 +15,7 @@ def code(url: str, monkeypatch: pytest.MonkeyPatch) -> str:
     """The examples for revision numbers and provisioning blocks."""
     monkeypatch.setenv("TENURE_URL", url)
     monkeypatch.setenv("TENURE_API_KEY", KEY)
-    _, _, rest = (PAGES / "from-openstack.md").read_text().partition("### Revision numbers")
+    _, _, rest = (PAGES / "program/from-openstack.md").read_text().partition("### Revision numbers")
     return "\n".join(re.findall(r"```python\n(.*?)```", rest, re.DOTALL))
 
 

@@ -16,7 +16,7 @@ def test_row_is_locked_as_printed() -> None:
         heat.change("INSERT INTO resource (id) VALUES (42)")
         seen = []
         names: dict[str, Any] = {"create_server": lambda token: seen.append((heat.row()[0], token))}
-        exec(examples("rowlocks.md")["Python"].replace("postgres://heat:secret@db/heat", heat.url), names)
+        exec(examples("program/rowlocks.md")["Python"].replace("postgres://heat:secret@db/heat", heat.url), names)
         names["row_locks"].close()
         assert seen == [("IN_PROGRESS", 1)]
         assert heat.row() == ("COMPLETE", None, 2)

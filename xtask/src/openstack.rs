@@ -1,4 +1,4 @@
-//! Runs the recipes of `docs/from-openstack.md` in OpenStack's own programs.
+//! Runs the recipes of `docs/program/from-openstack.md` in OpenStack's own programs.
 
 use std::path::Path;
 

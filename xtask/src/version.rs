@@ -29,8 +29,8 @@ const PLACES: &[(&str, &str)] = &[
     ("docs/", "tenure:"),
     ("docs/", "tenure-"),
     ("docs/", "tenure-client-"),
-    ("docs/java.md", "tenure-client:"),
-    ("docs/java.md", "tenure-client</artifactId>\n  <version>"),
+    ("docs/program/java.md", "tenure-client:"),
+    ("docs/program/java.md", "tenure-client</artifactId>\n  <version>"),
 ];
 
 /// Sets the version everywhere.

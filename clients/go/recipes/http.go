@@ -1,4 +1,4 @@
-// Package recipes has the recipes of docs/go.md. It is a module of its own, so that the client needs no other.
+// Package recipes has the recipes of docs/program/go.md. It is a module of its own, so that the client needs no other.
 package recipes
 
 import (

@@ -106,11 +106,11 @@ func TestThreeSchedulersRunAJobOncePerInterval(t *testing.T) {
 }
 
 func TestPageHasTheseRecipes(t *testing.T) {
-	page := string(must(os.ReadFile("../../../docs/go.md")))
+	page := string(must(os.ReadFile("../../../docs/program/go.md")))
 	for _, file := range []string{"http.go", "gocron.go"} {
 		_, function, _ := strings.Cut(string(must(os.ReadFile(file))), "\nfunc ")
 		if !strings.Contains(page, "```go\nfunc "+function+"```") {
-			t.Errorf("docs/go.md differs from %s", file)
+			t.Errorf("docs/program/go.md differs from %s", file)
 		}
 	}
 }

@@ -45,7 +45,7 @@ async function install(): Promise<void> {
 
 /** An example is named by its first line, or by its position. */
 async function compileExamples(): Promise<void> {
-  const page = readFileSync(join(root, "../../docs/typescript.md"), "utf8");
+  const page = readFileSync(join(root, "../../docs/program/typescript.md"), "utf8");
   const prelude = 'import { Tenure } from "tenure";\nconst locks = new Tenure();\n';
   const files = [...page.matchAll(/^```ts\n(?:\/\/ (\S+)\n)?(.*?)^```/gms)].map(([, name, code = ""], index) => {
     const file = name ?? `${index}.mts`;

@@ -10,7 +10,7 @@
 //! | equal | accepted: the same holder continues |
 //! | higher, or no mark yet | accepted, and the mark is raised |
 //!
-//! `docs/fencing.md` shows which guard to choose, with examples.
+//! `docs/learn/fencing.md` shows which guard to choose, with examples.
 //!
 //! # How they work
 //!

@@ -91,7 +91,7 @@ impl Error {
     pub(crate) fn unknown_command(command: &[u8]) -> Self {
         let text = format!(
             "{UNKNOWN_COMMAND} '{}': Tenure stores only locks; send other commands to Redis, and see \
-             docs/from-redis.md for the lock libraries that work",
+             docs/program/from-redis.md for the lock libraries that work",
             shown(command)
         );
         Error::Rejected(Reason::Unsupported, text)

@@ -1,4 +1,4 @@
-//! The Redis port: serves Redis lock libraries from Tenure's locks. `docs/redis-port.md` describes it for users.
+//! The Redis port: serves Redis lock libraries from Tenure's locks. `docs/reference/redis-port.md` describes it for users.
 //!
 //! # The way of a command
 //!

@@ -20,7 +20,7 @@
 //! # }
 //! ```
 //!
-//! `tenure rowlock migrate` adds the columns. The user guide is `docs/rowlocks.md`.
+//! `tenure rowlock migrate` adds the columns. The user guide is `docs/program/rowlocks.md`.
 //!
 //! # How it works
 //!

@@ -139,10 +139,10 @@ pub use tenure_core::{
 
 /// Compiles and runs the examples of the tutorial.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/start.md")]
+#[doc = include_str!("../../../docs/learn/start.md")]
 struct Tutorial;
 
 /// Compiles the examples of the guide.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/library.md")]
+#[doc = include_str!("../../../docs/program/library.md")]
 struct Guide;

@@ -17,7 +17,7 @@ def image() -> str:
     """The name of the image, which is then in Docker and in the registry. Its program is on the search path."""
     is_node = socket.gethostname() == "node" and Path.home() == Path("/run/node")
     assert is_node, "the tests delete containers and volumes, so they run only below run.sh"
-    follow(f"cd '{PACKAGES}'\n" + examples("Install", "kubernetes.md")[0])
+    follow(f"cd '{PACKAGES}'\n" + examples("Install", "operate/kubernetes.md")[0])
     name = run("docker", "images", "tenure", "--format={{.Repository}}:{{.Tag}}")
     run("docker", "cp", f"{run('docker', 'create', name)}:/tenure", Path.home() / "bin")
     return name

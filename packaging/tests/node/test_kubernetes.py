@@ -19,7 +19,7 @@ from node.manual import follow
 from node.pods import at_least_ready, objects, ready_pods, wait_for_pods, wait_for_refusal, wait_for_update
 from node.postgres import Postgres
 
-blocks = functools.partial(examples, page="kubernetes.md")
+blocks = functools.partial(examples, page="operate/kubernetes.md")
 CHART = package("tenure-*[0-9].tgz")
 # Saves half a minute for each pod that stops.
 SHORT_DRAIN = "--set=extraEnv[0].name=TENURE_DRAIN,extraEnv[0].value=2s"

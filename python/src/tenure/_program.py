@@ -297,7 +297,7 @@ def find_program(url: str) -> str:
     text += f"is not at TENURE_BIN={named}" if named else "is not in PATH"
     # Its package is not published, so the message names none for pip.
     text += ": install it with `cargo install --locked --path crates/cli` in a checkout of Tenure"
-    text += ", or from a wheel (docs/install.md), or set TENURE_BIN to its path"
+    text += ", or from a wheel (docs/operate/install.md), or set TENURE_BIN to its path"
     raise UnavailableError(text, is_final=True)
 
 

@@ -18,7 +18,7 @@ use crate::{cycles, databases, own_server, setting};
 
 /// How a user starts this benchmark.
 const COMMAND: &str = "cargo xtask bench";
-const PERFORMANCE: &str = "docs/performance.md";
+const PERFORMANCE: &str = "docs/reference/performance.md";
 const README: &str = "README.md";
 /// Runs of hand-overs and on databases are shorter by this factor, so that the whole run takes only minutes.
 const SHORTER: u32 = 6;
@@ -33,7 +33,7 @@ const ONE_NODE: Place = (PERFORMANCE, "one-node");
 const THREE_NODES: Place = (PERFORMANCE, "three-nodes");
 const MEMORY: Place = (PERFORMANCE, "memory");
 const DATABASES: Place = (PERFORMANCE, "databases");
-pub(crate) const COSTS: Place = ("docs/databases.md", "costs");
+pub(crate) const COSTS: Place = ("docs/operate/databases.md", "costs");
 pub(crate) const COSTS_UNDER_LOAD: Place = (PERFORMANCE, "costs");
 
 /// Figures for one place of a page. Prints as Markdown.

@@ -9,7 +9,8 @@ ROOT = Path(__file__).parents[3]
 
 def block(text: str) -> str:
     """The only block that contains this text."""
-    blocks: list[str] = re.findall(r"```\w+\n(.*?)```", (ROOT / "docs/from-openstack.md").read_text(), re.DOTALL)
+    page = (ROOT / "docs/program/from-openstack.md").read_text()
+    blocks: list[str] = re.findall(r"```\w+\n(.*?)```", page, re.DOTALL)
     [found] = [one for one in blocks if text in one]
     return found
 

@@ -74,7 +74,7 @@ async def test_unsupported_library_fails_with_a_message_that_names_tenure(
 
 async def test_fencing_example_of_the_manual_prints_rising_tokens(servers: Servers) -> None:
     tenure = await servers.tenure()
-    section = (ROOT / "docs/from-redis.md").read_text().split("## Fencing")[1]
+    section = (ROOT / "docs/program/from-redis.md").read_text().split("## Fencing")[1]
     example = section.split("```python")[1].split("```")[0].replace("7479", str(tenure.port))
     command = [str(install("python") / PYTHON), "-c", example]
     first = int(run(command, {}).stdout)

@@ -101,7 +101,7 @@ async def test_example_of_the_page_runs_as_printed(servers: Servers) -> None:
     tenure = await servers.tenure()
     (servers.directory / "tenure-data").mkdir()
     (servers.directory / "tenure-data/api-key").write_text(PASSWORD)
-    example = re.search(r"```console\n(.*?)```", (ROOT / "docs/redis-port.md").read_text(), re.DOTALL)
+    example = re.search(r"```console\n(.*?)```", (ROOT / "docs/reference/redis-port.md").read_text(), re.DOTALL)
     assert example
     lines = example[1].replace("7479", str(tenure.port)).splitlines()
     script = "\n".join(line.removeprefix("$ ") for line in lines if line.startswith("$ "))

@@ -52,4 +52,4 @@ async def test_plain_and_retrying_locks_are_kept(
 
 def test_manual_has_the_tested_class() -> None:
     source = (SOURCES / "java/RetryingLock.java").read_text()
-    assert source[source.index("record ") :] in (ROOT / "docs/from-redis.md").read_text()
+    assert source[source.index("record ") :] in (ROOT / "docs/program/from-redis.md").read_text()

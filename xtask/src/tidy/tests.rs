@@ -260,20 +260,28 @@ fn different_or_missing_version_is_found() {
 #[test]
 fn undocumented_route_is_found() {
     let code = "#[utoipa::path(get, path = \"/v1/stats\")]\n#[utoipa::path(\n    post, path = \"/v1/drain\")]";
-    let tree =
-        tree(&[("crates/server/src/routes.rs", code), ("docs/http-api.md", "| GET `/v1/stats` |")]);
-    assert_findings(&prose::undocumented(&tree), &["docs/http-api.md: document `/v1/drain`"]);
+    let tree = tree(&[
+        ("crates/server/src/routes.rs", code),
+        ("docs/reference/http-api.md", "| GET `/v1/stats` |"),
+    ]);
+    assert_findings(
+        &prose::undocumented(&tree),
+        &["docs/reference/http-api.md: document `/v1/drain`"],
+    );
 }
 
 #[test]
 fn undocumented_event_and_log_line_without_event_are_found() {
     let code = "tracing::info!(event = \"known\"); tracing::warn!(\n    event = \"new\", 1);\n\
                 tracing::info!(event, x); use tracing::Level; tracing::error!(\"plain\");";
-    let page = ("docs/monitoring.md", "| `known` | info |");
+    let page = ("docs/operate/monitoring.md", "| `known` | info |");
     let tree = tree(&[("crates/log/src/a.rs", code), page]);
     assert_findings(
         &prose::undocumented(&tree),
-        &["docs/monitoring.md: document the event `new`", "crates/log/src/a.rs: begin each"],
+        &[
+            "docs/operate/monitoring.md: document the event `new`",
+            "crates/log/src/a.rs: begin each",
+        ],
     );
 }
 
@@ -281,11 +289,11 @@ fn undocumented_event_and_log_line_without_event_are_found() {
 fn undocumented_metric_is_found() {
     let code = "gauge(r, \"waiters\", \"Help\", 1.0); labelled(\n    r,\n    \"locks\", help);\n\
                 Measured { name: \"log_sync_seconds\" }; encode_descriptor(\"log_errors\", x);";
-    let page = ("docs/monitoring.md", "| `waiters`, `locks{state}` | `log_errors_total` |");
+    let page = ("docs/operate/monitoring.md", "| `waiters`, `locks{state}` | `log_errors_total` |");
     let tree = tree(&[("crates/server/src/metrics/a.rs", code), page]);
     assert_findings(
         &prose::undocumented(&tree),
-        &["docs/monitoring.md: document the metric `log_sync_seconds`"],
+        &["docs/operate/monitoring.md: document the metric `log_sync_seconds`"],
     );
 }
 

@@ -31,7 +31,7 @@ const ENGINES: Columns<'_> = Columns {
 /// Lock rows of your own SQL table: prepare it, list locked rows, free those of dead engines
 ///
 /// An engine is a process that locks rows, with the library tenure-rowlock or with the UPDATE statement in
-/// docs/rowlocks.md. The database is --url, TENURE_ROWLOCK_URL, or else TENURE_URL, which all other commands use,
+/// docs/program/rowlocks.md. The database is --url, TENURE_ROWLOCK_URL, or else TENURE_URL, which all other commands use,
 /// too: postgres://…, mysql://… or sqlite:FILE.
 #[derive(Subcommand, Debug)]
 #[command(after_help = "Examples:

@@ -28,7 +28,7 @@ fn documented_examples_run_on_every_database() {
         INSERT INTO invoice VALUES (42, 0, 0);";
     for kind in Kind::ALL {
         let mut reader = Reader::new(kind, invoices, "");
-        reader.run_all(&examples::of_page("fencing.md"));
+        reader.run_all(&examples::of_page("learn/fencing.md"));
         assert!(reader.has("invoice", "total = 995 AND token = 17"), "{kind:?}: not written");
         assert!(reader.has("tenure_marks", "token = 17"), "{kind:?}: not guarded");
         let mut reader = Reader::new(kind, invoices, "");

@@ -560,7 +560,7 @@ fn the_readme_works_as_printed() {
 fn tokens_rise_above_those_of_etcd_as_printed() {
     let mut page = Walkthrough::new();
     // `testing/redis-port` tests the other examples.
-    let mut examples = examples::of_page("from-redis.md");
+    let mut examples = examples::of_page("program/from-redis.md");
     examples.retain(|example| example.text.contains("--epoch"));
     page.follow_all(&examples, &[]);
     page.command("tenure lock deploy -- printenv TENURE_TOKEN", "");
@@ -574,19 +574,19 @@ fn the_tutorial_works_as_printed() {
         ("pip ", "the Python package has tests of its own"),
         ("import tenure", "the Python package has tests of its own"),
     ];
-    Walkthrough::new().follow("start.md", &left_out);
+    Walkthrough::new().follow("learn/start.md", &left_out);
 }
 
 #[test]
 fn the_http_api_answers_as_printed() {
     let mut page = Walkthrough::new();
     page.command("tenure serve", "");
-    page.follow("http-api.md", &[]);
+    page.follow("reference/http-api.md", &[]);
 }
 
 #[test]
 fn the_configuration_is_accepted_as_printed() {
-    Walkthrough::new().follow("configuration.md", &[]);
+    Walkthrough::new().follow("reference/configuration.md", &[]);
 }
 
 #[test]
@@ -598,12 +598,12 @@ fn scheduled_jobs_work_as_printed() {
         ("[Unit]", "it needs systemd"),
         ("apiVersion", "it needs Kubernetes"),
     ];
-    page.follow("jobs.md", &left_out);
+    page.follow("use/jobs.md", &left_out);
 }
 
 #[test]
 fn deploys_run_as_printed_and_not_during_a_freeze() {
-    let examples = examples::of_page("deploy-lock.md");
+    let examples = examples::of_page("use/deploy-lock.md");
     let (thaw, until_freeze) = examples.split_last().unwrap();
     let mut page = Walkthrough::new();
     page.command("tenure serve", "");
@@ -621,8 +621,8 @@ fn deploys_run_as_printed_and_not_during_a_freeze() {
 fn the_command_line_works_as_printed() {
     let mut page = Walkthrough::new();
     page.command("tenure serve", "");
-    page.follow("cli.md", &[("url = ", "settings of clients, which are tried below")]);
-    let examples = examples::of_page("cli.md");
+    page.follow("use/cli.md", &[("url = ", "settings of clients, which are tried below")]);
+    let examples = examples::of_page("use/cli.md");
     let settings = examples.iter().find(|example| example.language == "toml").unwrap();
     let directory = page.home.path().join(".config/tenure");
     std::fs::create_dir_all(&directory).unwrap();
@@ -639,12 +639,12 @@ fn a_store_is_chosen_as_printed() {
         ("tenure:secret@db/tenure".to_owned(), postgres()),
         ("host1,host2,host3".to_owned(), etcd.addresses()),
     ];
-    page.follow("choosing.md", &[VET]);
+    page.follow("learn/choosing.md", &[VET]);
 }
 
 /// The page on operation: the examples for one server, and those that move locks to another database.
 fn operation() -> (Vec<Example>, Vec<Example>) {
-    let mut examples = examples::of_page("operating.md");
+    let mut examples = examples::of_page("operate/operating.md");
     let moving = examples.iter().position(|one| one.text.contains("TENURE_STORE=redis")).unwrap();
     let rest = examples.split_off(moving);
     (examples, rest)
@@ -684,7 +684,7 @@ fn locks_move_to_another_database_as_printed() {
 
 #[test]
 fn a_cluster_is_operated_as_printed() {
-    let examples = examples::of_page("cluster.md");
+    let examples = examples::of_page("operate/cluster.md");
     let at = |text: &str| examples.iter().position(|one| one.text.contains(text)).unwrap();
     let (failed, restarted) = (at("cluster add 3"), at("TENURE_PEERS"));
     let (backup, recovered) = (at("cluster backup"), at("tenure.last"));
@@ -714,7 +714,7 @@ fn a_cluster_is_operated_as_printed() {
     page.fail("10.0.0.8");
     page.follow_all(&examples[recovered..=recovered], &[]);
     start_all(&mut page);
-    page.follow_all(&examples::of_page("upgrading.md")[..2], &[]);
+    page.follow_all(&examples::of_page("operate/upgrading.md")[..2], &[]);
     page.follow_all(&examples[restarted..=restarted], &[]);
     page.command("tenure table get ports p1", "");
     page.command("tenure lock new -- printenv TENURE_TOKEN", "");
@@ -734,7 +734,7 @@ fn problems_are_solved_as_printed() {
     page.command("tenure lock nightly -- ./nightly", "");
     page.command("tenure lock --connect-timeout 15m --wait 10m nightly -- ./nightly", "");
     eventually("a client waits", || page.run_in_shell("tenure why nightly").1.contains("WAITER"));
-    page.follow("troubleshooting.md", &[]);
+    page.follow("use/troubleshooting.md", &[]);
 }
 
 #[test]
@@ -742,13 +742,15 @@ fn a_doubledutch_server_is_replaced_as_printed() {
     let left_out = [("docker ", "an engine for images")];
     let mut page = Walkthrough::new();
     page.replaced = vec![("doubledutch 8000".to_owned(), format!("doubledutch {}", free_port()))];
-    page.follow("doubledutch.md", &left_out);
+    page.follow("reference/doubledutch.md", &left_out);
 }
 
 #[test]
 fn inline_commands_have_valid_flags() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
-    let pages = std::fs::read_dir(&docs).unwrap().map(|entry| entry.unwrap().path());
+    let folders = ["learn", "use", "program", "operate", "reference"];
+    let pages = folders.iter().flat_map(|folder| std::fs::read_dir(docs.join(folder)).unwrap());
+    let pages = pages.map(|entry| entry.unwrap().path());
     let pages = pages.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     let mut commands = BTreeSet::new();
     for page in pages.chain([docs.join("../README.md")]) {

@@ -72,7 +72,7 @@ const MADE_AGAIN: &str = "DELETE FROM resource WHERE id = 17;
 fn documented_examples_run_on_every_database() {
     for kind in Kind::ALL {
         let mut reader = Reader::new(kind, RESOURCES, MADE_AGAIN);
-        reader.run_all(&examples::of_page("rowlocks.md"));
+        reader.run_all(&examples::of_page("program/rowlocks.md"));
         let written_twice = "id = 42 AND atomic_key = 2 AND engine_id IS NULL";
         assert!(reader.has("resource", written_twice), "{kind:?}: not locked and released");
         Reader::new(kind, RESOURCES, MADE_AGAIN).run_all(&examples::of_help(&["rowlock"]));

@@ -72,7 +72,9 @@ impl Transaction {
 
     fn select(&mut self, database: Database) -> Result<Reply, Error> {
         if self.is_select_refused && database != self.database {
-            return Err(Error::script("SELECT needs format version 7; see docs/upgrading.md"));
+            return Err(Error::script(
+                "SELECT needs format version 7; see docs/operate/upgrading.md",
+            ));
         }
         self.database = database;
         Ok(Reply::OK)

@@ -44,7 +44,7 @@ pub(super) async fn welcome(call: Call) -> Result<Response, Error> {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         api: "/v1".to_owned(),
         openapi: "/openapi.json".to_owned(),
-        docs: "docs/http-api.md".to_owned(),
+        docs: "docs/reference/http-api.md".to_owned(),
     };
     let mut response = dashboard::page(&call).map_or_else(|| call.ok(&welcome), Ok)?;
     response.headers_mut().insert(header::VARY, HeaderValue::from_static("accept"));

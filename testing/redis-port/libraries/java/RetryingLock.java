@@ -4,7 +4,7 @@ import java.util.Optional;
 import java.util.concurrent.locks.LockSupport;
 import net.javacrumbs.shedlock.core.SimpleLock;
 
-/** The class of `docs/from-redis.md`. ShedLock's `KeepAliveLockProvider` stops at the first exception. */
+/** The class of `docs/program/from-redis.md`. ShedLock's `KeepAliveLockProvider` stops at the first exception. */
 record RetryingLock(SimpleLock lock) implements SimpleLock {
     public Optional<SimpleLock> extend(Duration atMost, Duration atLeast) {
         var expiry = Instant.now().plus(atMost.dividedBy(2));

@@ -24,7 +24,7 @@ const EARLIER_HOLDERS_MARGIN: Duration = Duration::from_secs(1);
 ///
 /// Clients send the fencing token of their lock in `Tenure-Token`, and the name of the lock in `Tenure-Lock`
 /// (percent-encoded) or as the path: PUT /invoices/42 is guarded by the lock invoices/42. GET, HEAD and OPTIONS need no
-/// token. A request waits until those of earlier holders are done. See docs/fencing.md.
+/// token. A request waits until those of earlier holders are done. See docs/learn/fencing.md.
 ///
 /// Exit status: 0 stopped by a signal; 64 wrong upstream URL; 69 address in use or marks file not readable.
 #[derive(Args, Debug)]

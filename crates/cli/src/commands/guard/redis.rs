@@ -12,7 +12,7 @@ use crate::output::Output;
 /// Protect keys in Redis: one script compares the token and writes
 ///
 /// Loads the script into the server and prints how to call it. A server forgets scripts when it restarts; then send the
-/// script with EVAL, as most client libraries do by themselves. See docs/fencing.md.
+/// script with EVAL, as most client libraries do by themselves. See docs/learn/fencing.md.
 ///
 /// Exit status: 0 done; 64 wrong URL; 69 server unreachable; 77 user or script rejected.
 #[derive(Args, Debug)]

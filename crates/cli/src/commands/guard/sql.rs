@@ -19,7 +19,7 @@ use crate::output::Output;
 ///   MariaDB, MySQL  CALL tenure_guard('billing/42', 17);
 ///   SQLite          INSERT INTO tenure_guard VALUES ('billing/42', 17);
 ///
-/// The call fails if a higher token was accepted: roll back and stop. See docs/fencing.md.
+/// The call fails if a higher token was accepted: roll back and stop. See docs/learn/fencing.md.
 ///
 /// Exit status: 0 done; 64 wrong URL or missing file; 69 no response; 77 user or statement rejected.
 #[derive(Args, Debug)]

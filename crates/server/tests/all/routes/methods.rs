@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Api, KEY, request};
 
-const REFERENCE: &str = include_str!("../../../../../docs/http-api.md");
+const REFERENCE: &str = include_str!("../../../../../docs/reference/http-api.md");
 
 /// Every route, a path that matches it, and its methods.
 const ROUTES: &[(&str, &str, &str)] = &[
@@ -181,7 +181,10 @@ async fn every_route_is_documented_twice() {
     assert_eq!(document["openapi"], "3.1.0");
     let paths = document["paths"].as_object().unwrap();
     for (template, _, methods) in ROUTES.iter().copied() {
-        assert!(REFERENCE.contains(&format!("`{template}`")), "docs/http-api.md lacks {template}");
+        assert!(
+            REFERENCE.contains(&format!("`{template}`")),
+            "docs/reference/http-api.md lacks {template}"
+        );
         let Some(path) = paths.get(template) else { panic!("/openapi.json lacks {template}") };
         for method in methods.split(", ").filter(|method| !["HEAD", "OPTIONS"].contains(method)) {
             assert!(

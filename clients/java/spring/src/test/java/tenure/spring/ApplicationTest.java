@@ -61,7 +61,7 @@ final class ApplicationTest extends Fixture {
     @Test
     void pageShowsTheServiceOfTheApplication() throws Exception {
         String source = Files.readString(Path.of("src/test/java/example/Billing.java"));
-        assertTrue(Files.readString(Path.of("../../../docs/java.md"))
+        assertTrue(Files.readString(Path.of("../../../docs/program/java.md"))
                 .contains(source.substring(source.indexOf("@Service"))));
     }
 
