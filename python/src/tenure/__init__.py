@@ -60,4 +60,4 @@ __all__ = [
     "UnavailableError",
     "scheduled_at",
 ]
-__version__ = "0.1.0"
+__version__ = "0.2.0"
