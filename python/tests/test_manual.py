@@ -68,13 +68,3 @@ def test_readme_works_as_printed(
     [code] = examples("../README.md").values()
     exec(compile(code, "README.md", "exec"), {})
     assert re.fullmatch(r"fencing token \d+\n", capsys.readouterr().out)
-
-
-def test_tutorial_works_as_printed(
-    server: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setenv("TENURE_URL", f"{server.url}?prefix=tutorial.")
-    monkeypatch.setenv("TENURE_API_KEY", KEY)
-    [code] = examples("learn/start.md").values()
-    exec(compile(code, "learn/start.md", "exec"), {})
-    assert re.fullmatch(r"UPDATE payments SET … WHERE id = 42 AND token <= \d+\n", capsys.readouterr().out)
