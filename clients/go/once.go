@@ -99,8 +99,8 @@ func (j jobTerms) validate(every time.Duration) error {
 	return nil
 }
 
-// startRun returns the grant of a run, or [ErrHeld] if it is skipped. Where the server cannot store the job, a lock
-// with a delay takes its place.
+// startRun returns the grant of a run, or [ErrHeld] if it is skipped. Where the server cannot store the job, or
+// refuses a session for it, a lock with a delay takes its place.
 func (c *Client) startRun(
 	ctx context.Context, name string, every time.Duration, options []LockOption,
 ) (*holding, error) {
@@ -115,6 +115,10 @@ func (c *Client) startRun(
 	obstacle := errors.New("exclude WithShared and WithPermits")
 	if !t.isShared && !t.isSemaphore {
 		h, err := newRun(ctx, c, t, every).start()
+		// With a lock delay, the server would not take that lock for a run, and would grant it between two runs.
+		if detailsOf(err).limit == "sessions" && t.job == (jobTerms{}) && t.lockDelay == 0 {
+			return c.acquire(ctx, t.names, options)
+		}
 		if !lacksJobs(err) {
 			return h, err
 		}

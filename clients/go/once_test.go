@@ -115,6 +115,27 @@ func expectOutcomesInNotes(t *testing.T, s *server, c *Client) {
 	}
 }
 
+func TestJobThatUnlocksItsGrantIsNotStopped(t *testing.T) {
+	s := newServer(t)
+	must(s.client().Once(background, "a", time.Hour, func(_ context.Context, grant *Grant) error { return grant.Unlock() }))
+	s.awaitRuns("a", "scheduled finished")
+}
+
+func TestIntervalUsesTheSessionOfTheClientIfItGetsNoOther(t *testing.T) {
+	s := newServer(t)
+	var made struct{ Key string }
+	s.call("POST", "keys", `{"name": "one", "roles": ["lock"], "sessions": 1}`, &made)
+	c := s.client(WithAPIKey(made.Key))
+	other := must(c.Lock(background, "other"))
+	expect(t, must(c.Once(background, "a", time.Hour, doNothing)), true)
+	expect(t, must(c.Once(background, "a", time.Hour, doNothing)), false)
+	s.awaitRuns("a", "scheduled finished")
+	for _, option := range []LockOption{WithRetries(1), WithRunTTL(time.Hour), WithLockDelay(time.Second)} {
+		expect(t, codeOf(errorOf(c.Once(background, "b", time.Hour, doNothing, option))), "limit")
+	}
+	expect(t, other.Unlock(), nil)
+}
+
 // startRun returns when a job has begun that ends with its context.
 func startRun(t *testing.T, c *Client, name string) {
 	begun := make(chan struct{})

@@ -79,6 +79,43 @@ def test_cancelled_run_is_stopped(work: Callable[[AsyncTest], None]) -> None:
     work(test)
 
 
+def key_with_one_session(locks: tenure.Tenure, name: str) -> str:
+    return str(locks.call("POST", "/v1/keys", {"name": name, "roles": ["lock"], "sessions": 1})["key"])
+
+
+def test_interval_uses_the_session_of_the_client_if_it_gets_no_other(url: str, locks: tenure.Tenure) -> None:
+    with tenure.Tenure(url, api_key=key_with_one_session(locks, "threads")) as limited, limited.lock("other") as other:
+        locks.once("done", every="1h")(list)()
+        assert limited.once("done", every="1h")(list)() is None
+        assert [limited.once("job", every="1h")(list)() for _ in range(2)] == [[], None]
+        with pytest.raises(KeyError):
+            limited.once("bad", every="1h")(throw)(KeyError())
+        assert outcomes(locks, "job") + outcomes(locks, "bad") == ["finished", "failed"]
+        for once in (limited.once("new", schedule=LEAP_DAYS), limited.once("new", every="1h", ttl="1m")):
+            with pytest.raises(tenure.RequestError, match="sessions"):
+                once(list)()
+        assert holders(locks, "other") == [other.token]
+
+
+def test_interval_of_a_task_uses_the_session_of_the_client(url: str, locks: tenure.Tenure) -> None:
+    async def job() -> str:
+        return "ran"
+
+    async def test(key: str) -> list[str | None]:
+        async with aio.Tenure(url, api_key=key) as limited, limited.lock("other"):
+            return [await limited.once("job", every="1h")(job)() for _ in range(2)]
+
+    assert asyncio.run(test(key_with_one_session(locks, "tasks"))) == ["ran", None]
+    assert outcomes(locks, "job") == ["finished"]
+
+
+def test_job_with_a_lock_delay_does_not_run_twice_for_lack_of_a_session(url: str, locks: tenure.Tenure) -> None:
+    locks.once("job", every="1h")(list)()
+    limited = tenure.Tenure(url, api_key=key_with_one_session(locks, "delay"), lock_delay=1)
+    with limited, limited.lock("other"), pytest.raises(tenure.RequestError, match="sessions"):
+        limited.once("job", every="1h")(list)()
+
+
 def test_long_note_is_shortened(url: str) -> None:
     with tenure.Tenure(url, api_key=KEY, note="x" + "é" * 511) as locks:
         with pytest.raises(KeyError):

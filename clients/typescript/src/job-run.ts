@@ -140,7 +140,10 @@ export class JobRun implements Issuer {
     const { signal } = this.#controller;
     let continuation: string | undefined;
     for (let round = 0; ; round++) {
-      const session = await opener.open({ signal, isCampaign: false });
+      const session = await opener
+        .open({ signal, isCampaign: false })
+        .catch((error) => this.#allowSessionOfClient(error));
+      if (!session) return undefined;
       session.isReserved = true;
       const id = {
         name: this.#claim.names[0],
@@ -225,6 +228,15 @@ export class JobRun implements Issuer {
       "not_supported",
       "a schedule, retries, hungAfter and rerun need jobs: upgrade the servers, and raise them to format version 6",
     );
+  }
+
+  /** Throws unless a limit has refused the session, and a lock in that of the client does the same as the job. */
+  #allowSessionOfClient(error: unknown): undefined {
+    const { every, startWait = Infinity, ...options } = this.#job;
+    // With a lock delay, the server would not take that lock for a run, and would grant it between two runs.
+    const { lockDelay = this.settings.lockDelay } = this.#claim;
+    const isOnlyInterval = every && startWait === Infinity && !lockDelay && !Object.values(options).some(Boolean);
+    if (!(isOnlyInterval && error instanceof RequestError && error.code === "limit")) throw error;
   }
 
   #limitAfter(pauseMs: number): void {

@@ -38,6 +38,19 @@ test("each start has a session of its own, which ends after a run and after a sk
   assert.match(locks.warnings.join(), /Europe\/Berlin/);
 });
 
+test("interval uses the session of the client if it gets no other", async (t) => {
+  const { key } = (await server.call("keys", { name: "one", roles: ["lock"], sessions: 1 })) as { key: string };
+  const locks = server.client(t, { apiKey: key });
+  const other = await locks.lock("beside");
+  assert.ok((await locks.once("limited", HOUR, () => {})).ran);
+  await locks.once("limited", HOUR, never);
+  assert.equal((await lastRun("limited")).outcome, "finished");
+  await assert.rejects(locks.once("refused", LEAP_DAY, never), { code: "limit" });
+  for (const options of [{ retries: 1 }, { sessionTtl: HOUR }, { lockDelay: 1000 }])
+    await assert.rejects(locks.once("refused", HOUR, options, never), { code: "limit" });
+  await other.release();
+});
+
 test("wrong schedule is rejected by name", async (t) => {
   const locks = server.client(t);
   await assert.rejects(locks.once("wrong", "61 * * * *", never), /TypeError.*schedule/);

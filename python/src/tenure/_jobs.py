@@ -33,7 +33,7 @@ log = logging.getLogger("tenure")
 
 
 async def start(client: Client, wanted: Wanted, job: Job, entry: Entry) -> bool:
-    """Gives the entry the grant of a run, or raises `LockHeldError`. False: the servers have no jobs.
+    """Gives the entry the grant of a run, or raises `LockHeldError`. False: a lock with a delay must replace it.
 
     After any exception the caller abandons the entry.
     """
@@ -42,6 +42,9 @@ async def start(client: Client, wanted: Wanted, job: Job, entry: Entry) -> bool:
     except RequestError as error:
         if error.code == "bad_request":
             raise _arguments.InvalidArgumentError(str(error), code=error.code, fields=error.fields) from None
+        # With a lock delay, the server would not take that lock for a run, and would grant it between two runs.
+        if error.fields.get("limit") == "sessions" and job.is_only_interval() and not client.state().lock_delay:
+            return False
         if error.fields.get("status") not in (404, 405, 501):
             raise
         if job.every is None or job.options():

@@ -35,6 +35,10 @@ class Job:
         fields = {"retries": self.retries, "hung_after": self.hung_after, "rerun": self.rerun}
         return {name: value for name, value in fields.items() if value}
 
+    def is_only_interval(self) -> bool:
+        """Whether it has `every`, and no other argument."""
+        return not self.options() and all(it is None for it in (self.schedule, self.ttl, self.wait, self.overdue_after))
+
 
 @dataclass(frozen=True, slots=True)
 class Wanted:

@@ -159,6 +159,11 @@ public final class JobOptions {
         return start.containsKey("every") && start.size() == 1;
     }
 
+    /** Whether a lock with a delay, in the session of the client, would ignore an option. */
+    boolean needsOwnSession() {
+        return !isOnlyInterval() || hasOverdueAfter() || ttlNanos > 0 || waitNanos < Arguments.FOREVER_NANOS;
+    }
+
     private JobOptions with(String field, Object value) {
         Map<String, Object> changed = new LinkedHashMap<>(fields);
         changed.put(field, value);

@@ -41,14 +41,14 @@ final class JobRun {
         return await(send(Request.post(path("plan"), fields, "ttl")));
     }
 
-    /** Undoes the previous start if necessary, and keeps its session unless that has ended. */
-    void openSession(long ttlNanos) {
+    /** Undoes the previous start if necessary, and keeps its session unless that has ended. Returns any rejection. */
+    Optional<Response> openSession(long ttlNanos) {
         undo().ifPresent(this::awaitEnd);
         synchronized (client.scheduler()) {
             start = null;
             finish = null;
             if (session != null && session.isRenewed()) {
-                return;
+                return Optional.empty();
             }
             Call call = send(Request.openSession(ttlNanos, client.note()));
             opening = call;
@@ -57,10 +57,7 @@ final class JobRun {
                 session.startKeepAlives();
             }));
         }
-        Response response = await(opening);
-        if (!response.isSuccess()) {
-            throw response.toException();
-        }
+        return Optional.of(await(opening)).filter(response -> !response.isSuccess());
     }
 
     /** With a hold, an interruption or a request to stop ends it with {@link LockHeldException}. */

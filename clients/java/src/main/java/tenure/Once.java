@@ -67,7 +67,7 @@ final class Once {
         return client.acquire(claim.names(), 0, claim.options(), claim.use()).awaitUninterruptibly();
     }
 
-    /** Throws {@link LockHeldException} for a skipped start. Returns nothing if the server has no jobs. */
+    /** Throws {@link LockHeldException} for a skipped start. Returns nothing if a lock with a delay must replace it. */
     private Optional<Grant> begin() {
         try {
             Response plan = run.plan(options.planFields());
@@ -82,7 +82,10 @@ final class Once {
     private Optional<Grant> start(Response plan) {
         Map<String, Object> fields = startFields(plan);
         while (true) {
-            run.openSession(options.ttlNanos().orElse(plan.nanos("ttl")));
+            Optional<Response> rejection = run.openSession(options.ttlNanos().orElse(plan.nanos("ttl")));
+            if (rejection.isPresent()) {
+                return allowSessionOfClient(rejection.get());
+            }
             Response response = run.start(fields, fields.containsKey("continuation") ? holdNanos(plan) : 0);
             warn(response.text("warning"));
             if (!response.isSuccess() && !CODES_OF_ENDED_STARTS.contains(response.code())) {
@@ -146,6 +149,14 @@ final class Once {
             client.reporter().log(Level.WARNING, warning);
             client.reporter().flush();
         }
+    }
+
+    /** Throws unless there are too many sessions, and the call needs none for itself. */
+    private Optional<Grant> allowSessionOfClient(Response rejection) {
+        if (!rejection.text("limit").equals("sessions") || options.needsOwnSession()) {
+            throw rejection.toException();
+        }
+        return Optional.empty();
     }
 
     /** Throws unless the server has no jobs, and the call needs none. */

@@ -53,6 +53,22 @@ final class RunsTest extends Fixture {
     }
 
     @Test
+    void intervalUsesTheSessionOfTheClientIfItGetsNoOther() throws Exception {
+        String key = server.request("/v1/keys", "{\"name\":\"one\",\"roles\":[\"lock\"],\"sessions\":1}")
+                .text("key");
+        Tenure client = own(builder(server.url).apiKey(key).build());
+        client.acquire("other");
+        assertTrue(client.once("a", EVERY, grant -> {}));
+        assertFalse(client.once("a", EVERY, grant -> {}));
+        assertEquals("finished", lastRun("a", "outcome"));
+        for (JobOptions options : List.of(LEAP_DAY, JobOptions.every(EVERY).sessionTtl(EVERY))) {
+            var refused = assertThrows(RejectedException.class, () -> client.once("b", options, grant -> {}));
+            assertEquals("limit", refused.code());
+        }
+        assertFalse(server.isFree("other"));
+    }
+
+    @Test
     void startAndFinishAreRepeatedAndAFailedRunIsRetried() throws Exception {
         Proxy proxy = own(new Proxy(server));
         proxy.rule = request -> {

@@ -59,14 +59,17 @@ final class Server implements AutoCloseable {
         assertTrue(request(path(name) + "/break", "any=true&reason=test").isSuccess());
     }
 
-    Response request(String path, String form) {
+    Response request(String path, String content) {
         try {
             var connection = (HttpURLConnection) URI.create(url + path).toURL().openConnection();
             connection.setRequestProperty("Authorization", "Bearer " + KEY);
             connection.setRequestProperty("Accept", "text/plain");
-            if (form != null) {
+            if (content != null) {
+                if (content.startsWith("{")) {
+                    connection.setRequestProperty("Content-Type", "application/json");
+                }
                 connection.setDoOutput(true);
-                connection.getOutputStream().write(form.getBytes(UTF_8));
+                connection.getOutputStream().write(content.getBytes(UTF_8));
             }
             int status = connection.getResponseCode();
             try (InputStream body = status < 400 ? connection.getInputStream() : connection.getErrorStream()) {
