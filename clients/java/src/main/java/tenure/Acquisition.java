@@ -249,6 +249,7 @@ final class Acquisition {
             fail(stillHeld());
             return;
         }
+        client.deadlockWarnings().watch(this);
         if (isFirst && isBlockedByOwnThread()) {
             setTimer(OWN_LOCK_WARNING_NANOS, this::warnOfOwnLock);
         }
@@ -346,6 +347,7 @@ final class Acquisition {
 
     private void finish() {
         client.waiters().remove(this);
+        client.deadlockWarnings().forget(this);
         timers.forEach(client.scheduler()::cancel);
     }
 

@@ -26,6 +26,7 @@ final class Client {
     private final TimedLocks timedLocks = new TimedLocks(this);
     private final Shutdown shutdown = new Shutdown(this);
     private final Blocks blocks = new Blocks();
+    private final DeadlockWarnings deadlockWarnings = new DeadlockWarnings(this);
     private final Backoff openingBackoff = new Backoff();
     private Session session;
     private boolean isOpening;
@@ -164,6 +165,10 @@ final class Client {
 
     Blocks blocks() {
         return blocks;
+    }
+
+    DeadlockWarnings deadlockWarnings() {
+        return deadlockWarnings;
     }
 
     /** Before any lock is held, so that renewals and notices need no new thread. */

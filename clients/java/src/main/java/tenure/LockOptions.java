@@ -109,9 +109,13 @@ public final class LockOptions {
         return isIndependent;
     }
 
+    boolean isExclusive() {
+        return mode.isEmpty();
+    }
+
     /** Whether a grant with these options keeps out all that one with the others would. */
     boolean covers(LockOptions other) {
-        return mode.isEmpty() || mode.equals(other.mode);
+        return isExclusive() || mode.equals(other.mode);
     }
 
     Map<String, Object> lockFields(String name) {
