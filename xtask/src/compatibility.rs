@@ -12,7 +12,7 @@ use std::path::Path;
 use crate::jobs::{Job, Queue, Runner};
 use crate::pytest::Pytest;
 use crate::tools::{self, GO, JDK, MAVEN, NODE, NPM, OPENSSL, PYTHON, Tool};
-use crate::{Outcome, rust_tests, torture};
+use crate::{Outcome, rust_tests, soak, torture};
 use baseline::{Baseline, EARLY_BUILD, RELEASE};
 
 pub(crate) const TOOLS: &[Tool] =
@@ -55,6 +55,7 @@ const PARTS: &[Part] = &[
     Part { name: "rust-api", check: rust_api::check, is_quick: false, baselines: BOTH },
     Part { name: "programs", check: test_programs, is_quick: false, baselines: BOTH },
     Part { name: "faults", check: inject_faults, is_quick: false, baselines: BOTH },
+    Part { name: "upgrade", check: upgrade, is_quick: false, baselines: &[RELEASE] },
 ];
 
 /// Runs the named parts, or all of an extent, also after one has failed. `build` only makes what the quick parts need.
@@ -123,6 +124,11 @@ fn test_programs(baseline: &Baseline, _: Extent) -> Outcome {
 
 fn inject_faults(baseline: &Baseline, _: Extent) -> Outcome {
     torture::with_old_program(&baseline.repository, &baseline.build_program()?)
+}
+
+fn upgrade(baseline: &Baseline, _: Extent) -> Outcome {
+    tools::provide(&[Tool::Database("postgres")])?;
+    soak::upgrade_from(&baseline.repository, &baseline.build_program()?)
 }
 
 /// Installs the Python tools of the suite, and checks its own code. Once, because several parts use them at the same time.

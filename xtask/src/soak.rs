@@ -30,3 +30,11 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     soak.args(arguments).current_dir(root);
     run_command(soak)
 }
+
+/// Upgrades three nodes, and two servers over PostgreSQL, to the debug build, which must exist.
+pub(crate) fn upgrade_from(root: &Path, old: &Path) -> Outcome {
+    let mut soak = Command::new(program_path("debug", "tenure-soak"));
+    soak.args(["--short", "--setup=cluster,postgres", "--output=target/soak/upgrade"]);
+    soak.arg("--upgrade-from").arg(old).current_dir(root);
+    run_command(soak)
+}

@@ -87,9 +87,14 @@ impl Client {
 
     /// Acquires a lock with the [`TTL`], and returns the body that renews or releases it.
     pub(crate) async fn acquire(&self, name: &str) -> Outcome<Value> {
+        Ok(self.acquire_with_token(name).await?.0)
+    }
+
+    pub(crate) async fn acquire_with_token(&self, name: &str) -> Outcome<(Value, u64)> {
         let wait = WAIT_MAX.as_secs();
         let body = json!({"ttl": TTL.as_secs(), "wait": wait, "request_id": unique("request")});
-        Ok(json!({"lease": self.call(&lock_path(name, "acquire"), body).await?["lease"]}))
+        let grant = self.call(&lock_path(name, "acquire"), body).await?;
+        Ok((json!({"lease": grant["lease"]}), number(&grant, "token")?))
     }
 
     pub(crate) async fn cycle(&self, name: &str) -> Outcome {
@@ -239,6 +244,10 @@ pub(crate) fn unique(prefix: &str) -> String {
 
 pub(crate) fn text(body: &Value, field: &str) -> String {
     body[field].as_str().unwrap_or_default().to_owned()
+}
+
+pub(crate) fn number(body: &Value, field: &str) -> Outcome<u64> {
+    Ok(body[field].as_u64().ok_or_else(|| format!("`{field}` is no number"))?)
 }
 
 fn builder() -> reqwest::ClientBuilder {

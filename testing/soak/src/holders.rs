@@ -77,7 +77,7 @@ fn spawn(run: &Rc<Run>, who: String, holder: impl AsyncFn(&Run) -> Outcome<Strin
 
 async fn hold_with_command(run: &Run, client: &Client, key: &str) -> Outcome<String> {
     let name = unique(&format!("{key}/held"));
-    let mut command = program(&run.options, &client.key);
+    let mut command = program(run.options.first_program(), &client.key);
     command.env("TENURE_URL", client.urls.join(",")).args(["lock", "-q", &name, "--", "cat"]);
     let mut process = OwnedProcess(command.stdin(Stdio::piped()).stderr(Stdio::null()).spawn()?);
     eventually(async || {

@@ -4,7 +4,7 @@
 //!
 //! The [`scenario`] starts `storage` and `servers`, and goes through its phases. Meanwhile `holders` and other `programs` use
 //! the servers, and one `overload` after the other reaches a limit. All of them record [`checks`]. The `sampler` measures
-//! [`curves`], which the [`page`] draws.
+//! [`curves`], which the [`page`] draws. An `upgrade` can take the place of the overloads.
 
 pub mod checks;
 mod client;
@@ -22,6 +22,7 @@ pub mod scenario;
 mod servers;
 mod storage;
 mod timers;
+mod upgrade;
 
 /// A result whose error is only shown to the user.
 pub type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;

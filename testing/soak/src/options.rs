@@ -1,7 +1,7 @@
 //! The command line.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum, value_parser};
@@ -19,10 +19,14 @@ pub struct Options {
     /// The program `tenure`, with the feature `tenure-server/short-timers`.
     #[arg(long, default_value_os_t = program_of_this_build())]
     pub program: PathBuf,
+    /// Begin with this older `tenure`, and upgrade to `--program` in place of the rounds. Neither needs short timers.
+    #[arg(long, value_name = "PROGRAM")]
+    #[arg(conflicts_with_all = ["names", "rounds", "contenders", "overload_seconds"])]
+    pub upgrade_from: Option<PathBuf>,
     /// Names that are used once, in all rounds together.
     #[arg(long, default_value_t = 1_000_000, default_value_if("short", "true", "400"))]
     pub names: usize,
-    /// Names that are used before all servers restart, and are then deleted together.
+    /// Names that are used before all servers restart, and are then deleted together. An upgrade keeps them.
     #[arg(long, default_value_t = 100_000, default_value_if("short", "true", "200"))]
     pub old_names: usize,
     /// Rounds of equal work. It takes two to check that the curves level off.
@@ -64,6 +68,11 @@ pub enum Setup {
 }
 
 impl Options {
+    /// The program that the servers begin with. Clients use it throughout.
+    pub(crate) fn first_program(&self) -> &Path {
+        self.upgrade_from.as_ref().unwrap_or(&self.program)
+    }
+
     pub(crate) fn timer(&self) -> Duration {
         Duration::from_secs(self.timer_seconds)
     }

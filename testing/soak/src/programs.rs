@@ -75,7 +75,9 @@ async fn work(run: Rc<Run>, interval: Duration, mut step: impl AsyncFnMut(&Run) 
 
 /// Two programs do this, so that one always waits.
 async fn take_turn(run: &Run) -> Outcome {
-    let lease = run.shop.acquire("shop/turn").await?;
+    let (lease, token) = run.shop.acquire_with_token("shop/turn").await?;
+    let last = run.progress.token.replace(token);
+    run.check("programs: tokens rise", require(token > last, format!("{token} after {last}")));
     increment(&run.progress.turns);
     sleep(2 * RETRY_DELAY).await;
     run.shop.call(&lock_path("shop/turn", "release"), lease).await.map(drop)

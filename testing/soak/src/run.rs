@@ -54,6 +54,8 @@ pub(crate) struct Progress {
     /// Those without a lock, or whose last renewal has failed.
     pub(crate) unhealthy_holders: Cell<usize>,
     pub(crate) turns: Cell<usize>,
+    /// That of the last turn.
+    pub(crate) token: Cell<u64>,
     pub(crate) job_runs: Cell<usize>,
     pub(crate) changes: Cell<usize>,
     pub(crate) redis_cycles: Cell<usize>,

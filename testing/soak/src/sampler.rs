@@ -23,13 +23,17 @@ pub(crate) async fn sample_regularly(run: Rc<Run>) {
 }
 
 pub(crate) async fn print_progress(run: Rc<Run>) {
-    let all = run.options.old_names + run.options.names;
+    // An upgrade takes orders for as long as it lasts.
+    let all = match run.options.upgrade_from {
+        Some(_) => String::new(),
+        None => format!(" of {}", run.options.old_names + run.options.names),
+    };
     loop {
         sleep(PROGRESS_INTERVAL).await;
         let stored = count_unused_names(&run).await.map_or("?".to_owned(), |it| it.to_string());
         let (names, turns) = (run.progress.names.get(), run.progress.turns.get());
         run.print(format!(
-            "  {names} of {all} names used, {stored} stored; {turns} turns of the waiter"
+            "  {names}{all} names used, {stored} stored; {turns} turns of the waiter"
         ));
     }
 }

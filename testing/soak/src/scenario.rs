@@ -12,7 +12,7 @@ use crate::curves::{Curves, Quantity};
 use crate::options::{Options, Setup};
 use crate::run::{Run, await_ready};
 use crate::servers::Server;
-use crate::{Outcome, contention, holders, overload, programs, sampler, timers};
+use crate::{Outcome, contention, holders, overload, programs, sampler, timers, upgrade};
 
 /// The result of one set-up.
 #[derive(Debug)]
@@ -39,22 +39,30 @@ pub async fn run(options: &Options, setup: Setup) -> Outcome<Report> {
     let sampling = spawn_local(sampler::sample_regularly(run.clone()));
 
     programs::process_orders(&run, options.old_names).await;
-    restart(&run, &run.servers, Signal::TERM).await;
-    clean_up(&run, "clean-up after a restart").await;
-    tokio::join!(timers::check_all(&run), run_rounds(&run));
-    if options.rounds > 1 {
-        check_levels(&run).await;
+    if options.upgrade_from.is_some() {
+        run.check("upgrade: all steps succeed", upgrade::check(&run).await);
+    } else {
+        grow_old(&run).await;
+        // What follows is meant to stay in memory.
+        sampling.abort();
+        overload::exceed_constants(&run).await;
     }
-    if setup == Setup::Etcd && options.contenders > 0 {
-        contention::check(&run).await;
-        holders::end_phase(&run).await;
-    }
-    // What follows is meant to stay in memory.
-    sampling.abort();
-    overload::exceed_constants(&run).await;
     let are_running = run.servers.iter().all(Server::is_running);
     run.check("servers: none ends by itself", require(are_running, "see their logs"));
     Ok(Report { setup, checks: run.checks.take(), curves: run.curves.take() })
+}
+
+async fn grow_old(run: &Run) {
+    restart(run, &run.servers, Signal::TERM).await;
+    clean_up(run, "clean-up after a restart").await;
+    tokio::join!(timers::check_all(run), run_rounds(run));
+    if run.options.rounds > 1 {
+        check_levels(run).await;
+    }
+    if run.setup == Setup::Etcd && run.options.contenders > 0 {
+        contention::check(run).await;
+        holders::end_phase(run).await;
+    }
 }
 
 /// The first server never restarts here, so that its leaks add up.

@@ -34,8 +34,15 @@ pub(crate) struct Server {
     pub(crate) url: String,
     pub(crate) redis: SocketAddr,
     pub(crate) log: PathBuf,
-    command: RefCell<Command>,
+    settings: Settings,
     process: RefCell<OwnedProcess>,
+}
+
+/// What all processes of one server are started with.
+#[derive(Default)]
+struct Settings {
+    flags: Vec<String>,
+    variables: Vec<(&'static str, String)>,
 }
 
 impl Limits {
@@ -64,17 +71,22 @@ impl Server {
         write_config(options, &config)?;
         let peers = [(); 3].map(|()| free_address());
         let start = |index: usize| {
-            let mut command = serve(options, &config);
-            command.arg(storage.flag(index));
+            let mut settings = Settings::default();
+            settings.flags.extend([format!("--config={}", config.display()), storage.flag(index)]);
             if setup == Setup::Cluster {
-                command.arg(format!("--node-id={}", index + 1));
-                command.arg(format!("--peer-listen={}", peers[index]));
-                command.arg(format!("--peers=1={},2={},3={}", peers[0], peers[1], peers[2]));
-                command.env("TENURE_PEER_SECRET", PEER_SECRET);
-                // All nodes must apply the log by the same rules, also after a restart.
-                command.env(TIMER_VARIABLE, options.timer_seconds.to_string());
+                settings.flags.push(format!("--node-id={}", index + 1));
+                settings.flags.push(format!("--peer-listen={}", peers[index]));
+                settings
+                    .flags
+                    .push(format!("--peers=1={},2={},3={}", peers[0], peers[1], peers[2]));
+                settings.variables.push(("TENURE_PEER_SECRET", PEER_SECRET.to_owned()));
             }
-            Server::start(command, directory.join(format!("server-{}.log", index + 1)))
+            // All nodes must apply the log by the same rules, also after a restart. A release has no short timers.
+            if setup == Setup::Cluster && options.upgrade_from.is_none() {
+                settings.variables.push((TIMER_VARIABLE, options.timer_seconds.to_string()));
+            }
+            let log = directory.join(format!("server-{}.log", index + 1));
+            Server::start(serve(options.first_program()), settings, log)
         };
         (0..if setup == Setup::Cluster { 3 } else { 2 }).map(start).collect()
     }
@@ -87,10 +99,15 @@ impl Server {
     pub(crate) async fn restart(&self, signal: Signal, options: &Options) -> Outcome {
         require(self.is_running(), "the server has ended by itself")?;
         kill_process(Pid::from_child(&self.process.borrow().0), signal)?;
-        eventually(async || require(!self.is_running(), "the server does not stop")).await?;
-        let mut command = self.command.borrow_mut();
+        let mut command = serve(&options.program);
         command.env(TIMER_VARIABLE, options.timer_seconds.to_string());
-        self.process.replace(OwnedProcess(command.spawn()?));
+        self.replace(command).await
+    }
+
+    /// Waits until the process has ended, and starts a command of [`serve`] with the same settings.
+    pub(crate) async fn replace(&self, command: Command) -> Outcome {
+        eventually(async || require(!self.is_running(), "the server does not stop")).await?;
+        self.process.replace(self.settings.spawn(command, &self.log)?);
         Ok(())
     }
 
@@ -98,18 +115,20 @@ impl Server {
         matches!(self.process.borrow_mut().0.try_wait(), Ok(None))
     }
 
-    fn start(mut command: Command, log: PathBuf) -> Outcome<Self> {
-        let (address, redis, file) = (free_address(), free_address(), File::create(&log)?);
-        command.args([format!("--listen={address}"), format!("--redis-listen={redis}")]);
-        command.stdout(file.try_clone()?).stderr(file);
-        let process = OwnedProcess(command.spawn()?).into();
-        Ok(Server {
-            url: format!("http://{address}"),
-            redis,
-            log,
-            command: command.into(),
-            process,
-        })
+    fn start(command: Command, mut settings: Settings, log: PathBuf) -> Outcome<Self> {
+        let (address, redis) = (free_address(), free_address());
+        settings.flags.extend([format!("--listen={address}"), format!("--redis-listen={redis}")]);
+        File::create(&log)?;
+        let process = settings.spawn(command, &log)?.into();
+        Ok(Server { url: format!("http://{address}"), redis, log, settings, process })
+    }
+}
+
+impl Settings {
+    fn spawn(&self, mut command: Command, log: &Path) -> Outcome<OwnedProcess> {
+        let log = File::options().append(true).open(log)?;
+        command.args(&self.flags).envs(self.variables.clone());
+        Ok(OwnedProcess(command.stdout(log.try_clone()?).stderr(log).spawn()?))
     }
 }
 
@@ -122,17 +141,17 @@ impl Drop for OwnedProcess {
 }
 
 /// The program under test, without the user's variables. The kernel kills it when this thread ends.
-pub(crate) fn program(options: &Options, key: &str) -> Command {
+pub(crate) fn program(path: &Path, key: &str) -> Command {
     let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL"]).arg(&options.program);
+    command.args(["--pdeathsig", "KILL"]).arg(path);
     command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     command.env("TENURE_API_KEY", key);
     command
 }
 
-fn serve(options: &Options, config: &Path) -> Command {
-    let mut command = program(options, OPERATOR_KEY);
-    command.args(["serve", "--config"]).arg(config);
+pub(crate) fn serve(path: &Path) -> Command {
+    let mut command = program(path, OPERATOR_KEY);
+    command.arg("serve");
     command
 }
 
@@ -140,12 +159,18 @@ fn write_config(options: &Options, path: &Path) -> Outcome {
     let Limits { connections, waiters, sessions, session_waits } = Limits::of(options);
     let timer = options.timer_seconds;
     let config = format!(
-        "[server]\ndrain = 0.5\n[limits]\nchanges_kept = {timer}\nincidents_kept = {timer}\n\
-         connections = {connections}\nwaiters = {waiters}\nsessions = {sessions}\n"
+        "[server]\ndrain = 0.5\n[limits]\nchanges_kept = {timer}\nincidents_kept = {timer}\n"
+    );
+    // The new program must serve the old clients with its default limits.
+    if options.upgrade_from.is_some() {
+        return Ok(fs::write(path, config)?);
+    }
+    let config = format!(
+        "{config}connections = {connections}\nwaiters = {waiters}\nsessions = {sessions}\n"
     );
     fs::write(path, format!("{config}session_waits = {session_waits}\n"))?;
     // Earlier releases reject that setting.
-    if !serve(options, path).arg("--check").output()?.status.success() {
+    if !serve(&options.program).args(["--check", "--config"]).arg(path).output()?.status.success() {
         fs::write(path, config)?;
     }
     Ok(())

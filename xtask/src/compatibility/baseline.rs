@@ -106,9 +106,9 @@ impl Baseline {
         Ok(source)
     }
 
-    /// Builds its program once: as for the demo, and with two drivers.
+    /// Builds its program once: as for the demo, with the Redis port and two drivers.
     pub(super) fn build_program(&self) -> Result<PathBuf, String> {
-        const FEATURES: &str = "tenure/postgres,tenure/sqlite";
+        const FEATURES: &str = "redis-port,tenure/postgres,tenure/sqlite";
         self.make_once("tenure", FEATURES, |program| {
             let target = self.directory.join("build");
             let mut build =
