@@ -8,6 +8,13 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} serves no requests: nobody gets or renews a lock there"
+      - alert: TenureAbsent
+        # With the second part, servers that are scraped under another job name count, too.
+        expr: absent(up{job="tenure"}) and on () absent(tenure_ready)
+        for: 2m
+        labels: { severity: page }
+        annotations:
+          summary: "Prometheus finds no server: none runs, or none is monitored"
       - alert: TenureFollowerBehind
         expr: tenure_raft_follower_lag > 100
         for: 2m

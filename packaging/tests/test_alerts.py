@@ -108,6 +108,18 @@ def test_node_that_is_down_and_then_a_lost_majority(servers: Servers) -> None:
     assert_firing(servers, record(servers), "TenureNotReady")
 
 
+def test_no_target_remains(servers: Servers) -> None:
+    servers.start_one()
+    before = record(servers)
+    assert_firing(servers, before + [{}] * SCRAPES, "TenureAbsent")
+
+
+def test_server_under_another_job_name_is_not_absent(servers: Servers) -> None:
+    servers.start_one()
+    samples = {name.replace('job="tenure"', 'job="locks"'): value for name, value in scrape(servers).items()}
+    assert_firing(servers, [samples] * SCRAPES)
+
+
 def test_stuck_waiter(servers: Servers) -> None:
     server = servers.start_one()
     start_election(servers)
