@@ -4,6 +4,7 @@ mod connector;
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod dialect;
 mod layout;
+mod login;
 mod notifications;
 mod settings;
 mod setup;

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, Row, raw_sql};
 
-use super::{statements, warnings};
+use super::{login, statements, warnings};
 use crate::drivers::sql::{
     Connect, ConnectError, Encryption, Host, Hosts, LowMarks, apply_settings,
 };
@@ -48,7 +48,7 @@ impl Host for PgHost {
     /// The server's time limits are shorter than ours: a statement that takes too long certainly fails, and is not
     /// executed after the client has given up.
     async fn connect(&self, timeout: Duration) -> Result<PgConnection, ConnectError> {
-        let mut connection = self.0.connect().await?;
+        let mut connection = login::log_in(self.0.clone()).await?;
         let settings = format!(
             "SET statement_timeout = {}; SET lock_timeout = {}; \
              SET default_transaction_isolation = 'read committed'; SET client_min_messages = warning",
