@@ -96,7 +96,7 @@ impl Database {
     }
 }
 
-/// A key that a lock library uses besides its locks.
+/// A key that a lock library uses besides its locks. Unless it is a latch, other programs can use it as a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Auxiliary {
     /// Redisson lists its channel among the keys of a script.
@@ -112,7 +112,8 @@ impl Auxiliary {
         if key.starts_with(b"redisson_lock__channel:") {
             Some(Auxiliary::Channel)
         } else if key.starts_with(b"redisson_unlock_latch:") {
-            Some(Auxiliary::Latch)
+            // Redisson appends the lock's name, with a hash tag, and an ID.
+            (key.contains(&b'{') && !key.ends_with(b"}")).then_some(Auxiliary::Latch)
         } else {
             // A client can add a prefix to all keys.
             key.ends_with(b"symfony_check_support_time").then_some(Auxiliary::TimeProbe)

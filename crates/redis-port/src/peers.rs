@@ -32,7 +32,7 @@ pub(crate) enum PeerEvent {
 }
 
 pub(crate) fn open(messages: &Messages, subject: &str, own: PeerId) -> (PeerSender, PeerReceiver) {
-    let topic = Topic::new(format!("{INTERNAL_TOPIC_PREFIX}redis/{subject}")).expect("it is short");
+    let topic = Topic::new(format!("{INTERNAL_TOPIC_PREFIX}{subject}")).expect("it is short");
     let listener = messages.listen([topic.clone()]);
     (PeerSender { messages: messages.clone(), topic, own }, PeerReceiver { listener, own })
 }

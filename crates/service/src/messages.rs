@@ -26,8 +26,8 @@ use topic_shard::TopicShard;
 /// reads all messages, there is one. All programs over one database must use the same number.
 const SHARDS_MAX: usize = 16;
 
-/// The beginning of the topics on which servers talk to each other. Clients cannot use them.
-pub const INTERNAL_TOPIC_PREFIX: &str = "~tenure/";
+/// The beginning of the topics on which the Redis ports of servers talk to each other. Clients cannot use them.
+pub const INTERNAL_TOPIC_PREFIX: &str = "~tenure/redis/";
 
 /// Publishes messages and delivers them; a cheap handle. All listeners of a process share one.
 #[derive(Clone)]

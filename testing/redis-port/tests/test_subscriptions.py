@@ -90,6 +90,7 @@ async def test_client_cannot_publish_as_a_sentinel(tenure: Tenure, client: Clien
     assert await client.call("PUBLISH +switch-master text") == FORBIDDEN
     with pytest.raises(RuntimeError, match="reserved"):
         await tenure.cluster.call("POST", "/v1/topics/~tenure%2Fredis%2Fsentinels", {})
+    await tenure.cluster.call("POST", "/v1/topics/~tenure%2Fnews", {})
 
 
 @on_the_log

@@ -61,15 +61,17 @@ impl<'a> Runner<'a> {
         Decision { copy, result }
     }
 
-    /// Adds the locks of a database that a script has selected for one of its keys. False: it has not.
+    /// Adds the locks of a database that a script has selected for one of its keys, or an [`Auxiliary`] key that it has
+    /// used as a lock. False: it has done neither.
     pub(super) fn add_absent_key(&mut self, copy: &Transaction) -> Result<bool, Error> {
         let absent = copy.absent_key().filter(|(_, key)| self.program.has_key(key));
         let Some((database, key)) = absent else { return Ok(false) };
-        if Auxiliary::of(key).is_some() {
+        if Auxiliary::of(key) == Some(Auxiliary::Latch) {
             return Err(Error::reserved_key(key));
         }
         let (identity, names) = (&self.job.identity, self.names.to_mut());
         identity.must_cover(database.lock_name(key))?;
+        names.push(database.lock_name(key));
         self.program.add_names(*database, names);
         names.retain(|name| identity.covers(name.as_str()));
         names.sort();

@@ -100,7 +100,13 @@ impl Program {
             names.extend_from_slice(&watch.names);
         }
         for call in self.calls() {
-            for key in call.keys().filter(|key| Auxiliary::of(key).is_none()) {
+            let is_lock = |key: &[u8]| match Auxiliary::of(key) {
+                Some(Auxiliary::Channel | Auxiliary::TimeProbe) => {
+                    matches!(call, Call::Command(..))
+                }
+                auxiliary => auxiliary.is_none(),
+            };
+            for key in call.keys().filter(|key| is_lock(key)) {
                 names.push(database.lock_name(key));
             }
         }

@@ -1,4 +1,4 @@
-//! Commands on the keys that libraries use besides their locks. None of these keys is a lock.
+//! Commands on the keys that libraries use besides their locks.
 
 use super::{Transaction, Write};
 use crate::error::Error;
@@ -10,13 +10,14 @@ use crate::verb::Verb;
 const RELEASED: &[u8] = b"1";
 
 impl Transaction {
+    /// `None`: the command uses the key as a lock.
     pub(super) fn execute_on_auxiliary(
         &mut self,
-        auxiliary: Auxiliary,
         verb: Verb,
         key: &[u8],
         rest: &[&[u8]],
-    ) -> Result<Reply, Error> {
+    ) -> Result<Option<Reply>, Error> {
+        let Some(auxiliary) = Auxiliary::of(key) else { return Ok(None) };
         let is_px = |option: &[u8]| option.eq_ignore_ascii_case(b"PX");
         let reply = match (auxiliary, verb, rest) {
             (Auxiliary::TimeProbe, Verb::Set, [_, option, b"1"]) if is_px(option) => {
@@ -28,9 +29,10 @@ impl Transaction {
             (Auxiliary::Latch, Verb::Get, []) => Some(self.latch(Latch::id_of(key))),
             // Each unlock has a key of its own, so an old latch does no harm.
             (Auxiliary::Latch, Verb::Del, []) => Some(Reply::Integer(0)),
-            _ => None,
+            (Auxiliary::Latch, ..) => None,
+            _ => return Ok(None),
         };
-        reply.ok_or_else(|| Error::reserved_key(key))
+        reply.map(Some).ok_or_else(|| Error::reserved_key(key))
     }
 
     fn latch(&mut self, id: LatchId) -> Reply {

@@ -5,7 +5,7 @@ use tenure_core::limits;
 
 use super::Transaction;
 use crate::error::Error;
-use crate::keys::{Auxiliary, Database, Value};
+use crate::keys::{Database, Value};
 use crate::reply::Reply;
 use crate::request::{UpperCase, integer};
 use crate::verb::Verb;
@@ -39,8 +39,8 @@ impl Transaction {
     /// Executes a command. [`Verb::parse`] has checked the number of its arguments.
     pub(crate) fn execute(&mut self, verb: Verb, arguments: &[&[u8]]) -> Result<Reply, Error> {
         let (key, rest) = (arguments[0], &arguments[1..]);
-        if let Some(auxiliary @ (Auxiliary::Latch | Auxiliary::TimeProbe)) = Auxiliary::of(key) {
-            return self.execute_on_auxiliary(auxiliary, verb, key, rest);
+        if let Some(reply) = self.execute_on_auxiliary(verb, key, rest)? {
+            return Ok(reply);
         }
         match verb {
             Verb::Set => self.set_with_options(key, rest[0], &rest[1..]),

@@ -96,7 +96,7 @@ fn what_one_command_cannot_do_or_check_is_rejected() {
         ("HSETNX free f 1; HSET free g 1", Reason::Unsupported),
         ("ZADD free 1 reader; EXPIRE free 9", Reason::Unsupported),
         ("SETNX free x; PUBLISH channel x", Reason::Unsupported),
-        ("SET redisson_unlock_latch:a 1 PX 9", Reason::Unsupported),
+        ("SET redisson_unlock_latch:{a}:1 1 PX 9", Reason::Unsupported),
         ("SET mine x XX; SET mine2 x XX", Reason::Unsupported),
         ("EXPIRE mine 20; EXPIRE mine2 30", Reason::Unsupported),
         ("PTTL mine; DEL mine", Reason::Unsupported),
