@@ -1,6 +1,7 @@
 //! What all parts of one connected program share: the router, its sessions, and the cleanup in the background.
 
 pub(crate) mod closing;
+mod run_sessions;
 mod sending;
 mod sessions;
 mod start;
@@ -70,6 +71,7 @@ pub(crate) struct Client {
     session: Mutex<Option<Arc<SessionState>>>,
     /// All sessions, that one included.
     sessions: WeakList<SessionState>,
+    pub(crate) run_sessions: run_sessions::RunSessions,
     /// Why the last attempt to open a session has failed.
     session_failure: parking_lot::Mutex<Option<Failure>>,
     /// `None` until the client is closed and its backend has stopped.

@@ -126,6 +126,10 @@ impl Failure {
         matches!(self, Failure::Refused(it) if it.limit.as_deref() == Some("requests_per_second"))
     }
 
+    pub(super) fn is_of_session_limit(&self) -> bool {
+        matches!(self, Failure::Refused(it) if it.limit.as_deref() == Some("sessions"))
+    }
+
     /// Whether the server is too old for the route.
     pub(crate) fn is_unknown_route(&self) -> bool {
         matches!(

@@ -76,12 +76,17 @@ impl Start {
     }
 
     async fn start_job(&mut self) -> Started {
-        let plan = self.plan().await?;
+        let mut plan = self.plan().await?;
         let mut session = self.open_session(plan.ttl.get()).await?;
+        // In the client's session it polls: a place in the queue would outlast a cancellation.
+        plan.hold = plan.hold.filter(|_| self.client.run_sessions.has(&session.state));
         self.adapt_to(plan);
         loop {
             let (mut response, sent) = self.send_start(&mut session).await?;
             self.limit_wait(&mut response);
+            if response.retry_after.is_none() {
+                self.client.run_sessions.end_start(&session.state);
+            }
             self.notify(JobNotice::Response(Box::new(response.clone())));
             if let Some(answer) = response.grant {
                 session.scheduled_at = response.scheduled_at.map(Into::into);
@@ -150,6 +155,11 @@ impl Start {
         self.body.scheduler == Some(true)
     }
 
+    /// Whether all its options also work in the client's session.
+    fn can_share_session(&self) -> bool {
+        self.body.every.is_some() && self.ttl.is_none() && self.body.overdue_after.is_none()
+    }
+
     /// Has the schedule checked.
     async fn plan(&self) -> Result<JobPlan, Failure> {
         let mut body = PlanJobRequest::default();
@@ -165,7 +175,14 @@ impl Start {
         let client = &self.client;
         let ttl = self.ttl.unwrap_or(default_ttl.max(client.options.session_ttl));
         let wait = if self.is_scheduler() { Some(client.options.retry.outage) } else { NO_WAIT };
-        Ok(RunSession::new(client.clone(), client.open_session(ttl, client.now(), wait).await?))
+        let opened = client.open_session(ttl, client.now(), wait).await;
+        let session = match opened.inspect(|own| client.run_sessions.add(own.clone())) {
+            Err(failure) if failure.is_of_session_limit() && self.can_share_session() => {
+                client.session(client.now(), NO_WAIT).await?
+            }
+            opened => opened?,
+        };
+        Ok(RunSession::new(client.clone(), session))
     }
 
     /// Sends one start under one ID. `session` has a report for as long as that start has begun a run, or a late copy

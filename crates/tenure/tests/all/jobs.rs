@@ -1,12 +1,12 @@
-//! Starts of scheduled jobs that have to wait for their lock.
+//! Starts of scheduled jobs that have to wait for their lock, or get no session of their own.
 
 use std::time::{Duration, SystemTime};
 
-use tenure::{Attempt, Once, State, Tenure};
+use tenure::{Attempt, Once, State, Tenure, Turn};
 use tokio::time::Instant;
 
 use crate::paused;
-use crate::world::{World, soon, wait_until};
+use crate::world::{Server, World, soon, wait_until};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -60,5 +60,31 @@ async fn start_leaves_the_queue_at_its_limit_when_dropped_and_when_closed() {
         };
         tokio::join!(job(&other).try_acquire(), close).0.unwrap_err();
         await_waiters(tenure, 0).await;
+    }
+}
+
+#[tokio::test]
+async fn one_session_suffices_for_runs_and_locks_in_any_order() {
+    let server = Server::start("memory");
+    for order in ["before", "inside", "after"] {
+        let key = serde_json::json!({"name": order, "roles": ["lock"], "sessions": 1});
+        let key = server.client().await.admin().add_key(serde_json::from_value(key).unwrap()).await;
+        let tenure = server.connect().api_key(key.unwrap().key).connect().await.unwrap();
+        let mut grants = Vec::new();
+        let mut lock = async |moment| {
+            if moment == order && grants.is_empty() {
+                grants.push(soon(tenure.lock(order).acquire()).await.unwrap());
+            }
+        };
+        lock("before").await;
+        for number in 0..3 {
+            let once = tenure.once(format!("{order}-{number}"), MINUTE);
+            assert!(matches!(
+                once.run(async |_| lock("inside").await).await.unwrap(),
+                Turn::Ran(())
+            ));
+        }
+        lock("after").await;
+        grants.remove(0).release().await.unwrap();
     }
 }

@@ -7,7 +7,7 @@ use tenure_api::{FinishJobRequest, JobOutcome, ReleaseRequest, RenewRequest};
 use tenure_core::{Lease, LockName, Note, RequestId, SessionHandle};
 
 use super::{CleanupTask, GiveUpAt, PendingSessionEnd, must_repeat};
-use crate::error::{LossReason, SessionEnd};
+use crate::error::LossReason;
 use crate::internal::calls::{FinishJob, Release, Renew};
 use crate::internal::lease::SessionState;
 use crate::internal::retry::Backoff;
@@ -15,6 +15,7 @@ use crate::internal::{Client, Denied, Failure};
 use crate::run_outcome::RunOutcome;
 
 /// The session of one run. Dropping it sends the report and ends the session, in the background.
+/// The client's own session stays open.
 pub(crate) struct RunSession {
     client: Arc<Client>,
     pub(crate) state: Arc<SessionState>,
@@ -80,16 +81,23 @@ impl Drop for RunSession {
 impl PendingRunEnd {
     /// Makes one attempt, and returns what has to be repeated.
     pub(super) async fn end(self: Box<Self>, client: &Client) -> Option<CleanupTask> {
-        if let Some(report) = &self.report {
-            let failure = report.send(client).await.err();
-            if must_repeat(&self.give_up_at, failure.as_ref(), client.now()) {
-                return Some(CleanupTask::EndRun(self));
-            }
+        let failure = match &self.report {
+            Some(report) => report.send(client).await.err(),
+            None => None,
+        };
+        if must_repeat(&self.give_up_at, failure.as_ref(), client.now()) {
+            return Some(CleanupTask::EndRun(self));
         }
-        self.session.end(SessionEnd::Closed);
-        PendingSessionEnd { session: self.session.handle, give_up_at: self.give_up_at }
-            .end(client)
-            .await
+        if !client.run_sessions.end(&self.session) {
+            // The lock stays held for as long as the client's session, so the report is repeated for as long.
+            let give_up_at = GiveUpAt::SessionEnd(self.session.clone());
+            let repeats = must_repeat(&give_up_at, failure.as_ref(), client.now());
+            return repeats.then_some(CleanupTask::EndRun(self));
+        }
+        let end = PendingSessionEnd { session: self.session.handle, give_up_at: self.give_up_at };
+        let rest = end.end(client).await;
+        client.run_sessions.remove(&self.session);
+        rest
     }
 }
 

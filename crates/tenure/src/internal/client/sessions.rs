@@ -31,13 +31,38 @@ impl Client {
             if let Some(session) = current.as_ref().filter(|session| session.ended().is_none()) {
                 return Ok(session.clone());
             }
-            let session = self.open_session(self.options.session_ttl, asked, wait).await?;
+            let session = self.open_or_take_over(asked, wait).await?;
             Ok(current.insert(session).clone())
         };
         self.until(self.deadline(began, wait), open).await.unwrap_or_else(|| {
             let last = self.session_failure.lock().clone();
             Err(last.unwrap_or_else(|| Failure::unavailable("no response in time")))
         })
+    }
+
+    /// Opens the client's session. If its own runs have used up the limit of sessions, takes over that of a run.
+    async fn open_or_take_over(
+        self: &Arc<Self>,
+        began: Moment,
+        wait: Option<Duration>,
+    ) -> Result<Arc<SessionState>, Failure> {
+        let ttl = self.options.session_ttl;
+        if !self.run_sessions.is_empty() {
+            let failure = match self.open_session(ttl, began, Some(Duration::ZERO)).await {
+                Ok(session) => return Ok(session),
+                Err(failure) => failure,
+            };
+            if failure.is_of_session_limit()
+                && let Some(session) = self.run_sessions.take()
+            {
+                if session.ended().is_none() {
+                    return Ok(session);
+                }
+                // If this fails, so does the next request.
+                let _ = self.end_session(&session).await;
+            }
+        }
+        self.open_session(ttl, began, wait).await
     }
 
     /// Opens a session and keeps it alive. The time for retries counts from `began`.

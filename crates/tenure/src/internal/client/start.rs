@@ -37,6 +37,7 @@ impl Client {
             router,
             session: Mutex::default(),
             sessions: WeakList::default(),
+            run_sessions: Default::default(),
             session_failure: parking_lot::Mutex::default(),
             close_result: watch::Sender::default(),
             is_closed: watch::Sender::default(),
