@@ -28,6 +28,9 @@ sections! {
         10 => place: Option<Place>,
         /// Whether the run of a client that sends no start counts even if it is cancelled at once.
         11 => counts_if_cancelled: bool,
+        /// Whether `once` of a client library has sent it. Then a release finishes the run, and a job that it creates without a
+        /// start can be [forgotten](crate::job::JobAction::Forget).
+        12 => is_of_once: bool,
     }
 }
 
@@ -57,6 +60,7 @@ impl Attributes {
             redis_details: None,
             has_no_ttl: false,
             counts_if_cancelled: false,
+            is_of_once: false,
             ..self.clone()
         })
         .filter(|kept| !kept.is_empty())

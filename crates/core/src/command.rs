@@ -336,6 +336,8 @@ pub struct Convert {
     pub lease: [u8; 32],
     /// [`Claim::Shared`] or [`Claim::Exclusive`].
     pub to: Claim,
+    /// A downgrade changes only a grant with this token, so that a late copy does not undo a later upgrade.
+    pub if_token: Option<Token>,
     /// How long an upgrade to exclusive may wait.
     pub wait: Duration,
 }

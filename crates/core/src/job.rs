@@ -69,6 +69,8 @@ sections! {
     /// What the latest start has set besides the schedule.
     struct JobSettings {
         1 => overdue_after: Option<Duration>,
+        /// Whether only clients that send no [`Start`] have used the job.
+        2 => is_implicit: bool,
     }
 }
 
@@ -203,6 +205,14 @@ impl Job {
         }
     }
 
+    /// Whether a client that knows no jobs has used the name once, as for one mail, and no second run has come in time.
+    pub fn is_abandoned(&self, now: WallTime) -> bool {
+        self.settings.is_implicit
+            && self.progress.used[1].is_none()
+            && self.due_from() <= now
+            && self.state(now) == JobState::Overdue
+    }
+
     /// The last run that has ended.
     pub fn last_ended_run(&self) -> Option<&Run> {
         self.runs.iter().find(|run| run.end.is_some())
@@ -228,7 +238,12 @@ impl Job {
         self.replaced.as_ref().filter(|other| self.has_conflict && now < other.expires)
     }
 
-    fn failure(&self) -> Option<&Run> {
+    pub(crate) fn set_implicit(&mut self, is_implicit: bool) {
+        self.settings.is_implicit = is_implicit;
+    }
+
+    /// The last run that has ended, if it did not succeed.
+    pub fn failure(&self) -> Option<&Run> {
         self.last_ended_run().filter(|run| !matches!(run.end, Some((RunResult::SUCCESS, _))))
     }
 
@@ -374,6 +389,8 @@ pub enum JobAction {
     Declare(Start, StartTerms),
     /// Records the last run from before format version 5, which only the history of the lock has.
     Adopt,
+    /// Removes the job if it [is abandoned](Job::is_abandoned).
+    Forget,
 }
 
 impl JobAction {

@@ -350,7 +350,13 @@ impl Grant {
     ) -> Result<Result<(tenure_api::Grant, Validity), Failure>, Error> {
         self.client
             .start(|client| {
-                calls::convert(client, self.held.clone(), self.name.clone(), mode, wait)
+                calls::convert(
+                    client,
+                    self.held.clone(),
+                    (self.name.clone(), self.token()),
+                    mode,
+                    wait,
+                )
             })
             .await
     }

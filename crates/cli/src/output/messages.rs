@@ -86,6 +86,10 @@ pub(crate) fn describe_holders(view: &LockView) -> String {
     let Some(first) = view.holders.first() else {
         return match view.opens_in.get() {
             Duration::ZERO => "free".to_owned(),
+            // Plain requests do not wait for a job.
+            due_in if view.purpose == Some(PurposeName::Job) => {
+                format!("not held; its job is due in {}", format_duration(due_in))
+            }
             opens_in => format!(
                 "unavailable for another {} (interval or lock delay)",
                 format_duration(opens_in)

@@ -53,6 +53,25 @@ fn wrong_schedule_is_rejected_by_the_name_of_its_flag() {
 }
 
 #[test]
+fn job_stays_listed_while_its_lock_is_used_between_runs() {
+    for server in [Server::start(), Server::start_over("sqlite:locks.db")] {
+        run(&mut once(&server, &RARELY, "true"));
+        let who = server.stdout_of(&["who", "report"]);
+        assert!(who.starts_with("report: not held; its job is due in"), "{who}");
+        let held = server.stdout_of(&["lock", "-n", "report", "--", "tenure", "ls", "--jobs"]);
+        assert!(held.contains("report"), "{held}");
+        assert!(server.stdout_of(&["ls", "--jobs"]).contains("report"));
+    }
+}
+
+#[test]
+fn run_whose_command_releases_the_lock_has_finished() {
+    let server = Server::start();
+    run(&mut once(&server, &RARELY, "tenure release report"));
+    assert_eq!(runs(&server), ["scheduled finished"]);
+}
+
+#[test]
 fn another_schedule_is_reported_without_a_terminal() {
     let server = Server::start();
     run(&mut once(&server, &RARELY, "true"));

@@ -83,8 +83,13 @@ pub fn is_redis_lease(lease: &[u8; 32]) -> bool {
 /// The attributes of an acquire. Its note is the client's own text, and reports no outcome.
 pub fn of_acquire(owner: Option<&Owner>) -> Attributes {
     let purpose = owner.and_then(purpose);
-    let counts_if_cancelled = purpose == Some(Purpose::Job);
-    Attributes { purpose, counts_if_cancelled, ..Attributes::default() }
+    let is_of_once = purpose == Some(Purpose::Job);
+    Attributes { purpose, counts_if_cancelled: is_of_once, is_of_once, ..Attributes::default() }
+}
+
+/// The attributes of the start of a job.
+pub fn of_start(owner: Option<&Owner>) -> Attributes {
+    Attributes { is_of_once: of_acquire(owner).is_of_once, ..Attributes::default() }
 }
 
 /// The attributes of a renewal with this note.

@@ -24,15 +24,16 @@ impl Machine {
         // A client that knows the lease has received the grant.
         self.set_grace(id, None);
         self.restart_record_ttl(id);
-        let has = self.ticket(id).part(&convert.name).expect("the ticket holds the lock").claim;
-        match (has, convert.to) {
+        let part = self.ticket(id).part(&convert.name).expect("the ticket holds the lock");
+        let is_current = convert.if_token.is_none_or(|token| token == part.token);
+        match (part.claim, convert.to) {
             (_, Claim::Permits { .. }) => Err(invalid("mode", "must be shared or exclusive")),
-            (Claim::Exclusive, Claim::Shared) => {
+            (Claim::Exclusive, Claim::Shared) if is_current => {
                 self.downgrade(id, &convert.name);
                 Ok(Answer::Granted(Box::new(self.granted(id))))
             }
             (Claim::Shared, Claim::Exclusive) => self.upgrade(id, convert),
-            (Claim::Shared, Claim::Shared) => {
+            (Claim::Shared, Claim::Shared) if is_current => {
                 // This also cancels a waiting upgrade, for a client that did not receive its result.
                 self.end_upgrade(id, &convert.name, Ended::Cancelled, Attribution::default());
                 self.grant_waiters([convert.name.clone()]);

@@ -73,7 +73,7 @@ impl Machine {
         attempt.session = request.life.session().filter(|_| is_explicit);
         let place = self.place_of(request);
         attempt.is_second_in_group = self.is_second_in_group(name, start, place);
-        let mut job = self.take_job(name).unwrap_or_else(|| Job::new(&attempt));
+        let mut job = self.job_for(request, &attempt);
         if let Some((past, opens_at)) = self.delaying_grant(name) {
             once::adopt_delay(&mut job, past, opens_at);
         }
@@ -109,7 +109,7 @@ impl Machine {
                 StartAnswer { result: Err(skipped), warning: missed.or(warning) }
             }
         };
-        self.extensions.jobs.insert(name.clone(), Arc::new(job));
+        self.store_job(name, job);
         if let Some(id) = place {
             self.leave_unused_place(id, &answer);
         }
@@ -118,6 +118,20 @@ impl Machine {
         } else {
             Ok(once::answer_as_acquire(answer, || self.held_by(name)))
         }
+    }
+
+    /// Takes the job of a start out of the state, or creates it.
+    fn job_for(&mut self, request: &Acquire, attempt: &Attempt<'_>) -> Job {
+        let name = &request.wants[0].name;
+        let mut job = self.take_job(name).unwrap_or_else(|| {
+            let mut job = Job::new(attempt);
+            job.set_implicit(request.attributes.is_of_once);
+            job
+        });
+        if request.start.is_some() {
+            job.set_implicit(false);
+        }
+        job
     }
 
     /// Adds the run to the answer of a repeated start.
@@ -143,6 +157,7 @@ impl Machine {
             JobAction::Remove(operator) => self.remove_job(name, operator)?,
             JobAction::Declare(start, terms) => self.declare_job(name, start, *terms)?,
             JobAction::Adopt => self.adopt_job(name),
+            JobAction::Forget => self.forget_job(name),
         };
         Ok(Answer::JobChanged { is_accepted })
     }
@@ -161,7 +176,7 @@ impl Machine {
         let (ticket, stored) = (self.ticket(id), self.stored_attributes(id));
         let outcome = match stored.and_then(|stored| stored.outcome) {
             Some(end) => Some(RunResult::Reported(end)),
-            None if once::has_finished(ticket, ended) => {
+            None if once::has_finished(ticket, stored, ended) => {
                 Some(RunResult::Reported(RunEnd::Finished))
             }
             None if once::has_not_begun(ticket, stored, ended, self.state.now) => None,
@@ -265,6 +280,20 @@ impl Machine {
             self.end_delay(name, Attribution::of(operator));
             self.grant_waiters([name.clone()]);
         }
+        self.clean_up_after_job(name);
+        Ok(true)
+    }
+
+    fn forget_job(&mut self, name: &LockName) -> bool {
+        let is_abandoned = self.job(name).is_some_and(|job| job.is_abandoned(self.state.wall));
+        if is_abandoned {
+            self.extensions.jobs.remove(name);
+            self.clean_up_after_job(name);
+        }
+        is_abandoned
+    }
+
+    fn clean_up_after_job(&mut self, name: &LockName) {
         if self.extensions.jobs.is_empty() {
             self.extensions.periods_end = Time::ZERO;
         }
@@ -275,7 +304,6 @@ impl Machine {
         {
             self.state.idle.push_back((self.state.now, name.clone()));
         }
-        Ok(true)
     }
 
     fn refuse_while_running(&self, name: &LockName) -> RuleResult<()> {
@@ -303,6 +331,11 @@ impl Machine {
 
     fn active_ticket(&self, name: &LockName) -> Option<TicketId> {
         Some(self.job(name)?.active.as_ref()?.ticket)
+    }
+
+    fn store_job(&mut self, name: &LockName, job: Job) {
+        self.extensions.jobs.insert(name.clone(), Arc::new(job));
+        self.index.job_locks.insert(name.clone());
     }
 
     fn take_job(&mut self, name: &LockName) -> Option<Job> {

@@ -41,9 +41,11 @@ impl Machine {
         page: &Page<'a>,
     ) -> impl Iterator<Item = (&'a LockName, &'a Lock)> + use<'a> {
         let Page { held, jobs, .. } = *page;
-        let is_job = move |lock| self.purpose_of(lock) == Some(Purpose::Job);
+        let is_job = move |name, lock| {
+            self.job(name).is_some() || self.purpose_of(lock) == Some(Purpose::Job)
+        };
         self.covered(page)
-            .filter(move |(_, lock)| (!held || lock.is_held()) && (!jobs || is_job(lock)))
+            .filter(move |(name, lock)| (!held || lock.is_held()) && (!jobs || is_job(name, lock)))
     }
 
     /// Like [`Self::matching`], but held or not.
@@ -59,7 +61,7 @@ impl Machine {
         let locks: Locks<'a> = if page.waited || page.jobs {
             let index = if page.waited { &self.index.waited_locks } else { &self.index.job_locks };
             let names = index.range::<str, _>((from, Bound::Unbounded));
-            Box::new(names.map(|name| (name, self.known_lock(name))))
+            Box::new(names.filter_map(|name| Some((name, self.state.locks.get(name)?))))
         } else {
             Box::new(self.state.locks.from::<str>(from))
         };

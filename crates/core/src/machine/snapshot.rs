@@ -63,7 +63,7 @@ impl Machine {
             if lock.queue_length() > 0 {
                 self.index.waited_locks.insert(name.clone());
             }
-            if self.last_run(lock).is_some() {
+            if self.last_run(lock).is_some() || self.job(name).is_some() {
                 self.index.job_locks.insert(name.clone());
             }
             self.index.idle_locks += usize::from(lock.idle_since().is_some());

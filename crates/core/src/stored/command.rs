@@ -12,7 +12,7 @@ use crate::command::{
     Acquire, Break, Cancel, Command, Convert, Detach, EndDelay, EndSession, HandOver, KeyRecord,
     OpenSession, RecallHolders, Release, Renew, Resize, Shorten,
 };
-use crate::id::{SessionHandle, TicketId};
+use crate::id::{SessionHandle, TicketId, Token};
 use crate::job::JobCommand;
 use crate::receipt::Receipt;
 use crate::row::{TakeIds, WriteRow};
@@ -62,6 +62,7 @@ pub(super) enum StoredCommand<'a> {
     RenewByToken(Fields<'a, RenewByToken>),
     AmendOrHandOver(Fields<'a, Amend>),
     ReleaseWithReceipt { release: Fields<'a, Release>, receipt: Receipt },
+    ConvertIf { convert: Fields<'a, Convert>, token: Token },
 }
 
 /// Encodes a command.
@@ -102,7 +103,10 @@ impl<'a> StoredCommand<'a> {
             },
             Command::Cancel(it) => Self::Cancel(it.into()),
             &Command::Detach(Detach { ticket, returning }) => Self::Detach { ticket, returning },
-            Command::Convert(it) => Self::Convert(it.into()),
+            Command::Convert(it) => match it.if_token {
+                Some(token) => Self::ConvertIf { convert: it.into(), token },
+                None => Self::Convert(it.into()),
+            },
             Command::HandOver(it) => Self::HandOver(it.into()),
             Command::Recall(it) => Self::Recall(it.into()),
             Command::Break(it) => Self::Break(it.into()),
@@ -179,6 +183,9 @@ impl<'a> StoredCommand<'a> {
             Self::Amend(it) => Command::Amend(it.into_box()),
             Self::RenewByToken(it) => Command::RenewByToken(it.into_box()),
             Self::AmendOrHandOver(it) => Command::Amend(it.with(|it| it.can_hand_over = true)),
+            Self::ConvertIf { convert, token } => {
+                Command::Convert(convert.with(|it| it.if_token = Some(token)))
+            }
             Self::ReleaseWithReceipt { release, receipt } => {
                 Command::Release(release.with(|it| it.receipt = Some(receipt)))
             }

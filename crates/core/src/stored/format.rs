@@ -32,6 +32,8 @@ impl FormatVersion {
     pub const SCHEDULERS: Self = FormatVersion(9);
     /// Adds receipts, a new token for a new Redis value, and room for the Redis port's own row and sessions.
     pub const REDIS_HOLDERS: Self = FormatVersion(9);
+    /// Adds [`Convert::if_token`](crate::Convert::if_token).
+    pub const CONDITIONAL_DOWNGRADE: Self = FormatVersion(9);
     /// The highest version that this program knows.
     pub const LATEST: Self = Self::PAGES;
 

@@ -11,6 +11,7 @@
 //! | 8 | | the API keys of history entries | an ended grant keeps its API key |
 //! | 9 | [`StartTerms`](crate::job::StartTerms), [`Attributes::place`], [`Attributes::counts_if_cancelled`], [`JobAction::Declare`], [`JobAction::Adopt`] | compact records and their pages, in a database | |
 //! | 9 | [`can_hand_over`](crate::Amend::can_hand_over), [`receipt`](crate::Release::receipt), details without [`Attributes::redis_value`] | receipts | no limit applies to the Redis port's own row and sessions |
+//! | 9 | [`Attributes::is_of_once`], [`JobAction::Forget`], [`if_token`](crate::Convert::if_token) | | |
 
 use std::time::Duration;
 
@@ -36,7 +37,9 @@ impl Command {
             Command::RenewByToken(_) => needs("this extension", FormatVersion::AMEND),
             _ if has_details => needs("this kind of key", FormatVersion::AMEND),
             Command::Job(job) => Some(match job.action {
-                JobAction::Declare(..) | JobAction::Adopt => Requirement::SCHEDULERS,
+                JobAction::Declare(..) | JobAction::Adopt | JobAction::Forget => {
+                    Requirement::SCHEDULERS
+                }
                 JobAction::Finish(_) | JobAction::Rerun(..) | JobAction::Remove(_) => {
                     Requirement::JOBS
                 }
@@ -78,6 +81,7 @@ impl Command {
             Command::RaiseFormat { to } => FormatVersion::SECTIONS.max(*to),
             Command::Amend(amend) if amend.can_hand_over => FormatVersion::REDIS_HOLDERS,
             Command::Release(release) if release.receipt.is_some() => FormatVersion::REDIS_HOLDERS,
+            Command::Convert(it) if it.if_token.is_some() => FormatVersion::CONDITIONAL_DOWNGRADE,
             _ if self.note_to_copy().is_some() => FormatVersion::REDIS_HOLDERS,
             _ if self.has_terms_of_start() => FormatVersion::SCHEDULERS,
             _ if self.attributes().is_some_and(|it| !it.is_empty()) => FormatVersion::SECTIONS,
@@ -100,6 +104,11 @@ impl Command {
         }
         if version < FormatVersion::SCHEDULERS {
             self.drop_terms_of_start();
+        }
+        if let Command::Convert(convert) = &mut self
+            && version < FormatVersion::CONDITIONAL_DOWNGRADE
+        {
+            convert.if_token = None;
         }
         if let Some(attributes) = self.attributes_mut()
             && version < FormatVersion::SECTIONS
@@ -168,12 +177,15 @@ impl Command {
     fn has_terms_of_start(&self) -> bool {
         let has_terms = |it: &Acquire| it.start.as_ref().is_some_and(|start| start.terms.is_some());
         matches!(self, Command::Acquire(acquire) if has_terms(acquire))
-            || self.attributes().is_some_and(|it| it.place.is_some() || it.counts_if_cancelled)
+            || self
+                .attributes()
+                .is_some_and(|it| it.place.is_some() || it.counts_if_cancelled || it.is_of_once)
     }
 
     fn drop_terms_of_start(&mut self) {
         if let Some(attributes) = self.attributes_mut() {
-            (attributes.place, attributes.counts_if_cancelled) = (None, false);
+            attributes.place = None;
+            (attributes.counts_if_cancelled, attributes.is_of_once) = (false, false);
         }
         if let Command::Acquire(acquire) = self
             && let Some(start) = &mut acquire.start

@@ -9,6 +9,7 @@
 //! | `lowered-from-N` | commands of this format, with the digests of `for_version` for each lower one |
 //! | `queued-starts-STORAGE` | the commands of format 9 that `format-9` lacks: terms and places of starts, declarations and adoptions |
 //! | `redis-holders` | further commands of format 9, also lowered to 8: amendments that hand over, receipts, values without a copy |
+//! | `release-0.2.0` | all commands of format 9, among them conditional downgrades and the runs of `once` |
 //! | `rare-cases` | short runs, each for a branch of the rules of formats 1 to 8 that the others miss |
 //!
 //! For a new format, [`WRITE_PINS`] adds its three files.
@@ -85,6 +86,11 @@ fn queued_starts_have_their_pinned_results() {
 #[test]
 fn redis_holders_have_their_pinned_results() {
     check("redis-holders");
+}
+
+#[test]
+fn released_format_9_has_its_pinned_results() {
+    check("release-0.2.0");
 }
 
 /// Writes only files that do not exist.

@@ -37,7 +37,7 @@ impl RecordCounts {
         RecordCounts {
             grants,
             waiters: count(content.state.ids().count()) - grants,
-            has_job: content.state.has_run(),
+            has_job: content.state.job().is_some() || content.state.has_run(),
             held_since: written_at - micros(oldest_hold.unwrap_or_default()),
             waiting_since: content
                 .state

@@ -81,7 +81,7 @@ pub(crate) struct RecordSummary {
 impl RecordSummary {
     /// Whether the lock is unused, and not that of a job.
     pub(super) fn is_idle(&self) -> bool {
-        self.unused && self.state.job().is_none() && !self.counts.has_job
+        self.unused && !self.counts.has_job
     }
 
     pub(super) fn of(snapshot: &RecordSnapshot) -> Self {

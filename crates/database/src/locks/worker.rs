@@ -378,7 +378,8 @@ pub(crate) fn session_of_command(command: &Command) -> Option<SessionHandle> {
             JobAction::Rerun(..)
             | JobAction::Remove(_)
             | JobAction::Declare(..)
-            | JobAction::Adopt => None,
+            | JobAction::Adopt
+            | JobAction::Forget => None,
         },
         Command::Renew(renew) => return session_of_target(&renew.target),
         Command::Release(release) => return session_of_target(&release.target),

@@ -276,6 +276,7 @@ async fn upgrade_times_out_when_another_coordinator_ends_its_wait() {
         name: name("a"),
         lease: upgraded.lease.unwrap().hash(),
         to: Claim::Exclusive,
+        if_token: None,
         wait: Duration::from_millis(900),
     };
     let reply = one.submit(Command::Convert(Box::new(convert))).await.unwrap();

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tenure_api::BadReason;
-use tenure_core::{LockName, RequestId, Role, SessionHandle};
+use tenure_core::{LockName, RequestId, Role, SessionHandle, Token};
 
 use super::reply::{self, Format};
 use crate::app::App;
@@ -24,6 +24,7 @@ use crate::request_kind::RequestKind;
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 const TENURE_SESSION: &str = "tenure-session";
+const TENURE_TOKEN: &str = "tenure-token";
 
 /// Where the names of a route are in a path, still encoded. A route has at most two.
 pub(super) type Names = [Range<usize>; 2];
@@ -127,6 +128,13 @@ impl Call {
             Some(field) if field != handle => Err(Error::exclusive("session", TENURE_SESSION)),
             _ => Ok(Some(handle)),
         }
+    }
+
+    /// The token that the client knows its grant by. It is in a header, which earlier servers ignore.
+    pub(super) fn token(&self) -> Result<Option<Token>, Error> {
+        let invalid = |_| Error::field(TENURE_TOKEN, BadReason::Syntax, "this is not a token");
+        let text = header(&self.parts.headers, TENURE_TOKEN)?;
+        text.map(|text| text.parse().map(Token::new).map_err(invalid)).transpose()
     }
 
     /// The request's id: in a field of its body or in the header `Idempotency-Key`, quoted or bare.

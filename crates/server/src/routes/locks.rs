@@ -124,13 +124,17 @@ pub(super) async fn release_many(mut call: Call) -> Result<Response, Error> {
 
 /// Changes the mode of a held lock.
 #[utoipa::path(
-    post, path = "/v1/locks/{name}/convert", tag = "locks", params(("name" = String, Path, description = "The lock")),
+    post, path = "/v1/locks/{name}/convert", tag = "locks",
+    params(
+        ("name" = String, Path, description = "The lock"),
+        ("Tenure-Token" = Option<u64>, Header, description = "A downgrade changes only a grant with this token"),
+    ),
     request_body = ConvertRequest, responses((status = 200, body = Grant), (status = "default", body = Problem))
 )]
 pub(super) async fn convert(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Lock)?;
     let request: ConvertRequest = call.read().await?;
-    call.ok(&call.app.service.convert(&caller, name, request).await?)
+    call.ok(&call.app.service.convert(&caller, name, request, call.token()?).await?)
 }
 
 /// Whether a token belongs to a live grant.

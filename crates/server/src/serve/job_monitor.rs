@@ -14,6 +14,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL_PER_JOB: Duration = Duration::from_micros(100);
 /// The time between two searches for jobs of an earlier format, while one of them is running.
 const ADOPTION_INTERVAL: Duration = Duration::from_secs(30);
+/// The time between two searches for abandoned jobs.
+const FORGET_INTERVAL: Duration = Duration::from_secs(10);
 /// Lines of one check. Further jobs are logged by the next ones.
 const LINES_MAX: usize = 100;
 
@@ -46,6 +48,14 @@ pub(super) async fn adopt_earlier_jobs(app: App) {
             Ok(false) => tokio::time::sleep(ADOPTION_INTERVAL).await,
             Err(_) => tokio::time::sleep(CHECK_INTERVAL).await,
         }
+    }
+}
+
+pub(super) async fn forget_abandoned_jobs(app: App) {
+    loop {
+        tokio::time::sleep(FORGET_INTERVAL).await;
+        // The backend reports its outages, and the next search finds the same jobs.
+        let _ = app.service.forget_abandoned_jobs().await;
     }
 }
 

@@ -40,6 +40,7 @@ pub(super) fn spawn(
     tasks.spawn(report_limits(app.clone()));
     tasks.spawn(job_monitor::run(app.clone()));
     tasks.spawn(job_monitor::adopt_earlier_jobs(app.clone()));
+    tasks.spawn(job_monitor::forget_abandoned_jobs(app.clone()));
     tasks.spawn(audit_log::log_events(audit_events));
     let service = app.service.clone();
     tasks.spawn(async move { incidents.run(&service).await });

@@ -40,7 +40,7 @@ impl Continuation {
         Some(Acquire {
             wait: (self.until.since(now) + PLACE_SLACK).min(limits::WAIT_MAX),
             request: RequestName::Client(id),
-            attributes: Attributes { purpose, place, has_not_begun: true, ..Attributes::default() },
+            attributes: Attributes { purpose, place, has_not_begun: true, ..start.attributes },
             start: None,
             ..start
         })

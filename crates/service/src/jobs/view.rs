@@ -62,6 +62,10 @@ pub(crate) fn state_name(job: &Job, now: WallTime) -> JobStateName {
         JobState::Ok => JobStateName::Ok,
         JobState::Running => JobStateName::Running,
         JobState::Failed => JobStateName::Failed,
+        // The server is about to forget it.
+        JobState::Overdue if job.is_abandoned(now) => {
+            job.failure().map_or(JobStateName::Ok, |_| JobStateName::Failed)
+        }
         JobState::Overdue => JobStateName::Overdue,
         JobState::Hung => JobStateName::Hung,
     }

@@ -9,7 +9,7 @@ use tenure_api::{
 };
 use tenure_core::{
     Answer, Cancel, Command, Convert, HandOver, Lease, LeaseRecord, LockName, Refusal, Release,
-    Renew, SessionHandle, Target, limits, marks,
+    Renew, SessionHandle, Target, Token, limits, marks,
 };
 
 use super::acquire::claim_of_mode;
@@ -269,6 +269,7 @@ impl Service {
         identity: &'a Identity,
         lock: LockName,
         request: ConvertRequest,
+        if_token: Option<Token>,
     ) -> BoxFuture<'a, Result<Grant, Error>> {
         Box::pin(async move {
             let wait = at_most("wait", request.wait, limits::WAIT_MAX)?.unwrap_or_default();
@@ -278,6 +279,7 @@ impl Service {
                 name: lock,
                 lease: request.lease.hash(),
                 to: claim_of_mode(request.mode),
+                if_token,
                 wait,
             };
             // A downgrade never waits.

@@ -1,5 +1,6 @@
 //! Scheduled jobs: plans, the end of runs, what operators do, and lists.
 
+mod abandoned;
 mod adoption;
 mod scheduler;
 mod starts;

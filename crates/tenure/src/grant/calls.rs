@@ -70,14 +70,15 @@ pub(super) fn leave_session(
 pub(super) fn convert(
     client: Arc<Client>,
     grant: Arc<HeldGrant>,
-    name: LockName,
+    (name, token): (LockName, Token),
     mode: Mode,
     wait: Duration,
 ) -> BoxFuture<'static, Result<(Grant, Validity), Failure>> {
     Box::pin(async move {
         let (wait, hold) =
             (Some(Seconds(wait.min(limits::WAIT_MAX))), Some(Seconds(wait.min(HOLD_MAX))));
-        let call = Convert { name, body: ConvertRequest { lease: grant.secret, mode, wait, hold } };
+        let call =
+            Convert { name, body: ConvertRequest { lease: grant.secret, mode, wait, hold }, token };
         loop {
             let sent = client.now();
             match while_held(&client, &grant, &call).await {

@@ -8,7 +8,7 @@ use tenure_api::*;
 use tenure_core::resource::Name;
 use tenure_core::{
     Condition, KeyName, LockName, Message, RequestId, RowKey, RowName, RowValue, SessionHandle,
-    SessionId, TableName, Topic,
+    SessionId, TableName, Token, Topic,
 };
 
 use super::Failure;
@@ -75,8 +75,9 @@ calls! {
     };
 
     /// Changes the mode of a held lock.
-    Convert { name: LockName, body: ConvertRequest } -> Grant, |c, b| Repeatable,
-    HttpCall::post(paths::lock(&c.name, "/convert"), &c.body), b.service.convert(&b.identity, c.name, c.body), {
+    Convert { name: LockName, body: ConvertRequest, token: Token } -> Grant, |c, b| Repeatable,
+    HttpCall::post(paths::lock(&c.name, "/convert"), &c.body).header("Tenure-Token", c.token.to_string()),
+    b.service.convert(&b.identity, c.name, c.body, Some(c.token)), {
         waits!(body);
         names_one_lock!(name);
         answers_with_locks!();

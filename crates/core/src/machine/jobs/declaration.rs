@@ -1,7 +1,5 @@
 //! Jobs that come into being without a start: by a scheduler, or from the history of a lock.
 
-use std::sync::Arc;
-
 use crate::answer::Ended;
 use crate::claim::Claim;
 use crate::command::Want;
@@ -31,10 +29,11 @@ impl Machine {
         let is_new = self.job(name).is_none_or(|job| job.declared.schedule != start.schedule);
         let mut job = self.take_job(name).unwrap_or_else(|| Job::new(&attempt));
         job.declare(&attempt);
+        job.set_implicit(false);
         if is_new {
             job.expect_run_after(attempt.now.period);
         }
-        self.extensions.jobs.insert(name.clone(), Arc::new(job));
+        self.store_job(name, job);
         // Each job has a lock.
         if self.state.locks.get(name).is_none() {
             self.make_busy(&Want { name: name.clone(), claim: Claim::Exclusive });
@@ -50,7 +49,7 @@ impl Machine {
             .filter(|_| self.has_room_for(name, once::JOBS_MAX));
         let Some(mut job) = self.take_job(name).or(new) else { return false };
         self.adopt_last_run(name, &mut job);
-        self.extensions.jobs.insert(name.clone(), Arc::new(job));
+        self.store_job(name, job);
         true
     }
 

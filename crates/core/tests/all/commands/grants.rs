@@ -59,11 +59,19 @@ impl Draw<'_> {
     }
 
     pub(super) fn convert(&self) -> Convert {
-        let Grant { name, lease, .. } = self.grant();
+        let Grant { name, lease, token, .. } = self.grant();
         let one = Claim::Permits { permits: Permits::ONE, weight: Weight::ONE };
         let to = self.of(&[Claim::Exclusive, Claim::Exclusive, Claim::Shared]);
         let to = if self.one_in(30) { one } else { to };
-        Convert { caller: self.caller(), name, lease, to, wait: self.seconds(&[50, 10, 2, 0]) }
+        let if_token = self.of(&[None, Some(token), Some(self.grant().token)]);
+        Convert {
+            caller: self.caller(),
+            name,
+            lease,
+            to,
+            if_token,
+            wait: self.seconds(&[50, 10, 2, 0]),
+        }
     }
 
     pub(super) fn hand_over(&self) -> HandOver {
@@ -138,6 +146,7 @@ impl Draw<'_> {
                 .one_in(2)
                 .then(|| job::Place { group: self.group(), is_standby: self.one_in(2) }),
             counts_if_cancelled: self.one_in(2),
+            is_of_once: self.one_in(2),
             unknown: Sections::default(),
         }
     }

@@ -25,6 +25,7 @@ impl Draw<'_> {
     pub(super) fn make_earlier_start(&self, acquire: &mut Acquire) {
         acquire.attributes.purpose = Some(Purpose::Job).filter(|_| !self.one_in(6));
         acquire.attributes.counts_if_cancelled = self.one_in(2);
+        acquire.attributes.is_of_once = self.one_in(2);
         acquire.at_least = self.seconds(&[9, 54, 54, 7]);
         self.make_run(acquire, self.name());
     }
@@ -148,6 +149,7 @@ impl Draw<'_> {
             JobAction::Remove(_), 1 => JobAction::Remove(self.operator());
             JobAction::Declare(..), 2 => JobAction::Declare(self.start(&name), self.terms());
             JobAction::Adopt, 3 => JobAction::Adopt;
+            JobAction::Forget, 4 => JobAction::Forget;
         });
         JobCommand { name, action }
     }

@@ -63,7 +63,7 @@ pub(super) fn add(stored: &mut Attributes, given: &Attributes) {
 }
 
 pub(super) fn for_history(stored: &Attributes) -> Attributes {
-    Attributes { counts_if_cancelled: false, ..without_redis(stored) }
+    Attributes { counts_if_cancelled: false, is_of_once: false, ..without_redis(stored) }
 }
 
 pub(super) fn without_redis(stored: &Attributes) -> Attributes {

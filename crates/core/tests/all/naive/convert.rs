@@ -15,7 +15,11 @@ impl Naive {
         }
         self.ticket_mut(id).grace_until = None;
         let has = self.ticket(id).part(&convert.name).claim;
+        let token = self.ticket(id).part(&convert.name).token;
         match (has, convert.to) {
+            (_, Claim::Shared) if convert.if_token.is_some_and(|it| it != token) => {
+                Ok(self.describe_grant(id))
+            }
             (_, Claim::Permits { .. }) => Err("invalid mode".into()),
             (Claim::Exclusive, Claim::Shared) => {
                 self.downgrade(id, &convert.name);

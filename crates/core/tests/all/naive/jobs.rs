@@ -46,6 +46,8 @@ impl Naive {
         let mut attempt = Attempt::new(start, (self.date, self.now), scope_of(request), session)?;
         attempt.is_represented = self.is_represented(request, start);
         let mut job = self.job(name).cloned().unwrap_or_else(|| Job::new(name, &attempt));
+        job.is_implicit = !is_explicit
+            && self.job(name).map_or(request.attributes.is_of_once, |it| it.is_implicit);
         if let Some(past) = self.delaying_grant(name) {
             job.adopt(&past, self.now, self.opens(name));
         }
@@ -122,6 +124,7 @@ impl Naive {
                 self.declare_job(name, &Start { terms: Some(*terms), ..start.clone() })?
             }
             JobAction::Adopt => self.adopt_job(name),
+            JobAction::Forget => self.forget_job(name),
         };
         Ok(format!("job changed {is_accepted}"))
     }
@@ -137,7 +140,7 @@ impl Naive {
             self.held_for(id) < Duration::from_secs(15) && !ticket.attributes.counts_if_cancelled;
         let result = match ticket.attributes.outcome {
             Some(end) => Some(RunResult::Reported(end)),
-            None if is_earlier && ended == Ended::Released => {
+            None if (is_earlier || ticket.attributes.is_of_once) && ended == Ended::Released => {
                 Some(RunResult::Reported(RunEnd::Finished))
             }
             None if is_earlier && ended == Ended::Cancelled && is_undelivered => None,
@@ -232,13 +235,26 @@ impl Naive {
             self.report_opened(name, operator);
             self.grant_waiters(std::slice::from_ref(name));
         }
+        self.clean_up_after_job(name);
+        Ok(true)
+    }
+
+    fn forget_job(&mut self, name: &LockName) -> bool {
+        let is_abandoned = self.job(name).is_some_and(|job| job.is_abandoned(self.date));
+        if is_abandoned {
+            self.jobs.retain(|other| other.name != *name);
+            self.clean_up_after_job(name);
+        }
+        is_abandoned
+    }
+
+    fn clean_up_after_job(&mut self, name: &LockName) {
         if self.jobs.is_empty() {
             self.periods_end = Time::ZERO;
         }
         if self.lock(name).is_some() && self.is_idle(name) {
             self.note_idle(name);
         }
-        Ok(true)
     }
 
     fn declare_job(&mut self, name: &LockName, start: &Start) -> Result<bool, String> {
@@ -246,6 +262,7 @@ impl Naive {
         let is_known = self.job(name).is_some_and(|job| job.has_schedule(&start.schedule));
         let mut job = self.job(name).cloned().unwrap_or_else(|| Job::new(name, &attempt));
         job.declare(&attempt);
+        job.is_implicit = false;
         if !is_known {
             job.expect_run_after(attempt.now);
         }

@@ -29,6 +29,7 @@ pub(super) struct Job {
     skips: Vec<(Option<Scope>, WallTime, Option<Note>, SkipReason)>,
     waiter: Option<(SessionId, WallTime)>,
     overdue_after: Option<Duration>,
+    pub(super) is_implicit: bool,
 }
 
 #[derive(Clone)]
@@ -172,6 +173,7 @@ impl Job {
             skips: vec![],
             waiter: None,
             overdue_after: None,
+            is_implicit: false,
         }
     }
 
@@ -197,6 +199,11 @@ impl Job {
     pub(super) fn failure(&self) -> Option<&Run> {
         let (_, run) = self.runs.get(usize::from(self.active.is_some()))?;
         (run.end?.0 != SUCCESS).then_some(run)
+    }
+
+    pub(super) fn is_abandoned(&self, date: WallTime) -> bool {
+        let is_late = self.state(date) == JobState::Overdue && date >= self.due_from();
+        self.is_implicit && self.progress.earlier.is_none() && is_late
     }
 
     pub(super) fn ticket(&self) -> Option<TicketId> {

@@ -104,7 +104,8 @@ impl ShownLock {
 
 impl Naive {
     pub(crate) fn views(&self) -> Views {
-        let is_job = |name: &LockName| self.purpose(name) == Some(Purpose::Job);
+        let is_job =
+            |name: &LockName| self.job(name).is_some() || self.purpose(name) == Some(Purpose::Job);
         let mut jobs = Vec::from_iter(self.jobs.iter().map(|job| job.shown(self.date)));
         jobs.sort_by_key(|job| job.name.clone());
         Views {

@@ -37,7 +37,10 @@ pub(super) fn views(machine: &Machine, date: WallTime) -> Vec<u8> {
         });
         encode!(lock(&machine.lock(name)), occupancy(&machine.occupancy(name)), waits)
     });
-    let job_locks = each(&machine.locks(&Page { jobs: true, ..all }), |it| encode!(it.name));
+    let mut job_locks = machine.locks(&Page { jobs: true, ..all });
+    // The others are among `jobs`.
+    job_locks.retain(|it| it.purpose == Some(tenure_core::Purpose::Job));
+    let job_locks = each(&job_locks, |it| encode!(it.name));
     let jobs = each(&machine.jobs(Bound::Unbounded), |(name, it)| encode!(name, job(it, date)));
     let standby =
         each(&RecordState::of(machine).participants(), |it| encode!(it.owner_hash, it.is_standby));

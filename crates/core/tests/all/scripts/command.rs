@@ -204,7 +204,7 @@ impl World {
         };
         let wait = if words.skip("wait") { words.seconds("wait")? } else { Duration::ZERO };
         let lease = self.lease(&label)?.hash();
-        let convert = Convert { caller: caller(), name, lease, to, wait };
+        let convert = Convert { caller: caller(), name, lease, to, if_token: None, wait };
         Ok((format!("{label}^"), Command::Convert(Box::new(convert))))
     }
 

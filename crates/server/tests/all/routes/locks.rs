@@ -205,6 +205,22 @@ async fn a_shared_holder_becomes_exclusive_with_a_new_token_and_back_with_the_sa
 }
 
 #[tokio::test]
+async fn late_copy_of_a_downgrade_does_not_undo_an_upgrade() {
+    let api = Api::start().await;
+    let grant = api.post("/v1/locks/a/acquire", json!({"ttl": 60})).await.json;
+    for (wanted, mode) in
+        [("shared", "shared"), ("exclusive", "exclusive"), ("shared", "exclusive")]
+    {
+        let body = json!({"lease": grant["lease"], "mode": wanted});
+        let request = super::request(http::Method::POST, "/v1/locks/a/convert", super::KEY)
+            .header("content-type", "application/json")
+            .header("tenure-token", grant["token"].to_string());
+        let converted = api.send(request.body(Body::from(body.to_string())).unwrap()).await;
+        assert_eq!(converted.json["mode"], mode);
+    }
+}
+
+#[tokio::test]
 async fn a_hand_over_returns_a_new_lease_and_a_higher_token() {
     let api = Api::start().await;
     let first = api.post("/v1/locks/a/acquire", json!({"ttl": 60})).await.json;

@@ -154,6 +154,35 @@ fn release_by_request_id_keeps_the_next_run_away() {
 }
 
 #[test]
+fn name_that_an_earlier_client_has_used_once_is_forgotten_and_never_overdue() {
+    for (runs, state) in [(1, JobStateName::Ok), (2, JobStateName::Overdue)] {
+        for mut server in servers() {
+            for _ in 0..runs {
+                let acquire = start_as_earlier_client(&mut server).unwrap();
+                release(&mut server, &acquire);
+                server.pass(DAY);
+                assert!(!server.change(None, JobAction::Forget));
+            }
+            server.pass(2 * HOUR);
+            assert_eq!(server.view().state, state);
+            server.change(None, JobAction::Forget);
+            assert_eq!(server.machine.job(&name()).is_none(), runs == 1);
+        }
+    }
+}
+
+#[test]
+fn job_that_has_had_a_start_is_not_forgotten() {
+    for mut server in servers() {
+        let acquire = start_as_earlier_client(&mut server).unwrap();
+        release(&mut server, &acquire);
+        assert!(!server.run(&every(DAY)).started);
+        server.pass(2 * DAY);
+        assert!(!server.change(None, JobAction::Forget));
+    }
+}
+
+#[test]
 fn job_is_failed_until_a_run_succeeds_and_a_skip_says_so() {
     for (mut server, job) in daily_jobs() {
         let client = server.start(&job);

@@ -6,8 +6,8 @@ use futures::future::BoxFuture;
 use tenure_api::{Code, JobStart, Seconds, StartJobRequest};
 use tenure_core::job::{Start, StartAnswer};
 use tenure_core::{
-    Acquire, Answer, Attributes, Claim, Command, LeaseRecord, Life, LockName, RequestId,
-    RequestKey, RequestName, Want,
+    Acquire, Answer, Claim, Command, LeaseRecord, Life, LockName, RequestId, RequestKey,
+    RequestName, Want, marks,
 };
 
 use super::{check_name, ttl_max};
@@ -167,7 +167,7 @@ impl StartCall<'_> {
             request: RequestName::Client(self.request_id()?.clone()),
             lease: LeaseRecord::Plain(self.service.new_lease()),
             under: request.under.map(|lease| lease.hash()),
-            attributes: Attributes::default(),
+            attributes: marks::of_start(request.owner.as_ref()),
             start: None,
         })
     }
