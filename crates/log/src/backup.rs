@@ -1,7 +1,7 @@
 //! Backups: the whole state of a log at one moment, in one file, and new logs restored from one.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -87,6 +87,16 @@ pub enum RestoreError {
         /// What is wrong.
         why: String,
     },
+    /// The directory is that of a new node, which does not know the tokens of its cluster.
+    #[error(
+        "{} is the directory of an empty node, so tokens would repeat: restore a backup, or the directory of a node \
+         that has served",
+        dir.display()
+    )]
+    EmptyNode {
+        /// The directory.
+        dir: PathBuf,
+    },
     /// The directory already has a log.
     #[error("{} has data already: restore into a new directory", dir.display())]
     Occupied {
@@ -113,26 +123,50 @@ pub enum RestoreError {
 ///
 /// `file` can also be the directory of a stopped node, such as the last one of a cluster. It is only read.
 pub fn restore(file: &Path, dir: &Path, epoch: Option<u64>) -> Result<Restored, RestoreError> {
-    let mut machine = state_in(file)?;
+    let machine = if file.is_dir() { state_of_node(file) } else { state_in(file, &read(file)?) };
+    create_log(machine?, dir, epoch)
+}
+
+/// Like [`restore`], for a backup on standard input.
+pub fn restore_input(dir: &Path, epoch: Option<u64>) -> Result<Restored, RestoreError> {
+    let (file, mut bytes) = (Path::new("standard input"), Vec::new());
+    let read = io::stdin().read_to_end(&mut bytes);
+    read.map_err(|error| RestoreError::Unread { file: file.into(), error })?;
+    let machine = state_in(file, &bytes)?;
+    drop(bytes);
+    create_log(machine, dir, epoch)
+}
+
+fn create_log(
+    mut machine: Machine,
+    dir: &Path,
+    epoch: Option<u64>,
+) -> Result<Restored, RestoreError> {
     raise_epoch(&mut machine, epoch)?;
     write_log(Arc::new(Directory::open(dir)?), dir, &machine)?;
     sync_name(dir).map_err(|error| OpenError::Io { what: "sync", path: dir.into(), error })?;
     Ok(Restored { epoch: machine.epoch(), stats: machine.stats() })
 }
 
-fn state_in(file: &Path) -> Result<Machine, RestoreError> {
-    let no_backup = |why: String| RestoreError::NoBackup { file: file.into(), why };
-    if !file.is_dir() {
-        let bytes = read(file)?;
-        Machine::restore(decode(file, &bytes)?).map_err(|error| {
-            OpenError::newer_snapshot(file, &error)
-                .map_or_else(|| no_backup(error.to_string()), Into::into)
-        })
-    } else if has_log(file) {
-        Ok(read_state(file)?)
-    } else {
-        Err(no_backup("it is a directory without a log".into()))
+fn state_in(file: &Path, bytes: &[u8]) -> Result<Machine, RestoreError> {
+    Machine::restore(decode(file, bytes)?).map_err(|error| {
+        let no_backup = || RestoreError::NoBackup { file: file.into(), why: error.to_string() };
+        OpenError::newer_snapshot(file, &error).map_or_else(no_backup, Into::into)
+    })
+}
+
+/// New nodes can have founded a cluster among themselves, so the state decides whether a node is empty, and not its log.
+fn state_of_node(dir: &Path) -> Result<Machine, RestoreError> {
+    if !has_log(dir) {
+        let why = "it is a directory without a log".into();
+        return Err(RestoreError::NoBackup { file: dir.into(), why });
     }
+    let machine = read_state(dir)?;
+    let is_empty = machine.revision() == Machine::new().revision()
+        && machine.epoch() == 0
+        && machine.keys().is_empty()
+        && machine.job_count() == 0;
+    if is_empty { Err(RestoreError::EmptyNode { dir: dir.into() }) } else { Ok(machine) }
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, RestoreError> {

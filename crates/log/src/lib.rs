@@ -78,7 +78,7 @@ mod stored_state;
 mod versions;
 mod wal;
 
-pub use backup::{Backup, RestoreError, Restored, restore};
+pub use backup::{Backup, RestoreError, Restored, restore, restore_input};
 pub use cluster::broadcast::{MessageHandler, RemoteMessage};
 pub use cluster::change::{ChangeError, ClusterChange};
 pub use cluster::config::Cluster;

@@ -15,7 +15,7 @@ impl RestoreFailed {
     /// The exit status, for scripts.
     pub fn exit(self) -> Exit {
         match self.0 {
-            RestoreError::NoBackup { .. } => Exit::Data,
+            RestoreError::NoBackup { .. } | RestoreError::EmptyNode { .. } => Exit::Data,
             RestoreError::Unread { .. }
             | RestoreError::Occupied { .. }
             | RestoreError::Epoch { .. } => Exit::Usage,
@@ -24,8 +24,12 @@ impl RestoreFailed {
     }
 }
 
-/// Creates the data directory of a new single node from a backup; see [`tenure_log::restore`].
+/// Creates the data directory of a new single node from a backup; see [`tenure_log::restore`]. The file `-` is
+/// standard input.
 pub fn restore(file: &Path, data: &Path, epoch: Option<u64>) -> Result<Restored, RestoreFailed> {
+    if file.as_os_str() == "-" {
+        return Ok(tenure_log::restore_input(data, epoch)?);
+    }
     Ok(tenure_log::restore(file, data, epoch)?)
 }
 

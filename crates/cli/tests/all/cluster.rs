@@ -309,6 +309,21 @@ fn backup_writes_only_the_named_file() {
 }
 
 #[test]
+fn backup_is_restored_through_a_pipe() {
+    let server = Server::start();
+    server.stdout_of(&["acquire", "deploy"]);
+    let restore = |filter| {
+        let line =
+            format!("tenure cluster backup - | {filter} | tenure cluster restore - --data new");
+        run(server.program("sh").args(["-c", &line]))
+    };
+    let cut = restore("head -c 60");
+    assert!(cut.code == 65 && cut.stderr.contains("standard input is not"), "{}", cut.stderr);
+    let whole = restore("cat");
+    assert!(whole.stdout.starts_with("new: 1 grant"), "{}", whole.stderr);
+}
+
+#[test]
 fn invalid_restore_is_rejected_with_a_reason() {
     let server = Server::start();
     server.stdout_of(&["cluster", "backup", "whole"]);

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use tenure_core::Acquire;
-use tenure_log::{ChangeError, ClusterChange, Log, OpenError, Options, Role, restore};
+use tenure_log::{
+    ChangeError, ClusterChange, Log, OpenError, Options, RestoreError, Role, restore,
+};
 use tokio::time::{sleep, timeout};
 
 use super::nodes::{Nodes, opened, submit_until_answered};
@@ -251,6 +253,18 @@ async fn member_can_be_replaced() {
     let members: Vec<_> = report.members.iter().map(|member| member.id).collect();
     assert_eq!(members, [2, 3, 4]);
     futures::future::join_all(logs.iter().chain([&fourth]).map(Log::stop)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn empty_node_is_not_restored() {
+    let _clock = PausedClock::install();
+    let mut nodes = Nodes::start(3).await;
+    nodes.stop().await;
+    let new = tempfile::tempdir().unwrap();
+    for id in 1..=3 {
+        let refused = restore(nodes.node(id).dir.path(), new.path(), None);
+        assert!(matches!(refused, Err(RestoreError::EmptyNode { .. })), "{refused:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
