@@ -16,6 +16,7 @@ use crate::failure::{Exit, Failure};
 
 /// Reject late writes: guards that compare fencing tokens, for SQL, Redis and HTTP services
 #[derive(Subcommand, Debug)]
+#[command(after_help = "Example:\n  tenure guard sql --url postgres://app@db/app --install")]
 pub(crate) enum GuardCommand {
     #[cfg(feature = "sql")]
     Sql(sql::SqlGuardArgs),

@@ -54,7 +54,8 @@ pub(crate) struct ServeArgs {
     /// Answer there as a Redis Sentinel for a master of this name, so that clients fail over without a load balancer
     #[arg(long, value_name = "NAME", env = "TENURE_REDIS_SENTINEL", hide_env = true)]
     redis_sentinel: Option<String>,
-    /// Address of this server in the answers as a Sentinel [default: the one that the client has connected to]
+    /// Address of this server in the answers as a Sentinel [default: --redis-listen; with a wildcard or several, the
+    /// one that the client has connected to]
     #[arg(long, value_name = "HOST:PORT", env = "TENURE_REDIS_ADVERTISE", hide_env = true)]
     redis_advertise: Option<String>,
     /// The data directory [default: ./tenure-data]
@@ -121,7 +122,7 @@ pub(crate) struct ServeArgs {
     /// Check the configuration, print the effective settings and exit
     #[arg(long)]
     check: bool,
-    /// How long holders may renew their locks after SIGTERM [default: 30s]
+    /// How long holders may renew their locks after SIGTERM [default: 0s for a single node on disk, else 30s]
     #[arg(long, value_name = "DUR", env = "TENURE_DRAIN", hide_env = true)]
     drain: Option<String>,
     /// Which events are logged: error, warn, info, debug, or a list such as warn,tenure_server=debug [default: info]

@@ -11,6 +11,7 @@ use crate::output::Output;
 
 /// Print the version, the commit and the highest format version
 #[derive(Args, Debug)]
+#[command(after_help = "Example:\n  tenure version --json")]
 pub(crate) struct VersionArgs {}
 
 /// What `--json` prints.
