@@ -17,6 +17,7 @@ mod incidents;
 mod jobs;
 mod keys;
 mod lock;
+mod login;
 mod ls;
 mod man_pages;
 mod once;
@@ -29,6 +30,7 @@ mod resource;
 #[cfg(feature = "sql")]
 mod rowlock;
 mod schedule;
+mod self_sign;
 mod serve;
 mod sessions;
 mod status;
@@ -97,6 +99,8 @@ enum Command {
     Rowlock(rowlock::RowlockCommand),
     #[command(subcommand)]
     Keys(keys::KeysCommand),
+    Login(login::LoginArgs),
+    SelfSign(self_sign::SelfSignArgs),
     Serve(Box<serve::ServeArgs>),
     Doubledutch(doubledutch::DoubledutchArgs),
     Drain(drain::DrainArgs),
@@ -175,6 +179,8 @@ fn run_command(command: Command, global: &Global) -> Result<(), Failure> {
         #[cfg(feature = "sql")]
         Command::Rowlock(arguments) => rowlock::run(arguments, global),
         Command::Keys(arguments) => keys::run(arguments, global),
+        Command::Login(arguments) => login::run(&arguments, global),
+        Command::SelfSign(arguments) => self_sign::run(&arguments, global),
         Command::Serve(arguments) => serve::run(*arguments, global),
         Command::Doubledutch(arguments) => doubledutch::explain(&arguments),
         Command::Drain(arguments) => drain::run(arguments, global),

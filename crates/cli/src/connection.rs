@@ -126,6 +126,12 @@ impl Connection {
         scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https")
     }
 
+    /// A failure unless it [uses a server](Self::uses_server).
+    pub(crate) fn require_server(&self) -> Result<(), Failure> {
+        let refusal = || Failure::usage("the URL must be that of a server: https://HOST:PORT");
+        self.uses_server().then_some(()).ok_or_else(refusal)
+    }
+
     /// Where results are printed.
     pub(crate) fn out(&self) -> &Output {
         &self.out

@@ -137,11 +137,6 @@ pub use tenure_core::{
     SessionId, TableName, Token, Topic, Weight,
 };
 
-/// Compiles and runs the examples of the tutorial.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/learn/start.md")]
-struct Tutorial;
-
 /// Compiles the examples of the guide.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/program/library.md")]

@@ -13,6 +13,7 @@ use tenure_server::{Config, Overrides};
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
+use crate::invitation::Invitation;
 use crate::output::{self, Cell, Columns, Output, Row, Style, clean, format_duration, shell_word};
 use crate::server_health;
 
@@ -28,7 +29,7 @@ const COLUMNS: Columns<'_> = Columns {
 /// Create, list, rotate or remove API keys
 #[derive(Subcommand, Debug)]
 #[command(
-    after_help = "Examples:\n  tenure keys add ci --role lock --prefix ci/\n  tenure keys rotate ci --overlap 1d"
+    after_help = "Examples:\n  tenure keys add ci --role lock --prefix ci/\n  tenure keys add web-2 --role lock --invite | ssh web-2 tenure login -\n  tenure keys rotate ci --overlap 1d"
 )]
 pub(crate) enum KeysCommand {
     /// Create a key and print it; it cannot be shown again
@@ -73,6 +74,9 @@ pub(crate) struct AddKey {
     /// Valid for this long [default: forever]
     #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
     expires: Option<Duration>,
+    /// Print an invitation for `tenure login -`: the key, with this command's URL and --ca
+    #[arg(long)]
+    invite: bool,
 }
 
 /// Which key gets another secret.
@@ -84,6 +88,9 @@ pub(crate) struct RotateKey {
     /// How long the old secret stays valid
     #[arg(long, value_name = "DUR", value_parser = arguments::duration, default_value = "1h")]
     overlap: Duration,
+    /// Print an invitation for `tenure login -`: the key, with this command's URL and --ca
+    #[arg(long)]
+    invite: bool,
 }
 
 /// Which key to remove.
@@ -122,9 +129,12 @@ pub(crate) fn run(arguments: KeysCommand, global: &Global) -> Result<(), Failure
         let out = connection.out();
         match arguments {
             KeysCommand::Hash => Ok(()),
-            KeysCommand::Add(add) => show_secret(&keys.add_key(request(*add)).await?, out),
+            KeysCommand::Add(add) => {
+                issue(add.invite, connection, keys.add_key(request(*add))).await
+            }
             KeysCommand::Rotate(rotate) => {
-                show_secret(&keys.rotate_key(rotate.name, Some(rotate.overlap)).await?, out)
+                issue(rotate.invite, connection, keys.rotate_key(rotate.name, Some(rotate.overlap)))
+                    .await
             }
             KeysCommand::Rm(remove) => {
                 keys.remove_key(remove.name.clone()).await?;
@@ -175,6 +185,28 @@ fn request(add: AddKey) -> KeyRequest {
         requests_per_second: add.requests_per_second,
         expires: add.expires.map(Seconds),
     }
+}
+
+/// Creates a secret, and prints it or an invitation.
+async fn issue(
+    invites: bool,
+    connection: &Connection,
+    create: impl Future<Output = Result<KeySecret, tenure::Error>>,
+) -> Result<(), Failure> {
+    let out = connection.out();
+    if !invites {
+        return show_secret(&create.await?, out);
+    }
+    // If this fails, no key is created.
+    let invitation = Invitation::to(connection)?;
+    let invitation = Invitation { api_key: create.await?.key, ..invitation };
+    out.line(&serde_json::json!(invitation).to_string())?;
+    if server_health::is_on_this_machine(connection) && !out.quiet {
+        output::print_message(
+            "its URL works on this machine only; on another one: tenure login - --url https://HOST:PORT",
+        );
+    }
+    out.print_hint("this line is a secret; to use it: tenure login -")
 }
 
 /// Prints the secret. It cannot be read again.

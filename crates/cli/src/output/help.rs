@@ -25,6 +25,8 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "resize",
             "sessions",
             "keys",
+            "login",
+            "self-sign",
             "serve",
             "drain",
             "cluster",

@@ -28,6 +28,8 @@ mod job_health;
 mod jobs;
 mod lock;
 #[cfg(feature = "databases")]
+mod login;
+#[cfg(feature = "databases")]
 mod messages;
 #[cfg(feature = "databases")]
 mod operator;

@@ -27,7 +27,7 @@ const LONG_RUNNING: [(&str, &str); 11] = [
     ("tenure lock nightly -- ./nightly", "running"),
     ("tenure lock --connect-timeout", ""),
     ("tenure lock demo", ""),
-    ("tenure schedule nightly", ": next "),
+    ("tenure schedule ", ": next "),
     ("tenure watch", ""),
     ("tenure changes", "lport/p1"),
     ("curl -sSN", "event: "),
@@ -569,12 +569,17 @@ fn tokens_rise_above_those_of_etcd_as_printed() {
 
 #[test]
 fn the_tutorial_works_as_printed() {
-    let left_out = [
-        ("cargo ", "a build"),
-        ("pip ", "the Python package has tests of its own"),
-        ("import tenure", "the Python package has tests of its own"),
-    ];
-    Walkthrough::new().follow("learn/start.md", &left_out);
+    let examples = examples::of_page("learn/start.md");
+    let tls = examples.iter().position(|one| one.text.contains("self-sign")).unwrap();
+    let mut page = Walkthrough::new();
+    page.follow_all(&examples[..tls], &[]);
+    // The second machine is an empty home directory.
+    page.run_in_shell(
+        "unset TENURE_URL; ssh() { mkdir -p ~/$1; (cd ~/$1; HOME=$PWD \"${@:2}\"); }",
+    );
+    page.follow_all(&examples[tls..], &[]);
+    page.command("ssh web-2 tenure lock other -- tenure who other", "");
+    assert!(page.last.1.contains("web-2"), "the key of the holder: {}", page.last.1);
 }
 
 #[test]

@@ -173,7 +173,7 @@ impl Config {
                     format!("{setting} {at}"),
                     format!(
                         "plain {protocol} would send keys over the network for all to read; give --tls-cert and \
-                     --tls-key, listen on 127.0.0.1, or use --insecure behind a proxy that encrypts"
+                     --tls-key (see tenure self-sign), listen on 127.0.0.1, or use --insecure behind a proxy that encrypts"
                     ),
                 ));
             }

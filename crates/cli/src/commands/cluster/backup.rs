@@ -1,11 +1,9 @@
 //! `tenure cluster backup` and `restore`: the whole state in a file, and a new data directory from it.
 
-use std::fs::File;
 use std::io::{self, IsTerminal, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
-use tempfile::NamedTempFile;
 use tenure::Backup;
 use tenure_server::RestoreFailed;
 
@@ -13,6 +11,7 @@ use crate::arguments::Global;
 use crate::connection::{Connection, resolve_paths};
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Output, clean, count};
+use crate::pending_file::{PendingFile, cannot_write};
 use crate::supervised_command::Signals;
 
 /// Where a backup goes.
@@ -29,7 +28,7 @@ pub(crate) struct Destination {
 /// What to restore.
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
-    /// The backup, or the data directory of a stopped node
+    /// The backup, - for standard input, or the data directory of a stopped node
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// The new data directory; it must not contain a server's data
@@ -53,8 +52,7 @@ async fn back_up(into: Destination, connection: &Connection) -> Result<(), Failu
         if into.file.as_os_str() == "-" {
             print(tenure.admin().backup()).await
         } else {
-            let target = Target::new(into)?;
-            target.write(tenure.admin().backup(), connection.out()).await
+            write(tenure.admin().backup(), into, connection.out()).await
         }
     };
     tokio::select! {
@@ -89,64 +87,28 @@ async fn copy(
     Ok(bytes)
 }
 
-/// A temporary file beside the target, readable by its owner only.
-struct Target {
-    into: Destination,
-    dir: PathBuf,
-    beside: NamedTempFile,
-}
-
-impl Target {
-    fn new(into: Destination) -> Result<Self, Failure> {
-        if !into.overwrite && into.file.exists() {
-            return Err(there_is_one(&into.file));
-        }
-        let parent = into.file.parent().filter(|parent| !parent.as_os_str().is_empty());
-        let dir = parent.unwrap_or(Path::new(".")).to_owned();
-        let beside = tempfile::Builder::new().prefix(".tenure-backup-").tempfile_in(&dir);
-        let beside = beside.map_err(|error| cannot_write(&into.file, &error))?;
-        Ok(Target { into, dir, beside })
+async fn write(backup: Backup, into: Destination, out: &Output) -> Result<(), Failure> {
+    let Destination { file, overwrite } = into;
+    let mut pending = PendingFile::create(&file, overwrite)?;
+    let bytes = copy(backup, &mut pending.temporary, |error| cannot_write(&file, &error)).await?;
+    // Read back at once, so that a corrupt backup is noticed now and not when it is needed.
+    tenure_server::check_backup(pending.temporary.path())?;
+    pending.persist()?;
+    if out.json {
+        return out.json(&serde_json::json!({ "file": file, "bytes": bytes }));
     }
-
-    async fn write(mut self, backup: Backup, out: &Output) -> Result<(), Failure> {
-        let path = self.into.file.clone();
-        let cannot = |error| cannot_write(&path, &error);
-        let bytes = copy(backup, &mut self.beside, cannot).await?;
-        self.beside.as_file().sync_all().map_err(cannot)?;
-        // Read back at once, so that a corrupt backup is noticed now and not when it is needed.
-        tenure_server::check_backup(self.beside.path())?;
-        let Destination { file, overwrite } = self.into;
-        let named = if overwrite {
-            self.beside.persist(&file)
-        } else {
-            self.beside.persist_noclobber(&file)
-        };
-        named.map_err(|failed| match failed.error.kind() {
-            io::ErrorKind::AlreadyExists => there_is_one(&file),
-            _ => cannot(failed.error),
-        })?;
-        File::open(self.dir).and_then(|dir| dir.sync_all()).map_err(cannot)?;
-        if out.json {
-            return out.json(&serde_json::json!({ "file": file, "bytes": bytes }));
-        }
-        if out.quiet {
-            return Ok(());
-        }
-        out.line(&format!("{}: {bytes} bytes, complete", clean(&file.to_string_lossy())))
+    if out.quiet {
+        return Ok(());
     }
-}
-
-fn cannot_write(file: &Path, error: &io::Error) -> Failure {
-    Failure::new(Exit::Given(74), format!("cannot write {}: {error}", file.display()))
-}
-
-fn there_is_one(file: &Path) -> Failure {
-    Failure::usage(format!("{} exists (another name, or: --overwrite)", file.display()))
+    out.line(&format!("{}: {bytes} bytes, complete", clean(&file.to_string_lossy())))
 }
 
 /// Creates a data directory from a backup.
 pub(super) fn restore(restore: &Restore, global: &Global) -> Result<(), Failure> {
     let Restore { file, data, epoch } = restore;
+    if file.as_os_str() == "-" && io::stdin().is_terminal() {
+        return Err(Failure::usage("a backup cannot be typed: give a file, or use a pipe"));
+    }
     // No shell expands the `~` of `--data=~/locks`, and `serve` does.
     let data = &resolve_paths(|paths| Ok(paths.with_home(data)))?;
     let restored = tenure_server::restore(file, data, *epoch)?;
@@ -173,6 +135,9 @@ pub(super) fn restore(restore: &Restore, global: &Global) -> Result<(), Failure>
         "note the epoch: the next restore of this data or of older data needs --epoch {} or higher",
         epoch + 1
     ));
+    output::print_message(
+        "later changes are undone: a removed API key works again, and a job can run again in its period",
+    );
     Ok(())
 }
 

@@ -1,0 +1,121 @@
+//! `tenure login`: stores the settings of a connection for later commands.
+
+use std::fs;
+use std::io::{self, IsTerminal};
+use std::path::Path;
+
+use clap::Args;
+use tenure::config::{self, Surroundings};
+
+use crate::arguments::Global;
+use crate::connection::Connection;
+use crate::failure::Failure;
+use crate::invitation::Invitation;
+use crate::output::{self, clean};
+use crate::pending_file::{PendingFile, cannot_write};
+
+/// The files beside `client.toml`.
+const KEY_FILE: &str = "login.key";
+const CA_FILE: &str = "login.crt";
+const OVERRIDING_VARIABLES: [&str; 4] =
+    ["TENURE_URL", "TENURE_API_KEY", "TENURE_API_KEY_FILE", "TENURE_CA"];
+
+/// Store a URL, an API key and a certificate for later commands
+///
+/// Checks them with a request, and copies them to ~/.config/tenure. They come from --url, --api-key-file and --ca or
+/// their variables, or from an invitation.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Examples:\n  tenure login --url https://locks.example.org:7420 --ca server.crt --api-key-file key\n  tenure keys add web-2 --role lock --invite | ssh web-2 tenure login -"
+)]
+pub(crate) struct LoginArgs {
+    /// Read an invitation from standard input; --url replaces its URL
+    #[arg(value_name = "-")]
+    invitation: Option<String>,
+    /// Replace these settings in an existing client.toml; its other settings stay, but not its comments
+    #[arg(long)]
+    overwrite: bool,
+}
+
+/// Changes no file unless the server accepts the key.
+pub(crate) fn run(arguments: &LoginArgs, global: &Global) -> Result<(), Failure> {
+    let invitation = arguments.invitation(global)?;
+    let path = Surroundings::of_process().files.remove(0);
+    let directory = path.parent().expect("it is in a directory");
+    fs::create_dir_all(directory).map_err(|error| cannot_write(directory, &error))?;
+    let settings = PendingFile::create(&path, arguments.overwrite)?
+        .with_text(&settings(&path, &invitation))?;
+    let beside =
+        |name, text: &str| PendingFile::create(&directory.join(name), true)?.with_text(text);
+    let key = beside(KEY_FILE, &invitation.api_key)?;
+    let ca = invitation.ca.as_deref().map(|ca| beside(CA_FILE, ca)).transpose()?;
+    let flags = Global {
+        url: Some(invitation.url),
+        api_key_file: Some(key.temporary.path().to_owned()),
+        ca: ca.as_ref().map(|ca| ca.temporary.path().to_owned()),
+        ..global.clone()
+    };
+    let connection = Connection::new(&flags)?;
+    connection.require_server()?;
+    connection.run(async |connection| {
+        let name = connection.connect().await?.admin().info().await?.key.name;
+        ca.into_iter().chain([key, settings]).try_for_each(PendingFile::persist)?;
+        report(connection, name.as_str(), &path)
+    })
+}
+
+impl LoginArgs {
+    fn invitation(&self, global: &Global) -> Result<Invitation, Failure> {
+        match self.invitation.as_deref() {
+            Some("-") => {
+                if io::stdin().is_terminal() {
+                    output::print_message("paste the invitation:");
+                }
+                let invitation = Invitation::read(io::stdin().lock())?;
+                Ok(Invitation { url: global.url.clone().unwrap_or(invitation.url), ..invitation })
+            }
+            Some(_) => Err(Failure::usage(
+                "give the server with --url, or an invitation on standard input: tenure login - < FILE",
+            )),
+            None => {
+                let connection = Connection::new(global)?;
+                let invitation = Invitation::to(&connection)?;
+                let key = connection.settings().api_key.as_ref().ok_or_else(|| {
+                    Failure::usage(
+                        "no API key: give --api-key-file, or an invitation (tenure login -)",
+                    )
+                })?;
+                Ok(Invitation { api_key: key.secret().to_owned(), ..invitation })
+            }
+        }
+    }
+}
+
+/// The new text of `client.toml`.
+fn settings(path: &Path, invitation: &Invitation) -> String {
+    // The connection reports an unreadable or invalid file, before it is replaced.
+    let text = fs::read_to_string(path).unwrap_or_default();
+    let mut table: toml::Table = text.trim_start_matches('\u{feff}').parse().unwrap_or_default();
+    table.retain(|name, _| !matches!(name, "api_key" | "ca"));
+    table.insert("url".into(), invitation.url.as_str().into());
+    table.insert("api_key_file".into(), KEY_FILE.into());
+    table.extend(invitation.ca.as_ref().map(|_| ("ca".to_owned(), CA_FILE.into())));
+    table.to_string()
+}
+
+fn report(connection: &Connection, key: &str, file: &Path) -> Result<(), Failure> {
+    let (out, url) = (connection.out(), config::shown(connection.url()));
+    if out.json {
+        return out.json(&serde_json::json!({ "url": url, "key": key, "file": file }));
+    }
+    if out.quiet {
+        return Ok(());
+    }
+    out.line(&clean(&format!("{url} accepts the key {key}; stored in {}", file.display())))?;
+    let mut set = Vec::from(OVERRIDING_VARIABLES);
+    set.retain(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
+    if !set.is_empty() {
+        output::print_message(&format!("variables override this file: unset {}", set.join(" ")));
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! `tenure login` and `tenure self-sign`. The test of the tutorial uses them together.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use tempfile::{TempDir, tempdir};
+
+use crate::server::{Server, TENURE, clean, run, run_with_input};
+
+fn tenure(home: &TempDir, arguments: &str) -> Command {
+    let mut command = clean(TENURE, home.path());
+    command.env("XDG_CONFIG_HOME", home.path()).args(arguments.split(' '));
+    command
+}
+
+fn invite(server: &Server) -> String {
+    server.stdout_of(&["keys", "add", "web", "--role", "lock", "--invite"])
+}
+
+fn mode(home: &TempDir, file: &str) -> u32 {
+    fs::metadata(home.path().join(file)).unwrap().permissions().mode() & 0o777
+}
+
+#[test]
+fn invitation_works_as_an_editor_has_saved_it() {
+    let (server, home) = (Server::start(), tempdir().unwrap());
+    let invitation = invite(&server);
+    let saved = format!("\u{feff}\r\n{}\r\n{}", &invitation[..20], &invitation[20..]);
+    let done = run_with_input(&mut tenure(&home, "login -"), &saved);
+    assert!(done.stdout.contains("accepts the key web"), "{}", done.stderr);
+    assert_eq!(mode(&home, "tenure/login.key"), 0o600);
+    run(&mut tenure(&home, "acquire deploy"));
+    assert_eq!(server.json(&["who", "deploy"])[0]["key"], "web");
+}
+
+#[test]
+fn settings_change_only_with_the_flag_and_a_valid_key() {
+    let (server, home) = (Server::start(), tempdir().unwrap());
+    let (invitation, directory) = (invite(&server), home.path().join("tenure"));
+    let (file, before) = (directory.join("client.toml"), "api_key = 'old'\nconnect_timeout = 77\n");
+    fs::create_dir(&directory).unwrap();
+    fs::write(&file, before).unwrap();
+    for (arguments, input, code) in [
+        ("login -", invitation.as_str(), 64),
+        ("login - --overwrite", &invitation[..30], 64),
+        ("login - --overwrite", &invitation.replace("tenure-", "wrong-"), 77),
+    ] {
+        assert_eq!(run_with_input(&mut tenure(&home, arguments), input).code, code, "{input}");
+        assert_eq!(fs::read_to_string(&file).unwrap(), before);
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
+    }
+    assert_eq!(run_with_input(&mut tenure(&home, "login - --overwrite"), &invitation).code, 0);
+    assert!(fs::read_to_string(&file).unwrap().contains("connect_timeout = 77"));
+    assert_eq!(run(&mut tenure(&home, "acquire deploy")).code, 0);
+}
+
+#[test]
+fn private_key_is_in_no_invitation() {
+    let server = Server::start();
+    let script = "tenure self-sign a && cat server.crt server.key > both && tenure keys add web --role lock --invite --ca both";
+    let done = run(server.program("sh").args(["-c", script]));
+    assert!(done.code == 64 && done.stderr.contains("private key"), "{}", done.stderr);
+    assert_eq!(server.stdout_of(&["keys", "ls"]), "");
+}
+
+#[test]
+fn certificate_needs_a_host_and_replaces_no_file() {
+    let home = tempdir().unwrap();
+    let sign = |hosts| run(&mut tenure(&home, &format!("self-sign {hosts}"))).code;
+    assert_eq!(["https://a", "a:7420", "0.0.0.0", "a..b"].map(sign), [64; 4]);
+    assert_eq!(["A.example.org.,[fd00::1]", "b", "b --overwrite"].map(sign), [0, 64, 0]);
+    assert_eq!([mode(&home, "server.key"), mode(&home, "server.crt")], [0o600, 0o644]);
+}
