@@ -24,7 +24,7 @@ pub(crate) use tree::Tree;
 
 type Rule = fn(&Tree) -> Vec<Finding>;
 
-const RULES: [(&str, Rule); 17] = [
+const RULES: [(&str, Rule); 18] = [
     ("source files are short, no file is big", rules::large_files),
     ("no unfinished work", rules::unfinished_work),
     ("no clock, random numbers or I/O in core", rules::impure_core),
@@ -35,6 +35,7 @@ const RULES: [(&str, Rule); 17] = [
     ("the code map lists every crate", prose::unlisted_crates),
     ("the code map lists every top-level folder", prose::unlisted_folders),
     ("all packages have one version", version::wrong_copies),
+    ("a new format has a new version", version::format_without_version),
     ("every driver runs the conformance suite", drivers::untested_drivers),
     ("every route, event and metric is documented", prose::undocumented),
     ("pages have one title and no broken link", prose::broken_pages),

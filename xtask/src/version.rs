@@ -12,6 +12,10 @@ const MANIFEST: &str = "Cargo.toml";
 const BEFORE_ORIGINAL: &str = "[workspace.package]\nversion = \"";
 const BEFORE_NPM_VERSION: &str = "\"tenure\",\n  \"version\": \"";
 
+const FORMATS: &str = "crates/core/src/stored/format.rs";
+/// The versions that have brought a new format version, each with the highest that it knows. A line never changes.
+const NEW_FORMATS: &[([u32; 3], u64)] = &[([0, 1, 0], 8), ([0, 2, 0], 9)];
+
 /// The beginning of a path, and the text before each version in those files.
 const PLACES: &[(&str, &str)] = &[
     (MANIFEST, BEFORE_ORIGINAL),
@@ -74,6 +78,25 @@ pub(crate) fn wrong_copies(tree: &Tree) -> Vec<String> {
     different.chain(empty).collect()
 }
 
+/// A rule for `tidy`: operators tell by the version whether they can go back after an upgrade.
+pub(crate) fn format_without_version(tree: &Tree) -> Vec<String> {
+    let numbers = tree.file(FORMATS).into_iter().flat_map(|it| it.text.split("= FormatVersion("));
+    let format = numbers.filter_map(|rest| rest.split(')').next()?.parse().ok()).max();
+    let finding = format!(
+        "{FORMATS}: a new format version needs a new version: run `cargo xtask version NUMBER`, and add both to \
+         NEW_FORMATS in xtask/src/version.rs"
+    );
+    let known = current(tree).and_then(|version| format_of(version, NEW_FORMATS));
+    if known.is_some() && known == format { Vec::new() } else { vec![finding] }
+}
+
+/// `None` also if two lines have the same version.
+fn format_of(version: &str, new_formats: &[([u32; 3], u64)]) -> Option<u64> {
+    let version: Vec<u32> = version.split('.').filter_map(|part| part.parse().ok()).collect();
+    let (_, format) = new_formats.iter().rfind(|(first, _)| first[..] <= version[..])?;
+    new_formats.is_sorted_by(|earlier, later| earlier.0 < later.0).then_some(*format)
+}
+
 fn with_version(path: &str, text: &str, version: &str) -> String {
     let places = PLACES.iter().filter(|(beginning, _)| path.starts_with(beginning));
     places.fold(text.to_owned(), |text, (_, before)| {
@@ -108,6 +131,12 @@ mod tests {
         let new = "1.2.3 tenure-1.10.0.tgz tenure:1.10.0 tenure:7420 tenure-1.peers redis:1.2.3";
         assert_eq!(with_version("docs/a.md", page, "1.10.0"), new);
         assert_eq!(with_version("CONTRIBUTING.md", page, "1.10.0"), page);
+    }
+
+    #[test]
+    fn one_version_cannot_bring_two_formats() {
+        assert_eq!(format_of("0.10.1", &[([0, 2, 0], 9), ([0, 10, 0], 10)]), Some(10));
+        assert_eq!(format_of("0.2.0", &[([0, 2, 0], 9), ([0, 2, 0], 10)]), None);
     }
 
     #[test]

@@ -389,3 +389,14 @@ fn long_table_cell_is_found() {
     let tree = tree(&[("short.md", &short), ("long.md", &long)]);
     assert_findings(&prose::long_cells(&tree), &["long.md: keep 20 words"]);
 }
+
+#[test]
+fn new_format_without_a_new_version_is_found() {
+    for (version, format, findings) in [("0.2.1", 9, 0), ("0.2.0", 10, 1), ("0.1.0", 9, 1)] {
+        let manifest = format!("[workspace.package]\nversion = \"{version}\"");
+        let formats = format!("A = FormatVersion({format}); B = FormatVersion(8);");
+        let tree =
+            tree(&[("Cargo.toml", &manifest), ("crates/core/src/stored/format.rs", &formats)]);
+        assert_eq!(version::format_without_version(&tree).len(), findings, "{version} {format}");
+    }
+}
