@@ -96,8 +96,7 @@ impl Level {
     /// their own.
     fn seeds_percent(self) -> Option<u32> {
         match self {
-            Level::Test => Some(2),
-            Level::Ci => Some(4),
+            Level::Test | Level::Ci => Some(2),
             Level::All => None,
         }
     }
@@ -106,7 +105,7 @@ impl Level {
         let test = "  cargo xtask test       rules, log, routes, library and `tenure lock`, without databases";
         let ci = "  cargo xtask ci         linters, unit tests, real databases and their costs, the other commands of `tenure`,\n\
                   \x20                        five clients, Redis port, dashboard, programs of the last release, a short soak test";
-        let all = "  cargo xtask ci --all   packages, newest databases, OpenStack, all seeds, Python 3.10,\n\
+        let all = "  cargo xtask ci --all   packages, newest databases, OpenStack, all seeds, Python 3.10, rustdoc,\n\
                    \x20                        all Redis lock libraries, all of compatibility, tests of the test suites";
         let others = "  cargo xtask alone, bench, clusters, cross, deny, flakes, fuzz, release, soak and torture: see CONTRIBUTING.md";
         match self {
@@ -143,13 +142,16 @@ impl Plan {
         );
         alone.push(Job::xtask(&["bench", "--costs", "--check"]));
         alone.push(Job::xtask(&["soak", "--short"]));
+        let mut background = vec![
+            Job::xtask(&["compatibility", "build"]),
+            Job::cargo(root, "examples of rustdoc", "test --locked --workspace --doc"),
+        ];
         if level == Level::All {
+            background.extend(lint::compiling_jobs(root));
             simulation.push(Job::cargo(root, "simulation", ALL_SEEDS));
             in_pairs.extend([Job::xtask(&["openstack"]), Job::xtask(&["newest"])]);
             alone.push(Job::xtask(&["packages"]));
         }
-        let mut background = lint::compiling_jobs(root);
-        background.push(Job::xtask(&["compatibility", "build"]));
         background.extend(simulation);
         Plan {
             queues: vec![Queue { jobs: in_pairs, at_once: 2 }, Queue { jobs: alone, at_once: 1 }],

@@ -31,14 +31,13 @@ pub(crate) fn check(root: &Path) -> Outcome {
     run_command(clippy)
 }
 
-/// Further checks that compile. They must run one after the other, because cargo builds one thing at a time.
+/// Further checks that compile, for `ci --all`. They must run one after the other, because cargo builds one thing at a time.
 pub(crate) fn compiling_jobs(root: &Path) -> Vec<Job> {
     let job = |name, arguments| Job::cargo(root, name, arguments);
     // With the same features as clippy, whose metadata of the dependencies is reused.
     let documentation = job("rustdoc", "doc --locked --workspace --no-deps --all-features");
     vec![
         documentation.with_variable("RUSTDOCFLAGS", "-Dwarnings"),
-        job("examples of rustdoc", "test --locked --workspace --doc"),
         job("program of the demo", "check --locked --package tenure-cli --no-default-features"),
     ]
 }

@@ -3,7 +3,7 @@
 use super::Level;
 use crate::rust_tests::{QUICK_PACKAGES, TestProgram};
 
-/// Whether a level runs this test. `test` and `ci` share only the simulation, of which `ci` runs more seeds.
+/// Whether a level runs this test. `test` and `ci` share only the simulation, of which `ci` also runs other seeds.
 pub(super) fn includes(level: Level, program: &TestProgram, test: &str) -> bool {
     match level {
         Level::All => true,
