@@ -34,6 +34,16 @@ _NOT_FOUND = b"HTTP/1.1 404 Not Found\r\nContent-Length: %d\r\n\r\n%s" % (len(_N
 AsyncTest = Callable[[aio.Tenure], Coroutine[object, object, None]]
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--full-size", action="store_true", help="run the costly tests at their full size")
+
+
+def pytest_report_header(config: pytest.Config) -> list[str]:
+    if config.getoption("--full-size"):
+        return []
+    return ["a tenth of the interrupts and of the 10,000 waiters; for all: --full-size, or cargo xtask python --all"]
+
+
 def program() -> str:
     """The program `tenure`, as `cargo xtask ci` has built it."""
     built = Path(__file__).parents[2] / "target/debug/tenure"
@@ -255,6 +265,12 @@ def no_settings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parent), prepend=os.pathsep)
     monkeypatch.delenv("XDG_CONFIG_HOME", raising=False)
     monkeypatch.setenv("HOME", str(tmp_path))
+
+
+@pytest.fixture
+def size_divisor(pytestconfig: pytest.Config) -> int:
+    """How many times smaller a costly test is in this run."""
+    return 1 if pytestconfig.getoption("--full-size") else 10
 
 
 @pytest.fixture(scope="session")

@@ -52,8 +52,8 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Where Dragonflow is, and this package with its entry points."""
     site = tmp_path_factory.mktemp("dragonflow")
     packages = ["dragonflow==4.0.0", "neutron-lib", str(PACKAGE)]
-    install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", str(site), *packages]
-    subprocess.run(install, check=True)
+    install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-compile", "--target", str(site)]
+    subprocess.run([*install, *packages], check=True)
     with pytest.MonkeyPatch.context() as patch, warnings.catch_warnings():
         warnings.simplefilter("ignore")
         # At the end, so that everything else is imported from where it was.

@@ -21,6 +21,8 @@ SEED = 1
 # An exception between the creation of a coroutine or a socket and its first use leaves it to the garbage collector.
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning", "ignore::ResourceWarning")
 
+Stride = Callable[[int], int]
+
 
 def at_step(step: int, handler: Callable[[], object], work: Callable[[], object]) -> bool:
     """Calls `handler` before one instruction of the work, as Python does for a signal. False: it has fewer steps."""
@@ -61,13 +63,18 @@ def collect_garbage_afterwards() -> Iterator[None]:
     gc.collect()
 
 
+@pytest.fixture
+def stride(size_divisor: int) -> Stride:
+    """Chooses the number of steps to the next interrupt, given its limit at full size."""
+    rng = random.Random(SEED)
+    return lambda steps_max: rng.randint(1, (steps_max + 1) * size_divisor - 1)
+
+
 def interrupt() -> None:
     raise KeyboardInterrupt
 
 
-def interrupt_each(
-    prepare: Callable[[str], Callable[[], object]], stride: Callable[[], int] = lambda: 1
-) -> list[object]:
+def interrupt_each(prepare: Callable[[str], Callable[[], object]], stride: Callable[[], int]) -> list[object]:
     """Interrupts work at each step in turn, each time with another name. Returns the work and the exceptions, whose
     tracebacks a notebook would keep, too."""
     kept: list[object] = []
@@ -122,29 +129,29 @@ FORMS: dict[str, Callable[[tenure.Tenure, str], Callable[[], object]]] = {
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_no_lock_stays_held_after_an_exception_at_any_step(locks: tenure.Tenure, form: str) -> None:
-    rng = random.Random(SEED)
+def test_no_lock_stays_held_after_an_exception_at_any_step(
+    locks: tenure.Tenure, form: str, stride: Stride, size_divisor: int
+) -> None:
     FORMS[form](locks, "first")()
-    kept = interrupt_each(lambda name: FORMS[form](locks, name), lambda: 1 if form == "with" else rng.randint(1, 5))
+    kept = interrupt_each(lambda name: FORMS[form](locks, name), lambda: stride(1 if form == "with" else 5))
     assert_all_free(locks)
     transport = locks._client.transport()
     assert not any(turns._queue for turns in transport.acquiring)
     assert not transport._calls._queue
-    assert len(kept) > 200
+    assert len(kept) > 200 // size_divisor
 
 
-def test_lock_can_be_taken_again_at_once_after_an_exception(locks: tenure.Tenure) -> None:
-    rng, lock = random.Random(SEED), locks.lock("a", wait=0)
+def test_lock_can_be_taken_again_at_once_after_an_exception(locks: tenure.Tenure, stride: Stride) -> None:
+    lock = locks.lock("a", wait=0)
 
     def prepare(_: str) -> Callable[[], None]:
         with lock:
             return with_statement(lock)
 
-    interrupt_each(prepare, lambda: rng.randint(1, 40))
+    interrupt_each(prepare, lambda: stride(40))
 
 
-def test_client_works_after_an_exception_in_its_first_call(url: str) -> None:
-    rng = random.Random(SEED)
+def test_client_works_after_an_exception_in_its_first_call(url: str, stride: Stride) -> None:
     clients: list[tenure.Tenure] = []
 
     def prepare(name: str) -> Callable[[], None]:
@@ -154,12 +161,14 @@ def test_client_works_after_an_exception_in_its_first_call(url: str) -> None:
         clients.append(tenure.Tenure(url, api_key=KEY))
         return with_statement(clients[0].lock(name))
 
-    interrupt_each(prepare, lambda: rng.randint(1, 150))
+    interrupt_each(prepare, lambda: stride(150))
     clients.pop().close()
 
 
-def test_no_lock_of_a_task_stays_held_after_an_exception(url: str, locks: tenure.Tenure) -> None:
-    rng, client, loop = random.Random(SEED), aio.Tenure(url, api_key=KEY), asyncio.new_event_loop()
+def test_no_lock_of_a_task_stays_held_after_an_exception(
+    url: str, locks: tenure.Tenure, stride: Stride, size_divisor: int
+) -> None:
+    client, loop = aio.Tenure(url, api_key=KEY), asyncio.new_event_loop()
     loop.set_exception_handler(lambda *_: None)
 
     def prepare(name: str) -> Callable[[], None]:
@@ -173,26 +182,26 @@ def test_no_lock_of_a_task_stays_held_after_an_exception(url: str, locks: tenure
 
     with contextlib.closing(loop):
         prepare("first")()
-        kept = interrupt_each(prepare, lambda: rng.randint(1, 5))
+        kept = interrupt_each(prepare, lambda: stride(5))
         assert_all_free(locks)
-        assert len(kept) > 200
+        assert len(kept) > 200 // size_divisor
         loop.run_until_complete(client.close())
 
 
-def test_handler_can_release_at_any_step(locks: tenure.Tenure) -> None:
-    rng, step, results = random.Random(SEED), 0, []
+def test_handler_can_release_at_any_step(locks: tenure.Tenure, stride: Stride, size_divisor: int) -> None:
+    step, results = 0, []
     while True:
         leader = locks.lock("leader", wait=0).acquire()
         if not at_step(step, lambda: results.append(leader.release()), with_statement(locks.lock("a"))):  # noqa: B023
             break
-        step += rng.randint(1, 5)
+        step += stride(5)
     leader.release()
-    assert len(results) > 100
+    assert len(results) > 100 // size_divisor
     assert all(results)
 
 
-def test_handler_can_close_at_any_step(url: str, locks: tenure.Tenure) -> None:
-    rng, step = random.Random(SEED), 0
+def test_handler_can_close_at_any_step(url: str, locks: tenure.Tenure, stride: Stride) -> None:
+    step = 0
     while True:
         client = tenure.Tenure(url, api_key=KEY)
         client.lock("a", wait=0).acquire().release()
@@ -200,7 +209,7 @@ def test_handler_can_close_at_any_step(url: str, locks: tenure.Tenure) -> None:
             if not at_step(step, client.close, with_statement(client.lock("a", wait=0))):
                 break
         eventually(lambda: not locks.lock("a").locked())
-        step += rng.randint(1, 40)
+        step += stride(40)
     client.close()
     assert step > 500
 
@@ -232,8 +241,8 @@ def test_real_signals_leave_no_lock_held(run: Callable[..., Script], locks: tenu
     assert_all_free(locks)
 
 
-def test_interrupted_operation_does_not_stay_in_progress(locks: tenure.Tenure) -> None:
-    networks, rng = locks.resources("network"), random.Random(SEED)
+def test_interrupted_operation_does_not_stay_in_progress(locks: tenure.Tenure, stride: Stride) -> None:
+    networks = locks.resources("network")
 
     def prepare(name: str) -> Callable[[], None]:
         operation = networks.create(name, 1)
@@ -245,7 +254,7 @@ def test_interrupted_operation_does_not_stay_in_progress(locks: tenure.Tenure) -
         return work
 
     entered: list[str] = []
-    interrupt_each(prepare, lambda: rng.randint(1, 10))
+    interrupt_each(prepare, lambda: stride(10))
     eventually(lambda: not {network.id for network in networks.list("BUILD")} & set(entered))
 
 

@@ -173,13 +173,13 @@ def interrupt(step: int, error: type[BaseException]) -> Iterator[list[str]]:
 # Python reports an exception in the callback of a weak reference, and drops it.
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize("has_write", [False, True])
-def test_exception_at_any_step_leaves_no_row_locked(heat: Heat, rows: Rows, has_write: bool) -> None:
+def test_exception_at_any_step_leaves_no_row_locked(heat: Heat, rows: Rows, has_write: bool, size_divisor: int) -> None:
     seed = random.randrange(2**32)
     sys.stdout.write(f"seed {seed}\n")
     errors = random.Random(seed)
     # The first call also reads the table and registers the engine.
     rows.lock(42).release()
-    for step in itertools.count():
+    for step in itertools.count(seed % size_divisor, size_divisor):
         error = errors.choice([KeyboardInterrupt, SystemExit, TimeoutError, RuntimeError, ValueError])
         # `row` outlives the statement, as in a program that goes on.
         with contextlib.suppress(error), interrupt(step, error) as places, rows.lock(42, {"work": step}) as row:

@@ -10,10 +10,9 @@ import tenure
 from tenure import aio
 from tenure._route import CHECK_INTERVAL, Attempt, Attempts
 
-COUNT = 10_000
 
-
-def test_ten_thousand_waiters_send_nothing_and_are_served_in_order(start: Callable[..., Server]) -> None:
+def test_many_waiters_send_nothing_and_are_served_in_order(start: Callable[..., Server], size_divisor: int) -> None:
+    count = 10_000 // size_divisor
     server = start("--durability", "memory")
     proxy = Proxy(server.url)
     served: list[int] = []
@@ -23,9 +22,9 @@ def test_ten_thousand_waiters_send_nothing_and_are_served_in_order(start: Callab
             served.append(number)
 
     def watch_idle_waiters() -> None:
-        eventually(lambda: b"seq-%010d" % (COUNT + 1) in proxy.received[-4096:])
+        eventually(lambda: b"seq-%010d" % (count + 1) in proxy.received[-4096:])
         with tenure.Tenure(server.url, api_key=KEY) as locks:
-            await_waiters(locks, "a", COUNT)
+            await_waiters(locks, "a", count)
         # A late response may still cause a repetition during the first of these waits.
         for _ in range(2):
             proxy.received.clear()
@@ -36,7 +35,7 @@ def test_ten_thousand_waiters_send_nothing_and_are_served_in_order(start: Callab
     async def test() -> None:
         async with aio.Tenure(proxy.url, api_key=KEY, session_ttl="1h") as client:
             async with client.lock("a"):
-                waiters = [asyncio.create_task(wait(client, number)) for number in range(COUNT)]
+                waiters = [asyncio.create_task(wait(client, number)) for number in range(count)]
                 await asyncio.to_thread(watch_idle_waiters)
             await asyncio.wait_for(asyncio.gather(*waiters), 10 * SOON)
 
@@ -44,7 +43,7 @@ def test_ten_thousand_waiters_send_nothing_and_are_served_in_order(start: Callab
         asyncio.run(test())
     finally:
         proxy.close()
-    assert served == list(range(COUNT))
+    assert served == list(range(count))
 
 
 def test_callers_go_on_when_their_sender_is_cancelled(work: Callable[[AsyncTest], None], locks: tenure.Tenure) -> None:

@@ -31,18 +31,19 @@ const NEWEST_ONLY: [(&str, &str); 1] = [(
 const COMPLETENESS_CHECK: &str =
     "import ensurepip, os, sysconfig, venv; os.stat(sysconfig.get_path('include') + '/Python.h')";
 
-/// uWSGI with only the plugins that the tests use, which compiles in a fraction of the time.
-const UWSGI_BUILD: [(&str, &str); 2] =
-    [("UWSGI_PROFILE", "minimal"), ("UWSGI_EMBED_PLUGINS", "python")];
+/// uWSGI with only the plugins that the tests use, and not optimised, which compiles in a fraction of the time.
+const UWSGI_BUILD: [(&str, &str); 3] =
+    [("UWSGI_PROFILE", "minimal"), ("UWSGI_EMBED_PLUGINS", "python"), ("CFLAGS", "-O0")];
 
-/// Checks format, linter, types and tests with the newest Python. With `--all`, the tests also run with the oldest.
+/// Checks format, linter, types and tests with the newest Python. With `--all`, the tests have their full size,
+/// and also run with the oldest.
 ///
 /// # Errors
 /// If an interpreter is missing, with what to install. If a command fails, with its command line.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
-    let versions = match arguments {
-        [] => &VERSIONS[1..],
-        ["--all"] => &VERSIONS,
+    let (versions, options): (&[&str], &[&str]) = match arguments {
+        [] => (&VERSIONS[1..], &[]),
+        ["--all"] => (&VERSIONS, &["--full-size"]),
         _ => return Err("usage: cargo xtask python [--all]".to_owned()),
     };
     let environments = versions.iter().map(|version| Environment::create(root, version));
@@ -54,8 +55,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     run_command(newest.module(&["ruff", "format", "--check", "."]))?;
     run_command(newest.module(&["ruff", "check", "."]))?;
     run_command(newest.module(&["mypy"]))?;
-    // The tests wait most of the time, so two runs take little longer than one.
-    run_concurrently(&environments, Environment::test)
+    run_concurrently(&environments, |environment| environment.test(options))
 }
 
 /// Installs the package for the newest Python, and returns the command that runs pytest with it.
@@ -89,20 +89,22 @@ impl Environment {
     }
 
     fn install(&self) -> Outcome {
-        run_command(self.module(&["pip", "install", "--quiet", "--upgrade", PIP]))?;
+        run_command(self.module(&["pip", "install", "--quiet", PIP]))?;
         // A build of uWSGI from the cache can refer to the interpreter of another checkout.
         let mut install = self.module(&["pip", "install", "--quiet", "--no-cache-dir"]);
-        install.args(["--group", "dev", "--editable", "."]).envs(UWSGI_BUILD);
+        // The tests import few of the installed modules.
+        install.args(["--no-compile", "--group", "dev", "--editable", "."]).envs(UWSGI_BUILD);
         run_command(install)
     }
 
     /// Prints the output at the end, so that it does not mix with that of the other version.
-    fn test(&self) -> Outcome {
+    fn test(&self, options: &[&str]) -> Outcome {
         let path = self.directory.join("pytest.log");
         let describe = |error| format!("{}: {error}", path.display());
         println!("testing with Python {}, output in {}", self.version, path.display());
         let log = File::create(&path).map_err(describe)?;
         let mut pytest = self.module(&["pytest"]);
+        pytest.args(options);
         if self.version == VERSIONS[0] {
             for (test, reason) in NEWEST_ONLY {
                 println!("not with Python {}: {test}: {reason}", self.version);
@@ -120,12 +122,17 @@ impl Environment {
     fn module(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(self.directory.join(format!("bin/python{}", self.version)));
         command.arg("-m").args(arguments).current_dir(&self.package);
+        // Many images set this. Each program that a test starts would then compile its imports again.
+        command.env_remove("PYTHONDONTWRITEBYTECODE");
         command
     }
 }
 
 /// Waits for all, and reports each failure.
-fn run_concurrently(environments: &[Environment], work: fn(&Environment) -> Outcome) -> Outcome {
+fn run_concurrently(
+    environments: &[Environment],
+    work: impl Fn(&Environment) -> Outcome + Copy + Send,
+) -> Outcome {
     let failures: Vec<String> = thread::scope(|scope| {
         let threads: Vec<_> =
             environments.iter().map(|environment| scope.spawn(move || work(environment))).collect();
