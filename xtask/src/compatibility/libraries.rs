@@ -106,8 +106,13 @@ pub(super) fn test_java(baseline: &Baseline, _: Extent) -> Outcome {
 fn with_present_library(baseline: &Baseline, library: &Library) -> Result<PathBuf, String> {
     let copy = baseline.directory.join(format!("run-{}", library.language));
     remove_directory(&copy)?;
+    fs::create_dir_all(&copy).map_err(at(&copy))?;
+    // The present library refers to the present pages, and the old tests read the old ones.
     let mut cp = Command::new("cp");
-    cp.arg("-R").arg(public_tests(baseline, library)?).arg(&copy);
+    cp.arg("-R").arg(baseline.repository.join("docs")).arg(&copy);
+    run_command(cp)?;
+    let mut cp = Command::new("cp");
+    cp.arg("-R").arg(public_tests(baseline, library)?.join(".")).arg(&copy);
     run_command(cp)?;
     let (old, present) =
         (copy.join(library.directory), baseline.repository.join(library.directory));
