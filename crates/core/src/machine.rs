@@ -151,6 +151,14 @@ impl Machine {
         self.state.epoch
     }
 
+    /// Whether no client has got a token or stored anything. The Redis port's own row and sessions do not count.
+    pub fn is_unused(&self) -> bool {
+        (self.state.epoch, self.state.grants) == (0, 0)
+            && self.stats().rows == 0
+            && self.keys().is_empty()
+            && self.extensions.jobs.is_empty()
+    }
+
     /// The version that a program must know to use this state.
     pub fn format(&self) -> FormatVersion {
         self.format

@@ -66,6 +66,8 @@ pub struct Restored {
     pub epoch: u64,
     /// What it contains.
     pub stats: Stats,
+    /// Whether the backup is that of a log that [no client had used](Machine::is_unused).
+    pub is_unused: bool,
 }
 
 /// Why a backup was not restored or read.
@@ -142,10 +144,11 @@ fn create_log(
     dir: &Path,
     epoch: Option<u64>,
 ) -> Result<Restored, RestoreError> {
+    let is_unused = machine.is_unused();
     raise_epoch(&mut machine, epoch)?;
     write_log(Arc::new(Directory::open(dir)?), dir, &machine)?;
     sync_name(dir).map_err(|error| OpenError::Io { what: "sync", path: dir.into(), error })?;
-    Ok(Restored { epoch: machine.epoch(), stats: machine.stats() })
+    Ok(Restored { epoch: machine.epoch(), stats: machine.stats(), is_unused })
 }
 
 fn state_in(file: &Path, bytes: &[u8]) -> Result<Machine, RestoreError> {
@@ -162,11 +165,7 @@ fn state_of_node(dir: &Path) -> Result<Machine, RestoreError> {
         return Err(RestoreError::NoBackup { file: dir.into(), why });
     }
     let machine = read_state(dir)?;
-    let is_empty = machine.revision() == Machine::new().revision()
-        && machine.epoch() == 0
-        && machine.keys().is_empty()
-        && machine.job_count() == 0;
-    if is_empty { Err(RestoreError::EmptyNode { dir: dir.into() }) } else { Ok(machine) }
+    if machine.is_unused() { Err(RestoreError::EmptyNode { dir: dir.into() }) } else { Ok(machine) }
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, RestoreError> {

@@ -324,6 +324,18 @@ fn backup_is_restored_through_a_pipe() {
 }
 
 #[test]
+fn directory_with_only_a_session_is_not_restored() {
+    let server = Server::start();
+    // A Redis port has one, too.
+    let open = r#"curl -sf -H "Authorization: Bearer $(cat data/api-key)" $TENURE_URL/v1/sessions -d ttl=600"#;
+    assert_eq!(run(server.program("sh").args(["-c", open])).code, 0);
+    let home = server.stop_and_keep_data();
+    let restore = ["cluster", "restore", "data", "--data", "new"];
+    let refused = run(clean(crate::server::TENURE, home.path()).args(restore));
+    assert!(refused.code == 65 && refused.stderr.contains("empty node"), "{}", refused.stderr);
+}
+
+#[test]
 fn invalid_restore_is_rejected_with_a_reason() {
     let server = Server::start();
     server.stdout_of(&["cluster", "backup", "whole"]);

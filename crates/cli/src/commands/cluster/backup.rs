@@ -112,6 +112,11 @@ pub(super) fn restore(restore: &Restore, global: &Global) -> Result<(), Failure>
     // No shell expands the `~` of `--data=~/locks`, and `serve` does.
     let data = &resolve_paths(|paths| Ok(paths.with_home(data)))?;
     let restored = tenure_server::restore(file, data, *epoch)?;
+    if restored.is_unused {
+        output::print_message(
+            "warning: this is the backup of an empty server, which knows no earlier token",
+        );
+    }
     let (epoch, stats) = (restored.epoch, restored.stats);
     let out = Output::new(global.json, global.quiet, global.verbose);
     if out.json {
@@ -137,6 +142,9 @@ pub(super) fn restore(restore: &Restore, global: &Global) -> Result<(), Failure>
     ));
     output::print_message(
         "later changes are undone: a removed API key works again, and a job can run again in its period",
+    );
+    output::print_message(
+        "a backup has no file api-key: copy that, or give the server --api-key-file",
     );
     Ok(())
 }
