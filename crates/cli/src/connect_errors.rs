@@ -53,7 +53,7 @@ pub(crate) fn with_hint(why: &str) -> String {
             "no server is running there: start one with tenure serve, or set TENURE_URL; see: tenure health"
         }
         _ => {
-            "is the server or database running, and is TENURE_URL correct? see: tenure health, tenure cluster \
+            "is the server or database running, and is the URL correct? see: tenure health, tenure cluster \
              status"
         }
     };

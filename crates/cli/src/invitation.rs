@@ -41,7 +41,8 @@ impl Invitation {
         }
         // The parser's message could quote a key.
         serde_json::from_str(&text).map_err(|_| {
-            Failure::usage("standard input has no complete invitation (to create one: tenure keys add NAME --role lock --invite)")
+            Failure::usage("standard input has no complete invitation (to create one: tenure keys add NAME --role lock --invite; \
+                 for an existing key: tenure keys rotate NAME --invite)")
         })
     }
 }

@@ -250,7 +250,7 @@ fn find(given: FoundSettings, around: &Surroundings) -> Result<FoundSettings, Co
     }
     for path in &around.files {
         let Some(text) = read_if_there(path)? else { continue };
-        let mut of_file = from_file(path, &text)?;
+        let mut of_file = from_file(path, &text, &found.settings)?;
         // A URL that is not used must cause no warning or error about its data.
         if let (None, Some(url)) = (&found.settings.url, &mut of_file.settings.url) {
             *url = url_beside(path, url).map_err(|why| wrong(path, &format!("url: {why}")))?;
@@ -320,7 +320,7 @@ struct ClientFile {
     headers: BTreeMap<String, String>,
 }
 
-fn from_file(path: &Path, text: &str) -> Result<FoundSettings, ConfigError> {
+fn from_file(path: &Path, text: &str, given: &Settings) -> Result<FoundSettings, ConfigError> {
     let parsed: Result<ClientFile, toml::de::Error> = toml::from_str(text);
     let file = parsed.map_err(|error| wrong(path, &with_line(text, &error)))?;
     let resolver = PathResolver::beside(path);
@@ -332,8 +332,10 @@ fn from_file(path: &Path, text: &str) -> Result<FoundSettings, ConfigError> {
         (Some(key), None) => {
             Some(ApiKey::parse(&key).map_err(|why| wrong(path, &format!("api_key {why}")))?)
         }
-        (None, Some(key_file)) => Some(read_key_file(&beside(key_file))?),
-        (None, None) => None,
+        (None, Some(key_file)) if given.api_key.is_none() => {
+            Some(read_key_file(&beside(key_file))?)
+        }
+        (None, _) => None,
     };
     if let Some(why) = header_fault(&file.headers) {
         return Err(wrong(path, &format!("headers {why}")));

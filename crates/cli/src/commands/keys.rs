@@ -203,7 +203,7 @@ async fn issue(
     out.line(&serde_json::json!(invitation).to_string())?;
     if server_health::is_on_this_machine(connection) && !out.quiet {
         output::print_message(
-            "its URL works on this machine only; on another one: tenure login - --url https://HOST:PORT",
+            "the URL of this invitation works on this machine only; on another one: tenure login - --url https://HOST:PORT",
         );
     }
     out.print_hint("this line is a secret; to use it: tenure login -")

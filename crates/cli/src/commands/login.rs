@@ -32,7 +32,7 @@ pub(crate) struct LoginArgs {
     /// Read an invitation from standard input; --url replaces its URL
     #[arg(value_name = "-")]
     invitation: Option<String>,
-    /// Replace these settings in an existing client.toml; its other settings stay, but not its comments
+    /// Change a client.toml that is not a login to this URL; its other settings stay, but not its comments
     #[arg(long)]
     overwrite: bool,
 }
@@ -43,8 +43,11 @@ pub(crate) fn run(arguments: &LoginArgs, global: &Global) -> Result<(), Failure>
     let path = Surroundings::of_process().files.remove(0);
     let directory = path.parent().expect("it is in a directory");
     fs::create_dir_all(directory).map_err(|error| cannot_write(directory, &error))?;
-    let settings = PendingFile::create(&path, arguments.overwrite)?
-        .with_text(&settings(&path, &invitation))?;
+    // The connection reports an unreadable or invalid file, before it is replaced.
+    let old = fs::read_to_string(&path).unwrap_or_default();
+    let new = settings(&old, &invitation);
+    let settings =
+        PendingFile::create(&path, arguments.overwrite || new == old)?.with_text(&new)?;
     let beside =
         |name, text: &str| PendingFile::create(&directory.join(name), true)?.with_text(text);
     let key = beside(KEY_FILE, &invitation.api_key)?;
@@ -92,9 +95,7 @@ impl LoginArgs {
 }
 
 /// The new text of `client.toml`.
-fn settings(path: &Path, invitation: &Invitation) -> String {
-    // The connection reports an unreadable or invalid file, before it is replaced.
-    let text = fs::read_to_string(path).unwrap_or_default();
+fn settings(text: &str, invitation: &Invitation) -> String {
     let mut table: toml::Table = text.trim_start_matches('\u{feff}').parse().unwrap_or_default();
     table.retain(|name, _| !matches!(name, "api_key" | "ca"));
     table.insert("url".into(), invitation.url.as_str().into());

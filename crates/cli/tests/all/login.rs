@@ -51,6 +51,8 @@ fn settings_change_only_with_the_flag_and_a_valid_key() {
         assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
     }
     assert_eq!(run_with_input(&mut tenure(&home, "login - --overwrite"), &invitation).code, 0);
+    fs::remove_file(directory.join("login.key")).unwrap();
+    assert_eq!(run_with_input(&mut tenure(&home, "login -"), &invitation).code, 0);
     assert!(fs::read_to_string(&file).unwrap().contains("connect_timeout = 77"));
     assert_eq!(run(&mut tenure(&home, "acquire deploy")).code, 0);
 }

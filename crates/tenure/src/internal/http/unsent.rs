@@ -88,7 +88,8 @@ fn certificate(why: &CertificateError) -> String {
         ),
         CertificateError::NotValidForNameContext { presented, .. } if !presented.is_empty() => (
             format!("is not for the name in the URL but for {}", presented.join(", ")),
-            "use such a name in TENURE_URL, or add yours to the subjectAltName of tls.cert of the server",
+            "use such a name in TENURE_URL, or add yours to the subjectAltName of tls.cert of the server, as tenure \
+             self-sign does",
         ),
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => (
             "is not for the name in the URL".to_owned(),
