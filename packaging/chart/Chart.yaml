@@ -3,4 +3,4 @@ name: tenure
 description: A distributed lock service, as three or five nodes or as servers over a database
 version: 0.2.0
 appVersion: 0.2.0
-kubeVersion: ">=1.34.0-0"
+kubeVersion: ">=1.32.0-0"

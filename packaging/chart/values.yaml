@@ -17,18 +17,18 @@ database:
   # A secret with the `url` of a database. With it, the pods are servers over that database, and have no volumes.
   existingSecret: ""
 
-# A secret with `api-key` and, for nodes, `peer-secret`. Without it, the chart creates one.
+# A secret with `api-key` and, for nodes, `peer-secret`. Without it, `helm install` creates one; `helm template` does not.
 existingSecret: ""
 
 tls:
-  # A secret with `tls.crt` and `tls.key`. Without it, the chart creates a self-signed certificate for ten years.
+  # A secret with `tls.crt` and `tls.key`. Without it, `helm install` creates a self-signed certificate for ten years.
   existingSecret: ""
   # For `kubectl exec` and Prometheus: the entry of that secret with the issuer's certificate, such as `ca.crt`.
   caKey: tls.crt
   # For the same clients: a name in the certificate. The default is the name of the service.
   serverName: ""
 
-# RollingUpdate replaces one node after the other, and needs the right to create an admission policy.
+# RollingUpdate replaces one node after the other, and needs the right to create admission policies.
 # OnDelete needs rights only in the namespace, and leaves it to you to replace the pods.
 updateStrategy: RollingUpdate
 
@@ -37,6 +37,17 @@ formatVersion: 0
 
 # The text of tenure.toml. The chart sets addresses, certificate, storage and peers itself.
 config: ""
+
+# Listen on IPv6 as well as IPv4. The kernel of each machine must have IPv6.
+ipv6: false
+
+service:
+  # ClusterIP (the default), NodePort or LoadBalancer. The certificate must have the name that clients use.
+  type: ""
+  annotations: {}
+
+# Labels for the pods and all objects of the chart. They are part of no selector.
+commonLabels: {}
 
 redis:
   # Serve Redis lock libraries at port 7479, with TLS.
@@ -61,6 +72,10 @@ spread:
   topologyKeys: [kubernetes.io/hostname]
   whenUnsatisfiable: ScheduleAnyway
 
+# An anti-affinity keeps nodes from starting while servers over a database run, and the reverse.
+# Skip it if your cluster allows no anti-affinity by kubernetes.io/os.
+skipStorageAntiAffinity: false
+
 # These go into each pod as they are.
 resources:
   requests: { cpu: 250m, memory: 256Mi }
@@ -76,6 +91,7 @@ nodeSelector: {}
 affinity: {}
 tolerations: []
 priorityClassName: ""
+serviceAccountName: ""
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []

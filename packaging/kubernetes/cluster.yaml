@@ -1,6 +1,35 @@
 # Three nodes with a volume each. Set the image and create the secrets first: see docs/operate/kubernetes.md.
 # Generated from the chart by packaging/manifests.sh.
 ---
+# Nodes and servers over a database would grant the same locks. A pod starts only if its kind is the key here.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: tenure-storage-kind
+immutable: true
+data:
+  nodes: "true"
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: tenure
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app.kubernetes.io/name: tenure }
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: tenure
+  labels:
+    app.kubernetes.io/name: tenure
+spec:
+  selector: { app.kubernetes.io/name: tenure }
+  ports:
+    - { name: https, port: 7420, targetPort: https }
+---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -15,15 +44,6 @@ spec:
         - podSelector:
             matchLabels: { app.kubernetes.io/name: tenure }
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: tenure
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: { app.kubernetes.io/name: tenure }
----
 apiVersion: v1
 kind: Service
 metadata:
@@ -35,16 +55,6 @@ spec:
   selector: { app.kubernetes.io/name: tenure }
   ports:
     - { name: peers, port: 7521, targetPort: peers }
----
-apiVersion: v1
-kind: Service
-metadata:
-  name: tenure
-  labels: { app.kubernetes.io/name: tenure }
-spec:
-  selector: { app.kubernetes.io/name: tenure }
-  ports:
-    - { name: https, port: 7420, targetPort: https }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -86,6 +96,16 @@ spec:
         runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - labelSelector:
+              matchExpressions:
+              - key: pod-template-hash
+                operator: Exists
+              matchLabels:
+                app.kubernetes.io/name: tenure
+            topologyKey: kubernetes.io/os
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -106,6 +126,9 @@ spec:
             - --peers=1=tenure-1.tenure-peers:7521,2=tenure-2.tenure-peers:7521,3=tenure-3.tenure-peers:7521
             - --peer-secret-file=/secrets/tenure/peer-secret
           env:
+            - name: IS_INSTALLED_STORAGE_KIND
+              valueFrom:
+                configMapKeyRef: { name: tenure-storage-kind, key: nodes }
             - name: TENURE_NODE_ID
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
@@ -151,39 +174,3 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: { storage: 10Gi }
----
-# An update of a StatefulSet ignores the disruption budget, and failed pods with lower numbers. This makes it wait.
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicy
-metadata:
-  name: tenure.all-namespaces
-spec:
-  paramKind: { apiVersion: discovery.k8s.io/v1, kind: EndpointSlice }
-  matchConstraints:
-    objectSelector: { matchLabels: { app.kubernetes.io/name: tenure } }
-    resourceRules:
-      - { apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [DELETE] }
-  matchConditions:
-    - name: by-the-controller
-      expression: request.userInfo.username == 'system:serviceaccount:kube-system:statefulset-controller'
-    - name: pod-is-ready
-      expression: oldObject.status.?conditions.orValue([]).exists(c, c.type == 'Ready' && c.status == 'True')
-  validations:
-    - message: the update waits until all other nodes are ready
-      expression: >-
-        params.endpoints.filter(e,
-        e.targetRef.name != oldObject.metadata.name && e.conditions.serving && !e.conditions.terminating
-        ).size() >= 2
----
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicyBinding
-metadata:
-  name: tenure.all-namespaces
-spec:
-  policyName: tenure.all-namespaces
-  validationActions: [Deny]
-  paramRef:
-    selector:
-      matchLabels: { kubernetes.io/service-name: tenure-peers }
-    # Otherwise nobody could delete the pods once the service is gone.
-    parameterNotFoundAction: Allow

@@ -1,6 +1,15 @@
 # Several servers over one database. Set the image and create the secrets first: see docs/operate/kubernetes.md.
 # Generated from the chart by packaging/manifests.sh.
 ---
+# Nodes and servers over a database would grant the same locks. A pod starts only if its kind is the key here.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: tenure-storage-kind
+immutable: true
+data:
+  database: "true"
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -14,7 +23,8 @@ apiVersion: v1
 kind: Service
 metadata:
   name: tenure
-  labels: { app.kubernetes.io/name: tenure }
+  labels:
+    app.kubernetes.io/name: tenure
 spec:
   selector: { app.kubernetes.io/name: tenure }
   ports:
@@ -50,6 +60,16 @@ spec:
         runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - labelSelector:
+              matchExpressions:
+              - key: statefulset.kubernetes.io/pod-name
+                operator: Exists
+              matchLabels:
+                app.kubernetes.io/name: tenure
+            topologyKey: kubernetes.io/os
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -66,6 +86,9 @@ spec:
             - --tls-key=/secrets/tls/tls.key
             - --api-key-file=/secrets/tenure/api-key
           env:
+            - name: IS_INSTALLED_STORAGE_KIND
+              valueFrom:
+                configMapKeyRef: { name: tenure-storage-kind, key: database }
             - name: TENURE_STORE
               valueFrom:
                 secretKeyRef: { name: tenure-database, key: url }

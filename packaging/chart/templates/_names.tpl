@@ -7,6 +7,25 @@
 app.kubernetes.io/name: {{ include "tenure.name" . }}
 {{- end }}
 
+{{/* The namespace and the labels of an object. Takes a list: the context, and any labels of that object. */}}
+{{- define "tenure.metadata" -}}
+namespace: {{ quote (first .).Release.Namespace }}
+{{- include "tenure.labels" . }}
+{{- end }}
+
+{{/* Takes the same list. Earlier labels have priority. */}}
+{{- define "tenure.labels" }}
+{{- $labels := dict }}
+{{- range append (rest .) (first .).Values.commonLabels }}{{ $labels = merge $labels (. | default dict) }}{{ end }}
+{{- with $labels }}
+  labels: {{- toYaml . | nindent 4 }}
+{{- end }}
+{{- end }}
+
+{{- define "tenure.storageKind" -}}
+{{ if .Values.database.existingSecret }}database{{ else }}nodes{{ end }}
+{{- end }}
+
 {{- define "tenure.secret" -}}
 {{ .Values.existingSecret | default (include "tenure.name" .) }}
 {{- end }}

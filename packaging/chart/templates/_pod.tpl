@@ -1,10 +1,10 @@
 {{- define "tenure.pod" -}}
 {{- $isNode := not .Values.database.existingSecret }}
+{{- $host := ternary "[::]" "0.0.0.0" (.Values.ipv6 | default false) }}
 {{- $annotations := deepCopy .Values.podAnnotations }}
 {{- with .Values.config }}{{ $_ := set $annotations "checksum/config" (sha256sum .) }}{{ end -}}
 metadata:
-  labels:
-    {{- merge (include "tenure.label" . | fromYaml) .Values.podLabels | toYaml | nindent 4 }}
+  {{- include "tenure.labels" (list . (include "tenure.label" . | fromYaml) .Values.podLabels) }}
   {{- with $annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
@@ -18,9 +18,10 @@ spec:
   hostAliases:
     - { ip: 127.0.0.1, hostnames: [{{ include "tenure.serverName" . }}] }
   securityContext: {{- toYaml .Values.podSecurityContext | nindent 4 }}
-  {{- range $key, $value := pick .Values "affinity" "imagePullSecrets" "nodeSelector" "priorityClassName" "tolerations" }}
+  {{- range $key, $value := pick .Values "imagePullSecrets" "nodeSelector" "priorityClassName" "serviceAccountName" "tolerations" }}
   {{- if $value }}{{ dict $key $value | toYaml | nindent 2 }}{{ end }}
   {{- end }}
+  affinity: {{- include "tenure.affinity" . | nindent 4 }}
   topologySpreadConstraints:
     {{- range .Values.spread.topologyKeys }}
     - topologyKey: {{ . }}
@@ -34,20 +35,24 @@ spec:
       image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
       args:
         - serve
-        - --listen=0.0.0.0:7420
+        - --listen={{ $host }}:7420
         - --tls-cert=/secrets/tls/tls.crt
         - --tls-key=/secrets/tls/tls.key
         - --api-key-file=/secrets/tenure/api-key
         {{- if $isNode }}
         - --data=/data/log
-        - --peer-listen=0.0.0.0:7521
+        - --peer-listen={{ $host }}:7521
+        {{- /* Not in a ConfigMap, which would change even if fewer replicas are refused. */}}
         - --peers={{ include "tenure.peers" . }}
         - --peer-secret-file=/secrets/tenure/peer-secret
         {{- end }}
         {{- if .Values.redis.enabled }}
-        - --redis-listen=0.0.0.0:7479
+        - --redis-listen={{ $host }}:7479
         {{- end }}
       env:
+        - name: IS_INSTALLED_STORAGE_KIND
+          valueFrom:
+            configMapKeyRef: { name: {{ include "tenure.name" . }}-storage-kind, key: {{ include "tenure.storageKind" . }} }
         {{- if $isNode }}
         - name: TENURE_NODE_ID
           valueFrom:
@@ -109,4 +114,28 @@ spec:
       configMap: { name: {{ include "tenure.name" . }} }
     {{- end }}
     {{- with .Values.extraVolumes }}{{ toYaml . | nindent 4 }}{{ end }}
+{{- end }}
+
+{{- define "tenure.affinity" }}
+{{- $affinity := deepCopy (.Values.affinity | default dict) }}
+{{- if not .Values.skipStorageAntiAffinity }}
+{{- $key := "requiredDuringSchedulingIgnoredDuringExecution" }}
+{{- $rules := $affinity.podAntiAffinity | default dict }}
+{{- $terms := append (get $rules $key | default list) (include "tenure.otherKind" . | fromYaml) }}
+{{- $_ := set $affinity "podAntiAffinity" (set $rules $key $terms) }}
+{{- end }}
+{{- toYaml $affinity }}
+{{- end }}
+
+{{/*
+The pods with the other kind of storage, on any machine. The ConfigMap of storage-kind.yaml does not cover those that outlast
+it, or whose chart had none. Only the labels of their controllers tell them apart, and no Service can select by those.
+*/}}
+{{- define "tenure.otherKind" -}}
+topologyKey: kubernetes.io/os
+labelSelector:
+  matchLabels: { {{ include "tenure.label" . }} }
+  matchExpressions:
+    - key: {{ if .Values.database.existingSecret }}statefulset.kubernetes.io/pod-name{{ else }}pod-template-hash{{ end }}
+      operator: Exists
 {{- end }}

@@ -7,6 +7,7 @@
 {{- if and .Values.alerts.enabled (not .Values.serviceMonitor.enabled) }}
 {{- fail "alerts.enabled needs serviceMonitor.enabled" }}
 {{- end }}
+{{- /* These only fail earlier and more clearly than storage-kind.yaml and update-policy.yaml, which need no lookup. */}}
 {{- if lookup "apps/v1" (ternary "Deployment" "StatefulSet" $isCluster) .Release.Namespace $name }}
 {{- fail "a change between nodes and a database would grant held locks again: keep database.existingSecret as it was" }}
 {{- end }}

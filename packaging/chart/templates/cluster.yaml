@@ -4,6 +4,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
+  {{ include "tenure.metadata" (list .) }}
 spec:
   # Another number does not change the members of the cluster.
   replicas: {{ .Values.replicas }}
@@ -38,6 +39,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-peers
+  {{ include "tenure.metadata" (list .) }}
 spec:
   clusterIP: None
   # Nodes must find each other before they are ready.
@@ -51,6 +53,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ $name }}
+  {{ include "tenure.metadata" (list .) }}
 spec:
   podSelector:
     matchLabels: { {{ include "tenure.label" . }} }

@@ -3,6 +3,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ include "tenure.name" . }}
+  {{ include "tenure.metadata" (list .) }}
 spec:
   replicas: {{ .Values.replicas }}
   strategy:

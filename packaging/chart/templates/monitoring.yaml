@@ -5,7 +5,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ $name }}
-  labels: {{ toJson .Values.serviceMonitor.labels }}
+  {{ include "tenure.metadata" (list . .Values.serviceMonitor.labels) }}
 spec:
   selector:
     matchLabels: { {{ include "tenure.label" . }} }
@@ -35,6 +35,6 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ $name }}
-  labels: {{ toJson .Values.alerts.labels }}
+  {{ include "tenure.metadata" (list . .Values.alerts.labels) }}
 spec: {{- toYaml $alerts | nindent 2 }}
 {{- end }}

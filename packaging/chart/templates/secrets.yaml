@@ -1,11 +1,20 @@
-{{- /* Both are made once. Like the volumes, they outlast upgrades and `helm uninstall`. */}}
+{{- /*
+Both are made once. Like the volumes, they outlast upgrades and `helm uninstall`.
+A rendering that cannot see the cluster makes none, because they could replace those that clients use.
+Only there does the lookup of a list return nothing, and not even an empty list.
+*/}}
 {{- $name := include "tenure.name" . }}
+{{- if and .Values.existingSecret .Values.tls.existingSecret }}
+{{- else if not (lookup "v1" "Secret" .Release.Namespace "") }}
+# Create the secrets {{ include "tenure.secret" . }} and {{ include "tenure.tlsSecret" . }} yourself: see the manual's page on Kubernetes.
+{{- else }}
 {{- if not .Values.existingSecret }}
 ---
 apiVersion: v1
 kind: Secret
 metadata:
   name: {{ include "tenure.secret" . }}
+  {{ include "tenure.metadata" (list .) }}
   annotations: { helm.sh/resource-policy: keep }
 data:
   {{- with lookup "v1" "Secret" .Release.Namespace (include "tenure.secret" .) }}
@@ -22,6 +31,7 @@ kind: Secret
 type: kubernetes.io/tls
 metadata:
   name: {{ include "tenure.tlsSecret" . }}
+  {{ include "tenure.metadata" (list .) }}
   annotations: { helm.sh/resource-policy: keep }
 data:
   {{- with lookup "v1" "Secret" .Release.Namespace (include "tenure.tlsSecret" .) }}
@@ -33,4 +43,5 @@ data:
   tls.crt: {{ b64enc $pair.Cert }}
   tls.key: {{ b64enc $pair.Key }}
   {{- end }}
+{{- end }}
 {{- end }}

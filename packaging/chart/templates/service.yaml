@@ -2,8 +2,14 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "tenure.name" . }}
-  labels: { {{ include "tenure.label" . }} }
+  {{ include "tenure.metadata" (list . (include "tenure.label" . | fromYaml)) }}
+  {{- with (.Values.service).annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
+  {{- with (.Values.service).type }}
+  type: {{ . }}
+  {{- end }}
   selector: { {{ include "tenure.label" . }} }
   ports:
     - { name: https, port: 7420, targetPort: https }
@@ -15,6 +21,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "tenure.name" . }}
+  {{ include "tenure.metadata" (list .) }}
 spec:
   maxUnavailable: 1
   selector:

@@ -6,8 +6,9 @@ from unittest import mock
 
 import pytest
 
-from commands import run
+from commands import attempt, run
 from inputs import PACKAGES, ROOT, examples
+from node.installation import CHART, set_dns_ttl
 from node.manual import follow
 from node.postgres import Postgres
 
@@ -38,3 +39,27 @@ def postgres() -> Iterator[Postgres]:
     database = Postgres()
     yield database
     database.stop()
+
+
+@pytest.fixture(scope="session")
+def _lasting_policy() -> None:
+    """Before Kubernetes 1.34, one policy must remain, or those of later tests have no effect."""
+    follow(f"helm template tenure '{CHART}' -n unused -s templates/update-policy.yaml | kubectl apply -f -")
+
+
+@pytest.fixture
+def empty_namespace(_lasting_policy: None) -> Iterator[None]:
+    # Saves half a minute for each pod that starts.
+    set_dns_ttl(2)
+    yield
+    # Shown if the test has failed.
+    print(run("kubectl", "get", "pods,events"))
+    print(attempt("kubectl", "logs", "--selector=app.kubernetes.io/name", "--prefix", "--tail=30").stdout)
+    run("helm", "uninstall", "tenure", "--ignore-not-found")
+    kinds = "statefulsets,deployments,cronjobs,jobs,configmaps,poddisruptionbudgets,networkpolicies,rolebindings"
+    run("kubectl", "delete", kinds, "--all")
+    run("kubectl", "delete", "services", "--field-selector=metadata.name!=kubernetes")
+    policies = "validatingadmissionpolicies,validatingadmissionpolicybindings"
+    run("kubectl", "delete", policies, "--field-selector=metadata.name!=tenure.unused")
+    run("kubectl", "delete", "pods,pvc,secrets,events", "--all", "--now")
+    run("kubectl", "uncordon", "node")

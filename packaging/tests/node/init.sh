@@ -7,7 +7,7 @@ settings=$(dirname "$0")
 # From the range for test networks. The files beside this one have it, too.
 address=198.18.0.1
 registry=registry.example.org
-volumes=60
+volumes=100
 
 start() {
     setsid "$@" </dev/null &>"/var/log/$1.log" &
@@ -73,6 +73,9 @@ create_network() {
     ip link add pods address 02:00:00:00:00:01 up type bridge
     ip address add "$address/24" dev pods
     ip route add 198.19.0.0/24 dev pods
+    ip address add 2001:2::1/64 dev pods nodad
+    ip route add 2001:2:0:1::/112 dev pods
+    echo 1 >/proc/sys/net/ipv6/conf/all/forwarding
     printf '127.0.0.1 localhost %s\n%s node\n' "$registry" "$address" >/etc/hosts
     printf 'nameserver %s\nsearch default.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n' \
         "$address" >/etc/resolv.conf
@@ -109,7 +112,8 @@ start_api_server() {
     start etcd --data-dir=/var/lib/etcd
     start kube-apiserver --etcd-servers=http://127.0.0.1:2379 --advertise-address="$address" \
         --tls-cert-file="$HOME/certificate" --tls-private-key-file="$HOME/key" --token-auth-file="$HOME/tokens" \
-        --authorization-mode=RBAC --service-cluster-ip-range=198.19.0.0/24 --service-account-issuer=https://node \
+        --authorization-mode=RBAC --service-cluster-ip-range=198.19.0.0/24,2001:2:0:1::/112 \
+        --service-account-issuer=https://node \
         --service-account-key-file="$HOME/certificate" --service-account-signing-key-file="$HOME/key"
 }
 

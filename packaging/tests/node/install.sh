@@ -1,10 +1,12 @@
 #!/bin/sh
 # Puts Docker, Kubernetes and Helm into a directory, unless they are there: install.sh DIRECTORY
+# $KUBERNETES_VERSION selects another version than 1.34.
 set -eu
 
 tools=$(realpath --canonicalize-missing "$1")
+version=${KUBERNETES_VERSION:-1.34}
 # Another version of this script may need other programs.
-! cmp --silent "$0" "$tools/install.sh" || exit 0
+! cmp --silent "$0" "$tools/install-$version.sh" || exit 0
 rm -rf "$tools"
 mkdir -p "$tools"
 
@@ -16,5 +18,5 @@ for package in "$tools"/*.deb; do
     rm "$package"
 done
 micromamba create --quiet --yes --override-channels --channel conda-forge --prefix "$tools/conda" \
-    kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 coredns etcd docker-compose
-cp "$0" "$tools/install.sh"
+    kubernetes-server="$version" kubernetes-client="$version" kubernetes-helm=4 coredns etcd docker-compose
+cp "$0" "$tools/install-$version.sh"

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs a command on a node with Docker and Kubernetes, as root and for at most an hour: run.sh TOOLS COMMAND…
+# Runs a command on a node with Docker and Kubernetes, as root and for at most two hours: run.sh TOOLS COMMAND…
 # The node has namespaces and control groups of its own, reaches no network, and ends with the command.
 set -euo pipefail
 umask 022
@@ -46,6 +46,6 @@ fi
 join='while [ "$1" != -- ]; do echo 0 >"$1/cgroup.procs"; shift; done; exec unshare --cgroup "$@"'
 env -i HOME=/run/node LANG=C.UTF-8 TERM="${TERM:-dumb}" TOOLS="$tools" \
     PATH="/run/node/bin:$tools/conda/bin:$tools/debian/usr/bin:$tools/debian/usr/sbin:$PATH:/usr/sbin" \
-    timeout --foreground --signal=KILL 1h unshare --mount --net --pid --uts --ipc --fork --kill-child \
+    timeout --foreground --signal=KILL 2h unshare --mount --net --pid --uts --ipc --fork --kill-child \
     sh -ec "$join" sh "${groups[@]}" -- "$node/init.sh" "$@" <&0 &
 wait $!

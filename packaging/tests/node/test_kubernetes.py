@@ -1,42 +1,38 @@
 """Follows the manual's page on Kubernetes."""
 
 import base64
-import functools
 import json
 import socket
 import ssl
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 import yaml
 
 from commands import attempt, run, wait_until
-from inputs import ROOT, examples, package
-from network import create_certificate
 from node.contenders import OUTAGE_TTL, holder_and_waiter
+from node.installation import (
+    CHART,
+    SHORT_DRAIN,
+    add_node,
+    apply,
+    blocks,
+    cluster_status,
+    connect,
+    create_secrets,
+    install,
+    limit_to_namespace,
+    lose_volume,
+    render,
+    set_dns_ttl,
+    upgrade,
+    wait_for_service,
+)
 from node.manual import follow
 from node.pods import at_least_ready, objects, ready_pods, wait_for_pods, wait_for_refusal, wait_for_update
 from node.postgres import Postgres
 
-blocks = functools.partial(examples, page="operate/kubernetes.md")
-CHART = package("tenure-*[0-9].tgz")
-# Saves half a minute for each pod that stops.
-SHORT_DRAIN = "--set=extraEnv[0].name=TENURE_DRAIN,extraEnv[0].value=2s"
-
-
-@pytest.fixture(autouse=True)
-def _empty_namespace() -> Iterator[None]:
-    # Saves half a minute for each pod that starts.
-    set_dns_ttl(2)
-    yield
-    # Shown if the test has failed.
-    print(run("kubectl", "get", "pods,events"))
-    print(attempt("kubectl", "logs", "--selector=app.kubernetes.io/name", "--prefix", "--tail=30").stdout)
-    run("helm", "uninstall", "tenure", "--ignore-not-found")
-    run("kubectl", "delete", "--ignore-not-found", "--filename", ROOT / "packaging/kubernetes")
-    run("kubectl", "delete", "pods,pvc,secrets,events", "--all", "--now")
-    run("kubectl", "uncordon", "node")
+pytestmark = pytest.mark.usefixtures("empty_namespace")
 
 
 def test_lock_outlasts_a_lost_volume_and_an_upgrade(image: str) -> None:
@@ -94,20 +90,12 @@ def test_five_nodes_form_and_recover_after_all_have_stopped() -> None:
         assert reason in attempt("helm", "upgrade", "tenure", CHART, f"--set={value}").stderr
 
 
-def test_three_nodes_grow_to_five() -> None:
-    install(SHORT_DRAIN)
-    with holder_and_waiter(), at_least_ready(3):
-        upgrade("--set=replicas=5")
-        add_node(4)
-        add_node(5)
-        wait_for_update()
-    assert cluster_status().count("follower") == 4
-
-
 def test_manifest_of_nodes_waits_for_a_pod_that_cannot_be_scheduled() -> None:
-    secrets, cluster, _ = blocks("Without Helm")
-    create_certificate()
-    follow(f"{secrets}{cluster}")
+    _, cluster, _, policy = blocks("Without Helm")
+    with limit_to_namespace():
+        create_secrets()
+        follow(cluster)
+    follow(policy)
     wait_for_pods(3)
     connect()
     with holder_and_waiter(), at_least_ready(2):
@@ -122,9 +110,9 @@ def test_manifest_of_nodes_waits_for_a_pod_that_cannot_be_scheduled() -> None:
 
 
 def test_manifest_of_servers_survives_an_update_and_a_stopped_database(postgres: Postgres) -> None:
-    secrets, _, database = blocks("Without Helm")
-    create_certificate()
-    follow(f"{secrets}{database}")
+    with limit_to_namespace():
+        create_secrets()
+        follow(blocks("Without Helm")[2])
     wait_for_pods(2)
     connect()
     with holder_and_waiter(), at_least_ready(2):
@@ -142,10 +130,10 @@ def test_manifest_of_servers_survives_an_update_and_a_stopped_database(postgres:
 def test_settings_reach_the_servers_and_the_monitor_reads_them() -> None:
     values = {"config": "[log]\naccess = true", "formatVersion": 4, "redis": {"enabled": True}}
     Path("values.json").write_text(json.dumps({**values, "updateStrategy": "OnDelete"}))
-    run("helm", "install", "tenure", CHART, "--values=values.json")
+    with limit_to_namespace():
+        run("helm", "install", "tenure", CHART, "--values=values.json")
     wait_for_pods(3)
     connect()
-    assert not objects("validatingadmissionpolicies")
     assert "format 4" in cluster_status()
     assert "/v1/cluster" in run("kubectl", "logs", "tenure-1")
     assert request("tenure", 7479, "tenure", Path("ca.crt").read_text(), "PING\r\n").startswith("-NOAUTH")
@@ -164,42 +152,40 @@ def test_settings_reach_the_servers_and_the_monitor_reads_them() -> None:
         assert response.startswith("HTTP/1.1 200")
 
 
-def set_dns_ttl(seconds: int) -> None:
-    run("sed", "-i", f"s/ttl .*/ttl {seconds}/", Path.home() / "Corefile")
-
-
-def install(flag: str = "") -> None:
-    follow(blocks("Install")[1].replace("--wait", f"--wait {flag}"))
+def test_nodes_and_clients_connect_over_ipv6() -> None:
+    create_secrets()
+    manifests = list(filter(None, yaml.safe_load_all(render("--set=ipv6=true,redis.enabled=true"))))
+    for service in (one for one in manifests if one["kind"] == "Service"):
+        service["spec"]["ipFamilies"] = ["IPv6"]
+    apply(yaml.safe_dump_all(manifests)).check_returncode()
+    wait_for_pods(3)
     connect()
+    for host in ["tenure", "tenure-1.tenure-peers"]:
+        assert {family for family, *_ in socket.getaddrinfo(host, None)} == {socket.AF_INET6}
+    assert request("tenure", 7479, "tenure", Path("ca.crt").read_text(), "PING\r\n").startswith("-NOAUTH")
 
 
-def connect() -> None:
-    wait_for_service()
-    follow(blocks("Connect")[0])
-
-
-def wait_for_service() -> None:
-    """The name server can still have the address of an earlier installation."""
-    address = run("kubectl", "get", "service/tenure", "--output=jsonpath={.spec.clusterIP}")
-    wait_until("DNS knows the service", lambda: address in attempt("getent", "hosts", "tenure").stdout.split())
-
-
-def upgrade(flag: str) -> None:
-    run("helm", "upgrade", "tenure", CHART, "--reset-then-reuse-values", flag)
-
-
-def lose_volume(node: int) -> None:
-    follow(blocks("A lost volume")[0].replace("tenure-2", f"tenure-{node}"))
-
-
-def add_node(node: int) -> None:
-    command = blocks("A lost volume")[1].replace("tenure-1", f"tenure-{node % 3 + 1}")
-    words = command.replace("2=tenure-2", f"{node}=tenure-{node}").split()
-    wait_until(f"node {node} is added", lambda: attempt(*words).returncode == 0, interval_seconds=2)
-
-
-def cluster_status() -> str:
-    return run("kubectl", "exec", "tenure-1", "--", "tenure", "cluster", "status")
+@pytest.mark.parametrize("source", ["schedule", "file", "node"])
+def test_cluster_is_restored(source: str) -> None:
+    stop, from_volume, from_file, start = blocks("Restore")
+    install(SHORT_DRAIN)
+    take_token = ["tenure", "lock", "demo", "--", "printenv", "TENURE_TOKEN"]
+    if source == "schedule":
+        follow(blocks("Scheduled backup")[0])
+        assert "ok" in run("tenure", "jobs").split()
+        restore = from_volume
+    elif source == "file":
+        follow(blocks("Upgrade")[0].splitlines()[0])
+        restore = from_file
+    else:
+        manifest = Path("packaging/kubernetes/restore.yaml")
+        Path(manifest.name).write_text(manifest.read_text().replace("tenure-backup", "data-tenure-2"))
+        restore = from_volume.replace(str(manifest), manifest.name).replace("tenure.backup", "log")
+    token = int(run(*take_token))
+    follow(f"{stop}{restore}{start}")
+    wait_until("all nodes vote", lambda: cluster_status().count("follower") == 2, interval_seconds=2)
+    # The client's key exists only in the restored data.
+    assert int(run(*take_token)) > token
 
 
 def read_secret(name: str, key: str) -> str:

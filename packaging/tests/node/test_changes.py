@@ -1,0 +1,169 @@
+"""Rollbacks, renderings that cannot see the cluster, and upgrades from earlier releases."""
+
+from pathlib import Path
+
+import pytest
+
+from commands import attempt, run, wait_until
+from inputs import ROOT
+from node.contenders import holder_and_waiter
+from node.installation import (
+    CHART,
+    SHORT_DRAIN,
+    add_node,
+    apply,
+    blocks,
+    cluster_status,
+    connect,
+    create_secrets,
+    install,
+    limit_to_namespace,
+    render,
+    upgrade,
+    wait_for_service,
+)
+from node.manual import follow
+from node.pods import at_least_ready, objects, ready_pods, wait_for_pods, wait_for_update
+
+pytestmark = pytest.mark.usefixtures("empty_namespace")
+FIRST_MANIFESTS = "fff79699"
+FIRST_CHART = "815a5ace"
+DATABASE = "--set=database.existingSecret=tenure-database"
+NODES = "--set=database.existingSecret="
+
+
+def test_three_nodes_grow_to_five_and_do_not_shrink() -> None:
+    install(SHORT_DRAIN)
+    with holder_and_waiter(), at_least_ready(3):
+        grow()
+        wait_for_update()
+        pods = ready_pods()
+        # The first attempt changes the other objects.
+        for _ in range(2):
+            assert "endanger the majority" in attempt("helm", "rollback", "tenure", "1").stderr
+        upgrade("--set=replicas=5")
+        assert "endanger the majority" in apply(render()).stderr
+        assert ready_pods() == pods
+    assert cluster_status().count("follower") == 4
+
+
+def test_growth_is_undone_before_nodes_are_added() -> None:
+    install(SHORT_DRAIN)
+    with at_least_ready(2):
+        upgrade("--set=replicas=5")
+        run("kubectl", "scale", "statefulset/tenure", "--replicas=3")
+        run("helm", "rollback", "tenure")
+        wait_for_update()
+        wait_until("two pods have ended", lambda: len(objects("pods")) == 3, interval_seconds=2)
+
+
+def test_rollback_without_a_policy_keeps_the_majority() -> None:
+    with limit_to_namespace():
+        run("helm", "install", "tenure", CHART, SHORT_DRAIN, "--set=updateStrategy=OnDelete")
+        wait_for_pods(3)
+        connect()
+        with holder_and_waiter(), at_least_ready(3):
+            grow()
+            run("helm", "rollback", "tenure")
+            wait_until("two pods have ended", lambda: len(objects("pods")) == 3, interval_seconds=2)
+            upgrade("--set=replicas=5")
+            wait_for_pods(5)
+
+
+def test_second_rendering_changes_nothing() -> None:
+    create_secrets()
+    secrets = objects("secrets")
+    [command] = blocks("Argo CD and helm template")
+    follow(command)
+    wait_for_pods(3)
+    connect()
+    follow(command.replace("apply", "diff"))
+    follow(command)
+    assert objects("secrets") == secrets
+
+
+@pytest.mark.usefixtures("postgres")
+@pytest.mark.parametrize(("old", "new"), [(NODES, DATABASE), (DATABASE, NODES)], ids=["nodes", "database"])
+def test_other_storage_does_not_start_even_after_pruning(old: str, new: str) -> None:
+    create_secrets()
+    create_database_secret()
+    apply(render(old)).check_returncode()
+    wait_for_pods(3)
+    pods = ready_pods()
+    assert "tenure-storage-kind" in apply(render(new)).stderr
+    wait_for_blocked_pods("anti-affinity")
+    assert ready_pods() == pods
+    run("kubectl", "delete", controller(old), "tenure")
+    wait_for_blocked_pods("CreateContainerConfigError")
+    assert not ready_pods()
+
+
+@pytest.mark.usefixtures("postgres")
+@pytest.mark.parametrize(("old", "new"), [(NODES, DATABASE), (DATABASE, NODES)], ids=["nodes", "database"])
+def test_rendering_of_the_first_chart_keeps_its_storage_and_secrets(image: str, old: str, new: str) -> None:
+    create_database_secret()
+    apply(render(old, chart=check_out(FIRST_CHART, image) / "chart")).check_returncode()
+    wait_for_pods(3)
+    connect()
+    pods, secrets = ready_pods(), objects("secrets")
+    with holder_and_waiter(), at_least_ready(2):
+        apply(render(new))
+        wait_for_blocked_pods("anti-affinity")
+        assert ready_pods() == pods
+        run("kubectl", "delete", "configmap/tenure-storage-kind", f"{controller(new)}/tenure")
+        apply(render(old)).check_returncode()
+        wait_for_update(controller(old))
+    assert objects("secrets") == secrets
+
+
+def test_first_chart_is_upgraded_and_rolled_back(image: str) -> None:
+    chart = check_out(FIRST_CHART, image) / "chart"
+    run("sed", "-i", "/^kubeVersion/d", chart / "Chart.yaml")
+    follow(f"helm install tenure {chart} {SHORT_DRAIN} --wait")
+    connect()
+    with holder_and_waiter(), at_least_ready(2):
+        # With this flag, newer values lack even their defaults.
+        run("helm", "upgrade", "tenure", CHART, "--reuse-values")
+        wait_for_update()
+        run("helm", "rollback", "tenure")
+        wait_for_update()
+
+
+@pytest.mark.parametrize("release", [FIRST_MANIFESTS, FIRST_CHART])
+def test_earlier_manifest_is_upgraded_with_rights_in_one_namespace(image: str, release: str) -> None:
+    create_secrets()
+    run("kubectl", "apply", "--filename", check_out(release, image) / "kubernetes/cluster.yaml")
+    wait_for_pods(3)
+    wait_for_service()
+    # The pods of the first manifests have no settings for `kubectl exec`.
+    key = "$(kubectl get secret tenure -o 'jsonpath={.data.api-key}' | base64 -d)"
+    follow(f"export TENURE_URL=https://tenure:7420 TENURE_CA=server.crt TENURE_API_KEY={key}")
+    with holder_and_waiter(), at_least_ready(2), limit_to_namespace():
+        follow(blocks("Without Helm")[1])
+        wait_for_update()
+
+
+def grow() -> None:
+    upgrade("--set=replicas=5")
+    add_node(4)
+    add_node(5)
+
+
+def controller(storage: str) -> str:
+    return "deployment" if storage == DATABASE else "statefulset"
+
+
+def create_database_secret() -> None:
+    follow(blocks("Without Helm")[2].splitlines()[0])
+
+
+def wait_for_blocked_pods(reason: str) -> None:
+    wait_until(reason, lambda: sum(reason in str(pod["status"]) for pod in objects("pods")) == 3, interval_seconds=2)
+
+
+def check_out(release: str, image: str) -> Path:
+    """The directory `packaging` of a release. The present image stands in for that of the release."""
+    Path(release).mkdir()
+    follow(f"git -c safe.directory='{ROOT}' -C '{ROOT}' archive {release} packaging docs | tar -x -C {release}")
+    follow(f"docker tag {image} registry.example.org/tenure:0.1.0; docker push registry.example.org/tenure:0.1.0")
+    return Path(release, "packaging")
