@@ -33,7 +33,7 @@ pub(crate) enum ClusterCommand {
     /// that still work under such a grant. Needs no running server.
     ///
     /// Exit status: 64 the directory has data, or the epoch is too low; 65 the backup is incomplete, corrupt or of a newer
-    /// program; 66 the directory is in use.
+    /// program, or the node is empty; 66 the directory is in use.
     Restore(backup::Restore),
 }
 

@@ -309,6 +309,13 @@ fn backup_writes_only_the_named_file() {
 }
 
 #[test]
+fn backup_over_a_database_is_left_to_the_database() {
+    let server = Server::start_over("sqlite:locks.db");
+    let done = run(&mut server.tenure(["cluster", "backup", "a.backup"]));
+    assert!(done.code == 64 && done.stderr.contains("with its own tools"), "{}", done.stderr);
+}
+
+#[test]
 fn backup_is_restored_through_a_pipe() {
     let server = Server::start();
     server.stdout_of(&["acquire", "deploy"]);

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 
 use clap::Args;
-use tenure::Backup;
+use tenure::{Backup, Error};
 use tenure_server::RestoreFailed;
 
 use crate::arguments::Global;
@@ -79,12 +79,21 @@ async fn copy(
     cannot: impl Fn(io::Error) -> Failure,
 ) -> Result<u64, Failure> {
     let mut bytes = 0;
-    while let Some(piece) = backup.next().await? {
+    while let Some(piece) = backup.next().await.map_err(explain)? {
         to.write_all(&piece).map_err(&cannot)?;
         bytes += piece.len() as u64;
     }
     to.flush().map_err(&cannot)?;
     Ok(bytes)
+}
+
+fn explain(error: Error) -> Failure {
+    match error {
+        Error::NotSupported { .. } => Failure::usage(
+            "only a server with the built-in storage makes backups (back up a database with its own tools)",
+        ),
+        other => Failure::from(other),
+    }
 }
 
 async fn write(backup: Backup, into: Destination, out: &Output) -> Result<(), Failure> {
