@@ -15,13 +15,14 @@ const LAYER_PREFIXES: [&str; 6] = [
 const NOT_HTTP_PREFIX: &str = "invalid HTTP ";
 
 /// Parts of the reasons of a server that will soon be back.
-const RESTART_REASONS: [&str; 5] = [
+const RESTART_REASONS: [&str; 4] = [
     "the server stops or restarts",
     "the server is on its way out",
-    "the server starts",
     "shutting down",
     "is starting",
 ];
+/// Part of the reason of a server that reads its data, or of a node that is no member yet.
+const START_REASON: &str = "the server starts";
 
 /// `cannot reach http://127.0.0.1:7420: Connection refused`. Other messages are returned unchanged.
 pub(crate) fn simplify(why: &str) -> String {
@@ -40,12 +41,14 @@ pub(crate) fn simplify(why: &str) -> String {
     }
 }
 
-/// The simplified reason with a hint, unless the reason contains one.
+/// [`with_advice`] that fits the reason.
 pub(crate) fn with_hint(why: &str) -> String {
     let message = simplify(why);
     let is_refused_here = message.ends_with(": Connection refused") && is_loopback(&message);
     let advice = match message.as_str() {
-        _ if message.ends_with(')') || message.contains("; try ") => return message,
+        _ if message.contains(START_REASON) => {
+            "try again in a moment; a new or emptied node of a cluster waits for: tenure cluster add"
+        }
         _ if RESTART_REASONS.iter().any(|reason| message.contains(reason)) => {
             "it is restarting or being replaced: try again in a moment"
         }
@@ -57,7 +60,14 @@ pub(crate) fn with_hint(why: &str) -> String {
              status"
         }
     };
-    format!("{message} ({advice})")
+    with_advice(why, advice)
+}
+
+/// The simplified reason with this hint, unless the reason contains one.
+pub(crate) fn with_advice(why: &str, advice: &str) -> String {
+    let message = simplify(why);
+    let has_hint = message.ends_with(')') || message.contains("; try ");
+    if has_hint { message } else { format!("{message} ({advice})") }
 }
 
 /// The message for a wait until the server responds.
@@ -117,6 +127,12 @@ mod tests {
         assert!(!refused("http://locks:7420").contains("tenure serve"));
         let message = "cannot reach https://a: its certificate has expired (renew it)";
         assert_eq!(with_hint(message), message);
+    }
+
+    #[test]
+    fn starting_node_may_need_an_operator() {
+        assert!(with_hint("the server starts: it waits").contains("tenure cluster add"));
+        assert!(!with_hint("the server stops or restarts").contains("tenure cluster add"));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use std::pin::Pin;
 use std::time::Duration;
 
-use tenure::config::{self, Settings};
+use tenure::config::{self, ApiKey, Settings};
 use tenure::{Connect, Outage, Reachability, Tenure};
 use tenure_core::Note;
 use tenure_store::{PathResolver, UnclearPath};
@@ -73,13 +73,13 @@ pub(crate) struct Connection {
 impl Connection {
     /// From flags, environment and files, in this order of precedence.
     pub(crate) fn new(global: &Global) -> Result<Self, Failure> {
+        let api_key = global.api_key_file.as_deref().map(config::read_key_file).transpose();
+        Self::with_key(global, api_key.map_err(|error| Failure::usage(error.to_string()))?)
+    }
+
+    /// With this key in place of that of `--api-key-file`.
+    pub(crate) fn with_key(global: &Global, api_key: Option<ApiKey>) -> Result<Self, Failure> {
         print_notices();
-        let api_key = match &global.api_key_file {
-            Some(path) => {
-                Some(config::read_key_file(path).map_err(|e| Failure::usage(e.to_string()))?)
-            }
-            None => None,
-        };
         let mut given = Settings {
             url: global.url.clone(),
             api_key,

@@ -11,6 +11,8 @@ use crate::{connect_errors, output};
 
 /// Part of the server's error for a request without an API key.
 pub(crate) const NO_KEY: &str = "no API key";
+/// The file in which `tenure login` stores the key. The error for a rejected key ends with its file.
+pub(crate) const LOGIN_KEY_FILE: &str = "login.key";
 
 /// Exit statuses, from sysexits.h where it has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,11 +122,21 @@ impl Failure {
 /// Why the server rejected the API key, with the settings for another one. They replace the server's advice for a
 /// missing key, which is about an HTTP header.
 pub(crate) fn with_key_advice(detail: &str) -> String {
+    if detail.ends_with(LOGIN_KEY_FILE) {
+        return with_login_advice(detail);
+    }
     let what = if detail.contains(NO_KEY) { NO_KEY } else { detail };
     format!(
         "{what} (set TENURE_API_KEY_FILE to a file with the key, such as api-key in the server's data directory, or \
          TENURE_API_KEY to the key itself{})",
         crate::service_key::hint()
+    )
+}
+
+/// Why the server rejected the key of a login or an invitation, and how to get another one.
+pub(crate) fn with_login_advice(detail: &str) -> String {
+    format!(
+        "{detail} (run tenure login again; an operator can print a new invitation: tenure keys rotate NAME --invite)"
     )
 }
 

@@ -27,15 +27,19 @@ impl Invitation {
         Ok(Invitation { url: connection.url().to_owned(), api_key: String::new(), ca })
     }
 
+    /// It has no whitespace, so that the reader can drop all that a mail, a chat or an editor has added.
+    pub(crate) fn line(&self) -> String {
+        serde_json::json!(self).to_string().replace(' ', "\\u0020")
+    }
+
     /// Reads only to its end, so that it can be pasted into a terminal.
     pub(crate) fn read(input: impl BufRead) -> Result<Self, Failure> {
         let mut text = String::new();
-        // A mail or an editor may have wrapped the line.
         for line in input.take(BYTES_MAX).lines() {
             let line = line
                 .map_err(|error| Failure::usage(format!("cannot read standard input: {error}")))?;
-            text += line.trim_start_matches('\u{feff}');
-            if line.contains('}') || text.trim_start().starts_with(|first| first != '{') {
+            text.extend(line.trim_start_matches('\u{feff}').split_whitespace());
+            if line.contains('}') || text.starts_with(|first| first != '{') {
                 break;
             }
         }

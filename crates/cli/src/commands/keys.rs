@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use sha2::{Digest, Sha256};
-use tenure_api::{InfoKey, KeyRequest, KeySecret, KeyView, RoleName, Seconds};
+use tenure::{Error, Tenure};
+use tenure_api::{Code, InfoKey, KeyRequest, KeySecret, KeyView, RoleName, Seconds};
 use tenure_core::{KeyName, Prefix};
 use tenure_server::{Config, Overrides};
 
@@ -129,13 +130,8 @@ pub(crate) fn run(arguments: KeysCommand, global: &Global) -> Result<(), Failure
         let out = connection.out();
         match arguments {
             KeysCommand::Hash => Ok(()),
-            KeysCommand::Add(add) => {
-                issue(add.invite, connection, keys.add_key(request(*add))).await
-            }
-            KeysCommand::Rotate(rotate) => {
-                issue(rotate.invite, connection, keys.rotate_key(rotate.name, Some(rotate.overlap)))
-                    .await
-            }
+            KeysCommand::Add(key) => add(*key, &tenure, connection).await,
+            KeysCommand::Rotate(key) => rotate(key, &tenure, connection).await,
             KeysCommand::Rm(remove) => {
                 keys.remove_key(remove.name.clone()).await?;
                 if out.quiet || out.json {
@@ -167,6 +163,31 @@ pub(crate) fn run(arguments: KeysCommand, global: &Global) -> Result<(), Failure
     })
 }
 
+async fn add(key: AddKey, tenure: &Tenure, connection: &Connection) -> Result<(), Failure> {
+    let (name, invites) = (shell_word(key.name.as_str()), key.invite);
+    let explain = |error| match error {
+        Error::Refused(refusal) if refusal.code == Code::Exists => Failure::usage(format!(
+            "the key {name} exists (for a new secret: tenure keys rotate {name})"
+        )),
+        other => Failure::from(other),
+    };
+    let create = async { tenure.admin().add_key(request(key)).await.map_err(explain) };
+    issue(invites, connection, create).await
+}
+
+async fn rotate(key: RotateKey, tenure: &Tenure, connection: &Connection) -> Result<(), Failure> {
+    let create = async { Ok(tenure.admin().rotate_key(key.name, Some(key.overlap)).await?) };
+    issue(key.invite, connection, create).await?;
+    let out = connection.out();
+    if !key.overlap.is_zero() && !out.quiet && !out.json {
+        output::print_message(&format!(
+            "the old secret stays valid for {} (to end it at once, rotate with --overlap 0)",
+            format_duration(key.overlap)
+        ));
+    }
+    Ok(())
+}
+
 fn request(add: AddKey) -> KeyRequest {
     let role = |role: &Role| match role {
         Role::Read => RoleName::Read,
@@ -191,7 +212,7 @@ fn request(add: AddKey) -> KeyRequest {
 async fn issue(
     invites: bool,
     connection: &Connection,
-    create: impl Future<Output = Result<KeySecret, tenure::Error>>,
+    create: impl Future<Output = Result<KeySecret, Failure>>,
 ) -> Result<(), Failure> {
     let out = connection.out();
     if !invites {
@@ -200,7 +221,7 @@ async fn issue(
     // If this fails, no key is created.
     let invitation = Invitation::to(connection)?;
     let invitation = Invitation { api_key: create.await?.key, ..invitation };
-    out.line(&serde_json::json!(invitation).to_string())?;
+    out.line(&invitation.line())?;
     if server_health::is_on_this_machine(connection) && !out.quiet {
         output::print_message(
             "the URL of this invitation works on this machine only; on another one: tenure login - --url https://HOST:PORT",

@@ -2,21 +2,26 @@
 
 use std::fs;
 use std::io::{self, IsTerminal};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use tenure::config::{self, Surroundings};
+use tenure::config::{self, ApiKey, Surroundings};
+use tenure::{ConnectError, Error};
+use tenure_api::Code;
+use tenure_core::KeyName;
 
 use crate::arguments::Global;
+use crate::connect_errors;
 use crate::connection::Connection;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure, LOGIN_KEY_FILE, with_login_advice};
 use crate::invitation::Invitation;
 use crate::output::{self, clean};
 use crate::pending_file::{PendingFile, cannot_write};
 
-/// The files beside `client.toml`.
-const KEY_FILE: &str = "login.key";
+/// Beside `client.toml`, like the key.
 const CA_FILE: &str = "login.crt";
+const DAMAGED: &str =
+    "the invitation is damaged (copy it again, or send it as a file: tenure login - < FILE)";
 const OVERRIDING_VARIABLES: [&str; 4] =
     ["TENURE_URL", "TENURE_API_KEY", "TENURE_API_KEY_FILE", "TENURE_CA"];
 
@@ -50,18 +55,19 @@ pub(crate) fn run(arguments: &LoginArgs, global: &Global) -> Result<(), Failure>
         PendingFile::create(&path, arguments.overwrite || new == old)?.with_text(&new)?;
     let beside =
         |name, text: &str| PendingFile::create(&directory.join(name), true)?.with_text(text);
-    let key = beside(KEY_FILE, &invitation.api_key)?;
+    let key = beside(LOGIN_KEY_FILE, &invitation.api_key)?;
     let ca = invitation.ca.as_deref().map(|ca| beside(CA_FILE, ca)).transpose()?;
-    let flags = Global {
-        url: Some(invitation.url),
-        api_key_file: Some(key.temporary.path().to_owned()),
-        ca: ca.as_ref().map(|ca| ca.temporary.path().to_owned()),
-        ..global.clone()
+    let ca_file = ca.as_ref().map(|ca| ca.temporary.path().to_owned());
+    let is_invited = arguments.invitation.is_some();
+    let connection = match is_invited {
+        true => invited_connection(invitation, ca_file.clone(), global)?,
+        false => Connection::new(global)?,
     };
-    let connection = Connection::new(&flags)?;
-    connection.require_server()?;
     connection.run(async |connection| {
-        let name = connection.connect().await?.admin().info().await?.key.name;
+        let name = key_name(connection).await.map_err(|error| match is_invited {
+            true => invitation_failure(error, ca_file.as_deref()),
+            false => Failure::from(error),
+        })?;
         ca.into_iter().chain([key, settings]).try_for_each(PendingFile::persist)?;
         report(connection, name.as_str(), &path)
     })
@@ -94,12 +100,46 @@ impl LoginArgs {
     }
 }
 
+fn invited_connection(
+    invitation: Invitation,
+    ca: Option<PathBuf>,
+    global: &Global,
+) -> Result<Connection, Failure> {
+    let key = ApiKey::new(&invitation.api_key).ok_or_else(|| Failure::usage(DAMAGED))?;
+    let flags = Global { url: Some(invitation.url), ca, ..global.clone() };
+    let connection = Connection::with_key(&flags, Some(key))?;
+    connection.require_server().map(|()| connection)
+}
+
+async fn key_name(connection: &Connection) -> Result<KeyName, ConnectError> {
+    let tenure = connection.client(connection.url()).connect().await?;
+    Ok(tenure.admin().info().await?.key.name)
+}
+
+/// The usual advice is about flags and variables, which the user of an invitation has not set.
+fn invitation_failure(error: ConnectError, ca_file: Option<&Path>) -> Failure {
+    let is_about_ca =
+        |why: &str| ca_file.is_some_and(|file| why.contains(&*file.to_string_lossy()));
+    match error {
+        ConnectError::Tls(why) if is_about_ca(&why) => Failure::usage(DAMAGED),
+        ConnectError::Refused(Error::Refused(refusal)) if refusal.code == Code::Unauthenticated => {
+            Failure::new(Exit::Refused, with_login_advice(&refusal.sentence()))
+        }
+        ConnectError::Refused(Error::Unavailable { why, .. }) => {
+            let advice =
+                "for another address of the server: tenure login - --url https://HOST:PORT";
+            Failure::new(Exit::Unavailable, connect_errors::with_advice(&why, advice))
+        }
+        other => Failure::from(other),
+    }
+}
+
 /// The new text of `client.toml`.
 fn settings(text: &str, invitation: &Invitation) -> String {
     let mut table: toml::Table = text.trim_start_matches('\u{feff}').parse().unwrap_or_default();
     table.retain(|name, _| !matches!(name, "api_key" | "ca"));
     table.insert("url".into(), invitation.url.as_str().into());
-    table.insert("api_key_file".into(), KEY_FILE.into());
+    table.insert("api_key_file".into(), LOGIN_KEY_FILE.into());
     table.extend(invitation.ca.as_ref().map(|_| ("ca".to_owned(), CA_FILE.into())));
     table.to_string()
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use tempfile::{TempDir, tempdir};
 
-use crate::server::{Server, TENURE, clean, run, run_with_input};
+use crate::server::{Server, TENURE, clean, eventually, run, run_with_input};
 
 fn tenure(home: &TempDir, arguments: &str) -> Command {
     let mut command = clean(TENURE, home.path());
@@ -32,6 +32,47 @@ fn invitation_works_as_an_editor_has_saved_it() {
     assert_eq!(mode(&home, "tenure/login.key"), 0o600);
     run(&mut tenure(&home, "acquire deploy"));
     assert_eq!(server.json(&["who", "deploy"])[0]["key"], "web");
+}
+
+#[test]
+fn invitation_works_as_a_mail_or_a_chat_has_wrapped_it() {
+    let server = Server::start_with_certificate("127.0.0.1");
+    let script = "tenure keys add web --role lock --invite --ca server.crt > invitation";
+    assert_eq!(run(server.program("sh").args(["-c", script])).code, 0);
+    let log_in = |filter: &str| {
+        let script = format!("<invitation {filter} | XDG_CONFIG_HOME=$PWD tenure login -");
+        run(server.program("sh").args(["-c", &script]))
+    };
+    for filter in ["fold -w 76 | sed 's/^/  /'", "fold -w 7 | tr '\\n' ' '", "fmt -w 76"] {
+        let done = log_in(filter);
+        assert!(done.stdout.contains("accepts the key web"), "{filter}: {}", done.stderr);
+    }
+    let done = log_in("sed 's/END/E/'");
+    assert!(done.code == 64 && done.stderr.contains("invitation is damaged"), "{}", done.stderr);
+}
+
+#[test]
+fn replaced_key_asks_for_a_new_invitation() {
+    let (server, home) = (Server::start(), tempdir().unwrap());
+    let invitation = invite(&server);
+    assert_eq!(run_with_input(&mut tenure(&home, "login -"), &invitation).code, 0);
+    server.stdout_of(&["keys", "rotate", "web", "--overlap", "0"]);
+    eventually("the key is refused", || run(&mut tenure(&home, "ls")).code == 77);
+    for arguments in ["ls", "login", "login -"] {
+        let done = run_with_input(&mut tenure(&home, arguments), &invitation);
+        assert_eq!(done.code, 77, "{arguments}: {}", done.stderr);
+        assert!(done.stderr.contains("keys rotate NAME --invite"), "{arguments}: {}", done.stderr);
+        assert!(!done.stderr.contains(".tenure-"), "a temporary file: {}", done.stderr);
+    }
+}
+
+#[test]
+fn unreachable_address_of_an_invitation_asks_for_another() {
+    let (mut server, home) = (Server::start(), tempdir().unwrap());
+    let invitation = invite(&server);
+    server.kill();
+    let done = run_with_input(&mut tenure(&home, "login - --connect-timeout 100ms"), &invitation);
+    assert!(done.code == 69 && done.stderr.contains("tenure login - --url"), "{}", done.stderr);
 }
 
 #[test]

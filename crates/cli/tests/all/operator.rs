@@ -102,6 +102,17 @@ fn key_is_limited_to_its_roles_and_prefixes() {
 }
 
 #[test]
+fn rotation_is_offered_for_an_existing_key_and_names_its_overlap() {
+    let server = Server::start();
+    let keys = |arguments: &str| run(server.tenure(["keys"]).args(arguments.split(' ')));
+    assert_eq!(keys("add ci --role lock").code, 0);
+    let again = keys("add ci --role lock");
+    assert!(again.code == 64 && again.stderr.contains("tenure keys rotate ci"), "{}", again.stderr);
+    assert!(keys("rotate ci --invite").stderr.contains("the old secret stays valid for 1h"));
+    assert!(!keys("rotate ci --overlap 0").stderr.contains("stays valid"));
+}
+
+#[test]
 fn keys_hash_prints_the_hash_for_the_configuration() {
     let server = Server::start();
     let done = run_with_input(&mut server.tenure(["keys", "hash"]), "a-key-of-sixteen\n");
