@@ -28,8 +28,8 @@ sections! {
         10 => place: Option<Place>,
         /// Whether the run of a client that sends no start counts even if it is cancelled at once.
         11 => counts_if_cancelled: bool,
-        /// Whether `once` of a client library has sent it. Then a release finishes the run, and a job that it creates without a
-        /// start can be [forgotten](crate::job::JobAction::Forget).
+        /// Whether `once` of a client library has sent it. Then a release of the lease finishes the run, and a job that it
+        /// creates without a start can be [forgotten](crate::job::JobAction::Forget).
         12 => is_of_once: bool,
     }
 }

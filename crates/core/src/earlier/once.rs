@@ -50,10 +50,9 @@ pub(crate) fn answer_as_acquire(answer: StartAnswer, held_by: impl FnOnce() -> H
     Answer::Refused(Box::new(Refusal::Held(held)))
 }
 
-/// Whether such a client has reported that its run has finished. It does that by a release, and so can work that was
-/// written for such a client.
-pub(crate) fn has_finished(ticket: &Ticket, stored: Option<&Attributes>, ended: Ended) -> bool {
-    (is_run(ticket) || stored.is_some_and(|stored| stored.is_of_once)) && ended == Ended::Released
+/// Whether such a client has reported that its run has finished. It does that by a release.
+pub(crate) fn has_finished(ticket: &Ticket, ended: Ended) -> bool {
+    is_run(ticket) && ended == Ended::Released
 }
 
 /// Whether such a client is taken to have cancelled before it received its grant. That guess ends with format version 9:

@@ -162,6 +162,18 @@ impl Machine {
         Ok(Answer::JobChanged { is_accepted })
     }
 
+    /// Finishes the run of `once` whose work releases the lease itself. A closed session also releases the grant, but
+    /// says nothing about the work.
+    pub(super) fn finish_released_run(&mut self, id: TicketId) {
+        if !self.stored_attributes(id).is_some_and(|it| it.is_of_once && it.outcome.is_none()) {
+            return;
+        }
+        let name = self.ticket(id).parts.as_slice()[0].name.clone();
+        if self.active_ticket(&name) == Some(id) {
+            self.record_outcome(id, &name, Some(RunResult::Reported(RunEnd::Finished)), None);
+        }
+    }
+
     /// Ends the run, if there is one, of a grant that ends without a [`Finish`].
     pub(super) fn end_run(
         &mut self,
@@ -176,7 +188,7 @@ impl Machine {
         let (ticket, stored) = (self.ticket(id), self.stored_attributes(id));
         let outcome = match stored.and_then(|stored| stored.outcome) {
             Some(end) => Some(RunResult::Reported(end)),
-            None if once::has_finished(ticket, stored, ended) => {
+            None if once::has_finished(ticket, ended) => {
                 Some(RunResult::Reported(RunEnd::Finished))
             }
             None if once::has_not_begun(ticket, stored, ended, self.state.now) => None,

@@ -102,6 +102,7 @@ impl Machine {
             locks.retain(|lock| names.contains(&lock.name));
             self.release_part(id, names);
         } else {
+            self.finish_released_run(id);
             self.end_and_grant_next(id, Ended::Released, Attribution::default());
         }
         Released { released: true, cancelled: false, depth: 0, held_for, locks }

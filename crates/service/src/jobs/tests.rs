@@ -206,8 +206,9 @@ impl Server {
             start::read_start(&client.request, limits::TTL_MAX, WallTime(self.date)).unwrap();
         let (life, request) =
             (Life::Session(client.session), RequestName::Client(client.request_id.clone()));
-        let acquire =
-            Acquire { life, request, start: Some(Box::new(start.clone())), ..self.acquire() };
+        let attributes = marks::of_start(client.request.owner.as_ref());
+        let acquire = Acquire { life, request, attributes, ..self.acquire() };
+        let acquire = Acquire { start: Some(Box::new(start.clone())), ..acquire };
         let command = Command::Acquire(Box::new(acquire));
         let answer = match self.apply(Some(client.session), command) {
             Answer::Start(answer) => *answer,

@@ -129,6 +129,14 @@ impl Naive {
         Ok(format!("job changed {is_accepted}"))
     }
 
+    /// For a grant that is released by its lease.
+    pub(super) fn finish_released_run(&mut self, id: TicketId, name: &LockName) {
+        let (stored, active) = (&self.ticket(id).attributes, self.job(name).and_then(Job::ticket));
+        if stored.is_of_once && stored.outcome.is_none() && active == Some(id) {
+            self.record_result(id, name, Some(RunResult::Reported(RunEnd::Finished)), None);
+        }
+    }
+
     /// For a grant that ends without a [`Finish`]. Only an earlier client has an `at_least`.
     pub(super) fn end_run(&mut self, id: TicketId, name: &LockName, ended: Ended) {
         if self.job(name).and_then(Job::ticket) != Some(id) {
@@ -140,7 +148,7 @@ impl Naive {
             self.held_for(id) < Duration::from_secs(15) && !ticket.attributes.counts_if_cancelled;
         let result = match ticket.attributes.outcome {
             Some(end) => Some(RunResult::Reported(end)),
-            None if (is_earlier || ticket.attributes.is_of_once) && ended == Ended::Released => {
+            None if is_earlier && ended == Ended::Released => {
                 Some(RunResult::Reported(RunEnd::Finished))
             }
             None if is_earlier && ended == Ended::Cancelled && is_undelivered => None,

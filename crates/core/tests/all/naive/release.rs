@@ -77,6 +77,7 @@ impl Naive {
             let locks: Vec<Part> = ticket.parts.iter().filter(named).cloned().collect();
             return describe_release(true, false, 0, held, &locks);
         }
+        self.finish_released_run(ticket.id, &ticket.parts[0].name);
         self.end_and_grant_next(ticket.id, Ended::Released);
         describe_release(true, false, 0, held, &ticket.parts)
     }

@@ -139,6 +139,16 @@ fn one_other_machine_waits_for_a_bounded_retry() {
 }
 
 #[test]
+fn run_whose_session_is_closed_without_a_report_is_lost() {
+    for (mut server, mut job) in daily_jobs() {
+        job.owner = Owner::new("once-1").ok();
+        let client = server.start(&job);
+        server.disconnect(&client);
+        assert_eq!(server.view().runs[0].outcome, JobOutcome::Lost);
+    }
+}
+
+#[test]
 fn release_by_request_id_keeps_the_next_run_away() {
     for (format, runs) in [(FormatVersion::HISTORY_KEYS, 3), (FormatVersion::LATEST, 1)] {
         let mut server = Server::new(Storage::Log, format);
