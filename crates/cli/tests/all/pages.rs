@@ -168,7 +168,7 @@ impl Walkthrough {
     fn start(&mut self, command: &str, expected: &str) {
         println!("$ {command}");
         let goes_on = LONG_RUNNING.iter().find(|(part, _)| command.contains(part));
-        let Some((_, ready_text)) = goes_on else {
+        let Some((_, ready_text)) = goes_on.filter(|_| !command.contains("--dry-run")) else {
             self.await_start();
             let (status, actual) = self.run_in_shell(&format!("{{ {command}\n}} </dev/null 2>&1"));
             println!("{actual}");
