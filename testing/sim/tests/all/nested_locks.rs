@@ -33,7 +33,8 @@ fn nested_locks_over_a_database_survive_faults() {
 
 #[test]
 fn nested_locks_in_a_cluster_survive_faults() {
-    survive_faults(200, Some(3));
+    // The smallest share must have four fixed seeds, or too few of the events happen.
+    survive_faults(400, Some(3));
 }
 
 #[test]
