@@ -1,8 +1,8 @@
 """Random commands, scripts and transactions get the replies of redis-server, or one of the errors in `REJECTIONS`.
 
 Redis does not get what Tenure has rejected, so a comparison of all keys shows that it has changed nothing. The only
-other allowances are the differences that `docs/reference/redis-port.md` and its design page list. `SEED` and `STEPS` choose
-another run. `test_linearizability.py` has concurrent clients.
+other allowances are the differences that `docs/reference/redis-port.md` and its design page list. `SEED` and `STEPS`
+choose another run. `test_linearizability.py` has concurrent clients.
 """
 
 import itertools
