@@ -72,7 +72,7 @@ async def test_repeated_unlock_counts_down_once(client: Client) -> None:
 
 async def test_keys_that_resemble_those_of_libraries_are_locks(client: Client) -> None:
     for key in ["redisson_unlock_latch:{k}", "redisson_lock__channel:{k}", "symfony_check_support_time"]:
-        assert await client.pipeline(f"SET {key} ann NX EX 600", f"SET {key} bob NX EX 600") == ["OK", None]
+        assert await client.pipeline(f"SET {key} ann NX EX 600", f"SET {key} bob NX EX 600") == [OK, None]
         assert await client.run(lua.RELEASE, key, "ann") == 1
         assert await client.run(lua.ACQUIRE, key, "bob", 600_000) == 1
         assert await client.pipeline(f"GET {key}", f"DEL {key}") == ["bob", 1]
