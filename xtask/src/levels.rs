@@ -13,7 +13,7 @@ use crate::rust_tests::{self, TestProgram, processors};
 use crate::tools::{self, Tool};
 use crate::{
     Outcome, clients, compatibility, conformance, dashboard, lint, newest, openstack, packages,
-    python, redis_port, scratch,
+    python, redis_port, scratch, torture,
 };
 
 const ALL_SEEDS: &str = "test --locked --profile simulation --package tenure-sim --tests";
@@ -83,8 +83,13 @@ impl Level {
             dashboard::TOOLS,
             compatibility::TOOLS,
         ];
-        let more =
-            [redis_port::ALL_LIBRARIES_TOOLS, openstack::TOOLS, newest::TOOLS, packages::TOOLS];
+        let more = [
+            redis_port::ALL_LIBRARIES_TOOLS,
+            openstack::TOOLS,
+            newest::TOOLS,
+            packages::TOOLS,
+            torture::NETWORK_TOOLS,
+        ];
         match self {
             Level::Test => Vec::new(),
             Level::Ci => ci.concat(),

@@ -59,7 +59,7 @@ usage: cargo xtask COMMAND
   redis-port [--all]        test the Redis port: commands, faults, and three lock libraries, or all that the manual lists
   conformance [--all]       test the clients and the command line under faults; --all also tests the suite itself
   conformance DRIVER...     test another client, by the command of its driver
-  linearizability [--all]   test the checker of histories; --all also runs it on paused nodes, and on nodes with injected bugs
+  linearizability [--all]   test the checker of histories; --all also runs it on real nodes, with and without injected bugs
   compatibility [--all] [PART...]
                             run the last release's drivers and tests with the present server and libraries; needs the git history;
                             --all adds its slow tests, the Rust interface, output, data, mixed clusters and an early build

@@ -3,27 +3,28 @@
 use std::path::Path;
 use std::process::Command;
 
-use tenure_test_databases::needed;
-
 use crate::step::{cargo, program_path, run_command};
-use crate::tools::{self, GO, MICROMAMBA, SHELLCHECK};
+use crate::tools::{self, GO, MICROMAMBA, SHELLCHECK, Tool};
 use crate::{Outcome, rust_tests};
 
-/// Programs that inject faults, and their Debian packages.
-const TOOLS: [(&str, &str); 6] = [
-    ("ip", "iproute2"),
-    ("nft", "nftables"),
-    ("faketime", "faketime"),
-    ("xfs_io", "xfsprogs"),
-    ("mkfs.ext4", "e2fsprogs"),
-    ("strace", "strace"),
+/// What gives each node a network of its own.
+pub(crate) const NETWORK_TOOLS: &[Tool] =
+    &[Tool::Program("ip", "iproute2"), Tool::Program("nft", "nftables")];
+/// What injects the faults of clocks and disks.
+const CLOCK_AND_DISK_TOOLS: &[Tool] = &[
+    Tool::Program("faketime", "faketime"),
+    Tool::Program("mkfs.ext4", "e2fsprogs"),
+    Tool::Program("strace", "strace"),
+    Tool::Program("xfs_io", "xfsprogs"),
 ];
 
 /// Bugs of `crates/log/src/injected_bug.rs` that Porcupine must find in real nodes, and the fault that shows each.
 const INJECTED_BUGS: [(&str, &str); 5] = [
     ("RunsClockFast", "kill-one"),
-    ("ReadsStaleState", "pause"),
-    ("ReadsWithoutMajority", "pause"),
+    // A paused node finds the entries in its socket, and applies them before it has a read index.
+    ("ReadsStaleState", "kill-one"),
+    // A paused leader finds the votes in its socket, and has seldom served a read before it steps down.
+    ("ReadsWithoutMajority", "cut-leader"),
     ("ReportsUnknownAsFailed", "pause-others"),
     ("MixesSessions", "pause"),
 ];
@@ -38,9 +39,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let server: &[&str] = if needs_no_server { &[] } else { &with_server };
     run_command(cargo(root, &[build.as_slice(), server].concat()))?;
     if !has_option("--loopback") && !has_option("--help") {
-        for (program, package) in TOOLS {
-            needed(program, &[package]).map_err(|error| error.to_string())?;
-        }
+        tools::provide(&[NETWORK_TOOLS, CLOCK_AND_DISK_TOOLS].concat())?;
     }
     let mut torture = Command::new(program_path("release", "tenure-torture"));
     torture.args(arguments).current_dir(root);
@@ -61,8 +60,9 @@ pub(crate) fn check_linearizability(root: &Path, arguments: &[&str]) -> Outcome 
     if arguments.is_empty() {
         return Ok(());
     }
+    tools::provide(NETWORK_TOOLS)?;
     rust_tests::build_program(root)?;
-    run_command(short_run(root, "--fault=pause --seconds=20"))?;
+    run_command(short_run(root, "--fault=pause --fault=cut-leader --histories=2 --seconds=20"))?;
     INJECTED_BUGS.iter().try_for_each(|(bug, fault)| {
         let options = format!("--injected-bug={bug} --fault={fault} --seconds=15 --histories=20");
         let mut torture = short_run(root, &options);
@@ -73,7 +73,7 @@ pub(crate) fn check_linearizability(root: &Path, arguments: &[&str]) -> Outcome 
 
 /// Kills nodes that change between the debug program and `old` at each restart, and then upgrades them under load.
 pub(crate) fn with_old_program(root: &Path, old: &Path) -> Outcome {
-    tools::provide(&[GO])?;
+    tools::provide(&[&[GO], NETWORK_TOOLS].concat())?;
     rust_tests::build_program(root)?;
     let mut torture =
         short_run(root, "--fault=kill-leader --fault=kill-all --histories=2 --seconds=20");
@@ -81,9 +81,13 @@ pub(crate) fn with_old_program(root: &Path, old: &Path) -> Outcome {
     run_command(torture)
 }
 
-/// Three nodes of the debug build, without root.
+/// Three nodes of the debug build. A user namespace replaces the rights of root.
 fn short_run(root: &Path, options: &str) -> Command {
-    let mut torture = Command::new(program_path("debug", "tenure-torture"));
-    torture.args(["--loopback", "--nodes=3"]).args(options.split(' ')).current_dir(root);
+    // Debian has `nft` outside of a user's search path.
+    let mut path = std::env::var_os("PATH").unwrap_or_default();
+    path.push(":/usr/sbin");
+    let mut torture = Command::new("unshare");
+    torture.arg("--map-root-user").arg(program_path("debug", "tenure-torture")).env("PATH", path);
+    torture.arg("--nodes=3").args(options.split(' ')).current_dir(root);
     torture
 }
