@@ -56,7 +56,7 @@ usage: cargo xtask COMMAND
   fuzz [INPUTS]             give each parser of the server 100,000 changed inputs, or this many
   python [--all]            check the Python package: format, linter, types, and tests with the newest Python, or also the oldest
   clients [LANGUAGE...]     check the clients for go, typescript and java: format, linter, types, tests and installation
-  redis-port [--all]        test the Redis port: commands, faults, and three lock libraries, or all that the manual lists
+  redis-port [--all]        test the Redis port: commands, faults, and four lock libraries, or all that the manual lists
   conformance [--all]       test the clients and the command line under faults; --all also tests the suite itself
   conformance DRIVER...     test another client, by the command of its driver
   linearizability [--all]   test the checker of histories; --all also runs it on real nodes, with and without injected bugs
