@@ -70,6 +70,8 @@ async def test_holder_sees_no_error_while_each_node_is_killed_in_turn(servers: S
             assert await holder.extend()
         cluster.start_again(node)
         await wait_until(f"node {node.number} is ready", node.is_ready)
+        # Its term begins a little later. Until then the others do not count it as a Sentinel.
+        await find_master(servers, tenure)
     assert await holder.release()
     assert await other.acquire("job")
 
