@@ -37,7 +37,8 @@ pub(crate) const ALL_LIBRARIES_TOOLS: &[Tool] = &[
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let (more_tools, options): (&[Tool], &[&str]) = match arguments {
         [] => (&[], &[]),
-        ["--all"] => (ALL_LIBRARIES_TOOLS, &["--all-libraries"]),
+        // Many of the further tests compute more than they wait. Eight at once exceed the libraries' timeouts on two cores.
+        ["--all"] => (ALL_LIBRARIES_TOOLS, &["--all-libraries", "--numprocesses=4"]),
         _ => return Err("usage: cargo xtask redis-port [--all]".to_owned()),
     };
     tools::provide(&[TOOLS, more_tools].concat())?;
