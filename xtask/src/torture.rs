@@ -21,9 +21,8 @@ const CLOCK_AND_DISK_TOOLS: &[Tool] = &[
 /// Bugs of `crates/log/src/injected_bug.rs` that Porcupine must find in real nodes, and the fault that shows each.
 const INJECTED_BUGS: [(&str, &str); 5] = [
     ("RunsClockFast", "kill-one"),
-    // A paused node finds the entries in its socket, and applies them before it has a read index.
+    // Pauses seldom show the two bugs of reads.
     ("ReadsStaleState", "kill-one"),
-    // A paused leader finds the votes in its socket, and has seldom served a read before it steps down.
     ("ReadsWithoutMajority", "cut-leader"),
     ("ReportsUnknownAsFailed", "pause-others"),
     ("MixesSessions", "pause"),
