@@ -5,6 +5,7 @@
 mod batch;
 mod error;
 mod health;
+mod list;
 mod members;
 mod protocol;
 mod watch;
@@ -15,9 +16,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use parking_lot::Mutex;
 use prost::Message;
 
 use self::error::EtcdError;
+use self::list::RecentPages;
 use self::members::Members;
 use self::protocol::{
     CREATE, Compare, CompareWith, DeleteRangeRequest, MOD, MemberListRequest, MemberListResponse,
@@ -28,8 +31,8 @@ use self::watch::{ClusterPosition, EtcdWatch, WatchEvent};
 use crate::limits::check_size;
 use crate::{
     Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, KeyWrite, Listed,
-    MESSAGE_BYTES_MAX, OpenError, PAGE_ROWS_MAX, Page, Position, Prefix, Reads, Revision, Store,
-    StoreError, StoreUrl, Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
+    MESSAGE_BYTES_MAX, OpenError, Page, Position, Prefix, Reads, Revision, Store, StoreError,
+    StoreUrl, Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
 };
 
 /// The default path.
@@ -70,6 +73,7 @@ struct EtcdInner {
     root: Vec<u8>,
     survives: Survives,
     warnings: Vec<String>,
+    recent_pages: Mutex<RecentPages>,
 }
 
 /// Connects, checks the members, and records the stored format.
@@ -88,7 +92,13 @@ pub(super) async fn open(url: &StoreUrl) -> Result<Etcd, OpenError> {
     let path = url.path.trim_matches('/');
     let root = format!("{}/", if path.is_empty() { ROOT } else { path }).into_bytes();
     let members = Members::of(url)?;
-    let mut inner = EtcdInner { members, root, survives: Survives::Restart, warnings: Vec::new() };
+    let mut inner = EtcdInner {
+        members,
+        root,
+        survives: Survives::Restart,
+        warnings: Vec::new(),
+        recent_pages: Mutex::default(),
+    };
     let statuses = inner.statuses().await.map_err(failed)?;
     // Before the first write, which a full cluster refuses.
     health::log_warnings(&shown, &statuses);
@@ -224,29 +234,6 @@ impl EtcdInner {
             }
         };
         (compare, request_op(write))
-    }
-
-    async fn page(&self, prefix: &Prefix, page: &Page) -> Result<Listed, EtcdError> {
-        let (first, range_end) = self.row_range(prefix);
-        let first = match &page.after {
-            Some(after) if after.as_str() >= prefix.as_str() => {
-                let mut behind = self.row_key(after.as_str());
-                behind.push(0);
-                behind
-            }
-            _ => first,
-        };
-        let limit = page.limit.clamp(1, PAGE_ROWS_MAX);
-        let limit = i64::try_from(limit).expect("a page is small");
-        let range = RangeRequest { key: first, range_end, limit, keys_only: false };
-        let found: RangeResponse = self.members.call(RANGE, range).await?;
-        let cursor = ClusterPosition::of(&require_header(found.header)?).into();
-        let row = |kv: protocol::KeyValue| {
-            let key = self.key_of(&kv.key)?;
-            Some((key, Versioned { value: kv.value, revision: revision(kv.mod_revision) }))
-        };
-        let rows = found.kvs.into_iter().filter_map(row).collect();
-        Ok(Listed { rows, more: found.more, cursor })
     }
 
     fn topic_row(&self, topic: &Topic) -> Vec<u8> {
