@@ -6,6 +6,7 @@
 mod connection;
 mod error;
 mod hash_tags;
+mod list;
 mod nodes;
 mod scripts;
 mod server_info;
@@ -26,7 +27,7 @@ use tokio::time::Instant;
 
 use self::connection::{Address, Login, RedisConnection, number, text_of};
 use self::error::CommandError;
-use self::hash_tags::{HashTag, TAGS, TagPositions};
+use self::hash_tags::{HashTag, TAGS};
 use self::nodes::{Nodes, Topology};
 use self::scripts::{ScriptCall, text};
 use self::server_info::ServerInfo;
@@ -35,8 +36,8 @@ use super::options::{self, jittered};
 use crate::limits::check_size;
 use crate::{
     BadUrl, Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
-    OpenError, PAGE_ROWS_MAX, Page, Position, Prefix, Reads, Revision, Store, StoreError, StoreUrl,
-    Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
+    OpenError, Page, Position, Prefix, Reads, Revision, Store, StoreError, StoreUrl, Survives,
+    Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
 };
 
 const PORT: u16 = 6379;
@@ -395,72 +396,11 @@ impl RedisInner {
             _ => Err(StoreError::Unknown("unexpected answer of a script".into())),
         }
     }
-
-    /// Reads the names of a page from all tags, and then the rows, which may be newer. `None`: every row of the page
-    /// was deleted in between.
-    async fn page(&self, prefix: &Prefix, page: &Page) -> Result<Option<Listed>, CommandError> {
-        let limit = page.limit.clamp(1, PAGE_ROWS_MAX);
-        let (lowest, highest) = bounds(prefix, page.after.as_ref());
-        let reply = HashTag::all().map(|tag| self.page_names(tag, &lowest, &highest, limit + 1));
-        let found = futures::future::try_join_all(reply).await?;
-        let mut positions = TagPositions([0; TAGS]);
-        let mut page_names = Vec::new();
-        for (index, (number, some)) in found.into_iter().enumerate() {
-            positions.0[index] = number;
-            page_names.extend(some);
-        }
-        page_names.sort_unstable();
-        let more = page_names.len() > limit;
-        page_names.truncate(limit);
-        let none = page_names.is_empty();
-        let rows = page_names.iter().map(|key| self.read(key));
-        let found = futures::future::try_join_all(rows).await?;
-        let rows: Vec<_> = page_names
-            .into_iter()
-            .zip(found)
-            .filter_map(|(key, found)| match found {
-                Found::Row(row) => Some((key, row)),
-                Found::Absent { .. } => None,
-            })
-            .collect();
-        let listed = Listed { more, cursor: positions.into(), rows };
-        Ok((none || !listed.rows.is_empty()).then_some(listed))
-    }
-
-    async fn page_names(
-        &self,
-        tag: HashTag,
-        lowest: &Bytes,
-        highest: &Bytes,
-        limit: usize,
-    ) -> Result<(u64, Vec<Key>), CommandError> {
-        let arguments = vec![lowest.clone(), highest.clone(), text(limit.to_string())];
-        let keys = vec![tag.key("idx")];
-        let reply =
-            self.call(&ScriptCall { script: &scripts::NAMES, tag, keys, arguments }).await?;
-        let unreadable = || CommandError::NotExecuted("unexpected answer of a script".into());
-        let [_, last, Value::Array(page_names)] = &reply[..] else { return Err(unreadable()) };
-        let page_names =
-            page_names.iter().filter_map(|name| Key::new(text_of(name)?).ok()).collect();
-        Ok((number(last).ok_or_else(unreadable)?, page_names))
-    }
 }
 
 fn format_mismatch(format: &str) -> String {
     let ours = scripts::FORMAT;
     format!("the stored data has format {format}, but this version needs {ours}")
-}
-
-/// The range from after a key, or from the prefix, to the last name with the prefix: UTF-8 has no byte 255.
-fn bounds(prefix: &Prefix, after: Option<&Key>) -> (Bytes, Bytes) {
-    let lowest = match after {
-        Some(after) if after.as_str() >= prefix.as_str() => format!("({after}"),
-        _ if prefix.as_str().is_empty() => "-".into(),
-        _ => format!("[{prefix}"),
-    };
-    let mut highest = format!("({prefix}").into_bytes();
-    highest.push(u8::MAX);
-    (lowest.into(), highest.into())
 }
 
 #[async_trait]
@@ -508,12 +448,7 @@ impl Store for Redis {
     }
 
     async fn latest_cursor(&self) -> Result<Option<Cursor>, StoreError> {
-        // The range is empty, so each script returns only its counter.
-        let end = text("+");
-        let reads = HashTag::all().map(|tag| self.0.page_names(tag, &end, &end, 1));
-        let found = futures::future::try_join_all(reads).await;
-        let found = found.map_err(CommandError::into_read_error)?;
-        Ok(Some(TagPositions(std::array::from_fn(|index| found[index].0)).into()))
+        Ok(Some(self.0.positions().await.map_err(CommandError::into_read_error)?.into()))
     }
 
     fn position(&self, cursor: &Cursor) -> Position {

@@ -4,16 +4,18 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::join_all;
 use tenure_store::conformance::Fixture;
 use tenure_store::vet::Proxy;
 use tenure_store::{
-    Event, Expected, Found, OpenError, Prefix, StoreError, Survives, Topic, WatchError, Written,
+    Event, Expected, Found, OpenError, Page, Prefix, StoreError, Survives, Topic, WatchError,
+    Written,
 };
 use tenure_test_databases::redis::{Cluster, MASTER, Redis, SentinelGroup};
 
 use crate::operations::{
-    Certificate, create, current_cursor, in_time, key, next_change_of, open, read, revision_of,
-    text, try_open, value, wait_until, watch, write_until_resolved,
+    Certificate, all, create, current_cursor, in_time, key, next_change_of, open, read,
+    revision_of, text, try_open, value, wait_until, watch, write_until_resolved,
 };
 use crate::watches::assert_dropped_watches_end;
 
@@ -372,6 +374,45 @@ async fn trimmed_changes_cause_a_resync() {
     }
     let mut late = store.watch(Prefix::new("").unwrap(), cursor);
     assert_eq!(in_time(late.next()).await, Some(Err(WatchError::Resync)));
+}
+
+#[tokio::test]
+async fn a_page_reads_few_names_of_later_pages() {
+    const LIMIT: usize = 64;
+    let redis = Redis::start(&[]).unwrap();
+    let store = open(&url_of(&redis)).await;
+    let name = |number: usize| format!("{number:0200}");
+    for page in 0..LIMIT {
+        let names: Vec<String> = (page * LIMIT..).take(LIMIT).map(name).collect();
+        join_all(names.iter().map(|name| create(&*store, name))).await;
+    }
+    redis.ask(&["CONFIG", "RESETSTAT"]).unwrap();
+    let listed = store.list(&all(), Page { after: None, limit: LIMIT }).await.unwrap();
+    assert!(listed.rows.into_iter().map(|row| row.0).eq((0..LIMIT).map(|it| key(&name(it)))));
+    let stats = redis.ask(&["INFO", "stats"]).unwrap();
+    let sent = stats.lines().find_map(|line| line.strip_prefix("total_net_output_bytes:"));
+    let names_sent = sent.unwrap().parse::<usize>().unwrap() / name(0).len();
+    assert!(names_sent < 16 * LIMIT, "{names_sent} names for a page of {LIMIT}");
+}
+
+#[tokio::test]
+async fn a_list_is_complete_if_one_tag_has_most_names() {
+    let redis = Redis::start(&[]).unwrap();
+    let store = open(&url_of(&redis)).await;
+    let names: Vec<String> = (0..1_000).map(|number| format!("{number:03}")).collect();
+    join_all(names.iter().map(|name| create(&*store, name))).await;
+    let mut kept = Vec::new();
+    for (name, row) in store.list(&all(), Page { after: None, limit: 1_000 }).await.unwrap().rows {
+        let in_tag = redis.ask(&["EXISTS", &format!("tenure:{{00}}:k:{name}")]).unwrap();
+        if in_tag.contains('1') {
+            kept.push(name);
+        } else {
+            revision_of(store.write_if(&name, None, Expected::Revision(row.revision)).await);
+        }
+    }
+    let listed = store.list(&all(), Page { after: None, limit: 20 }).await.unwrap();
+    assert!(kept.len() > 10, "the first request must not suffice");
+    assert_eq!(Vec::from_iter(listed.rows.into_iter().map(|row| row.0)), kept);
 }
 
 #[tokio::test]
