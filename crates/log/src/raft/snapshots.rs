@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::snapshot_content::SnapshotSource;
 use super::state::AppliedState;
-use super::state_files::{Fingerprint, StateFiles};
+use super::state_files::{Fingerprint, StateFiles, size_in_records};
 use super::state_machine::StateMachine;
 use crate::metrics::Operation;
 use crate::runtime::Instant;
@@ -27,7 +27,7 @@ impl StateMachine {
     /// Makes a snapshot of the current state. Blocks writers only if the state is small.
     pub(crate) fn snapshot_now(&self, files: &StateFiles) -> io::Result<Snapshot> {
         let _alone = self.snapshot_lock.lock();
-        if self.state.read().machine.records() <= files.in_place_records_max {
+        if size_in_records(&self.state.read().machine) <= files.in_place_records_max {
             return Ok(self.snapshot_in_place(files));
         }
         let copied = self.snapshot_from_copy(files);

@@ -14,6 +14,8 @@ use crate::wal::record::EntryId;
 
 /// Records that are serialized while writers wait, which takes some ten milliseconds. A larger state is copied first.
 pub(crate) const IN_PLACE_RECORDS_MAX: usize = 50_000;
+/// This many bytes of row values count as one more record.
+const RECORD_BYTES: usize = 256;
 
 /// The snapshots and the log of a node.
 pub(crate) struct StateFiles {
@@ -68,11 +70,50 @@ impl StateFiles {
     }
 }
 
+/// The work of serializing a state. A few large rows take as long as many small ones.
+pub(super) fn size_in_records(machine: &Machine) -> usize {
+    machine.records() + machine.table_usage().bytes / RECORD_BYTES
+}
+
 /// Applies an entry to a copy of the state.
 pub(crate) fn apply_entry(machine: &mut Machine, entry: &RaftEntry) {
     if let EntryPayload::Normal(proposal) = &entry.payload
         && !proposal.is_void(entry.log_id.leader_id.term)
     {
         machine.apply(&proposal.batch);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_core::{
+        Batch, Caller, Command, Condition, KeyName, Put, RowKey, RowName, RowValue, TableName,
+        WriteRow,
+    };
+
+    use super::*;
+
+    fn machine_with_rows(rows: usize, bytes: usize) -> Machine {
+        let value = RowValue::new(format!("\"{}\"", "x".repeat(bytes))).unwrap();
+        let write = |number: usize| {
+            let key = RowKey::new(number.to_string()).unwrap();
+            Command::WriteRow(Box::new(WriteRow {
+                caller: Caller::new(KeyName::new("local").unwrap()),
+                name: RowName::new(TableName::new("t").unwrap(), key).unwrap(),
+                condition: Condition::Absent,
+                put: Put::Value { value: value.clone(), topic: None, session: None },
+                request: None,
+            }))
+        };
+        let mut machine = Machine::new();
+        machine.apply(&Batch::at(Time::ZERO, (0..rows).map(write).collect()));
+        assert_eq!(machine.row_count(), rows);
+        machine
+    }
+
+    #[test]
+    fn few_large_rows_are_not_serialized_while_writers_wait() {
+        assert!(size_in_records(&machine_with_rows(30, 1_000)) <= IN_PLACE_RECORDS_MAX);
+        assert!(size_in_records(&machine_with_rows(30, 500_000)) > IN_PLACE_RECORDS_MAX);
     }
 }
