@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use futures::StreamExt;
 use tenure_store::conformance::Fixture;
 use tenure_store::{
-    Expected, Found, OpenError, Page, Store, StoreError, Topic, WatchError, Written,
+    Event, Expected, Found, OpenError, Page, Store, StoreError, Topic, WatchError, Written,
 };
 use tenure_test_databases::mariadb::MariaDb;
 
@@ -293,14 +293,38 @@ async fn full_table_is_recognised_in_any_language() {
     assert!(error.is_full() && !error.is_unknown(), "{error}");
 }
 
+fn read_status(server: &MariaDb, counter: &str) -> usize {
+    let status = server.run("", &format!("SHOW GLOBAL STATUS LIKE '{counter}'"));
+    status.split_whitespace().last().unwrap().parse().unwrap()
+}
+
 #[tokio::test]
 async fn dropped_watches_end() {
     let server = start();
     let database = server.new_database();
     let store = open(&server, server.port, &database, "").await;
-    let selects = async || {
-        let status = server.run(&database, "SHOW GLOBAL STATUS LIKE 'Com_select'");
-        status.split_whitespace().last().unwrap().parse().unwrap()
-    };
+    let selects = async || read_status(&server, "Com_select");
     assert_dropped_watches_end(&*store, async || polls(&selects).await).await;
+}
+
+#[tokio::test]
+async fn watches_and_subscriptions_create_no_temporary_table_on_disk() {
+    let server = start();
+    let database = server.new_database();
+    let writer = open(&server, server.port, &database, "").await;
+    let reader = open(&server, server.port, &database, "").await;
+    let topic = Topic::new("t").unwrap();
+    let mut events = reader.subscribe(vec![topic.clone()]);
+    assert_eq!(in_time(events.next()).await, Some(Event::Listening));
+    let mut watch = reader.watch(all(), current_cursor(&*reader).await);
+    let before = read_status(&server, "Created_tmp_disk_tables");
+
+    create(&*writer, "k").await;
+    assert_eq!(in_time(watch.next()).await.unwrap().unwrap().value, value("first"));
+    writer.publish(&topic, "news".into()).await.unwrap();
+    assert_eq!(
+        in_time(events.next()).await,
+        Some(Event::Message { topic, message: "news".into() })
+    );
+    assert_eq!(read_status(&server, "Created_tmp_disk_tables"), before);
 }

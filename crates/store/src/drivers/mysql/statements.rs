@@ -1,5 +1,7 @@
 //! The tables, the stored procedures that write, and the other statements.
 
+use std::iter::once;
+
 use md5::{Digest, Md5};
 use sqlx::mysql::{MySqlConnection, MySqlDatabaseError};
 use sqlx::{Connection, query, query_as, query_scalar};
@@ -241,22 +243,27 @@ pub(super) async fn counters(connection: &mut MySqlConnection) -> Result<Vec<i64
     if_primary(&role, counters.into_iter().map(|(_, counter)| counter).collect())
 }
 
+/// A union of the counters and the changes. For a left join with a limited subquery, MariaDB would create a temporary table on
+/// disk, because the rows have a `BLOB`.
 pub(super) async fn changes(
     connection: &mut MySqlConnection,
     range: &ChangeRange<'_>,
 ) -> Result<Vec<Changes>, sqlx::Error> {
     let (from, below) = (hex(range.prefix.as_str().as_bytes()), hex(&prefix_end(range.prefix)));
+    let (role, limit) = (role!(), range.limit);
+    let partitions: Vec<String> = range.after.iter().map(|(it, _)| it.to_string()).collect();
+    let counters = format!(
+        "SELECT {role}, p, n, low, NULL, NULL, NULL, NULL FROM tenure_feed WHERE p IN ({})",
+        partitions.join(", ")
+    );
     let select = |(partition, after): &(usize, i64)| {
         format!(
-            "SELECT {}, f.p, f.n, f.low, c.n, c.`key`, c.prev, c.value FROM tenure_feed f LEFT JOIN \
-             (SELECT n, `key`, prev, value FROM tenure_change \
-              WHERE p = {partition} AND n > {after} AND `key` >= x'{from}' AND `key` < x'{below}' \
-              ORDER BY n LIMIT {}) c ON TRUE WHERE f.p = {partition}",
-            role!(),
-            range.limit
+            "(SELECT {role}, f.p, f.n, f.low, c.n, c.`key`, c.prev, c.value FROM tenure_feed f, tenure_change c \
+              WHERE f.p = {partition} AND c.p = {partition} AND c.n > {after} \
+              AND c.`key` >= x'{from}' AND c.`key` < x'{below}' ORDER BY c.n LIMIT {limit})"
         )
     };
-    let selects: Vec<String> = range.after.iter().map(select).collect();
+    let selects: Vec<String> = once(counters).chain(range.after.iter().map(select)).collect();
     let rows: Vec<(String, _, _, _, _, _, _, _)> = read_union(connection, &selects).await?;
     let role = rows.first().map(|row| row.0.clone()).unwrap_or_default();
     let row = |(_, partition, newest, low, order, key, previous, value)| {
@@ -265,22 +272,22 @@ pub(super) async fn changes(
     if_primary(&role, Changes::of(rows.into_iter().map(row).collect()))
 }
 
+/// A union for the same reason as in [`changes`].
 pub(super) async fn messages(
     connection: &mut MySqlConnection,
     after: u64,
 ) -> Result<Messages, sqlx::Error> {
-    let rows: Vec<(String, i64, i64, _, _, _)> = query_as(concat!(
-        "SELECT ",
-        role!(),
-        ", f.n, f.low, m.n, m.topic, m.message FROM tenure_feed f LEFT JOIN \
-         (SELECT n, topic, message FROM tenure_message WHERE n > ? ORDER BY n LIMIT ?) m ON TRUE \
-         WHERE f.p = ? ORDER BY m.n",
-    ))
-    .bind(i64::try_from(after).unwrap_or(i64::MAX))
-    .bind(int(CHANGES_READ_MAX))
-    .bind(MESSAGE_COUNTER)
-    .fetch_all(connection)
-    .await?;
+    let role = role!();
+    let selects = [
+        format!(
+            "SELECT {role}, n, low, NULL, NULL, NULL FROM tenure_feed WHERE p = {MESSAGE_COUNTER}"
+        ),
+        format!(
+            "(SELECT {role}, f.n, f.low, m.n, m.topic, m.message FROM tenure_feed f, tenure_message m \
+              WHERE f.p = {MESSAGE_COUNTER} AND m.n > {after} ORDER BY m.n LIMIT {CHANGES_READ_MAX})"
+        ),
+    ];
+    let rows: Vec<(String, i64, i64, _, _, _)> = read_union(connection, &selects).await?;
     let role = rows.first().map(|row| row.0.clone()).unwrap_or_default();
     let row = |(_, newest, low, order, topic, message)| (newest, low, order, topic, message);
     if_primary(&role, Messages::of(rows.into_iter().map(row).collect()))

@@ -31,16 +31,17 @@ pub(crate) struct Messages {
     pub(crate) is_all: bool,
 }
 
-/// A row of the result: counter, low mark, and a message if there is one (left join).
+/// A row of the result: counter, low mark, and a message or none.
 type JoinedMessage = (i64, i64, Option<i64>, Option<Vec<u8>>, Option<Vec<u8>>);
 
 impl Messages {
-    /// The result of a read with at most [`CHANGES_READ_MAX`] rows.
+    /// The result of a read with at most [`CHANGES_READ_MAX`] messages, in any order.
     pub(crate) fn of(rows: Vec<JoinedMessage>) -> Self {
         let (newest, low) = rows.first().map_or((0, 0), |row| (row.0, row.1));
-        let is_all = rows.len() < CHANGES_READ_MAX;
         let row = |(_, _, order, topic, message): JoinedMessage| Some((order?, topic?, message?));
-        Messages { newest, low, rows: rows.into_iter().filter_map(row).collect(), is_all }
+        let mut rows: Vec<_> = rows.into_iter().filter_map(row).collect();
+        rows.sort_unstable_by_key(|row| row.0);
+        Messages { newest, low, is_all: rows.len() < CHANGES_READ_MAX, rows }
     }
 }
 

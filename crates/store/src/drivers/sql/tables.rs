@@ -79,7 +79,7 @@ pub(crate) struct Changes {
     pub(crate) rows: Vec<ChangeRow>,
 }
 
-/// A row of the result: partition, counter, low mark, and a change if there is one (left join).
+/// A row of the result: partition, counter, low mark, and a change or none.
 pub(crate) type JoinedChange =
     (i32, i64, i64, Option<i64>, Option<Vec<u8>>, Option<i64>, Option<Vec<u8>>);
 
