@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::Violation;
 use super::grants::Grants;
-use crate::history::{Answer, Call, Change, History, Operation, Subject};
+use crate::history::{Answer, Call, Change, History, Operation, Span, Subject};
 
 /// What one reader received, change by change, with the response that contained each.
 #[derive(Debug, Default)]
@@ -91,12 +91,21 @@ fn agreement(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (change, call) in readers(history).into_values().flat_map(|reader| reader.received) {
         let (before, response) = *known.entry(&change.cursor).or_insert((change, call));
-        if before != change {
+        if comparable(before) != comparable(change) {
             let what = format!("two changes are at {}: {before:?} and {change:?}", change.cursor);
             violations.push(Violation::new("G7", what, &[response, call]));
         }
     }
     violations
+}
+
+/// A wait that begins and ends in one batch is reported as 1 µs by some versions, and as none by others.
+fn comparable(change: &Change) -> Change {
+    let mut change = change.clone();
+    if let Subject::Lock { waited, .. } = &mut change.subject {
+        *waited = Span(1).max(*waited);
+    }
+    change
 }
 
 /// G7 and G4: everything that was acknowledged is in the feed.

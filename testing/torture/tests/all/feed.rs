@@ -1,6 +1,6 @@
 //! G7, and what the feed shows about G4 and G10.
 
-use tenure_torture::history::{Answer, Operation};
+use tenure_torture::history::{Answer, Change, Operation, Span, Subject};
 
 use crate::written::{
     acquire, done, granted, lock_change, release, row_change, unavailable, write, written,
@@ -54,6 +54,25 @@ fn different_changes_at_one_position_are_found() {
         vec![lock_change(1, "queued", 1, "b-1")],
     );
     assert_eq!(history.breaks(), ["G7"]);
+}
+
+#[test]
+fn nodes_may_report_a_wait_within_one_batch_as_none() {
+    let reports = |waits: [u64; 2]| {
+        let [first, second] = waits.map(|micros| {
+            let (name, note) = ("a".to_owned(), Some("a-1".to_owned()));
+            let subject = Subject::Lock { name, token: Some(1), note, waited: Span(micros) };
+            vec![Change { subject, ..lock_change(1, "granted", 1, "a-1") }]
+        });
+        written()
+            .call(1, 0, 10, acquire("a-1"), granted(1, 900))
+            .received(8, 50, first)
+            .received(9, 50, second)
+    };
+    reports([0, 1]).passes();
+    reports([1, 0]).passes();
+    assert_eq!(reports([0, 2]).breaks(), ["G7"]);
+    assert_eq!(reports([1, 2]).breaks(), ["G7"]);
 }
 
 #[test]
