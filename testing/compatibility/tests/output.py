@@ -10,6 +10,7 @@ VARYING = {
     "PROCESS": r"\S+@[\w.-]+:\d+",
     "COMMIT": r"(?:(?<=commit )|(?<=\d\+))([0-9a-f]{8}|unknown)\b",
     "NUMBER": r"(?:(?<=format )|(?<=format version ))\d+|\d+(?= +\S+\+COMMIT)",
+    "VERSION": r"(?<![\w.])\d+\.\d+\.\d+(?![\w.])",
     "SECRET": r"[\w-]{20,}",
     "DURATION": r"\b(\d+(\.\d+)?(ms|s|m|h|d))+\b",
     "RATE": r"\d+\.\d(?= (grants|releases|expiries))",
