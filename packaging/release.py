@@ -44,6 +44,9 @@ def main(out: Path) -> None:
         (out / f"tenure-{VERSION}-{name}.cdx.json").write_text(sbom.document(f"tenure-{name}", VERSION, components))
     sums = [f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n" for file in sorted(out.iterdir())]
     (out / "SHA256SUMS").write_text("".join(sums))
+    # `build` leaves the wheel readable only by its owner.
+    for file in out.iterdir():
+        file.chmod(0o644)
 
 
 def _manual(source: Path, out: Path) -> None:

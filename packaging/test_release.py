@@ -7,6 +7,7 @@ import json
 import os
 import re
 import shutil
+import stat
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -104,6 +105,10 @@ def test_each_file_has_the_version_and_a_checksum(project: Project) -> None:
     checked = re.findall("(.*): OK", project.run('cd "$release"', "LC_ALL=C sha256sum --check SHA256SUMS"))
     assert {*checked, "SHA256SUMS"} == set(os.listdir(PACKAGES))
     assert all(VERSION in name for name in checked)
+
+
+def test_all_users_can_read_each_file() -> None:
+    assert {file.name for file in PACKAGES.iterdir() if not file.stat().st_mode & stat.S_IROTH} == set()
 
 
 @pytest.mark.parametrize(
