@@ -108,11 +108,14 @@ def at_step(step: int, action: Callable[[], object], work: Callable[[], object])
             action()
         return trace
 
+    # The collector would run the finalizers of earlier tests as steps, and Python drops their exceptions.
+    gc.disable()
     sys.settrace(trace)
     try:
         work()
     finally:
         sys.settrace(None)
+        gc.enable()
     return next(steps) > step
 
 
