@@ -8,7 +8,7 @@ import pytest
 
 pytest.register_assert_rewrite("scenarios")
 
-from cluster import PROGRAM, ROOT  # noqa: E402
+from harness.cluster import PROGRAM, ROOT  # noqa: E402
 
 DRIVERS = ROOT / "testing/conformance/drivers"
 REFERENCE = [sys.executable, str(DRIVERS / "reference_driver.py")]

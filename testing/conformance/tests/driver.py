@@ -9,8 +9,8 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
 
-from cluster import environment
-from waiting import LIMIT, log, wait_until
+from harness.cluster import environment
+from harness.waiting import LIMIT, log, wait_until
 
 
 class Program:

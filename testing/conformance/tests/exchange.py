@@ -5,9 +5,9 @@ import json
 import time
 from dataclasses import dataclass, field
 
-import wire
-from cluster import Fields, Node
-from waiting import LIMIT, log
+from harness import wire
+from harness.cluster import Fields, Node
+from harness.waiting import LIMIT, log
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ import json
 from collections.abc import Awaitable, Callable, Iterable
 
 from exchange import Exchange, Response
-from waiting import wait_until
+from harness.waiting import wait_until
 
 Fault = Callable[[Exchange], Awaitable[None]]
 

@@ -7,8 +7,8 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any, TypeVar
 
-from cluster import Cluster, Node
 from driver import Driver, Program
+from harness.cluster import Cluster, Node
 from proxy import Proxy
 
 T = TypeVar("T")

@@ -14,12 +14,11 @@ from contextlib import AsyncExitStack
 from typing import Any, Literal
 
 import lines
-import relay
-import wire
-from cluster import AUTHORIZATION, Fields, Node
 from exchange import Exchange, Response
 from faults import Fault
-from waiting import log
+from harness import relay, wire
+from harness.cluster import AUTHORIZATION, Fields, Node
+from harness.waiting import log
 
 LOGGED_CHARACTERS_MAX = 300
 

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from cluster import ROOT
 from conftest import DRIVERS, REFERENCE
+from harness.cluster import ROOT
 from scenarios import SCENARIOS, Scenario
 
 BUGS = [(bug, scenario, message) for scenario in SCENARIOS for bug, message in scenario.finds.items()]

@@ -5,11 +5,11 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster import PROGRAM, Node
 from driver import Program
 from fixture import Fixture, run
+from harness.cluster import PROGRAM, Node
+from harness.waiting import LIMIT
 from scenarios.steps import MOVE_MAX, OUTAGE
-from waiting import LIMIT
 
 DEFAULT_TTL = 15.0
 # It shows that it has started, and ends with its input.

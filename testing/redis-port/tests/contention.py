@@ -16,11 +16,11 @@ from dataclasses import dataclass
 from typing import Any
 
 import lua
-import wire
-from cluster import AUTHORIZATION
+from harness import wire
+from harness.cluster import AUTHORIZATION
+from harness.waiting import log
 from resp import CLOSED, OK, AnyError, Client, Command, evaluation
 from servers import PASSWORD
-from waiting import log
 
 LOCKS = ["a", "b"]
 # Held from the start to the end, by the value `ANCHOR`.

@@ -9,9 +9,9 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 import lua
+from harness.waiting import wait_until
 from resp import CLOSED, NOT_EXECUTED, OK, Client, Command, Error, Status, evaluation
 from servers import PASSWORD
-from waiting import wait_until
 
 KEYS = [0, 1, 2]
 # Each client of a group always uses one of these. Two have the same, as the threads of one program can.

@@ -3,11 +3,11 @@
 import signal
 from collections.abc import Awaitable, Callable
 
-from cluster import Node
+from harness.cluster import Node
+from harness.waiting import wait_until
 from lock_libraries import Library, LibraryClient
 from resp import connect_anonymously
 from servers import MASTER_NAME, Servers, Storage, Tenure
-from waiting import wait_until
 
 Fault = Callable[[Node], Awaitable[None]]
 

@@ -4,9 +4,9 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 
-from cluster import Cluster
+from harness.cluster import Cluster
+from harness.waiting import LIMIT, wait_until
 from lock_libraries import Library, LibraryClient
-from waiting import LIMIT, wait_until
 
 Clients = Sequence[LibraryClient]
 Scenario = Callable[[Library, Clients], Awaitable[None]]

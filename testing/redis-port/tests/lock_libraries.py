@@ -8,9 +8,9 @@ from dataclasses import dataclass, replace
 from urllib.parse import quote
 
 from driver import Program
+from harness.waiting import LIMIT, log, wait_until
 from installation import JVM_OPTIONS, install
 from servers import HOST, PASSWORD
-from waiting import LIMIT, log, wait_until
 
 PYTHON = "environment/bin/python"
 # Events for the flight recorder slow down the start.

@@ -5,8 +5,8 @@ import ssl
 from dataclasses import dataclass
 from typing import Any
 
+from harness.waiting import LIMIT, wait_until
 from servers import HOST, PASSWORD, Servers
-from waiting import LIMIT, wait_until
 
 Argument = str | bytes | int
 Command = str | tuple[Argument, ...]

@@ -1,9 +1,9 @@
 """What the Sentinels say about the nodes that have a term."""
 
-from cluster import Node
+from harness.cluster import Node
+from harness.waiting import wait_until
 from resp import repeat_until_answered
 from servers import MASTER_NAME, Servers, Tenure
-from waiting import wait_until
 
 
 async def listed_by(servers: Servers, tenure: Tenure, sentinel: Node) -> set[Node]:

@@ -14,10 +14,9 @@ from typing import Literal
 from urllib.parse import urlsplit
 
 import postgres
-import relay
-import wire
-from cluster import API_KEY, AUTHORIZATION, Cluster, Node, reserve_port
-from waiting import LIMIT, wait_until
+from harness import relay, wire
+from harness.cluster import API_KEY, AUTHORIZATION, Cluster, Node, reserve_port
+from harness.waiting import LIMIT, wait_until
 
 HOST = "127.0.0.1"
 PASSWORD = API_KEY

@@ -6,9 +6,9 @@ import time
 import pytest
 
 import lua
+from harness.waiting import wait_until
 from resp import OK, REJECTED, AnyError, Client, Command, Error, connect, evaluation
 from servers import Servers, Tenure
-from waiting import wait_until
 
 DAY = 86_400
 

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 import lua
-from cluster import PROGRAM, environment
+from harness.cluster import PROGRAM, environment
+from harness.waiting import wait_until
 from resp import (
     CLOSED,
     OK,
@@ -26,7 +27,6 @@ from resp import (
     evaluation,
 )
 from servers import PASSWORD, Servers, Storage, Tenure, wait_until_not_ready
-from waiting import wait_until
 
 KIB = 1024
 ATTEMPTS_MAX = 5

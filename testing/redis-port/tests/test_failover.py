@@ -7,6 +7,7 @@ from collections.abc import Container
 import pytest
 
 import lua
+from harness.waiting import wait_until
 from resp import (
     CLOSED,
     NOT_EXECUTED,
@@ -23,7 +24,6 @@ from resp import (
     repeat_until_answered,
 )
 from servers import HOST, MASTER_NAME, PASSWORD, Servers, wait_until_not_ready
-from waiting import wait_until
 
 FIND_MASTER = f"SENTINEL GET-MASTER-ADDR-BY-NAME {MASTER_NAME}"
 # On a busy machine the leader can change by itself, which ends the commands in progress.

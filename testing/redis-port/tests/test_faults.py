@@ -8,11 +8,11 @@ from collections.abc import AsyncIterator, Callable, Sequence
 import pytest
 
 import lua
-from cluster import Node
 from contention import ANCHOR, Contention
+from harness.cluster import Node
+from harness.waiting import wait_until
 from resp import evaluation, repeat_until_answered
 from servers import Servers, Tenure
-from waiting import wait_until
 
 KINDS_OF_CLIENTS = 4
 

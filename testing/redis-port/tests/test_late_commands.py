@@ -6,11 +6,11 @@ import subprocess
 import pytest
 
 import lua
+from harness.waiting import LIMIT, wait_until
 from histories import USUAL_RELEASE
 from resp import CLOSED, NOT_EXECUTED, connect, evaluation, repeat_until_answered
 from roster import wait_for_master
 from servers import Servers, Storage
-from waiting import LIMIT, wait_until
 
 # Writes of the key `delayed` wait while this session has its advisory lock. Reads do not.
 DELAY_WRITES = """

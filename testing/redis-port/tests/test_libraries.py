@@ -6,7 +6,8 @@ from collections.abc import Mapping, Sequence
 
 import pytest
 
-from cluster import ROOT, environment
+from harness.cluster import ROOT, environment
+from harness.waiting import log
 from installation import install
 from library_scenarios import (
     broken_lock_is_lost,
@@ -24,7 +25,6 @@ from lock_libraries import (
     settings,
 )
 from servers import Servers, Storage, Tenure
-from waiting import log
 
 
 async def test_library_locks_on_redis(servers: Servers, library: Library) -> None:

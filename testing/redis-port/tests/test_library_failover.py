@@ -4,11 +4,11 @@ import time
 
 import pytest
 
+from harness.waiting import LIMIT, log, wait_until
 from library_failover import Fault, drained, find_master, killed, prepare_sentinels, silent, start_with_sentinels
 from lock_libraries import LONG_TTL, Library, LibraryClient
 from resp import repeat_until_answered
 from servers import Servers, Tenure
-from waiting import LIMIT, log, wait_until
 
 EXAMPLE_ATTEMPTS_MAX = 5
 # Seconds. The least that the manual recommends.

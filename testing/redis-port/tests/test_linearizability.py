@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-import relay
-from cluster import ROOT, Node
+from harness import relay
+from harness.cluster import ROOT, Node
+from harness.waiting import LIMIT
 from histories import Call, Recording, Route, microseconds
 from roster import wait_for_master
 from servers import Servers, Storage, Tenure
-from waiting import LIMIT
 
 # Seconds by which a key can outlast its TTL on a busy machine. A fault adds to it: TTLs are paused without a leader.
 GRACE = 5.0

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 import lua
-from cluster import PROGRAM, ROOT, Fields, environment
+from harness.cluster import PROGRAM, ROOT, Fields, environment
 from resp import FORBIDDEN, OK, REJECTED, Client, Status, connect, evaluation
 from servers import PASSWORD, Servers, Tenure
 

@@ -7,12 +7,12 @@ from functools import partial
 
 import pytest
 
-import relay
+from harness import relay
+from harness.waiting import LIMIT, wait_until
 from library_failover import drained, prepare_sentinels, start_with_sentinels
 from lock_libraries import JAVA, REDISSON, START_LIMIT, LibraryClient
 from resp import OK, connect, repeat_until_answered
 from servers import HOST, Servers, Storage
-from waiting import LIMIT, wait_until
 
 # Seconds. Redisson's default.
 WATCHDOG_TTL = 30

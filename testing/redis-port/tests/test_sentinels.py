@@ -5,10 +5,10 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from cluster import Node, reserve_port
+from harness.cluster import Node, reserve_port
+from harness.waiting import wait_until
 from resp import CLOSED, Client, connect_anonymously, repeat_until_answered
 from servers import HOST, MASTER_NAME, Servers, Storage, Tenure
-from waiting import wait_until
 
 
 def drain(node: Node) -> None:

@@ -5,12 +5,12 @@ import time
 
 import pytest
 
-from cluster import ROOT
+from harness.cluster import ROOT
+from harness.waiting import LIMIT
 from installation import SOURCES
 from library_failover import Fault, drained, find_master, killed, prepare_sentinels, silent, start_with_sentinels
 from lock_libraries import Library
 from servers import Servers, Storage
-from waiting import LIMIT
 
 # Seconds. `KeepAliveLockProvider` accepts no less, and extends after half of it.
 TTL = 30

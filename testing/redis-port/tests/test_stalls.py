@@ -15,12 +15,12 @@ from itertools import product
 import pytest
 
 import lua
-import wire
 from certificates import start_with_tls, tls_context
-from cluster import AUTHORIZATION
+from harness import wire
+from harness.cluster import AUTHORIZATION
+from harness.waiting import LIMIT, wait_until
 from resp import CLOSED, NOT_EXECUTED, OK, Client, connect, encode, evaluation, repeat_until_answered
 from servers import HOST, PASSWORD, Servers, Tenure, is_listening
-from waiting import LIMIT, wait_until
 
 STALL = 0.5
 LONG_STALL = 2.1

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
+from harness.waiting import wait_until
 from resp import CLOSED, FORBIDDEN, OK, REJECTED, AnyError, Client, Push, connect, repeat_until_answered
 from servers import PASSWORD, Servers, Storage, Tenure
-from waiting import wait_until
 
 RELEASE_AND_PUBLISH = "redis.call('del', KEYS[1]) redis.call('publish', ARGV[1], KEYS[1])"
 on_the_log = pytest.mark.parametrize("storage", ["log"])

@@ -3,10 +3,10 @@
 import shutil
 
 from authority import Authority
-from cluster import API_KEY
 from driver import Driver
 from faults import problem, respond, when
 from fixture import Fixture
+from harness.cluster import API_KEY
 from scenarios.registry import LOST, NO_REPLY, rule
 from scenarios.steps import LONG_TTL, SHORT_TTL, TTL, expect_cause, expect_held, queue
 

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from driver import Driver
 from faults import NOT_EXECUTED, Gate, delay, once, respond, when
 from fixture import Fixture
+from harness.waiting import wait_until
 from scenarios.registry import LOST, NO_REPLY, rule
 from scenarios.steps import (
     LONG_TTL,
@@ -22,7 +23,6 @@ from scenarios.steps import (
     queue_several,
     wait_until_told_to_wait,
 )
-from waiting import wait_until
 
 
 @rule(16, finds={"stays_at_first_address": LOST}, nodes=3)

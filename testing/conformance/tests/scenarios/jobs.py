@@ -3,9 +3,9 @@
 from driver import Driver
 from faults import NOT_EXECUTED, disconnect, once, respond
 from fixture import Fixture
+from harness.waiting import wait_until
 from scenarios.registry import NOT_REPEATED, rule
 from scenarios.steps import LONG_TTL
-from waiting import wait_until
 
 
 @rule(29, finds={"finishes_once": NOT_REPEATED})

@@ -5,6 +5,7 @@ import asyncio
 from exchange import Exchange
 from faults import Fault, Gate, disconnect, fail_entries, once, problem, when
 from fixture import Fixture
+from harness.waiting import wait_until
 from scenarios.registry import FREED, NO_REPLY, rule
 from scenarios.steps import (
     LONG_TTL,
@@ -18,7 +19,6 @@ from scenarios.steps import (
     wait_until_read,
     wait_until_told_to_wait,
 )
-from waiting import wait_until
 
 
 @rule(12, finds={"wait_ends_at_failure": NO_REPLY})

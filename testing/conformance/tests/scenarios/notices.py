@@ -2,9 +2,9 @@
 
 from driver import Driver
 from fixture import Fixture
+from harness.waiting import wait_until
 from scenarios.registry import LOST, NO_NOTICE, NO_STOP, rule
 from scenarios.steps import LONG_TTL, TTL, assert_not_freed, expect_held, overtake_grant
-from waiting import wait_until
 
 
 @rule(24, finds={"ignores_notices_of_wait": NO_STOP})

@@ -2,9 +2,9 @@
 
 from faults import OVERLOADED, fail_entries, problem, respond, when
 from fixture import Fixture
+from harness.waiting import wait_until
 from scenarios.registry import LOST, NO_REPLY, rule
 from scenarios.steps import LONG_TTL, TTL, expect_held, queue, wait_until_told_to_wait
-from waiting import wait_until
 
 
 @rule(30, finds={"moves_at_overload": LOST})

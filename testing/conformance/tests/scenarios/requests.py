@@ -2,9 +2,9 @@
 
 from faults import NOT_EXECUTED, OUTCOME_UNKNOWN, Gate, delay, disconnect, fail_entries, once, problem, respond
 from fixture import Fixture
+from harness.waiting import wait_until
 from scenarios.registry import LOST, NO_REPLY, NOT_FREE, rule
 from scenarios.steps import CONNECTIONS_MAX, LONG_TTL, NOTICE_MAX, TTL, expect_held, expect_one_grant_and_release, queue
-from waiting import wait_until
 
 
 @rule(10, finds={"one_owner": "got `error already_held`", "one_request_id": "got `error request_id_reused`"})

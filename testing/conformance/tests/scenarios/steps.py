@@ -3,12 +3,12 @@
 import re
 from collections.abc import Awaitable, Callable
 
-from cluster import Fields
 from driver import Driver
 from exchange import Exchange
 from faults import Gate
 from fixture import Fixture
-from waiting import wait_until
+from harness.cluster import Fields
+from harness.waiting import wait_until
 
 # TTLs of the session, in seconds. A correct client that must keep its lock has 6 s of `TTL` to spare.
 TTL = 15.0

@@ -7,6 +7,7 @@ import time
 from exchange import Exchange, Response
 from faults import Gate, delay, problem, respond, when
 from fixture import Fixture
+from harness.waiting import wait_until
 from scenarios.registry import NO_REPLY, rule
 from scenarios.steps import (
     CONNECTIONS_MAX,
@@ -16,7 +17,6 @@ from scenarios.steps import (
     queue_before_a_rival,
     wait_until_told_to_wait,
 )
-from waiting import wait_until
 
 # Seconds: more than two responses of the session's wait.
 IDLE_TIME = 11.0

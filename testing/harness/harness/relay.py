@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack
 from typing import Any
 
-from waiting import wait_until
-from wire import DISCONNECTED
+from harness.waiting import wait_until
+from harness.wire import DISCONNECTED
 
 Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 

@@ -14,9 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import relay
-import wire
-from waiting import LIMIT, log, wait_until
+from harness import relay, wire
+from harness.waiting import LIMIT, log, wait_until
 
 ROOT = Path(__file__).resolve().parents[3]
 PROGRAM = os.environ.get("TENURE_BIN", str(ROOT / "target/debug/tenure"))
