@@ -12,6 +12,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 RUSTFLAGS="${RUSTFLAGS:-} -C profile-generate" "$packaging/static.sh" "$work/tenure"
-LLVM_PROFILE_FILE="$work/%m.profraw" python3 "$packaging/training.py" "$work/tenure"
+LLVM_PROFILE_FILE="$work/%m.profraw" PYTHONPATH="$packaging/../testing/harness" \
+    python3 "$packaging/training.py" "$work/tenure"
 "$profdata" merge --output "$work/tenure.profdata" "$work"/*.profraw
 RUSTFLAGS="${RUSTFLAGS:-} -C profile-use=$work/tenure.profdata" "$packaging/static.sh" "$out"

@@ -1,10 +1,8 @@
-"""HTTP requests, and certificates for TLS."""
+"""HTTP requests."""
 
 import contextlib
 import http.client
 import ssl
-
-from commands import run
 
 
 def get(url: str) -> tuple[int, str]:
@@ -22,9 +20,3 @@ def get(url: str) -> tuple[int, str]:
             return response.status, response.read().decode()
         except OSError as error:
             return 0, str(error)
-
-
-def create_certificate(certificate: str = "server.crt", key: str = "server.key") -> None:
-    request = ["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=tenure"]
-    request += ["-addext", "basicConstraints=critical,CA:FALSE", "-addext", "subjectAltName=DNS:tenure,IP:127.0.0.1"]
-    run("openssl", *request, "-keyout", key, "-out", certificate)

@@ -5,36 +5,25 @@ import http.client
 import json
 import subprocess
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from commands import run, wait_until
+from harness import servers
+from harness.processes import HOST, reserve_port
+from harness.servers import KEY, environment, spawn_cluster
 from network import get
 
-KEY = "a-key-for-all-servers-of-a-test"
-FIRST_PORT = 17_000
-"""Each test process has its own network."""
 
-
-@dataclass
-class Server:
-    number: int
-    directory: Path
-    process: subprocess.Popen[bytes]
-    scheme: str = "http"
-
-    @property
-    def address(self) -> str:
-        return f"127.0.0.1:{FIRST_PORT + self.number}"
-
-    @property
-    def admin_address(self) -> str:
-        return f"127.0.0.1:{FIRST_PORT + 100 + self.number}"
+class Server(servers.Server):
+    def __init__(self, cleanup: contextlib.ExitStack, program: Path, disk: Path, number: int, *flags: str) -> None:
+        self.number, self.admin_address = number, f"{HOST}:{reserve_port(cleanup)}"
+        super().__init__(cleanup, disk, f"--admin-listen={self.admin_address}", *flags, program=program)
+        self.address, self.log = f"{HOST}:{self.port}", disk.with_suffix(".log")
 
     def get(self, path: str) -> tuple[int, str]:
         """A request to the address for operators, which needs no key."""
-        return get(f"{self.scheme}://{self.admin_address}{path}")
+        return get(self.url.replace(self.address, self.admin_address) + path)
 
     def call(
         self, method: str, path: str, body: object = None, headers: dict[str, str] | None = None
@@ -50,9 +39,6 @@ class Server:
         grant = self.call("POST", "/v1/locks/short/acquire", {"ttl": 1})
         if grant.get("acquired"):
             self.call("POST", "/v1/locks/short/release", {"lease": grant["lease"]})
-
-    def log(self) -> str:
-        return (self.directory / "log").read_text()
 
     @contextlib.contextmanager
     def disk_fault(self, fault: str) -> Iterator[None]:
@@ -75,41 +61,24 @@ class Servers:
         self._exits = contextlib.ExitStack()
         run("ip", "link", "set", "lo", "up")
 
-    def start(self, *flags: str, disk: str = "2G") -> Server:
-        """Starts a server, and does not wait for it."""
-        number = len(self.all) + 1
-        directory = self.directory / f"server{number}"
-        (directory / "disk").mkdir(parents=True)
-        run("mount", "-t", "tmpfs", "-o", f"size={disk}", "tmpfs", directory / "disk")
-        self._exits.callback(run, "umount", "--lazy", directory / "disk")
-        listen = [f"--listen=127.0.0.1:{FIRST_PORT + number}", f"--admin-listen=127.0.0.1:{FIRST_PORT + 100 + number}"]
-        data = [] if any(flag.startswith("--store") for flag in flags) else [f"--data={directory}/disk/data"]
-        process = self.run_in_background("serve", *listen, *data, *flags, log=directory / "log")
-        self.all.append(Server(number, directory, process))
-        return self.all[-1]
-
     def start_one(self, *flags: str, disk: str = "2G") -> Server:
-        server = self.start(*flags, disk=disk)
-        wait_until("it serves", lambda: " serving at " in server.log())
+        server = self._prepare(*flags, disk=disk)
+        server.start()
         return server
 
     def start_cluster(self) -> tuple[Server, Server]:
         """Starts three nodes. Returns the leader and a follower."""
-        peers = {node: f"127.0.0.1:{FIRST_PORT + 200 + node}" for node in (1, 2, 3)}
-        listed = ",".join(f"{node}={peer}" for node, peer in peers.items())
-        for node, peer in peers.items():
-            self.start(f"--node-id={node}", f"--peer-listen={peer}", f"--peers={listed}")
+        spawn_cluster([self._prepare() for _ in range(3)])
         wait_until("all are ready", lambda: all(server.get("/readyz")[0] == 200 for server in self.all))
         leader = self.all[0].call("GET", "/v1/cluster")["leader"]
         return self.all[leader - 1], self.all[leader % 3]
 
     def run_in_background(self, *words: str, log: Path) -> subprocess.Popen[bytes]:
-        """Runs the program until the end of the test. As a client, it knows all servers."""
-        environment = {"PATH": "/usr/bin", "TENURE_API_KEY": KEY, "TENURE_PEER_SECRET": KEY * 2}
-        environment["TENURE_URL"] = ",".join(f"http://{server.address}" for server in self.all)
+        """Runs a client until the end of the test. It knows all servers."""
+        variables = environment({"TENURE_URL": ",".join(server.url for server in self.all)})
         with log.open("a") as output:
             process = subprocess.Popen(
-                [self.program, *words], stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=environment
+                [self.program, *words], stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=variables
             )
         self._exits.callback(process.wait)
         self._exits.callback(process.kill)
@@ -117,3 +86,12 @@ class Servers:
 
     def close(self) -> None:
         self._exits.close()
+
+    def _prepare(self, *flags: str, disk: str = "2G") -> Server:
+        number = len(self.all) + 1
+        directory = self.directory / f"server{number}"
+        directory.mkdir()
+        run("mount", "-t", "tmpfs", "-o", f"size={disk}", "tmpfs", directory)
+        self._exits.callback(run, "umount", "--lazy", directory)
+        self.all.append(Server(self._exits, self.program, directory, number, *flags))
+        return self.all[-1]

@@ -13,6 +13,7 @@ import pytest
 import yaml
 
 from commands import run, wait_until
+from harness.certificates import create_certificate
 from inputs import ROOT
 from servers import Server, Servers
 
@@ -220,7 +221,6 @@ def test_key_that_expires(servers: Servers) -> None:
 
 
 def test_certificate_that_expires(servers: Servers, tmp_path: Path) -> None:
-    request = ["req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=tenure", "-days", "7"]
-    run("openssl", *request, "-keyout", tmp_path / "key", "-out", tmp_path / "certificate")
-    servers.start_one(f"--tls-cert={tmp_path}/certificate", f"--tls-key={tmp_path}/key").scheme = "https"
+    certificate, key = create_certificate(tmp_path / "server.crt", "-days", "7", algorithm="ed25519")
+    servers.start_one(f"--tls-cert={certificate}", f"--tls-key={key}")
     assert_firing(servers, record(servers), "TenureCertificateExpires")

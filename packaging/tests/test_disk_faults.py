@@ -39,4 +39,4 @@ def test_leader_with_a_slow_disk_hands_over(servers: Servers) -> None:
 
     with leader.disk_fault("delay_enter=700ms"):
         wait_until("another node leads", has_handed_over)
-    assert "leader_disk_slow" in leader.log()
+    assert "leader_disk_slow" in leader.log.read_text()

@@ -12,8 +12,9 @@ from urllib.parse import urlencode
 import pytest
 
 from commands import WAIT_SECONDS_MAX, running, wait_until
+from harness.certificates import LEAF, create_certificate
 from inputs import ROOT
-from network import create_certificate, get
+from network import get
 from servers import Servers
 
 BOARD = json.loads((ROOT / "docs/grafana.json").read_text())
@@ -59,8 +60,7 @@ def test_each_query_has_results(servers: Servers, backend: str, exception: str) 
 
 
 def test_certificate_expiry_has_results_with_tls(servers: Servers) -> None:
-    certificate, key = f"{servers.directory}/server.crt", f"{servers.directory}/server.key"
-    create_certificate(certificate, key)
+    certificate, key = create_certificate(servers.directory / "server.crt", *LEAF)
     servers.start_one(f"--tls-cert={certificate}", f"--tls-key={key}")
     with prometheus(servers, scheme="https", tls_config={"ca_file": certificate}):
         wait_until("the panel has results", lambda: all(map(has_results, TLS_PANEL["targets"])))

@@ -60,6 +60,6 @@ def test_subscriber_with_too_many_topics_is_logged(server: Server, subscriber: z
     def is_dropped() -> bool:
         for _ in range(500):
             subscriber.subscribe(f"{next(topics)}/")
-        return "subscriber_dropped" in server.log()
+        return "subscriber_dropped" in server.log.read_text()
 
     wait_until("the server says why", is_dropped)

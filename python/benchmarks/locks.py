@@ -2,7 +2,7 @@
 `asyncio` tasks get one lock, one after the other. It also times a busy lock, alone and beside idle waiters.
 
     pip install redis
-    TENURE_BIN=$HOME/.cargo/bin/tenure python python/benchmarks/locks.py
+    TENURE_BIN=$HOME/.cargo/bin/tenure PYTHONPATH=testing/harness python python/benchmarks/locks.py
 
 Both servers are started here, on free loopback ports and in a temporary directory. The rounds alternate, so that other
 work on the machine meets both clients. Use a release build of the server: each wait of more than some 0.1 ms costs the
@@ -11,25 +11,19 @@ client processor time to wake up, whatever it does.
 
 import argparse
 import asyncio
-import os
-import re
-import shutil
-import socket
 import statistics
-import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 
 import redis
+from harness.databases import Redis
+from harness.servers import KEY, Server
 
 import tenure
 from tenure import aio
 
-KEY = "a-key-for-benchmarks-only"
-START_MAX = 60.0
 WAITERS = 1000
 BUSY_TASKS, TURNS = 4, 250
 
@@ -40,8 +34,11 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=9)
     parser.add_argument("--cycles", type=int, default=1000, help="acquires in each round")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory, run_redis(directory) as port, run_tenure(directory) as url:
-        of_redis = redis.Redis(port=port).lock("benchmark", timeout=30)
+    with tempfile.TemporaryDirectory() as directory, ExitStack() as cleanup:
+        server = Server(cleanup, Path(directory), "--durability", "memory")
+        server.start()
+        url = server.url
+        of_redis = redis.Redis(port=Redis(cleanup).port).lock("benchmark", timeout=30)
         with tenure.Tenure(url, api_key=KEY) as locks:
             clients = {"redis-py": of_redis, "tenure": locks.lock("benchmark")}
             figures: dict[str, list[float]] = {name: [] for name in clients}
@@ -107,49 +104,6 @@ async def use_busy_lock(url: str, idle: int) -> float:
         for waiter in waiters:
             waiter.cancel()
     return BUSY_TASKS * TURNS / took
-
-
-@contextmanager
-def run_redis(directory: str) -> Iterator[int]:
-    """A Redis server that stores nothing. Returns its port."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port: int = free.getsockname()[1]
-    command = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "", "--dir", directory]
-    with running(command, Path(directory, "redis.log"), r"Ready to accept connections"):
-        yield port
-
-
-@contextmanager
-def run_tenure(directory: str) -> Iterator[str]:
-    """A Tenure server that stores nothing. Returns its URL."""
-    program = os.environ.get("TENURE_BIN") or shutil.which("tenure") or "tenure"
-    command = [program, "serve", "--config", "/dev/null", "--listen", "127.0.0.1:0", "--durability", "memory"]
-    command += ["--data", str(Path(directory, "data"))]
-    with running(command, Path(directory, "tenure.log"), r"serving at (http\S+)", TENURE_API_KEY=KEY) as match:
-        yield match[1]
-
-
-@contextmanager
-def running(command: list[str], output: Path, is_ready: str, **variables: str) -> Iterator[re.Match[str]]:
-    """Runs a server. Returns when its output matches."""
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("TENURE_")}
-    with output.open("w") as file:
-        server = subprocess.Popen(command, env=environment | variables, stdout=file, stderr=file)
-    try:
-        yield wait_for(lambda: re.search(is_ready, output.read_text()), server, output)
-    finally:
-        server.kill()
-        server.wait()
-
-
-def wait_for(find: Callable[[], re.Match[str] | None], server: subprocess.Popen[bytes], output: Path) -> re.Match[str]:
-    """Waits for the output of a server that starts."""
-    give_up = time.monotonic() + START_MAX
-    while not (found := find()):
-        if server.poll() is not None or time.monotonic() > give_up:
-            raise SystemExit(f"{server.args!r} did not start:\n{output.read_text()}")
-        time.sleep(0.02)
-    return found
 
 
 if __name__ == "__main__":

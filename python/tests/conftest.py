@@ -2,30 +2,29 @@
 
 import asyncio
 import contextlib
-import itertools
 import math
 import os
 import re
-import shutil
 import signal
 import socket
 import subprocess
 import sys
 import textwrap
 import threading
-import time
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
+from harness.servers import KEY, PROGRAM, Server
+from harness.waiting import SOON, eventually
 
 import tenure
 from tenure import aio
 
-KEY = "a-key-for-tests-only"
-# Longer than any step takes, also on a busy machine.
-SOON = 60.0
+# Most tests need these, and import them from here.
+__all__ = ["KEY", "PROGRAM", "SOON", "Server", "eventually"]
+
 _PROBLEM = b'{"type":"urn:tenure:unavailable","code":"unavailable","reason":"no_quorum","detail":"no majority"}'
 NO_QUORUM = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: %d\r\n\r\n%s" % (len(_PROBLEM), _PROBLEM)
 _NO_ROUTE = b'{"type":"urn:tenure:not_found","code":"not_found","status":404,"detail":"no such route"}'
@@ -42,22 +41,6 @@ def pytest_report_header(config: pytest.Config) -> list[str]:
     if config.getoption("--full-size"):
         return []
     return ["a tenth of the interrupts and of the 10,000 waiters; for all: --full-size, or cargo xtask python --all"]
-
-
-def program() -> str:
-    """The program `tenure`, as `cargo xtask ci` has built it."""
-    built = Path(__file__).parents[2] / "target/debug/tenure"
-    found = os.environ.get("TENURE_BIN") or (str(built) if built.exists() else shutil.which("tenure"))
-    assert found, "build the program first: cargo build"
-    return found
-
-
-def eventually(is_true: Callable[[], object]) -> None:
-    """Waits until a condition is met, for example that a server has noticed something."""
-    give_up = time.monotonic() + SOON
-    while not is_true():
-        assert time.monotonic() < give_up, "it does not happen"
-        time.sleep(0.01)
 
 
 def await_waiters(locks: tenure.Tenure, name: str, count: int) -> None:
@@ -79,39 +62,6 @@ def break_lock(locks: tenure.Tenure, name: str, reason: str = "test") -> None:
     """Ends all grants of a lock, as an operator does."""
     full = locks.why(name)["name"]
     locks.call("POST", f"/v1/locks/{full}/break", {"reason": reason, "any": True})
-
-
-class Server:
-    """A server in a process of its own."""
-
-    def __init__(self, data: Path, *arguments: str, listen: str = "127.0.0.1:0") -> None:
-        self.data, self._arguments = data, arguments
-        self._start(listen)
-
-    def _start(self, listen: str) -> None:
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("TENURE_")}
-        output = self.data.with_suffix(".log")
-        with output.open("w") as file:
-            self.process = subprocess.Popen(
-                [program(), "serve", "--data", str(self.data), "--listen", listen, *self._arguments],
-                env={**environment, "TENURE_API_KEY": KEY},
-                stdin=subprocess.DEVNULL,
-                stdout=file,
-                stderr=file,
-            )
-        eventually(lambda: re.search(r"serving at \S+\s", output.read_text()) or self.process.poll() is not None)
-        match = re.search(r"serving at (\S+)", output.read_text())
-        assert match, output.read_text()
-        self.url = match[1]
-
-    def start_again(self) -> None:
-        """Starts it with the same data at the same address."""
-        self._start(self.url.removeprefix("http://"))
-
-    def stop(self) -> None:
-        """Ends it at once."""
-        self.process.kill()
-        self.process.wait()
 
 
 class Script:
@@ -260,7 +210,7 @@ def no_settings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     for name in os.environ:
         if name.startswith("TENURE_") and name != "TENURE_BIN":
             monkeypatch.delenv(name)
-    monkeypatch.setenv("TENURE_BIN", program())
+    monkeypatch.setenv("TENURE_BIN", PROGRAM)
     # For the programs that tests start.
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parent), prepend=os.pathsep)
     monkeypatch.delenv("XDG_CONFIG_HOME", raising=False)
@@ -276,25 +226,28 @@ def size_divisor(pytestconfig: pytest.Config) -> int:
 @pytest.fixture(scope="session")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     """A server that most tests share."""
-    running = Server(tmp_path_factory.mktemp("server") / "data", "--durability", "memory")
-    yield running
-    running.stop()
+    with contextlib.ExitStack() as cleanup:
+        running = Server(cleanup, tmp_path_factory.mktemp("server"), "--durability", "memory")
+        running.start()
+        yield running
 
 
 @pytest.fixture
-def start(tmp_path: Path) -> Iterator[Callable[..., Server]]:
-    """Starts servers for one test."""
-    running: list[Server] = []
-    numbers = itertools.count()
+def cleanup() -> Iterator[contextlib.ExitStack]:
+    with contextlib.ExitStack() as stack:
+        yield stack
 
-    def start_one(*arguments: str, listen: str = "127.0.0.1:0") -> Server:
-        server = Server(tmp_path / f"data-{next(numbers)}", *arguments, listen=listen)
-        running.append(server)
+
+@pytest.fixture
+def start(cleanup: contextlib.ExitStack, tmp_path: Path) -> Callable[..., Server]:
+    """Starts servers for one test."""
+
+    def start_one(*arguments: str) -> Server:
+        server = Server(cleanup, tmp_path, *arguments)
+        server.start()
         return server
 
-    yield start_one
-    for one in running:
-        one.stop()
+    return start_one
 
 
 @pytest.fixture

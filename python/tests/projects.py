@@ -14,7 +14,9 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from conftest import KEY, SOON, eventually
+from conftest import KEY, SOON
+from harness.databases import Redis
+from harness.processes import end_with_parent
 from steps import Steps
 
 # More than any test sends at a time.
@@ -45,7 +47,7 @@ class Project:
         self.directory = directory
         self.steps = Steps(SOON)
         self.variables = {"TENURE_URL": url, "TENURE_API_KEY": KEY, **self.steps.variables}
-        self._processes: list[subprocess.Popen[bytes]] = []
+        self._cleanup = contextlib.ExitStack()
         self._threads = ThreadPoolExecutor(REQUESTS_MAX)
         shutil.copy(Path(__file__).with_name("steps.py"), directory)
 
@@ -72,14 +74,15 @@ class Project:
     def start(self, *command: str, descriptors: Sequence[int] = ()) -> None:
         """Starts a program, in a process group of its own so that its workers can be ended with it."""
         process = subprocess.Popen(
-            command,
+            end_with_parent(command, signal.SIGQUIT),
             cwd=self.directory,
             env={**os.environ, **self.variables},
             stdin=subprocess.DEVNULL,
             pass_fds=descriptors,
             start_new_session=True,
         )
-        self._processes.append(process)
+        self._cleanup.callback(process.wait)
+        self._cleanup.callback(os.killpg, process.pid, signal.SIGKILL)
 
     def serve(self, *command: str) -> Site:
         """Starts a web server on the socket `{descriptor}`. It listens already, so requests wait for the server."""
@@ -94,20 +97,14 @@ class Project:
 
     def start_celery(self, *options: str) -> None:
         """Starts Redis, and a worker with forked children for `tasks.py`."""
-        assert shutil.which("redis-server"), "redis-server is missing: install it"
-        self.start("redis-server", "--port", "0", "--unixsocket", "redis", "--save", "")
-        broker = self.directory / "redis"
-        eventually(broker.exists)
-        self.variables["CELERY_BROKER_URL"] = self.variables["CELERY_RESULT_BACKEND"] = f"redis+socket://{broker}"
+        self.variables["CELERY_BROKER_URL"] = self.variables["CELERY_RESULT_BACKEND"] = Redis(self._cleanup).url
         # These wait for other workers.
         alone = ["--without-mingle", "--without-gossip"]
         self.start(sys.executable, "-m", "celery", "--app", "tasks", "worker", "--pool", "prefork", *alone, *options)
 
     def close(self) -> None:
         """Ends all processes."""
-        for process in reversed(self._processes):
-            os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
+        self._cleanup.close()
         self.steps.close()
         self._threads.shutdown()
 
@@ -115,7 +112,6 @@ class Project:
 @pytest.fixture(name="project")
 def project_fixture(tmp_path_factory: pytest.TempPathFactory, url: str) -> Iterator[Project]:
     """An empty project whose programs use `url`."""
-    # Without the name of the test, because the path of a Unix socket has at most 107 bytes.
     project = Project(tmp_path_factory.mktemp("project"), url)
     yield project
     project.close()

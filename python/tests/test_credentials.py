@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from conftest import KEY, Server
+from harness.certificates import Authority
 from peers import OK, Caller, Peer, caller_fixture  # noqa: F401
 
 import tenure
@@ -22,16 +23,9 @@ Start = Callable[..., Server]
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The authorities `old`, `new` and `plain`, each with a certificate for servers and clients."""
     directory = tmp_path_factory.mktemp("certificates")
-
-    def make(name: str, *arguments: str) -> None:
-        new = ("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes")
-        files = ("-subj", f"/CN={name}", "-keyout", f"{name}-key", "-out", name)
-        subprocess.run(["openssl", *new, *files, *arguments], cwd=directory, check=True, capture_output=True)
-
-    for name in ("old", "new", "plain"):
-        make(f"{name}-ca", *(() if name == "plain" else ("-addext", "keyUsage=critical,keyCertSign")))
-        signed = ("-CA", f"{name}-ca", "-CAkey", f"{name}-ca-key", "-addext", "basicConstraints=critical,CA:FALSE")
-        make(name, *signed, "-addext", "subjectAltName=IP:127.0.0.1")
+    Authority(directory, "old")
+    Authority(directory, "new")
+    Authority(directory, "plain", extension="nsComment=without key usage")
     return directory
 
 
@@ -49,7 +43,7 @@ def install(made: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Call
 
 
 def encrypted(start: Start, made: Path, name: str, *arguments: str) -> str:
-    files = ("--tls-cert", str(made / name), "--tls-key", str(made / f"{name}-key"))
+    files = ("--tls-cert", str(made / f"{name}.crt"), "--tls-key", str(made / f"{name}.key"))
     return start("--durability", "memory", *files, *arguments).url
 
 
@@ -63,14 +57,14 @@ def fails(caller: Caller, why: str, is_final: bool) -> None:
 def test_authority_is_read_again(
     caller: Caller, start: Start, made: Path, install: Callable[..., None], tmp_path: Path, is_stream: bool
 ) -> None:
-    install(ca="old-ca")
+    install(ca="old-ca.crt")
     caller.connect(encrypted(start, made, "new"))
     fails(caller, "certificate verify failed", is_final=True)
     (tmp_path / "ca").write_text("")
     fails(caller, "certificate verify failed.*has no certificate", is_final=False)
     (tmp_path / "ca").unlink()
     fails(caller, "certificate verify failed.*cannot read", is_final=False)
-    install(ca="new-ca")
+    install(ca="new-ca.crt")
     if is_stream:
         caller.run(caller.transport.open("/v1/changes")).close()
     caller.post()
@@ -84,8 +78,8 @@ def test_own_certificate_is_read_again(
     caller: Caller, made: Path, install: Callable[..., None], version: ssl.TLSVersion
 ) -> None:
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(made / "new", made / "new-key")
-    tls.load_verify_locations(made / "new-ca")
+    tls.load_cert_chain(made / "new.crt", made / "new.key")
+    tls.load_verify_locations(made / "new-ca.crt")
     tls.verify_mode, tls.maximum_version = ssl.CERT_REQUIRED, version
 
     def serve(peer: Peer, connection: socket.socket) -> None:
@@ -98,12 +92,12 @@ def test_own_certificate_is_read_again(
                 pass
 
     peer = caller.peer(serve)
-    install(ca="new-ca", cert="old", key="old-key")
+    install(ca="new-ca.crt", cert="old.crt", key="old.key")
     caller.connect(peer.url.replace("http:", "https:"))
     fails(caller, "alert.*set TENURE_CERT and TENURE_KEY", is_final=True)
-    install(cert="new")
+    install(cert="new.crt")
     fails(caller, "alert.*are not a certificate and its private key", is_final=False)
-    install(key="new-key")
+    install(key="new.key")
     caller.post()
     connections = peer.connections
     caller.post()
@@ -112,7 +106,7 @@ def test_own_certificate_is_read_again(
 
 def test_session_ticket_is_not_the_end_of_a_connection(caller: Caller, made: Path) -> None:
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(made / "new", made / "new-key")
+    tls.load_cert_chain(made / "new.crt", made / "new.key")
     here, there = socket.socketpair()
 
     def serve(_: Peer, connection: socket.socket) -> None:
@@ -127,7 +121,9 @@ def test_session_ticket_is_not_the_end_of_a_connection(caller: Caller, made: Pat
         caller.connect("http://a")
         io = caller.transport.io
         stream = caller.run(io.connect((socket.AF_INET, ("127.0.0.1", caller.peer(serve).port)), 10))
-        stream = caller.run(io.start_tls(stream, ssl.create_default_context(cafile=made / "new-ca"), "127.0.0.1", 10))
+        stream = caller.run(
+            io.start_tls(stream, ssl.create_default_context(cafile=made / "new-ca.crt"), "127.0.0.1", 10)
+        )
         here.recv(1)
         assert stream.is_open()
         here.send(b"x")
@@ -139,7 +135,7 @@ def test_session_ticket_is_not_the_end_of_a_connection(caller: Caller, made: Pat
 def test_one_wrong_certificate_is_not_final(
     caller: Caller, start: Start, made: Path, install: Callable[..., None]
 ) -> None:
-    install(ca="old-ca")
+    install(ca="old-ca.crt")
     closing = caller.peer(lambda *_: None).url.replace("http:", "https:")
     caller.connect(f"{closing},{encrypted(start, made, 'new')}")
     fails(caller, "cannot connect", is_final=False)
@@ -170,7 +166,7 @@ def test_key_file_can_be_missing_for_a_moment(caller: Caller, tmp_path: Path, mo
 
 @pytest.mark.parametrize("name", ["ca", "cert", "key"])
 def test_missing_file_is_named(caller: Caller, install: Callable[..., None], tmp_path: Path, name: str) -> None:
-    install(ca="old-ca", cert="old", key="old-key")
+    install(ca="old-ca.crt", cert="old.crt", key="old.key")
     (tmp_path / name).unlink()
     caller.connect(caller.peer().url.replace("http:", "https:"))
     with pytest.raises(tenure.SettingsError, match=rf"cannot read {tmp_path / name} \(TENURE_{name.upper()}\)"):
@@ -180,8 +176,8 @@ def test_missing_file_is_named(caller: Caller, install: Callable[..., None], tmp
 def test_key_with_a_passphrase_is_reported(
     caller: Caller, made: Path, install: Callable[..., None], tmp_path: Path
 ) -> None:
-    install(cert="old", key="old-key")
-    encrypt = ["openssl", "pkey", "-aes128", "-passout", "pass:test", "-in", str(made / "old-key"), "-out", "key"]
+    install(cert="old.crt", key="old.key")
+    encrypt = ["openssl", "pkey", "-aes128", "-passout", "pass:test", "-in", str(made / "old.key"), "-out", "key"]
     subprocess.run(encrypt, cwd=tmp_path, check=True)
     caller.connect(caller.peer().url.replace("http:", "https:"))
     with pytest.raises(tenure.SettingsError, match=r"\(TENURE_KEY\) is encrypted with a passphrase"):
@@ -189,7 +185,7 @@ def test_key_with_a_passphrase_is_reported(
 
 
 def test_strict_check_is_explained(caller: Caller, start: Start, made: Path) -> None:
-    tls = ssl.create_default_context(cafile=made / "plain-ca")
+    tls = ssl.create_default_context(cafile=made / "plain-ca.crt")
     if sys.version_info < (3, 13):
         tls.verify_flags |= ssl.VERIFY_X509_STRICT
     caller.connect(encrypted(start, made, "plain"), tls=tls)
@@ -200,10 +196,10 @@ def test_certificate_errors_name_the_setting_to_change(
     caller: Caller, start: Start, made: Path, install: Callable[..., None]
 ) -> None:
     url = encrypted(start, made, "new")
-    install(ca="old-ca")
+    install(ca="old-ca.crt")
     caller.connect(url)
     fails(caller, "certificate of its authority.*TENURE_CA", is_final=True)
-    install(ca="new-ca")
+    install(ca="new-ca.crt")
     caller.connect(url.replace("127.0.0.1", "localhost"))
     with pytest.raises(tenure.UnavailableError, match="one of its names in TENURE_URL"):
         caller.post()

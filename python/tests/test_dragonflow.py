@@ -319,7 +319,8 @@ def test_gap_makes_a_controller_read_the_database(
     monkeypatch.setattr(tenure.dragonflow, "_connect", lambda _: tenure.Tenure(first.url, api_key=KEY))
     subscriber, events = listener("D")
     first.stop()
-    start("--durability", "memory", listen=first.url.removeprefix("http://"))
+    first.arguments.append("--data=empty")
+    first.start()
     events.wait_for(bool)
     assert events.seen == [(None, None, "sync", None, None)]
     subscriber.close()

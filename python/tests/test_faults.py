@@ -1,17 +1,17 @@
 """What clients see when servers, connections or operators end their locks."""
 
-import os
 import signal
-import socket
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 from queue import Queue
 
 import pytest
 from conftest import KEY, SOON, Proxy, Script, Server, await_waiters, break_lock, eventually
+from harness.servers import spawn_cluster
 
 import tenure
 from tenure._io import run as run_now
@@ -69,7 +69,7 @@ def test_lock_survives_a_restart_of_the_server(start: Callable[..., Server]) -> 
         waiter.start()
         await_waiters(locks, "a", 1)
         server.stop()
-        server.start_again()
+        server.start()
         assert locks.why("a")["holders"][0]["token"] == grant.token
         grant.check()
         await_waiters(locks, "a", 1)
@@ -79,34 +79,11 @@ def test_lock_survives_a_restart_of_the_server(start: Callable[..., Server]) -> 
         granted[0].release()
 
 
-def free_ports(count: int) -> Iterator[int]:
-    """Ports below those that the system gives to clients, so that no connection takes one before the server does."""
-    port = 10_000 + os.getpid() * 61 % 20_000
-    while count:
-        port += 1
-        with socket.socket() as probe:
-            if probe.connect_ex(("127.0.0.1", port)):
-                count -= 1
-                yield port
-
-
-def test_lock_survives_the_loss_of_a_node(start: Callable[..., Server], tmp_path: Path) -> None:
-    secret = tmp_path / "secret"
-    secret.write_text("of all nodes of a test, and only of them")
-    addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
-    peers = ",".join(f"{node}={address}" for node, address in enumerate(addresses, 1))
-    nodes: list[Server] = []
-
-    def start_node(node: int, address: str) -> None:
-        own = ("--node-id", str(node), "--peer-listen", address)
-        nodes.append(start(*own, "--peers", peers, "--peer-secret-file", str(secret)))
-
-    # All at once, because each waits for the others.
-    threads = [threading.Thread(target=start_node, args=node) for node in enumerate(addresses, 1)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+def test_lock_survives_the_loss_of_a_node(cleanup: ExitStack, tmp_path: Path) -> None:
+    nodes = [Server(cleanup, tmp_path) for _ in range(3)]
+    spawn_cluster(nodes)
+    for node in nodes:
+        node.wait_for_banner()
     with tenure.Tenure(",".join(node.url for node in nodes), api_key=KEY, retry=SOON) as locks:
         with locks.lock("a") as grant:
             # The node that this client is connected to.
@@ -364,7 +341,7 @@ def test_wait_without_limit_survives_outages(start: Callable[..., Server], durab
         await_waiters(locks, "a", 1)
         for _ in range(2):
             server.stop()
-            server.start_again()
+            server.start()
         grant.release()
         # Without durability, the second outage can end a grant that came after the first.
         granted = waiting.result(SOON)

@@ -124,7 +124,7 @@ def test_leader_campaigns_again_after_a_loss_and_an_outage(start: Callable[..., 
             break_lock(locks, "e")
             assert terms.get(timeout=SOON) > first
             server.stop()
-            server.start_again()
+            server.start()
             terms.get(timeout=SOON)
         assert leading.result(SOON) is None
 

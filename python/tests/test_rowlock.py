@@ -18,8 +18,8 @@ from typing import Any
 
 import pytest
 import sqlalchemy
-from conftest import SOON, eventually, program
-from databases import MariaDb, Postgres
+from conftest import PROGRAM, SOON, eventually
+from harness.databases import MariaDb, Postgres
 
 import tenure
 from tenure.rowlock import RowLocks
@@ -41,16 +41,13 @@ class Sqlite:
         self.arguments = {"database": str(file)}
         sqlite3.connect(file).close()
 
-    def stop(self) -> None:
-        """It goes with its directory."""
-
 
 class Heat:
     """A database with a table of resources."""
 
     def __init__(self, database: Sqlite | Postgres | MariaDb) -> None:
         self.url, self.driver, self.arguments = database.url, database.driver, database.arguments
-        self.module, self.stop = importlib.import_module(self.driver), database.stop
+        self.module = importlib.import_module(self.driver)
         self.change("CREATE TABLE resource (id INTEGER PRIMARY KEY, status VARCHAR(20), work INTEGER)")
         self.tenure("migrate", "--table", "resource", "--id", "id", "--apply")
 
@@ -59,7 +56,7 @@ class Heat:
 
     def tenure(self, *arguments: str) -> Any:
         """Runs `tenure rowlock`."""
-        command = [program(), "rowlock", "--json", *arguments]
+        command = [PROGRAM, "rowlock", "--json", *arguments]
         done = subprocess.run(command, env={"TENURE_URL": self.url}, capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stderr
         return json.loads(done.stdout)
@@ -83,12 +80,11 @@ class Heat:
 
 @pytest.fixture(scope="module", params=["SQLite", "PostgreSQL", "MariaDB"])
 def database(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Heat]:
-    if request.param == "SQLite":
-        heat = Heat(Sqlite(tmp_path_factory.mktemp("heat") / "heat.db"))
-    else:
-        heat = Heat(Postgres() if request.param == "PostgreSQL" else MariaDb())
-    yield heat
-    heat.stop()
+    with contextlib.ExitStack() as cleanup:
+        if request.param == "SQLite":
+            yield Heat(Sqlite(tmp_path_factory.mktemp("heat") / "heat.db"))
+        else:
+            yield Heat(Postgres(cleanup, "--fsync=off") if request.param == "PostgreSQL" else MariaDb(cleanup))
 
 
 @pytest.fixture

@@ -3,20 +3,17 @@
 import contextlib
 from typing import Any
 
-from databases import Postgres
+from harness.databases import Postgres
 from test_manual import examples
 from test_rowlock import Heat
 
 
-def test_row_is_locked_as_printed() -> None:
-    with contextlib.ExitStack() as stack:
-        server = Postgres()
-        stack.callback(server.stop)
-        heat = Heat(server)
-        heat.change("INSERT INTO resource (id) VALUES (42)")
-        seen = []
-        names: dict[str, Any] = {"create_server": lambda token: seen.append((heat.row()[0], token))}
-        exec(examples("program/rowlocks.md")["Python"].replace("postgres://heat:secret@db/heat", heat.url), names)
-        names["row_locks"].close()
-        assert seen == [("IN_PROGRESS", 1)]
-        assert heat.row() == ("COMPLETE", None, 2)
+def test_row_is_locked_as_printed(cleanup: contextlib.ExitStack) -> None:
+    heat = Heat(Postgres(cleanup, "--fsync=off"))
+    heat.change("INSERT INTO resource (id) VALUES (42)")
+    seen = []
+    names: dict[str, Any] = {"create_server": lambda token: seen.append((heat.row()[0], token))}
+    exec(examples("program/rowlocks.md")["Python"].replace("postgres://heat:secret@db/heat", heat.url), names)
+    names["row_locks"].close()
+    assert seen == [("IN_PROGRESS", 1)]
+    assert heat.row() == ("COMPLETE", None, 2)

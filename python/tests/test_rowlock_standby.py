@@ -2,11 +2,12 @@
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import psycopg
 import pytest
 from conftest import eventually
-from databases import Postgres
+from harness.databases import Postgres
 from test_rowlock import Heat
 
 import tenure
@@ -14,9 +15,15 @@ from tenure.rowlock import RowLocks
 
 
 @pytest.fixture(scope="module")
-def heat() -> Iterator[Heat]:
+def postgres() -> Iterator[Postgres]:
+    with ExitStack() as cleanup:
+        yield Postgres(cleanup, "--fsync=off")
+
+
+@pytest.fixture(scope="module")
+def heat(postgres: Postgres) -> Heat:
     """Only transactions that update a resource or an engine wait for the standby."""
-    heat = Heat(Postgres())
+    heat = Heat(postgres)
     body = "BEGIN SET LOCAL synchronous_commit = on; RETURN NEW; END"
     trigger = "CREATE TRIGGER wait BEFORE UPDATE OF {} FOR EACH ROW EXECUTE FUNCTION wait()"
     heat.change(
@@ -32,8 +39,7 @@ def heat() -> Iterator[Heat]:
         eventually(lambda: heat.read("SHOW synchronous_standby_names") == [("absent",)])
         # The checkpointer is the process that applies the setting.
         connection.execute("CHECKPOINT")
-    yield heat
-    heat.stop()
+    return heat
 
 
 @pytest.mark.parametrize(

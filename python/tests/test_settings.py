@@ -1,13 +1,13 @@
 """Where a client finds its servers, and how it reaches them."""
 
 import re
-import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from conftest import KEY, Proxy, Script, Server, eventually
+from harness.certificates import Authority
 
 import tenure
 from tenure import _settings, _url
@@ -261,7 +261,8 @@ def test_password_is_not_shown() -> None:
 
 
 def test_ipv6_unix_sockets_and_prefixes_work(start: Start, tmp_path: Path) -> None:
-    server = start("--durability", "memory", "--listen", f"unix:{tmp_path}/s", listen="[::1]:0")
+    server = start("--durability", "memory", "--listen", "[::1]:0", "--listen", f"unix:{tmp_path}/s")
+    assert server.url.startswith("http://[::1]:")
     with (
         tenure.Tenure(f"{server.url}?prefix=x.", api_key=KEY) as locks,
         tenure.Tenure(f"unix:{tmp_path}/s", api_key=KEY) as unix,
@@ -293,22 +294,16 @@ def test_proxy_and_its_headers_are_used(proxy: Proxy, monkeypatch: pytest.Monkey
 def test_own_authority_and_client_certificate_are_used(
     start: Start, run: Callable[..., Script], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def openssl(*arguments: str) -> None:
-        subprocess.run(["openssl", *arguments], cwd=tmp_path, check=True, capture_output=True)
-
-    new = ("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes")
-    openssl(*new, "-subj", "/CN=authority", "-keyout", "ca-key", "-out", "ca", "-addext", "keyUsage=keyCertSign")
-    signed = ("-CA", "ca", "-CAkey", "ca-key", "-addext", "basicConstraints=critical,CA:FALSE")
-    openssl(*new, *signed, "-subj", "/CN=a", "-keyout", "key", "-out", "cert", "-addext", "subjectAltName=IP:127.0.0.1")
-    ca, cert, key = (str(tmp_path / name) for name in ("ca", "cert", "key"))
-    server = start("--durability", "memory", "--tls-cert", cert, "--tls-key", key, "--client-ca", ca)
+    authority = Authority(tmp_path, "a")
+    ca, cert, key = map(str, (authority.root, authority.certificate, authority.key))
+    server = start("--durability", "memory", *authority.server_arguments())
     assert server.url.startswith("https:")
     with pytest.raises(tenure.UnavailableError, match="certificate") as caught:
         tenure.Tenure(server.url, api_key=KEY).lock("a").acquire()
     assert caught.value.is_final
     monkeypatch.setenv("TENURE_CA", ca)
     monkeypatch.setenv("TENURE_CERT", ca)
-    monkeypatch.setenv("TENURE_KEY", f"{ca}-key")
+    monkeypatch.setenv("TENURE_KEY", str(authority.root_key))
     with pytest.raises(tenure.UnavailableError, match="alert certificate") as caught:
         tenure.Tenure(server.url, api_key=KEY).lock("a").acquire()
     assert caught.value.is_final

@@ -110,7 +110,7 @@ def test_start_waits_through_a_restart(start: Callable[..., Server]) -> None:
         call = pool.submit(locks.once("job", schedule=LEAP_DAYS)(lambda: "done"))
         await_waiters(locks, "job", 1)
         server.stop()
-        server.start_again()
+        server.start()
     assert call.result() == "done"
 
 

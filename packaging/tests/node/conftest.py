@@ -1,16 +1,17 @@
 import os
 import socket
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from unittest import mock
 
 import pytest
 
 from commands import attempt, run
+from harness.databases import Postgres
 from inputs import PACKAGES, ROOT, examples
 from node.installation import CHART, set_dns_ttl
 from node.manual import follow
-from node.postgres import Postgres
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -36,9 +37,11 @@ def _terminal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]
 
 @pytest.fixture
 def postgres() -> Iterator[Postgres]:
-    database = Postgres()
-    yield database
-    database.stop()
+    """The database of the manual. The node's name server calls it `db`."""
+    with ExitStack() as cleanup:
+        database = Postgres(cleanup, address=("198.18.0.1", 5432))
+        database.run("createdb", f"--maintenance-db={database.url}", "tenure")
+        yield database
 
 
 @pytest.fixture(scope="session")

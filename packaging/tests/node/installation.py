@@ -9,8 +9,8 @@ from pathlib import Path
 from unittest import mock
 
 from commands import attempt, run, wait_until
+from harness.certificates import LEAF, create_certificate
 from inputs import examples, package
-from network import create_certificate
 from node.manual import follow
 
 blocks = functools.partial(examples, page="operate/kubernetes.md")
@@ -58,7 +58,7 @@ def cluster_status() -> str:
 
 
 def create_secrets() -> None:
-    create_certificate()
+    create_certificate(Path("server.crt"), *LEAF)
     follow(blocks("Without Helm")[0])
 
 

@@ -9,11 +9,12 @@ from pathlib import Path
 import pytest
 
 from commands import attempt, run, wait_until
+from harness.certificates import LEAF, create_certificate
+from harness.databases import Postgres
 from inputs import ROOT, examples
-from network import create_certificate, get
+from network import get
 from node.contenders import OUTAGE_TTL, holder_and_waiter
 from node.manual import follow
-from node.postgres import HOST, Postgres
 
 KEY = "a-key-for-all-servers-of-a-test"
 
@@ -31,7 +32,7 @@ def _no_containers() -> Iterator[None]:
 @pytest.fixture
 def tls(tmp_path: Path) -> list[str]:
     """The flags that mount a certificate for the user of the image, where DoubleDutch has it."""
-    create_certificate()
+    create_certificate(Path("server.crt"), *LEAF)
     os.chown("server.key", 65532, 65532)
     return [f"--volume={tmp_path}/server.crt:/certificate.crt", f"--volume={tmp_path}/server.key:/privateKey.key"]
 
@@ -63,7 +64,7 @@ def test_health_check_follows_the_settings_and_fails_for_a_frozen_server(image: 
 
 
 def test_server_that_waits_for_its_database_is_healthy(image: str, postgres: Postgres) -> None:
-    variables = [f"TENURE_STORE=postgres://tenure@{HOST}/tenure", f"TENURE_API_KEY={KEY}", "TENURE_INSECURE=1"]
+    variables = [f"TENURE_STORE=postgres://tenure@{postgres.host}/tenure", f"TENURE_API_KEY={KEY}", "TENURE_INSECURE=1"]
     container = start(*(f"--env={variable}" for variable in variables), image)
     postgres.stop()
     wait_until("it misses the database", lambda: not is_ready(container))
@@ -89,7 +90,8 @@ def test_program_and_health_check_of_doubledutch_work(image: str, tls: list[str]
 def test_compose_file_reads_a_private_key_and_keeps_locks(owner: int) -> None:
     shutil.copy(ROOT / "docker-compose.yml", ".")
     Path("SSL").mkdir()
-    create_certificate("SSL/certificate.crt", "SSL/privateKey.key")
+    create_certificate(Path("SSL/certificate.crt"), *LEAF)
+    os.rename("SSL/certificate.key", "SSL/privateKey.key")
     os.chown("SSL/privateKey.key", owner, owner)
     assert Path("SSL/privateKey.key").stat().st_mode & 0o777 == 0o600
     Path("config.txt").write_text(KEY)

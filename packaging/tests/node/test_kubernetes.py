@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from commands import attempt, run, wait_until
+from harness.databases import Postgres
 from node.contenders import OUTAGE_TTL, holder_and_waiter
 from node.installation import (
     CHART,
@@ -30,7 +31,6 @@ from node.installation import (
 )
 from node.manual import follow
 from node.pods import at_least_ready, objects, ready_pods, wait_for_pods, wait_for_refusal, wait_for_update
-from node.postgres import Postgres
 
 pytestmark = pytest.mark.usefixtures("empty_namespace")
 

@@ -4,25 +4,14 @@ import contextlib
 import http.client
 import json
 import os
-import re
 import subprocess
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-# Longer than any step takes, also on a busy machine.
-SOON = 60.0
-API_KEY = "a-key-for-tests-only"
-SERVE = "exec tenure serve --config /dev/null --listen 127.0.0.1:0 --exit-with-stdin"
-
-
-def eventually(is_true: Callable[[], object]) -> None:
-    give_up = time.monotonic() + SOON
-    while not is_true():
-        assert time.monotonic() < give_up, "it does not happen"
-        time.sleep(0.02)
+from harness.servers import KEY, Server
+from harness.waiting import SOON
 
 
 @dataclass(frozen=True)
@@ -53,7 +42,7 @@ class Shell:
 
     def call(self, path: str, **body: object) -> dict[str, Any]:
         """The response or error of its server. Without a body, the request is a GET."""
-        headers = {"Authorization": f"Bearer {API_KEY}", "Content-Type": "application/json"}
+        headers = {"Authorization": f"Bearer {KEY}", "Content-Type": "application/json"}
         with contextlib.closing(http.client.HTTPConnection(self.url.removeprefix("http://"), timeout=SOON)) as server:
             server.request("POST" if body else "GET", f"/v1/{path}", json.dumps(body) if body else None, headers)
             return dict(json.load(server.getresponse()))
@@ -80,22 +69,22 @@ class Shell:
     @contextlib.contextmanager
     def serve(self, flags: str) -> Iterator["Shell"]:
         """Gives a shell for the clients of a new server, which is killed at the end of the block."""
-        log = self.directory / f"server-{len(list(self.directory.glob('server-*.log')))}.log"
-        with self.start(f"{SERVE} {flags}", log) as server:
-            eventually(lambda: re.search(r"serving at \S+\s", log.read_text()) or server.poll() is not None)
-            found = re.search(r"serving at (\S+)", log.read_text())
-            assert found, log.read_text()
-            yield replace(self, url=found[1])
+        with contextlib.ExitStack() as cleanup:
+            server = Server(cleanup, self.directory, *flags.split(), program=self.program)
+            server.start()
+            yield replace(self, url=server.url)
 
     def status_of_server(self, flags: str) -> int:
         """The exit status of a server that must not start."""
-        with self.start(f"{SERVE} {flags}", self.directory / "server.log") as server:
-            return server.wait(SOON)
+        with contextlib.ExitStack() as cleanup:
+            server = Server(cleanup, self.directory, *flags.split(), program=self.program)
+            server.spawn()
+            return server.process.wait(SOON)
 
     def _variables(self) -> dict[str, str]:
         return {
             "PATH": f"{self.program.parent}:{os.environ['PATH']}",
             "HOME": str(self.directory),
             "TENURE_URL": self.url,
-            "TENURE_API_KEY": API_KEY,
+            "TENURE_API_KEY": KEY,
         }

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from harness.waiting import eventually
 from output import fields, masked
-from shell import Shell, eventually
+from shell import Shell
 
 LINES = Path(__file__).with_name("commands.txt").read_text().splitlines()
 COMMANDS = [line.split(" ", 1) for line in LINES if line and not line.startswith("#")]

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from harness.waiting import eventually
 from output import fields
-from shell import Shell, eventually
+from shell import Shell
 
 LOG, SQLITE = "--data data", "--store sqlite:locks.db"
 # The format version of the last programs that do not report theirs.

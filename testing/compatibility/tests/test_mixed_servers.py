@@ -2,13 +2,15 @@
 
 import itertools
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-import postgres
-from shell import Shell, eventually
+from harness.databases import Postgres
+from harness.waiting import eventually
+from shell import Shell
 from test_data import Content, assert_refused_only_if_newer, format_version
 
 LOCK = "locks/busy"
@@ -20,11 +22,8 @@ HOUR = 3600
 
 @pytest.fixture(params=["postgres", "sqlite"])
 def store(request: pytest.FixtureRequest) -> Iterator[str]:
-    if request.param == "sqlite":
-        yield "--store sqlite:locks.db"
-    else:
-        with postgres.serve() as url:
-            yield f"--store {url}"
+    with ExitStack() as cleanup:
+        yield "--store sqlite:locks.db" if request.param == "sqlite" else f"--store {Postgres(cleanup).url}"
 
 
 class BusyLock:

@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from harness.servers import PROGRAM, ROOT
+
 pytest.register_assert_rewrite("scenarios")
 
-from harness.cluster import PROGRAM, ROOT  # noqa: E402
 
 DRIVERS = ROOT / "testing/conformance/drivers"
 REFERENCE = [sys.executable, str(DRIVERS / "reference_driver.py")]

@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
 
-from harness.cluster import environment
+from harness.servers import environment
 from harness.waiting import LIMIT, log, wait_until
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from driver import Driver, Program
-from harness.cluster import Cluster, Node
+from harness.cluster import SQLITE, Cluster, Node
 from proxy import Proxy
 
 T = TypeVar("T")
@@ -59,7 +59,7 @@ def run(
             if is_relayed:
                 await cluster.relay_traffic()
             if has_database:
-                cluster.share_database()
+                cluster.share_database(SQLITE)
             await cluster.start()
             await test(Fixture(cleanup, cluster, command))
 

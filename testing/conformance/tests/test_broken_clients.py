@@ -5,7 +5,7 @@ import re
 import pytest
 
 from conftest import DRIVERS, REFERENCE
-from harness.cluster import ROOT
+from harness.servers import ROOT
 from scenarios import SCENARIOS, Scenario
 
 BUGS = [(bug, scenario, message) for scenario in SCENARIOS for bug, message in scenario.finds.items()]

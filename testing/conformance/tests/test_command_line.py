@@ -7,7 +7,8 @@ import pytest
 
 from driver import Program
 from fixture import Fixture, run
-from harness.cluster import PROGRAM, Node
+from harness.cluster import Node
+from harness.servers import PROGRAM
 from harness.waiting import LIMIT
 from scenarios.steps import MOVE_MAX, OUTAGE
 
@@ -72,7 +73,7 @@ def test_once_records_a_failure_during_a_restart() -> None:
         node.kill()
         job.input.close()
         await asyncio.wait_for(job.output.readline(), LIMIT)
-        fixture.cluster.start_again(node)
+        node.spawn()
         assert await asyncio.wait_for(job.process.wait(), LIMIT) == 3
         assert await fixture.cluster.outcomes("report") == ["failed"]
 

@@ -2,83 +2,51 @@
 
 import asyncio
 import contextlib
+import itertools
 import json
 import os
 import secrets
 import signal
-import socket
-import subprocess
-from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from harness import relay, wire
+from harness.servers import KEY, Server, spawn_cluster
 from harness.waiting import LIMIT, log, wait_until
 
-ROOT = Path(__file__).resolve().parents[3]
-PROGRAM = os.environ.get("TENURE_BIN", str(ROOT / "target/debug/tenure"))
-API_KEY = "key-of-the-conformance-suite"
-PEER_SECRET = "secret-of-the-nodes-of-the-conformance-suite"
-AUTHORIZATION = {"authorization": f"Bearer {API_KEY}"}
+AUTHORIZATION = {"authorization": f"Bearer {KEY}"}
+SQLITE = "sqlite:locks.db"
 # Seconds after which a request of the suite is sent again.
 RESPONSE_MAX = 10.0
 
 Fields = dict[str, Any]
 
 
-def environment(settings: Mapping[str, str]) -> dict[str, str]:
-    """The variables for a program: those of this process, with no other settings of Tenure than these."""
-    inherited = {name: value for name, value in os.environ.items() if not name.startswith("TENURE_")}
-    key = {} if "TENURE_API_KEY_FILE" in settings else {"TENURE_API_KEY": API_KEY}
-    return {**inherited, **key, **settings}
-
-
-class Node:
-    """One process of `tenure serve`."""
+class Node(Server):
+    """A server that can have faults."""
 
     def __init__(self, cleanup: AsyncExitStack, directory: Path, number: int) -> None:
+        super().__init__(cleanup, directory)
         self.number = number
-        self.port, self.peer_port = reserve_port(cleanup), reserve_port(cleanup)
-        self.url = f"http://127.0.0.1:{self.port}"
         self.is_faulty = False
         self.is_relayed = False
         self.is_cut_off = False
         self.is_held_back = False
-        self.arguments = [f"--data={number}"]
-        """Those of the next start, besides its addresses."""
-        self.log = directory / f"node{number}.log"
-        self._directory = directory
 
-    def start(self, peers: Mapping[int, int]) -> None:
-        """`peers` has the port at which each node is called."""
-        command = [PROGRAM, "serve", "--exit-with-stdin", f"--listen=127.0.0.1:{self.port}", *self.arguments]
-        settings = {"TENURE_CONFIG": os.devnull}
-        if len(peers) > 1:
-            addresses = ",".join(f"{number}=127.0.0.1:{port}" for number, port in peers.items())
-            command += [f"--node-id={self.number}", f"--peer-listen=127.0.0.1:{self.peer_port}", f"--peers={addresses}"]
-            settings["TENURE_PEER_SECRET"] = PEER_SECRET
-        with self.log.open("ab") as output:
-            self._process = subprocess.Popen(
-                command,
-                cwd=self._directory,
-                env=environment(settings),
-                stdin=subprocess.PIPE,
-                stdout=output,
-                stderr=output,
-            )
+    def spawn(self) -> None:
+        super().spawn()
         self.is_faulty = False
 
     def kill(self) -> None:
         self._begin_fault("is killed")
-        self._process.kill()
-        self._process.communicate()
+        self.stop()
 
     def silence(self) -> None:
         """Its connections stay open and new ones are accepted, but nothing is answered."""
         self._begin_fault("is silent")
-        self._process.send_signal(signal.SIGSTOP)
+        self.process.send_signal(signal.SIGSTOP)
 
     def cut_off(self) -> None:
         """Clients reach it, but its traffic with other nodes is lost."""
@@ -97,23 +65,15 @@ class Node:
     def recover(self) -> None:
         """Ends the silence, or the loss or delay of its traffic."""
         log("suite", f"node {self.number} recovers")
-        self._process.send_signal(signal.SIGCONT)
+        self.process.send_signal(signal.SIGCONT)
         self.is_faulty = self.is_cut_off = self.is_held_back = False
 
-    def send_signal(self, number: signal.Signals) -> None:
-        self._process.send_signal(number)
-
-    def exit_status(self) -> int | None:
-        return self._process.poll()
-
-    def close(self) -> None:
-        self._process.kill()
-        self._process.communicate()
+    def print_events(self) -> None:
         events = [line for line in self.log.read_text().splitlines() if line.startswith("{")]
         print(f"--- node {self.number}", *events[-10:], sep="\n")
 
     async def is_ready(self) -> bool:
-        if self._process.poll() is not None:
+        if self.process.poll() is not None:
             raise RuntimeError(f"node {self.number} has ended: {self.log.read_text().splitlines()[-1:]}")
         try:
             status, _ = await wire.send(self.port, wire.encode_request("GET", "/readyz", {}, None), RESPONSE_MAX)
@@ -122,9 +82,9 @@ class Node:
         return status == 200
 
     def has_socket(self, inode: int) -> bool:
-        if self.exit_status() is not None:
+        if self.process.poll() is not None:
             return False
-        for descriptor in Path(f"/proc/{self._process.pid}/fd").iterdir():
+        for descriptor in Path(f"/proc/{self.process.pid}/fd").iterdir():
             with contextlib.suppress(FileNotFoundError):
                 if os.readlink(descriptor) == f"socket:[{inode}]":
                     return True
@@ -143,36 +103,37 @@ class Cluster:
         """After the start, the leader is the last."""
         self.directory = directory
         self._cleanup = cleanup
-        self._peers = {node.number: node.peer_port for node in self.nodes}
+        self._relay_ports: list[int] = []
+        self._has_peers = size > 1
 
     async def relay_traffic(self) -> None:
         """Before the start: lets the traffic between the nodes pass through this process, which can then cut one off
         without privileges."""
         for node in self.nodes:
-            self._peers[node.number] = await relay.listen(self._cleanup, partial(self._forward, node))
+            self._relay_ports.append(await relay.listen(self._cleanup, partial(self._forward, node)))
             node.is_relayed = True
 
-    def share_database(self) -> None:
-        """Before the start: makes the nodes separate servers over one SQLite file."""
-        self._peers = {}
-        for node in self.nodes:
-            node.arguments[0] = f"--store=sqlite:{self.directory}/locks.db"
+    def share_database(self, *urls: str) -> None:
+        """Before the start: makes the nodes separate servers over a database, with one URL for all or one for each."""
+        self._has_peers = False
+        for node, url in zip(self.nodes, itertools.cycle(urls)):
+            node.arguments.append(f"--store={url}")
 
     async def start(self) -> None:
+        if self._has_peers:
+            spawn_cluster(self.nodes, self._relay_ports)
+        else:
+            for node in self.nodes:
+                node.spawn()
         for node in self.nodes:
-            node.start(self._peers)
-            self._cleanup.callback(node.close)
+            self._cleanup.callback(node.print_events)
         for node in self.nodes:
             await wait_until(f"node {node.number} is ready", node.is_ready)
         leader = await self.leader()
         self.nodes.sort(key=lambda node: node is leader)
 
-    def start_again(self, node: Node) -> None:
-        """After it was killed."""
-        node.start(self._peers)
-
     async def leader(self) -> Node:
-        if len(self._peers) <= 1:
+        if not self._has_peers:
             return self.nodes[0]
         number = await wait_until("all nodes vote", self._find_leader)
         return next(node for node in self.nodes if node.number == number)
@@ -184,7 +145,7 @@ class Cluster:
         # Real time: the length of the outage is the subject.
         await asyncio.sleep(outage)
         for node in self.nodes:
-            node.start(self._peers)
+            node.spawn()
 
     async def call(self, method: str, path: str, body: Fields | None = None) -> Fields:
         """Sends a request to a node without a fault, again until the response is final. It must be a success."""
@@ -261,11 +222,3 @@ class Cluster:
             return any(node is callee or node is caller for node in self.nodes if node.is_held_back)
 
         await relay.forward(callee.peer_port, is_held_back, reader, writer, is_cut)
-
-
-def reserve_port(cleanup: AsyncExitStack) -> int:
-    """A socket that is bound and does not listen keeps other tests from the port, but lets a node listen on it."""
-    reservation = cleanup.enter_context(socket.socket())
-    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    reservation.bind(("127.0.0.1", 0))
-    return int(reservation.getsockname()[1])

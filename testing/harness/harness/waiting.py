@@ -1,4 +1,4 @@
-"""Waiting for events, under one limit."""
+"""Waiting for events: `eventually` on a thread, `wait_until` in an event loop."""
 
 import asyncio
 import inspect
@@ -12,6 +12,18 @@ T = TypeVar("T")
 # Seconds that any event may take. Only a test that fails waits for so long.
 LIMIT = 40.0
 POLL_INTERVAL = 0.1
+# Seconds. Longer than any step or the start of a server takes, also on a busy machine.
+SOON = 60.0
+
+
+def eventually(probe: Callable[[], T | None]) -> T:
+    """Returns the first result of `probe` that is true. The longer it waits, the less often it asks."""
+    began = time.monotonic()
+    while not (found := probe()):
+        waited = time.monotonic() - began
+        assert waited < SOON, "it does not happen"
+        time.sleep(min(0.01 + waited / 20, POLL_INTERVAL))
+    return found
 
 
 @overload

@@ -16,11 +16,13 @@ from pathlib import Path
 from typing import Any, Self
 
 import pytest
-from conftest import KEY, SOON, Server, program
-from databases import MariaDb
+from conftest import PROGRAM, SOON, Server
 from steps import Steps
 
 import calls
+from harness import servers
+from harness.databases import MariaDb
+from harness.processes import end_with_parent
 from page import ROOT
 
 PROGRAMS = Path(__file__).with_name("programs")
@@ -41,13 +43,9 @@ class Environment:
         (site / "suite.pth").write_text("".join(f"{path}\n" for path in paths))
         (directory / "bin/pip").write_text('#!/bin/sh\nexec python -m pip "$@"\n')
         (directory / "bin/pip").chmod(0o755)
-        (directory / "bin/tenure").symlink_to(program())
-        self.variables = {
-            **{name: value for name, value in os.environ.items() if not name.startswith("TENURE_")},
-            "PATH": f"{directory / 'bin'}:{os.environ['PATH']}",
-            "TENURE_URL": server.url,
-            "TENURE_API_KEY": KEY,
-        }
+        (directory / "bin/tenure").symlink_to(PROGRAM)
+        path = f"{directory / 'bin'}:{os.environ['PATH']}"
+        self.variables = servers.environment({"PATH": path, "TENURE_URL": server.url})
         self.run("pip install ./python", ROOT)
 
     def run(self, commands: str, directory: Path) -> str:
@@ -94,7 +92,7 @@ class Service:
         self._socket.settimeout(SETUP_MAX)
         with input_socket:
             self._process = subprocess.Popen(
-                [environment.python, *command],
+                end_with_parent([environment.python, *command]),
                 env={**environment.variables, **variables},
                 stdin=input_socket.fileno(),
                 start_new_session=True,
@@ -138,9 +136,8 @@ def environment(tmp_path_factory: pytest.TempPathFactory, server: Server) -> Env
 
 @pytest.fixture(scope="session")
 def mariadb() -> Iterator[MariaDb]:
-    running = MariaDb()
-    yield running
-    running.stop()
+    with contextlib.ExitStack() as cleanup:
+        yield MariaDb(cleanup)
 
 
 @pytest.fixture(scope="module")

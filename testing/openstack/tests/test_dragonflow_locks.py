@@ -152,7 +152,7 @@ def test_call_waits_through_a_restart_of_the_server(fork: Fork, steps: Steps, st
     with tenure.Tenure(server.url, api_key=KEY) as locks:
         await_waiters(locks, f"dragonflow/{network}", 1)
     server.stop()
-    server.start_again()
+    server.start()
     step.resume()
     steps.next().resume()
     for change in changes:

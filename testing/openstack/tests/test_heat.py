@@ -11,10 +11,10 @@ import psutil
 import pytest
 import sqlalchemy
 from conftest import SOON, Script, break_lock, eventually
-from databases import MariaDb
 from steps import Steps
 
 import tenure
+from harness.databases import MariaDb
 from page import block, save
 from services import PROGRAMS, SCRIPTS, Environment, Service, Worker, create_database
 from tenure.rowlock import RowLocks, Rows

@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 from conftest import SOON, eventually
-from databases import MariaDb
 
 import tenure
 from calls import Listener
+from harness.databases import MariaDb
 from page import block, save
 from services import PROGRAMS, SCRIPTS, Environment, Service, Worker, create_database
 

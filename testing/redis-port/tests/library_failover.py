@@ -18,8 +18,8 @@ async def killed(node: Node) -> None:
 
 async def drained(node: Node) -> None:
     node.is_faulty = True
-    node.send_signal(signal.SIGTERM)
-    await wait_until(f"node {node.number} has ended", lambda: node.exit_status() is not None)
+    node.process.send_signal(signal.SIGTERM)
+    await wait_until(f"node {node.number} has ended", lambda: node.process.poll() is not None)
 
 
 async def silent(node: Node) -> None:
@@ -29,12 +29,7 @@ async def silent(node: Node) -> None:
 async def prepare_sentinels(servers: Servers, storage: Storage) -> Tenure:
     """Three nodes, or two servers over PostgreSQL, with a short drain. They are not started yet."""
     tenure = servers.prepare(3 if storage == "log" else 2, [f"--redis-sentinel={MASTER_NAME}", "--drain=1s"])
-    if storage != "log":
-        tenure.cluster.share_database()
-    if storage == "postgres":
-        url = await servers.postgres()
-        for node in tenure.ports:
-            node.arguments[0] = f"--store={url}"
+    servers.choose_storage(tenure, storage)
     return tenure
 
 

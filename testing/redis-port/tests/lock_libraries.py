@@ -8,9 +8,10 @@ from dataclasses import dataclass, replace
 from urllib.parse import quote
 
 from driver import Program
+from harness.processes import HOST
 from harness.waiting import LIMIT, log, wait_until
 from installation import JVM_OPTIONS, install
-from servers import HOST, PASSWORD
+from servers import PASSWORD
 
 PYTHON = "environment/bin/python"
 # Events for the flight recorder slow down the start.

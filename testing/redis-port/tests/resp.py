@@ -5,8 +5,9 @@ import ssl
 from dataclasses import dataclass
 from typing import Any
 
+from harness.processes import HOST
 from harness.waiting import LIMIT, wait_until
-from servers import HOST, PASSWORD, Servers
+from servers import PASSWORD, Servers
 
 Argument = str | bytes | int
 Command = str | tuple[Argument, ...]

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import re
-import subprocess
 import tempfile
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
@@ -11,26 +10,19 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Literal
-from urllib.parse import urlsplit
 
-import postgres
 from harness import relay, wire
-from harness.cluster import API_KEY, AUTHORIZATION, Cluster, Node, reserve_port
+from harness.cluster import AUTHORIZATION, SQLITE, Cluster, Node
+from harness.databases import Postgres, Redis
+from harness.processes import HOST, reserve_port
+from harness.servers import KEY
 from harness.waiting import LIMIT, wait_until
 
-HOST = "127.0.0.1"
-PASSWORD = API_KEY
+PASSWORD = KEY
 MASTER_NAME = "tenure"
 
 Storage = Literal["log", "sqlite", "postgres"]
 STORAGES: tuple[Storage, ...] = ("log", "sqlite")
-
-
-@dataclass
-class Redis:
-    """A process of `redis-server`."""
-
-    port: int
 
 
 @dataclass
@@ -71,21 +63,13 @@ class Servers:
     def __init__(self, cleanup: AsyncExitStack, directory: Path) -> None:
         self.cleanup, self.directory = cleanup, directory
 
-    async def redis(self) -> Redis:
-        port = reserve_port(self.cleanup)
-        command = ["redis-server", "--bind", HOST, "--port", str(port), "--requirepass", PASSWORD, "--save", ""]
-        process = self.cleanup.enter_context(subprocess.Popen(command, cwd=self.directory, stdout=subprocess.DEVNULL))
-        self.cleanup.callback(process.kill)
-        await wait_until("redis-server listens", lambda: is_listening(port))
-        return Redis(port)
+    def redis(self) -> Redis:
+        return Redis(self.cleanup, "--requirepass", PASSWORD)
 
     async def tenure(self, storage: Storage = "log", arguments: Sequence[str] = (), config: str = "") -> Tenure:
         """One node. `config` is the text of its configuration file."""
         tenure = self.prepare(1, arguments, config)
-        if storage == "sqlite":
-            tenure.node.arguments[0] = "--store=sqlite:locks.db"
-        if storage == "postgres":
-            tenure.node.arguments[0] = f"--store={await self.postgres()}"
+        self.choose_storage(tenure, storage)
         await tenure.cluster.start()
         return tenure
 
@@ -96,10 +80,6 @@ class Servers:
     async def two_servers(self, is_relayed: bool = False) -> Tenure:
         """Sentinels over one PostgreSQL. A relayed server that is cut off reaches it only when it has recovered."""
         return await self._sentinels(2, "postgres", is_relayed)
-
-    async def postgres(self) -> str:
-        """The URL of an empty database."""
-        return await asyncio.to_thread(self.cleanup.enter_context, postgres.serve())
 
     async def relayed_port(self, tenure: Tenure, node: Node) -> int:
         """A way to the Redis port of a node on which `hold_back` also delays the traffic of clients."""
@@ -115,25 +95,28 @@ class Servers:
             node.arguments += ["--config=tenure.toml", f"--redis-listen={HOST}:{port}", *arguments]
         return Tenure(cluster, ports)
 
+    def choose_storage(self, tenure: Tenure, storage: Storage) -> None:
+        """Before the start."""
+        if storage != "log":
+            tenure.cluster.share_database(SQLITE if storage == "sqlite" else Postgres(self.cleanup).url)
+
     async def _sentinels(self, size: int, storage: Storage, is_relayed: bool) -> Tenure:
         tenure = self.prepare(size, [f"--redis-sentinel={MASTER_NAME}"])
-        if storage != "log":
-            tenure.cluster.share_database()
-        if storage == "postgres":
-            url = await self.postgres()
-            for node in tenure.ports:
-                node.arguments[0] = f"--store={await self._relay_database(node, url) if is_relayed else url}"
-        elif is_relayed:
+        if not is_relayed:
+            self.choose_storage(tenure, storage)
+        elif storage == "postgres":
+            database = Postgres(self.cleanup)
+            tenure.cluster.share_database(*[await self._relay_database(node, database) for node in tenure.ports])
+        else:
+            assert storage == "log", "SQLite has no traffic"
             await tenure.cluster.relay_traffic()
         await tenure.cluster.start()
         return tenure
 
-    async def _relay_database(self, node: Node, url: str) -> str:
-        port = urlsplit(url).port
-        assert port
+    async def _relay_database(self, node: Node, database: Postgres) -> str:
         node.is_relayed = True
-        forward = partial(relay.forward, port, lambda: node.is_held_back or node.is_cut_off)
-        return url.replace(f":{port}/", f":{await relay.listen(self.cleanup, forward)}/")
+        forward = partial(relay.forward, database.port, lambda: node.is_held_back or node.is_cut_off)
+        return database.url.replace(f":{database.port}/", f":{await relay.listen(self.cleanup, forward)}/")
 
 
 async def wait_until_not_ready(node: Node) -> None:

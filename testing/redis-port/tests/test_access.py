@@ -8,7 +8,7 @@ import pytest
 
 import lua
 from certificates import start_with_tls, tls_context
-from harness.cluster import PROGRAM, environment
+from harness.servers import PROGRAM, environment
 from resp import (
     CLOSED,
     FORBIDDEN,

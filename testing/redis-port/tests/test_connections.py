@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import lua
-from harness.cluster import PROGRAM, environment
+from harness.servers import PROGRAM, environment
 from harness.waiting import wait_until
 from resp import (
     CLOSED,
@@ -241,17 +241,17 @@ async def has_holder_released_during_a_drain(servers: Servers) -> bool:
     client = await connect(servers, tenure.port)
     sent_at = time.monotonic()
     assert await client.call("SET k ann NX EX 600") == OK
-    tenure.node.send_signal(signal.SIGTERM)
+    tenure.node.process.send_signal(signal.SIGTERM)
     try:
         await wait_until_not_ready(tenure.node)
     except RuntimeError:
         # Without a connection the node has ended, which the replies show.
-        assert tenure.node.exit_status() == 0
+        assert tenure.node.process.poll() == 0
     replies = [await client.run(lua.EXTEND, "k", "ann", 900_000), await client.run(lua.RELEASE, "k", "ann")]
     if CLOSED in replies and time.monotonic() - sent_at > DRAIN_IDLE_MAX:
         return False
     assert replies == [1, 1]
-    await wait_until("the node has stopped", lambda: tenure.node.exit_status() == 0)
+    await wait_until("the node has stopped", lambda: tenure.node.process.poll() == 0)
     assert await client.receive() == CLOSED
     return True
 
@@ -259,6 +259,6 @@ async def has_holder_released_during_a_drain(servers: Servers) -> bool:
 async def test_open_connections_do_not_delay_a_stop(servers: Servers, storage: Storage) -> None:
     tenure = await servers.tenure(storage, ["--drain=10m"])
     clients = [await connect(servers, tenure.port), await connect_anonymously(servers, tenure.port)]
-    tenure.node.send_signal(signal.SIGTERM)
-    await wait_until("the node has stopped", lambda: tenure.node.exit_status() == 0)
+    tenure.node.process.send_signal(signal.SIGTERM)
+    await wait_until("the node has stopped", lambda: tenure.node.process.poll() == 0)
     assert [await client.receive() for client in clients] == [CLOSED] * 2

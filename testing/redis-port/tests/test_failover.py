@@ -7,6 +7,7 @@ from collections.abc import Container
 import pytest
 
 import lua
+from harness.processes import HOST
 from harness.waiting import wait_until
 from resp import (
     CLOSED,
@@ -23,7 +24,7 @@ from resp import (
     evaluation,
     repeat_until_answered,
 )
-from servers import HOST, MASTER_NAME, PASSWORD, Servers, wait_until_not_ready
+from servers import MASTER_NAME, PASSWORD, Servers, wait_until_not_ready
 
 FIND_MASTER = f"SENTINEL GET-MASTER-ADDR-BY-NAME {MASTER_NAME}"
 # On a busy machine the leader can change by itself, which ends the commands in progress.
@@ -146,7 +147,7 @@ async def test_lock_is_extended_but_not_shortened_while_a_node_holds_the_format_
     assert await repeat_until_answered(servers, tenure.port, "EXPIRE k 600") == REJECTED
     held.kill()
     held.arguments.remove("--format-version=2")
-    tenure.cluster.start_again(held)
+    held.spawn()
     await wait_until("the node is ready", held.is_ready)
     assert await wait_until_shortened(servers, tenure.port, "EXPIRE k 600") == 1
     assert (await tenure.cluster.view("k"))["holders"][0]["expires_in"] <= 600
@@ -187,7 +188,7 @@ async def test_node_without_a_majority_returns_no_result(servers: Servers) -> No
         _, reply = await client.pipeline(("AUTH", PASSWORD), command)
         assert reply in (NOT_EXECUTED, CLOSED), command
         assert await client.receive() == CLOSED
-    tenure.cluster.start_again(followers[0])
+    followers[0].spawn()
     assert [len(await tenure.cluster.tokens(name)) for name in ["held", "k", "l"]] == [1, 0, 0]
 
 
@@ -201,7 +202,7 @@ async def test_acquire_with_an_unknown_outcome_gets_no_reply_and_is_not_released
     reply = await client.call("SET k ann NX EX 600")
     assert reply in (CLOSED, NOT_EXECUTED)
     # Only the old leader can win an election between these two, so it commits what it has appended.
-    tenure.cluster.start_again(followers[0])
+    followers[0].spawn()
     value = await repeat_until_answered(servers, tenure.ports[leader], "GET k")
     print(f"{reply=} {value=}")
     assert value is None or reply == CLOSED

@@ -56,7 +56,7 @@ async def test_lock_has_one_holder_while_nodes_fail(
             fault(node)
             await wait_for_holds(contention, 8)
             if fault is Node.kill:
-                cluster.start_again(node)
+                node.spawn()
             else:
                 node.recover()
             await wait_until(f"node {node.number} is ready", node.is_ready)
@@ -78,7 +78,7 @@ async def test_lock_has_one_holder_while_the_only_node_restarts(
 async def test_lock_has_one_holder_at_two_servers_over_one_database(servers: Servers, generator: random.Random) -> None:
     services = [servers.prepare(1), servers.prepare(1)]
     for tenure in services:
-        tenure.node.arguments[0] = f"--store=sqlite:{servers.directory}/locks.db"
+        tenure.cluster.share_database(f"sqlite:{servers.directory}/locks.db")
         await tenure.cluster.start()
     async with contend(servers, services, generator) as contention:
         await wait_for_holds(contention, 20)
@@ -104,7 +104,7 @@ async def test_lock_gets_a_ttl_after_a_restart_with_one_node_down(servers: Serve
     for node in cluster.nodes:
         node.kill()
     for node in cluster.nodes[:2]:
-        cluster.start_again(node)
+        node.spawn()
     await wait_until("two nodes serve", cluster.nodes[0].is_ready)
     port = tenure.ports[cluster.nodes[0]]
     await repeat_until_answered(servers, port, "SETNX job me")

@@ -86,7 +86,7 @@ class Psql:
 async def test_cleanup_on_another_connection_does_not_overtake_its_acquire(servers: Servers, action: str) -> None:
     """As redsync does when its acquire times out."""
     tenure = await servers.tenure("postgres")
-    database = await Psql.open(servers, tenure.node.arguments[0].removeprefix("--store="))
+    database = await Psql.open(servers, tenure.node.arguments[-1].removeprefix("--store="))
     assert await database.ask(DELAY_WRITES)
     first, second = await connect(servers, tenure.port), await connect(servers, tenure.port)
     first.send("SET delayed v NX EX 600")

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 import pytest
 
-from harness.cluster import ROOT, environment
+from harness.servers import ROOT, environment
 from harness.waiting import log
 from installation import install
 from library_scenarios import (
@@ -28,7 +28,7 @@ from servers import Servers, Storage, Tenure
 
 
 async def test_library_locks_on_redis(servers: Servers, library: Library) -> None:
-    redis = await servers.redis()
+    redis = servers.redis()
     await run_scenarios(servers, library, [redis.port])
 
 
@@ -50,7 +50,7 @@ async def test_redlock_with_the_address_of_each_node_gets_no_lock(servers: Serve
 
 async def test_redlock_with_both_servers_excludes_the_clients_of_each(servers: Servers) -> None:
     """Version 5 never returns if two servers disagree."""
-    old, new = (await servers.redis()).port, (await servers.tenure()).port
+    old, new = servers.redis().port, (await servers.tenure()).port
     both = await LibraryClient.start(servers.cleanup, REDLOCK_4, [old, new])
     for port in (old, new):
         single, name = await LibraryClient.start(servers.cleanup, REDLOCK_4, [port]), f"job-{port}"
@@ -65,7 +65,7 @@ async def test_unsupported_library_fails_with_a_message_that_names_tenure(
     servers: Servers, unsupported: Library
 ) -> None:
     command = unsupported.install()
-    redis, tenure = await servers.redis(), await servers.tenure()
+    redis, tenure = servers.redis(), await servers.tenure()
     assert run(command, settings([redis.port])).returncode == 0
     outcome = run(command, settings([tenure.port]))
     assert outcome.returncode != 0

@@ -68,7 +68,7 @@ async def test_holder_sees_no_error_while_each_node_is_killed_in_turn(servers: S
         assert not await other.acquire("job")
         if library.has_extension:
             assert await holder.extend()
-        cluster.start_again(node)
+        node.spawn()
         await wait_until(f"node {node.number} is ready", node.is_ready)
         # Its term begins a little later. Until then the others do not count it as a Sentinel.
         await find_master(servers, tenure)

@@ -246,7 +246,7 @@ def assert_same(commands: list[Command], replies: list[Any], expected: list[Any]
 async def test_random_steps_get_the_replies_of_redis_or_change_nothing(
     servers: Servers, client: Client, generator: random.Random, protocol: int
 ) -> None:
-    redis = await connect(servers, (await servers.redis()).port)
+    redis = await connect(servers, servers.redis().port)
     for connection in [client, redis]:
         await connection.call("HELLO", protocol)
     drawing, rejections = Drawing(generator, has_delex=await redis.call("DELEX a") == 0), 0
@@ -269,7 +269,7 @@ async def test_random_steps_get_the_replies_of_redis_or_change_nothing(
 
 @pytest.mark.parametrize("storage", ["log"])
 async def test_errors_and_results_of_scripts_are_those_of_redis(servers: Servers, client: Client) -> None:
-    redis = await connect(servers, (await servers.redis()).port)
+    redis = await connect(servers, servers.redis().port)
     for command in ["SETNX a ann", *INVALID, *(evaluation(f"return {it}", "a b", "ann") for it in EXPRESSIONS)]:
         assert await client.pipeline(command) == await redis.pipeline(command), command
     for expression in UNSUPPORTED:

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from harness import relay
-from harness.cluster import ROOT, Node
+from harness.cluster import Node
+from harness.servers import ROOT
 from harness.waiting import LIMIT
 from histories import Call, Recording, Route, microseconds
 from roster import wait_for_master
@@ -66,7 +67,7 @@ def calls_at(recording: Recording, node: Node) -> list[Call]:
 
 
 async def test_model_accepts_redis(servers: Servers, generator: random.Random, checker: Checker) -> None:
-    redis, held_back = await servers.redis(), asyncio.Event()
+    redis, held_back = servers.redis(), asyncio.Event()
     relayed = await relay.listen(servers.cleanup, partial(relay.forward, redis.port, held_back.is_set))
     recording = Recording([Route(1, redis.port), Route(2, relayed, held_back.is_set)], generator, has_tokens=False)
     async with recording.running("redis"):

@@ -7,7 +7,8 @@ import subprocess
 import pytest
 
 import lua
-from harness.cluster import PROGRAM, ROOT, Fields, environment
+from harness.cluster import Fields
+from harness.servers import PROGRAM, ROOT, environment
 from resp import FORBIDDEN, OK, REJECTED, Client, Status, connect, evaluation
 from servers import PASSWORD, Servers, Tenure
 

@@ -8,11 +8,12 @@ from functools import partial
 import pytest
 
 from harness import relay
+from harness.processes import HOST
 from harness.waiting import LIMIT, wait_until
 from library_failover import drained, prepare_sentinels, start_with_sentinels
 from lock_libraries import JAVA, REDISSON, START_LIMIT, LibraryClient
 from resp import OK, connect, repeat_until_answered
-from servers import HOST, Servers, Storage
+from servers import Servers, Storage
 
 # Seconds. Redisson's default.
 WATCHDOG_TTL = 30

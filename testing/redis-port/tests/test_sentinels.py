@@ -5,14 +5,15 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from harness.cluster import Node, reserve_port
+from harness.cluster import Node
+from harness.processes import HOST, reserve_port
 from harness.waiting import wait_until
 from resp import CLOSED, Client, connect_anonymously, repeat_until_answered
-from servers import HOST, MASTER_NAME, Servers, Storage, Tenure
+from servers import MASTER_NAME, Servers, Storage, Tenure
 
 
 def drain(node: Node) -> None:
-    node.send_signal(signal.SIGTERM)
+    node.process.send_signal(signal.SIGTERM)
 
 
 async def wait_for_agreement(servers: Servers, tenure: Tenure, nodes: Sequence[Node]) -> Node:

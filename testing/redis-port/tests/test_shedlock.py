@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from harness.cluster import ROOT
+from harness.servers import ROOT
 from harness.waiting import LIMIT
 from installation import SOURCES
 from library_failover import Fault, drained, find_master, killed, prepare_sentinels, silent, start_with_sentinels

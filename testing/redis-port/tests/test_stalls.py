@@ -18,9 +18,10 @@ import lua
 from certificates import start_with_tls, tls_context
 from harness import wire
 from harness.cluster import AUTHORIZATION
+from harness.processes import HOST
 from harness.waiting import LIMIT, wait_until
 from resp import CLOSED, NOT_EXECUTED, OK, Client, connect, encode, evaluation, repeat_until_answered
-from servers import HOST, PASSWORD, Servers, Tenure, is_listening
+from servers import PASSWORD, Servers, Tenure, is_listening
 
 STALL = 0.5
 LONG_STALL = 2.1
@@ -107,7 +108,7 @@ def send(servers: Servers, port: int, data: bytes, tls: ssl.SSLContext | None = 
 
 
 async def stall(tenure: Tenure, seconds: float = STALL) -> None:
-    tenure.node.send_signal(signal.SIGSTOP)
+    tenure.node.process.send_signal(signal.SIGSTOP)
     # Real time: the length of the stall is the subject.
     await asyncio.sleep(seconds)
 
@@ -170,7 +171,7 @@ async def test_abandoned_acquire_in_the_backlog_is_dropped(servers: Servers, ten
 
 async def test_acquire_that_is_abandoned_during_the_start_is_dropped(servers: Servers) -> None:
     tenure, path = servers.prepare(1), servers.directory / "locks.db"
-    tenure.node.arguments[0] = f"--store=sqlite:{path}"
+    tenure.cluster.share_database(f"sqlite:{path}")
     with contextlib.closing(sqlite3.connect(path)) as database:
         database.execute("BEGIN EXCLUSIVE")
         starting = asyncio.create_task(tenure.cluster.start())

@@ -29,7 +29,7 @@ async def test_subscriber_gets_what_redis_sends(servers: Servers, protocol: int)
         seen += await subscriber.pipeline("PING", "GET k", "UNSUBSCRIBE b", "PUNSUBSCRIBE", "UNSUBSCRIBE", "GET k")
         return [*seen, await publisher.call("PUBLISH a 1")]
 
-    assert await converse((await servers.tenure()).port) == await converse((await servers.redis()).port)
+    assert await converse((await servers.tenure()).port) == await converse(servers.redis().port)
 
 
 async def test_message_reaches_each_node(servers: Servers, storage: Storage) -> None:

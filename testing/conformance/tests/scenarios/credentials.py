@@ -2,11 +2,11 @@
 
 import shutil
 
-from authority import Authority
 from driver import Driver
 from faults import problem, respond, when
 from fixture import Fixture
-from harness.cluster import API_KEY
+from harness.certificates import Authority
+from harness.servers import KEY
 from scenarios.registry import LOST, NO_REPLY, rule
 from scenarios.steps import LONG_TTL, SHORT_TTL, TTL, expect_cause, expect_held, queue
 
@@ -41,7 +41,7 @@ async def key_is_read_again_after_too_many_wrong_keys(fixture: Fixture) -> None:
 @rule(26, finds={"uses_empty_key": "got `error unauthenticated`"})
 async def empty_or_missing_key_file_keeps_the_old_key(fixture: Fixture) -> None:
     file = fixture.cluster.directory / "key"
-    file.write_text(API_KEY)
+    file.write_text(KEY)
     driver = await fixture.start_driver(LONG_TTL, TENURE_API_KEY_FILE=str(file))
     await driver.acquire("a")
     file.write_text("")
@@ -94,7 +94,7 @@ async def loss_names_an_unknown_certificate(fixture: Fixture) -> None:
 
 async def hold_over_tls(fixture: Fixture, ttl: float) -> tuple[Driver, Authority, Authority]:
     """Acquires the lock `a` with the files of the first authority. The second is for the scenario."""
-    first, second = (Authority(fixture.cluster.directory / name) for name in ("first", "second"))
+    first, second = (Authority(fixture.cluster.directory, name) for name in ("first", "second"))
     fixture.proxy.tls = first.server_context(clients=first)
     files = {"TENURE_CA": str(first.root), "TENURE_CERT": str(first.certificate), "TENURE_KEY": str(first.key)}
     driver = await fixture.start_driver(ttl, **files)

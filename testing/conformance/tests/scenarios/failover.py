@@ -139,7 +139,7 @@ async def waiters_keep_their_order_across_a_restart(fixture: Fixture) -> None:
     cluster.nodes[0].kill()
     driver.send("acquire late busy forever")
     await driver.expect_no_loss(OUTAGE)
-    cluster.start_again(cluster.nodes[0])
+    cluster.nodes[0].spawn()
     await cluster.wait_for_queue("busy", 4)
     fixture.start_task(cluster.acquire("busy"))
     # Real time: after a restart, waiters are present for 10 s without their client.

@@ -19,7 +19,7 @@ async def failure_during_a_restart_is_recorded(fixture: Fixture) -> None:
     await wait_until("the client repeats its finish", lambda: len(proxy.received("finish")) > 1)
     node.kill()
     del proxy.request_faults["finish"]
-    fixture.cluster.start_again(node)
+    node.spawn()
     await driver.expect("run", "ended")
     await expect_outcomes(fixture, ["failed"])
 
