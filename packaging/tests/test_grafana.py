@@ -62,7 +62,7 @@ def test_each_query_has_results(servers: Servers, backend: str, exception: str) 
 def test_certificate_expiry_has_results_with_tls(servers: Servers) -> None:
     certificate, key = create_certificate(servers.directory / "server.crt", *LEAF)
     servers.start_one(f"--tls-cert={certificate}", f"--tls-key={key}")
-    with prometheus(servers, scheme="https", tls_config={"ca_file": certificate}):
+    with prometheus(servers, scheme="https", tls_config={"ca_file": str(certificate)}):
         wait_until("the panel has results", lambda: all(map(has_results, TLS_PANEL["targets"])))
 
 
