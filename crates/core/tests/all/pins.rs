@@ -10,6 +10,7 @@
 //! | `queued-starts-STORAGE` | the commands of format 9 that `format-9` lacks: terms and places of starts, declarations and adoptions |
 //! | `redis-holders` | further commands of format 9, also lowered to 8: amendments that hand over, receipts, values without a copy |
 //! | `release-0.2.0` | all commands of format 9, among them conditional downgrades and the runs of `once` |
+//! | `closed-sessions` | format 9: a session is closed during a run of `once`, which does not finish the run |
 //! | `rare-cases` | short runs, each for a branch of the rules of formats 1 to 8 that the others miss |
 //!
 //! For a new format, [`WRITE_PINS`] adds its three files.
@@ -91,6 +92,7 @@ fn redis_holders_have_their_pinned_results() {
 #[test]
 fn released_format_9_has_its_pinned_results() {
     check("release-0.2.0");
+    check("closed-sessions");
 }
 
 /// Writes only files that do not exist.

@@ -7,6 +7,7 @@
 //! - `format-6` has one job: runs of each kind and outcome, a changed schedule, a skipped start and a waiting one.
 //! - `format-7` has one Redis key with details, amended with each kind of TTL, and renewed by its token.
 //! - `format-8` has one lock with three past grants of two API keys.
+//! - `format-9` is of release 0.2.0: 200 random batches of all commands, and the record of a job after 100.
 //! - Each other folder is named by the commit or format that wrote it, and has these locks:
 //!
 //! | lock | state |
@@ -22,8 +23,8 @@ use tenure_core::{
     BadSnapshot, Batch, FormatVersion, LockName, Machine, RecordState, Sections, Time,
 };
 
-const WRITERS: [&str; 7] =
-    [".", "2237261f", "fff79699", "format-5", "format-6", "format-7", "format-8"];
+const WRITERS: [&str; 8] =
+    [".", "2237261f", "fff79699", "format-5", "format-6", "format-7", "format-8", "format-9"];
 
 pub(crate) fn sample(writer: &str, file: &str) -> Vec<u8> {
     let path = format!("{}/tests/written/{writer}/{file}", env!("CARGO_MANIFEST_DIR"));
