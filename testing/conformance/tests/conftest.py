@@ -36,8 +36,9 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if "command" in metafunc.fixturenames:
         given = metafunc.config.getoption("driver")
         clients = {"driver": shlex.split(given)} if given else CLIENTS
+        turns = pytest.mark.turns("command")
         commands = [
-            pytest.param(command, id=name, marks=[pytest.mark.self_test] if command is REFERENCE else [])
+            pytest.param(command, id=name, marks=pytest.mark.self_test if command is REFERENCE else turns)
             for name, command in clients.items()
             if metafunc.config.getoption("client") in (None, name)
         ]

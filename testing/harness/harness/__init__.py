@@ -1,1 +1,1 @@
-"""Starts servers, clusters, relays and databases for the tests in Python, with only the standard library."""
+"""Starts servers, clusters, relays and databases for the tests in Python. Only `turns` needs pytest."""

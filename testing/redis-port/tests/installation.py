@@ -1,4 +1,4 @@
-"""Installs the drivers of lock libraries, once for all processes of the tests."""
+"""Installs the drivers of lock libraries, and the checker of histories, once for all processes of the tests."""
 
 import fcntl
 import functools
@@ -8,6 +8,8 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
+
+from harness.servers import ROOT
 
 SOURCES = Path(__file__).resolve().parents[1] / "libraries"
 INSTALLED = SOURCES / "installed"
@@ -30,11 +32,12 @@ def _java_commands(versions: str, classes: str) -> list[list[str]]:
 COMMANDS = {
     "python": [
         [sys.executable, "-m", "venv", "--without-pip", "environment"],
-        [sys.executable, "-m", "pip", "--python=environment/bin/python", "install", "--requirement=requirements.txt"],
+        [sys.executable, "-m", "pip", "--python=environment", "install", "--no-compile", "-r", "requirements.txt"],
     ],
     "node": [["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"]],
     # Without optimization, the libraries compile sooner. The standard library is shared with other builds.
     "go": [["go", "build", "-gcflags=github.com/...=-N -l -dwarf=false", "-ldflags=-s -w", "-o", "programs/", "./..."]],
+    "checker": [["go", "build", "-buildvcs=false", "-o", "checker"]],
     "java-redisson": _java_commands("redisson", "RedissonDriver Unsupported Watchdog"),
     "java-current": _java_commands("current", "JedisDriver ShedLockSafeDriver SpringDriver TemplateDriver"),
     "java-earlier": _java_commands("earlier", "RedissonDriver ShedLockJedisDriver"),
@@ -44,7 +47,7 @@ COMMANDS = {
 
 @functools.cache
 def install(name: str) -> Path:
-    """Returns the directory with the drivers and their dependencies."""
+    """Returns the directory with the programs and their dependencies."""
     INSTALLED.mkdir(exist_ok=True)
     target, fingerprint = INSTALLED / name, _fingerprint(name)
     stamp = target / "fingerprint"
@@ -68,4 +71,4 @@ def _fingerprint(name: str) -> str:
 
 
 def _sources(name: str) -> Path:
-    return SOURCES / name.partition("-")[0]
+    return ROOT / "testing/linearizability" if name == "checker" else SOURCES / name.partition("-")[0]

@@ -27,12 +27,14 @@ from lock_libraries import (
 from servers import Servers, Storage, Tenure
 
 
+@pytest.mark.turns("library")
 async def test_library_locks_on_redis(servers: Servers, library: Library) -> None:
     redis = servers.redis()
     await run_scenarios(servers, library, [redis.port])
 
 
 @pytest.mark.parametrize("storage", ["log", "postgres"])
+@pytest.mark.turns("storage")
 async def test_library_locks_on_tenure(servers: Servers, library: Library, storage: Storage) -> None:
     await run_scenarios_on_tenure(servers, library, await servers.tenure(storage))
 

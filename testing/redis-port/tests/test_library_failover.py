@@ -16,6 +16,7 @@ FAILOVER_TTL = 30
 
 
 @pytest.mark.parametrize("fault", [killed, drained, pytest.param(silent, marks=pytest.mark.all_libraries)])
+@pytest.mark.turns("library")
 async def test_holder_keeps_its_lock_when_its_node_fails(servers: Servers, library: Library, fault: Fault) -> None:
     tenure = await prepare_sentinels(servers, "log")
     await tenure.cluster.start()
@@ -48,6 +49,7 @@ async def test_holder_keeps_its_lock_when_its_server_over_a_database_is_killed(
 
 
 @pytest.mark.libraries(where=lambda library: library.hides_failover)
+@pytest.mark.turns("library")
 async def test_example_keeps_its_lock_while_its_node_is_killed(servers: Servers, library: Library) -> None:
     for _ in range(EXAMPLE_ATTEMPTS_MAX):
         if await has_example_ended_within_its_ttl(servers, library):
@@ -56,6 +58,7 @@ async def test_example_keeps_its_lock_while_its_node_is_killed(servers: Servers,
 
 
 @pytest.mark.libraries(where=lambda library: library.hides_failover)
+@pytest.mark.turns("library")
 async def test_holder_sees_no_error_while_each_node_is_killed_in_turn(servers: Servers, library: Library) -> None:
     tenure = await servers.three_nodes()
     cluster, name = tenure.cluster, library.path("job")

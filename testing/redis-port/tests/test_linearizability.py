@@ -3,7 +3,6 @@
 import asyncio
 import json
 import random
-import subprocess
 from functools import partial
 from pathlib import Path
 
@@ -11,9 +10,9 @@ import pytest
 
 from harness import relay
 from harness.cluster import Node
-from harness.servers import ROOT
 from harness.waiting import LIMIT
 from histories import Call, Recording, Route, microseconds
+from installation import install
 from roster import wait_for_master
 from servers import Servers, Storage, Tenure
 
@@ -37,16 +36,9 @@ class Checker:
         assert await process.wait() == 0
 
 
-@pytest.fixture(scope="session")
-def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    path = tmp_path_factory.mktemp("checker") / "linearizability"
-    subprocess.run(["go", "build", "-buildvcs=false", "-o", path], cwd=ROOT / "testing/linearizability", check=True)
-    return path
-
-
 @pytest.fixture
-def checker(program: Path, tmp_path: Path) -> Checker:
-    return Checker(program, tmp_path)
+def checker(tmp_path: Path) -> Checker:
+    return Checker(install("checker") / "checker", tmp_path)
 
 
 @pytest.fixture
@@ -81,6 +73,7 @@ async def test_model_accepts_redis(servers: Servers, generator: random.Random, c
 
 
 @pytest.mark.parametrize("storage", ["log", "postgres"])
+@pytest.mark.turns("storage")
 async def test_history_without_faults_is_linearizable_and_has_no_error(
     servers: Servers, storage: Storage, generator: random.Random, checker: Checker, is_long: bool
 ) -> None:
@@ -112,6 +105,7 @@ async def hold_back(servers: Servers, tenure: Tenure, node: Node, seconds: float
 
 
 @pytest.mark.parametrize("storage", ["log", "postgres"])
+@pytest.mark.turns("storage")
 async def test_history_is_linearizable_while_packets_are_held_back(
     servers: Servers, storage: Storage, generator: random.Random, checker: Checker, is_long: bool
 ) -> None:
