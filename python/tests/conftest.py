@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import gc
 import math
 import os
 import re
@@ -41,6 +42,12 @@ def pytest_report_header(config: pytest.Config) -> list[str]:
     if config.getoption("--full-size"):
         return []
     return ["a tenth of the interrupts and of the 10,000 waiters; for all: --full-size, or cargo xtask python --all"]
+
+
+def pytest_collection_finish() -> None:
+    # Many tests collect garbage, which would visit all imported modules each time.
+    gc.collect()
+    gc.freeze()
 
 
 def await_waiters(locks: tenure.Tenure, name: str, count: int) -> None:

@@ -26,12 +26,11 @@ from conftest import KEY, SOON, Proxy, Server, eventually
 import tenure
 from tenure.dragonflow import DbDriver, LockingDbDriver, Publisher, PubSub, Subscriber
 
-PACKAGE = Path(__file__).parents[1]
-PAGE = PACKAGE.parent / "docs/program/from-openstack.md"
+PAGE = Path(__file__).parents[2] / "docs/program/from-openstack.md"
 # The port of OpenFlow, the only thing that the configuration needs from Ryu.
 OPENFLOW_PORT = 6653
 
-pytestmark = pytest.mark.filterwarnings("ignore")
+pytestmark = [pytest.mark.filterwarnings("ignore"), pytest.mark.xdist_group("dragonflow")]
 
 
 class CaseBase(unittest.TestCase):
@@ -49,9 +48,9 @@ def module(name: str, **content: Any) -> ModuleType:
 
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """Where Dragonflow is, and this package with its entry points."""
+    """Where Dragonflow is."""
     site = tmp_path_factory.mktemp("dragonflow")
-    packages = ["dragonflow==4.0.0", "neutron-lib", str(PACKAGE)]
+    packages = ["dragonflow==4.0.0", "neutron-lib"]
     install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-compile", "--target", str(site)]
     subprocess.run([*install, *packages], check=True)
     with pytest.MonkeyPatch.context() as patch, warnings.catch_warnings():

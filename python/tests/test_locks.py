@@ -30,6 +30,8 @@ def test_tokens_rise(locks: tenure.Tenure) -> None:
 
 
 def test_end_of_a_wait_names_the_holder(url: str, locks: tenure.Tenure) -> None:
+    # Opens the session, which could take all of the wait on a busy machine.
+    locks.lock("b").acquire().release()
     lock = locks.lock("a", wait=0.2)
     with (
         tenure.Tenure(url, api_key=KEY) as other,

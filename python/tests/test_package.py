@@ -13,6 +13,8 @@ from conftest import KEY, SOON
 ROOT = Path(__file__).parents[2]
 DESCRIPTION = (ROOT / "python/README.md").read_text()
 
+pytestmark = pytest.mark.xdist_group("package")
+
 
 def block(language: str) -> str:
     """The only block of the description in this language."""

@@ -28,6 +28,8 @@ from tenure.rowlock._sql import _driver as driver_of
 from tenure.rowlock._table import RowTable, RowUpdate
 
 CRATE = Path(__file__).parents[2] / "crates/rowlock/src"
+# With `--dist=loadgroup`, one process runs all tests of a group, so that each database starts once.
+DATABASES = [pytest.param(name, marks=pytest.mark.xdist_group(name)) for name in ("SQLite", "PostgreSQL", "MariaDB")]
 SQLALCHEMY = {"sqlite3": "sqlite", "psycopg": "postgresql+psycopg", "pymysql": "mysql+pymysql"}
 
 
@@ -78,7 +80,7 @@ class Heat:
         return self.read("SELECT status, engine_id, atomic_key FROM resource WHERE id = 42")[0]
 
 
-@pytest.fixture(scope="module", params=["SQLite", "PostgreSQL", "MariaDB"])
+@pytest.fixture(scope="module", params=DATABASES)
 def database(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Heat]:
     with contextlib.ExitStack() as cleanup:
         if request.param == "SQLite":
@@ -325,8 +327,16 @@ def test_rust_and_python_see_the_same_locks(heat: Heat, others: RowLocks, holder
 
 
 # Forks while it holds a row. The child ends normally, so that its handlers and finalizers run.
+POOL = """
+import os, sqlalchemy, {module}
+
+pool = sqlalchemy.create_engine("{kind}://", creator=lambda: {module}.connect(**{arguments}))
+sqlalchemy.event.listen(pool, "connect", lambda _, record: record.info.update(owner=os.getpid()))
+sqlalchemy.event.listen(pool, "checkout", lambda _, record, __: record.info["owner"] == os.getpid() or print("pooled"))
+pool.raw_connection().close()
+"""
 FORKING = """
-import atexit, gc, os, sys, sqlalchemy, {module}
+import atexit, gc, os, sys, {module}
 from forks import fork_from_c
 from tenure.errors import LockHeldError, LockLostError
 from tenure.rowlock import RowLocks
@@ -342,10 +352,6 @@ class Connection:
         if getpid() != self.owner:
             write(1, b"a connection of the parent was used")
 
-pool = sqlalchemy.create_engine("{kind}://", creator=lambda: {module}.connect(**{arguments}))
-sqlalchemy.event.listen(pool, "connect", lambda _, record: record.info.update(owner=os.getpid()))
-sqlalchemy.event.listen(pool, "checkout", lambda _, record, __: record.info["owner"] == os.getpid() or print("pooled"))
-pool.raw_connection().close()
 locks = RowLocks({connect}, ttl=3600)
 # There is a connection and no engine yet, so no thread keeps the connection from the exit of this child.
 list(locks.table("resource").claim())
@@ -385,7 +391,8 @@ with row:
 @pytest.mark.parametrize("connect", ["Connection", "pool.raw_connection"])
 def test_forked_process_uses_nothing_of_its_parent(heat: Heat, fork: str, connect: str) -> None:
     kind = SQLALCHEMY[heat.driver]
-    script = FORKING.format(module=heat.driver, arguments=heat.arguments, kind=kind, fork=fork, connect=connect)
+    code = FORKING if connect == "Connection" else POOL + FORKING
+    script = code.format(module=heat.driver, arguments=heat.arguments, kind=kind, fork=fork, connect=connect)
     command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", script]
     done = subprocess.run(command, capture_output=True, text=True, timeout=SOON, check=False)
     assert (done.stdout.split(), done.stderr) == (["forked", "forked", "forked", "held"], "")

@@ -42,6 +42,7 @@ def heat(postgres: Postgres) -> Heat:
     return heat
 
 
+@pytest.mark.xdist_group("standby")
 @pytest.mark.parametrize(
     ("id", "function", "autocommit"),
     [(1, "pg_cancel_backend", False), (2, "pg_cancel_backend", True), (3, "pg_terminate_backend", False)],
