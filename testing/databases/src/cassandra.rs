@@ -14,7 +14,8 @@ use std::process::Command;
 
 use crate::database::{Database, Running};
 use crate::install::{missing, needed};
-use crate::process::{Server, ServerError, free_port};
+use crate::ports::free_port;
+use crate::process::{Server, ServerError};
 
 /// Debian packages: Java and Maven.
 pub const PACKAGES: &[&str] = &["openjdk-17-jdk-headless", "maven"];

@@ -1,14 +1,16 @@
 //! etcd: one member or several.
 
+use std::convert::identity;
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use crate::database::{Database, Running};
 use crate::install::{missing, needed};
-use crate::process::{Server, ServerError, free_port, wait_until};
+use crate::ports::{free_port, loopback};
+use crate::process::{Server, ServerError, wait_until};
 
 /// Debian packages.
 pub const PACKAGES: &[&str] = &["etcd-server"];
@@ -57,34 +59,44 @@ pub struct Certificates<'a> {
 impl Etcd {
     /// Starts a cluster with this number of members, and waits until it has a leader.
     pub fn start(members: usize) -> Result<Self, ServerError> {
-        Self::start_members(members, None, &[])
+        Self::start_members(members, None, &[], identity)
     }
 
     /// Starts a cluster with additional options for each member, such as `--quota-backend-bytes=4194304`.
     pub fn start_with(members: usize, options: &[&str]) -> Result<Self, ServerError> {
-        Self::start_members(members, None, options)
+        Self::start_members(members, None, options, identity)
+    }
+
+    /// Like [`Self::start_with`]. `route` returns where the others reach a member that listens at an address.
+    pub fn start_routed(
+        members: usize,
+        options: &[&str],
+        route: impl FnMut(SocketAddr) -> SocketAddr,
+    ) -> Result<Self, ServerError> {
+        Self::start_members(members, None, options, route)
     }
 
     /// Starts a member that requires a client certificate of the same authority.
     pub fn start_encrypted(certificates: &Certificates<'_>) -> Result<Self, ServerError> {
-        Self::start_members(1, Some(certificates), &[])
+        Self::start_members(1, Some(certificates), &[], identity)
     }
 
     fn start_members(
         members: usize,
         certificates: Option<&Certificates<'_>>,
         options: &[&str],
+        mut route: impl FnMut(SocketAddr) -> SocketAddr,
     ) -> Result<Self, ServerError> {
         needed("etcd", PACKAGES)?;
         let ports: Vec<[u16; 3]> = (0..members).map(|_| [(); 3].map(|()| free_port())).collect();
-        let peer =
-            |(index, [_, peer, _]): (usize, &[u16; 3])| format!("m{index}=http://127.0.0.1:{peer}");
-        let peers: Vec<String> = ports.iter().enumerate().map(peer).collect();
-        let peers = peers.join(",");
+        let url = |[_, peer, _]: &[u16; 3]| format!("http://{}", route(loopback(*peer)));
+        let urls: Vec<String> = ports.iter().map(url).collect();
+        let peers = urls.iter().enumerate().map(|(index, url)| format!("m{index}={url}"));
+        let peers = peers.collect::<Vec<_>>().join(",");
         let member = |(index, ports): (usize, &[u16; 3])| {
             let server = Server::new(|directory| {
                 let mut command = command(directory, index, *ports, &peers, certificates);
-                command.args(options);
+                command.args(["--initial-advertise-peer-urls", &urls[index]]).args(options);
                 Ok(command)
             })?;
             Ok(EtcdMember { server, port: ports[0], health: ports[2] })
@@ -160,7 +172,7 @@ fn command(
     let mut command = Command::new("etcd");
     command.args(["--name", &format!("m{index}"), "--data-dir"]).arg(directory.join("data"));
     command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-    command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+    command.args(["--listen-peer-urls", &peer]);
     command.args(["--initial-cluster", peers, "--initial-cluster-state", "new"]);
     command.args(["--listen-metrics-urls", &health]);
     if let Some(Certificates { authority, certificate, key }) = certificates {

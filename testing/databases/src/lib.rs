@@ -1,5 +1,5 @@
-//! Real databases for tests and benchmarks. They run on free loopback ports, with their data in a temporary
-//! directory, and end with the process that started them, even if it is killed.
+//! What tests and benchmarks start: servers and clusters of [`tenure`], a [`proxy`], and real databases. Servers listen at
+//! a [`free_port`], and end with the process that started them, even if it is killed.
 //!
 //! Each database has one file, which names the packages it needs and how it is started. A test that needs special
 //! settings uses that file's type, such as [`postgres::Postgres`]. Tools that treat all databases alike use [`DATABASES`] and
@@ -16,15 +16,19 @@ pub mod mariadb;
 pub mod mysql;
 pub mod nats;
 mod owner;
+mod ports;
 pub mod postgres;
 mod process;
+pub mod proxy;
 pub mod redis;
 mod scratch;
+pub mod tenure;
 pub mod zookeeper;
 
 pub use catalogue::{DATABASES, install_missing};
 pub use clusters::{CLUSTERS, ClusterKind, RunningCluster};
 pub use database::{Database, Running};
 pub use install::{install, is_root, missing, needed};
-pub use process::{NO_DATABASES, Server, ServerError, free_port, listens, wait_until};
+pub use ports::{free_address, free_port, listens, loopback};
+pub use process::{NO_DATABASES, Server, ServerError, wait_until};
 pub use scratch::scratch;

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use crate::database::{Database, Running};
 use crate::install::{missing, needed};
-use crate::process::{Server, ServerError, free_port};
+use crate::ports::free_port;
+use crate::process::{Server, ServerError};
 
 /// Debian packages.
 pub const PACKAGES: &[&str] = &["nats-server"];

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::owner::{change_owner, command_as, password, run};
-use crate::process::{listens, retry};
+use crate::ports::listens;
+use crate::process::retry;
 use crate::{Database, Running, Server, ServerError, free_port, missing, needed, wait_until};
 
 /// Debian packages.

@@ -2,11 +2,9 @@
 
 use std::fmt;
 use std::io::{BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -18,11 +16,6 @@ const READY_MAX: Duration = Duration::from_secs(240);
 const PAUSED_MAX: Duration = Duration::from_secs(10);
 /// Interval between checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The first port for servers, and how many there are: Linux gives ports from 32,768 on to clients.
-const PORTS_FROM: u16 = 10_000;
-const PORTS: u32 = 22_000;
-/// The distance between the first ports of two processes that start one after the other.
-const PORTS_FOR_A_PROCESS: u32 = 61;
 /// Lines of the server's log in an error.
 const LOG_LINES_SHOWN: usize = 30;
 
@@ -162,12 +155,15 @@ impl Server {
         self.command_supervisor("resume").map(drop)
     }
 
+    /// The id of the process, unless it was stopped or killed.
+    pub fn process_id(&self) -> Option<u32> {
+        // The supervisor also answers an empty command.
+        self.command_supervisor("").ok()?.parse().ok()
+    }
+
     /// The end of the server's log.
     pub fn log_tail(&self) -> String {
-        let log = std::fs::read(self.directory.join("log")).unwrap_or_default();
-        let log = String::from_utf8_lossy(&log);
-        let lines: Vec<&str> = log.lines().collect();
-        lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n")
+        read_tail(&self.directory.join("log"))
     }
 
     /// Sends a command to the supervisor, and waits for its answer: the process id of the server.
@@ -191,6 +187,14 @@ impl Drop for Server {
     }
 }
 
+/// The last lines of a log.
+pub(crate) fn read_tail(log: &Path) -> String {
+    let log = std::fs::read(log).unwrap_or_default();
+    let log = String::from_utf8_lossy(&log);
+    let lines: Vec<&str> = log.lines().collect();
+    lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n")
+}
+
 fn threads_are_stopped(process: &str) -> bool {
     let tasks = std::fs::read_dir(Path::new("/proc").join(process).join("task"));
     // The format is `1234 (name) T …`. A thread that is gone counts as stopped.
@@ -207,7 +211,7 @@ fn is_alive(process: &str) -> bool {
     status.is_ok_and(|status| !status.contains(") Z "))
 }
 
-/// Attempts to start a new server: another process may take the free port before it.
+/// Attempts to start a new server: a program that does not reserve its ports may take the free one.
 const ATTEMPTS_MAX: usize = 3;
 
 /// Creates and starts a new server; retries if it does not accept clients.
@@ -220,24 +224,6 @@ pub(crate) fn retry<S>(make: impl Fn() -> Result<S, ServerError>) -> Result<S, S
         made = make();
     }
     made
-}
-
-/// A free loopback port. It lies below those that the system gives to clients, so that no connection takes it before the
-/// server does.
-pub fn free_port() -> u16 {
-    static TAKEN: AtomicU32 = AtomicU32::new(0);
-    let first = std::process::id().wrapping_mul(PORTS_FOR_A_PROCESS);
-    let next = || {
-        let offset = first.wrapping_add(TAKEN.fetch_add(1, Ordering::Relaxed)) % PORTS;
-        PORTS_FROM + u16::try_from(offset).expect("there are fewer ports")
-    };
-    let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
-    (0..PORTS).map(|_| next()).find(is_free).expect("a loopback port is free")
-}
-
-/// Whether a process listens at the loopback port.
-pub fn listens(port: u16) -> bool {
-    TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()
 }
 
 /// Waits until a condition is met, for example that servers have found each other.

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use crate::database::{Database, Running};
 use crate::install::{missing, needed};
-use crate::process::{Server, ServerError, free_port, wait_until};
+use crate::ports::free_port;
+use crate::process::{Server, ServerError, wait_until};
 
 /// Debian packages. Sentinels use the same program.
 pub const PACKAGES: &[&str] = &["redis-server"];
