@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use reqwest::Method;
 use serde_json::{Value, json};
+use tenure_test_databases::tenure::OwnedProcess;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
@@ -15,7 +16,7 @@ use crate::client::{
     unique,
 };
 use crate::run::{LOCKS_KEPT, RENEWALS_ACCEPTED, Run, increment};
-use crate::servers::{OwnedProcess, program};
+use crate::servers::program;
 
 /// More often than necessary, so that a short phase has renewals.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(400);

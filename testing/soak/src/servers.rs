@@ -1,13 +1,15 @@
 //! The processes of `tenure serve`, and their settings.
 
 use std::cell::RefCell;
-use std::fs::{self, File};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::convert::identity;
+use std::fs::File;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Command;
 
 use rustix::process::{Pid, Signal, kill_process};
-use tenure_test_databases::free_port;
+use tenure_test_databases::free_address;
+use tenure_test_databases::tenure::{self, TenureServer};
 
 use crate::Outcome;
 use crate::client::{eventually, require};
@@ -16,7 +18,6 @@ use crate::storage::Storage;
 
 pub(crate) const OPERATOR_KEY: &str = "soak-0123456789abcdef0123456789abcdef";
 const TIMER_VARIABLE: &str = "TENURE_LONG_TIMER_SECONDS";
-const PEER_SECRET: &str = "shared by the three nodes of one soak test";
 
 /// The `[limits]` of each server: enough for the programs that behave, and soon reached by others.
 #[derive(Clone, Copy)]
@@ -27,22 +28,11 @@ pub(crate) struct Limits {
     pub(crate) session_waits: usize,
 }
 
-/// A process that is killed when this is dropped.
-pub(crate) struct OwnedProcess(pub(crate) Child);
-
 pub(crate) struct Server {
     pub(crate) url: String,
     pub(crate) redis: SocketAddr,
     pub(crate) log: PathBuf,
-    settings: Settings,
-    process: RefCell<OwnedProcess>,
-}
-
-/// What all processes of one server are started with.
-#[derive(Default)]
-struct Settings {
-    flags: Vec<String>,
-    variables: Vec<(&'static str, String)>,
+    process: RefCell<TenureServer>,
 }
 
 impl Limits {
@@ -66,96 +56,76 @@ impl Server {
         storage: &Storage,
     ) -> Outcome<Vec<Self>> {
         let directory = options.output.join(setup.to_string());
-        fs::create_dir_all(&directory)?;
-        let config = directory.join("tenure.toml");
-        write_config(options, &config)?;
-        let peers = [(); 3].map(|()| free_address());
-        let start = |index: usize| {
-            let mut settings = Settings::default();
-            settings.flags.extend([format!("--config={}", config.display()), storage.flag(index)]);
-            if setup == Setup::Cluster {
-                settings.flags.push(format!("--node-id={}", index + 1));
-                settings.flags.push(format!("--peer-listen={}", peers[index]));
-                settings
-                    .flags
-                    .push(format!("--peers=1={},2={},3={}", peers[0], peers[1], peers[2]));
-                settings.variables.push(("TENURE_PEER_SECRET", PEER_SECRET.to_owned()));
-            }
-            // All nodes must apply the log by the same rules, also after a restart. A release has no short timers.
-            if setup == Setup::Cluster && options.upgrade_from.is_none() {
-                settings.variables.push((TIMER_VARIABLE, options.timer_seconds.to_string()));
-            }
-            let log = directory.join(format!("server-{}.log", index + 1));
-            Server::start(serve(options.first_program()), settings, log)
+        let config = config(options, &directory)?;
+        let create = |index: usize| {
+            let home = directory.join(format!("server-{}", index + 1));
+            let mut process = TenureServer::new(&home, &config)?;
+            let (redis, log) = (free_address(), home.with_extension("log"));
+            process.flags.extend([storage.flag(index), format!("--redis-listen={redis}")]);
+            File::create(&log)?;
+            process.log.clone_from(&log);
+            Ok(Server {
+                url: format!("http://{}", process.address),
+                redis,
+                log,
+                process: process.into(),
+            })
         };
-        (0..if setup == Setup::Cluster { 3 } else { 2 }).map(start).collect()
+        let is_cluster = setup == Setup::Cluster;
+        let count = if is_cluster { 3 } else { 2 };
+        let mut servers = (0..count).map(create).collect::<Outcome<Vec<_>>>()?;
+        if is_cluster {
+            tenure::form_cluster(servers.iter_mut().map(|it| it.process.get_mut()), identity)?;
+        }
+        for server in &mut servers {
+            let mut command = program(options.first_program(), OPERATOR_KEY);
+            // All nodes must apply the log by the same rules, also after a restart. A release has no short timers.
+            if is_cluster && options.upgrade_from.is_none() {
+                command.env(TIMER_VARIABLE, options.timer_seconds.to_string());
+            }
+            server.process.get_mut().start(&mut command)?;
+        }
+        Ok(servers)
     }
 
     pub(crate) fn process_id(&self) -> u32 {
-        self.process.borrow().0.id()
+        self.process.borrow().process_id()
     }
 
     /// Ends the process by a signal, and starts one with short timers.
     pub(crate) async fn restart(&self, signal: Signal, options: &Options) -> Outcome {
         require(self.is_running(), "the server has ended by itself")?;
-        kill_process(Pid::from_child(&self.process.borrow().0), signal)?;
-        let mut command = serve(&options.program);
+        kill_process(Pid::from_raw(self.process_id().try_into()?).ok_or("no process")?, signal)?;
+        let mut command = program(&options.program, OPERATOR_KEY);
         command.env(TIMER_VARIABLE, options.timer_seconds.to_string());
-        self.replace(command).await
+        self.replace(command, &[]).await
     }
 
-    /// Waits until the process has ended, and starts a command of [`serve`] with the same settings.
-    pub(crate) async fn replace(&self, command: Command) -> Outcome {
+    /// Waits until the process has ended, and starts a [`program`] with the same settings. `flags` are for this start only.
+    pub(crate) async fn replace(&self, mut command: Command, flags: &[String]) -> Outcome {
         eventually(async || require(!self.is_running(), "the server does not stop")).await?;
-        self.process.replace(self.settings.spawn(command, &self.log)?);
+        let mut process = self.process.borrow_mut();
+        let lasting = process.flags.len();
+        process.flags.extend_from_slice(flags);
+        process.start(&mut command)?;
+        process.flags.truncate(lasting);
         Ok(())
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        matches!(self.process.borrow_mut().0.try_wait(), Ok(None))
-    }
-
-    fn start(command: Command, mut settings: Settings, log: PathBuf) -> Outcome<Self> {
-        let (address, redis) = (free_address(), free_address());
-        settings.flags.extend([format!("--listen={address}"), format!("--redis-listen={redis}")]);
-        File::create(&log)?;
-        let process = settings.spawn(command, &log)?.into();
-        Ok(Server { url: format!("http://{address}"), redis, log, settings, process })
-    }
-}
-
-impl Settings {
-    fn spawn(&self, mut command: Command, log: &Path) -> Outcome<OwnedProcess> {
-        let log = File::options().append(true).open(log)?;
-        command.args(&self.flags).envs(self.variables.clone());
-        Ok(OwnedProcess(command.stdout(log.try_clone()?).stderr(log).spawn()?))
-    }
-}
-
-impl Drop for OwnedProcess {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        self.process.borrow_mut().exit_status().is_none()
     }
 }
 
 /// The program under test, without the user's variables. The kernel kills it when this thread ends.
 pub(crate) fn program(path: &Path, key: &str) -> Command {
-    let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL"]).arg(path);
+    let mut command = tenure::command(path);
     command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     command.env("TENURE_API_KEY", key);
     command
 }
 
-pub(crate) fn serve(path: &Path) -> Command {
-    let mut command = program(path, OPERATOR_KEY);
-    command.arg("serve");
-    command
-}
-
-fn write_config(options: &Options, path: &Path) -> Outcome {
+fn config(options: &Options, directory: &Path) -> Outcome<String> {
     let Limits { connections, waiters, sessions, session_waits } = Limits::of(options);
     let timer = options.timer_seconds;
     let config = format!(
@@ -163,19 +133,14 @@ fn write_config(options: &Options, path: &Path) -> Outcome {
     );
     // The new program must serve the old clients with its default limits.
     if options.upgrade_from.is_some() {
-        return Ok(fs::write(path, config)?);
+        return Ok(config);
     }
     let config = format!(
         "{config}connections = {connections}\nwaiters = {waiters}\nsessions = {sessions}\n"
     );
-    fs::write(path, format!("{config}session_waits = {session_waits}\n"))?;
+    let newer = format!("{config}session_waits = {session_waits}\n");
     // Earlier releases reject that setting.
-    if !serve(&options.program).args(["--check", "--config"]).arg(path).output()?.status.success() {
-        fs::write(path, config)?;
-    }
-    Ok(())
-}
-
-fn free_address() -> SocketAddr {
-    (Ipv4Addr::LOCALHOST, free_port()).into()
+    let mut check = program(&options.program, OPERATOR_KEY);
+    TenureServer::new(directory, &newer)?.add_settings(&mut check).arg("--check");
+    Ok(if check.output()?.status.success() { newer } else { config })
 }

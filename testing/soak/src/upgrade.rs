@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use crate::client::{TTL, eventually, lock_path, number, repeat, require, text};
 use crate::options::Setup;
 use crate::run::Run;
-use crate::servers::{OPERATOR_KEY, Server, program, serve};
+use crate::servers::{OPERATOR_KEY, Server, program};
 use crate::storage::Storage;
 use crate::{Outcome, holders, programs};
 
@@ -104,9 +104,7 @@ async fn upgrade_over_database(run: &Run, old: u64, new: u64) -> Outcome {
 async fn restart(run: &Run, server: &Server, flags: &[String]) -> Outcome {
     let (old, new) = (run.options.first_program(), &run.options.program);
     execute(old, &["drain", "--url", &server.url, "--within", "1s"]).await?;
-    let mut command = serve(new);
-    command.args(flags);
-    server.replace(command).await?;
+    server.replace(program(new, OPERATOR_KEY), flags).await?;
     eventually(async || execute(new, &["health", "--url", &server.url]).await).await?;
     // Real time: each holder renews with each mix of programs.
     sleep(TTL / 3).await;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use reqwest::Method;
 use serde_json::{Value, json};
-use tenure_test_databases::free_port;
+use tenure_test_databases::tenure;
 use tokio::runtime::Handle;
 
 use crate::error::Error;
@@ -21,7 +21,7 @@ use crate::http_client::HttpClient;
 use crate::proxy::Proxies;
 use disk::{Disk, Kind};
 use network::{Cut, Network};
-use node::{Addresses, Node};
+use node::Node;
 
 /// How long nodes may take to become ready after a start or the end of a fault.
 const READY_MAX: Duration = Duration::from_secs(30);
@@ -70,7 +70,7 @@ impl Cluster {
     /// Starts `count` nodes and waits until all of them are ready.
     pub(crate) fn start(site: Site, count: u64, runtime: Handle) -> Result<Self, Error> {
         let network = if site.apart { Some(Network::build()?) } else { None };
-        let proxies = site.proxied.then(|| Proxies::new(runtime.clone()));
+        let proxies = site.proxied.then(Proxies::default);
         let http = Arc::new(HttpClient::new(Vec::new()));
         let nodes = BTreeMap::new();
         let mut cluster = Cluster { site, network, nodes, last: 0, proxies, http, runtime };
@@ -81,7 +81,7 @@ impl Cluster {
         for number in &numbers {
             cluster.launch(*number)?;
         }
-        cluster.publish_addresses()?;
+        cluster.publish_addresses();
         for number in numbers {
             cluster.await_ready(number)?;
         }
@@ -92,16 +92,17 @@ impl Cluster {
     pub(crate) fn prepare(&mut self) -> Result<u64, Error> {
         self.last += 1;
         let number = self.last;
-        let addresses = match &mut self.network {
-            Some(network) => {
-                network.connect(number)?;
-                let host = Network::address(number);
-                Addresses { clients: format!("{host}:7420"), peers: format!("{host}:7521") }
-            }
-            None => free_addresses(),
-        };
         let disk = Disk::make(self.site.disks, self.site.work.join(format!("node-{number}")))?;
-        self.nodes.insert(number, Node::new(number, addresses, disk)?);
+        let mut node = Node::new(disk)?;
+        if let Some(network) = &mut self.network {
+            network.connect(number)?;
+            let host = Network::address(number);
+            (node.server.address, node.peer) = ((host, 7420).into(), (host, 7521).into());
+        }
+        if self.site.other_clocks {
+            node.set_clock(0)?;
+        }
+        self.nodes.insert(number, node);
         Ok(number)
     }
 
@@ -115,17 +116,16 @@ impl Cluster {
         };
         let mut command = match &self.network {
             Some(network) => network.within(number, &program.to_string_lossy()),
-            None => killed_with_us(program),
+            None => tenure::command(program),
         };
-        command
-            .arg("serve")
-            .args(format_version.map(|version| format!("--format-version={version}")));
+        command.envs(format_version.map(|version| ("TENURE_FORMAT_VERSION", version.to_string())));
         command.envs(self.site.injected_bug.iter().map(|bug| ("TENURE_INJECTED_BUG", bug)));
-        let peers =
-            self.nodes.values().map(|node| format!("{}={}", node.number, node.addresses.peers));
-        let peers = peers.collect::<Vec<_>>().join(",");
+        let peers = Vec::from_iter(self.nodes.iter().map(|(number, node)| (*number, node.peer)));
         let node = self.nodes.get_mut(&number).expect("it was prepared");
-        node.start(command, Some(&peers), self.site.other_clocks)
+        node.server
+            .join(number, node.peer, &peers)
+            .map_err(|error| Error::new("a secret", error))?;
+        node.start(command)
     }
 
     /// From now on, nodes start as the new program with its own format version.
@@ -152,17 +152,16 @@ impl Cluster {
     }
 
     /// Updates the addresses that clients use.
-    pub(crate) fn publish_addresses(&mut self) -> Result<(), Error> {
+    pub(crate) fn publish_addresses(&mut self) {
         let mut ways = Vec::new();
         for (number, node) in &self.nodes {
-            let mut address = node.addresses.clients.clone();
+            let mut address = node.server.address;
             if let Some(proxies) = &mut self.proxies {
-                address = proxies.before(*number, &address)?;
+                address = proxies.before(*number, address);
             }
             ways.push((*number, format!("http://{address}")));
         }
         self.http.set_nodes(ways);
-        Ok(())
     }
 
     /// Waits until a node is ready.
@@ -170,11 +169,11 @@ impl Cluster {
         let begun = Instant::now();
         while !self.runtime.block_on(self.http.is_ready(number)) {
             let node = self.nodes.get_mut(&number).expect("it is one of ours");
-            let ended = node.ended();
+            let ended = node.server.exit_status();
             if ended.is_some() || begun.elapsed() > READY_MAX {
                 let why = ended.map_or("not ready in time".to_owned(), |status| status.to_string());
                 return Err(Error::new(
-                    format!("starting node {number}, see {}", node.log().display()),
+                    format!("starting node {number}, see {}", node.server.log.display()),
                     why,
                 ));
             }
@@ -230,9 +229,9 @@ impl Cluster {
     pub(crate) fn add(&mut self) -> Result<u64, Error> {
         let number = self.prepare()?;
         self.launch(number)?;
-        let peer = &self.nodes[&number].addresses.peers;
+        let peer = self.nodes[&number].peer;
         self.change(&Method::POST, "/v1/cluster/members", &json!({"id": number, "peer": peer}))?;
-        self.publish_addresses()?;
+        self.publish_addresses();
         self.await_ready(number)?;
         self.http.recorder.event(Event::Effect { what: format!("node {number} was added") });
         Ok(number)
@@ -242,7 +241,7 @@ impl Cluster {
     pub(crate) fn remove(&mut self, number: u64) -> Result<(), Error> {
         self.change(&Method::DELETE, &format!("/v1/cluster/members/{number}"), &Value::Null)?;
         self.nodes.remove(&number);
-        self.publish_addresses()?;
+        self.publish_addresses();
         self.http.recorder.event(Event::Effect { what: format!("node {number} was removed") });
         Ok(())
     }
@@ -275,18 +274,6 @@ impl Cluster {
 async fn leader(http: &HttpClient, node: u64) -> Option<(u64, u64)> {
     let status = http.look(node, Method::GET, "/v1/cluster", Value::Null).await?;
     Some((status["term"].as_u64()?, status["leader"].as_u64()?))
-}
-
-/// A command that the kernel kills when the thread that started it ends, for whatever reason.
-pub(crate) fn killed_with_us(program: &Path) -> Command {
-    let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL"]).arg(program);
-    command
-}
-
-pub(crate) fn free_addresses() -> Addresses {
-    let free = || format!("127.0.0.1:{}", free_port());
-    Addresses { clients: free(), peers: free() }
 }
 
 fn highest_format_version(program: &Path) -> Result<u64, Error> {

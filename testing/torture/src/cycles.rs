@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tenure_test_databases::tenure;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use crate::cluster::disk::{Disk, Kind};
 use crate::cluster::node::Node;
-use crate::cluster::{free_addresses, killed_with_us};
 use crate::error::Error;
 use crate::history::{Answer, Operation, Route, Row, Span};
 use crate::http_client::HttpClient;
@@ -24,8 +24,6 @@ const START_MAX: Duration = Duration::from_secs(30);
 const OLD_ROWS: usize = 20;
 /// Between two checks whether the node is ready.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Lines of output that are shown if the node does not start.
-const LINES_SHOWN: usize = 5;
 /// Crashes between two lines of progress.
 const PROGRESS_INTERVAL: u64 = 100;
 /// A TTL that does not expire during the test.
@@ -84,9 +82,8 @@ pub fn run(
 ) -> Result<bool, Error> {
     let runtime = Runtime::new().map_err(|error| Error::new("a runtime", error))?;
     let kind = if crash == Crash::Kill { Kind::Folder } else { Kind::Cuttable };
-    let addresses = free_addresses();
-    let http = Arc::new(HttpClient::new(vec![(1, format!("http://{}", addresses.clients))]));
-    let mut node = Node::new(1, addresses, Disk::make(kind, work.join("node-1"))?)?;
+    let mut node = Node::new(Disk::make(kind, work.join("node-1"))?)?;
+    let http = Arc::new(HttpClient::new(vec![(1, format!("http://{}", node.server.address))]));
     let client = |number| CheckingClient { number, ..CheckingClient::default() };
     let mut clients: Vec<CheckingClient> = (0..CLIENTS).map(client).collect();
     let mut rng = fastrand::Rng::with_seed(seed);
@@ -144,14 +141,10 @@ fn start(
     runtime: &Runtime,
 ) -> Result<Result<Duration, Broken>, Error> {
     let begun = Instant::now();
-    let mut command = killed_with_us(program);
-    command.arg("serve");
-    node.start(command, None, false)?;
+    node.start(tenure::command(program))?;
     while !runtime.block_on(http.is_ready(1)) {
-        if begun.elapsed() > START_MAX || node.ended().is_some() {
-            let said = std::fs::read_to_string(node.log()).unwrap_or_default();
-            let lines: Vec<&str> = said.lines().collect();
-            return Ok(Err(lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n")));
+        if begun.elapsed() > START_MAX || node.server.exit_status().is_some() {
+            return Ok(Err(node.server.log_tail()));
         }
         std::thread::sleep(READY_POLL_INTERVAL);
     }
@@ -160,11 +153,11 @@ fn start(
 
 fn crash_node(node: &mut Node, crash: Crash) -> Result<(), Error> {
     if crash == Crash::Kill {
-        node.kill();
+        node.server.kill();
         return Ok(());
     }
     node.disk.power_off()?;
-    node.kill();
+    node.server.kill();
     node.disk.power_on()
 }
 

@@ -8,7 +8,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use tenure_test_databases::free_port;
+use tenure_test_databases::free_address;
+use tenure_test_databases::tenure::TenureServer;
 
 use crate::server::{Process, SHARED_KEY, Server, clean, eventually, run};
 
@@ -61,7 +62,7 @@ fn lock_and_queue_survive_the_loss_of_each_disk_in_turn() {
         std::fs::remove_dir_all(lost.file("data")).unwrap();
         std::fs::create_dir(lost.file("data")).unwrap();
         std::fs::write(lost.file("data/api-key"), SHARED_KEY).unwrap();
-        lost.start_again_without_waiting();
+        lost.start_without_waiting();
         let member = format!("{}={}", member["id"], member["peer"].as_str().unwrap());
         eventually("it is added", || run(&mut other.tenure(["cluster", "add", &member])).code == 0);
         let who = ["who", "-q", "deploy", "--url", lost.own_url()];
@@ -164,14 +165,11 @@ fn leader_with_a_corrupt_log_exits_and_is_replaced() {
 
 /// The first of two nodes, with an empty directory, and its address for clients.
 fn first_of_two(home: &Path) -> (Command, String) {
-    std::fs::write(home.join("secret"), "of all nodes of a test, and only of them").unwrap();
-    let [clients, ours, other] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
-    let peers = format!("1={ours},2={other}");
-    let serve = ["serve", "--listen", &clients, "--data", "data", "--node-id", "1"];
-    let others = ["--peer-listen", &ours, "--peers", &peers, "--peer-secret-file", "secret"];
+    let (mut node, ours) = (TenureServer::new(home, "").unwrap(), free_address());
+    node.join(1, ours, &[(1, ours), (2, free_address())]).unwrap();
     let mut command = clean(crate::server::TENURE, home);
-    command.args(serve).args(others);
-    (command, clients)
+    node.add_settings(&mut command).args(["--data", "data"]);
+    (command, node.address.to_string())
 }
 
 #[test]
@@ -407,7 +405,7 @@ fn node_with_data_ignores_an_outdated_peer_list() {
     let others = peers.map(|peer| format!("{}={}", peer["id"], peer["peer"].as_str().unwrap()));
     let others = others.collect::<Vec<_>>().join(",");
     nodes[2].kill();
-    nodes[2].set_flag("--peers", &others);
+    nodes[2].process.set_flag("--peers", &others);
     nodes[2].start_again();
     nodes[2].stdout_of(&["lock", "deploy", "--", "true"]);
 }
@@ -439,9 +437,7 @@ fn signal_to_all_nodes_does_not_wait_for_holders() {
     nodes.iter().for_each(|node| node.signal(Signal::TERM));
     assert!(nodes.iter_mut().all(|node| node.wait() == Some(0)));
     assert!(began.elapsed() < Duration::from_secs(15), "a drain takes 30 s: {:?}", began.elapsed());
-    std::thread::scope(|scope| {
-        nodes.iter_mut().for_each(|node| drop(scope.spawn(|| node.start_again())));
-    });
+    Server::start_all(&mut nodes);
     for mut holder in holders {
         holder.write("go\n");
         assert_eq!(holder.end().code, 0);

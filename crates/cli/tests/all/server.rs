@@ -1,16 +1,16 @@
 //! A server for a test, and processes that are awaited with a time limit.
 
 use std::cell::Cell;
+use std::convert::identity;
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
-use tenure_test_databases::free_port;
+use tenure_test_databases::tenure::{self, OwnedProcess, TenureServer};
 
 /// The program.
 pub(crate) const TENURE: &str = env!("CARGO_BIN_EXE_tenure");
@@ -23,11 +23,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The data directory of a server.
 const DATA: [&str; 2] = ["--data", "data"];
 
-/// In the directory of a server: by how many seconds its clock is ahead.
-const CLOCK_OFFSET: &str = "clock-offset";
-/// The dynamic linker replaces `$LIB`.
-const LIBFAKETIME: &str = "/usr/$LIB/faketime/libfaketimeMT.so.1";
-
 thread_local! {
     /// `TENURE_SUPERVISOR` for the programs that this thread starts.
     pub(crate) static SUPERVISOR: Cell<Option<&'static str>> = const { Cell::new(None) };
@@ -35,11 +30,9 @@ thread_local! {
 
 /// A server in a directory of its own.
 pub(crate) struct Server {
-    process: Child,
+    pub(crate) process: TenureServer,
     pub(crate) url: String,
     pub(crate) home: tempfile::TempDir,
-    /// The flags that it was started with.
-    flags: Vec<String>,
 }
 
 /// API key of all nodes of a cluster.
@@ -47,7 +40,7 @@ pub(crate) const SHARED_KEY: &str = "a-key-for-all-servers-of-a-test";
 
 impl Server {
     pub(crate) fn start() -> Self {
-        Self::start_in(tempfile::tempdir().unwrap(), "127.0.0.1:0", &[])
+        Self::new(tempfile::tempdir().unwrap(), "", &DATA).started()
     }
 
     /// With a self-signed certificate for this name.
@@ -58,7 +51,7 @@ impl Server {
         std::fs::write(&certificate, made.cert.pem()).unwrap();
         std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
         let flags = ["--tls-cert", "server.crt", "--tls-key", "server.key"];
-        Self::start_in(home, "127.0.0.1:0", &flags)
+        Self::new(home, "", &[&DATA[..], &flags].concat()).started()
     }
 
     /// With its locks in a database.
@@ -68,11 +61,8 @@ impl Server {
 
     /// With its locks in a database, and further flags.
     pub(crate) fn start_over_with(store: &str, more: &[&str]) -> Self {
-        let home = tempfile::tempdir().unwrap();
-        std::fs::create_dir(home.path().join("data")).unwrap();
-        std::fs::write(home.path().join("data/api-key"), SHARED_KEY).unwrap();
-        let flags = ["--store", store, "--api-key-file", "data/api-key"];
-        Self::launched(home, "127.0.0.1:0", &[&flags, more].concat())
+        let flags = [&["--store", store], more].concat();
+        Self::new(tempfile::tempdir().unwrap(), "", &flags).with_shared_key().started()
     }
 
     /// A cluster of `count` nodes with one API key. The URL of each client names all nodes.
@@ -82,16 +72,12 @@ impl Server {
 
     /// A cluster in these directories, of which the first may contain data.
     pub(crate) fn start_nodes(homes: Vec<tempfile::TempDir>) -> Vec<Self> {
-        let address = |_: &_| SocketAddr::from(([127, 0, 0, 1], free_port()));
-        let peers: Vec<_> = homes.iter().map(address).collect();
-        let starting = homes.into_iter().zip(1..).map(|(home, node)| {
-            let peers = peers.clone();
-            std::thread::spawn(move || Self::start_node(home, node, &peers))
-        });
-        // All of them at once, because each waits for the others.
-        let starting: Vec<_> = starting.collect();
-        let mut nodes: Vec<Self> = starting.into_iter().map(|node| node.join().unwrap()).collect();
-        let urls: Vec<_> = nodes.iter().map(|node| node.url.clone()).collect();
+        let node = |home| Self::new(home, "[doubledutch]\nenabled = true\n", &DATA);
+        let mut nodes: Vec<_> = homes.into_iter().map(node).map(Self::with_shared_key).collect();
+        tenure::form_cluster(nodes.iter_mut().map(|node| &mut node.process), identity).unwrap();
+        Self::start_all(&mut nodes);
+        let urls: Vec<_> =
+            nodes.iter().map(|node| format!("http://{}", node.process.address)).collect();
         for (place, node) in nodes.iter_mut().enumerate() {
             let mut known = urls.clone();
             known.rotate_left(place);
@@ -100,31 +86,11 @@ impl Server {
         nodes
     }
 
-    fn start_node(home: tempfile::TempDir, node: usize, peers: &[SocketAddr]) -> Self {
-        std::fs::create_dir_all(home.path().join("data")).unwrap();
-        std::fs::write(home.path().join("data/api-key"), SHARED_KEY).unwrap();
-        std::fs::write(home.path().join("secret"), "of all nodes of a test, and only of them")
-            .unwrap();
-        std::fs::write(home.path().join("doubledutch.toml"), "[doubledutch]\nenabled = true\n")
-            .unwrap();
-        let (node, listen) = (node.to_string(), peers[node - 1].to_string());
-        let pairs = peers.iter().zip(1..).map(|(peer, node)| format!("{node}={peer}"));
-        let peers = pairs.collect::<Vec<_>>().join(",");
-        let flags = ["--node-id", &node, "--peer-listen", &listen, "--peers", &peers];
-        let files = [
-            "--config",
-            "doubledutch.toml",
-            "--peer-secret-file",
-            "secret",
-            "--api-key-file",
-            "data/api-key",
-        ];
-        Self::start_in(home, "127.0.0.1:0", &[&flags[..], &files].concat())
-    }
-
     /// A single server on a directory with data, at the URL of an earlier server.
     pub(crate) fn start_at(url: &str, home: tempfile::TempDir) -> Self {
-        Self::start_in(home, url.strip_prefix("http://").unwrap(), &[])
+        let mut server = Self::new(home, "", &DATA);
+        server.process.address = url.strip_prefix("http://").unwrap().parse().unwrap();
+        server.started()
     }
 
     /// Kills the server and returns its directory.
@@ -133,19 +99,28 @@ impl Server {
         std::mem::replace(&mut self.home, tempfile::tempdir().unwrap())
     }
 
-    fn start_in(home: tempfile::TempDir, listen: &str, flags: &[&str]) -> Self {
-        Self::launched(home, listen, &[&DATA, flags].concat())
+    fn new(home: tempfile::TempDir, config: &str, flags: &[&str]) -> Self {
+        let mut process = TenureServer::new(home.path(), config).unwrap();
+        process.flags.extend(flags.iter().map(ToString::to_string));
+        Server { process, url: String::new(), home }
     }
 
-    fn launched(home: tempfile::TempDir, listen: &str, flags: &[&str]) -> Self {
-        let (process, url) = launch(home.path(), listen, flags);
-        Server { process, url, home, flags: flags.iter().map(ToString::to_string).collect() }
+    fn with_shared_key(mut self) -> Self {
+        std::fs::create_dir_all(self.file("data")).unwrap();
+        std::fs::write(self.file("data/api-key"), SHARED_KEY).unwrap();
+        self.process.set_flag("--api-key-file", "data/api-key");
+        self
+    }
+
+    fn started(mut self) -> Self {
+        self.start_without_waiting();
+        self.url = self.process.await_serving().unwrap();
+        self
     }
 
     /// Kills the server, like a power failure.
     pub(crate) fn kill(&mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
+        self.process.kill();
     }
 
     /// Kills the server and restarts it with its data and address.
@@ -156,17 +131,20 @@ impl Server {
 
     /// Restarts a server that has ended, with its data and address.
     pub(crate) fn start_again(&mut self) {
-        let own = self.own_url().strip_prefix("http://").unwrap();
-        let flags: Vec<&str> = self.flags.iter().map(String::as_str).collect();
-        self.process = launch(self.home.path(), own, &flags).0;
+        Self::start_all(std::slice::from_mut(self));
+    }
+
+    /// Like [`Self::start_again`], for nodes that wait for each other.
+    pub(crate) fn start_all(servers: &mut [Self]) {
+        servers.iter_mut().for_each(Self::start_without_waiting);
+        for server in servers {
+            server.process.await_serving().unwrap();
+        }
     }
 
     /// Like [`Self::start_again`], for a node that does not serve until it is added.
-    pub(crate) fn start_again_without_waiting(&mut self) {
-        let (home, own) = (self.home.path(), self.own_url().strip_prefix("http://").unwrap());
-        let mut command = clean(TENURE, home);
-        command.args(["serve", "--listen", own]).args(&self.flags);
-        self.process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    pub(crate) fn start_without_waiting(&mut self) {
+        self.process.start(&mut in_home(tenure::command(TENURE), self.home.path())).unwrap();
     }
 
     /// The URL without those of the other nodes.
@@ -174,25 +152,18 @@ impl Server {
         self.url.split(',').next().unwrap()
     }
 
-    /// Changes a flag for the next start.
-    pub(crate) fn set_flag(&mut self, name: &str, value: &str) {
-        let place = self.flags.iter().position(|flag| flag == name).unwrap();
-        value.clone_into(&mut self.flags[place + 1]);
-    }
-
     /// Steps the server's clock. The first call takes effect with the next start.
     pub(crate) fn set_date(&self, date: SystemTime) {
         let seconds =
             |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs_f64();
         let offset = seconds(date) - seconds(SystemTime::now());
-        std::fs::write(self.file("next-offset"), format!("{offset:+.0}")).unwrap();
-        std::fs::rename(self.file("next-offset"), self.file(CLOCK_OFFSET)).unwrap();
+        self.process.set_clock(offset.round() as i64).unwrap();
     }
 
     /// Waits for the exit of the server and returns its status.
     pub(crate) fn wait(&mut self) -> Option<i32> {
-        eventually("the server ends", || self.process.try_wait().unwrap().is_some());
-        self.process.wait().unwrap().code()
+        eventually("the server ends", || self.process.exit_status().is_some());
+        self.process.exit_status().unwrap().code()
     }
 
     /// The program with the URL and the API key of the server.
@@ -231,7 +202,7 @@ impl Server {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        kill(self.process.id(), signal);
+        kill(self.process.process_id(), signal);
     }
 
     pub(crate) fn file(&self, name: &str) -> PathBuf {
@@ -246,47 +217,6 @@ impl Server {
     }
 }
 
-/// Starts a server and waits until it prints its URL.
-fn launch(home: &Path, listen: &str, flags: &[&str]) -> (Child, String) {
-    let mut command = clean(TENURE, home);
-    if home.join(CLOCK_OFFSET).exists() {
-        command
-            .env("LD_PRELOAD", LIBFAKETIME)
-            .env("FAKETIME_TIMESTAMP_FILE", home.join(CLOCK_OFFSET));
-        command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("FAKETIME_NO_CACHE", "1");
-    }
-    let mut process = command
-        .args(["serve", "--listen", listen])
-        .args(flags)
-        .env("TENURE_CONFIG", empty_config(home))
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
-    let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
-    let said = lines.find_map(|line| {
-        let line = line.unwrap();
-        line.split_once(" serving at ").map(|(_, url)| url.to_owned())
-    });
-    let url = said.expect("the server says where it serves");
-    // The server continues to print, and must not find the pipe closed.
-    std::thread::spawn(move || lines.for_each(drop));
-    (process, url)
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-fn empty_config(home: &Path) -> PathBuf {
-    let path = home.join("tenure.toml");
-    std::fs::write(&path, "").unwrap();
-    path
-}
-
 /// A program with the default action for every signal. Tests may run where some are ignored, which programs inherit:
 /// under nohup(1), or in the background of a script.
 pub(crate) fn with_default_signals(program: &str) -> Command {
@@ -298,11 +228,11 @@ pub(crate) fn with_default_signals(program: &str) -> Command {
 /// Without the settings of the user who runs the tests.
 pub(crate) fn clean(program: &str, home: &Path) -> Command {
     let mut command = with_default_signals(program);
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("TENURE_") {
-            command.env_remove(name);
-        }
-    }
+    tenure::remove_settings(&mut command);
+    in_home(command, home)
+}
+
+fn in_home(mut command: Command, home: &Path) -> Command {
     command.envs(SUPERVISOR.get().map(|name| ("TENURE_SUPERVISOR", name)));
     command.env("HOME", home).env("XDG_CONFIG_HOME", home).env("USER", "ann").current_dir(home);
     command
@@ -330,7 +260,7 @@ pub(crate) fn run_with_input(command: &mut Command, input: &str) -> Done {
 
 /// A running program.
 pub(crate) struct Process {
-    child: Child,
+    child: OwnedProcess,
     input: Option<ChildStdin>,
     lines: Receiver<String>,
     errors: Receiver<String>,
@@ -347,11 +277,11 @@ impl Process {
         let input = child.stdin.take();
         let output = lines(child.stdout.take().unwrap());
         let errors = lines(child.stderr.take().unwrap());
-        Process { child, input, lines: output, errors }
+        Process { child: OwnedProcess(child), input, lines: output, errors }
     }
 
     pub(crate) fn id(&self) -> u32 {
-        self.child.id()
+        self.child.0.id()
     }
 
     pub(crate) fn write(&mut self, text: &str) {
@@ -392,11 +322,11 @@ impl Process {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        kill(self.child.id(), signal);
+        kill(self.child.0.id(), signal);
     }
 
     pub(crate) fn has_ended(&mut self) -> bool {
-        self.child.try_wait().unwrap().is_some()
+        self.child.0.try_wait().unwrap().is_some()
     }
 
     /// Waits for its end, and reads the rest.
@@ -409,7 +339,7 @@ impl Process {
         use std::os::unix::process::ExitStatusExt;
         let give_up = Instant::now() + span;
         assert!(wait_until(give_up, || self.has_ended()), "it did not end in time");
-        let status = self.child.wait().unwrap();
+        let status = self.child.0.wait().unwrap();
         let stdout = rest(&self.lines, give_up);
         let stderr = rest(&self.errors, give_up);
         let code = status.code().unwrap_or_else(|| -status.signal().unwrap());
@@ -442,13 +372,6 @@ fn lines(from: impl Read + Send + 'static) -> Receiver<String> {
         }
     });
     lines
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 /// Waits until the condition is true.

@@ -136,7 +136,7 @@ async fn slow_and_unreachable_upstreams_get_different_statuses() {
     let slow = guard(start(service).await, directory.path(), SHORT_WAIT).await;
     assert_eq!(problem(send(slow, 1, "").await).await, (504, "unknown".to_owned()));
     // No server listens on that port any more.
-    let nobody = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let nobody = tenure_test_databases::free_address();
     let gone = guard(nobody, directory.path(), LONG_TIMEOUT).await;
     assert_eq!(problem(send(gone, 1, "").await).await, (503, "unavailable".to_owned()));
     // A service that accepts the request and disconnects.

@@ -1,14 +1,13 @@
 //! Statements that arrive after the client has given them up, and the number of statements that a lock takes.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use tenure_rowlock::{AtomicKey, Database, Engine, Error, Refusal, Rows, Take};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tenure_test_databases::loopback;
+use tenure_test_databases::proxy::Proxy;
 
 use crate::fixture::{Fixture, Server, eventually, ours, resources};
 
@@ -17,35 +16,36 @@ const QUIET: Duration = Duration::from_secs(3_600);
 
 /// A proxy to a database that counts requests, and can hold them back.
 struct CountingProxy {
-    port: u16,
+    tcp: Proxy,
     passed: Arc<AtomicUsize>,
-    limit_sender: watch::Sender<usize>,
+    limit: Arc<(Mutex<usize>, Condvar)>,
 }
 
 impl CountingProxy {
-    async fn to(server: u16) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = listener.local_addr().unwrap().port();
-        let (passed, limit_sender) =
-            (Arc::new(AtomicUsize::new(0)), watch::Sender::new(usize::MAX));
-        let (counter, limit) = (passed.clone(), limit_sender.subscribe());
-        tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                let server = TcpStream::connect(("127.0.0.1", server)).await.unwrap();
-                tokio::spawn(forward(client, server, counter.clone(), limit.clone()));
-            }
-        });
-        CountingProxy { port, passed, limit_sender }
+    fn to(server: u16) -> Self {
+        let passed = Arc::new(AtomicUsize::new(0));
+        let limit = Arc::new((Mutex::new(usize::MAX), Condvar::new()));
+        let (counter, shared) = (passed.clone(), limit.clone());
+        // A client sends its next request after the response to the last one, so each chunk is one request.
+        let admit = move |_: &[u8]| {
+            let (limit, raised) = &*shared;
+            let is_reached = |limit: &mut usize| counter.load(Ordering::SeqCst) >= *limit;
+            let _limit = raised.wait_while(limit.lock().unwrap(), is_reached).unwrap();
+            counter.fetch_add(1, Ordering::SeqCst);
+        };
+        let tcp = Proxy::start(loopback(server), move |flow| flow.forward_after(&admit));
+        CountingProxy { tcp, passed, limit }
     }
 
     /// Lets this many further requests pass, and holds back the rest.
     fn hold_after(&self, requests: usize) {
-        self.limit_sender.send_replace(self.passed.load(Ordering::SeqCst) + requests);
+        *self.limit.0.lock().unwrap() = self.passed.load(Ordering::SeqCst) + requests;
     }
 
     /// Forwards the requests that were held back, even if their client has disconnected.
     fn let_go(&self) {
-        self.limit_sender.send_replace(usize::MAX);
+        *self.limit.0.lock().unwrap() = usize::MAX;
+        self.limit.1.notify_all();
     }
 
     /// Counts the requests of an operation.
@@ -53,30 +53,6 @@ impl CountingProxy {
         let before = self.passed.load(Ordering::SeqCst);
         act.await;
         self.passed.load(Ordering::SeqCst) - before
-    }
-}
-
-/// A client sends its next request after the response to the last one, so each read from the socket is one
-/// request.
-async fn forward(
-    client: TcpStream,
-    server: TcpStream,
-    passed: Arc<AtomicUsize>,
-    mut limit: watch::Receiver<usize>,
-) {
-    let ((mut client, mut answers_to), (mut answers, mut server)) =
-        (client.into_split(), server.into_split());
-    tokio::spawn(async move { copy(&mut answers, &mut answers_to).await });
-    let mut request = vec![0; 64 * 1024];
-    while let Ok(length) = client.read(&mut request).await {
-        let may_pass = |limit: &usize| passed.load(Ordering::SeqCst) < *limit;
-        if limit.wait_for(may_pass).await.is_err() || length == 0 {
-            return;
-        }
-        passed.fetch_add(1, Ordering::SeqCst);
-        if server.write_all(&request[..length]).await.is_err() {
-            return;
-        }
     }
 }
 
@@ -94,8 +70,8 @@ impl ProxiedRows {
     async fn new(server: &'static Server) -> Self {
         let fixture = Fixture::new(server).await;
         let port = server.port();
-        let proxy = CountingProxy::to(port).await;
-        let (direct, both) = (format!("@127.0.0.1:{port}"), format!("@127.0.0.1:{}", proxy.port));
+        let proxy = CountingProxy::to(port);
+        let (direct, both) = (format!("@127.0.0.1:{port}"), format!("@{}", proxy.tcp.address));
         let url = fixture.url.replace(&direct, &format!("{both},127.0.0.1:{port}"));
         let before = connections(&fixture).await;
         let database = Database::connect(&format!("{url}?timeout=4")).await.unwrap();

@@ -12,8 +12,7 @@ use tenure_store::{
     Cursor, Event, Expected, OpenError, Prefix, StoreError, Survives, Topic, WatchError, Written,
 };
 use tenure_test_databases::etcd::{Certificates, Etcd};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tenure_test_databases::{loopback, proxy};
 
 use crate::log_capture;
 use crate::operations::{
@@ -373,27 +372,15 @@ async fn a_compacted_deletion_causes_a_resync() {
 #[tokio::test]
 async fn idle_connections_send_no_pings() {
     let etcd = Etcd::start(1).unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    let sent = Arc::new(AtomicUsize::new(0));
-    let (port, counted) = (etcd.members[0].port, sent.clone());
-    tokio::spawn(async move {
-        let (mut client, _) = listener.accept().await.unwrap();
-        let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-        let (mut from_client, mut to_client) = client.split();
-        let (mut from_server, mut to_server) = server.split();
-        let requests = async {
-            let mut bytes = [0; 4096];
-            loop {
-                let length = from_client.read(&mut bytes).await.unwrap();
-                counted.fetch_add(length, Ordering::Relaxed);
-                to_server.write_all(&bytes[..length]).await.unwrap();
-            }
-        };
-        let answers = tokio::io::copy(&mut from_server, &mut to_client);
-        futures::future::join(requests, answers).await;
+    let (sent, connections) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let (counted, connected) = (sent.clone(), connections.clone());
+    let proxy = proxy::Proxy::start(loopback(etcd.members[0].port), move |flow| {
+        if flow.direction == proxy::Direction::Requests {
+            connected.fetch_add(1, Ordering::Relaxed);
+        }
+        flow.forward_after(|bytes| _ = counted.fetch_add(bytes.len(), Ordering::Relaxed))
     });
-    let store = open(&format!("etcd://{address}")).await;
+    let store = open(&format!("etcd://{}", proxy.address)).await;
     create(&*store, "k").await;
     // Real time: by then, HTTP/2 has finished everything that belongs to the last answer.
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -402,6 +389,7 @@ async fn idle_connections_send_no_pings() {
     tokio::time::sleep(Duration::from_secs(11)).await;
     assert_eq!(sent.load(Ordering::Relaxed), before);
     assert_eq!(text(&*store, "k").await, "first");
+    assert_eq!(connections.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test]

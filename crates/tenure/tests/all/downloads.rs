@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tenure::{Event, Op, Tenure};
+use tenure_test_databases::proxy::Direction;
 
-use crate::proxy::Direction;
 use crate::world::{KEY, Server, soon};
 
 /// The delay of each 16 KiB. A large row then takes 7 s, longer than the time limit of a small response.

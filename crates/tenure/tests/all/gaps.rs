@@ -29,7 +29,7 @@ pub(crate) async fn a_copy_follows(mut server: Server) {
     follower.is_equal(&tenure.table("t")).await;
 
     // The copy receives nothing of this before the server is restarted.
-    server.proxy.lead_to(None);
+    server.proxy.tcp.lead_to(None);
     let elsewhere = server.direct_client().await;
     assert!(!write_much(elsewhere.table("t"), 0, 15).await.is_empty());
     server.stop();

@@ -99,7 +99,7 @@ async fn a_disconnected_holder_stops_before_the_next_grant() {
         async move { next.lock("a").acquire().await.unwrap() }
     });
     until(&mut changes, ActionName::Queued).await;
-    server.proxy.lead_to(None);
+    server.proxy.tcp.lead_to(None);
     let stopped = soon(grant.protect(std::future::pending::<()>())).await;
     assert_eq!(stopped.unwrap_err().reason, LossReason::Unreachable);
     assert!(!waiting.is_finished(), "two clients held the lock");
@@ -251,7 +251,7 @@ async fn an_unreachable_server_is_tried_until_the_retry_limit() {
 async fn the_next_server_of_the_url_is_used_when_the_first_is_gone() {
     let (mut first, second) = (Server::start("memory"), Server::start("memory"));
     first.stop();
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let nobody = tenure_test_databases::free_address();
     let url = format!("http://{nobody},{}", second.url());
     let tenure = Tenure::at(&url).api_key(KEY).connect().await.unwrap();
     tenure.lock("a").acquire().await.unwrap().release().await.unwrap();
@@ -365,6 +365,6 @@ async fn an_interrupted_backup_is_an_error() {
         matches!(&refused, Error::Unavailable { why, .. } if why.contains("incomplete")),
         "{refused}"
     );
-    server.proxy.lead_to(None);
+    server.proxy.tcp.lead_to(None);
     assert!(soon(all(tenure.admin().backup())).await.is_err());
 }

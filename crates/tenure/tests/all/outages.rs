@@ -6,6 +6,7 @@ use std::time::Duration;
 use tenure::api::ActionName;
 use tenure::config::{Settings, read_key_file};
 use tenure::{Connect, ConnectError, Error, Grant, Outage, Reachability, State, Tenure};
+use tenure_test_databases::proxy::Proxy;
 
 use crate::world::{KEY, Server, soon, until, wait_until, watch};
 
@@ -154,34 +155,14 @@ fn connect_with(server: &Server, key: &Path) -> Connect {
     Tenure::at(&server.url()).settings(Settings { api_key, ..Settings::default() })
 }
 
-/// A forward proxy that records the first lines of requests and passes them on.
-async fn forward(
-    listener: tokio::net::TcpListener,
-    heads: tokio::sync::mpsc::UnboundedSender<String>,
-) {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    while let Ok((mut client, _)) = listener.accept().await {
-        let heads = heads.clone();
-        tokio::spawn(async move {
-            let mut request = vec![0; 16 * 1024];
-            let read = client.read(&mut request).await?;
-            let head = String::from_utf8_lossy(&request[..read]).into_owned();
-            let server = head.split("://").nth(1).and_then(|url| url.split('/').next());
-            let mut server = tokio::net::TcpStream::connect(server.unwrap_or_default()).await?;
-            server.write_all(&request[..read]).await?;
-            let _unread = heads.send(head);
-            tokio::io::copy_bidirectional(&mut client, &mut server).await
-        });
-    }
-}
-
 #[tokio::test]
 async fn requests_use_the_configured_proxy_and_headers() {
     let server = Server::start("memory");
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let proxy = format!("http://{}", listener.local_addr().unwrap());
     let (heads, mut asked) = tokio::sync::mpsc::unbounded_channel();
-    tokio::spawn(forward(listener, heads));
+    let recording = Proxy::start(server.proxy.tcp.address, move |flow| {
+        flow.forward_after(|head| drop(heads.send(String::from_utf8_lossy(head).into_owned())))
+    });
+    let proxy = format!("http://{}", recording.address);
     let connect = server.connect().proxy(&proxy).header("X-Login", "open sesame");
     let tenure = soon(connect.connect()).await.unwrap();
     let head = soon(asked.recv()).await.unwrap();

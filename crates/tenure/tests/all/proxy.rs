@@ -2,34 +2,23 @@
 
 mod open_requests;
 
-use std::net::SocketAddr;
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::Runtime;
-use tokio::sync::watch;
+use tenure_test_databases::proxy::{Direction, Flow, Proxy};
 
 use open_requests::OpenRequests;
 
-/// A running proxy.
-pub(crate) struct Proxy {
-    pub(crate) address: SocketAddr,
+/// A proxy that knows the requests of the library.
+pub(crate) struct FaultyProxy {
+    pub(crate) tcp: Proxy,
     plan: Arc<Plan>,
-    runtime: Option<Runtime>,
 }
 
-/// One direction of a connection.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Direction {
-    Requests,
-    Responses,
-}
-
+#[derive(Default)]
 struct Plan {
-    server: Mutex<Option<SocketAddr>>,
     /// Answers to this many requests with this text are lost.
     lost: Mutex<(String, usize)>,
     /// The answer to all requests in place of the server's.
@@ -44,39 +33,21 @@ struct Plan {
     accepted: AtomicUsize,
     /// Responses to acquires so far.
     acquires: AtomicUsize,
-    /// Changes with each cut, which ends the open connections.
-    cuts: watch::Sender<u64>,
 }
 
-impl Proxy {
+impl FaultyProxy {
     pub(crate) fn start() -> Self {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build()
-            .unwrap();
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        listener.set_nonblocking(true).unwrap();
-        let address = listener.local_addr().unwrap();
-        let plan = Arc::new(Plan {
-            server: Mutex::new(None),
-            lost: Mutex::new((String::new(), 0)),
-            instead: Mutex::default(),
-            slow: Mutex::default(),
-            refuses_websockets: AtomicBool::new(false),
-            cut_after: Mutex::default(),
-            accepted: AtomicUsize::new(0),
-            acquires: AtomicUsize::new(0),
-            cuts: watch::channel(0).0,
+        let plan = Arc::<Plan>::default();
+        let shared = plan.clone();
+        let tcp = Proxy::with_handlers(move || {
+            let (plan, open) = (shared.clone(), Mutex::default());
+            plan.accepted.fetch_add(1, Ordering::Relaxed);
+            move |flow: &Flow| match flow.direction {
+                Direction::Requests => plan.forward_requests(flow, &open),
+                Direction::Responses => plan.forward_responses(flow, &open),
+            }
         });
-        runtime.spawn(accept(listener, plan.clone()));
-        Proxy { address, plan, runtime: Some(runtime) }
-    }
-
-    /// Connects to this server from now on; `None`: cuts all connections.
-    pub(crate) fn lead_to(&self, server: Option<SocketAddr>) {
-        *self.plan.server.lock().unwrap() = server;
-        self.plan.cuts.send_modify(|cuts| *cuts += 1);
+        FaultyProxy { tcp, plan }
     }
 
     /// Loses the next answers to requests that contain `text`. The requests reach the server.
@@ -90,7 +61,7 @@ impl Proxy {
             format!("HTTP/1.1 {head}\r\ncontent-length: 2\r\nconnection: close\r\n\r\nno")
         });
         *self.plan.instead.lock().unwrap() = answer;
-        self.plan.cuts.send_modify(|cuts| *cuts += 1);
+        self.tcp.cut();
     }
 
     /// Delays answers from now on.
@@ -108,7 +79,7 @@ impl Proxy {
         *self.plan.cut_after.lock().unwrap() = Some((direction, bytes));
     }
 
-    /// Whether the cut of [`Proxy::cut_after`] has happened.
+    /// Whether the cut of [`Self::cut_after`] has happened.
     pub(crate) fn has_cut(&self) -> bool {
         self.plan.cut_after.lock().unwrap().is_none()
     }
@@ -129,84 +100,49 @@ impl Proxy {
     }
 }
 
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        // Tests drop it inside a runtime of their own, where waiting is not allowed.
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
-    }
-}
-
-async fn accept(listener: std::net::TcpListener, plan: Arc<Plan>) {
-    let listener = TcpListener::from_std(listener).unwrap();
-    while let Ok((client, _)) = listener.accept().await {
-        let server = *plan.server.lock().unwrap();
-        let Some(server) = server else { continue };
-        let plan = plan.clone();
-        plan.accepted.fetch_add(1, Ordering::Relaxed);
-        tokio::spawn(async move {
-            let mut cuts = plan.cuts.subscribe();
-            tokio::select! {
-                _ = cuts.changed() => {}
-                _ = carry(client, server, &plan) => {}
-            }
-        });
-    }
-}
-
-async fn carry(mut client: TcpStream, server: SocketAddr, plan: &Plan) -> std::io::Result<()> {
-    let mut server = TcpStream::connect(server).await?;
-    let (mut request, mut answer) = ([0; 16 * 1024], [0; 16 * 1024]);
-    let mut open = OpenRequests::default();
-    let instead = plan.instead.lock().unwrap().clone();
-    if let Some(instead) = instead {
-        let _head = client.read(&mut request).await?;
-        client.write_all(instead.as_bytes()).await?;
-        return client.shutdown().await;
-    }
-    loop {
-        tokio::select! {
-            read = client.read(&mut request) => {
-                let bytes = &request[..read?];
-                if bytes.is_empty() {
-                    return Ok(());
-                }
-                let is_refused = plan.refuses_websockets.load(Ordering::Relaxed)
-                    && bytes.starts_with(b"GET /v1/websocket ");
-                if is_refused {
-                    let refusal = b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n";
-                    client.write_all(refusal).await?;
-                    continue;
-                }
-                open.add(bytes);
-                if let Some(last) = plan.before_cut(Direction::Requests, bytes) {
-                    return server.write_all(last).await;
-                }
-                server.write_all(bytes).await?;
-            }
-            read = server.read(&mut answer) => {
-                let bytes = &answer[..read?];
-                let answered = open.take_answered(bytes);
-                let acquires = answered.iter().filter(|request| request.contains("/acquire"));
-                plan.acquires.fetch_add(acquires.count(), Ordering::Relaxed);
-                let is_lost = answered.iter().any(|request| plan.is_lost(request));
-                if bytes.is_empty() || is_lost {
-                    return Ok(());
-                }
-                let slow = *plan.slow.lock().unwrap();
-                // Real time: the delay of a network.
-                tokio::time::sleep(slow).await;
-                if let Some(last) = plan.before_cut(Direction::Responses, bytes) {
-                    return client.write_all(last).await;
-                }
-                client.write_all(bytes).await?;
-            }
-        }
-    }
-}
-
 impl Plan {
+    fn forward_requests(&self, flow: &Flow, open: &Mutex<OpenRequests>) -> io::Result<()> {
+        let instead = self.instead.lock().unwrap().clone();
+        for bytes in flow.chunks() {
+            if let Some(instead) = &instead {
+                return flow.reply(instead.as_bytes()).and(flow.cut());
+            }
+            let is_websocket = bytes.starts_with(b"GET /v1/websocket ");
+            if is_websocket && self.refuses_websockets.load(Ordering::Relaxed) {
+                flow.reply(b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n")?;
+                continue;
+            }
+            // Locked until after a cut, so that no response passes before it.
+            let mut open = open.lock().unwrap();
+            open.add(&bytes);
+            if let Some(last) = self.before_cut(flow.direction, &bytes) {
+                return flow.forward(last).and(flow.cut());
+            }
+            drop(open);
+            flow.forward(&bytes)?;
+        }
+        flow.cut()
+    }
+
+    fn forward_responses(&self, flow: &Flow, open: &Mutex<OpenRequests>) -> io::Result<()> {
+        for bytes in flow.chunks() {
+            let answered = open.lock().unwrap().take_answered(&bytes);
+            let acquires = answered.iter().filter(|request| request.contains("/acquire"));
+            self.acquires.fetch_add(acquires.count(), Ordering::Relaxed);
+            if answered.iter().any(|request| self.is_lost(request)) {
+                break;
+            }
+            let slow = *self.slow.lock().unwrap();
+            // Real time: the delay of a network.
+            std::thread::sleep(slow);
+            if let Some(last) = self.before_cut(flow.direction, &bytes) {
+                return flow.forward(last).and(flow.cut());
+            }
+            flow.forward(&bytes)?;
+        }
+        flow.cut()
+    }
+
     /// Counts these bytes. If the connection is cut within them, returns those that pass.
     fn before_cut<'a>(&self, direction: Direction, bytes: &'a [u8]) -> Option<&'a [u8]> {
         let mut cut_after = self.cut_after.lock().unwrap();

@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures::future::{join_all, try_join_all};
 use tenure::api::{ActionName, ChangeEvent};
 use tenure::{Event, Tenure, blocking};
+use tenure_test_databases::proxy::Direction;
 
-use crate::proxy::Direction;
 use crate::world::{KEY, SOON, Server, soon, until, watch};
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use tenure::testing::{self, Script};
 use tenure::{Connect, Cursor, Event, RETRY_DEFAULT, Tenure, api};
 use tenure_server::{Config, Overrides, Service, StoreText};
 
-use crate::proxy::Proxy;
+use crate::proxy::FaultyProxy;
 
 /// The API key of all test servers, with all roles.
 pub(crate) const KEY: &str = "a-key-for-tests-only";
@@ -73,7 +73,7 @@ pub(crate) async fn connect(url: &str) -> Tenure {
 
 /// A server behind a proxy, on a thread of its own.
 pub(crate) struct Server {
-    pub(crate) proxy: Proxy,
+    pub(crate) proxy: FaultyProxy,
     dir: TempDir,
     overrides: Overrides,
     address: Option<SocketAddr>,
@@ -115,7 +115,7 @@ impl Server {
         };
         change(&mut overrides);
         let mut server =
-            Server { proxy: Proxy::start(), dir, overrides, address: None, running: None };
+            Server { proxy: FaultyProxy::start(), dir, overrides, address: None, running: None };
         server.run();
         server
     }
@@ -127,7 +127,7 @@ impl Server {
 
     /// `http://127.0.0.1:port`, the same for the server's whole life.
     pub(crate) fn url(&self) -> String {
-        format!("http://{}", self.proxy.address)
+        format!("http://{}", self.proxy.tcp.address)
     }
 
     pub(crate) fn connect(&self) -> Connect {
@@ -155,7 +155,7 @@ impl Server {
 
     /// Stops the server and cuts its connections. Its data on disk stays.
     pub(crate) fn stop(&mut self) {
-        self.proxy.lead_to(None);
+        self.proxy.tcp.lead_to(None);
         if let Some(running) = self.running.take() {
             drop(running.stop);
             running.thread.join().unwrap();
@@ -164,7 +164,7 @@ impl Server {
 
     /// Cuts all connections; new ones reach the same server.
     pub(crate) fn cut(&self) {
-        self.proxy.lead_to(self.address);
+        self.proxy.tcp.lead_to(self.address);
     }
 
     /// Starts it again on the same data.
@@ -173,7 +173,7 @@ impl Server {
         let (running, address) = Running::start(config);
         self.running = Some(running);
         self.address = Some(address);
-        self.proxy.lead_to(Some(address));
+        self.proxy.tcp.lead_to(Some(address));
     }
 }
 

@@ -5,7 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
+use std::net::Ipv4Addr;
 use std::process::{Child, Command, Stdio};
+
+use tenure_test_databases::tenure;
 
 use crate::error::{Error, tool};
 
@@ -45,8 +48,8 @@ impl Network {
         Ok(Network { namespaces: BTreeMap::new() })
     }
 
-    pub(crate) fn address(node: u64) -> String {
-        format!("10.99.0.{node}")
+    pub(crate) fn address(node: u64) -> Ipv4Addr {
+        Ipv4Addr::new(10, 99, 0, u8::try_from(node).expect("a history has few nodes"))
     }
 
     /// Creates the namespace of one more node.
@@ -74,7 +77,7 @@ impl Network {
 
     /// Returns a command that runs in the namespace of a node.
     pub(crate) fn within(&self, node: u64, program: &str) -> Command {
-        let mut command = Command::new("nsenter");
+        let mut command = tenure::command("nsenter");
         command.arg(format!("--net=/proc/{}/ns/net", self.namespaces[&node].id())).arg(program);
         command
     }

@@ -70,7 +70,7 @@ pub(crate) fn inject(
 pub(crate) fn finish_upgrade(cluster: &mut Cluster) -> Result<(), Error> {
     cluster.stop_using_old_program();
     for number in cluster.http.nodes() {
-        cluster.nodes.get_mut(&number).expect("it is a node").kill();
+        cluster.nodes.get_mut(&number).expect("it is a node").server.kill();
         start_again(cluster, &[number])?;
     }
     cluster.await_new_format()
@@ -82,7 +82,7 @@ fn rest(rng: &mut fastrand::Rng, least: u64, most: u64) {
 
 fn kill(cluster: &mut Cluster, victims: &[u64], rng: &mut fastrand::Rng) -> Result<(), Error> {
     for victim in victims {
-        cluster.nodes.get_mut(victim).expect("it is a node").kill();
+        cluster.nodes.get_mut(victim).expect("it is a node").server.kill();
         cluster.http.recorder.event(Event::Killed { node: *victim });
     }
     rest(rng, 0, 4_000);
@@ -214,7 +214,7 @@ fn cut_power(cluster: &mut Cluster, victims: &[u64], rng: &mut fastrand::Rng) ->
     }
     for victim in victims {
         let node = cluster.nodes.get_mut(victim).expect("it is a node");
-        node.kill();
+        node.server.kill();
         node.disk.power_on()?;
     }
     rest(rng, 0, 3_000);
@@ -228,11 +228,11 @@ const DAMAGED: i32 = 65;
 
 fn damage(cluster: &mut Cluster, victim: u64, rng: &mut fastrand::Rng) -> Result<(), Error> {
     let node = cluster.nodes.get_mut(&victim).expect("it is a node");
-    node.kill();
+    node.server.kill();
     let behind = node.disk.damage(rng)?;
     cluster.launch(victim)?;
     let started = cluster.await_ready(victim);
-    let ended = cluster.nodes.get_mut(&victim).and_then(|node| node.ended());
+    let ended = cluster.nodes.get_mut(&victim).and_then(|node| node.server.exit_status());
     let recorder = &cluster.http.recorder;
     let what = format!("node {victim}, damaged {behind} bytes before its end, exits: {ended:?}");
     match ended.map(|status| status.code()) {

@@ -146,12 +146,7 @@ impl Site {
     pub(super) fn with_outage(&mut self, meanwhile: impl FnOnce(&Self)) {
         self.servers.iter_mut().for_each(Server::kill);
         meanwhile(self);
-        // All of them at once, because a node waits for the others.
-        std::thread::scope(|scope| {
-            for server in &mut self.servers {
-                scope.spawn(|| server.start_again());
-            }
-        });
+        Server::start_all(&mut self.servers);
         self.servers.iter().for_each(await_ready);
     }
 }

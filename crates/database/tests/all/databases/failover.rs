@@ -5,37 +5,15 @@ use std::time::Duration;
 use tenure_core::{Answer, Command, TableName, TakeIds, Token};
 use tenure_database::Database;
 use tenure_store::{Found, Key};
+use tenure_test_databases::loopback;
 use tenure_test_databases::mariadb::MariaDb;
 use tenure_test_databases::postgres::Postgres;
+use tenure_test_databases::proxy::{Flow, Proxy};
 use tenure_test_databases::redis::Redis;
-use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
 
 use super::servers::{open_store, real_coordinator};
 use crate::fixture::{caller, lasting, name, release, take, wait_until};
 use crate::tables::create_row;
-
-/// A port that leads to the current primary. Its connections end when that changes.
-async fn moving_address(first: u16) -> (watch::Sender<u16>, u16) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (port, current) = (listener.local_addr().unwrap().port(), watch::Sender::new(first));
-    let primary = current.clone();
-    tokio::spawn(async move {
-        while let Ok((mut client, _)) = listener.accept().await {
-            let mut primary = primary.subscribe();
-            let address = ("127.0.0.1", *primary.borrow());
-            tokio::spawn(async move {
-                let mut server = TcpStream::connect(address).await.unwrap();
-                tokio::select! {
-                    _ = copy_bidirectional(&mut client, &mut server) => {}
-                    _ = primary.changed() => {}
-                }
-            });
-        }
-    });
-    (current, port)
-}
 
 async fn use_lock(coordinator: &Database) -> Token {
     let granted = take(coordinator, lasting("job", Duration::ZERO)).await;
@@ -60,8 +38,8 @@ async fn check_tokens_rise(
     detach_replica: impl AsyncFnOnce(),
     promote: impl FnOnce(),
 ) {
-    let (current, port) = moving_address(primary).await;
-    let old = real_coordinator(&open_store(&url(port)).await).await;
+    let proxy = Proxy::start(loopback(primary), Flow::forward_all);
+    let old = real_coordinator(&open_store(&url(proxy.address.port())).await).await;
     let kept = use_lock(&old).await;
     release(&old, &take(&old, lasting("idle", Duration::ZERO)).await).await;
     create_row(&old, "kept").await;
@@ -79,7 +57,7 @@ async fn check_tokens_rise(
     };
     let (idle_before, new) = (idle().await, real_coordinator(&store).await);
     assert_eq!(new.lock(&name("job")).await.unwrap().latest_token, Some(kept), "writes are lost");
-    current.send_replace(replica);
+    proxy.lead_to(Some(loopback(replica)));
     let request = Command::Acquire(Box::new(lasting("job", Duration::ZERO)));
     let mut granted = None;
     wait_until(async || {
