@@ -1,4 +1,4 @@
-//! Builds and runs the benchmarks of the server, of a cluster, of locks on databases, and of tables.
+//! Builds and runs the benchmarks.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,33 +15,28 @@ const PROFILE: &str = "release";
 const BENCHMARK: &str = "tenure-versus";
 /// Servers that the benchmark starts itself.
 const PEERS: [&str; 2] = ["etcd", "redis"];
-/// Databases of the manual's figures, and of `--costs`, `--scale` and `--tables`.
+/// Databases of the manual's figures, and of `--costs`.
 const DATABASES: &[&str] = &["etcd", "postgres", "redis", "mysql"];
-/// Databases of `--databases`. It has no native client for the others, and they have no locks of their own.
-const LOCK_DATABASES: &[&str] = &["etcd", "postgres", "redis", "zookeeper", "mysql"];
 const CLIENT_TOOLS: &[Tool] = &[GO, JDK, MAVEN, NODE, NPM];
 
 /// Installs what is missing, builds the release, starts the databases, and runs the benchmark with the arguments.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let mode = arguments.iter().copied().find(|argument| *argument != "--quick");
     let (databases, tools): (&[&str], &[Tool]) = match mode {
-        None | Some("--write" | "--scale" | "--tables") => (DATABASES, &[]),
+        None | Some("--write") => (DATABASES, &[]),
         Some("--clients") => (&[], CLIENT_TOOLS),
-        Some("--cluster" | "--cycles" | "--http" | "--library") => (&[], &[]),
+        Some("--cycles") => (&[], &[]),
         Some("--costs") => return measure_costs(root, arguments),
         Some("--counts") => {
             count_allocations(root)?;
             (&[], &[Tool::Program("perf", "linux-perf")])
         }
         Some("--idle") => (&["postgres"], &[]),
-        Some("--databases") => (LOCK_DATABASES, &[]),
         Some(other) => return Err(format!("unknown benchmark `{other}`")),
     };
     tools::provide(tools)?;
     servers::install_named(if databases.is_empty() { &PEERS } else { databases })?;
-    if !rust_tests::is_built() {
-        build(root)?;
-    }
+    build(root)?;
     let running = databases.iter().map(|name| start(name)).collect::<Result<Vec<_>, _>>()?;
     // Linux would write the files of the build and the databases half a minute later, and stall a measured sync.
     run_command(Command::new("sync"))?;
@@ -57,7 +52,7 @@ fn measure_costs(root: &Path, arguments: &[&str]) -> Outcome {
     let is_check = arguments.contains(&"--check");
     if is_check {
         rust_tests::build_program(root)?;
-    } else if !rust_tests::is_built() {
+    } else {
         build(root)?;
     }
     let profile = if is_check { "debug" } else { PROFILE };
@@ -81,7 +76,7 @@ fn build(root: &Path) -> Outcome {
 fn count_allocations(root: &Path) -> Outcome {
     let mut programs = rust_tests::build(root)?.into_iter();
     let tests = programs.find(|it| it.package == BENCHMARK && !it.is_integration_test());
-    let mut test = tests.ok_or("cargo built no tests of the benchmarks")?.job(None).command;
+    let mut test = tests.ok_or("cargo built no tests of the benchmarks")?.job().command;
     test.args(["allocations::", "--nocapture"]);
     run_command(test)
 }

@@ -15,9 +15,8 @@ use tokio::runtime::Builder;
 
 use crate::batch;
 use crate::cluster::members::until_serving;
-use crate::own_server::KEY;
-use crate::peers::launch::free_address;
 use crate::peers::redis::Redis;
+use crate::servers::KEY;
 
 /// Allocations for a cycle of a single client. The margin is for openraft, whose number of rounds for an entry depends
 /// on timing. Lower them when the path gets cheaper.
@@ -28,8 +27,6 @@ const MANY_CLIENTS: usize = 64;
 /// The round with the fewest allocations counts, because the server's timers add some to a slow one.
 const ROUNDS: usize = 8;
 const CYCLES_PER_ROUND: usize = 64;
-/// Another process can take the free port before the server does.
-const STARTS_MAX: usize = 5;
 /// A variable that is set in a process that runs no other test.
 const IS_ALONE: &str = "ALLOCATIONS_ARE_COUNTED";
 
@@ -67,23 +64,17 @@ fn run_alone() {
 }
 
 async fn start(folder: &TempDir) -> (Service, Redis) {
-    for _ in 0..STARTS_MAX {
-        let address = free_address().unwrap();
-        let overrides = Overrides {
-            config: Some("".into()),
-            listen: Some(vec!["127.0.0.1:0".to_owned()]),
-            redis_listen: Some(vec![address.to_string()]),
-            data: Some(folder.path().join("data")),
-            api_key: Some(ApiKey::Given(KEY.to_owned())),
-            ..Overrides::default()
-        };
-        let port = Redis { address, password: Some(KEY), process: Process(std::process::id()) };
-        match Service::start(Config::load(&overrides).unwrap()).await {
-            Ok(service) => return (service, port),
-            Err(error) => eprintln!("{error}"),
-        }
-    }
-    panic!("the server does not start");
+    let address = tenure_test_databases::free_address();
+    let overrides = Overrides {
+        config: Some("".into()),
+        listen: Some(vec!["127.0.0.1:0".to_owned()]),
+        redis_listen: Some(vec![address.to_string()]),
+        data: Some(folder.path().join("data")),
+        api_key: Some(ApiKey::Given(KEY.to_owned())),
+        ..Overrides::default()
+    };
+    let port = Redis { address, password: Some(KEY), process: Process(std::process::id()) };
+    (Service::start(Config::load(&overrides).unwrap()).await.unwrap(), port)
 }
 
 /// Prints the counts, and returns that of a single client.

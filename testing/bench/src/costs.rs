@@ -12,7 +12,6 @@ mod plain_lock;
 mod requests;
 
 use std::error::Error;
-use std::path::Path;
 use std::time::Instant;
 
 use tenure_bench::{BenchError, on_own_thread};
@@ -24,15 +23,14 @@ use meter::Meter;
 pub use options::Options;
 use options::{COMMAND, Group, Kind};
 
-/// Measures and prints the figures. The servers have their files below `disk`.
+/// Measures and prints the figures.
 ///
 /// # Errors
 /// If a server fails, a page cannot be written, or a figure is above its ceiling.
-pub fn run(options: &Options, disk: &Path) -> Result<(), Box<dyn Error>> {
-    std::fs::create_dir_all(disk)?;
+pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
     let setting = setting::describe(COMMAND, &setting::DATABASES, options.rounds.into());
     let mut figures = Vec::new();
-    let outcome = measure_all(options, disk, &mut figures);
+    let outcome = measure_all(options, &mut figures);
     println!("{}", figures::as_text(&figures));
     outcome?;
     if options.write {
@@ -46,7 +44,7 @@ pub fn run(options: &Options, disk: &Path) -> Result<(), Box<dyn Error>> {
 }
 
 /// After an error, `figures` has those that were measured before it.
-fn measure_all(options: &Options, disk: &Path, figures: &mut Vec<Figure>) -> Result<(), String> {
+fn measure_all(options: &Options, figures: &mut Vec<Figure>) -> Result<(), String> {
     let began = Instant::now();
     let groups = if options.check { ceilings::GROUPS } else { &options.groups };
     // A check ignores speed, so its measurements may compete for the processors.
@@ -56,7 +54,7 @@ fn measure_all(options: &Options, disk: &Path, figures: &mut Vec<Figure>) -> Res
             let seconds = began.elapsed().as_secs();
             eprintln!("{seconds:>4} s  {step} of {}: {group}, {kind}", groups.len());
             let measured = on_own_thread(async || {
-                let meter = Meter::start(options, disk, group, kind).await?;
+                let meter = Meter::start(options, group, kind).await?;
                 loads::run(group, &meter).await?;
                 Ok(meter.into_figures())
             });

@@ -15,15 +15,13 @@ use crate::setting;
 pub use options::CycleOptions;
 use turns::Turns;
 
-/// Starts the servers with their data below `disk`, measures them in turns, and prints Markdown tables. Blocks until it is
-/// done.
+/// Starts the servers, measures them in turns, and prints Markdown tables. Blocks until it is done.
 ///
 /// # Errors
 /// If a server does not start or rejects a request, or the kernel cannot delay syncs.
-pub fn run(program: &Path, disk: &Path, options: &CycleOptions) -> Result<(), BenchError> {
-    std::fs::create_dir_all(disk).map_err(BenchError::io(disk.display().to_string()))?;
+pub fn run(program: &Path, options: &CycleOptions) -> Result<(), BenchError> {
     let (rounds, period) = (options.rounds(), options.period);
-    let turns = Turns { program, beside: &options.beside, disk, rounds, period };
+    let turns = Turns { program, beside: &options.beside, rounds, period };
     println!("{}", setting::describe(options::COMMAND, &[setting::ETCD, setting::REDIS], rounds));
     if options.has_nodes("1") {
         let mut loads = Vec::new();

@@ -1,95 +1,44 @@
-//! Measures locks on a database: their cost compared with the database's own client, and how fast one lock moves between
-//! clients compared with the database's own locks.
+//! Measures locks on a database: the cycles of one client, and how fast one lock moves between clients compared with the
+//! database's own locks.
 //!
 //! Everything runs on one thread of this process, except the library, which always has its own.
 
 mod engine;
 pub(crate) mod mysql;
-pub(crate) mod overhead;
 pub(crate) mod postgres;
-mod redis;
 mod relay;
-mod table;
-pub(crate) mod writes;
-mod zookeeper;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure::Tenure;
+use tenure_bench::BenchError;
+use tenure_bench::contender::{Client, Contender};
+use tenure_bench::cycles::{self, Cycles};
+use tenure_bench::spread::median;
 use tenure_store::{BadUrl, Store, StoreUrl};
 
 use crate::markdown::{database_name, grouped};
-use crate::setting;
-use overhead::Overhead;
+use engine::Library;
 use relay::Relay;
-use tenure_bench::spread::median;
-use tenure_bench::{BenchError, on_own_thread};
-use writes::failed;
 
-/// How a user starts this benchmark.
-const COMMAND: &str = "cargo xtask bench --databases";
-
-/// What to measure, and how long to take.
-#[derive(Debug, Clone)]
-pub struct Plan {
-    /// The databases. The measurement leaves its rows there.
-    pub urls: Vec<String>,
-    /// Runs of each kind, taken in turns; the median counts.
-    pub rounds: usize,
-    /// How long one run lasts, after its warm-up.
-    pub period: Duration,
-}
-
-/// The figures; prints as Markdown tables.
-#[derive(Debug, Clone)]
-pub struct Findings {
-    /// Command, day, machine and versions.
-    setting: String,
-    overheads: Vec<Overhead>,
-    relays: Vec<Relay>,
-}
+/// The lock that [`cycles::run`] gives its first client.
+const LOCK: &str = "bench/cycles/0";
 
 /// A database that is measured.
-pub(crate) struct Subject {
+struct Subject {
     /// The driver, as in a URL.
-    pub(crate) driver: String,
-    pub(crate) text: String,
+    driver: String,
+    text: String,
     url: StoreUrl,
     store: Arc<dyn Store>,
 }
 
-/// Runs the measurement. Blocks until it is done.
+/// Returns the figures as Markdown. The measurement leaves its rows in the databases.
 ///
 /// # Errors
 /// If a database cannot be reached or rejects a request.
-pub fn run(plan: &Plan) -> Result<Findings, BenchError> {
-    let setting = setting::describe(COMMAND, &setting::DATABASES, plan.rounds);
-    on_own_thread(async || {
-        let mut subjects = Vec::new();
-        for text in &plan.urls {
-            subjects.push(Subject::open(text).await?);
-        }
-        let mut overheads: Vec<Vec<Overhead>> = Vec::new();
-        let mut relays: Vec<Vec<Relay>> = Vec::new();
-        for round in 1..=plan.rounds {
-            eprintln!("round {round} of {}", plan.rounds);
-            overheads.push(overhead::round(&subjects, plan.period).await?);
-            relays.push(relay::round(&subjects, plan.period).await?);
-        }
-        Ok(Findings {
-            setting,
-            overheads: each(overheads).iter().map(|runs| Overhead::median(runs)).collect(),
-            relays: each(relays).iter().map(|runs| Relay::median(runs)).collect(),
-        })
-    })
-}
-
-/// The part of the measurement that the manual shows, as Markdown: the rate of one client, and that of a busy lock.
-pub(crate) async fn rates(
-    urls: &[String],
-    rounds: usize,
-    period: Duration,
-) -> Result<String, BenchError> {
+pub async fn rates(urls: &[String], rounds: usize, period: Duration) -> Result<String, BenchError> {
     let (mut alone, mut relays) = (Vec::new(), Vec::new());
     for url in urls {
         let subject = Subject::open(url).await?;
@@ -97,18 +46,34 @@ pub(crate) async fn rates(
         eprintln!("{name}");
         let (mut rates, mut busy) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
-            rates.push(overhead::by_library(&subject, period).await?.per_second);
-            busy.push(relay::round(std::slice::from_ref(&subject), period).await?);
+            rates.push(by_library(&subject, period).await?.per_second);
+            busy.push(relay::round(&subject, period).await?);
         }
         alone.push(format!("{} on {name}", grouped(median(rates))));
         relays.extend(each(busy).iter().map(|runs| Relay::median(runs)));
     }
-    let (alone, busy) = (alone.join(", "), table::relay_table(&relays));
+    let (alone, busy) = (alone.join(", "), relay::table(&relays));
     Ok(format!("Cycles per second of one client of the Rust library: {alone}.\n\n{busy}"))
 }
 
+/// For `map_err`: the error of a database or a client library.
+pub(crate) fn failed(error: impl std::fmt::Display) -> BenchError {
+    BenchError::io("a database")(std::io::Error::other(error.to_string()))
+}
+
+async fn by_library(subject: &Subject, period: Duration) -> Result<Cycles, BenchError> {
+    let library = Library(Tenure::connect(&subject.text).await.map_err(failed)?);
+    // The start of the session is not part of a cycle.
+    let mut first = library.client(LOCK).await?;
+    first.acquire().await?;
+    first.release().await?;
+    let cycles = cycles::run(&library, 1, period).await;
+    library.0.close().await.map_err(failed)?;
+    cycles
+}
+
 impl Subject {
-    pub(crate) async fn open(text: &str) -> Result<Self, BenchError> {
+    async fn open(text: &str) -> Result<Self, BenchError> {
         let url: StoreUrl = text.parse().map_err(|error: BadUrl| failed(error))?;
         let store = tenure_store::open(&url).await.map_err(failed)?;
         if url.driver == "postgres" {
@@ -125,7 +90,7 @@ impl Subject {
 }
 
 /// Groups the results of all rounds by what they measure.
-pub(crate) fn each<T>(rounds: Vec<Vec<T>>) -> Vec<Vec<T>> {
+fn each<T>(rounds: Vec<Vec<T>>) -> Vec<Vec<T>> {
     let mut each: Vec<Vec<T>> = Vec::new();
     for round in rounds {
         for (index, run) in round.into_iter().enumerate() {

@@ -11,7 +11,7 @@ use tenure_bench::{BenchError, Latency, cycles, on_own_thread};
 
 use crate::markdown::{self, grouped, milliseconds};
 use crate::versus::Match;
-use crate::{own_server, setting};
+use crate::{servers, setting};
 use holders::{Holders, INTERVAL};
 
 const ROUNDS_MAX: usize = 3;
@@ -39,8 +39,7 @@ pub fn run(plan: &Match, urls: &[String], holders: usize) -> Result<String, Benc
         let driver = url.and_then(|url| url.split(':').next());
         let storage = markdown::database_name(driver.unwrap_or("built-in"));
         let [alone, beside] = on_own_thread(async || {
-            let (_server, tenure) =
-                own_server::start_with_defaults(&plan.program, &plan.disk, url).await?;
+            let (_server, tenure) = servers::start_with_defaults(&plan.program, url).await?;
             let (mut alone, mut beside) = (Vec::new(), Vec::new());
             for round in 1..=rounds {
                 eprintln!("{storage}: round {round} of {rounds}");

@@ -7,19 +7,16 @@
 #[cfg(test)]
 mod allocations;
 mod batch;
-pub mod cluster;
+mod cluster;
 pub mod costs;
 pub mod cycles;
 pub mod databases;
 mod delays;
 pub mod idle;
-pub mod idle_programs;
 mod library;
 mod markdown;
-mod own_server;
 pub mod page;
 mod peers;
-pub mod scale;
+mod servers;
 mod setting;
-pub mod tables;
 pub mod versus;

@@ -4,7 +4,6 @@ use tenure::{Grant, Tenure};
 use tenure_bench::contender::{Client, Contender};
 use tenure_bench::process::Process;
 use tenure_bench::{BenchError, Options};
-use tokio::task::JoinSet;
 
 /// A program that is connected to the server.
 pub(crate) struct Library {
@@ -17,26 +16,6 @@ impl Library {
         let connect = Tenure::at(&options.url).api_key(options.api_key.as_deref().unwrap_or(""));
         let tenure = connect.connect().await.map_err(|error| failed("connecting", &error))?;
         Ok(Library { tenure, process: options.server_pid.map(Process) })
-    }
-
-    /// Runs `work` while `count` requests of the program wait for a lock that stays held.
-    pub(crate) async fn beside_waiters<T>(
-        &self,
-        count: usize,
-        work: impl Future<Output = Result<T, BenchError>>,
-    ) -> Result<T, BenchError> {
-        let name = "bench/idle";
-        let _held = self.tenure.lock(name).acquire().await.map_err(|it| failed("acquire", &it))?;
-        let mut waiters = JoinSet::new();
-        for tenure in std::iter::repeat_n(self.tenure.clone(), count) {
-            waiters.spawn(async move { drop(tenure.lock(name).acquire().await) });
-        }
-        while self.tenure.why(name).await.map_err(|it| failed("why", &it))?.queue_length < count {
-            if waiters.try_join_next().is_some() {
-                return Err(BenchError::answer("acquire", "a waiter has left the queue"));
-            }
-        }
-        work.await
     }
 }
 

@@ -13,11 +13,6 @@ pub(crate) fn table(
     lines.map(|line| format!("| {line} |")).collect::<Vec<_>>().join("\n")
 }
 
-/// A list with one sentence in each item.
-pub(crate) fn list(items: impl IntoIterator<Item = String>) -> String {
-    items.into_iter().map(|item| format!("- {item}")).collect::<Vec<_>>().join("\n")
-}
-
 /// A whole number with a comma every three digits.
 pub(crate) fn grouped(number: f64) -> String {
     let digits = format!("{number:.0}");
@@ -36,19 +31,12 @@ pub(crate) fn milliseconds(us: f64) -> String {
     format!("{:.2}", us / 1e3)
 }
 
-/// A figure that this machine may not provide.
-pub(crate) fn optional(figure: Option<f64>) -> String {
-    figure.map_or("–".to_owned(), |figure| format!("{figure:.2}"))
-}
-
 /// The name of the database that is measured with this driver.
 pub(crate) fn database_name(driver: &str) -> String {
     let name = match driver {
         "mysql" => "MariaDB",
         "postgres" => "PostgreSQL",
         "redis" => "Redis",
-        "sqlite" => "SQLite",
-        "zookeeper" => "ZooKeeper",
         other => other,
     };
     name.to_owned()

@@ -2,19 +2,17 @@
 
 use std::fmt;
 
+use tempfile::env::temp_dir;
 use tenure_bench::hand_over::{self, HandOver};
 use tenure_bench::spread::micros;
 use tenure_bench::tenure::Tenure;
 use tenure_bench::{BenchError, Held, Options, floor, held, on_own_thread};
 
-use crate::cluster::members::until_serving;
-use crate::cluster::nodes::Nodes;
-use crate::cluster::table::next_holder;
-use crate::cluster::{MEMBERS, fail_over};
-use crate::markdown::grouped;
-use crate::peers::etcd_server;
+use crate::cluster::fail_over;
+use crate::delays::network::Network;
+use crate::markdown::{grouped, milliseconds};
 use crate::versus::Match;
-use crate::{cycles, databases, own_server, setting};
+use crate::{cycles, databases, servers, setting};
 
 /// How a user starts this benchmark.
 const COMMAND: &str = "cargo xtask bench";
@@ -63,7 +61,7 @@ pub fn run(
     let setting = setting::describe(COMMAND, &setting::DATABASES, plan.rounds);
     let (memory, hand_over) = on_own_thread(async || memory_and_hand_over(plan).await)?;
     let fail_over = on_own_thread(async || kill_leaders(plan).await)?;
-    let sync = floor::fdatasync(&plan.disk).map_err(BenchError::io("measuring fdatasync"))?;
+    let sync = floor::fdatasync(&temp_dir()).map_err(BenchError::io("measuring fdatasync"))?;
     let tables = cycles::manual::measure(plan)?;
     report(SETTING, format!("{setting} A disk sync takes {:.0} µs.", micros(sync)))?;
     report(ONE_NODE, format!("{}\n\n{hand_over}", tables.one_node))?;
@@ -89,7 +87,7 @@ pub fn fill(section: &Section) -> Result<(), BenchError> {
 /// A sentence about each.
 async fn memory_and_hand_over(plan: &Match) -> Result<(String, String), BenchError> {
     eprintln!("memory and hand-overs");
-    let (_server, options) = own_server::start(&plan.program, &plan.disk, "disk").await?;
+    let (_server, options) = servers::start(&plan.program)?;
     let tenure = Tenure::find(&options)?;
     let held = held(&tenure, &Options { held_locks: plan.held_locks, ..options }).await?;
     let Held { locks, bytes_per_lock } =
@@ -97,21 +95,29 @@ async fn memory_and_hand_over(plan: &Match) -> Result<(String, String), BenchErr
     let locks = grouped(locks as f64);
     let memory =
         format!("With {locks} held locks, a server grows by {bytes_per_lock:.0} bytes for each.");
-    let (_etcd_server, etcd) = etcd_server::start(&plan.disk, 1).await?.remove(0);
-    until_serving(std::slice::from_ref(&etcd)).await?;
+    let (_etcd_server, etcd) = servers::start_etcd(1, &mut Network::default()).await?;
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for _ in 0..plan.rounds {
         ours.push(hand_over::run(&tenure, plan.period / SHORTER).await?);
-        theirs.push(hand_over::run(&etcd, plan.period / SHORTER).await?);
+        theirs.push(hand_over::run(&etcd[0], plan.period / SHORTER).await?);
     }
-    Ok((memory, next_holder((HandOver::median(&ours), HandOver::median(&theirs)))))
+    Ok((memory, next_holder(HandOver::median(&ours), HandOver::median(&theirs))))
+}
+
+/// The sentence about the hand-overs of Tenure and of etcd.
+fn next_holder(own: HandOver, etcd: HandOver) -> String {
+    let [own_time, etcd_time] = [own, etcd].map(|HandOver { latency, .. }| {
+        format!("{} ms (p99 {} ms)", milliseconds(latency.p50_us), milliseconds(latency.p99_us))
+    });
+    let waiters = own.waiters;
+    format!(
+        "The next of {waiters} waiters gets a released lock after {own_time}, with etcd after {etcd_time}."
+    )
 }
 
 async fn kill_leaders(plan: &Match) -> Result<fail_over::FailOver, BenchError> {
     eprintln!("failovers");
-    let mut nodes = Nodes::start(&plan.program, &plan.disk, MEMBERS).await?;
-    let measured = fail_over::run(&mut nodes, plan.rounds * LEADER_KILLS_PER_ROUND).await?;
-    Ok(measured.expect("there is at least one round"))
+    fail_over::run(&plan.program, plan.rounds * LEADER_KILLS_PER_ROUND).await
 }
 
 fn filled(page: &str, name: &str, text: &str) -> Option<String> {

@@ -1,6 +1,7 @@
 //! Measures how long no client gets a lock after the leader is killed.
 
 use std::fmt;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
@@ -10,7 +11,8 @@ use tenure_bench::spread::{Latency, Spread};
 use tenure_bench::tenure::acquire;
 use tokio::time::{sleep, timeout};
 
-use super::nodes::Nodes;
+use crate::delays::network::Network;
+use crate::servers::start_cluster;
 
 /// How long the client waits for a response. A node gives up by itself after four seconds.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -37,9 +39,10 @@ impl fmt::Display for FailOver {
     }
 }
 
-/// Kills the leader `kills` times, and restarts it each time. Returns `None` if that is zero.
-pub(crate) async fn run(nodes: &mut Nodes, kills: usize) -> Result<Option<FailOver>, BenchError> {
-    let servers: Vec<Server> = nodes.members()?.into_iter().map(|node| node.server).collect();
+/// Starts a cluster, kills the leader `kills` times, and restarts it each time.
+pub(crate) async fn run(program: &Path, kills: usize) -> Result<FailOver, BenchError> {
+    let (mut nodes, members) = start_cluster(program, &mut Network::default())?;
+    let servers: Vec<Server> = members.into_iter().map(|node| node.server).collect();
     let mut durations = Vec::new();
     for kill in 0..kills {
         let leader = agreed_leader(&servers).await?;
@@ -47,16 +50,13 @@ pub(crate) async fn run(nodes: &mut Nodes, kills: usize) -> Result<Option<FailOv
         let mut seeker = Seeker::new(&servers, kill);
         seeker.next_lock().await?;
         let killed = Instant::now();
-        nodes.kill(leader)?;
+        nodes[leader - 1].kill();
         seeker.next_lock().await?;
         durations.push(killed.elapsed());
-        nodes.start_again(leader).await?;
-        if (kill + 1).is_multiple_of(10) {
-            eprintln!("{} of {kills} leaders killed", kill + 1);
-        }
+        nodes[leader - 1].start()?;
     }
     let latency = Spread::of(durations).summary();
-    Ok((kills > 0).then_some(FailOver { kills, latency }))
+    Ok(FailOver { kills, latency })
 }
 
 /// Waits until all nodes are ready and name the same leader, and returns its number. Numbers begin at 1.

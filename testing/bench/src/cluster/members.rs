@@ -33,10 +33,6 @@ impl<C: Contender> Together<C> {
     pub(crate) fn members(&self) -> &[C] {
         &self.members
     }
-
-    pub(super) fn processes(&self) -> Vec<Process> {
-        self.members.iter().filter_map(Contender::process).collect()
-    }
 }
 
 impl<C: Contender> Contender for Together<C> {

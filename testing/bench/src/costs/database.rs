@@ -12,7 +12,7 @@ use tenure_test_databases::redis::Redis;
 use super::figures::Counts;
 use super::figures::Quantity::{Bytes, Commits, Pages, Returned, Statements};
 use super::options::Kind;
-use crate::databases::writes::failed;
+use crate::databases::failed;
 
 /// The default cache, and no checkpoint: after one, the WAL gets a copy of each page that changes.
 const POSTGRES_SETTINGS: [&str; 4] = [

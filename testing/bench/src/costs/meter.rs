@@ -1,7 +1,6 @@
 //! A server over a new database, and the cost of work that is done there.
 
 use std::cell::RefCell;
-use std::path::Path;
 use std::time::Instant;
 
 use tenure_bench::BenchError;
@@ -11,18 +10,16 @@ use tenure_bench::tenure::Tenure;
 use super::database::MeteredDatabase;
 use super::figures::{Counts, Figure, Quantity};
 use super::options::{Group, Kind, Options};
-use crate::databases::writes::failed;
+use crate::databases::failed;
 use crate::library::Library;
-use crate::own_server;
-use crate::peers::launch::Launched;
+use crate::servers::{self, OwnServer};
 
 pub(super) struct Meter<'a> {
     pub(super) options: &'a Options,
     pub(super) tenure: Tenure,
     /// Before the database, so that it ends first.
-    server: Launched,
+    server: OwnServer,
     pub(super) database: MeteredDatabase,
-    disk: &'a Path,
     group: Group,
     kind: Kind,
     figures: RefCell<Vec<Figure>>,
@@ -38,24 +35,23 @@ pub(super) struct Usage {
 impl<'a> Meter<'a> {
     pub(super) async fn start(
         options: &'a Options,
-        disk: &'a Path,
         group: Group,
         kind: Kind,
     ) -> Result<Self, BenchError> {
         let database = MeteredDatabase::start(kind).map_err(failed)?;
         let (server, tenure) =
-            own_server::start_with_defaults(&options.program, disk, Some(&database.url())).await?;
+            servers::start_with_defaults(&options.program, Some(&database.url())).await?;
         let figures = RefCell::default();
-        Ok(Meter { options, tenure, server, database, disk, group, kind, figures })
+        Ok(Meter { options, tenure, server, database, group, kind, figures })
     }
 
-    pub(super) async fn start_second_server(&self) -> Result<(Launched, Tenure), BenchError> {
+    pub(super) async fn start_second_server(&self) -> Result<(OwnServer, Tenure), BenchError> {
         let url = self.database.url();
-        own_server::start_with_defaults(&self.options.program, self.disk, Some(&url)).await
+        servers::start_with_defaults(&self.options.program, Some(&url)).await
     }
 
     pub(super) async fn connect_library(&self) -> Result<Library, BenchError> {
-        Library::connect(&own_server::reached(self.server.address(), &self.server, self.disk)).await
+        Library::connect(&self.server.options()).await
     }
 
     /// Returns the usage of one of the operations that `work` consists of.

@@ -8,7 +8,7 @@ use tenure_bench::contender::{Client, Contender};
 use tenure_bench::process::Process;
 
 use super::database::{MeteredDatabase, read_info};
-use crate::databases::writes::failed;
+use crate::databases::failed;
 use crate::databases::{mysql, postgres};
 use crate::peers::etcd::{Etcd, EtcdClient};
 use crate::peers::redis::{Redis, RedisTask};

@@ -33,8 +33,8 @@ pub(crate) struct CycleTables {
 
 /// Blocks until all loads are measured.
 pub(crate) fn measure(plan: &Match) -> Result<CycleTables, BenchError> {
-    let Match { ref program, ref disk, rounds, period, .. } = *plan;
-    let turns = Turns { program, beside: &[], disk, rounds, period };
+    let Match { ref program, rounds, period, .. } = *plan;
+    let turns = Turns { program, beside: &[], rounds, period };
     let (mut single, mut cluster, mut headline) = (Vec::new(), Vec::new(), Vec::new());
     for sync in [ONE_MACHINE.sync, ZONES.sync] {
         let delays = Delays { sync, ..ONE_MACHINE };

@@ -1,18 +1,17 @@
 //! Compares one node with Redis, using the same client for both.
 
+use tempfile::env::temp_dir;
 use tenure_bench::spread::micros;
 use tenure_bench::tenure::Tenure;
 use tenure_bench::{BenchError, floor};
 
 use super::turns::{Compared, Named, Turns};
-use crate::cluster::members::until_serving;
 use crate::delays::Delays;
 use crate::delays::disk::with_sync_delay;
+use crate::delays::network::Network;
 use crate::library::Library;
-use crate::own_server::start_with_redis_port;
-use crate::peers::etcd_server;
 use crate::peers::redis::MultiplexedRedis;
-use crate::versus::start_redis;
+use crate::servers::{start_etcd, start_redis, start_with_redis_port};
 
 /// Measures Redis and the Redis port of each program, with each number of clients.
 pub(super) fn measure(
@@ -21,12 +20,12 @@ pub(super) fn measure(
     clients: &[usize],
 ) -> Result<Vec<Compared>, BenchError> {
     with_sync_delay(delays.sync, async || {
-        let sync = floor::fdatasync(turns.disk).map_err(BenchError::io("measuring fdatasync"))?;
+        let sync = floor::fdatasync(&temp_dir()).map_err(BenchError::io("measuring fdatasync"))?;
         eprintln!("one node, a sync takes {:.0} µs", micros(sync));
-        let (_redis_server, redis) = start_redis(turns.disk).await?;
+        let (_redis_server, redis) = start_redis()?;
         let mut ours = Vec::new();
         for (name, program) in turns.programs() {
-            ours.push((name, start_with_redis_port(program, turns.disk).await?));
+            ours.push((name, start_with_redis_port(program).await?));
         }
         let mut servers: Vec<Named> = vec![("Redis", &redis)];
         for (name, (_, _, port)) in &ours {
@@ -47,13 +46,12 @@ pub(super) fn measure_all_protocols(
     clients: usize,
 ) -> Result<[Compared; 2], BenchError> {
     with_sync_delay(delays.sync, async || {
-        let (_server, options, port) = start_with_redis_port(turns.program, turns.disk).await?;
-        let (_redis_server, redis) = start_redis(turns.disk).await?;
-        let (etcd_server, etcd) = etcd_server::start(turns.disk, 1).await?.remove(0);
-        until_serving(std::slice::from_ref(&etcd)).await?;
+        let (_server, options, port) = start_with_redis_port(turns.program).await?;
+        let (_redis_server, redis) = start_redis()?;
+        let (etcd_server, etcd) = start_etcd(1, &mut Network::default()).await?;
         let http = Tenure::find(&options)?;
         let all: [Named; 4] =
-            [("Redis", &redis), ("Tenure", &port), ("Tenure, HTTP", &http), ("etcd", &etcd)];
+            [("Redis", &redis), ("Tenure", &port), ("Tenure, HTTP", &http), ("etcd", &etcd[0])];
         let separate = turns.compare(delays, clients, &all).await?;
         drop(etcd_server);
         let sharing: [Named; 3] = [

@@ -8,12 +8,11 @@ use super::turns::{Compared, Named, Turns};
 use crate::cluster::MEMBERS;
 use crate::cluster::fail_over::agreed_leader;
 use crate::cluster::members::{Together, until_serving};
-use crate::cluster::nodes::Nodes;
 use crate::delays::Delays;
 use crate::delays::disk::with_sync_delay;
+use crate::delays::network::Network;
 use crate::peers::etcd::{self, Etcd};
-use crate::peers::etcd_server;
-use crate::peers::launch::links;
+use crate::servers::{start_cluster, start_etcd};
 
 /// The nodes that the clients connect to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -35,19 +34,15 @@ pub(super) fn measure(
     clients: &[(Target, usize)],
 ) -> Result<Vec<Compared>, BenchError> {
     with_sync_delay(delays.sync, async || {
-        let etcd_links = links(MEMBERS, delays.round_trip)?;
-        let (_servers, etcd): (Vec<_>, Vec<_>) =
-            etcd_server::start_linked(turns.disk, &etcd_links).await?.into_iter().unzip();
+        let mut network = Network::new(delays.round_trip);
+        let (_servers, etcd) = start_etcd(MEMBERS, &mut network).await?;
         let (mut running, mut ours) = (Vec::new(), Vec::new());
         for (name, program) in turns.programs() {
-            let links = links(MEMBERS, delays.round_trip)?;
-            let nodes = Nodes::start_linked(program, turns.disk, &links).await?;
-            let members = nodes.members()?;
+            let (nodes, members) = start_cluster(program, &mut network)?;
             until_serving(&members).await?;
             ours.push((name, Together::new(members)));
-            running.push((nodes, links));
+            running.push(nodes);
         }
-        until_serving(&etcd).await?;
         let mut clusters = Clusters { etcd: Together::new(etcd), ours };
         let mut loads = Vec::new();
         for &(target, clients) in clients {

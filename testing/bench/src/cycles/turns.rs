@@ -18,7 +18,6 @@ pub(super) struct Turns<'a> {
     pub(super) program: &'a Path,
     /// Other builds of it.
     pub(super) beside: &'a [PathBuf],
-    pub(super) disk: &'a Path,
     pub(super) rounds: usize,
     pub(super) period: Duration,
 }

@@ -15,7 +15,7 @@ use tenure_database::{Database, Options, Outcome, Reply, Scope};
 use tenure_runtime::SystemRuntime;
 use tenure_store::Store;
 
-use super::writes::failed;
+use super::failed;
 
 /// Longer than the measurement.
 const TTL: Duration = Duration::from_secs(600);
@@ -37,9 +37,10 @@ pub(super) struct Engine(pub(super) Database);
 
 impl Engine {
     /// Opens one in the runtime of the caller.
-    pub(super) async fn open(store: Arc<dyn Store>, scope: Scope) -> Result<Self, BenchError> {
+    pub(super) async fn open(store: Arc<dyn Store>) -> Result<Self, BenchError> {
         let runtime = Arc::new(SystemRuntime::current());
-        let options = Options { store, scope, runtime, observer: None, format_version: None };
+        let options =
+            Options { store, scope: Scope::All, runtime, observer: None, format_version: None };
         Database::open(options).await.map(Engine).map_err(failed)
     }
 }

@@ -7,7 +7,7 @@ use tenure_bench::contender::{Client, Contender};
 use tenure_bench::process::Process;
 use tenure_store::StoreUrl;
 
-use super::writes::failed;
+use super::failed;
 
 /// `GET_LOCK`: stored in the server's memory, and lost when the server or the connection ends.
 pub(super) struct GetLock {

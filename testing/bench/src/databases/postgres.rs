@@ -1,9 +1,7 @@
-//! PostgreSQL through sqlx, as a program would use it without Tenure: a conditional write of a row, a row that is
-//! polled, and the server's own locks.
+//! PostgreSQL through sqlx, as a program would use it without Tenure: a row that is polled, and the server's own locks.
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgSslMode};
 use sqlx::{ConnectOptions, Executor, query};
 use tenure_bench::BenchError;
@@ -12,14 +10,11 @@ use tenure_bench::process::Process;
 use tenure_store::StoreUrl;
 use tokio::time::Instant;
 
-use super::writes::{Record, Writes, failed};
+use super::failed;
 
 /// How often a waiter polls a lock. 32 waiters cause 3,200 queries per second.
 const POLL: Duration = Duration::from_millis(10);
-const TABLES: &str = "
-CREATE TABLE IF NOT EXISTS native_record (name text PRIMARY KEY, revision bigint NOT NULL, value bytea NOT NULL);
-CREATE TABLE IF NOT EXISTS native_lock (name text PRIMARY KEY, holder bigint);
-";
+const TABLE: &str = "CREATE TABLE IF NOT EXISTS native_lock (name text PRIMARY KEY, holder bigint)";
 
 /// One connection, without encryption.
 pub(crate) async fn connect(url: &StoreUrl) -> Result<PgConnection, BenchError> {
@@ -39,62 +34,10 @@ pub(crate) async fn connect(url: &StoreUrl) -> Result<PgConnection, BenchError> 
     options.connect().await.map_err(failed)
 }
 
-/// Creates the tables of the measurement.
+/// Creates the table of the measurement.
 pub(super) async fn prepare(url: &StoreUrl) -> Result<(), BenchError> {
     let mut connection = connect(url).await?;
-    connection.execute(sqlx::raw_sql(TABLES)).await.map(drop).map_err(failed)
-}
-
-/// A row that is written on the condition of its revision, each time in its own transaction.
-pub(super) struct PostgresWrites {
-    pub(super) url: StoreUrl,
-    pub(super) value: Bytes,
-}
-
-pub(super) struct RecordRow {
-    connection: PgConnection,
-    name: String,
-    value: Vec<u8>,
-    revision: i64,
-}
-
-impl Contender for PostgresWrites {
-    type Client = Writes<RecordRow>;
-
-    async fn client(&self, lock: &str) -> Result<Self::Client, BenchError> {
-        let mut connection = connect(&self.url).await?;
-        let value = self.value.to_vec();
-        query("DELETE FROM native_record WHERE name = $1")
-            .bind(lock)
-            .execute(&mut connection)
-            .await
-            .map_err(failed)?;
-        query("INSERT INTO native_record VALUES ($1, 0, $2)")
-            .bind(lock)
-            .bind(&value)
-            .execute(&mut connection)
-            .await
-            .map_err(failed)?;
-        Ok(Writes(RecordRow { connection, name: lock.to_owned(), value, revision: 0 }))
-    }
-
-    fn process(&self) -> Option<Process> {
-        None
-    }
-}
-
-impl Record for RecordRow {
-    async fn write(&mut self) -> Result<(), BenchError> {
-        let write = "UPDATE native_record SET revision = revision + 1, value = $3 \
-                     WHERE name = $1 AND revision = $2";
-        let written = query(write).bind(&self.name).bind(self.revision).bind(&self.value);
-        let done = written.execute(&mut self.connection).await.map_err(failed)?;
-        if done.rows_affected() != 1 {
-            return Err(failed("something else was there"));
-        }
-        self.revision += 1;
-        Ok(())
-    }
+    connection.execute(sqlx::raw_sql(TABLE)).await.map(drop).map_err(failed)
 }
 
 /// A row with its holder, which all waiters poll. After a release, a client waits as long as the others before it tries

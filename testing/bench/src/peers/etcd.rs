@@ -1,13 +1,13 @@
 //! etcd, used like `etcdctl lock`: each client creates a key with a lease below the lock's name, and watches the key
 //! that was created before it.
 
+use futures::stream;
 use http::uri::PathAndQuery;
 use prost::Message;
 use tenure_bench::BenchError;
 use tenure_bench::contender::{Client, Contender};
 use tenure_bench::process::Process;
 use tokio::sync::mpsc::{self, Sender};
-use tokio_stream::Stream;
 use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
@@ -141,7 +141,7 @@ impl EtcdClient {
             key: self.key.clone(),
             with: Some(CompareWith::CreateRevision(0)),
         };
-        let put = Op::Put(PutRequest { key: self.key.clone(), lease: self.lease, value: vec![] });
+        let put = Op::Put(PutRequest { key: self.key.clone(), lease: self.lease });
         let ours = Op::Range(RangeRequest { key: self.key.clone(), ..RangeRequest::default() });
         let first = Op::Range(self.neighbour(SortOrder::Ascend, 0));
         let ops = |ops: [Op; 2]| ops.map(|op| RequestOp { op: Some(op) }).to_vec();
@@ -186,12 +186,13 @@ impl EtcdClient {
     /// Opens the stream together with its first request, because the server sends nothing before that, not even
     /// headers.
     async fn open_watch(&mut self, first: WatchRequest) -> Result<Watch, BenchError> {
-        let (requests, receiver) = mpsc::channel(WATCHES_MAX);
+        let (requests, mut receiver) = mpsc::channel(WATCHES_MAX);
         requests.try_send(first).expect("the channel is new and empty");
         self.grpc.ready().await.map_err(|error| BenchError::answer(WATCH, error.to_string()))?;
         let path = PathAndQuery::from_static(WATCH);
         let codec = ProstCodec::<WatchRequest, WatchResponse>::default();
-        let streamed = self.grpc.streaming(Request::new(Received(receiver)), path, codec).await;
+        let sent = stream::poll_fn(move |context| receiver.poll_recv(context));
+        let streamed = self.grpc.streaming(Request::new(sent), path, codec).await;
         Ok(Watch { requests, answers: streamed.map_err(refused(WATCH))?.into_inner() })
     }
 
@@ -215,27 +216,13 @@ impl EtcdClient {
     }
 }
 
-/// The receiving end of a channel as the stream that gRPC sends.
-struct Received(mpsc::Receiver<WatchRequest>);
-
-impl Stream for Received {
-    type Item = WatchRequest;
-
-    fn poll_next(
-        mut self: std::pin::Pin<&mut Self>,
-        context: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Option<WatchRequest>> {
-        self.0.poll_recv(context)
-    }
-}
-
-pub(super) async fn connect(url: &str) -> Result<Grpc<Channel>, BenchError> {
+async fn connect(url: &str) -> Result<Grpc<Channel>, BenchError> {
     let failed = |error| BenchError::answer("etcd: connecting", format!("{error:?}"));
     let endpoint = Endpoint::from_shared(url.to_owned()).map_err(failed)?;
     Ok(Grpc::new(endpoint.tcp_nodelay(true).connect().await.map_err(failed)?))
 }
 
-pub(super) async fn unary<Q, A>(
+async fn unary<Q, A>(
     grpc: &mut Grpc<Channel>,
     path: &'static str,
     request: Q,

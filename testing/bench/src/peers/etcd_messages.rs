@@ -24,8 +24,6 @@ pub(super) struct KeyValue {
     pub(super) key: Vec<u8>,
     #[prost(int64, tag = "2")]
     pub(super) create_revision: i64,
-    #[prost(int64, tag = "3")]
-    pub(super) mod_revision: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
@@ -71,8 +69,6 @@ pub(super) struct RangeResponse {
 pub(super) struct PutRequest {
     #[prost(bytes = "vec", tag = "1")]
     pub(super) key: Vec<u8>,
-    #[prost(bytes = "vec", tag = "2")]
-    pub(super) value: Vec<u8>,
     #[prost(int64, tag = "3")]
     pub(super) lease: i64,
 }
@@ -94,7 +90,6 @@ pub(super) struct DeleteRangeResponse {
 pub(super) enum CompareTarget {
     Version = 0,
     Create = 1,
-    Mod = 2,
 }
 
 /// With the result left at 0, which means equal.
@@ -104,7 +99,7 @@ pub(super) struct Compare {
     pub(super) target: i32,
     #[prost(bytes = "vec", tag = "3")]
     pub(super) key: Vec<u8>,
-    #[prost(oneof = "CompareWith", tags = "5, 6")]
+    #[prost(oneof = "CompareWith", tags = "5")]
     pub(super) with: Option<CompareWith>,
 }
 
@@ -112,8 +107,6 @@ pub(super) struct Compare {
 pub(super) enum CompareWith {
     #[prost(int64, tag = "5")]
     CreateRevision(i64),
-    #[prost(int64, tag = "6")]
-    ModRevision(i64),
 }
 
 #[derive(Clone, PartialEq, Message)]

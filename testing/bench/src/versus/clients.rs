@@ -5,9 +5,9 @@ use std::process::{Command, Stdio};
 
 use tenure_bench::{BenchError, on_own_thread};
 
-use super::{Match, start_redis};
+use super::Match;
 use crate::markdown::table;
-use crate::{own_server, setting};
+use crate::{servers, setting};
 
 /// How a user starts this benchmark.
 const COMMAND: &str = "cargo xtask bench --clients";
@@ -22,14 +22,14 @@ const ROUNDS: usize = 5;
 pub fn run(plan: &Match) -> Result<String, BenchError> {
     let setting = setting::describe(COMMAND, &[setting::REDIS], ROUNDS);
     on_own_thread(async || {
-        let (_own_server, options) = own_server::start(&plan.program, &plan.disk, "disk").await?;
-        let (_redis_server, redis) = start_redis(&plan.disk).await?;
+        let (_own_server, options) = servers::start(&plan.program)?;
+        let (_redis_server, redis) = servers::start_redis()?;
         let mut rows = Vec::new();
         for language in LANGUAGES {
             let script = format!("clients/{language}/bench");
             eprintln!("{script}");
             let mut command = Command::new(&script);
-            command.env("TENURE_URL", &options.url).env("TENURE_API_KEY", own_server::KEY);
+            command.env("TENURE_URL", &options.url).env("TENURE_API_KEY", servers::KEY);
             command.env("REDIS_URL", format!("redis://{}", redis.address)).stderr(Stdio::inherit());
             let output = command.output().map_err(BenchError::io(script.clone()))?;
             if !output.status.success() {

@@ -8,9 +8,9 @@ use tenure_bench::contender::Contender;
 use tenure_bench::tenure::Tenure;
 use tenure_bench::{BenchError, on_own_thread};
 
-use super::{Match, start_redis};
+use super::Match;
 use crate::markdown::table;
-use crate::{batch, own_server};
+use crate::{batch, servers};
 
 const CLIENTS: [usize; 2] = [1, 64];
 const CYCLES: usize = 1_280;
@@ -24,9 +24,8 @@ const CALLS: [&str; 4] = ["fdatasync", "futex", "epoll_wait", "sched_yield"];
 /// If a server does not start or rejects a request, or `perf` may not read tracepoints, which usually needs root.
 pub fn run(plan: &Match) -> Result<String, BenchError> {
     on_own_thread(async || {
-        let (_server, options, port) =
-            own_server::start_with_redis_port(&plan.program, &plan.disk).await?;
-        let (_redis_server, redis) = start_redis(&plan.disk).await?;
+        let (_server, options, port) = servers::start_with_redis_port(&plan.program).await?;
+        let (_redis_server, redis) = servers::start_redis()?;
         let mut rows = Vec::new();
         for clients in CLIENTS {
             rows.push(count("Redis", &redis, clients).await?);
