@@ -4,9 +4,7 @@ use tenure_sim::client::WorkloadKind;
 use tenure_sim::engine::{CLUSTER_BUGS, ClusterBug};
 use tenure_sim::{FaultLevel, Plan};
 
-use crate::runs::{
-    all_are_frequent, all_happen, all_hold, all_repeat, count, is_found, none_happens,
-};
+use crate::runs::{all_hold, all_repeat, count, is_found, none_happens};
 
 /// Seeds within which each bug must be found: some need a rare fault.
 const SEEDS_MAX: u64 = 2_400;
@@ -21,39 +19,33 @@ fn growing() -> Plan {
 
 #[test]
 fn locks_in_a_cluster_survive_faults() {
-    all_happen(
-        &all_hold(1_200, &plan(3)),
-        &[
-            "cancels",
-            "client crashes",
-            "entries skipped by a snapshot",
-            "connections through the load balancer",
-            "format versions raised",
-            "grants",
-            "grants lost",
-            "grants broken",
-            "grants ended with sessions",
-            "grants expired",
-            "hand-overs",
-            "leadership transfers",
-            "left the queue",
-            "majorities lost for ten minutes",
-            "nodes cut off",
-            "nodes replaced",
-            "nodes that receive nothing",
-            "nodes that send nothing",
-            "pauses",
-            "rings",
-            "server crashes",
-            "sessions lost",
-            "streams between nodes broken",
-            "answered unavailable",
-            "answered unknown",
-            "silences",
-            "upgrades",
-            "waits",
-        ],
-    );
+    all_hold(1_200, &plan(3)).often_have(&["grants", "server crashes", "waits"]).have(&[
+        "cancels",
+        "client crashes",
+        "entries skipped by a snapshot",
+        "connections through the load balancer",
+        "format versions raised",
+        "grants lost",
+        "grants broken",
+        "grants ended with sessions",
+        "grants expired",
+        "hand-overs",
+        "leadership transfers",
+        "left the queue",
+        "majorities lost for ten minutes",
+        "nodes cut off",
+        "nodes replaced",
+        "nodes that receive nothing",
+        "nodes that send nothing",
+        "pauses",
+        "rings",
+        "sessions lost",
+        "streams between nodes broken",
+        "answered unavailable",
+        "answered unknown",
+        "silences",
+        "upgrades",
+    ]);
 }
 
 #[test]
@@ -63,37 +55,27 @@ fn locks_among_five_nodes_survive_faults() {
 
 #[test]
 fn nodes_that_lost_their_disks_join_under_the_same_id() {
-    let reports = [(3, 100), (5, 50)]
-        .map(|(nodes, all)| all_hold(all, &Plan { lost_disks: true, ..plan(nodes) }));
-    all_happen(
-        &reports.concat(),
-        &[
-            "disks lost again during a replacement",
-            "disks of node 1 lost",
-            "leaders crashed during a replacement",
-            "old disks back after the replacement",
-            "old disks back during the replacement",
-            "old processes that keep running",
-            "other disks lost",
-            "replacements that lead",
-        ],
-    );
+    let runs = |nodes, all| all_hold(all, &Plan { lost_disks: true, ..plan(nodes) });
+    runs(3, 100).and(runs(5, 50)).have(&[
+        "disks lost again during a replacement",
+        "disks of node 1 lost",
+        "leaders crashed during a replacement",
+        "old disks back after the replacement",
+        "old disks back during the replacement",
+        "old processes that keep running",
+        "other disks lost",
+        "replacements that lead",
+    ]);
 }
 
 #[test]
 fn single_node_grows_into_a_cluster_and_loses_its_disk() {
-    // A run grows in only one way, so the smallest share of the seeds must be several runs.
-    let reports = all_hold(150, &growing());
-    all_are_frequent(&reports, &["replays cut off"]);
-    all_happen(
-        &reports,
-        &[
-            "clusters grown by additions",
-            "clusters grown by invitation",
-            "disks of node 1 lost",
-            "starts with outdated peers after a lost disk",
-        ],
-    );
+    all_hold(150, &growing()).often_have(&["replays cut off"]).have(&[
+        "clusters grown by additions",
+        "clusters grown by invitation",
+        "disks of node 1 lost",
+        "starts with outdated peers after a lost disk",
+    ]);
 }
 
 #[test]
@@ -113,7 +95,7 @@ fn resources_in_a_cluster_survive_faults() {
 
 #[test]
 fn cluster_without_faults_returns_no_errors() {
-    let reports = all_hold(100, &Plan { faults: FaultLevel::None, ..plan(3) });
+    let reports = all_hold(100, &Plan { faults: FaultLevel::None, ..plan(3) }).of_fixed_seeds();
     none_happens(&reports, &["answered unavailable", "answered unknown"]);
     // Even without faults, one message in two hundred takes as long as the shortest sessions live.
     let lost = count(&reports, "sessions lost") + count(&reports, "grants lost");

@@ -3,7 +3,7 @@
 use tenure_sim::client::{LibraryBug, WorkloadKind};
 use tenure_sim::{FaultLevel, Plan};
 
-use crate::runs::{all_are_frequent, all_happen, all_hold, all_repeat, is_found};
+use crate::runs::{all_hold, all_repeat, is_found};
 
 fn plan(nodes: Option<usize>) -> Plan {
     Plan { workload: WorkloadKind::Jobs, nodes, ..Plan::default() }
@@ -11,10 +11,8 @@ fn plan(nodes: Option<usize>) -> Plan {
 
 #[track_caller]
 fn survive_faults(all_seeds: u64, nodes: Option<usize>) {
-    let reports = all_hold(all_seeds, &plan(nodes));
-    all_happen(
-        &reports,
-        &[
+    all_hold(all_seeds, &plan(nodes))
+        .have(&[
             "answered unknown",
             "client crashes",
             "format versions raised",
@@ -25,11 +23,8 @@ fn survive_faults(all_seeds: u64, nodes: Option<usize>) {
             "runs after a wait in the queue",
             "runs of schedulers",
             "starts that wait",
-        ],
-    );
-    all_are_frequent(
-        &reports,
-        &[
+        ])
+        .often_have(&[
             "runs by a calendar",
             "runs by an interval",
             "runs failed",
@@ -39,8 +34,7 @@ fn survive_faults(all_seeds: u64, nodes: Option<usize>) {
             "starts skipped",
             "outcomes confirmed",
             "jobs read",
-        ],
-    );
+        ]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use tenure_sim::client::LibraryBug;
 use tenure_sim::{FaultLevel, Plan};
 
-use crate::runs::{all_happen, all_hold, all_repeat, is_found};
+use crate::runs::{all_hold, all_repeat, is_found};
 
 /// Seeds within which each bug of the library must be found.
 const SEEDS_MAX: u64 = 200;
@@ -14,11 +14,10 @@ fn plan(nodes: Option<usize>) -> Plan {
 
 #[track_caller]
 fn clients_are_served(all_seeds: u64, nodes: Option<usize>) {
-    let reports = all_hold(all_seeds, &plan(nodes));
     let balanced = "connections through the load balancer";
     let mut events = vec![balanced, "server crashes", "silences", "upgrades", "waits"];
     events.extend(nodes.map(|_| "nodes cut off"));
-    all_happen(&reports, &events);
+    all_hold(all_seeds, &plan(nodes)).have(&events);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use tenure_sim::client::{LibraryBug, WorkloadKind};
 use tenure_sim::{FaultLevel, Plan};
 
-use crate::runs::{all_are_frequent, all_happen, all_hold, all_repeat, is_found};
+use crate::runs::{all_hold, all_repeat, is_found};
 
 pub(crate) fn plan(nodes: Option<usize>) -> Plan {
     Plan { workload: WorkloadKind::NestedLocks, nodes, ..Plan::default() }
@@ -11,19 +11,16 @@ pub(crate) fn plan(nodes: Option<usize>) -> Plan {
 
 #[track_caller]
 fn survive_faults(all_seeds: u64, nodes: Option<usize>) {
-    let reports = all_hold(all_seeds, &plan(nodes));
-    all_happen(
-        &reports,
-        &[
+    all_hold(all_seeds, &plan(nodes))
+        .have(&[
             "answered unknown",
             "client crashes",
             "format versions raised",
             "server crashes",
             "deadlocks of one client",
             "grants lost",
-        ],
-    );
-    all_are_frequent(&reports, &["deadlocks", "nested grants", "waits"]);
+        ])
+        .often_have(&["deadlocks", "nested grants", "waits"]);
 }
 
 #[test]
@@ -33,7 +30,6 @@ fn nested_locks_over_a_database_survive_faults() {
 
 #[test]
 fn nested_locks_in_a_cluster_survive_faults() {
-    // The smallest share must have four fixed seeds, or too few of the events happen.
     survive_faults(400, Some(3));
 }
 
@@ -49,8 +45,7 @@ fn seed_determines_the_run_of_nested_locks() {
 
 #[test]
 fn server_over_a_database_refuses_its_deadlocks() {
-    let reports = all_hold(50, &Plan { faults: FaultLevel::None, ..plan(None) });
-    all_are_frequent(&reports, &["deadlocks"]);
+    all_hold(50, &Plan { faults: FaultLevel::None, ..plan(None) }).often_have(&["deadlocks"]);
 }
 
 #[test]

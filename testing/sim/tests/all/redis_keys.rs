@@ -3,7 +3,7 @@
 use tenure_sim::client::WorkloadKind;
 use tenure_sim::{FaultLevel, Plan};
 
-use crate::runs::{all_are_answered, all_are_frequent, all_happen, all_hold, all_repeat};
+use crate::runs::{all_are_answered, all_hold, all_repeat};
 
 pub(crate) fn plan(nodes: Option<usize>) -> Plan {
     Plan { workload: WorkloadKind::RedisKeys, nodes, ..Plan::default() }
@@ -11,10 +11,8 @@ pub(crate) fn plan(nodes: Option<usize>) -> Plan {
 
 #[track_caller]
 fn survive_faults(all_seeds: u64, nodes: Option<usize>) {
-    let reports = all_hold(all_seeds, &plan(nodes));
-    all_happen(
-        &reports,
-        &[
+    all_hold(all_seeds, &plan(nodes))
+        .have(&[
             "answered unknown",
             "client crashes",
             "format versions raised",
@@ -23,11 +21,8 @@ fn survive_faults(all_seeds: u64, nodes: Option<usize>) {
             "keys extended by token",
             "keys shortened",
             "requests above the format version",
-        ],
-    );
-    all_are_frequent(
-        &reports,
-        &[
+        ])
+        .often_have(&[
             "grants expired",
             "keys amended",
             "keys extended",
@@ -36,8 +31,7 @@ fn survive_faults(all_seeds: u64, nodes: Option<usize>) {
             "keys set",
             "keys that changed after the read",
             "keys that exist already",
-        ],
-    );
+        ]);
 }
 
 #[test]
@@ -62,6 +56,6 @@ fn seed_determines_the_run_of_redis_keys() {
 
 #[test]
 fn redis_keys_without_faults_get_all_answers() {
-    let reports = all_hold(50, &Plan { faults: FaultLevel::None, ..plan(None) });
+    let reports = all_hold(50, &Plan { faults: FaultLevel::None, ..plan(None) }).of_fixed_seeds();
     all_are_answered(&reports);
 }

@@ -3,7 +3,7 @@
 use tenure_sim::client::WorkloadKind;
 use tenure_sim::{FaultLevel, Plan};
 
-use crate::runs::{all_are_answered, all_happen, all_hold, all_repeat};
+use crate::runs::{all_are_answered, all_hold, all_repeat};
 
 pub(crate) fn plan() -> Plan {
     Plan { workload: WorkloadKind::Resources, ..Plan::default() }
@@ -11,25 +11,20 @@ pub(crate) fn plan() -> Plan {
 
 #[test]
 fn resources_survive_faults() {
-    all_happen(
-        &all_hold(1_000, &plan()),
-        &[
-            "answers lost",
-            "client crashes",
-            "late writes",
-            "outages",
-            "pauses",
-            "readers resynced",
-            "server crashes",
-            "sessions lost",
-            "work begun",
-            "work committed",
-            "work failed",
-            "work lost",
-            "progress reports",
-            "work taken over",
-        ],
-    );
+    all_hold(1_000, &plan()).often_have(&["work committed", "server crashes"]).have(&[
+        "answers lost",
+        "client crashes",
+        "late writes",
+        "outages",
+        "pauses",
+        "readers resynced",
+        "sessions lost",
+        "work begun",
+        "work failed",
+        "work lost",
+        "progress reports",
+        "work taken over",
+    ]);
 }
 
 #[test]
@@ -39,7 +34,7 @@ fn resources_survive_stale_reads() {
 
 #[test]
 fn resources_without_faults_cause_no_errors() {
-    all_are_answered(&all_hold(100, &Plan { faults: FaultLevel::None, ..plan() }));
+    all_are_answered(&all_hold(100, &Plan { faults: FaultLevel::None, ..plan() }).of_fixed_seeds());
 }
 
 #[test]

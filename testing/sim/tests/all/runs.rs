@@ -1,67 +1,89 @@
-//! Chooses the seeds of a test, runs them on all cores, and judges their reports.
+//! Chooses the seeds of a test, runs them, and judges their reports.
+//!
+//! A plan runs all its seeds, from 0. With `TENURE_SIM_SECONDS`, it runs as many as fit into that processor time, from
+//! `TENURE_SIM_FIRST_SEED`.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::ops::Range;
+use std::str::FromStr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use rustix::time::{ClockId, clock_gettime};
 use tenure_sim::{Plan, Report, run};
 
 /// Lines of the trace that a failure shows.
 const SHOWN: usize = 60;
-const AVERAGED_RUNS_MIN: usize = 10;
+/// How often a required event must happen in all seeds of a plan.
+const EVENTS_MIN: u64 = 21;
+
+/// Runs of one plan that have found no violation.
+pub(crate) struct Runs {
+    plan: Plan,
+    all_seeds: u64,
+    reports: Vec<Report>,
+}
 
 /// Requires that no seed finds a violation. The first one that does shows the end of its trace, and how to replay it.
-///
-/// Returns the reports of the fixed seeds only, so that no assertion about their counts depends on the commit.
-#[track_caller]
-pub(crate) fn all_hold(all_seeds: u64, plan: &Plan) -> Vec<Report> {
-    let (fixed, varying) = seeds(all_seeds);
-    let mut reports = run_all(&[&fixed[..], &varying].concat(), plan);
-    let failed: Vec<_> =
-        reports.iter().filter_map(|it| Some((it.seed, it.violation.as_ref()?))).collect();
-    if let Some((seed, violation)) = failed.first() {
-        let trace = run(*seed, plan, true).trace;
-        println!("{}", trace[trace.len().saturating_sub(SHOWN)..].join("\n"));
-        panic!(
-            "{} of {} seeds found a violation; seed {seed}: {violation}\nreplay it: cargo run -p tenure-sim -- --seed {seed} {}",
-            failed.len(),
-            reports.len(),
-            plan.options(),
-        );
-    }
-    reports.truncate(fixed.len());
-    reports
-}
-
-/// Requires that each of these events happened: a run in which nothing happens proves nothing. A share of the seeds
-/// can miss the rare ones, and must have half of them.
-#[track_caller]
-pub(crate) fn all_happen(reports: &[Report], must_happen: &[&str]) {
-    let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
-    for (what, times) in reports.iter().flat_map(|report| &report.counts) {
-        *counts.entry(what).or_default() += times;
-    }
-    println!("{counts:?}");
-    let times = |what: &str| counts.get(what).copied().unwrap_or(0);
-    if percent() < 100 || first_varying_seed().is_some() {
-        let absent: Vec<_> = must_happen.iter().filter(|what| times(what) == 0).collect();
-        assert!(absent.len() <= must_happen.len() / 2, "{absent:?} did not happen");
+pub(crate) fn all_hold(all_seeds: u64, plan: &Plan) -> Runs {
+    let mut runs = Runs { plan: plan.clone(), all_seeds, reports: Vec::new() };
+    if let Some(time) = time_for_a_plan() {
+        let end = processor_time() + time;
+        while runs.reports.is_empty() || processor_time() < end {
+            runs.add_one();
+        }
     } else {
-        let rare: Vec<_> = must_happen.iter().filter(|what| times(what) <= 20).collect();
-        assert!(rare.is_empty(), "{rare:?} happened too rarely");
+        runs.reports = run_until(0..all_seeds, plan, |report| report.violation.is_some());
+        runs.reports.iter().for_each(|report| assert_holds(report, plan));
     }
+    println!("{} seeds: {}", runs.reports.len(), plan.options());
+    runs
 }
 
-/// Requires that each of these events happened once in four runs on average. Too few runs for an average must have half
-/// of them.
-#[track_caller]
-pub(crate) fn all_are_frequent(reports: &[Report], events: &[&str]) {
-    if reports.len() < AVERAGED_RUNS_MIN {
-        return all_happen(reports, events);
+impl Runs {
+    /// Requires that each of these events happened once in four runs on average: a run in which nothing happens proves
+    /// nothing. A plan that runs by time continues until each has happened once.
+    #[track_caller]
+    pub(crate) fn often_have(mut self, events: &[&str]) -> Self {
+        let times = time_for_a_plan().map_or(self.all_seeds.div_ceil(4), |_| 1);
+        for event in events {
+            while count(&self.reports, event) < times {
+                let seeds = self.reports.len() as u64;
+                assert!(seeds < self.all_seeds, "`{event}` happened too rarely in {seeds} seeds");
+                self.add_one();
+            }
+        }
+        self
     }
-    let is_rare = |what: &&&str| 4 * count(reports, what) < reports.len() as u64;
-    let rare: Vec<_> = events.iter().filter(is_rare).collect();
-    assert!(rare.is_empty(), "{rare:?} happened too rarely in {} runs", reports.len());
+
+    /// Requires rarer events, which only a run of all seeds can judge.
+    #[track_caller]
+    pub(crate) fn have(self, events: &[&str]) -> Self {
+        if time_for_a_plan().is_none() {
+            let rare =
+                Vec::from_iter(events.iter().filter(|it| count(&self.reports, it) < EVENTS_MIN));
+            assert!(rare.is_empty(), "{rare:?} happened too rarely");
+        }
+        self
+    }
+
+    /// Counts the events of another plan with these.
+    pub(crate) fn and(mut self, other: Runs) -> Self {
+        self.reports.extend(other.reports);
+        self
+    }
+
+    /// Reports that are the same at each commit, for claims that an unlucky seed could break.
+    pub(crate) fn of_fixed_seeds(self) -> Vec<Report> {
+        if time_for_a_plan().is_some() { vec![run(0, &self.plan, false)] } else { self.reports }
+    }
+
+    fn add_one(&mut self) {
+        let report = run(first_seed() + self.reports.len() as u64, &self.plan, false);
+        assert_holds(&report, &self.plan);
+        self.reports.push(report);
+    }
 }
 
 /// Requires that none of these events happened.
@@ -90,12 +112,12 @@ pub(crate) fn count(reports: &[Report], what: &str) -> u64 {
     reports.iter().filter_map(|report| report.counts.get(what)).sum()
 }
 
-/// Requires that two runs of each seed take the same steps.
+/// Requires that two runs of each seed take the same steps. By time, one seed is enough.
 #[track_caller]
 pub(crate) fn all_repeat(all_seeds: u64, plan: &Plan) {
-    let (fixed, varying) = seeds(all_seeds);
-    let seeds = [fixed, varying].concat();
-    for (one, two) in run_all(&seeds, plan).iter().zip(&run_all(&seeds, plan)) {
+    let seeds = time_for_a_plan().map_or(0..all_seeds, |_| first_seed()..first_seed() + 1);
+    let run_all = || run_until(seeds.clone(), plan, |_| false);
+    for (one, two) in run_all().iter().zip(&run_all()) {
         assert_eq!(one.fingerprint, two.fingerprint, "seed {} {}", one.seed, plan.options());
         assert_eq!(one.counts, two.counts, "seed {} {}", one.seed, plan.options());
     }
@@ -105,7 +127,7 @@ pub(crate) fn all_repeat(all_seeds: u64, plan: &Plan) {
 pub(crate) fn is_found(seeds_max: u64, plan: &Plan, text: &str) -> bool {
     let finds =
         |report: &Report| report.violation.as_ref().is_some_and(|it| it.what.contains(text));
-    let reports = run_until(&Vec::from_iter(0..seeds_max), plan, finds);
+    let reports = run_until(0..seeds_max, plan, finds);
     let Some(Report { seed, violation: Some(violation), .. }) = reports.into_iter().find(finds)
     else {
         return false;
@@ -121,25 +143,31 @@ fn name(bug: impl std::fmt::Debug) -> String {
     format!("{bug:?}")
 }
 
-fn run_all(seeds: &[u64], plan: &Plan) -> Vec<Report> {
-    run_until(seeds, plan, |_| false)
+fn assert_holds(Report { seed, violation, .. }: &Report, plan: &Plan) {
+    let Some(violation) = violation else { return };
+    let trace = run(*seed, plan, true).trace;
+    println!("{}", trace[trace.len().saturating_sub(SHOWN)..].join("\n"));
+    let options = plan.options();
+    panic!("{violation}\nreplay it: cargo run -p tenure-sim -- --seed {seed} {options}");
 }
 
-/// Begins no further seed once a report is `enough`. Returns the reports in the order of the seeds.
-fn run_until(seeds: &[u64], plan: &Plan, enough: impl Fn(&Report) -> bool + Sync) -> Vec<Report> {
-    let (next, reports) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+/// Uses all cores, and begins no further seed once a report is `enough`. Returns the reports in the order of the seeds.
+fn run_until(
+    seeds: Range<u64>,
+    plan: &Plan,
+    enough: impl Fn(&Report) -> bool + Sync,
+) -> Vec<Report> {
+    let (next, reports) = (AtomicU64::new(seeds.start), Mutex::new(BTreeMap::new()));
+    let take = || Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| seeds.contains(seed));
     std::thread::scope(|scope| {
-        for _ in 0..threads {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
-                loop {
-                    let place = next.fetch_add(1, Ordering::Relaxed);
-                    let Some(seed) = seeds.get(place) else { return };
-                    let report = run(*seed, plan, false);
+                while let Some(seed) = take() {
+                    let report = run(seed, plan, false);
                     if enough(&report) {
-                        next.store(seeds.len(), Ordering::Relaxed);
+                        next.store(seeds.end, Ordering::Relaxed);
                     }
-                    reports.lock().insert(place, report);
+                    reports.lock().insert(seed, report);
                 }
             });
         }
@@ -147,24 +175,20 @@ fn run_until(seeds: &[u64], plan: &Plan, enough: impl Fn(&Report) -> bool + Sync
     reports.into_inner().into_values().collect()
 }
 
-/// The fixed seeds of a test and the varying ones. Together they are `TENURE_SIM_SEEDS`, or else a share of `all`.
-fn seeds(all: u64) -> (Vec<u64>, Vec<u64>) {
-    let count = number_in("TENURE_SIM_SEEDS").unwrap_or_else(|| (all * percent()).div_ceil(100));
-    let varying = first_varying_seed().map_or(0..0, |first| first..first + count / 2);
-    ((0..count - (varying.end - varying.start)).collect(), varying.collect())
+/// That of this thread, so that a busy machine runs no fewer seeds.
+fn processor_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().expect("it is not negative")
 }
 
-/// If it is set, half of the seeds begin there. `cargo xtask ci` derives it from the commit.
-fn first_varying_seed() -> Option<u64> {
-    number_in("TENURE_SIM_FIRST_SEED")
+fn time_for_a_plan() -> Option<Duration> {
+    number_in("TENURE_SIM_SECONDS").map(Duration::from_secs_f64)
 }
 
-/// The share of its seeds that a test runs. `cargo xtask test` and `ci` lower it.
-fn percent() -> u64 {
-    number_in("TENURE_SIM_PERCENT").unwrap_or(100)
+fn first_seed() -> u64 {
+    number_in("TENURE_SIM_FIRST_SEED").unwrap_or(0)
 }
 
-fn number_in(variable: &str) -> Option<u64> {
+fn number_in<T: FromStr>(variable: &str) -> Option<T> {
     let text = std::env::var(variable).ok().filter(|text| !text.is_empty())?;
     Some(text.parse().unwrap_or_else(|_| panic!("{variable} is `{text}`, not a number")))
 }

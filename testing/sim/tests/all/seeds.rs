@@ -2,50 +2,41 @@
 
 use tenure_sim::{FaultLevel, Plan};
 
-use crate::runs::{all_are_answered, all_happen, all_hold, all_repeat, is_found};
+use crate::runs::{all_are_answered, all_hold, all_repeat, is_found};
 
 #[test]
 fn locks_survive_faults() {
-    all_happen(
-        &all_hold(1_500, &Plan::default()),
-        &[
-            "answers lost",
-            "cancels",
-            "client crashes",
-            "conflicts",
-            "connections through the load balancer",
-            "grants",
-            "grants lost",
-            "grants broken",
-            "grants ended with sessions",
-            "grants forgotten",
-            "grants shortened",
-            "grants expired",
-            "hand-overs",
-            "late writes",
-            "records with pages",
-            "left the queue",
-            "outages",
-            "pauses",
-            "server crashes",
-            "sessions lost",
-            "answered unavailable",
-            "answered unknown",
-            "silences",
-            "upgrades",
-            "waits",
-            "watches cut off",
-        ],
-    );
+    all_hold(1_500, &Plan::default()).often_have(&["grants", "server crashes", "waits"]).have(&[
+        "answers lost",
+        "cancels",
+        "client crashes",
+        "conflicts",
+        "connections through the load balancer",
+        "grants lost",
+        "grants broken",
+        "grants ended with sessions",
+        "grants forgotten",
+        "grants shortened",
+        "grants expired",
+        "hand-overs",
+        "late writes",
+        "records with pages",
+        "left the queue",
+        "outages",
+        "pauses",
+        "sessions lost",
+        "answered unavailable",
+        "answered unknown",
+        "silences",
+        "upgrades",
+        "watches cut off",
+    ]);
 }
 
 #[test]
 fn locks_survive_faults_of_batches() {
     let plan = Plan { crowded: true, ..Plan::default() };
-    all_happen(
-        &all_hold(150, &plan),
-        &["batches of reads", "batches of writes", "batches unknown"],
-    );
+    all_hold(150, &plan).have(&["batches of reads", "batches of writes", "batches unknown"]);
     all_repeat(10, &plan);
 }
 
@@ -61,7 +52,9 @@ fn tokens_rise_although_the_database_loses_writes() {
 
 #[test]
 fn locks_without_faults_cause_no_errors() {
-    all_are_answered(&all_hold(150, &Plan { faults: FaultLevel::None, ..Plan::default() }));
+    all_are_answered(
+        &all_hold(150, &Plan { faults: FaultLevel::None, ..Plan::default() }).of_fixed_seeds(),
+    );
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use tenure_sim::client::WorkloadKind;
 use tenure_sim::{FaultLevel, Plan};
 
-use crate::runs::{all_are_answered, all_happen, all_hold, all_repeat};
+use crate::runs::{all_are_answered, all_hold, all_repeat};
 
 pub(crate) fn plan() -> Plan {
     Plan { workload: WorkloadKind::Rows, ..Plan::default() }
@@ -11,27 +11,22 @@ pub(crate) fn plan() -> Plan {
 
 #[test]
 fn tables_survive_faults() {
-    all_happen(
-        &all_hold(1_000, &plan()),
-        &[
-            "answers lost",
-            "client crashes",
-            "conflicts",
-            "late writes",
-            "outages",
-            "pauses",
-            "readers cut off",
-            "readers resynced",
-            "rows created",
-            "rows deleted",
-            "rows ended with sessions",
-            "rows replaced",
-            "server crashes",
-            "sessions lost",
-            "streams broken",
-            "watches cut off",
-        ],
-    );
+    all_hold(1_000, &plan()).often_have(&["rows replaced", "server crashes"]).have(&[
+        "answers lost",
+        "client crashes",
+        "conflicts",
+        "late writes",
+        "outages",
+        "pauses",
+        "readers cut off",
+        "readers resynced",
+        "rows created",
+        "rows deleted",
+        "rows ended with sessions",
+        "sessions lost",
+        "streams broken",
+        "watches cut off",
+    ]);
 }
 
 #[test]
@@ -41,7 +36,7 @@ fn tables_survive_stale_reads() {
 
 #[test]
 fn tables_without_faults_cause_no_errors() {
-    all_are_answered(&all_hold(100, &Plan { faults: FaultLevel::None, ..plan() }));
+    all_are_answered(&all_hold(100, &Plan { faults: FaultLevel::None, ..plan() }).of_fixed_seeds());
 }
 
 #[test]
