@@ -1,5 +1,7 @@
 package baseline;
 
+import java.math.BigDecimal;
+
 /** A response to the fixture's own requests, whose lines are {@code name=value}. */
 record Response(int status, String body) {
     static Response parse(int status, String body) {
@@ -16,6 +18,6 @@ record Response(int status, String body) {
     }
 
     long number(String name) {
-        return text(name).isEmpty() ? 0 : Long.parseLong(text(name));
+        return text(name).isEmpty() ? 0 : new BigDecimal(text(name)).longValue();
     }
 }
