@@ -1,5 +1,4 @@
-//! Checks the clients for Go, TypeScript and Java. Each has a script `check`, which also builds its driver for the
-//! conformance suite.
+//! Checks the clients for Go, TypeScript and Java. Each has a script `check`.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,7 +8,17 @@ use crate::tools::{self, GO, JDK, MAVEN, MICROMAMBA, NODE, NPM, OPENSSL, SHELLCH
 use crate::{Outcome, rust_tests};
 
 pub(crate) const TOOLS: &[Tool] = &[GO, JDK, MAVEN, MICROMAMBA, NODE, NPM, OPENSSL, SHELLCHECK];
-pub(crate) const LANGUAGES: [&str; 3] = ["go", "typescript", "java"];
+const LANGUAGES: [&str; 3] = ["go", "typescript", "java"];
+
+/// The command that builds each client's driver for the conformance suite, in its directory.
+const BUILDS: [(&str, &str); 3] = [
+    ("go", "go build -buildvcs=false -o build/driver ./internal/driver"),
+    ("typescript", "node build.js"),
+    (
+        "java",
+        "javac -J-XX:TieredStopAtLevel=1 -encoding UTF-8 -d target/driver src/main/java/tenure/*.java src/driver/java/*.java",
+    ),
+];
 
 /// Checks format, linter, types, tests and installation of these clients, or of all.
 ///
@@ -22,9 +31,16 @@ pub(crate) fn run(root: &Path, languages: &[&str]) -> Outcome {
     tools::provide(TOOLS)?;
     rust_tests::build_program(root)?;
     let languages = if languages.is_empty() { &LANGUAGES } else { languages };
-    // Continues after a failure, because the conformance suite needs the driver of each.
-    let failures: Vec<String> = languages.iter().filter_map(|it| check(root, it).err()).collect();
-    if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
+    languages.iter().try_for_each(|language| check(root, language))
+}
+
+/// Builds the drivers in a checkout of this or an earlier version.
+pub(crate) fn build_drivers(root: &Path) -> Outcome {
+    BUILDS.iter().try_for_each(|(language, script)| {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script]).current_dir(root.join("clients").join(language));
+        run_command(shell)
+    })
 }
 
 fn check(root: &Path, language: &str) -> Outcome {

@@ -9,17 +9,13 @@ mod rust_workspace;
 
 use std::path::Path;
 
-use crate::jobs::{Job, Queue, Runner};
 use crate::pytest::Pytest;
 use crate::tools::{self, GO, JDK, MAVEN, NODE, NPM, OPENSSL, PYTHON, Tool};
 use crate::{Outcome, rust_tests, soak, torture};
-use baseline::{Baseline, EARLY_BUILD, RELEASE};
+use baseline::{Baseline, EARLIER_RELEASE, EARLY_BUILD, RELEASE, SUITE};
 
 pub(crate) const TOOLS: &[Tool] =
     &[Tool::Program("git", "git"), GO, JDK, MAVEN, NODE, NPM, OPENSSL, PYTHON, Tool::PythonVenv];
-
-/// The directory in `testing`.
-const SUITE: &str = "compatibility";
 
 /// How much of a part runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,24 +34,25 @@ struct Part {
     baselines: &'static [&'static str],
 }
 
-const BOTH: &[&str] = &[RELEASE, EARLY_BUILD];
+const RECENT: &[&str] = &[RELEASE, EARLIER_RELEASE];
+const ALL: &[&str] = &[RELEASE, EARLIER_RELEASE, EARLY_BUILD];
 
 const PARTS: &[Part] = &[
-    Part { name: "drivers", check: drivers::test, is_quick: true, baselines: &[RELEASE] },
-    Part { name: "rust", check: rust_workspace::test, is_quick: true, baselines: &[RELEASE] },
-    Part { name: "python", check: libraries::test_python, is_quick: true, baselines: BOTH },
-    Part { name: "java", check: libraries::test_java, is_quick: true, baselines: &[RELEASE] },
-    Part { name: "go", check: libraries::test_go, is_quick: true, baselines: &[RELEASE] },
+    Part { name: "drivers", check: drivers::test, is_quick: true, baselines: RECENT },
+    Part { name: "rust", check: rust_workspace::test, is_quick: true, baselines: RECENT },
+    Part { name: "python", check: libraries::test_python, is_quick: true, baselines: ALL },
+    Part { name: "java", check: libraries::test_java, is_quick: true, baselines: RECENT },
+    Part { name: "go", check: libraries::test_go, is_quick: true, baselines: RECENT },
     Part {
         name: "typescript",
         check: libraries::test_typescript,
         is_quick: true,
-        baselines: &[RELEASE],
+        baselines: RECENT,
     },
-    Part { name: "rust-api", check: rust_api::check, is_quick: false, baselines: BOTH },
-    Part { name: "programs", check: test_programs, is_quick: false, baselines: BOTH },
-    Part { name: "faults", check: inject_faults, is_quick: false, baselines: BOTH },
-    Part { name: "upgrade", check: upgrade, is_quick: false, baselines: &[RELEASE] },
+    Part { name: "rust-api", check: rust_api::check, is_quick: false, baselines: ALL },
+    Part { name: "programs", check: test_programs, is_quick: false, baselines: ALL },
+    Part { name: "faults", check: inject_faults, is_quick: false, baselines: ALL },
+    Part { name: "upgrade", check: upgrade, is_quick: false, baselines: RECENT },
 ];
 
 /// Runs the named parts, or all of an extent, also after one has failed. `build` only makes what the quick parts need.
@@ -63,10 +60,8 @@ const PARTS: &[Part] = &[
 /// # Errors
 /// If the history lacks a baseline, or with each part that has failed.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
-    let (extent, names) = match arguments {
-        ["--all", names @ ..] => (Extent::All, names),
-        names => (Extent::Quick, names),
-    };
+    let extent = if arguments.contains(&"--all") { Extent::All } else { Extent::Quick };
+    let names: Vec<&str> = arguments.iter().copied().filter(|it| *it != "--all").collect();
     let known: Vec<&str> = PARTS.iter().map(|part| part.name).collect();
     if arguments != ["build"] && !names.iter().all(|name| known.contains(name)) {
         let parts = known.join(" | ");
@@ -75,35 +70,22 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let release = Baseline::find(root, RELEASE)?;
     tools::provide(TOOLS)?;
     rust_tests::build_program(root)?;
-    match names {
-        ["build"] => build(&release),
-        [] => build(&release).and_then(|()| run_as_jobs(extent)),
-        names => run_parts(root, names, extent),
-    }
+    if names == ["build"] { build(&release) } else { run_parts(root, &names, extent) }
 }
 
-/// Does all that needs only processor time, and keeps the results. `ci` does this early, with a low priority.
+/// Compiles the drivers and the Rust tests. `ci` does this early, with a low priority.
 fn build(release: &Baseline) -> Outcome {
-    rust_workspace::build(release)?;
-    drivers::build(release)?;
-    libraries::select_tests(release)
-}
-
-/// One at a time: the old tests need all processors to keep their time limits, which nobody can raise any more.
-fn run_as_jobs(extent: Extent) -> Outcome {
-    let job = |part: &Part| match extent {
-        Extent::Quick => part.is_quick.then(|| Job::xtask(&[SUITE, part.name])),
-        Extent::All => Some(Job::xtask(&[SUITE, "--all", part.name])),
-    };
-    let jobs: Vec<Job> = PARTS.iter().filter_map(job).collect();
-    let runner = Runner::new(SUITE, jobs.len())?;
-    runner.run(Queue { jobs, at_once: 1 });
-    runner.finish()
+    rust_workspace::build(release, Extent::Quick)?;
+    drivers::build(release).map(drop)
 }
 
 fn run_parts(root: &Path, names: &[&str], extent: Extent) -> Outcome {
     let mut failures = Vec::new();
-    for part in PARTS.iter().filter(|part| names.contains(&part.name)) {
+    let is_chosen = |part: &&Part| match names {
+        [] => part.is_quick || extent == Extent::All,
+        names => names.contains(&part.name),
+    };
+    for part in PARTS.iter().filter(is_chosen) {
         for commit in if extent == Extent::All { part.baselines } else { &[RELEASE] } {
             let baseline = Baseline::find(root, commit)?;
             let title = format!("compatibility {} with {}", part.name, baseline.name());
@@ -139,5 +121,5 @@ fn install_suite(baseline: &Baseline) -> Result<Pytest, String> {
         suite.lint()?;
         suite.test("public_tests/tests.py", &[])
     })?;
-    Ok(Pytest::installed(root, SUITE))
+    Ok(Pytest::at(root, SUITE))
 }

@@ -4,18 +4,22 @@ use std::path::Path;
 
 use crate::pytest::Pytest;
 use crate::tools::{self, OPENSSL, PYTHON, Tool};
-use crate::{Outcome, clients, rust_tests};
+use crate::{Outcome, clients, rust_tests, turn};
 
 pub(crate) const TOOLS: &[Tool] = &[OPENSSL, PYTHON, Tool::PythonVenv];
-const SUITE: &str = "conformance";
+const SUITE: &str = "testing/conformance";
 
-/// Arguments: none for the clients of this repository, `--all` to test the suite itself too, or the command of a driver.
+/// Arguments: none, and the clients of this repository take turns at the scenarios; `--all`, and each runs all, as do broken
+/// clients that test the suite; or the command of a driver.
 ///
 /// # Errors
 /// If a command fails, with its command line.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     match arguments {
-        [] => test_own_clients(root, &["-m", "not self_test"]),
+        [] => test_own_clients(
+            root,
+            &["-m", "not self_test", &format!("--turn={}", turn::current(root)?)],
+        ),
         ["--all"] => test_own_clients(root, &[]),
         driver => test_driver(root, driver),
     }
@@ -23,10 +27,8 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
 
 fn test_own_clients(root: &Path, options: &[&str]) -> Outcome {
     tools::provide(&[TOOLS, clients::TOOLS].concat())?;
-    if !rust_tests::is_built() {
-        // Builds the program and all drivers.
-        clients::run(root, &[])?;
-    }
+    rust_tests::build_program(root)?;
+    clients::build_drivers(root)?;
     let suite = Pytest::install(root, SUITE)?;
     suite.lint()?;
     suite.test("tests", options)

@@ -7,9 +7,9 @@ use std::process::Command;
 
 use tenure_test_databases::missing;
 
+use crate::Outcome;
 use crate::step::{command_line, program_path, run_command};
 use crate::tools::{self, Tool};
-use crate::{Outcome, python};
 
 /// A version for which conda-forge has the compiler and the standard libraries of all targets.
 const RUST_VERSION: &str = "1.96.0";
@@ -99,7 +99,9 @@ fn install_zig() -> Outcome {
     if !zig().exists() {
         let environment = path("pip");
         tools::provide(&[Tool::PythonVenv])?;
-        python::create_environment(&environment)?;
+        let mut create = Command::new("python3");
+        create.args(["-m", "venv"]).arg(&environment);
+        run_command(create)?;
         let mut install = Command::new(environment.join("bin/pip"));
         install.args(["install", "--quiet", "--disable-pip-version-check", "--target"]);
         install.arg(zig_prefix()).arg(format!("ziglang=={ZIG_VERSION}"));

@@ -27,7 +27,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let mut jobs = Vec::new();
     for run in 1..=runs {
         for program in &programs {
-            let mut job = program.job(scratch.as_ref().map(|scratch| scratch.path()));
+            let mut job = program.job().with_scratch(scratch.as_ref());
             job.name = format!("run {run}: {}", job.name);
             job.command.arg("--quiet").args(filters);
             jobs.push(job);
@@ -35,7 +35,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     }
     let runner = Runner::new("flakes", jobs.len())?;
     let at_once = processors() * PROGRAMS_PER_PROCESSOR;
-    beside_busy_loops(processors(), || runner.run(Queue { jobs, at_once }));
+    beside_busy_loops(processors(), || runner.run(Queue { jobs, at_once }, |_, _| ()));
     runner.finish()?;
     println!("All {runs} runs passed beside {} busy loops.", processors());
     Ok(())

@@ -21,6 +21,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     // With the features of the suite, so that no dependency is built twice.
     let mut tests =
         cargo(root, &["test", "--locked", "--workspace", "--tests", "--quiet", "fuzzed_"]);
+    tests.args(["--features", "all-tests"]);
     tests.env("TENURE_SEED", seed.to_string()).env("TENURE_INPUTS", inputs);
     run_command(tests)
 }

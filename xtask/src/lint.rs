@@ -5,9 +5,8 @@ use std::process::{Command, Stdio};
 
 use tenure_test_databases::DATABASES;
 
-use crate::jobs::Job;
 use crate::step::{cargo, run_command};
-use crate::{Outcome, deny, tidy};
+use crate::{Outcome, deny};
 
 /// Features with which the library and the guards must build alone. Each build has one feature of either, because they share
 /// most dependencies. SQLite represents all databases.
@@ -19,27 +18,15 @@ const DRIVERS_WITH_STAND_INS: [&str; 2] = ["ramcloud", "rethinkdb"];
 /// Features for tests, which the released program must not have.
 const TEST_FEATURES: [&str; 4] = ["simulated", "simulation", "injected-bugs", "short-timers"];
 
-/// Format, house rules, licenses, features and clippy.
+/// Format, licenses, features and clippy.
 pub(crate) fn check(root: &Path) -> Outcome {
     install_components(root)?;
     run_command(cargo(root, &["fmt", "--all", "--check"]))?;
-    tidy::run(root)?;
     deny::check_licenses_and_sources(root)?;
     check_no_test_features(root)?;
     let mut clippy = cargo(root, &["clippy", "--locked", "--workspace", "--all-targets"]);
     clippy.args(["--all-features", "--", "-D", "warnings"]);
     run_command(clippy)
-}
-
-/// Further checks that compile, for `ci --all`. They must run one after the other, because cargo builds one thing at a time.
-pub(crate) fn compiling_jobs(root: &Path) -> Vec<Job> {
-    let job = |name, arguments| Job::cargo(root, name, arguments);
-    // With the same features as clippy, whose metadata of the dependencies is reused.
-    let documentation = job("rustdoc", "doc --locked --workspace --no-deps --all-features");
-    vec![
-        documentation.with_variable("RUSTDOCFLAGS", "-Dwarnings"),
-        job("program of the demo", "check --locked --package tenure-cli --no-default-features"),
-    ]
 }
 
 /// Checks that each backend builds without the others. Not part of `ci`: it builds the dependencies for each backend

@@ -15,7 +15,7 @@ pub(crate) const TOOLS: &[Tool] = &[PYTHON, Tool::PythonVenv, Tool::Database("my
 pub(crate) fn run(root: &Path) -> Outcome {
     tools::provide(TOOLS)?;
     rust_tests::build_program(root)?;
-    let suite = Pytest::install(root, "openstack")?;
+    let suite = Pytest::install(root, "testing/openstack")?;
     suite.lint()?;
     suite.test("tests", &[])
 }

@@ -6,9 +6,10 @@ use std::process::Command;
 
 use tenure_test_databases::is_root;
 
+use crate::pytest::Pytest;
 use crate::step::{program_path, remove_directory, run_command};
 use crate::tools::{self, OPENSSL, PYTHON, SHELLCHECK, Tool};
-use crate::{Outcome, python, rust_tests};
+use crate::{Outcome, rust_tests};
 
 pub(crate) const TOOLS: &[Tool] = &[
     Tool::Root,
@@ -71,16 +72,6 @@ pub(crate) fn test(root: &Path, python: &Path, packages: &Path, files: &[&str]) 
     run_command(tests)
 }
 
-/// Returns an interpreter that has the libraries for the scripts and tests.
-pub(crate) fn install_python(root: &Path) -> Result<PathBuf, String> {
-    let environment = program_path("packaging", "python");
-    python::create_environment(&environment)?;
-    let interpreter = environment.join("bin/python");
-    run_module(root, &interpreter, &["pip", "install", "--quiet", "--upgrade", python::PIP])?;
-    run_module(root, &interpreter, &["pip", "install", "--quiet", "--group", "dev"])?;
-    Ok(interpreter)
-}
-
 /// The debug program without its symbols, which would take long to compress.
 pub(crate) fn build_stripped(root: &Path) -> Result<PathBuf, String> {
     rust_tests::build_program(root)?;
@@ -106,17 +97,8 @@ pub(crate) fn lint(root: &Path) -> Result<PathBuf, String> {
     let mut shellcheck = Command::new("sh");
     shellcheck.args(["-c", LINT_SCRIPTS]).current_dir(root);
     run_command(shellcheck)?;
-    let python = install_python(root)?;
-    run_module(root, &python, &["ruff", "format", "--check", "."])?;
-    run_module(root, &python, &["ruff", "check", "."])?;
-    run_module(root, &python, &["mypy"])?;
-    Ok(python)
-}
-
-fn run_module(root: &Path, python: &Path, arguments: &[&str]) -> Outcome {
-    let mut command = Command::new(python);
-    command.arg("-m").args(arguments).current_dir(root.join("packaging"));
-    run_command(command)
+    let scripts = Pytest::install(root, "packaging")?;
+    scripts.lint().map(|()| scripts.interpreter())
 }
 
 /// The program that runs its arguments as root.

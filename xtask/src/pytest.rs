@@ -1,59 +1,67 @@
-//! A directory of tests in Python that use the debug program, with a virtual environment of its own.
+//! A directory of Python code and tests, with a virtual environment of its own.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::step::{program_path, run_command};
-use crate::{Outcome, python, scratch};
+use crate::{Outcome, scratch};
+
+/// Older versions do not install dependency groups.
+const PIP: &str = "pip>=25.1";
+/// The tests import few of the installed modules.
+pub(crate) const PIP_INSTALL: [&str; 4] = ["pip", "install", "--quiet", "--no-compile"];
 
 pub(crate) struct Pytest {
-    directory: PathBuf,
-    environment: PathBuf,
+    pub(crate) directory: PathBuf,
+    pub(crate) environment: PathBuf,
 }
 
 impl Pytest {
-    /// Installs the tools of the directory `testing/NAME`.
-    ///
-    /// # Errors
-    /// If a command fails, with its command line.
-    pub(crate) fn install(root: &Path, name: &str) -> Result<Self, String> {
-        let suite = Pytest::installed(root, name);
-        python::create_environment(&suite.environment)?;
-        suite.run_tool(&["pip", "install", "--quiet", "--upgrade", python::PIP])?;
-        suite.run_tool(&["pip", "install", "--quiet", "--group", "dev"])?;
+    /// A directory of the repository, whose tools may not be installed yet.
+    pub(crate) fn at(root: &Path, directory: &str) -> Self {
+        let name = directory.trim_start_matches("testing/");
+        Pytest { directory: root.join(directory), environment: program_path(name, "python") }
+    }
+
+    /// Installs the tools of a directory for the system's Python, which needs [`crate::tools::Tool::PythonVenv`].
+    pub(crate) fn install(root: &Path, directory: &str) -> Result<Self, String> {
+        let suite = Pytest::at(root, directory);
+        suite.create_environment(Path::new("python3"))?;
+        run_command(suite.module(&[&PIP_INSTALL[..], &["--group", "dev"]].concat()))?;
         Ok(suite)
     }
 
-    /// The directory `testing/NAME`, whose tools have been installed.
-    pub(crate) fn installed(root: &Path, name: &str) -> Self {
-        let directory = root.join("testing").join(name);
-        Pytest { directory, environment: program_path(name, "python") }
+    pub(crate) fn create_environment(&self, python: &Path) -> Outcome {
+        let mut create = Command::new(python);
+        create.args(["-m", "venv"]).arg(&self.environment);
+        run_command(create)?;
+        run_command(self.module(&[&PIP_INSTALL[..], &[PIP]].concat()))
     }
 
     /// Checks format, linter and types.
     pub(crate) fn lint(&self) -> Outcome {
-        self.run_tool(&["ruff", "format", "--check", "."])?;
-        self.run_tool(&["ruff", "check", "."])?;
-        self.run_tool(&["mypy"])
+        run_command(self.module(&["ruff", "format", "--check", "."]))?;
+        run_command(self.module(&["ruff", "check", "."]))?;
+        run_command(self.module(&["mypy"]))
     }
 
     /// Runs the tests at a path in the directory. Stays in the working directory, because options can have relative paths.
     pub(crate) fn test(&self, path: &str, options: &[&str]) -> Outcome {
         let mut pytest = self.module(&["pytest"]);
-        pytest.arg(self.directory.join(path)).args(options);
+        pytest.arg(self.directory.join(path)).args(options).current_dir(".");
         run_tests(pytest)
     }
 
-    fn run_tool(&self, arguments: &[&str]) -> Outcome {
-        let mut command = self.module(arguments);
-        command.current_dir(&self.directory);
-        run_command(command)
+    pub(crate) fn interpreter(&self) -> PathBuf {
+        self.environment.join("bin/python")
     }
 
-    /// A command that runs a module with its Python.
+    /// A command that runs a module in the directory.
     pub(crate) fn module(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(self.environment.join("bin/python"));
-        command.arg("-m").args(arguments);
+        let mut command = Command::new(self.interpreter());
+        command.arg("-m").args(arguments).current_dir(&self.directory);
+        // Many images set this. Each program that a test starts would then compile its imports again.
+        command.env_remove("PYTHONDONTWRITEBYTECODE");
         command
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::pytest::Pytest;
 use crate::tools::{self, GO, JDK, MAVEN, NODE, NPM, OPENSSL, PYTHON, Tool};
-use crate::{Outcome, rust_tests};
+use crate::{Outcome, rust_tests, turn};
 
 pub(crate) const TOOLS: &[Tool] = &[
     GO,
@@ -35,15 +35,16 @@ pub(crate) const ALL_LIBRARIES_TOOLS: &[Tool] = &[
 /// # Errors
 /// If an argument is unknown or a command fails.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
+    let turn = format!("--turn={}", turn::current(root)?);
     let (more_tools, options): (&[Tool], &[&str]) = match arguments {
-        [] => (&[], &[]),
+        [] => (&[], &[&turn]),
         // Many of the further tests compute more than they wait. Eight at once exceed the libraries' timeouts on two cores.
         ["--all"] => (ALL_LIBRARIES_TOOLS, &["--all-libraries", "--numprocesses=4"]),
         _ => return Err("usage: cargo xtask redis-port [--all]".to_owned()),
     };
     tools::provide(&[TOOLS, more_tools].concat())?;
     rust_tests::build_program(root)?;
-    let suite = Pytest::install(root, "redis-port")?;
+    let suite = Pytest::install(root, "testing/redis-port")?;
     suite.lint()?;
     suite.test("tests", options)
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::pytest::Pytest;
 use crate::step::{at, program_path, read_output, remove_directory, run_command};
 use crate::tidy::Tree;
 use crate::tools::{self, GO, JDK, MAVEN, MICROMAMBA, NODE, NPM, Tool, conda_program, version_in};
@@ -88,7 +89,7 @@ fn install_profdata(root: &Path) -> Result<PathBuf, String> {
 }
 
 fn make_and_install(root: &Path, program: &Path, directory: &Path) -> Outcome {
-    let python = packages::install_python(root)?;
+    let python = Pytest::install(root, "packaging")?.interpreter();
     let helm = conda_program("kubernetes-helm", "helm")?;
     let run_python = |arguments: &[&str]| {
         let mut command = Command::new(&python);

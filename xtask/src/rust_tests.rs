@@ -34,7 +34,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     OPENSSL,
 ];
 
-pub(crate) const SIMULATION: &str = "tenure-sim";
+const SIMULATION: &str = "tenure-sim";
 
 /// `cargo xtask test` builds the integration tests of these packages, without their default features.
 pub(crate) const QUICK_PACKAGES: [&str; 8] = [
@@ -67,7 +67,7 @@ pub(crate) struct TestProgram {
 /// Builds all test programs, and with them the program `tenure` and the examples.
 pub(crate) fn build(root: &Path) -> Result<Vec<TestProgram>, String> {
     tools::provide(&[LIBSECCOMP])?;
-    run_build(cargo(root, &["test", "--workspace"]))
+    run_build(cargo(root, &["test", "--workspace", "--features", "all-tests"]))
 }
 
 /// Builds only the integration tests of [`QUICK_PACKAGES`], and a program `tenure` without databases and Redis port.
@@ -92,12 +92,7 @@ fn run_build(mut build: Command) -> Result<Vec<TestProgram>, String> {
 
 /// Builds `target/debug/tenure` for tests in other languages, unless the caller has.
 pub(crate) fn build_program(root: &Path) -> Outcome {
-    if is_built() { Ok(()) } else { build(root).map(drop) }
-}
-
-/// Whether this process is a job of `ci`, which has built what the job needs.
-pub(crate) fn is_built() -> bool {
-    std::env::var_os(IS_BUILT).is_some()
+    if std::env::var_os(IS_BUILT).is_some() { Ok(()) } else { build(root).map(drop) }
 }
 
 pub(crate) fn processors() -> usize {
@@ -123,7 +118,22 @@ fn parse_message(message: &str) -> Option<TestProgram> {
 
 impl TestProgram {
     pub(crate) fn is_simulation(&self) -> bool {
-        self.package == SIMULATION
+        self.package == SIMULATION && self.is_integration_test()
+    }
+
+    /// Whether a test belongs to `cargo xtask test`. Only the full build has the modules `databases`.
+    pub(crate) fn is_main_test(&self, test: &str) -> bool {
+        QUICK_PACKAGES.contains(&self.package.as_str())
+            && self.is_integration_test()
+            && !test.split("::").any(|module| module == "databases")
+            && (self.package != "tenure-cli" || test.starts_with("lock::"))
+    }
+
+    /// The directories that its tests read, separated by spaces.
+    pub(crate) fn sources(&self) -> String {
+        let own = self.directory.strip_prefix(crate::root()).expect("it is in the workspace");
+        let more = if self.package == "tenure-cli" { " docs testing/linearizability" } else { "" };
+        format!("{}{more}", own.display())
     }
 
     /// Whether it has the tests of the directory `tests`, which take longer than unit tests.
@@ -142,24 +152,34 @@ impl TestProgram {
     }
 
     /// A job that runs all its tests, unless the caller adds arguments.
-    pub(crate) fn job(&self, scratch: Option<&Path>) -> Job {
-        // A test of the simulation uses all processors.
-        let threads = if self.is_simulation() { 1 } else { processors() * TESTS_PER_PROCESSOR };
+    pub(crate) fn job(&self) -> Job {
+        let threads = processors() * TESTS_PER_PROCESSOR;
         let mut command = Command::new(&self.path);
         command.current_dir(&self.directory).env("CARGO_MANIFEST_DIR", &self.directory);
         command.env("RUST_TEST_THREADS", threads.to_string());
-        command.envs(scratch.map(|scratch| ("TMPDIR", scratch)));
-        Job {
-            name: format!("{} {}", self.package, self.source),
-            command,
-            retry: "cargo test --workspace --tests NAME_OF_THE_TEST".to_owned(),
-        }
+        Job::new(&format!("{} {}", self.package, self.source), command)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::parse_message;
+    use super::*;
+
+    #[test]
+    fn main_tests_are_those_of_the_quick_build() {
+        for (package, source, test, is_main) in [
+            ("tenure", "tests", "behavior::server::no_databases", true),
+            ("tenure", "tests", "behavior::databases::etcd::a_lock", false),
+            ("tenure-cli", "tests", "lock::shell::it_works", true),
+            ("tenure-cli", "tests", "rowlock::it_works", false),
+            ("tenure-new", "tests", "it_works", false),
+            ("tenure-log", "src/lib.rs", "tests::it_works", false),
+        ] {
+            let (package, source) = (package.to_owned(), source.to_owned());
+            let program = TestProgram { package, source, ..TestProgram::default() };
+            assert_eq!(program.is_main_test(test), is_main, "{test}");
+        }
+    }
 
     #[test]
     fn only_test_programs_are_found() {
@@ -170,7 +190,7 @@ mod tests {
                 "profile":{{"test":{test}}},"executable":"/t/all-1"}}"#
             )
         };
-        assert_eq!(parse_message(&message(true)).unwrap().job(None).name, "tenure-sim src/lib.rs");
+        assert_eq!(parse_message(&message(true)).unwrap().job().name, "tenure-sim src/lib.rs");
         let unnamed = message(true)
             .replace("testing/sim#tenure-sim@", "crates/tenure#")
             .replace("/sim/", "/tenure/");

@@ -17,7 +17,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     }
     if has_option("--short") {
         rust_tests::build_program(root)?;
-    } else if !rust_tests::is_built() {
+    } else {
         let mut build =
             cargo(root, &["build", "--locked", "--release", "--package", "tenure-soak"]);
         if !has_option("--program") && !has_option("--help") {

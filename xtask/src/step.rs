@@ -7,6 +7,12 @@ use std::{fs, io};
 /// The result of a command or step. The error is the message for the terminal.
 pub(crate) type Outcome = Result<(), String>;
 
+/// The root directory of the repository.
+pub(crate) fn root() -> PathBuf {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    package.parent().expect("xtask is a directory in the root").to_owned()
+}
+
 /// A cargo command in the root directory. Uses the cargo that started this program, and so the same toolchain.
 pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
     let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());

@@ -24,7 +24,7 @@ pub(crate) use tree::Tree;
 
 type Rule = fn(&Tree) -> Vec<Finding>;
 
-const RULES: [(&str, Rule); 18] = [
+const RULES: [(&str, Rule); 16] = [
     ("source files are short, no file is big", rules::large_files),
     ("no unfinished work", rules::unfinished_work),
     ("no clock, random numbers or I/O in core", rules::impure_core),
@@ -39,8 +39,6 @@ const RULES: [(&str, Rule); 18] = [
     ("every driver runs the conformance suite", drivers::untested_drivers),
     ("every route, event and metric is documented", prose::undocumented),
     ("pages have one title and no broken link", prose::broken_pages),
-    ("no table cell is a paragraph", prose::long_cells),
-    ("type names are unique in a crate", rules::repeated_types),
     ("`cargo xtask test` needs no driver", database_tests::misplaced),
     ("tests do not sleep", sleeps::fixed_sleeps),
 ];

@@ -26,8 +26,10 @@ pub fn needed(program: &str, packages: &[&str]) -> Result<(), ServerError> {
     if is_asked() {
         return install(packages);
     }
-    let why =
-        format!("install it: apt-get install {}, or set TENURE_INSTALL=1", packages.join(" "));
+    let why = format!(
+        "run `cargo xtask tools` or `apt-get install {}`; `cargo xtask test` needs no database",
+        packages.join(" ")
+    );
     Err(ServerError::new(&format!("`{program}` is not installed"), why))
 }
 

@@ -10,7 +10,7 @@ use clap::{Parser, ValueEnum, value_parser};
 #[derive(Clone, Debug, Parser)]
 #[command(name = "cargo xtask soak", bin_name = "cargo xtask soak")]
 pub struct Options {
-    /// Use small defaults and the debug build, as `ci` does.
+    /// Use small defaults and the debug build.
     #[arg(long)]
     pub short: bool,
     /// Run only these set-ups.

@@ -8,8 +8,12 @@ use std::process::{Command, Stdio};
 use crate::Outcome;
 use crate::step::{at, cargo, program_path, read_output, remove_directory, run_command};
 
+pub(super) const SUITE: &str = "testing/compatibility";
+
 /// The last release.
-pub(super) const RELEASE: &str = "815a5ace98fc34aeb1a393d270b1040412da3bc3";
+pub(super) const RELEASE: &str = "d57079c4fec183e86dd9b646fe7ef7aa994ab3f3";
+/// The last release with format version 8.
+pub(super) const EARLIER_RELEASE: &str = "815a5ace98fc34aeb1a393d270b1040412da3bc3";
 /// The last build with format version 4.
 pub(super) const EARLY_BUILD: &str = "fff79699daa09ffa7ee597eed9d1033491985596";
 
@@ -83,7 +87,7 @@ impl Baseline {
 
     /// Changes with each change in `testing/compatibility`.
     pub(super) fn suite_digest(&self) -> Result<String, String> {
-        let (suite, mut hasher) = ("testing/compatibility", DefaultHasher::new());
+        let (suite, mut hasher) = (SUITE, DefaultHasher::new());
         for file in self.present_files(suite)? {
             read(&self.repository.join(suite).join(file))?.hash(&mut hasher);
         }

@@ -1,35 +1,26 @@
 //! Runs the baseline's conformance suite with its own clients on the present server.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
 use super::baseline::{Baseline, read, with_other_version, write};
 use super::{Extent, install_suite, rust_workspace};
-use crate::Outcome;
-use crate::step::{read_output, run_command};
+use crate::step::read_output;
+use crate::{Outcome, clients, turn};
 
 const CLIENTS: [&str; 5] = ["python", "rust", "go", "typescript", "java"];
-
-/// The directory of each driver that is not Rust's, and the command that builds it there.
-const BUILDS: [(&str, &str); 3] = [
-    ("go", "go build -buildvcs=false -o build/driver ./internal/driver"),
-    ("typescript", "node build.js"),
-    (
-        "java",
-        "javac -J-XX:TieredStopAtLevel=1 -encoding UTF-8 -d target/classes src/main/java/tenure/*.java src/driver/java/*.java",
-    ),
-];
 
 /// Runs each scenario with one of the clients. With [`Extent::All`], each with all, and those of the command line.
 pub(super) fn test(baseline: &Baseline, extent: Extent) -> Outcome {
     let suite = install_suite(baseline)?;
     let tests = build(baseline)?.join("testing/conformance/tests");
     let mut pytest = suite.module(&["pytest", "-m", "not self_test"]);
-    pytest.env("TENURE_RUST_DRIVER", rust_workspace::build_driver(baseline)?).current_dir(&tests);
+    pytest
+        .env("TENURE_RUST_DRIVER", rust_workspace::build_driver(baseline, extent)?)
+        .current_dir(&tests);
     if extent == Extent::Quick {
         let mut list = suite.module(&["pytest", "--collect-only", "--quiet", "--numprocesses=0"]);
         list.args(["--client", CLIENTS[0], "--rootdir=.", "test_clients.py"]).current_dir(&tests);
-        pytest.args(take_turns(&read_output(list)?)?);
+        pytest.args(take_turns(&read_output(list)?, turn::current(&baseline.repository)?)?);
     }
     crate::pytest::run_tests(pytest)
 }
@@ -37,11 +28,7 @@ pub(super) fn test(baseline: &Baseline, extent: Extent) -> Outcome {
 /// Builds the drivers but Rust's, once. Returns the source in which they are.
 pub(super) fn build(baseline: &Baseline) -> Result<PathBuf, String> {
     let source = extract(baseline)?;
-    for (language, script) in BUILDS {
-        let directory = source.join("clients").join(language);
-        baseline
-            .make_once(&format!("driver-{language}"), script, |_| run_in(&directory, script))?;
-    }
+    baseline.make_once("built-drivers", "", |_| clients::build_drivers(&source))?;
     Ok(source)
 }
 
@@ -53,16 +40,13 @@ pub(super) fn extract(baseline: &Baseline) -> Result<PathBuf, String> {
     })
 }
 
-fn run_in(directory: &Path, script: &str) -> Outcome {
-    let mut shell = Command::new("sh");
-    shell.args(["-c", script]).current_dir(directory);
-    run_command(shell)
-}
-
 /// Gives the tests of the first client, as pytest lists them, to the clients in turn.
-fn take_turns(listed: &str) -> Result<Vec<String>, String> {
+fn take_turns(listed: &str, turn: usize) -> Result<Vec<String>, String> {
     let first = format!("[{}-", CLIENTS[0]);
-    let tests = listed.lines().filter(|line| line.contains(&first)).zip(CLIENTS.iter().cycle());
+    let tests = listed
+        .lines()
+        .filter(|line| line.contains(&first))
+        .zip(CLIENTS.iter().cycle().skip(turn % CLIENTS.len()));
     let tests: Vec<String> =
         tests.map(|(test, client)| test.replace(&first, &format!("[{client}-"))).collect();
     if tests.is_empty() { Err(format!("pytest lists no scenario:\n{listed}")) } else { Ok(tests) }
@@ -75,7 +59,7 @@ mod tests {
     #[test]
     fn each_scenario_gets_the_next_client() {
         let listed = "t.py::test[python-a]\nt.py::test[python-b]\n\n2 tests collected";
-        assert_eq!(take_turns(listed).unwrap(), ["t.py::test[python-a]", "t.py::test[rust-b]"]);
-        assert!(take_turns("no tests collected").is_err());
+        assert_eq!(take_turns(listed, 9).unwrap(), ["t.py::test[java-a]", "t.py::test[python-b]"]);
+        assert!(take_turns("no tests collected", 0).is_err());
     }
 }

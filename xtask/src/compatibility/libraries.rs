@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::baseline::{Baseline, EARLY_BUILD};
 use super::deselected::EARLY_PYTHON_TESTS;
-use super::{Extent, SUITE, install_suite};
+use super::{Extent, install_suite};
 use crate::step::{at, program_path, read_output, remove_directory, run_command};
 use crate::{Outcome, python};
 
@@ -30,18 +30,12 @@ const JAVA: Library =
 const SLOW_PYTHON_TESTS: [&str; 7] =
     ["dragonflow", "frameworks", "interrupts", "package", "*recipes", "rowlock*", "tooz"];
 
-/// Finds the public tests for each library.
-pub(super) fn select_tests(baseline: &Baseline) -> Outcome {
-    [PYTHON, GO, TYPESCRIPT, JAVA].iter().try_for_each(|it| public_tests(baseline, it).map(drop))
-}
-
 /// A copy of the baseline without the private tests of a library.
 pub(super) fn public_tests(baseline: &Baseline, library: &Library) -> Result<PathBuf, String> {
     let (suite, name) = (install_suite(baseline)?, format!("tests-{}", library.language));
     baseline.make_once(&name, &baseline.suite_digest()?, |_| {
         let mut remove = suite.module(&["public_tests", library.language]);
         remove.arg(baseline.extract(&name)?.join(library.directory));
-        remove.current_dir(baseline.repository.join("testing").join(SUITE));
         remove.env("GOFLAGS", "-buildvcs=false");
         run_command(remove)
     })
@@ -50,7 +44,7 @@ pub(super) fn public_tests(baseline: &Baseline, library: &Library) -> Result<Pat
 pub(super) fn test_python(baseline: &Baseline, extent: Extent) -> Outcome {
     let package = with_present_library(baseline, &PYTHON)?;
     let mut pytest = match extent {
-        Extent::All => python::prepare_pytest(&baseline.repository)?,
+        Extent::All => python::install_for_newest(&baseline.repository)?.module(&["pytest"]),
         Extent::Quick => {
             let mut pytest = install_suite(baseline)?.module(&["pytest", "--numprocesses=6"]);
             pytest.args(SLOW_PYTHON_TESTS.map(|name| format!("--ignore-glob=*/test_{name}.py")));

@@ -21,36 +21,33 @@ const LINKED: [&str; 3] = ["crates", "testing", "xtask"];
 const ADDED: [&str; 2] = ["driver", "tests"];
 const WORKSPACE: &str = "workspace";
 
-/// Words in the names of tests that need the server of a database.
-const DATABASES: [&str; 7] =
-    ["databases", "etcd", "nats", "postgres", "ramcloud", "redis", "rethinkdb"];
 /// Most tests wait for much of their time.
 const TEST_THREADS: &str = "--test-threads=8";
 
-/// Runs the tests; those on the servers of databases only with [`Extent::All`].
+/// Runs the tests; those on databases only with [`Extent::All`].
 pub(super) fn test(baseline: &Baseline, extent: Extent) -> Outcome {
-    let mut test = Command::new(build(baseline)?);
+    let mut test = Command::new(build(baseline, extent)?);
     // In the checkout, the library would find the key that a server has left in `tenure-data`.
     test.arg(TEST_THREADS).current_dir(&baseline.directory);
-    match extent {
-        Extent::Quick => drop(test.args(DATABASES.iter().flat_map(|word| ["--skip", word]))),
-        Extent::All => tools::provide(rust_tests::TOOLS)?,
+    if extent == Extent::All {
+        tools::provide(rust_tests::TOOLS)?;
     }
     crate::pytest::run_tests(test)
 }
 
-pub(super) fn build_driver(baseline: &Baseline) -> Result<PathBuf, String> {
-    build(baseline).map(|_| program_path("debug", "baseline-driver"))
+pub(super) fn build_driver(baseline: &Baseline, extent: Extent) -> Result<PathBuf, String> {
+    build(baseline, extent).map(|_| program_path("debug", "baseline-driver"))
 }
 
 /// Builds the driver and the tests, and returns the program of the tests.
-pub(super) fn build(baseline: &Baseline) -> Result<PathBuf, String> {
+pub(super) fn build(baseline: &Baseline, extent: Extent) -> Result<PathBuf, String> {
     drivers::extract(baseline)?;
     libraries::public_tests(baseline, &libraries::RUST)?;
     let _lock = baseline.lock(WORKSPACE)?;
     let mut build = cargo(&create(baseline)?, &["build", "--profile=test", "--workspace"]);
     build.args(["--bin=baseline-driver", "--test=baseline", "--target-dir"]);
     build.arg(program_path("debug", "").parent().expect("it is in the target directory"));
+    build.args((extent == Extent::All).then_some("--features=baseline-tests/databases"));
     build.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit());
     let messages = read_output(build)?;
     let mut messages = messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());

@@ -7,6 +7,7 @@ use super::tree::{File, Tree};
 use crate::rust_tests::QUICK_PACKAGES;
 
 const CONDITION: &str = "#[cfg(feature = \"databases\")]";
+const PROGRAM_CONDITION: &str = "#[cfg(feature = \"all-tests\")]";
 const PROGRAM_TESTS: &str = "crates/cli/tests/all/main.rs";
 /// Drivers whose databases the tests do not install.
 const OTHER_DRIVERS: [&str; 3] = ["ramcloud", "rethinkdb", "sqlite"];
@@ -25,7 +26,7 @@ pub(super) fn misplaced(tree: &Tree) -> Vec<Finding> {
     if let Some(file) = tree.file(PROGRAM_TESTS) {
         findings.extend(unconditional_modules(&file.text).map(|line| {
             format!(
-                "{PROGRAM_TESTS}: put `{CONDITION}` above `{line}`, or move its tests into `lock`"
+                "{PROGRAM_TESTS}: put `{PROGRAM_CONDITION}` above `{line}`, or move its tests into `lock`"
             )
         }));
     }
@@ -36,7 +37,7 @@ pub(super) fn misplaced(tree: &Tree) -> Vec<Finding> {
 fn unconditional_modules(text: &str) -> impl Iterator<Item = &str> {
     let pairs = text.lines().zip(text.lines().skip(1));
     let unconditional =
-        pairs.filter(|(above, line)| line.starts_with("mod ") && *above != CONDITION);
+        pairs.filter(|(above, line)| line.starts_with("mod ") && *above != PROGRAM_CONDITION);
     unconditional.map(|(_, line)| line).filter(|line| !["mod lock;", "mod server;"].contains(line))
 }
 

@@ -61,7 +61,6 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 21] = [
             "tenure-store",
             "tenure-database",
             "tenure",
-            "tenure-rowlock",
             "tenure-test-databases",
         ],
     ),

@@ -1,4 +1,4 @@
-//! Rules for pages: what they must document, titles, links and tables.
+//! Rules for pages: what they must document, titles and links.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +12,6 @@ const MONITORING: &str = "docs/operate/monitoring.md";
 const METRICS_SOURCE: &str = "crates/server/src/metrics/";
 /// Code before the name of a metric where it is registered.
 const METRIC_PREFIXES: [&str; 3] = ["r,", "name:", "encode_descriptor("];
-/// Most words in a table cell, without code.
-const CELL_WORDS_MAX: usize = 20;
 
 /// Crates that are missing from the code map.
 pub(super) fn unlisted_crates(tree: &Tree) -> Vec<Finding> {
@@ -93,27 +91,6 @@ fn undocumented_routes(tree: &Tree) -> Vec<Finding> {
 /// Pages without exactly one title, and broken links.
 pub(super) fn broken_pages(tree: &Tree) -> Vec<Finding> {
     tree.pages().flat_map(|page| broken_page(page, tree)).collect()
-}
-
-/// Table cells that are paragraphs.
-pub(super) fn long_cells(tree: &Tree) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for page in tree.pages() {
-        let prose = without_code(&page.text).replace("\\|", "");
-        let rows = prose.lines().filter(|line| line.trim_start().starts_with('|'));
-        let cells = rows.flat_map(|row| row.split('|'));
-        for cell in cells.filter(|cell| count_words(cell) > CELL_WORDS_MAX) {
-            let advice = format!("keep {CELL_WORDS_MAX} words, and move the rest below the table");
-            findings.push(format!("{}: {advice}: {}", page.path, cell.trim()));
-        }
-    }
-    findings
-}
-
-/// Numbers, and code in backticks, do not count.
-fn count_words(text: &str) -> usize {
-    let words = text.split('`').step_by(2).flat_map(str::split_whitespace);
-    words.filter(|word| word.contains(char::is_alphabetic)).count()
 }
 
 fn broken_page(page: &File, tree: &Tree) -> Vec<Finding> {

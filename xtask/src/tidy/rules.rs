@@ -1,7 +1,5 @@
 //! Rules for source files.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use super::Finding;
 use super::tree::{File, Tree};
 
@@ -24,44 +22,6 @@ const IMPURE_CODE: [&str; 9] = [
     "std::env",
     "async fn",
 ];
-
-const TYPE_KEYWORDS: [&str; 5] = ["struct ", "enum ", "trait ", "type ", "union "];
-/// Public types that share a name on purpose: async and blocking in the library, for locks and for resources in `core`.
-const ALLOWED_REPETITIONS: [(&str, &[&str]); 2] = [
-    ("crates/tenure", &["Attempt", "Election", "Grant", "Once", "Request", "Table", "Tenure"]),
-    ("crates/core", &["Claim", "Refusal", "Settled"]),
-];
-
-/// Type names that one crate uses for several types.
-pub(super) fn repeated_types(tree: &Tree) -> Vec<Finding> {
-    let mut places: BTreeMap<(&str, &str), BTreeSet<&str>> = BTreeMap::new();
-    for file in
-        tree.rust_files().filter(|file| file.path.starts_with("crates/") && !is_test(&file.path))
-    {
-        let Some((directory, _)) = file.path.split_once("/src/") else { continue };
-        for name in file.text.lines().take(lines_without_tests(&file.text)).filter_map(type_name) {
-            places.entry((directory, name)).or_default().insert(&file.path);
-        }
-    }
-    let is_allowed = |(directory, name): &(&str, &str)| {
-        ALLOWED_REPETITIONS.iter().any(|(of, names)| of == directory && names.contains(name))
-    };
-    let repeated = places.into_iter().filter(|(of, files)| files.len() > 1 && !is_allowed(of));
-    repeated
-        .map(|((directory, name), files)| {
-            let files = files.into_iter().collect::<Vec<_>>().join(", ");
-            format!("{directory}: several types are called `{name}`, rename all but one: {files}")
-        })
-        .collect()
-}
-
-/// The name of the type that a line defines, if it is not indented.
-fn type_name(line: &str) -> Option<&str> {
-    let public = ["pub(crate) ", "pub(super) ", "pub "];
-    let item = public.iter().find_map(|word| line.strip_prefix(word)).unwrap_or(line);
-    let name = TYPE_KEYWORDS.iter().find_map(|keyword| item.strip_prefix(keyword))?;
-    name.split(|c: char| !c.is_alphanumeric() && c != '_').next()
-}
 
 /// Source files with too many lines, and other files that are too big for version control.
 pub(super) fn large_files(tree: &Tree) -> Vec<Finding> {

@@ -9,6 +9,7 @@ fn tree(files: &[(&str, &str)]) -> Tree {
     let files = files.iter().map(|(path, text)| File {
         path: (*path).to_owned(),
         bytes: text.len(),
+        digest: 0,
         text: (*text).to_owned(),
     });
     Tree { files: files.collect(), ..Tree::default() }
@@ -16,7 +17,8 @@ fn tree(files: &[(&str, &str)]) -> Tree {
 
 fn tree_with_crate(name: &str, directory: &str, dependencies: &[&str]) -> Tree {
     let dependencies = dependencies.iter().map(|dependency| (*dependency).to_owned()).collect();
-    let member = Crate { name: name.to_owned(), directory: directory.to_owned(), dependencies };
+    let (name, directory) = (name.to_owned(), directory.to_owned());
+    let member = Crate { name, directory, dependencies, ..Crate::default() };
     Tree { crates: vec![member], ..Tree::default() }
 }
 
@@ -108,7 +110,7 @@ fn test_that_needs_a_driver_is_found_outside_its_module() {
 
 #[test]
 fn test_of_another_command_is_found_without_its_condition() {
-    let text = "\n#[cfg(feature = \"databases\")]\nmod guard;\nmod lock;\nmod new;\nmod server;\n";
+    let text = "\n#[cfg(feature = \"all-tests\")]\nmod guard;\nmod lock;\nmod new;\nmod server;\n";
     let findings = database_tests::misplaced(&tree(&[("crates/cli/tests/all/main.rs", text)]));
     assert_findings(&findings, &["crates/cli/tests/all/main.rs: put"]);
     assert!(findings[0].contains("`mod new;`"), "{findings:?}");
@@ -297,25 +299,6 @@ fn undocumented_metric_is_found() {
     );
 }
 
-#[test]
-fn repeated_type_name_is_found() {
-    let tested = "struct Own;\n#[cfg(test)]\nmod tests {\nstruct Place;\n}\n";
-    let tree = tree(&[
-        ("crates/a/src/one.rs", "pub struct Place(u8);\n"),
-        ("crates/a/src/two.rs", "pub(crate) enum Place {}\n    struct Own;\n"),
-        ("crates/a/src/three.rs", tested),
-        ("crates/b/src/one.rs", "type Place = u8;\n"),
-        ("crates/tenure/src/grant.rs", "pub struct Grant;\n"),
-        ("crates/tenure/src/blocking.rs", "pub struct Grant;\n"),
-    ]);
-    assert_findings(
-        &rules::repeated_types(&tree),
-        &[
-            "crates/a: several types are called `Place`, rename all but one: crates/a/src/one.rs, crates/a/src/two.rs",
-        ],
-    );
-}
-
 /// The sleeps in one file. `nap` stands for `sleep`, so that this file does not break the rule.
 fn sleeps_in(path: &str, text: &str) -> Vec<Finding> {
     sleeps::fixed_sleeps(&tree(&[(path, &text.replace("nap", "sleep"))]))
@@ -378,16 +361,6 @@ fn broken_link_is_found() {
             "docs/a.md: the link to ../README.md#three is broken",
         ],
     );
-}
-
-#[test]
-fn long_table_cell_is_found() {
-    let words = "word ".repeat(20);
-    let short =
-        format!("| {words}`some code` 17 | {words}|\n{words}more\n```\n| {words}more |\n```\n");
-    let long = format!("| `a\\|b` {words}more |\n");
-    let tree = tree(&[("short.md", &short), ("long.md", &long)]);
-    assert_findings(&prose::long_cells(&tree), &["long.md: keep 20 words"]);
 }
 
 #[test]

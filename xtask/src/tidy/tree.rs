@@ -1,6 +1,7 @@
 //! The files and crates of the working tree, as input for the rules, and their output.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::Path;
 use std::process::Command;
 
@@ -20,29 +21,36 @@ pub(crate) struct Tree {
     pub(crate) packages: BTreeSet<String>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct File {
     /// Relative to the root directory.
     pub(crate) path: String,
     pub(crate) bytes: usize,
+    pub(crate) digest: u64,
     /// Empty if the file is not UTF-8.
     pub(crate) text: String,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Crate {
     pub(crate) name: String,
     /// Relative to the root directory.
     pub(crate) directory: String,
     /// Without those that only tests need.
     pub(crate) dependencies: Vec<String>,
+    pub(crate) test_dependencies: Vec<String>,
 }
 
 impl Tree {
     /// # Errors
     /// If git or cargo fails, or a file cannot be read.
     pub(crate) fn read(root: &Path) -> Result<Self, String> {
-        Ok(Self { files: files(root)?, crates: crates(root)?, packages: packages(root)? })
+        Ok(Self { packages: packages(root)?, ..Self::read_without_packages(root)? })
+    }
+
+    /// Needs no download.
+    pub(crate) fn read_without_packages(root: &Path) -> Result<Self, String> {
+        Ok(Self { files: files(root)?, crates: crates(root)?, packages: BTreeSet::new() })
     }
 
     pub(crate) fn file(&self, path: &str) -> Option<&File> {
@@ -70,10 +78,10 @@ fn files(root: &Path) -> Result<Vec<File>, String> {
         .map(|path| {
             let content =
                 std::fs::read(root.join(path)).map_err(|error| format!("{path}: {error}"))?;
-            let bytes = content.len();
             Ok(File {
                 path: path.to_owned(),
-                bytes,
+                bytes: content.len(),
+                digest: BuildHasherDefault::<DefaultHasher>::new().hash_one(&content),
                 text: String::from_utf8(content).unwrap_or_default(),
             })
         })
@@ -100,13 +108,15 @@ fn packages(root: &Path) -> Result<BTreeSet<String>, String> {
 fn parse_crate(package: &Value, root: &Path) -> Crate {
     let manifest = Path::new(package["manifest_path"].as_str().unwrap_or_default());
     let directory = manifest.parent().and_then(|directory| directory.strip_prefix(root).ok());
-    let dependencies = package["dependencies"].as_array().into_iter().flatten();
+    let dependencies = |of_tests: bool| {
+        let all = package["dependencies"].as_array().into_iter().flatten();
+        let chosen = all.filter(|dependency| (dependency["kind"] == "dev") == of_tests);
+        chosen.filter_map(|dependency| dependency["name"].as_str().map(str::to_owned)).collect()
+    };
     Crate {
         name: package["name"].as_str().unwrap_or_default().to_owned(),
         directory: directory.unwrap_or(Path::new("")).to_string_lossy().into_owned(),
-        dependencies: dependencies
-            .filter(|dependency| dependency["kind"].as_str() != Some("dev"))
-            .filter_map(|dependency| dependency["name"].as_str().map(str::to_owned))
-            .collect(),
+        dependencies: dependencies(false),
+        test_dependencies: dependencies(true),
     }
 }

@@ -1,62 +1,62 @@
-//! The built program against a real server. Only `lock` is also tested in a program without databases.
+//! The built program against a real server. Plain `cargo test` tests only `lock`, which needs nothing installed.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 #![cfg_attr(
-    not(feature = "databases"),
+    not(feature = "all-tests"),
     allow(dead_code, reason = "some code is for the other tests")
 )]
 
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod child_server;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod cluster;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod container;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod databases;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod examples;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod exits;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod guard;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod inspection;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod job_health;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod jobs;
 mod lock;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod login;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod messages;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod operator;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod outages;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod pages;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod portable;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod redis_port;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod resources;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod rowlock;
 mod server;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod serving;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod settings;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod tables;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod terminal;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod tls;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod torture;
-#[cfg(feature = "databases")]
+#[cfg(feature = "all-tests")]
 mod vet;
