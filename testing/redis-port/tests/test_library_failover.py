@@ -8,6 +8,7 @@ from harness.waiting import LIMIT, log, wait_until
 from library_failover import Fault, drained, find_master, killed, prepare_sentinels, silent, start_with_sentinels
 from lock_libraries import LONG_TTL, Library, LibraryClient
 from resp import repeat_until_answered
+from roster import wait_for_master
 from servers import Servers, Tenure
 
 EXAMPLE_ATTEMPTS_MAX = 5
@@ -71,6 +72,8 @@ async def test_holder_sees_no_error_while_each_node_is_killed_in_turn(servers: S
         assert not await other.acquire("job")
         if library.has_extension:
             assert await holder.extend()
+        # Its old term must end first. Otherwise the Sentinels name it again, and change the master in a later step.
+        await wait_for_master(servers, tenure)
         node.spawn()
         await wait_until(f"node {node.number} is ready", node.is_ready)
         # Its term begins a little later. Until then the others do not count it as a Sentinel.
