@@ -177,7 +177,7 @@ fn sentinel(master: u16) -> Result<Redis, ServerError> {
     let server = Server::new(|directory| {
         let file = directory.join("sentinel.conf");
         let text = format!(
-            "port {port}\nbind 127.0.0.1\ndir {}\n\
+            "port {port}\nbind 127.0.0.1\ndir \"{}\"\n\
              sentinel monitor {MASTER} 127.0.0.1 {master} 2\n\
              sentinel down-after-milliseconds {MASTER} {NODE_TIMEOUT_MILLIS}\n\
              sentinel failover-timeout {MASTER} 5000\n",
@@ -198,7 +198,7 @@ fn command(directory: &Path, port: u16, settings: &[(&str, &str)]) -> Result<Com
     // password.
     let file = directory.join("redis.conf");
     let mut text = format!(
-        "port {port}\nbind 127.0.0.1\ndir {}\nappendonly yes\nappendfsync always\nsave \"\"\n\
+        "port {port}\nbind 127.0.0.1\ndir \"{}\"\nappendonly yes\nappendfsync always\nsave \"\"\n\
          repl-diskless-sync-delay 0\n",
         directory.display()
     );
