@@ -113,12 +113,11 @@ fn upgrade(baseline: &Baseline, _: Extent) -> Outcome {
     soak::upgrade_from(&baseline.repository, &baseline.build_program()?)
 }
 
-/// Installs the Python tools of the suite, and checks its own code. Once, because several parts use them at the same time.
+/// Installs the Python tools of the suite, and tests its own code. Once, because several parts use them at the same time.
 fn install_suite(baseline: &Baseline) -> Result<Pytest, String> {
     let root = &baseline.repository;
     Baseline::find(root, RELEASE)?.make_once("suite", &baseline.suite_digest()?, |_| {
         let suite = Pytest::install(root, SUITE)?;
-        suite.lint()?;
         suite.test("public_tests/tests.py", &[])
     })?;
     Ok(Pytest::at(root, SUITE))

@@ -107,9 +107,9 @@ fn run_parts(
     print_times(started, "in all");
     let (repeat, left_out) = match level {
         Level::Test => ("test", "`cargo xtask ci` adds linters, databases, clients and more."),
-        Level::Ci => ("ci NAME", "`cargo xtask ci --all` adds the slow checks of a release."),
+        Level::Ci => ("ci --continue", "`cargo xtask ci --all` adds the slow checks of a release."),
         Level::All => {
-            ("ci --all NAME", "CONTRIBUTING.md lists the commands that are part of no level.")
+            ("ci --all --continue", "CONTRIBUTING.md lists the commands that are part of no level.")
         }
     };
     runner.finish().map_err(|failures| format!("\n{failures}\nTo repeat: cargo xtask {repeat}"))?;

@@ -41,7 +41,9 @@ pub(super) fn public_tests(baseline: &Baseline, library: &Library) -> Result<Pat
     })
 }
 
+/// Also lints the suite's own code.
 pub(super) fn test_python(baseline: &Baseline, extent: Extent) -> Outcome {
+    install_suite(baseline)?.lint()?;
     let package = with_present_library(baseline, &PYTHON)?;
     let mut pytest = match extent {
         Extent::All => python::install_for_newest(&baseline.repository)?.module(&["pytest"]),

@@ -8,10 +8,13 @@ use crate::step::read_output;
 use crate::tidy::Tree;
 
 /// The inputs of every job: how it is built and run, and files that tests in several folders read.
-const SHARED: [&str; 6] = [
+const SHARED: [&str; 9] = [
     ".cargo",
     "Cargo.lock",
     "Cargo.toml",
+    "LICENSE-APACHE",
+    "LICENSE-MIT",
+    "python/pyproject.toml",
     "xtask",
     "crates/server/src/fuzz.rs",
     "testing/conformance/lease",
@@ -23,6 +26,8 @@ pub(super) struct Inputs {
     paths: Vec<String>,
     /// The directories of crates, whose tests do not count.
     crates: BTreeSet<String>,
+    /// The names of pages, without directory and extension.
+    pages: BTreeSet<String>,
 }
 
 impl Inputs {
@@ -33,8 +38,7 @@ impl Inputs {
         inputs.paths.extend(names.iter().map(|path| path.trim_end_matches('.').to_owned()));
         let tests =
             tree.files.iter().filter(|it| inputs.contains(&it.path) && !it.path.ends_with(".md"));
-        let named: BTreeSet<&str> = tests.flat_map(|file| page_names(&file.text)).collect();
-        let pages = tree.pages().filter(|page| page_names(&page.path).any(|it| named.contains(it)));
+        inputs.pages = tests.flat_map(|file| page_names(&file.text)).map(str::to_owned).collect();
         for tested in tree.crates.iter().filter(|it| inputs.contains(&it.directory)) {
             names.extend(tested.test_dependencies.iter().chain([&tested.name]).map(String::as_str));
         }
@@ -44,13 +48,15 @@ impl Inputs {
                 names.extend(member.dependencies.iter().map(String::as_str));
             }
         }
-        inputs.paths.extend(pages.map(|page| page.path.clone()).chain(SHARED.map(str::to_owned)));
+        inputs.paths.extend(SHARED.map(str::to_owned));
         inputs
     }
 
     pub(super) fn contains(&self, path: &str) -> bool {
         let is_in = |directory: &String| Path::new(path).starts_with(directory);
-        self.paths.iter().any(is_in) || self.crates.iter().any(is_in) && !path.contains("/tests/")
+        self.paths.iter().any(is_in)
+            || self.crates.iter().any(is_in) && !path.contains("/tests/")
+            || page_names(path).any(|name| self.pages.contains(name))
     }
 }
 

@@ -60,13 +60,13 @@ const CI: &[(Stage, &str, &str)] = &[
     (SideBySide, "bench --costs --check", "tenure-cli tenure-versus"),
     (SideBySide, "compatibility typescript [--all]", "tenure-cli testing/compatibility clients/typescript"),
     (SideBySide, "compatibility java [--all]", "tenure-cli testing/compatibility clients/java"),
-    (SideBySide, "compatibility go [--all]", "tenure-cli testing/compatibility clients/go"),
+    (Alone, "compatibility go [--all]", "tenure-cli testing/compatibility clients/go"),
     (Alone, "clients go", "tenure-cli clients/go"),
     (Alone, "clients typescript", "tenure-cli clients/typescript"),
     (Alone, "clients java", "tenure-cli clients/java"),
     (Alone, "conformance [--all]", "tenure-cli testing/conformance testing/harness clients python/src"),
     (Alone, "redis-port [--all]", "tenure-cli testing/redis-port testing/conformance/tests testing/harness testing/linearizability"),
-    (Alone, "compatibility python [--all]", "tenure-cli testing/compatibility python/src python/pyproject.toml"),
+    (Alone, "compatibility python [--all]", "tenure-cli testing/compatibility testing/harness python"),
     // Last, because cargo waits for `lint`.
     (Alone, "compatibility drivers [--all]", "tenure-cli testing/compatibility"),
     (Alone, "compatibility rust [--all]", "tenure-cli testing/compatibility tenure-stand-ins tenure-test-databases"),
@@ -84,8 +84,11 @@ const ALL: &[(&str, &str)] = &[
     ("newest", "tenure-cli tenure-test-databases"),
     ("packages", "."),
     ("soak --short --setup mariadb,redis,etcd", "tenure-cli tenure-soak"),
-    ("soak --setup cluster --names 100000", "tenure-cli tenure-soak"),
-    ("soak --setup postgres --names 100000", "tenure-cli tenure-soak"),
+    ("soak --setup cluster --names 100000 --output target/soak-cluster", "tenure-cli tenure-soak"),
+    (
+        "soak --setup postgres --names 100000 --output target/soak-postgres",
+        "tenure-cli tenure-soak",
+    ),
 ];
 
 pub(super) fn tools(level: Level) -> Vec<Tool> {
@@ -239,7 +242,7 @@ mod tests {
             ("crates/log/src/new.rs", [true, true, false]),
             ("crates/store/tests/drivers/main.rs", [false, false, true]),
             ("testing/databases/src/lib.rs", [true, false, true]),
-            ("docs/program/go.md", [false, true, false]),
+            ("docs/moved/go.md", [false, true, false]),
             ("clients/java/pom.xml", [false, false, false]),
         ] {
             assert_eq!([&soak, &go, &store].map(|it| it.contains(path)), expected, "{path}");
