@@ -113,7 +113,14 @@ impl SchemaSetup<'_> {
             format!("SELECT version, id FROM \"{}\".tenure_meta WHERE one = 0", self.keyspace);
         let mut statement = Statement::new(text);
         statement.set_consistency(Consistency::Serial);
-        match self.ask::<(i32, String)>(statement, &()).await?.into_iter().next() {
+        let rows = match self.ask::<(i32, String)>(statement, &()).await {
+            // A node lists a new table shortly before it accepts statements on it.
+            Err(OpenError::Unfit { why, .. }) if why.contains("tenure_meta does not exist") => {
+                return Ok(None);
+            }
+            rows => rows?,
+        };
+        match rows.into_iter().next() {
             None => Ok(None),
             Some((VERSION, id)) => Ok(Some(id)),
             Some((other, _)) => Err(self.unfit(format!(
