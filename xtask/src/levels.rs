@@ -15,7 +15,7 @@ use parts::{Part, Stage};
 use passes::Passes;
 
 /// The processor time for each plan of the simulation, with the quick build and with the full one.
-const QUICK_PLAN_SECONDS: f32 = 2.0;
+const QUICK_PLAN_SECONDS: f32 = 0.5;
 const PLAN_SECONDS: f32 = 7.0;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
