@@ -4,10 +4,13 @@ import asyncio
 import contextlib
 import gc
 import itertools
+import operator
 import random
 import sys
+import threading
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from types import FrameType
 from typing import Any
 
@@ -149,6 +152,37 @@ def test_lock_can_be_taken_again_at_once_after_an_exception(locks: tenure.Tenure
             return with_statement(lock)
 
     interrupt_each(prepare, lambda: stride(40))
+
+
+def test_other_threads_go_on_after_an_exception_in_their_sender(
+    locks: tenure.Tenure, stride: Stride, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    others: list[Future[None]] = []
+    started = threading.Event()
+
+    def let_another_get_ready(_: object) -> float:
+        """The interrupted thread is the first that gets here."""
+        if not started.is_set():
+            started.set()
+            others.append(threads.submit(with_statement(locks.lock("other", wait=SOON))))
+            eventually(partial(operator.contains, outbox.lines, other_name))
+        return 0.0
+
+    def prepare(name: str) -> Callable[[], None]:
+        while others:
+            others.pop().result()
+        # The exception can also come before `append`.
+        threads.submit(started.clear).result()
+        return with_statement(locks.lock(name))
+
+    with locks.lock("other") as grant:
+        ticket = grant._entry.ticket
+        outbox, [other_name] = ticket.session.outboxes(locks._client.transport()).acquires, ticket.names
+    monkeypatch.setattr("tenure._outbox.next_send", let_another_get_ready)
+    with ThreadPoolExecutor(1) as threads:
+        interrupt_each(prepare, lambda: stride(5))
+    assert_all_free(locks)
+    assert not any([outbox.lines, outbox.ready, outbox.in_flight, outbox.threads])
 
 
 def test_client_works_after_an_exception_in_its_first_call(url: str, stride: Stride) -> None:

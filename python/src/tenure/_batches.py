@@ -1,137 +1,125 @@
-"""Sends the acquires of one lock in the order of their calls.
+"""The requests in which the outboxes send acquires and releases."""
 
-The callers of a lock form a line. The first one sends its request together with those behind it, so a caller that is
-alone needs no other thread. Each caller leaves the line itself and then wakes the first one. So the line goes on
-wherever an exception or a cancellation interrupts a sender.
-"""
-
-import copy
-import threading
-from collections import OrderedDict
 from collections.abc import Mapping
 from typing import Any
 
-from tenure import _problems
+from tenure import _problems, _retry
 from tenure._clock import now
 from tenure._http import Request
+from tenure._outbox import Result, Submission
 from tenure._retry import Waiting
 from tenure._route import HEDGE_DELAY
+from tenure._session import Session
 from tenure._signals import raise_if_from_handler
-from tenure._sync import first_keys
+from tenure._sync import Latch
 from tenure._ticket import Ticket
-from tenure._transport import Transport, quoted
+from tenure._transport import ANSWER_MAX, Transport, quoted
 from tenure._waiters import Mailbox
 from tenure.errors import OutcomeUnknownError, RequestError, TenureError
 
-# The limit of the server.
-REQUESTS_MAX = 256
-# A batch ends after so many bytes, well below the default limit of nginx.
-BATCH_BYTES_MAX = 256 * 1024
-
-Result = Mapping[str, Any] | TenureError
+_INDEPENDENT = {"Tenure-Independent": "true"}
 
 
-class Submission:
-    """A request in a line, until the server has decided about it."""
+class Acquire(Submission):
+    """An acquire, in the line of its first lock."""
 
     def __init__(self, ticket: Ticket, transport: Transport, mailbox: Mailbox, fields: str, waiting: Waiting) -> None:
-        self._ticket, self._transport, self._mailbox = ticket, transport, mailbox
-        self._fields, self._waiting = fields, waiting
-        self._key, self._thread = (transport, ticket.names[0]), threading.get_ident()
-        self._line: OrderedDict[Submission, None] = OrderedDict()
-        self._is_in_flight = False
-        self.sent = 0.0
-        self.result: Result | None = None
-        """A grant or a rejection, which can be `waiting`."""
-        self.failure: TenureError | None = None
-        """After a failure it keeps its place, and is sent again."""
-
-    def join(self) -> None:
-        """Takes the last place. After any exception the caller calls `leave`."""
-        line = self._ticket.session.lines.setdefault(self._key, self._line)
-        if not (line and self._has_interrupted(line)):
-            self._line = line
-        self._line[self] = None
+        super().__init__(ticket.session.outboxes(transport).acquires, ticket.names[0], mailbox, ticket.client.is_async)
+        self._ticket, self._transport, self._fields, self._waiting = ticket, transport, fields, waiting
 
     def leave(self) -> None:
-        """Can be repeated."""
-        lines = self._ticket.session.lines
-        self._line.pop(self, None)
-        if self._is_in_flight:
-            self._ticket.may_exist = True
-        for first in first_keys(self._line, 1):
-            first._mailbox.wake()
-        if not self._line and lines.get(self._key) is self._line:
-            lines.pop(self._key, None)
+        super().leave()
+        result = self.result
+        is_accepted = result.code == "waiting" if isinstance(result, RequestError) else result is not None
+        self._ticket.may_exist |= is_accepted or self.is_uncertain
 
-    def is_first(self) -> bool:
-        """Whether its caller has to send."""
-        return first_keys(self._line, 1) == [self]
+    def _entry(self) -> str:
+        return f'{{{self._fields},"wait":{self._waiting.for_server(now())}}}'
 
-    async def send(self) -> None:
-        """Makes one attempt, and gives each request in it a result or a failure."""
-        batch, session, sent = self._take_batch(), self._ticket.session, now()
-        if not batch:
-            return
-        data = f'{{"session":{quoted(session.secret)},"requests":[{",".join(batch.values())}]}}'.encode()
-        path, deadline = f"/v1/sessions/{session.id}/acquire", self._waiting.deadline
-        request = Request("POST", path, data, None, HEDGE_DELAY, expects="results", deadline=deadline)
-        self._mailbox.request = request
+    def _request(self, entries: list[str], is_shared: bool) -> Request:
+        request = _in_session(self._ticket.session, "acquire", entries, self._waiting.deadline)
+        request.headers = _INDEPENDENT if is_shared else None
+        return request
+
+    async def _exchange(self, request: Request, count: int) -> list[Result]:
+        waiters = self._ticket.session.waiters
         try:
-            results = _results((await self._transport.send(request, self._transport.acquiring)).json(), len(batch))
-            session.waiters.answered_at = now()
-        except TenureError as error:
+            response = await self._transport.send(request, self._transport.acquiring)
+        except RequestError as error:
             raise_if_from_handler(error)
+            if not _problems.is_missing_route(error):
+                raise
+            waiters.fall_back()
+            return []
+        results = _results(response.json(), "grant", count)
+        waiters.answered_at = now()
+        return results
+
+
+class Release(Submission):
+    """The release of a grant, in a line of its own."""
+
+    def __init__(self, ticket: Ticket, transport: Transport) -> None:
+        mailbox = Mailbox(ticket.request_id, (), "")
+        super().__init__(ticket.session.outboxes(transport).releases, ticket, mailbox, ticket.client.is_async)
+        self._ticket, self._transport, self._deadline = ticket, transport, now() + ANSWER_MAX
+
+    async def execute(self) -> TenureError | None:
+        """Returns why it has not succeeded. A failure counts only in a request of its own, or after `ANSWER_MAX`."""
+        try:
+            self.join()
+            result = await self._wait_for_result()
+            self.leave()
+        except BaseException:
+            self.leave()
+            raise
+        return result if isinstance(result, TenureError) else None
+
+    async def _wait_for_result(self) -> Result:
+        while self.result is None:
+            if failure := self.failure:
+                if not self.was_shared or isinstance(failure, RequestError):
+                    return failure
+                self.failure = None
+                self.paused_until = now() + _retry.delay(1, getattr(failure, "retry_after", 0.0), _retry.jitter())
+            if now() >= self._deadline:
+                return self._transport.route.late_error()
+            signal = self._mailbox.signal = Latch()
+            if (due := self.schedule()) <= now():
+                await self.send()
+            elif self.result is None and not self.failure:
+                await self._transport.io.wait(signal, min(due, self._deadline) - now())
+        return self.result
+
+    def _entry(self) -> str:
+        fields = ",".join([f'"{field}":{quoted(value)}' for field, value in self._ticket.target().items()])
+        return f"{{{fields}}}"
+
+    def _request(self, entries: list[str], _: bool) -> Request:
+        if len(entries) > 1:
+            return _in_session(self._ticket.session, "release", entries, self._deadline)
+        data = entries[0].encode()
+        return Request("POST", "/v1/release", data, None, HEDGE_DELAY, expects="released", deadline=self._deadline)
+
+    async def _exchange(self, request: Request, count: int) -> list[Result]:
+        try:
+            answer = (await self._transport.send(request, [self._transport.locking])).json()
+        except RequestError as error:
             if _problems.is_missing_route(error):
-                session.waiters.fall_back()
-                return
-            if now() >= request.deadline:
-                # The others may have more time.
-                self._record(error, sent, request.is_duplicated)
-                return
-            results = [copy.copy(error) for _ in batch]
-        finally:
-            self._mailbox.request = None
-        for member, result in zip(batch, results, strict=True):
-            member._record(result, sent, request.is_duplicated)
-
-    def _has_interrupted(self, line: "OrderedDict[Submission, None]") -> bool:
-        """Whether the caller is a signal handler, which must not wait for a call of its own thread."""
-        if self._ticket.client.is_async or self._thread != threading.main_thread().ident:
-            return False
-        return any(member._thread == self._thread for member in first_keys(line))
-
-    def _take_batch(self) -> "dict[Submission, str]":
-        batch, size = {}, 0
-        for member in first_keys(self._line, REQUESTS_MAX):
-            if member.result is not None or size >= BATCH_BYTES_MAX:
-                continue
-            if member._is_in_flight:
-                member._ticket.may_exist = True
-            # In this order, a caller that leaves now is either not sent, or cancels its request.
-            member._is_in_flight = True
-            if member in self._line:
-                batch[member] = f'{{{member._fields},"wait":{member._waiting.for_server(now())}}}'
-                size += len(batch[member])
-        return batch
-
-    def _record(self, result: Result, sent: float, is_duplicated: bool) -> None:
-        is_refused = isinstance(result, TenureError) and getattr(result, "code", "") != "waiting"
-        if is_duplicated or not is_refused or isinstance(result, OutcomeUnknownError):
-            self._ticket.may_exist = True
-        self.sent, self._is_in_flight = sent, False
-        if isinstance(result, TenureError) and (
-            not isinstance(result, RequestError) or _problems.is_rate_limit(result)
-        ):
-            self.failure = result
-        else:
-            self.result = result
-        self._mailbox.wake()
+                self._outbox.is_shared = False
+            raise
+        return _results(answer, "release", count) if count > 1 else [answer]
 
 
-def _results(answer: Mapping[str, Any], count: int) -> list[Result]:
+def _in_session(session: Session, verb: str, entries: list[str], deadline: float) -> Request:
+    data = f'{{"session":{quoted(session.secret)},"requests":[{",".join(entries)}]}}'.encode()
+    path = f"/v1/sessions/{session.id}/{verb}"
+    return Request("POST", path, data, None, HEDGE_DELAY, expects="results", deadline=deadline)
+
+
+def _results(answer: Mapping[str, Any], success: str, count: int) -> list[Result]:
     try:
-        results = [result.get("grant") or _problems.error_in(result["error"]) for result in answer["results"]]
+        results = [result.get(success) or _problems.error_in(result["error"]) for result in answer["results"]]
         if len(results) == count:
             return results
     except (AttributeError, KeyError, TypeError) as error:

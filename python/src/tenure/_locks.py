@@ -8,19 +8,18 @@ from dataclasses import replace
 from typing import Any
 
 from tenure import _arguments, _jobs, _owners, _problems
+from tenure._batches import Release
 from tenure._client import NEW_SESSIONS_MAX, Client, new_request_id
 from tenure._clock import now
-from tenure._http import Request
 from tenure._lease import Cause
 from tenure._pending import Pending, delay_after, tokens_of, unavailable
 from tenure._retry import HELD_MIN, Waiting
-from tenure._route import HEDGE_DELAY
 from tenure._runs import Run
 from tenure._session import Session
 from tenure._signals import raise_if_from_handler
 from tenure._sync import Latch
 from tenure._ticket import Entry, Ticket, read_handle, write_handle
-from tenure._transport import ANSWER_MAX, quoted
+from tenure._transport import quoted
 from tenure._wanted import Wanted
 from tenure.errors import (
     DeadlockError,
@@ -239,26 +238,24 @@ async def give_back(entry: Entry, raised: BaseException | None = None) -> LockLo
     ticket, loss = entry.ticket, entry.loss_before_end()
     if ticket.entries:
         return loss
-    fields = ",".join([f'"{field}":{quoted(value)}' for field, value in ticket.target().items()])
-    request = Request("POST", "/v1/release", f"{{{fields}}}".encode(), None, HEDGE_DELAY)
     try:
-        if not loss:
-            transport = ticket.client.transport()
-            request.expects, request.deadline = "released", now() + ANSWER_MAX
-            await transport.send(request, [transport.locking])
-            ticket.session.forget(ticket)
-    except RequestError as error:
-        loss = _loss(ticket.name, error)
-        if not loss and error.code != "limit":
-            raise
-        if loss and loss.reason == "unknown" and request.is_duplicated:
-            # An earlier attempt may have released it. Over a database, a lock remembers only its last grants.
-            loss = None
-    except (UnavailableError, OutcomeUnknownError) as error:
-        raise_if_from_handler(error)
+        return loss or await _release(ticket)
     finally:
         ticket.session.release_later(ticket)
-    return loss
+
+
+async def _release(ticket: Ticket) -> LockLostError | None:
+    """Forgets the ticket if the server confirms its release. Returns the loss that it reports instead."""
+    release = Release(ticket, ticket.client.transport())
+    error = await release.execute()
+    if error is None:
+        ticket.session.forget(ticket)
+    if not isinstance(error, RequestError) or error.code == "limit":
+        return None
+    if not (loss := _loss(ticket.name, error)):
+        raise error
+    # An earlier attempt may have released it. Over a database, a lock remembers only its last grants.
+    return None if loss.reason == "unknown" and release.is_uncertain else loss
 
 
 async def view(client: Client, name: str) -> dict[str, Any]:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from tenure import _problems, _retry
-from tenure._batches import Submission
+from tenure._batches import Acquire
 from tenure._clock import now
 from tenure._http import Request
 from tenure._retry import HELD_MIN, Waiting
@@ -35,7 +35,7 @@ class Pending:
         self._transport = ticket.client.transport()
         prefix = ticket.wanted.owner_prefix if ticket.wanted else ""
         self._mailbox = Mailbox(ticket.request_id, ticket.names, prefix + ticket.owner)
-        self._submission: Submission | None = None
+        self._submission: Acquire | None = None
 
     async def acquire(self) -> None:
         """Waits for the locks."""
@@ -120,22 +120,21 @@ class Pending:
 
     async def _submit(self) -> None:
         """Sends the request until the server has queued, granted or rejected it."""
-        mailbox, next_attempt = self._mailbox, 0.0
-        submission = self._submission = Submission(self._ticket, self._transport, mailbox, self._fields, self._waiting)
+        mailbox = self._mailbox
+        submission = self._submission = Acquire(self._ticket, self._transport, mailbox, self._fields, self._waiting)
         submission.join()
-        while True:
+        while not submission.result:
             mailbox.signal = Latch()
             if submission.result or mailbox.grant or not self._waiters.share_wait:
                 break
             if failure := submission.failure:
-                submission.failure, next_attempt = None, now() + self._delay_after(failure)
+                self._ticket.may_exist |= submission.is_uncertain
+                submission.failure, submission.paused_until = None, now() + self._delay_after(failure)
             self._check()
-            if not submission.is_first():
-                await self._sleep_until(math.inf)
-            elif now() < next_attempt:
-                await self._sleep_until(next_attempt)
-            else:
+            if (due := submission.schedule()) <= now():
                 await submission.send()
+            else:
+                await self._sleep_until(due)
         self._leave_line()
         if not isinstance(result := submission.result, TenureError):
             if result:

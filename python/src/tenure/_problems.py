@@ -39,6 +39,10 @@ class OverloadError(UnavailableError):
     """A server refuses new work. It still renews sessions, and its connections stay useful."""
 
 
+class SlowEntryError(OutcomeUnknownError):
+    """A server has responded without this entry, so that the others in the request need not wait for it."""
+
+
 def error_of(response: Response, server: str) -> TenureError:
     """The error for a response that is no success."""
     retry_after = _seconds(response.header("retry-after"))
@@ -59,6 +63,11 @@ def has_field(response: Response, name: str) -> bool:
 def is_missing_route(error: TenureError) -> bool:
     """Whether it comes from an older server."""
     return isinstance(error, RequestError) and error.fields.get("status") in (404, 405)
+
+
+def is_caused_by_sharing(error: TenureError) -> bool:
+    """Whether an entry of a shared request may not have got this error in a request of its own."""
+    return isinstance(error, SlowEntryError) or is_missing_route(error) or getattr(error, "code", "") == "too_large"
 
 
 def is_rate_limit(error: TenureError) -> bool:
@@ -83,6 +92,8 @@ def error_in(problem: Mapping[str, Any], retry_after: float = 0.0) -> TenureErro
     if code == "unavailable":
         kind = OverloadError if problem.get("reason") == "overloaded" else UnavailableError
         return kind(detail, retry_after=retry_after)
+    if code == "unknown" and problem.get("reason") == "slow":
+        return SlowEntryError(detail)
     if code in ("unknown", "bug"):
         return OutcomeUnknownError(detail, retry_after=retry_after)
     if code in ("held", "timed_out"):

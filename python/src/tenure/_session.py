@@ -6,22 +6,21 @@ import logging
 import math
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
+from weakref import WeakKeyDictionary
 
 from tenure import _process
 from tenure._clock import now
 from tenure._http import Request, Response
 from tenure._lease import Cause, Lease, grace_for, valid_until
+from tenure._outbox import Outbox, Outboxes
 from tenure._reporter import Reporter
 from tenure._route import HEDGE_DELAY
-from tenure._sync import Latch, Wakeup, first_keys
+from tenure._sync import Latch, Wakeup, first_key, first_keys
 from tenure._ticket import Ticket
-from tenure._transport import encode
+from tenure._transport import Transport, encode
 from tenure._waiters import Waiters
 from tenure.errors import RequestError
-
-if TYPE_CHECKING:
-    from tenure._batches import Submission
 
 # How often the tickets are checked while there are any: timers stand still while the machine sleeps.
 CHECK_INTERVAL = 1.0
@@ -43,8 +42,6 @@ class Session(Lease):
         self.lost: dict[Ticket, None] = {}
         """Those that are lost and not released."""
         self.waiters, self.reporter = Waiters(opened.get("cursor")), Reporter()
-        self.lines: dict[object, OrderedDict[Submission, None]] = {}
-        """The requests that are to be sent, for each lock and event loop."""
         self.is_closing = False
         """Whether it ends after its work."""
         self.is_renewed = True
@@ -56,6 +53,7 @@ class Session(Lease):
         self.is_due = False
         """Whether a keep-alive is needed at once."""
         self.keeper_wakeup, self.timer_wakeup, self.wait_wakeup = Wakeup(), Wakeup(), Wakeup()
+        self._outboxes: WeakKeyDictionary[Transport, Outboxes] = WeakKeyDictionary()
         self._numbers = itertools.count(1)
         self._next_check = math.inf
         self._was_used = False
@@ -64,6 +62,10 @@ class Session(Lease):
     def valid_until(self, sent: float, valid_for: float, since_request: float = 0.0) -> float:
         """When its grants are lost, by one response."""
         return valid_until(sent, valid_for, since_request, self.grace)
+
+    def outboxes(self, transport: Transport) -> Outboxes:
+        """Those of the threads, or of one event loop: another loop may be blocked."""
+        return self._outboxes.get(transport) or self._outboxes.setdefault(transport, Outboxes(Outbox(), Outbox()))
 
     def renew_now(self) -> None:
         """Lets the keeper send a keep-alive."""
@@ -143,7 +145,7 @@ class Session(Lease):
 
     def next_release(self) -> Ticket | None:
         """The ticket that has waited longest for its release."""
-        return next(iter(first_keys(self.releases, 1)), None)
+        return first_key(self.releases)
 
     async def keep_alive(self, send: Callable[[Request], Awaitable[Response]], deadline: float = math.inf) -> None:
         """Renews it, or learns that it has ended."""

@@ -174,3 +174,12 @@ def first_keys(ordered: "OrderedDict[T, None]", count: int | None = None) -> lis
         except RuntimeError:
             # It has changed before the iterator was read.
             continue
+
+
+def first_key(ordered: "OrderedDict[T, None]") -> T | None:
+    """The first key, if there is one, of a dictionary that other threads change."""
+    while True:
+        try:
+            return next(iter(ordered), None)
+        except RuntimeError:
+            continue

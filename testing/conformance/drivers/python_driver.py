@@ -40,7 +40,7 @@ class Driver:
         self._outcomes: dict[str, asyncio.Future[str]] = {}
 
     async def execute(self, line: str) -> None:
-        """`acquire`, `once` and `close` continue in the background."""
+        """`acquire`, `release`, `once` and `close` continue in the background."""
         match line.split():
             case ["acquire", id, name, wait, *words]:
                 options = dict(word.partition("=")[::2] for word in words)
@@ -56,7 +56,7 @@ class Driver:
             case ["check", id]:
                 say("valid" if self._grants[id].valid_for else "invalid", id)
             case ["release", id]:
-                say(f"released {id}" if await self._grants[id].release() else f"error {id} lost")
+                self._start(self._release(id))
             case ["close", id, *limit]:
                 self._start(self._close(id, limit))
             case ["forget", id]:
@@ -96,6 +96,9 @@ class Driver:
         else:
             say("granted", id, grant.token)
             grant.on_stop(partial(report, id, name))
+
+    async def _release(self, id: str) -> None:
+        say(f"released {id}" if await self._grants[id].release() else f"error {id} lost")
 
     async def _once(self, id: str, name: str, every: float) -> None:
         @self._locks.once(name, every=every)
