@@ -3,6 +3,7 @@
 import contextlib
 import getpass
 import itertools
+import logging
 import math
 import os
 import secrets
@@ -17,7 +18,7 @@ from functools import partial
 from typing import Any, TypeVar
 from urllib.parse import quote
 
-from tenure import _arguments, _closing, _exit, _process, _settings, _transport, _url
+from tenure import _arguments, _closing, _exit, _process, _retry, _settings, _transport, _url
 from tenure._clock import now
 from tenure._exit import CLOSE_MAX
 from tenure._http import Request, Response
@@ -33,6 +34,8 @@ from tenure._transport import LoopTransports, Transport, encode
 from tenure.errors import RequestError, TenureError
 
 T = TypeVar("T")
+
+log = logging.getLogger("tenure")
 
 # How long unreachable servers are tried, unless the caller or the settings say something else.
 RETRY_DEFAULT = 10.0
@@ -105,6 +108,7 @@ class ProcessState:
         self.note = _default_note() if options.note is None else options.note
         self.lock_delay = options.lock_delay
         self.close_deadline = math.inf
+        self.has_warned_of_unknown_sessions = False
         self.keeper = Keeper(
             self.transport.over(BlockingIo()), url, options.session_ttl, self.note, options.grace, self.lock_delay > 0
         )
@@ -230,7 +234,7 @@ class Client:
 
     async def in_session(self, call: Callable[[Session], Awaitable[T]]) -> T:
         """Makes a call in the session, and in a new one if the server says that it has ended."""
-        for _ in range(NEW_SESSIONS_MAX):
+        for restarts in range(NEW_SESSIONS_MAX):
             session = await self.session()
             try:
                 return await call(session)
@@ -238,7 +242,20 @@ class Client:
                 if error.code != "session_ended":
                     raise
                 session.finish(Cause.of(error.fields))
+            await self.pause_before_restart(session, restarts)
         return await call(await self.session())
+
+    async def pause_before_restart(self, session: Session, restarts: int, deadline: float = math.inf) -> None:
+        """For a call that needs a new session or ID, after so many earlier restarts. The first one has no pause."""
+        if not restarts:
+            return
+        state, is_unknown = self.state(), session.end.is_done() and session.end.result().reason == "unknown"
+        if is_unknown and not state.has_warned_of_unknown_sessions:
+            state.has_warned_of_unknown_sessions = True
+            log.warning("a new session is unknown: TENURE_URL may lead to several servers that do not share their data")
+        pause = _retry.delay(restarts, 0.0, _retry.jitter())
+        # The next attempt needs time, too.
+        await self.transport().io.sleep(min(pause, max(deadline - now(), 0.0) / 2))
 
     async def call(
         self,

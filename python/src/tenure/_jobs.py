@@ -18,7 +18,7 @@ from tenure._io import result
 from tenure._keeper import Keeper
 from tenure._lease import Cause
 from tenure._pending import HOLD_MAX, Pending, delay_after
-from tenure._retry import ALLOWANCE, Waiting
+from tenure._retry import ALLOWANCE, DELAY_MIN, Waiting
 from tenure._route import HEDGE_DELAY
 from tenure._runs import Run
 from tenure._signals import raise_if_from_handler
@@ -151,9 +151,10 @@ class _Start:
                 if (left := self._give_up_at - now()) <= 0:
                     log.warning("%s is skipped, because its wait is over: %s", ticket.name, answer.get("message"))
                     return answer
-                await io.wait(session.end, min(answer["retry_after"], left))
+                await io.wait(session.end, min(max(answer["retry_after"], ticket.since + DELAY_MIN - now()), left))
                 self._fields["continuation"], self._waiting, restarts = answer["continuation"], self._new_limit(), 0
             else:
+                await self._client.pause_before_restart(session, restarts)
                 restarts += 1
             # Until this start is undone, the next one would be skipped.
             if ticket in session.tickets and not session.is_over() and not await io.wait(run.answer, ANSWER_MAX):

@@ -4,6 +4,7 @@ Each request has one ID. It is repeated under it until it is answered, and cance
 """
 
 import asyncio
+import itertools
 from dataclasses import replace
 from typing import Any
 
@@ -112,8 +113,8 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
     if state.program and not state.keeper.has_opened():
         # The start of the program is not part of the wait.
         await _session(client, Waiting(now(), 0.0, state.transport.retry))
-    waiting, restarts = Waiting.with_deadline(now(), wanted.wait, state.transport.retry), 0
-    while True:
+    waiting, quick_ends = Waiting.with_deadline(now(), wanted.wait, state.transport.retry), 0
+    for restarts in itertools.count():
         ticket = Ticket(client, state.keeper.open_session() or await _session(client, waiting), names, entry)
         ticket.wanted, ticket.owner, began = ownership.wanted, ownership.owner, ticket.since
         if ownership.wanted.owner_prefix == "once-":
@@ -131,9 +132,10 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
                 raise _explained(ticket, wanted, error, waiting) from None
             failure = error
         entry.detach()
-        restarts = restarts + 1 if now() - began < HELD_MIN or waiting.left(now()) == 0 else 0
-        if restarts > NEW_SESSIONS_MAX:
+        quick_ends = quick_ends + 1 if now() - began < HELD_MIN or waiting.left(now()) == 0 else 0
+        if quick_ends > NEW_SESSIONS_MAX:
             raise failure
+        await client.pause_before_restart(ticket.session, restarts, waiting.deadline)
 
 
 def _release_lost(new: Ticket) -> None:

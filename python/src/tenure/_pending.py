@@ -91,7 +91,8 @@ class Pending:
                 raise_if_from_handler(error)
                 ticket.may_exist |= request.is_duplicated or may_be_queued(error, now() - sent)
                 if self._record_if_queued(error):
-                    pause = 0.0 if now() - sent >= min(HELD_MIN, hold / 2) else REPEAT_DELAY
+                    took = now() - sent
+                    pause = _retry.DELAY_MIN - took if took >= min(HELD_MIN, hold / 2) else REPEAT_DELAY
                 else:
                     pause = self._delay_after(error)
                 await self._sleep_until(now() + pause)

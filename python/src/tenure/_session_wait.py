@@ -18,14 +18,17 @@ RETRY_DELAY_MAX = 1.0
 
 def follow(transport: Transport, session: Session) -> None:
     """Receives updates while the session has tickets. Closes the transport when it ends."""
-    failures = 0
+    failures, earliest = 0, 0.0
     try:
         while session.waiters.share_wait and session.is_renewed and not session.is_over():
             if not session.tickets:
                 session.wait_wakeup.wait()
                 continue
             try:
-                _receive(transport, session)
+                if not _receive(transport, session):
+                    # Only a server that does not hold back its responses causes this pause.
+                    session.end.wait(earliest - now())
+                    earliest = now() + _retry.DELAY_MIN
                 failures = 0
             except TenureError as error:
                 failures += 1
@@ -41,7 +44,8 @@ def follow(transport: Transport, session: Session) -> None:
         transport.close()
 
 
-def _receive(transport: Transport, session: Session) -> None:
+def _receive(transport: Transport, session: Session) -> bool:
+    """False: the response was about no lock."""
     data = encode({"session": session.secret, "after": session.waiters.cursor, "hold": HOLD})
     request = Request("POST", f"/v1/sessions/{session.id}/wait", data, None, HEDGE_DELAY, HOLD, expects="cursor")
     try:
@@ -51,6 +55,7 @@ def _receive(transport: Transport, session: Session) -> None:
         session.end.unlisten(request.abort)
     session.record(updates.get("lost") or [], updates.get("recalled") or [], now())
     session.waiters.deliver(updates, now())
+    return any(map(updates.get, ("granted", "changed", "lost", "recalled")))
 
 
 def _record_failure(session: Session, error: TenureError) -> None:

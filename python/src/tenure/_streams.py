@@ -227,6 +227,7 @@ class ChangeStream(EventStream[Change]):
             if event := await self._receive():
                 self._pending.extend(self._read(event))
             else:
+                await self._pause()
                 await super().open()
 
     async def next(self) -> Change | None:
@@ -376,6 +377,7 @@ class MessageStream(EventStream[Message]):
         while missing and not self._is_closed:
             event = await self._receive()
             if event is None:
+                await self._pause()
                 await super().open()
                 missing = len(set(self._topics))
             elif event.name == "subscribe":
