@@ -186,7 +186,14 @@ def test_fastapi_reports_a_held_lock_and_a_lost_one(project: Project, locks: ten
     assert response.result()[0] == 500
 
 
-def test_fixtures_of_pytest_work(project: Project, locks: tenure.Tenure) -> None:
-    copy_recipes(project, "test_billing.py", "test_database.py")
-    assert "3 passed" in project.run("-m", "pytest")
+def test_unit_tests_need_no_program(project: Project) -> None:
+    project.write("shop.py", "bill = None")
+    project.variables.update(TENURE_URL="memory:", TENURE_BIN=str(project.directory / "missing"))
+    copy_recipes(project, "test_billing.py", "tasks.py")
+    assert "2 passed" in project.run("-m", "pytest")
+
+
+def test_fixture_of_pytest_asyncio_works(project: Project, locks: tenure.Tenure) -> None:
+    copy_recipes(project, "test_database.py")
+    assert "2 passed" in project.run("-m", "pytest")
     assert not locks.lock("db").locked()
