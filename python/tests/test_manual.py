@@ -17,7 +17,7 @@ PAGES = Path(__file__).parents[2] / "docs"
 
 # The output of each example, by its heading.
 PRINTED = {
-    "Decorate a function": ["sending 42", "syncing acme"],
+    "Decorate a function": ["sending 42 with token 2", "syncing acme"],
     "Replace `threading.Lock` or a Redis lock": ["writing the report: True"],
     "asyncio": ["deploying with token 5"],
     "Elect a leader": ["this program is the leader: http://10.0.0.5:8000"],

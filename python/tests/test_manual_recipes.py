@@ -6,7 +6,7 @@ from collections import defaultdict
 from pathlib import Path
 
 import pytest
-from conftest import await_waiters, break_lock, eventually
+from conftest import await_waiters, break_lock, eventually, holders
 from projects import Project, Site, project_fixture  # noqa: F401
 
 import tenure
@@ -41,6 +41,7 @@ def serve_django(project: Project) -> Site:
 
         class Invoice(models.Model):
             is_paid = models.BooleanField(default=False)
+            token = models.BigIntegerField(default=0)
 
             def charge(self):
                 steps.pause(at="charge")
@@ -64,6 +65,7 @@ def serve_django(project: Project) -> Site:
         with connection.schema_editor() as editor:
             editor.create_model(views.Invoice)
         views.Invoice.objects.create(id=7)
+        views.Invoice.objects.create(id=8, token=2**52)
         connection.close()
     """
     project.write("shop/models.py", models)
@@ -88,6 +90,11 @@ def test_django_commits_under_the_lock(project: Project, locks: tenure.Tenure) -
     assert [response.result() for response in responses] == [(200, "paid")] * 2
 
 
+def test_django_rejects_a_lower_token(project: Project) -> None:
+    copy_recipes(project, "views.py")
+    assert serve_django(project).post("/pay/8").result()[0] == 409
+
+
 def test_atomic_requests_commit_after_the_lock(project: Project, locks: tenure.Tenure) -> None:
     project.write("views.py", recipes()["views.py"].replace("@transaction.non_atomic_requests\n", ""))
     serve_django(project).post("/pay/7")
@@ -104,11 +111,14 @@ def worker(project: Project) -> Project:
     shop = """
         import steps
 
-        def sync(account):
-            steps.pause(account=account)
+        def pages(account):
+            return [account]
+
+        def store(account, token):
+            steps.pause(account=account, token=token)
             return "done"
 
-        bill = export = sync
+        bill = export = store
     """
     project.write("shop.py", shop)
     copy_recipes(project, "tasks.py")
@@ -121,18 +131,20 @@ def evaluate(project: Project, expression: str) -> str:
     return project.run("-c", f"from tasks import *; print({expression})").strip()
 
 
-def test_celery_skips_a_task_whose_lock_is_held(worker: Project) -> None:
+def test_celery_skips_a_task_whose_lock_is_held(worker: Project, locks: tenure.Tenure) -> None:
     first = evaluate(worker, "sync.delay(1)")
     step = worker.steps.next()
+    assert holders(locks, "sync/1") == [step.facts["token"]]
     assert evaluate(worker, "sync.delay(account=1).get(), sync.delay(2).id").startswith("None ")
     assert worker.steps.next().facts["account"] == 2
     step.resume()
     assert evaluate(worker, f"app.AsyncResult({first!r}).get()") == "done"
 
 
-def test_celery_repeats_a_task_whose_lock_is_held(worker: Project) -> None:
+def test_celery_repeats_a_task_whose_lock_is_held(worker: Project, locks: tenure.Tenure) -> None:
     evaluate(worker, "bill.delay(1)")
     step = worker.steps.next()
+    assert holders(locks, "bill/1") == [step.facts["token"]]
     second = f"app.AsyncResult({evaluate(worker, 'bill.delay(1)')!r})"
     eventually(lambda: evaluate(worker, f"{second}.state") == "RETRY")
     step.resume()
@@ -143,6 +155,7 @@ def test_celery_repeats_a_task_whose_lock_is_held(worker: Project) -> None:
 def test_celery_task_resumes_the_lock_of_its_sender(worker: Project, locks: tenure.Tenure) -> None:
     task = evaluate(worker, "start_export(1)")
     step = worker.steps.next()
+    assert holders(locks, "export/1") == [step.facts["token"]]
     assert evaluate(worker, "start_export(1)") == "None"
     step.resume()
     assert evaluate(worker, f"app.AsyncResult({task!r}).get()") == "done"

@@ -18,7 +18,7 @@ from tenure._settings import SettingsError
 from tenure._stop import Stop
 from tenure._streams import Change, Message
 from tenure._table import Row
-from tenure._threads import Election, Events, Grant, Lock, Mutex, Operation, Resources, Table, Tenure
+from tenure._threads import Election, Events, Grant, Lock, Mutex, Operation, Resources, Table, Tenure, current_grant
 from tenure.errors import (
     ConflictError,
     DeadlockError,
@@ -58,6 +58,7 @@ __all__ = [
     "Tenure",
     "TenureError",
     "UnavailableError",
+    "current_grant",
     "scheduled_at",
 ]
 __version__ = "0.2.0"

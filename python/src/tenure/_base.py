@@ -13,6 +13,7 @@ from tenure._arguments import Duration
 from tenure._callbacks import Callback
 from tenure._client import NOTHING, Client
 from tenure._clock import now
+from tenure._current import Running
 from tenure._lease import Recall
 from tenure._resources import Begun, Op
 from tenure._scope import Scope
@@ -94,9 +95,9 @@ class GrantBase:
         """Around the code of a decorated function."""
         ticket = self._entry.ticket
         if not ticket.run:
-            return nullcontext()
+            return Running(self, nullcontext())
         job = ticket.wanted.job if ticket.wanted else None
-        return _schedules.running_for(ticket.run.scheduled_at, job.time_zone if job else None)
+        return Running(self, _schedules.running_for(ticket.run.scheduled_at, job.time_zone if job else None))
 
     async def _wait_stop(self, timeout: Duration | None) -> Stop | None:
         entry, seconds = self._entry, _arguments.wait(timeout, "timeout")

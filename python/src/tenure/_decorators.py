@@ -116,6 +116,8 @@ def for_asyncio(
                             resume, value = generator.asend, (yield item)
                         grant.check()
                     except GeneratorExit:
+                        with grant._running():
+                            await generator.aclose()
                         raise
                     except BaseException as error:
                         resume, value = generator.athrow, error
@@ -139,6 +141,8 @@ def _while_held(generator: Generator[Any, Any, Any], grant: Checked) -> Generato
                 resume, value = generator.send, (yield item)
                 grant.check()
             except GeneratorExit:
+                with grant._running():
+                    generator.close()
                 raise
             except BaseException as error:
                 resume, value = generator.throw, error

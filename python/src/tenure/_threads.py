@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
-from tenure import _arguments, _base, _decorators, _election, _locks, _resources, _scope, _wanted, _with
+from tenure import _arguments, _base, _current, _decorators, _election, _locks, _resources, _scope, _wanted, _with
 from tenure._arguments import Duration, Name
 from tenure._client import Client, Options
 from tenure._closing import TIMEOUT_DEFAULT, Closer
@@ -82,6 +82,14 @@ class Grant(_base.GrantBase):
         """Passes it to another process, which calls `resume` with this text within `good_for`. The text is as secret as
         a key."""
         return run(_locks.hand_over(self._entry, good_for))
+
+
+def current_grant(name: Name | None = None) -> Grant:
+    """In a function with the decorator of a lock or a job: its grant. Of several the innermost, or that of `name`.
+
+    The functions that it calls get it, too; a thread that it starts does not. Elsewhere it raises `RuntimeError`.
+    """
+    return _current.find(Grant, name)
 
 
 class _Manager(_base.LockBase[Grant]):
