@@ -1,82 +1,97 @@
-// Benchmark compares the processor time of one acquire and release with that of redsync, and prints a table row.
-// On standard error it prints the speed of a busy lock.
+// Benchmark takes locks in the turns that docs/design/clients.md defines. A build tag selects the library: tenure,
+// redis or etcd.
 package main
 
 import (
-	"context"
-	"fmt"
+	"bufio"
+	"encoding/json"
 	"log"
+	"math"
+	"math/rand/v2"
 	"os"
-	"runtime"
-	"runtime/debug"
 	"slices"
-	"strings"
+	"strconv"
+	"sync"
 	"syscall"
 	"time"
-
-	"github.com/go-redsync/redsync/v4"
-	"github.com/go-redsync/redsync/v4/redis/goredis/v9"
-	"github.com/redis/go-redis/v9"
-	"tenure.invalid/tenure"
 )
 
-const (
-	rounds         = 5
-	cyclesPerRound = 3000
-	lockName       = "bench/go"
-)
+type turn struct {
+	Clients int     `json:"clients"`
+	Workers int     `json:"workers"`
+	Locks   int     `json:"locks"`
+	WorkMS  int     `json:"work_ms"`
+	Seconds float64 `json:"seconds"`
+	Prefix  string  `json:"prefix"`
+}
 
-// A cycle acquires and releases a lock.
-type cycle func(context.Context) error
+type figures struct {
+	CyclesPerSecond float64 `json:"cycles_per_second"`
+	WaitP99MS       float64 `json:"wait_p99_ms"`
+	CPUMicros       float64 `json:"cpu_us"`
+}
+
+// A client returns the locker of its worker with this number, before a turn begins.
+type client func(worker int) locker
+
+// A locker acquires a lock, does the work, and releases the lock.
+type locker func(name string, work func())
 
 func main() {
-	locks, err := tenure.New()
-	check(err)
-	defer locks.Close()
-	options, err := redis.ParseURL(os.Getenv("REDIS_URL"))
-	check(err)
-	own, peer := tenureCycle(locks, lockName), redsyncCycle(redsync.New(goredis.NewPool(redis.NewClient(options))))
-
-	measure(own)
-	measure(peer)
-	var ownTimes, peerTimes []float64
-	for range rounds {
-		ownTimes, peerTimes = append(ownTimes, measure(own)), append(peerTimes, measure(peer))
-	}
-	ownTime, peerTime := median(ownTimes), median(peerTimes)
-	fmt.Printf("| Go | redsync %s | %.0f µs | %.0f µs | %.2f |\n", peerVersion(), ownTime, peerTime, ownTime/peerTime)
-	reportBusyLock()
-}
-
-func tenureCycle(locks *tenure.Client, name string) cycle {
-	return func(ctx context.Context) error {
-		grant, err := locks.Lock(ctx, name)
-		if err != nil {
-			return err
+	var clients []client
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		var t turn
+		check(json.Unmarshal(lines.Bytes(), &t))
+		for len(clients) < t.Clients {
+			clients = append(clients, connect(os.Getenv("BENCH_URL")))
 		}
-		return grant.Unlock()
-	}
-}
-
-func redsyncCycle(locks *redsync.Redsync) cycle {
-	return func(ctx context.Context) error {
-		mutex := locks.NewMutex(lockName)
-		if err := mutex.LockContext(ctx); err != nil {
-			return err
+		lockers := make([]locker, t.Workers)
+		for i := range lockers {
+			lockers[i] = clients[i%t.Clients](i / t.Clients)
 		}
-		_, err := mutex.UnlockContext(ctx)
-		return err
+		check(json.NewEncoder(os.Stdout).Encode(t.measure(lockers)))
 	}
 }
 
-// measure returns the microseconds of processor time for one cycle.
-func measure(run cycle) float64 {
-	runtime.GC()
-	start := processorTime()
-	for range cyclesPerRound {
-		check(run(context.Background()))
+func (t turn) measure(lockers []locker) figures {
+	var workers sync.WaitGroup
+	waits := make([][]time.Duration, len(lockers))
+	before, end := processorTime(), time.Now().Add(time.Duration(t.Seconds*float64(time.Second)))
+	for i, withLock := range lockers {
+		workers.Go(func() { waits[i] = t.work(withLock, i, end) })
 	}
-	return float64((processorTime() - start).Microseconds()) / cyclesPerRound
+	workers.Wait()
+	used, inTime := processorTime()-before, 0
+	for _, own := range waits {
+		inTime += max(len(own)-1, 0) // The last cycle of a worker ends after the turn.
+	}
+	all := slices.Concat(waits...)
+	slices.Sort(all)
+	cycles := float64(len(all))
+	return figures{
+		CyclesPerSecond: float64(inTime) / t.Seconds,
+		WaitP99MS:       all[int(math.Ceil(cycles*0.99))-1].Seconds() * 1e3,
+		CPUMicros:       used.Seconds() * 1e6 / cycles,
+	}
+}
+
+// work returns the wait of each cycle.
+func (t turn) work(withLock locker, worker int, end time.Time) (waits []time.Duration) {
+	for time.Now().Before(end) {
+		name, start := t.name(worker, len(waits)), time.Now()
+		withLock(name, func() {
+			waits = append(waits, time.Since(start))
+			time.Sleep(time.Duration(t.WorkMS) * time.Millisecond)
+		})
+	}
+	return waits
+}
+
+func (t turn) name(worker, cycle int) string {
+	if t.Locks > 0 {
+		return t.Prefix + strconv.Itoa(rand.IntN(t.Locks))
+	}
+	return t.Prefix + strconv.Itoa(worker) + "-" + strconv.Itoa(cycle)
 }
 
 func processorTime() time.Duration {
@@ -85,14 +100,9 @@ func processorTime() time.Duration {
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
-func median(values []float64) float64 {
-	return slices.Sorted(slices.Values(values))[len(values)/2]
-}
-
-func peerVersion() string {
-	info, _ := debug.ReadBuildInfo()
-	index := slices.IndexFunc(info.Deps, func(m *debug.Module) bool { return strings.Contains(m.Path, "redsync") })
-	return strings.TrimPrefix(info.Deps[index].Version, "v")
+func must[T any](value T, err error) T {
+	check(err)
+	return value
 }
 
 func check(err error) {
