@@ -10,6 +10,9 @@ from typing import Any
 
 import pytest
 from conftest import KEY, Server
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 import tenure
 
@@ -58,6 +61,18 @@ def test_examples_work_as_printed(
     assert names["report"]() is None
     assert names["jobs"] == []
     assert [value for value, _ in created] == [{"color": "blue"}]
+
+
+def test_wait_is_a_span_in_the_trace_of_its_caller(locks: tenure.Tenure, monkeypatch: pytest.MonkeyPatch) -> None:
+    provider, exporter = TracerProvider(), InMemorySpanExporter()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    monkeypatch.setattr("opentelemetry.trace.get_tracer_provider", lambda: provider)
+    names: dict[str, Any] = {"locks": locks}
+    with provider.get_tracer("test").start_as_current_span("request"):
+        exec(examples("program/python.md")["Trace the wait"], names)
+    wait, request = exporter.get_finished_spans()
+    assert (wait.name, wait.attributes, wait.parent) == ("tenure.wait", {"tenure.lock": "payments/42"}, request.context)
+    assert (wait.end_time or 0) - (wait.start_time or 0) >= int(names["grant"].waited * 1e9) > 0
 
 
 def test_readme_works_as_printed(

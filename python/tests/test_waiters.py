@@ -1,7 +1,9 @@
 """The order and the cost of waiters."""
 
 import asyncio
+import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from conftest import KEY, SOON, AsyncTest, Proxy, Server, await_waiters, eventually
@@ -105,3 +107,16 @@ def test_cancelled_call_ends_after_its_request(
 
     with locks.lock("a"):
         work(test)
+
+
+def test_grant_tells_how_long_its_call_has_waited(locks: tenure.Tenure) -> None:
+    with ThreadPoolExecutor(1) as threads, locks.lock("a"):
+        began, call = time.monotonic(), threads.submit(locks.lock("a").acquire)
+        await_waiters(locks, "a", 1)
+        queued = time.monotonic()
+        assert locks.election("b").lead("", lambda grant: grant.waited)
+        assert locks.once("c", every="1h")(lambda: tenure.current_grant().waited)()
+        least = time.monotonic() - queued
+    assert least < call.result().waited < time.monotonic() - began
+    with locks.resume(call.result().hand_over()) as resumed:
+        assert resumed.waited

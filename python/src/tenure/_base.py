@@ -60,6 +60,11 @@ class GrantBase:
         return {ticket.client.short(name): token for name, token in ticket.tokens.items()}
 
     @property
+    def waited(self) -> float:
+        """How many seconds its call has waited for it, by the clock of this process."""
+        return self._entry.waited
+
+    @property
     def valid_for(self) -> float:
         """How many seconds the lock is certainly ours, even if no server can be reached any more. 0: it is lost."""
         return self._entry.valid_for()

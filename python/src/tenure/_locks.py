@@ -47,6 +47,7 @@ async def acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
 
     After any exception the caller abandons the entry.
     """
+    began = now()
     try:
         if wanted.job:
             if not await _jobs.start(client, wanted, wanted.job, entry):
@@ -58,6 +59,7 @@ async def acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
     except BaseException as error:
         await _cancel_if_interrupted(entry, error)
         raise
+    entry.waited = now() - began
     outer = entry.scope.innermost() if entry.scope.entries else None
     if outer and outer.ticket.session.process is entry.ticket.session.process:
         entry.nest_in(outer)
@@ -318,6 +320,7 @@ async def resume(client: Client, handle: str, entry: Entry) -> None:
     except BaseException as error:
         await _cancel_if_interrupted(entry, error)
         raise
+    entry.waited = now() - waiting.began
     if loss := entry.loss():
         raise loss
 

@@ -161,6 +161,8 @@ class Entry:
         self.scope, self.block = scope, block
         self.is_over: Latch[None] = Latch()
         """Done when it is lost or has ended."""
+        self.waited = 0.0
+        """Seconds from the call to its grant."""
         self.watcher: object = None
         """A weak reference to its grant, whose callback matters until the end."""
         self.is_dropped = False

@@ -124,7 +124,7 @@ class Grant(_base.GrantBase):
 def current_grant(name: Name | None = None) -> Grant:
     """In a function with the decorator of a lock or a job: its grant. Of several the innermost, or that of `name`.
 
-    The functions that it calls get it, too; so do its tasks and `asyncio.to_thread`. Elsewhere it raises `RuntimeError`.
+    The functions that it calls, its tasks and `asyncio.to_thread` get it, too. Elsewhere it raises `RuntimeError`.
     """
     return _current.find(Grant, name)
 
