@@ -170,7 +170,8 @@ export class Acquisition {
 
   #isServedSince(time: number): boolean {
     const { outage, repliedAt = -Infinity } = this.#backend.servers;
-    return !outage && !this.#request?.failure && repliedAt > time;
+    const failure = this.#request?.failure;
+    return !outage && (!failure || failure.isSlow === true) && repliedAt > time;
   }
 
   #heldError(): Error {

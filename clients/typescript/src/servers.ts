@@ -3,7 +3,16 @@ import { Credentials } from "./credentials.js";
 import { ExtraHeaders } from "./headers.js";
 import { Route } from "./route.js";
 import { type Access, type Address, isTransferable, type Warn } from "./settings.js";
-import { type Call, type Failure, interpret, type Outcome, toCause } from "./wire.js";
+import {
+  type Call,
+  type Failure,
+  interpret,
+  interpretResult,
+  lacksRoute,
+  type Outcome,
+  type SharedCall,
+  toCause,
+} from "./wire.js";
 
 const HEADERS = { "user-agent": "tenure-typescript", accept: "application/json", "content-type": "application/json" };
 const SAME_WARNING_INTERVAL_MS = 60_000;
@@ -49,7 +58,7 @@ export class Servers {
       return { kind: "failed", error: new Error("the function for headers has failed"), mayBeExecuted: false };
     const { moves } = this;
     const { key } = this.#credentials.secrets;
-    const headers = { ...HEADERS, ...extra, ...(key && { authorization: `Bearer ${key}` }) };
+    const headers = { ...HEADERS, ...extra, ...call.headers, ...(key && { authorization: `Bearer ${key}` }) };
     this.#route ??= new Route(this.#address(moves), this.#access.agent);
     const response = await this.#route.exchange(call, { headers, tls: this.#credentials.tls }, signal);
     const outcome = response.kind === "failed" ? response : interpret(response, call);
@@ -58,7 +67,7 @@ export class Servers {
     const isLimited = outcome.kind === "rejected" && outcome.rejection.limit === "auth_failures";
     const hasNewKey = (isRefused || isLimited) && this.#credentials.replaceKey(key);
     if (outcome.kind === "failed") {
-      if (this.mustMove(outcome, call)) this.move(moves, outcome.error);
+      if (this.#mustMove(outcome, call)) this.move(moves, outcome.error);
       return outcome;
     }
     this.repliedAt = now();
@@ -69,10 +78,16 @@ export class Servers {
     return { kind: "failed", error: toCause(outcome.rejection), mayBeExecuted: false, pauseMs: 0 };
   }
 
-  /** A holder stays at an overloaded server, which still renews its session but may refuse new connections. */
-  mustMove({ pauseMs, isOverload }: Failure, { isKeepAlive, holdMs }: Partial<Call<unknown>> = {}): boolean {
-    if (!isOverload) return pauseMs === undefined;
-    return isKeepAlive || (!holdMs && this.grants === 0);
+  /** One attempt, with an outcome for each entry. Returns nothing if the server is too old for the route. */
+  async sendShared<T>(call: SharedCall<T>): Promise<Outcome<T>[] | undefined> {
+    const { moves } = this;
+    const whole = await this.send(call);
+    if (whole.kind !== "done") return lacksRoute(whole) ? undefined : call.body.requests.map(() => whole);
+    const outcomes = whole.body.results.map(interpretResult);
+    for (const outcome of outcomes) {
+      if (outcome.kind === "failed" && this.#mustMove(outcome, call)) this.move(moves, outcome.error);
+    }
+    return outcomes;
   }
 
   /** `moves` is from when the request was sent, so that requests that fail together cause one move. */
@@ -91,6 +106,12 @@ export class Servers {
   disconnect(): void {
     this.#route?.leave();
     this.#route = undefined;
+  }
+
+  /** A holder stays at an overloaded server, which still renews its session but may refuse new connections. */
+  #mustMove({ pauseMs, isOverload, isSlow }: Failure, { isKeepAlive, holdMs }: Call<unknown>): boolean {
+    if (!isOverload) return pauseMs === undefined && !isSlow;
+    return isKeepAlive || (!holdMs && this.grants === 0);
   }
 
   /** While only some requests fail, each reply to another one looks like the end of an outage. */

@@ -7,6 +7,7 @@ import { Holding, type Issuer } from "./holding.js";
 import { KeepAlives, type Renewal, TICK_MAX_MS } from "./keep-alives.js";
 import { NewsReader } from "./news.js";
 import { NoticeRouter } from "./notices.js";
+import { Outbox } from "./outbox.js";
 import { Pool, type RequestKind } from "./pool.js";
 import type { LockRequest } from "./request.js";
 import { retryDelayMs, type Servers } from "./servers.js";
@@ -19,10 +20,13 @@ import {
   type Granted,
   type Notices,
   type Opened,
+  type Outcome,
   type Rejection,
+  type Released,
   type Reply,
   type RunEnd,
   type RunId,
+  type Target,
   toCause,
 } from "./wire.js";
 
@@ -57,9 +61,15 @@ export class Session implements Issuer {
   isReserved = false;
   readonly #holdings = new Map<Holding, ThreadTask | undefined>();
   readonly #notices = new NoticeRouter();
+  readonly #releases = new Outbox<Target, Outcome<Released>>(this.pool, "release", {
+    countLocks: () => 1,
+    send: (targets) => this.#sendReleases(targets),
+  });
   readonly #keepAlives: KeepAlives;
   readonly #thread: ThreadTask | undefined;
   #isAbandoned = false;
+  /** False with an older server. */
+  #canShareReleases = true;
   #validUntil = 0;
   /** Whether a check has failed since the last renewal. That can be later than the thread has received the next. */
   #wasInvalid = false;
@@ -153,7 +163,7 @@ export class Session implements Issuer {
     const { target, runEnd } = holding;
     if (runEnd && runEnd.outcome !== "finished") await this.#reportInNote(holding, runEnd);
     // By lease, because the server then reports a loss. It may also still have a grant that counts as lost here.
-    return await this.dismiss(holding, () => this.deliver(calls.release(target)));
+    return await this.dismiss(holding, () => this.#deliverRelease(target));
   }
 
   /** Repeats a request that frees a lock, until the server replies or the session has ended. */
@@ -215,6 +225,21 @@ export class Session implements Issuer {
 
   get #threadDelayMs(): number {
     return Math.min(THREAD_DELAY_MAX_MS, (this.opened.ttl * 1000) / 16);
+  }
+
+  /** Only the first attempt shares a request, so that a release that fails delays no other again. */
+  async #deliverRelease(target: Target): Promise<Reply<Released> | undefined> {
+    const outcome = await this.#releases.send(target);
+    return (outcome && (await replyOrPause(outcome, 0))) ?? this.deliver(calls.release(target));
+  }
+
+  /** Returns no outcomes if it leaves the releases to `deliver`. */
+  async #sendReleases(targets: Target[]): Promise<Outcome<Released>[]> {
+    if (this.ending || !this.#canShareReleases) return [];
+    if (targets.length === 1) return [await this.servers.send(calls.release(targets[0] as Target))];
+    const outcomes = await this.servers.sendShared(calls.releaseMany(this.opened, targets));
+    if (!outcomes) this.#canShareReleases = false;
+    return outcomes ?? [];
   }
 
   /** A server without jobs takes a release alone for a success. */
@@ -297,13 +322,20 @@ export class Session implements Issuer {
     );
   }
 
-  /** Also repeats after 401 and 429. */
   async #repeat<T>(kind: RequestKind, call: Call<T>, isWanted: () => boolean): Promise<Reply<T> | undefined> {
     for (let failures = 0; ; failures++) {
       const outcome = await this.pool.run(kind, async () => (isWanted() ? this.servers.send(call) : undefined));
-      if (!outcome || outcome.kind === "done") return outcome;
-      if (outcome.kind === "rejected" && ![401, 429].includes(outcome.rejection.status)) return outcome;
-      await pause(retryDelayMs(outcome.kind === "failed" ? outcome : {}, failures));
+      if (!outcome) return undefined;
+      const reply = await replyOrPause(outcome, failures);
+      if (reply) return reply;
     }
   }
+}
+
+/** Pauses and returns nothing if a request that frees a lock must be repeated: also after 401 and 429. */
+async function replyOrPause<T>(outcome: Outcome<T>, failures: number): Promise<Reply<T> | undefined> {
+  if (outcome.kind === "done") return outcome;
+  if (outcome.kind === "rejected" && ![401, 429].includes(outcome.rejection.status)) return outcome;
+  await pause(retryDelayMs(outcome.kind === "failed" ? outcome : {}, failures));
+  return undefined;
 }

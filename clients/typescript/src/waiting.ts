@@ -2,6 +2,7 @@
 
 import { AsyncResource } from "node:async_hooks";
 import timers from "node:timers";
+import { scheduler } from "node:timers/promises";
 
 const { setTimeout, clearTimeout, setInterval, clearInterval, setImmediate } = timers;
 
@@ -31,6 +32,11 @@ export function after(delayMs: number, action: () => void): Cancel {
     isCancelled = true;
     clearTimeout(timer);
   };
+}
+
+/** Like `setImmediate`, which fake timers can have replaced before this package was loaded. Each lock needs it. */
+export function endOfTurn(): Promise<void> {
+  return scheduler.yield();
 }
 
 /** Rejects with the reason of the signal. */

@@ -13,7 +13,8 @@ export type Target = { lease: string; name: string | undefined };
 export type Granted = { lease: string; owner: string } & (LockToken | { locks: LockToken[] });
 export type News = Notices & { cursor: string; granted: Granted[]; changed?: { owner: string }[]; resync?: boolean };
 export type View = { holders: Holder[]; cursor: string };
-export type Result = { grant: Granted } | { error: Rejection };
+export type Released = { released: boolean };
+export type Result<T> = { grant: T } | { release: T } | { error: Rejection };
 /** Below format version 9, there is no `hold`. */
 export type Plan = { ttl: number; warning?: string; hold?: number };
 export type Started = {
@@ -49,6 +50,8 @@ export interface Failure {
   foreignStatus?: number;
   isUntrusted?: boolean;
   isOverload?: boolean;
+  /** The server is still executing this entry of a shared request. That is no outage. */
+  isSlow?: boolean;
   /** Tenure's own 429. */
   rejection?: Rejection;
 }
@@ -61,12 +64,18 @@ export type HttpResponse = { kind: "response"; status: number; location: string 
 export interface Call<T> {
   path: string;
   body?: object;
+  headers?: Record<string, string>;
   /** How long the server may hold the response back. */
   holdMs?: number;
   isKeepAlive?: boolean;
   /** Called at a move, which otherwise ends a request that is held back. */
   onMove?: () => void;
   isSuccess(body: Partial<T>): boolean;
+}
+
+/** A request with a result for each entry. */
+export interface SharedCall<T> extends Call<{ results: Result<T>[] }> {
+  body: { session: string; requests: object[] };
 }
 
 export const HOLD_MS = 5000;
@@ -97,12 +106,16 @@ export const calls = {
     holdMs: HOLD_MS,
     isSuccess: (body) => typeof body.cursor === "string" && Array.isArray(body.granted),
   }),
-  acquireMany: ({ id, session }: Opened, requests: object[]): Call<{ results: Result[] }> => ({
+  acquireMany: ({ id, session }: Opened, requests: object[], hasSeveralNames: boolean): SharedCall<Granted> => ({
     path: `sessions/${id}/acquire`,
     body: { session, requests },
-    isSuccess: ({ results }) =>
-      results?.length === requests.length &&
-      results.every((result) => ("grant" in result ? isGranted(result.grant) : result.error.code)),
+    headers: hasSeveralNames ? { "tenure-independent": "true" } : undefined,
+    isSuccess: ({ results }) => hasResults(results, requests.length, isGranted),
+  }),
+  releaseMany: ({ id, session }: Opened, requests: Target[]): SharedCall<Released> => ({
+    path: `sessions/${id}/release`,
+    body: { session, requests },
+    isSuccess: ({ results }) => hasResults(results, requests.length, isReleased),
   }),
   acquire: ({ session }: Opened, request: object, holdMs: number): Call<Granted> => ({
     path: "acquire",
@@ -110,10 +123,10 @@ export const calls = {
     holdMs,
     isSuccess: isGranted,
   }),
-  release: (body: object): Call<{ released: boolean }> => ({
+  release: (body: object): Call<Released> => ({
     path: "release",
     body,
-    isSuccess: ({ released }) => typeof released === "boolean",
+    isSuccess: isReleased,
   }),
   renew: (target: Target, note?: string): Call<Renewed> => ({
     path: "renew",
@@ -165,6 +178,19 @@ function isGranted(body: Partial<Granted>): boolean {
   return typeof body.lease === "string" && tokensOf(body as Granted).every(({ token }) => typeof token === "number");
 }
 
+function isReleased({ released }: Partial<Released>): boolean {
+  return typeof released === "boolean";
+}
+
+function hasResults<T>(results: Result<T>[] | undefined, count: number, isSuccess: (body: T) => boolean): boolean {
+  const isValid = (result: Result<T>) => ("error" in result ? result.error.code : isSuccess(bodyOf(result)));
+  return results?.length === count && results.every(isValid);
+}
+
+function bodyOf<T>(result: { grant: T } | { release: T }): T {
+  return "grant" in result ? result.grant : result.release;
+}
+
 export function tokensOf(granted: Granted): LockToken[] {
   return "locks" in granted ? granted.locks : [granted];
 }
@@ -181,21 +207,21 @@ export function interpret<T>({ status, location, text }: HttpResponse, call: Cal
   return { kind: "failed", error, mayBeExecuted: true, foreignStatus: status };
 }
 
-export function interpretResult(result: Result): Outcome<Granted> {
-  return "grant" in result ? { kind: "done", body: result.grant } : interpretRejection(result.error);
+export function interpretResult<T>(result: Result<T>): Outcome<T> {
+  return "error" in result ? interpretRejection(result.error) : { kind: "done", body: bodyOf(result) };
 }
 
 function interpretRejection(rejection: Rejection): Outcome<never> {
-  const { status, limit, retry_after = 1 } = rejection;
+  const { status, limit, reason, retry_after = 1 } = rejection;
   if (status === 429 && limit === "requests_per_second") {
     return { kind: "failed", error: toCause(rejection), mayBeExecuted: false, pauseMs: retry_after * 1000, rejection };
   }
-  const isOverload = rejection.reason === "overloaded";
-  if (status >= 502) return { kind: "failed", error: toCause(rejection), mayBeExecuted: status !== 503, isOverload };
-  return { kind: "rejected", rejection };
+  if (status < 502) return { kind: "rejected", rejection };
+  const [isOverload, isSlow] = [reason === "overloaded", reason === "slow"];
+  return { kind: "failed", error: toCause(rejection), mayBeExecuted: status !== 503, isOverload, isSlow };
 }
 
-/** Whether the server is too old for the routes of a session's wait. */
+/** Whether the server is too old for a route of the session. */
 export function lacksRoute(outcome: Outcome<unknown>): boolean {
   return outcome.kind === "rejected" && [404, 405].includes(outcome.rejection.status);
 }
