@@ -41,22 +41,20 @@ final class Call implements Pool.Sender {
 
     /** Starts a release or a cancellation. */
     static Call release(Client client, Session session, Map<String, ?> body) {
-        return deliver(client, session, Request.release(body));
+        Request request = Request.release(body);
+        var call = new Call(client, Pool.Priority.ESSENTIAL, request, Call::isDelivered, isDuring(client, session));
+        session.releases().add(call);
+        return call;
     }
 
     /** Starts a call that is repeated as long as the session, after a refused key and at a limit, too. */
     static Call deliver(Client client, Session session, Request request) {
-        long deadlineNanos = System.nanoTime() + client.timing().connectNanos();
-        BooleanSupplier isNeeded =
-                () -> session.isRenewed() || (!session.hasEnded() && deadlineNanos - System.nanoTime() > 0);
-        return deliverWhile(client, request, isNeeded);
+        return deliverWhile(client, request, isDuring(client, session));
     }
 
     /** Starts an essential call that is repeated after a refused key and at a limit, too. */
     static Call deliverWhile(Client client, Request request, BooleanSupplier isNeeded) {
-        Predicate<Response> isFinal =
-                response -> response.status() != 401 && response.status() != 429 && response.status() != 500;
-        return new Call(client, Pool.Priority.ESSENTIAL, request, isFinal, isNeeded).start();
+        return new Call(client, Pool.Priority.ESSENTIAL, request, Call::isDelivered, isNeeded).start();
     }
 
     /** Starts an essential call that begins no attempt after the limit. */
@@ -96,6 +94,10 @@ final class Call implements Pool.Sender {
     void followWith(Predicate<Response> condition, Request next) {
         needsFollowUp = condition;
         followUp = next;
+    }
+
+    Map<String, ?> body() {
+        return request.body();
     }
 
     /** When the latest attempt began. */
@@ -168,6 +170,15 @@ final class Call implements Pool.Sender {
         lastFailure = response.toFailure();
         mayHaveRun |= lastFailure.mayHaveRun();
         client.scheduler().after(backoff.nanosAfter(response), this::start);
+    }
+
+    private static boolean isDelivered(Response response) {
+        return response.status() != 401 && response.status() != 429 && response.status() != 500;
+    }
+
+    private static BooleanSupplier isDuring(Client client, Session session) {
+        BooleanSupplier isRecent = isWithin(client.timing().connectNanos());
+        return () -> session.isRenewed() || (!session.hasEnded() && isRecent.getAsBoolean());
     }
 
     private static BooleanSupplier isWithin(long limitNanos) {

@@ -1,154 +1,121 @@
 package tenure;
 
 import java.util.ArrayList;
-import java.util.Comparator;
+import java.util.HashSet;
+import java.util.LinkedHashSet;
 import java.util.List;
-import java.util.Map;
-import java.util.NavigableSet;
-import java.util.TreeSet;
-import java.util.stream.IntStream;
+import java.util.Set;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Function;
+import java.util.function.ToIntFunction;
 
 /**
- * The acquires of one name that have to be sent. One request is in progress, and callers that arrive meanwhile go together
- * in the next. So they join the server's queue in the order of their calls.
+ * Lets the acquires, or the releases, that are ready together share a request.
+ *
+ * @param <P> a part of a request
  */
-final class Outbox implements Pool.Sender {
-    /** Counts locks, which keeps a body below the 1 MiB that proxies often allow. */
-    private static final int LOCKS_MAX = 256;
+final class Outbox<P> {
+    /** For one request. Counting locks in place of entries keeps a body below the 1 MiB that proxies often allow. */
+    static final int LOCKS_MAX = 256;
 
-    private record Entry(Acquisition acquisition, Ticket ticket) {}
-
-    private record Batch(Session session, List<Entry> entries, boolean isSingle) {}
+    private static final int IMMEDIATE_REQUESTS_MAX = 2;
+    private static final long DELAY_NANOS_MAX = TimeUnit.MILLISECONDS.toNanos(5);
 
     private final Client client;
-    private final String name;
-    private final NavigableSet<Acquisition> pending = new TreeSet<>(Comparator.comparingLong(Acquisition::position));
-    /** Null unless a request is in progress. */
-    private Batch sent;
+    private final Pool.Priority priority;
+    private final ToIntFunction<P> countLocks;
+    private final Function<List<P>, Pool.Sender> combine;
+    private final Set<P> ready = new LinkedHashSet<>();
+    private final Set<SharedRequest> inFlight = new HashSet<>();
+    private SharedRequest next = new SharedRequest();
+    private long latestSentNanos;
+    private boolean hasTimer;
 
-    private Request sentRequest;
-
-    private boolean isPaused;
-
-    Outbox(Client client, String name) {
+    Outbox(Client client, Pool.Priority priority, ToIntFunction<P> countLocks, Function<List<P>, Pool.Sender> combine) {
         this.client = client;
-        this.name = name;
+        this.priority = priority;
+        this.countLocks = countLocks;
+        this.combine = combine;
     }
 
-    void add(Acquisition acquisition) {
-        pending.add(acquisition);
+    /** How long the next request waits, unless one in flight ends sooner. */
+    static long delayNanos(int inFlight, long latestAgeNanos) {
+        return inFlight < IMMEDIATE_REQUESTS_MAX ? 0 : Math.max(DELAY_NANOS_MAX - latestAgeNanos, 0);
+    }
+
+    void add(P part) {
+        ready.add(part);
         flush();
     }
 
-    void remove(Acquisition acquisition) {
-        if (pending.remove(acquisition) && pending.isEmpty()) {
-            flush();
+    private void flush() {
+        long delayNanos = delayNanos(inFlight.size(), System.nanoTime() - latestSentNanos);
+        if (delayNanos > 0) {
+            flushAfter(delayNanos);
+        } else if (!ready.isEmpty()) {
+            client.pool().submit(next);
         }
     }
 
-    /** Later callers wait too, so that none passes a caller whose request has failed. */
-    void pause(long nanos) {
-        if (!isPaused) {
+    private void flushAfter(long nanos) {
+        if (!hasTimer && !ready.isEmpty()) {
             client.scheduler().after(nanos, () -> {
-                isPaused = false;
+                hasTimer = false;
                 flush();
             });
-            isPaused = true;
+            hasTimer = true;
         }
     }
 
-    void flush() {
-        if (sent != null || isPaused) {
-            return;
-        }
-        if (pending.isEmpty()) {
-            client.waiters().removeOutbox(name, this);
-        } else if (client.session().isPresent()) {
-            client.pool().submit(this);
-        } else {
-            client.openSession();
-        }
-    }
-
-    @Override
-    public Pool.Priority priority() {
-        return Pool.Priority.NEW_WORK;
-    }
-
-    @Override
-    public Request nextRequest() {
-        takeBack();
-        Session session = client.session().orElse(null);
-        if (session == null || pending.isEmpty() || isPaused) {
-            return null;
-        }
-        sent = new Batch(session, new ArrayList<>(), !session.news().isSupported());
-        if (sent.isSingle()) {
-            sentRequest = pending.first().beginSingleAttempt(session, 0);
-            markFirstAsSent();
-            return sentRequest;
-        }
-        List<Map<String, Object>> requests = new ArrayList<>();
-        List<Claim> claims = new ArrayList<>();
+    /** Takes at least one part, if there is any. */
+    private Pool.Sender takeReady() {
+        List<P> parts = new ArrayList<>();
         int locks = 0;
-        while (!pending.isEmpty() && locks < LOCKS_MAX) {
-            Acquisition first = pending.first();
-            requests.add(first.beginAttempt(session));
-            claims.add(first.claim());
-            locks += first.claim().names().size();
-            markFirstAsSent();
-        }
-        var body = session.body(Map.of("requests", requests));
-        sentRequest = new Request(session.path("acquire"), body, 0, response -> hasAllResults(response, claims));
-        return sentRequest;
-    }
-
-    @Override
-    public void receive(Response response, Servers.Attempt attempt) {
-        // After an error this runs again, and must not give the grants of one batch to the next.
-        if (sent != null && attempt.request().equals(sentRequest)) {
-            distribute(response, attempt);
-            sent = null;
-        }
-        flush();
-    }
-
-    private void distribute(Response response, Servers.Attempt attempt) {
-        if (!sent.isSingle() && response.isUnknownRoute()) {
-            sent.session().news().fallBack();
-            return;
-        }
-        for (int index = 0; index < sent.entries().size(); index++) {
-            Response result = sent.isSingle() ? response : response.result(index);
-            if (attempt.mustLeaveAfter(result)) {
-                attempt.leaveServer(result.toFailure());
+        for (P part : ready) {
+            locks += countLocks.applyAsInt(part);
+            if (locks > LOCKS_MAX && !parts.isEmpty()) {
+                break;
             }
-            Entry entry = sent.entries().get(index);
-            entry.acquisition().receive(entry.ticket(), result);
+            parts.add(part);
         }
+        Pool.Sender combined = combine.apply(parts);
+        parts.forEach(ready::remove);
+        return combined;
     }
 
-    private void markFirstAsSent() {
-        sent.entries().add(new Entry(pending.first(), pending.first().ticket()));
-        pending.remove(pending.first());
-    }
+    /** Gets its content only when the pool has room for it. */
+    private final class SharedRequest implements Pool.Sender {
+        private Pool.Sender content;
 
-    /** There is a batch only if an error has kept the pool from sending it. */
-    private void takeBack() {
-        sentRequest = null;
-        if (sent != null) {
-            sent.entries().stream()
-                    .map(Entry::acquisition)
-                    .filter(it -> it.ticket() != null)
-                    .forEach(pending::add);
-            sent = null;
+        @Override
+        public Pool.Priority priority() {
+            return priority;
         }
-    }
 
-    private static boolean hasAllResults(Response response, List<Claim> claims) {
-        return IntStream.range(0, claims.size()).allMatch(index -> {
-            Response result = response.result(index);
-            return result.isProblem() || claims.get(index).isGrantedBy(result);
-        });
+        @Override
+        public Request nextRequest() {
+            // After an error, this runs again.
+            if (content == null) {
+                next = new SharedRequest();
+                content = takeReady();
+            }
+            // Not at once, because the pool is calling.
+            flushAfter(0);
+            Request request = content.nextRequest();
+            if (request != null) {
+                inFlight.add(this);
+                latestSentNanos = System.nanoTime();
+            } else {
+                inFlight.remove(this);
+            }
+            return request;
+        }
+
+        @Override
+        public void receive(Response response, Servers.Attempt attempt) {
+            content.receive(response, attempt);
+            inFlight.remove(this);
+            flush();
+        }
     }
 }

@@ -13,10 +13,16 @@ import java.util.function.Predicate;
  * @param body null for GET
  * @param holdNanos how long the server may hold back the response
  * @param isComplete tells Tenure's success from that of another server, and from a part of one
+ * @param isIndependent whether it has acquires of several names, which must not delay each other
  */
-record Request(String path, Map<String, ?> body, long holdNanos, Predicate<Response> isComplete) {
+record Request(
+        String path, Map<String, ?> body, long holdNanos, Predicate<Response> isComplete, boolean isIndependent) {
     /** Short enough to leave a silent node behind a load balancer. */
     static final long HOLD_NANOS = TimeUnit.SECONDS.toNanos(5);
+
+    Request(String path, Map<String, ?> body, long holdNanos, Predicate<Response> isComplete) {
+        this(path, body, holdNanos, isComplete, false);
+    }
 
     /** A request that is answered at once, with the given field. */
     static Request post(String path, Map<String, ?> body, String field) {

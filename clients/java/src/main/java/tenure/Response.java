@@ -64,6 +64,11 @@ final class Response {
         return failure != null || (status >= 502 && status <= 504);
     }
 
+    /** Whether the server has responded to the other entries of a request, and still executes this one. */
+    boolean isSlow() {
+        return status == 504 && text("reason").equals("slow");
+    }
+
     boolean isOverload() {
         return status == 503 && text("reason").equals("overloaded");
     }
@@ -112,15 +117,15 @@ final class Response {
         return items;
     }
 
-    /** The result of one of the acquires that were sent together. An error of the whole counts for each. */
-    Response result(int index) {
+    /** The result of one of the entries of a request. An error of the whole counts for each. */
+    Response result(int index, String kind) {
         if (!isSuccess()) {
             return this;
         }
         String error = "results." + index + ".error";
         return has(error + ".code")
                 ? part((int) number(error + ".status"), error)
-                : part(status, "results." + index + ".grant");
+                : part(status, "results." + index + "." + kind);
     }
 
     /** The grant in the response to the start of a job. */

@@ -38,9 +38,11 @@ final class Servers {
             moveAction = action;
         }
 
-        /** A holder stays at an overloaded server while that renews its session: it may refuse new connections. */
-        boolean mustLeaveAfter(Response response) {
-            return response.isOverload() ? request.holdNanos() == 0 && !hasGrants.getAsBoolean() : response.hasFailed();
+        /** Takes the result of one entry. */
+        void leaveIfFailed(Response result) {
+            if (mustLeaveAfter(result)) {
+                leaveServer(result.toFailure());
+            }
         }
 
         /** Moves, unless that has happened since the start: requests that fail together cause one move. */
@@ -59,6 +61,14 @@ final class Servers {
                     thread.interrupt();
                 }
             }
+        }
+
+        /** A holder stays at an overloaded server while that renews its session: it may refuse new connections. */
+        private boolean mustLeaveAfter(Response response) {
+            if (response.isOverload()) {
+                return request.holdNanos() == 0 && !hasGrants.getAsBoolean();
+            }
+            return response.hasFailed() && !response.isSlow();
         }
 
         /** If an error ends this, the timeout finishes the attempt. */

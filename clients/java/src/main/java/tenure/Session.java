@@ -23,6 +23,7 @@ final class Session {
     private final String secret;
     private final long ttlNanos;
     private final News news;
+    private final Releases releases;
     private final Backoff backoff = new Backoff();
     private State state = State.RENEWED;
     /** A grace before the server can give the locks to others. */
@@ -44,6 +45,7 @@ final class Session {
         ttlNanos = opened.nanos("ttl");
         validUntil = endOfValidity(opened, sent);
         nextKeepAlive = sent.plus(ttlNanos / 3);
+        releases = new Releases(client, this);
         news = new News(client, this, opened.text("cursor"));
     }
 
@@ -64,6 +66,10 @@ final class Session {
 
     News news() {
         return news;
+    }
+
+    Releases releases() {
+        return releases;
     }
 
     boolean isRenewed() {

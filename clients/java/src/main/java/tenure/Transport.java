@@ -115,6 +115,9 @@ final class Transport {
         if (!credentials.key().isEmpty()) {
             http.header("Authorization", "Bearer " + credentials.key());
         }
+        if (request.isIndependent()) {
+            http.header("Tenure-Independent", "true");
+        }
         if (request.body() != null) {
             http.header("Content-Type", "application/json");
             http.POST(HttpRequest.BodyPublishers.ofString(Json.write(request.body())));

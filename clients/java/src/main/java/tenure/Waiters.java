@@ -15,7 +15,8 @@ final class Waiters {
     /** Each request has an owner of its own. */
     private final Map<String, Acquisition> byOwner = new HashMap<>();
 
-    private final Map<String, Outbox> outboxes = new LinkedHashMap<>();
+    private final Outbox<NameQueue> outbox;
+    private final Map<String, NameQueue> queues = new LinkedHashMap<>();
     /** Grants that have arrived while the session was not valid. */
     private final Map<Acquisition, Response> unconfirmed = new LinkedHashMap<>();
 
@@ -24,6 +25,8 @@ final class Waiters {
 
     Waiters(Client client) {
         this.client = client;
+        outbox =
+                new Outbox<>(client, Pool.Priority.NEW_WORK, NameQueue::countLocks, it -> new AcquireBatch(client, it));
     }
 
     Acquisition start(Claim claim) {
@@ -38,6 +41,10 @@ final class Waiters {
         return List.copyOf(all);
     }
 
+    Outbox<NameQueue> outbox() {
+        return outbox;
+    }
+
     boolean isEmpty() {
         return all.isEmpty();
     }
@@ -47,23 +54,23 @@ final class Waiters {
     }
 
     void enqueue(Acquisition acquisition) {
-        outbox(acquisition).add(acquisition);
+        queue(acquisition).add(acquisition);
     }
 
     void pause(Acquisition acquisition, long nanos) {
-        outbox(acquisition).pause(nanos);
+        queue(acquisition).pause(nanos);
     }
 
     void remove(Acquisition acquisition) {
         all.remove(acquisition);
-        Outbox outbox = outboxes.get(acquisition.claim().name());
-        if (outbox != null) {
-            outbox.remove(acquisition);
+        NameQueue queue = queues.get(acquisition.claim().name());
+        if (queue != null) {
+            queue.remove(acquisition);
         }
     }
 
-    void removeOutbox(String name, Outbox outbox) {
-        outboxes.remove(name, outbox);
+    void removeQueue(String name, NameQueue queue) {
+        queues.remove(name, queue);
     }
 
     /** Registers a request before it is sent, because its news can overtake its response. */
@@ -113,7 +120,7 @@ final class Waiters {
 
     /** Sends what has waited for a session. */
     void flush() {
-        List.copyOf(outboxes.values()).forEach(Outbox::flush);
+        List.copyOf(queues.values()).forEach(NameQueue::flush);
     }
 
     /** Continues the requests of a session that has ended in a new one. */
@@ -123,7 +130,7 @@ final class Waiters {
                 .forEach(Acquisition::restart);
     }
 
-    private Outbox outbox(Acquisition acquisition) {
-        return outboxes.computeIfAbsent(acquisition.claim().name(), name -> new Outbox(client, name));
+    private NameQueue queue(Acquisition acquisition) {
+        return queues.computeIfAbsent(acquisition.claim().name(), name -> new NameQueue(client, name));
     }
 }

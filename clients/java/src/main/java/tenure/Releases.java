@@ -1,0 +1,86 @@
+package tenure;
+
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.stream.IntStream;
+
+/** Sends the first attempts of a session's releases and cancellations. A {@link Call} makes any further ones alone. */
+final class Releases {
+    private final Client client;
+    private final Session session;
+    private final Outbox<Call> outbox;
+    private boolean hasOlderServer;
+
+    Releases(Client client, Session session) {
+        this.client = client;
+        this.session = session;
+        outbox = new Outbox<>(client, Pool.Priority.ESSENTIAL, this::countLocks, this::combine);
+    }
+
+    void add(Call release) {
+        if (hasOlderServer) {
+            client.pool().submit(release);
+        } else {
+            outbox.add(release);
+        }
+    }
+
+    private int countLocks(Call release) {
+        if (hasOlderServer) {
+            return Outbox.LOCKS_MAX;
+        }
+        return release.body().get("names") instanceof List<?> names ? names.size() : 1;
+    }
+
+    private Pool.Sender combine(List<Call> calls) {
+        return calls.size() == 1 ? calls.get(0) : new Batch(calls);
+    }
+
+    private static Map<String, ?> toEntry(Call release) {
+        Map<String, ?> entry = new HashMap<>(release.body());
+        entry.remove("session");
+        return entry;
+    }
+
+    private final class Batch implements Pool.Sender {
+        private List<Call> calls;
+
+        Batch(List<Call> calls) {
+            this.calls = calls;
+        }
+
+        @Override
+        public Pool.Priority priority() {
+            return Pool.Priority.ESSENTIAL;
+        }
+
+        @Override
+        public Request nextRequest() {
+            calls = calls.stream().filter(call -> call.nextRequest() != null).toList();
+            var entries = calls.stream().map(Releases::toEntry).toList();
+            var body = session.body(Map.of("requests", entries));
+            return calls.isEmpty() ? null : new Request(session.path("release"), body, 0, this::hasAllResults);
+        }
+
+        @Override
+        public void receive(Response response, Servers.Attempt attempt) {
+            if (response.isUnknownRoute()) {
+                hasOlderServer = true;
+                calls.forEach(Releases.this::add);
+                return;
+            }
+            for (int index = 0; index < calls.size(); index++) {
+                Response result = response.result(index, "release");
+                attempt.leaveIfFailed(result);
+                calls.get(index).receive(result, attempt);
+            }
+        }
+
+        private boolean hasAllResults(Response response) {
+            return IntStream.range(0, calls.size())
+                    .mapToObj(index -> response.result(index, "release"))
+                    .allMatch(result -> result.isProblem() || result.has("released"));
+        }
+    }
+}
