@@ -64,7 +64,7 @@ export class Acquisition {
   #limit(limitMs: number): void {
     const startedAt = now();
     this.#cancelTimer = after(limitMs, () => {
-      const isBehindOthers = this.#request && !this.#request.needsCancellation && this.#isServedSince(startedAt);
+      const isBehindOthers = this.#request?.isUnsent && this.#isServedSince(startedAt);
       if (this.#claim.wait === 0 && isBehindOthers) this.#limit(limitMs);
       else this.#controller.abort(TIME_IS_OVER);
     });
@@ -162,7 +162,7 @@ export class Acquisition {
     if (this.#holders && this.#isServedSince(this.#waitUntil + OVERDUE_MS)) return this.#heldError();
     const failure = this.#request?.failure ?? this.#backend.opener.failure;
     if (failure?.rejection) return toError(failure.rejection);
-    const cause = failure?.error ?? this.#backend.servers.outage ?? new Error("no response in time");
+    const cause = failure?.error ?? this.#backend.servers.causeOfTimeout;
     return this.#request?.needsCancellation
       ? new OutcomeUnknownError("unknown", `the outcome of the acquire is unknown: ${cause.message}`, { cause })
       : new UnavailableError("unavailable", `no server is available: ${cause.message}`, { cause });

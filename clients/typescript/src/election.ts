@@ -40,9 +40,12 @@ export async function* followLeaders(
   signal: AbortSignal | undefined,
 ): AsyncGenerator<Holder | null, void> {
   let last: Holder | null | undefined;
+  let failures = 0;
   for (;;) {
     try {
+      if (failures > 0) await work.call([signal], ({ signal }) => pause(backoffMs(failures - 1), signal));
       const { holders, cursor } = await work.call([signal], (controller) => work.backend.view(name, controller));
+      failures = 0;
       const leader = holders[0] ?? null;
       if (last === undefined || leader?.token !== last?.token || leader?.note !== last?.note) yield leader;
       last = leader;
@@ -50,6 +53,7 @@ export async function* followLeaders(
     } catch (error) {
       if (signal?.aborted || work.isClosed) return;
       if (!(error instanceof UnavailableError)) throw error;
+      failures++;
     }
   }
 }

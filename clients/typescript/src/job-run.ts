@@ -249,7 +249,7 @@ export class JobRun implements Issuer {
   #explainTimeout(): Error {
     const failure = this.#failure ?? this.#opener?.failure;
     if (failure?.rejection) return toError(failure.rejection);
-    const cause = failure?.error ?? this.#backend.servers.outage ?? new Error("no response in time");
+    const cause = failure?.error ?? this.#backend.servers.causeOfTimeout;
     return this.#pending
       ? new OutcomeUnknownError("unknown", `the outcome of the start is unknown: ${cause.message}`, { cause })
       : new UnavailableError("unavailable", `no server is available: ${cause.message}`, { cause });

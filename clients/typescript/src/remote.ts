@@ -124,7 +124,7 @@ export class RemoteBackend implements Backend {
     giveUp: (cause: Error) => Error,
     work: (signal: AbortSignal) => Promise<T>,
   ): Promise<T> {
-    const expire = () => controller.abort(giveUp(this.servers.outage ?? new Error("no response in time")));
+    const expire = () => controller.abort(giveUp(this.servers.causeOfTimeout));
     const cancel = after(this.settings.connectTimeout, expire);
     try {
       return await work(controller.signal);

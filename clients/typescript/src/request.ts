@@ -18,6 +18,8 @@ export class LockRequest {
   readonly replies = new Mailbox<Reply<Granted> | "changed">();
   /** From the session. News can come before the reply. */
   readonly news = new Mailbox<Granted | "changed">();
+  /** Whether it waits for its first attempt, in a session that has not ended. */
+  isUnsent = true;
   isInFlight = false;
   /** Whether an attempt has left it at the server, or may have. */
   mayExist = false;
@@ -49,6 +51,7 @@ export class LockRequest {
 
   /** Returns the body, with the wait that is left. */
   beginAttempt(): object {
+    this.isUnsent = false;
     this.isInFlight = true;
     const waitMs = this.#waitUntil === undefined ? 0 : Math.min(Math.max(this.#waitUntil - now(), 1), WAIT_MAX_MS);
     return { ...this.#body, wait: Math.ceil(waitMs) / 1000 };

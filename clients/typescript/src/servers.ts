@@ -16,6 +16,10 @@ import {
 
 const HEADERS = { "user-agent": "tenure-typescript", accept: "application/json", "content-type": "application/json" };
 const SAME_WARNING_INTERVAL_MS = 60_000;
+/** How long an unknown session explains why calls fail: longer than their pauses. */
+const UNKNOWN_SESSION_AGE_MAX_MS = 5000;
+const UNKNOWN_SESSION =
+  "the server does not know the session: it has lost its data, or the address leads to servers that do not share their data";
 
 /** Sends requests to the current address, and moves to the next after a failure. */
 export class Servers {
@@ -32,6 +36,7 @@ export class Servers {
   readonly #warn: Warn;
   #route: Route | undefined;
   #movesAtReply = 0;
+  #unknownSessionAt = -Infinity;
   #lastWarning: { message: string; at: number } | undefined;
 
   constructor(access: Access, warn: Warn) {
@@ -49,6 +54,17 @@ export class Servers {
       secrets: { ...secrets, tls: Object.fromEntries(Object.entries(secrets.tls).filter(isTransferable)) },
       headers: this.#headers.last ?? {},
     };
+  }
+
+  /** The likely reason why a call has reached its limit without a result. */
+  get causeOfTimeout(): Error {
+    const isSessionUnknown = now() < this.#unknownSessionAt + UNKNOWN_SESSION_AGE_MAX_MS;
+    return this.outage ?? new Error(isSessionUnknown ? UNKNOWN_SESSION : "no response in time");
+  }
+
+  noteUnknownSession(): void {
+    this.#unknownSessionAt = now();
+    this.#warnOfOutage(UNKNOWN_SESSION);
   }
 
   /** One attempt. Never rejects. */

@@ -121,6 +121,7 @@ export class Session implements Issuer {
   }
 
   unregister(request: LockRequest): void {
+    request.isUnsent = false;
     this.requests.delete(request.owner);
     this.dispatcher.withdraw(request);
   }
@@ -156,7 +157,9 @@ export class Session implements Issuer {
   }
 
   noteRejection(rejection: Rejection): void {
-    if (rejection.code === "session_ended") this.#stop({ ...rejection, reason: rejection.code });
+    if (rejection.code !== "session_ended" || this.ending) return;
+    this.#stop({ ...rejection, reason: rejection.code });
+    if (rejection.reason === "unknown") this.servers.noteUnknownSession();
   }
 
   async release(holding: Holding): Promise<Rejection | undefined> {

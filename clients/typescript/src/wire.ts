@@ -214,7 +214,9 @@ export function interpretResult<T>(result: Result<T>): Outcome<T> {
 function interpretRejection(rejection: Rejection): Outcome<never> {
   const { status, limit, reason, retry_after = 1 } = rejection;
   if (status === 429 && limit === "requests_per_second") {
-    return { kind: "failed", error: toCause(rejection), mayBeExecuted: false, pauseMs: retry_after * 1000, rejection };
+    // A pause of 0 would turn the backoff off.
+    const pauseMs = Math.max(retry_after * 1000, 1);
+    return { kind: "failed", error: toCause(rejection), mayBeExecuted: false, pauseMs, rejection };
   }
   if (status < 502) return { kind: "rejected", rejection };
   const [isOverload, isSlow] = [reason === "overloaded", reason === "slow"];
