@@ -31,7 +31,7 @@ type claim struct {
 	under  string // the lease of the innermost outer grant, for the detection of deadlocks
 }
 
-// An acquisition is one call of [Client.Lock]. Its caller only waits: the sender of its name and the news of the
+// An acquisition is one call of [Client.Lock]. Its caller only waits: its batches and the news of the
 // session pass results to settleLocked, which decides what follows.
 type acquisition struct {
 	claim
@@ -39,7 +39,7 @@ type acquisition struct {
 	start, waitEnd time.Time
 
 	request    *request // nil until it is sent, and after it has ended
-	isSending  bool     // it is in the outbox, or its sender has it
+	isSending  bool     // it is in the queue of its name, or in a batch
 	isOutdated bool     // there is news that the response in flight may not show
 	wasQueued  bool
 	holders    []Holder // of the last response that names them
@@ -163,7 +163,7 @@ func (a *acquisition) await() {
 // diagnoseLocked tells why there is no grant yet.
 func (a *acquisition) diagnoseLocked(isSilent bool) error {
 	t := a.client.transport
-	if a.wasQueued && !isSilent && !isFailure(a.failure) && t.outage.Load() == nil {
+	if a.wasQueued && !isSilent && !isOutage(a.failure) && t.outage.Load() == nil {
 		return newTimeout(a.holders)
 	}
 	if a.request != nil && a.request.mayHaveEffectLocked() {
@@ -246,7 +246,7 @@ func (a *acquisition) retryOrFailLocked(err error) {
 	case isFailure(err),
 		isRateLimit(err) && (a.wasQueued || time.Now().Before(a.waitEnd)),
 		t.mayGetNewKey(err) && (a.wasQueued || a.failures <= keyRetriesMax):
-		a.submitLocked()
+		a.submitAfterLocked(err)
 	default:
 		a.failLocked(err)
 	}

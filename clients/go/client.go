@@ -36,17 +36,18 @@ type Client struct {
 	closed     context.Context // ends with the renewals; a cause other than context.Canceled is the error of Close
 	endClose   context.CancelCauseFunc
 
-	// mu also guards the changing fields of sessions, acquisitions, requests and holdings. It is never held during
-	// I/O or a callback. Methods that need it end in "Locked".
+	// mu also guards the changing fields of sessions, outboxes, queues, acquisitions, requests and holdings. It is never
+	// held during I/O or a callback. Methods that need it end in "Locked".
 	mu           sync.Mutex
 	session      *session // nil before the first lock, and after the end of a session
 	opening      *opening
 	callCount    uint64
 	requestCount uint64
 	acquisitions set[*acquisition]
-	outbox       map[string][]*acquisition // by first name, in the order of the calls; each entry has a sender
-	holdings     set[*holding]             // until the server has confirmed their release
-	runs         set[*run]                 // until their sessions have ended
+	queues       map[string]*queue // by name
+	acquires     outbox[*queue]
+	holdings     set[*holding] // until the server has confirmed their release
+	runs         set[*run]     // until their sessions have ended
 }
 
 type set[T comparable] map[T]struct{}
@@ -66,13 +67,14 @@ func New(options ...Option) (*Client, error) {
 		note:           defaultNote(),
 		now:            time.Now,
 		acquisitions:   set[*acquisition]{},
-		outbox:         map[string][]*acquisition{},
+		queues:         map[string]*queue{},
 		holdings:       set[*holding]{},
 		runs:           set[*run]{},
 	}
 	if c.transport, err = newTransport(s, c.log, c.hasGrants); err != nil {
 		return nil, fmt.Errorf("tenure: %w", err)
 	}
+	c.acquires = outbox[*queue]{mu: &c.mu, slots: c.transport.newWorkSlots, prepareLocked: c.prepareAcquiresLocked}
 	c.closing, c.beginClose = context.WithCancel(context.Background())
 	c.closed, c.endClose = context.WithCancelCause(context.Background())
 	return c, nil

@@ -72,8 +72,8 @@ func (c *Client) campaign(ctx context.Context, name string, options []LockOption
 			return grant, err
 		}
 		c.log.warn(ctx, "tenure: campaign failed", "name", name, "error", err)
-		isOutage := errors.Is(err, ErrUnavailable) || errors.Is(err, ErrUnknown)
-		if c.transport.hasNeverTrusted(err) || !isOutage && !c.transport.mayGetNewKey(err) {
+		isAway := errors.Is(err, ErrUnavailable) || errors.Is(err, ErrUnknown)
+		if c.transport.hasNeverTrusted(err) || !isAway && !c.transport.mayGetNewKey(err) {
 			return nil, err
 		}
 		backOff(ctx, failures, err)

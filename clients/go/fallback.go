@@ -19,16 +19,6 @@ func (s *session) useOlderRoutes() {
 	}
 }
 
-// unorderedLength counts the first callers whose requests can arrive in any order: one, or some readers.
-func unorderedLength(waiting []*acquisition) int {
-	for i, a := range waiting {
-		if !a.isShared || i == shortCallsMax {
-			return max(i, 1)
-		}
-	}
-	return len(waiting)
-}
-
 func sendEach(ctx context.Context, batch []*request) []result {
 	results := make([]result, len(batch))
 	var group sync.WaitGroup

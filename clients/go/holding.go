@@ -245,45 +245,11 @@ func (h *holding) beginRelease(caller context.Context) error {
 	for _, stop := range h.watches {
 		stop()
 	}
-	go h.release(caller, h.runEnd)
+	release{holding: h, caller: caller, runEnd: h.runEnd}.beginLocked()
 	return h.releaseErr
 }
 
-func (h *holding) release(caller context.Context, end wire.RunEnd) {
-	ctx, cancel := h.session.releaseContext(caller)
-	defer cancel()
-	var err error
-	if h.isRun {
-		err = h.releaseRun(ctx, end)
-	} else {
-		err = h.session.release(ctx, wire.Release{Name: h.onlyName(), Lease: h.lease})
-	}
-
-	h.client.mu.Lock()
-	defer h.client.mu.Unlock()
-	if h.releaseErr == nil && err != nil {
-		h.releaseErr = h.session.explainReleaseLocked(err)
-	}
-	delete(h.client.holdings, h)
-	close(h.released)
-	if h.run != nil {
-		go h.run.end()
-	}
-}
-
-// explainReleaseLocked returns the error of Unlock for a release that was rejected or has ended with the session.
-func (s *session) explainReleaseLocked(err error) error {
-	switch {
-	case isFailure(err) && s.isAbandoned():
-		return withCause(ErrUnknown, err)
-	case s.isEndRequested && (isFailure(err) || detailsOf(err).Reason == "session_ended"):
-		return nil // Close has freed the lock, after its work.
-	case isFailure(err):
-		return context.Cause(s.ctx)
-	default:
-		return err
-	}
-}
+func (h *holding) releaseBody() wire.Release { return wire.Release{Name: h.onlyName(), Lease: h.lease} }
 
 func (h *holding) warn(message string, attributes ...any) {
 	h.client.log.warn(h.ctx, message, append([]any{"name", h.name, "token", h.tokens[h.name]}, attributes...)...)

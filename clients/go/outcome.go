@@ -87,7 +87,7 @@ func (h *holding) releaseWithNote(ctx context.Context, end wire.RunEnd) (err err
 	case "stopped":
 		err = h.renew(ctx, "stopped, "+end.Detail+": "+h.note)
 	}
-	return cmp.Or(h.session.release(ctx, wire.Release{Name: h.onlyName(), Lease: h.lease}), err)
+	return cmp.Or(h.session.release(ctx, h.releaseBody()), err)
 }
 
 func (h *holding) renew(ctx context.Context, note string) error {

@@ -71,6 +71,9 @@ func errorOfProblem(problem *wire.Problem) error {
 
 func isFailure(err error) bool { return errors.As(err, new(*failure)) }
 
+// isOutage is false for an entry that has only taken longer than the others of its batch.
+func isOutage(err error) bool { return isFailure(err) && detailsOf(err).Reason != "slow" }
+
 func mayHaveEffect(err error) bool {
 	var f *failure
 	return errors.As(err, &f) && f.mayHaveEffect || codeOf(err) == "bug"

@@ -24,30 +24,31 @@ type session struct {
 	cancellations semaphore
 	ttl, grace    time.Duration
 
-	hasOlderServer  bool
-	isFollowingNews bool
-	cursor          string    // of the next wait
-	isEndRequested  bool      // by Close
-	grantCount      int       // until they are unlocked, also lost ones
-	renewedAt       time.Time // when the last successful request was sent
-	validUntil      time.Time // without the grace
-	failure         error     // of the last keep-alive
-	timer           *time.Timer
-	holdings        map[wire.GrantedLock]*holding // neither lost nor unlocked
-	requests        map[string]*request           // by owner
-	unconfirmed     set[*request]                 // granted while the session was not valid
-	earlyNotices    map[wire.GrantedLock]earlyNotice
+	releases           outbox[release]
+	hasOlderServer     bool
+	lacksSharedRelease bool
+	isFollowingNews    bool
+	cursor             string    // of the next wait
+	isEndRequested     bool      // by Close
+	grantCount         int       // until they are unlocked, also lost ones
+	renewedAt          time.Time // when the last successful request was sent
+	validUntil         time.Time // without the grace
+	failure            error     // of the last keep-alive
+	timer              *time.Timer
+	holdings           map[wire.GrantedLock]*holding // neither lost nor unlocked
+	requests           map[string]*request           // by owner
+	unconfirmed        set[*request]                 // granted while the session was not valid
+	earlyNotices       map[wire.GrantedLock]earlyNotice
 }
 
-// An opening is an attempt to open a session, whose result all senders share.
+// An opening is an attempt to open a session, whose result all queues share.
 type opening struct {
-	done    chan struct{}
-	session *session
-	err     error
+	done chan struct{}
+	err  error
 }
 
-// openSession returns the session. If there is none, it makes one attempt to open it.
-func (c *Client) openSession(ctx context.Context) (*session, error) {
+// openSession makes one attempt to open a session, if there is none.
+func (c *Client) openSession(ctx context.Context) error {
 	c.mu.Lock()
 	if c.session == nil && c.opening == nil {
 		c.opening = &opening{done: make(chan struct{})}
@@ -56,10 +57,10 @@ func (c *Client) openSession(ctx context.Context) (*session, error) {
 	s, o := c.session, c.opening
 	c.mu.Unlock()
 	if s != nil {
-		return s, nil
+		return nil
 	}
 	<-o.done
-	return o.session, o.err
+	return o.err
 }
 
 func (c *Client) open(ctx context.Context, o *opening) {
@@ -76,9 +77,9 @@ func (c *Client) open(ctx context.Context, o *opening) {
 		o.err = ErrClosed // The session has no locks, and expires.
 	}
 	if o.err == nil {
-		o.session = c.startSessionLocked(sent, opened, c.ttl, c.grace)
+		c.session = c.startSessionLocked(sent, opened, c.ttl, c.grace)
 	}
-	c.session, c.opening = o.session, nil
+	c.opening = nil
 }
 
 func (c *Client) startSessionLocked(sent time.Time, opened wire.SessionOpened, ttl, grace time.Duration) *session {
@@ -96,6 +97,7 @@ func (c *Client) startSessionLocked(sent time.Time, opened wire.SessionOpened, t
 		unconfirmed:    set[*request]{},
 		earlyNotices:   map[wire.GrantedLock]earlyNotice{},
 	}
+	s.releases = outbox[release]{mu: &c.mu, slots: c.transport.slots, prepareLocked: s.prepareReleasesLocked}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	s.timer = time.AfterFunc(forever, s.watchValidity)
 	s.extendLocked(sent, opened.ValidFor.Duration())

@@ -63,7 +63,7 @@ func WithHeaderFunc(header func(context.Context) (http.Header, error)) Option {
 func WithTLS(config *tls.Config) Option { return func(s *settings) { s.tls = config.Clone() } }
 
 // WithTransport sets a function that changes, wraps or replaces each transport of the client. Acquires and releases
-// have the context values of their caller, for tracing; acquires that share a request have those of the first.
+// have the context values of their caller, for tracing; a shared request has those of its first caller.
 //
 // Keep-alives have a transport of their own, and each failure leads to new ones. So the function is called often, also
 // concurrently, and its results should not share connections.

@@ -145,7 +145,7 @@ func TestClosedClientLeavesNoGoroutinesConnectionsOrEntries(t *testing.T) {
 		expectError(t, receive(t, waiter).err, ErrClosed)
 	}
 	eventually(t, "nothing is left", func() bool {
-		entries := inspect(c, func() int { return len(c.outbox) + len(c.acquisitions) + len(c.holdings) })
+		entries := inspect(c, func() int { return len(c.queues) + len(c.acquisitions) + len(c.holdings) })
 		isRunning := hasGoroutineFrom("(*Client).startSessionLocked")
 		return entries == 0 && !isRunning && len(c.transport.slots) == 0 && countSockets(t) <= before
 	})

@@ -39,10 +39,11 @@ const (
 
 // A call is an HTTP request: a POST if it has a body, otherwise a GET.
 type call struct {
-	kind        callKind
-	isEssential bool   // it ends a grant, a request or a session
-	path        string // after "/v1/"
-	body        any
+	kind          callKind
+	isEssential   bool   // it ends a grant, a request or a session
+	isIndependent bool   // its entries must not wait for each other
+	path          string // after "/v1/"
+	body          any
 }
 
 // transport sends calls to the current address, and moves to the next after a failure.
@@ -198,6 +199,9 @@ func (t *transport) roundTrip(ctx context.Context, r *route, c call, key string)
 	if err := t.headers.addTo(request, key); err != nil {
 		return rawResponse{}, err
 	}
+	if c.isIndependent {
+		request.Header.Set("Tenure-Independent", "true")
+	}
 	response, err := t.roundTripperOf(&r.pools[c.kind]).RoundTrip(request)
 	if err != nil {
 		return rawResponse{}, err
@@ -227,7 +231,7 @@ func (c call) newRequest(ctx context.Context, address *url.URL) (*http.Request, 
 
 // mustMove keeps a holder at an overloaded server, which still renews its session but may refuse new connections.
 func (t *transport) mustMove(kind callKind, err error) bool {
-	return isFailure(err) && (!isOverload(err) || kind == keepAliveCall || kind == shortCall && !t.hasGrants())
+	return isOutage(err) && (!isOverload(err) || kind == keepAliveCall || kind == shortCall && !t.hasGrants())
 }
 
 // move leaves a route, unless another request has done so.

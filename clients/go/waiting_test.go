@@ -3,10 +3,10 @@ package tenure
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"runtime"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -34,7 +34,7 @@ func expectServedInOrder(t *testing.T, blocker *Grant, waiters []<-chan outcome)
 }
 
 func awaitEmptyOutbox(t *testing.T, c *Client) {
-	eventually(t, "all is sent", func() bool { return inspect(c, func() bool { return len(c.outbox) == 0 }) })
+	eventually(t, "all is sent", func() bool { return inspect(c, func() bool { return len(c.queues) == 0 }) })
 }
 
 func TestTenThousandWaitersSendNothingAndAreServedInOrder(t *testing.T) {
@@ -127,13 +127,13 @@ func TestCallersOfOneNameShareRequestsButNotErrors(t *testing.T) {
 }
 
 func TestBatchIsBoundedInRequestsAndBytes(t *testing.T) {
-	var small, large []*acquisition
 	names := strings.Fields(strings.Repeat(strings.Repeat("<", nameBytesMax)+" ", namesMax))
-	for range 1000 {
-		small = append(small, &acquisition{claim: claim{terms: terms{names: []string{"a"}}}})
-		large = append(large, &acquisition{claim: claim{terms: terms{names: names}}})
+	for want, names := range map[int][]string{256: {"a"}, 1: names} {
+		a := &acquisition{claim: claim{terms: terms{names: names}}, request: &request{}}
+		var b batch
+		b.addLocked(&queue{waiting: slices.Repeat([]*acquisition{a}, 1000)})
+		expect(t, len(b.requests), want)
 	}
-	expect(t, fmt.Sprint(batchLength(small), batchLength(large)), "256 1")
 }
 
 func TestDeadlineTellsAHeldLockFromAServerThatIsAway(t *testing.T) {

@@ -23,16 +23,22 @@ type transport struct{ server *Server }
 // body has the fields of all requests.
 type body struct {
 	wire.Release
-	TTL      wire.Seconds   `json:"ttl"`
-	Requests []wire.Acquire `json:"requests"`
-	After    int            `json:"after,string"`
-	Every    wire.Seconds   `json:"every"`
-	Wait     wire.Seconds   `json:"wait"`
-	Owner    string         `json:"owner"`
-	Note     string         `json:"note"`
-	Retries  int            `json:"retries"`
-	Rerun    bool           `json:"rerun"`
-	Outcome  string         `json:"outcome"`
+	TTL      wire.Seconds `json:"ttl"`
+	Requests []entry      `json:"requests"`
+	After    int          `json:"after,string"`
+	Every    wire.Seconds `json:"every"`
+	Wait     wire.Seconds `json:"wait"`
+	Owner    string       `json:"owner"`
+	Note     string       `json:"note"`
+	Retries  int          `json:"retries"`
+	Rerun    bool         `json:"rerun"`
+	Outcome  string       `json:"outcome"`
+}
+
+// An entry is an acquire or a release in a shared request.
+type entry struct {
+	wire.Acquire
+	Lease string `json:"lease"`
 }
 
 func (t transport) RoundTrip(request *http.Request) (*http.Response, error) {
@@ -100,13 +106,20 @@ func (s *Server) respondInSession(request *http.Request, verb string, fields bod
 	case "acquire":
 		var response wire.BatchResults
 		for _, request := range fields.Requests {
-			response.Results = append(response.Results, s.acquire(session, request))
+			response.Results = append(response.Results, s.acquire(session, request.Acquire))
 		}
 		return response
 	case "wait":
 		return s.awaitNews(request.Context(), session, fields.After)
 	case "release":
-		return s.release(session, fields.RequestID)
+		if fields.Requests != nil {
+			return s.releaseEach(session, fields.Requests)
+		}
+		result := s.release(session, fields.RequestID)
+		if result.Error != nil {
+			return result.Error
+		}
+		return result.Release
 	case "end":
 		session.hasEnded = true
 		for _, t := range session.tickets {
@@ -140,7 +153,15 @@ func (s *Server) acquire(session *session, request wire.Acquire) wire.Result {
 	return wire.Result{Error: problem}
 }
 
-func (s *Server) release(session *session, id string) any {
+func (s *Server) releaseEach(session *session, requests []entry) (response wire.BatchResults) {
+	for _, request := range requests {
+		_, id, _ := strings.Cut(request.Lease, "/")
+		response.Results = append(response.Results, s.release(session, id))
+	}
+	return response
+}
+
+func (s *Server) release(session *session, id string) wire.Result {
 	if session.tickets[id] == nil { // The cancellation has overtaken its request.
 		session.tickets[id] = &ticket{}
 	}
@@ -149,9 +170,9 @@ func (s *Server) release(session *session, id string) any {
 	if session.tickets[id].ended == "broken" {
 		problem := newProblem(http.StatusGone, "lost")
 		problem.Reason = "broken"
-		return problem
+		return wire.Result{Error: problem}
 	}
-	return wire.Released{Released: new(bool)}
+	return wire.Result{Release: &wire.Released{Released: new(bool)}}
 }
 
 // awaitNews returns one entry at a time. The next request shows that the client has applied it.

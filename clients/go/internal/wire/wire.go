@@ -120,20 +120,21 @@ type SingleAcquire struct {
 	Hold    Seconds `json:"hold"`
 }
 
-type Batch struct {
-	Session  string    `json:"session"`
-	Requests []Acquire `json:"requests"`
+type Batch[T Acquire | Release] struct {
+	Session  string `json:"session"`
+	Requests []T    `json:"requests"`
 }
 
 type BatchResults struct {
 	Results []Result `json:"results"`
 	// Expected is the number of requests.
-	Expected int `json:"-"`
+	Expected     int  `json:"-"`
+	IsOfReleases bool `json:"-"`
 }
 
 func (r *BatchResults) IsComplete() bool {
 	for _, result := range r.Results {
-		if !result.isComplete() {
+		if !result.isComplete(r.IsOfReleases) {
 			return false
 		}
 	}
@@ -141,13 +142,17 @@ func (r *BatchResults) IsComplete() bool {
 }
 
 type Result struct {
-	Grant *Grant   `json:"grant"`
-	Error *Problem `json:"error"`
+	Grant   *Grant    `json:"grant"`
+	Release *Released `json:"release"`
+	Error   *Problem  `json:"error"`
 }
 
-func (r Result) isComplete() bool {
+func (r Result) isComplete(isOfRelease bool) bool {
 	if r.Error != nil {
 		return r.Error.Code != ""
+	}
+	if isOfRelease {
+		return r.Release != nil && r.Release.IsComplete()
 	}
 	return r.Grant != nil && r.Grant.IsComplete()
 }
