@@ -73,7 +73,13 @@ export class Acquisition {
   /** One request, until it has ended. Returns nothing if another is needed. */
   async #tryIn(session: Session): Promise<Holding | undefined> {
     const outer = this.#nesting.outers.findLast((outer) => outer.isValid);
-    const request = new LockRequest(session.nextNumber(), this.#claim, this.#waitUntil, outer?.lease);
+    const request = new LockRequest(
+      session.nextNumber(),
+      this.#claim,
+      session.settings.prefix,
+      this.#waitUntil,
+      outer?.lease,
+    );
     let holding: Holding | undefined;
     this.#request = request;
     session.register(request);
@@ -155,7 +161,7 @@ export class Acquisition {
         if (!isCertain && hasTimeLeft && now() < this.#cycleSeenAt + UNCERTAIN_DEADLOCK_MS) return;
       }
     }
-    throw toError(rejection);
+    throw toError(this.#backend.settings.prefix.removeFromRejection(rejection, this.#claim.names));
   }
 
   #explainTimeout(): Error {

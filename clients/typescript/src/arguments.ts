@@ -1,5 +1,6 @@
 import type { Grant } from "./grant.js";
 
+export const NAME_BYTES_MAX = 512;
 export const NOTE_BYTES_MAX = 1024;
 const NAMES_MAX = 256;
 
@@ -115,7 +116,10 @@ export function dueAfterMs({ every = Infinity }: Job): number {
 }
 
 export function demandName(name: string): void {
-  demand(isText(name, 512) && !/^\.{0,2}$/.test(name), "name must be 1 to 512 bytes of text, and not . or ..");
+  demand(
+    isText(name, NAME_BYTES_MAX) && !/^\.{0,2}$/.test(name),
+    "name must be 1 to 512 bytes of text, and not . or ..",
+  );
 }
 
 export function demandLockDelay(lockDelay: number): void {
@@ -137,6 +141,6 @@ export function isAtLeast(number: number, min: number): boolean {
 }
 
 /** Text is valid Unicode without control characters. */
-function isText(text: string, bytesMax: number): boolean {
+export function isText(text: string, bytesMax: number): boolean {
   return typeof text === "string" && !/[\p{Cc}\p{Cs}]/u.test(text) && Buffer.byteLength(text) <= bytesMax;
 }

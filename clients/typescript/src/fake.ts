@@ -10,7 +10,8 @@ export class FakeTenure extends Tenure {
   readonly #memory: MemoryBackend;
 
   constructor(options: Pick<ClientOptions, "logger" | "grace"> = {}) {
-    const memory = new MemoryBackend(readSettings({ logger: { warn() {} }, ...options, apiKey: "unused" }, {}));
+    const settings = readSettings({ logger: { warn() {} }, ...options, url: undefined, apiKey: "unused" }, {});
+    const memory = new MemoryBackend(settings);
     super({}, memory);
     this.#memory = memory;
   }

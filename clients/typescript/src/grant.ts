@@ -1,7 +1,7 @@
 import { demand, demandSignal, isAtLeast } from "./arguments.js";
 import { LockLostError } from "./errors.js";
 import type { Holding } from "./holding.js";
-import { type LockToken, tokensOf } from "./wire.js";
+import type { LockToken } from "./wire.js";
 
 /** A lock that was acquired, or several. Release it in any case, also after a loss. */
 export interface Grant extends AsyncDisposable {
@@ -91,9 +91,9 @@ export class PublicGrant implements Grant {
 
   async handOver({ goodFor = 60_000 } = {}): Promise<string> {
     demand(isAtLeast(goodFor, 100), "goodFor must be at least 100 milliseconds");
-    const granted = await this.#holding.handOver(goodFor);
+    const { lease, locks } = await this.#holding.handOver(goodFor);
     // The clients for Python and Rust read and write the same text.
-    return JSON.stringify({ name: this.name, tokens: byName(tokensOf(granted)), lease: granted.lease });
+    return JSON.stringify({ name: this.name, tokens: byName(locks), lease });
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -34,6 +34,8 @@ export type Nesting = { outers: Holding[]; isExplicit: boolean };
 export class Holding {
   readonly name: string;
   readonly locks: LockToken[];
+  /** As the server names them: with the prefix. */
+  readonly serverLocks: LockToken[];
   readonly lease: string;
   readonly note: string | undefined;
   readonly issuer: Issuer;
@@ -62,10 +64,11 @@ export class Holding {
   constructor(granted: Granted, { names, atMost, note, job }: Claim, issuer: Issuer) {
     const { grace } = issuer.settings;
     this.name = names[0];
-    this.locks = tokensOf(granted);
     this.lease = granted.lease;
     this.note = note;
     this.issuer = issuer;
+    this.serverLocks = tokensOf(granted);
+    this.locks = this.#locksOf(granted);
     this.#runEnd = job && { outcome: "not_begun" };
     this.finished = new Promise((resolve) => (this.#finish = resolve));
     this.#lostAt = now() + atMost;
@@ -78,7 +81,7 @@ export class Holding {
    * would stay held.
    */
   get target(): Target {
-    return { lease: this.lease, name: this.locks.length === 1 ? this.name : undefined };
+    return { lease: this.lease, name: this.locks.length === 1 ? this.serverLocks[0]?.name : undefined };
   }
 
   get isValid(): boolean {
@@ -171,7 +174,7 @@ export class Holding {
   }
 
   /** The grant ends here in any case. */
-  async handOver(ttlMs: number): Promise<Granted> {
+  async handOver(ttlMs: number): Promise<{ lease: string; locks: LockToken[] }> {
     if (!this.isValid) throw this.#loss ?? this.#releasedError();
     this.#endWork();
     const reply = await inForeground(this.issuer.handOver(this, ttlMs));
@@ -180,7 +183,11 @@ export class Holding {
     this.#finish();
     if (!reply) throw new OutcomeUnknownError("unknown", `${this.name} may be held until goodFor is over`);
     if (reply.kind === "rejected") throw this.#explain(reply.rejection);
-    return reply.body;
+    return { lease: reply.body.lease, locks: this.#locksOf(reply.body) };
+  }
+
+  #locksOf(granted: Granted): LockToken[] {
+    return tokensOf(granted).map(({ name, token }) => ({ name: this.issuer.settings.prefix.remove(name), token }));
   }
 
   #update(): void {

@@ -61,13 +61,13 @@ export class JobRun implements Issuer {
     let holding: Holding | undefined;
     this.#limitAfter(0);
     try {
-      const plan = await this.#send(calls.planJob(this.#claim.names[0], this.#job));
+      const plan = await this.#send(calls.planJob(this.#serverName, this.#job));
       if (plan.kind === "rejected") {
         this.#allowFallback(plan.rejection);
         this.#adaptToOlderServer();
         return undefined;
       }
-      if (plan.body.warning) this.settings.warn(plan.body.warning);
+      if (plan.body.warning) this.#warnWithoutPrefix(plan.body.warning);
       if (typeof plan.body.hold === "number") this.#useNewerFields(plan.body.hold * 1000);
       else this.#adaptToOlderServer();
       this.#opener = new SessionOpener(this.#backend.servers, this.#sessionSettings(plan.body.ttl * 1000));
@@ -108,6 +108,14 @@ export class JobRun implements Issuer {
     return this.#opener?.session as Session;
   }
 
+  get #serverName(): string {
+    return this.settings.prefix.add(this.#claim.names[0]);
+  }
+
+  #warnWithoutPrefix(message: string): void {
+    this.settings.warn(this.settings.prefix.removeFromMessage(message, this.#claim.names));
+  }
+
   #useNewerFields(plannedHoldMs: number): void {
     const { schedule, timeZone, overdueAfter, startWait = Infinity } = this.#job;
     this.#holdMs = Math.min(plannedHoldMs, HOLD_MS);
@@ -146,7 +154,7 @@ export class JobRun implements Issuer {
       if (!session) return undefined;
       session.isReserved = true;
       const id = {
-        name: this.#claim.names[0],
+        name: this.#serverName,
         session: session.opened.session,
         request_id: toRequestId(session.nextNumber()),
       };
@@ -179,7 +187,7 @@ export class JobRun implements Issuer {
     if (typeof retry_after === "number") {
       const leftMs = this.#waitUntil - now();
       if (leftMs > 0) return Math.min(retry_after * 1000, leftMs);
-      this.settings.warn(`a run is skipped at the limit of startWait: ${message}`);
+      this.#warnWithoutPrefix(`a run is skipped at the limit of startWait: ${message}`);
     }
     throw toError({ status: 409, code: "held" });
   }
@@ -191,7 +199,7 @@ export class JobRun implements Issuer {
     // It outlasts a move. Otherwise the late keep-alives of a slow server could end each attempt before its response.
     const longPoll = continuation ? { holdMs: this.#holdMs, onMove() {} } : {};
     const reply = await this.#send({ ...calls.startJob(id, this.#job, fields), ...longPoll }, id);
-    if (reply.kind === "done" && reply.body.warning) this.settings.warn(reply.body.warning);
+    if (reply.kind === "done" && reply.body.warning) this.#warnWithoutPrefix(reply.body.warning);
     return reply;
   }
 
@@ -222,7 +230,8 @@ export class JobRun implements Issuer {
     const { every, retries, hungAfter, overdueAfter, rerun } = this.#job;
     const isOnlyInterval = every && !retries && !hungAfter && !rerun;
     if (rejection.status === 400 && (!isOnlyInterval || overdueAfter)) throw new TypeError(rejection.detail);
-    if (![404, 405, 501].includes(rejection.status)) throw toError(rejection);
+    if (![404, 405, 501].includes(rejection.status))
+      throw toError(this.settings.prefix.removeFromRejection(rejection, this.#claim.names));
     if (isOnlyInterval) return;
     throw new RequestError(
       "not_supported",
@@ -274,7 +283,7 @@ export class JobRun implements Issuer {
     const reply = await this.#session.deliver(calls.finishJob(id, { outcome: "not_begun" }));
     this.#pending = undefined;
     if (reply?.kind === "done" && reply.body.recorded) return;
-    this.settings.warn(`a start of ${id.name} may count as a run, although its work has not begun`);
+    this.settings.warn(`a start of ${this.#claim.names[0]} may count as a run, although its work has not begun`);
   }
 
   /** Goes on in the background if the server is slow. */

@@ -16,7 +16,7 @@ export class NoticeRouter {
   }
 
   subscribe(holding: Holding): void {
-    for (const key of holding.locks.map(keyOf)) {
+    for (const key of holding.serverLocks.map(keyOf)) {
       this.#holdings.set(key, holding);
       const notice = this.#early.get(key);
       if (typeof notice === "object") holding.recall(notice);
@@ -24,7 +24,7 @@ export class NoticeRouter {
   }
 
   unsubscribe(holding: Holding): void {
-    for (const lock of holding.locks) this.#holdings.delete(keyOf(lock));
+    for (const lock of holding.serverLocks) this.#holdings.delete(keyOf(lock));
   }
 
   publish({ lost, recalled }: Notices): void {

@@ -50,13 +50,14 @@ export class RemoteBackend implements Backend {
   async view(name: string, controller: AbortController): Promise<View> {
     const giveUp = (cause: Error) =>
       new UnavailableError("unavailable", `no server is available: ${cause.message}`, { cause });
-    const reply = await this.#limit(controller, giveUp, (signal) => this.#repeat(calls.view(name), signal));
+    const call = calls.view(this.settings.prefix.add(name));
+    const reply = await this.#limit(controller, giveUp, (signal) => this.#repeat(call, signal));
     if (reply.kind === "rejected") throw toError(reply.rejection);
     return reply.body;
   }
 
   async waitForChange(name: string, cursor: string, { signal }: AbortController): Promise<void> {
-    const outcome = await this.servers.send(calls.changes(name, cursor), signal);
+    const outcome = await this.servers.send(calls.changes(this.settings.prefix.add(name), cursor), signal);
     // The next view reports a lasting error. The short pause bounds the requests for a busy prefix.
     await pause(outcome.kind === "done" ? 20 : 1000, signal);
   }
@@ -102,8 +103,8 @@ export class RemoteBackend implements Backend {
     const [name] = claim.names;
     const request_id = toRequestId(session.nextNumber());
     try {
-      const call = calls.handOver(name, { lease, session: session.opened.session, request_id });
-      const reply = await this.#repeat(call, signal);
+      const body = { lease, session: session.opened.session, request_id };
+      const reply = await this.#repeat(calls.handOver(this.settings.prefix.add(name), body), signal);
       if (reply.kind === "rejected") {
         session.noteRejection(reply.rejection);
         if (reply.rejection.code === "session_ended") return undefined;

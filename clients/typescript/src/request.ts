@@ -1,5 +1,6 @@
 import type { Claim } from "./arguments.js";
 import { now } from "./clock.js";
+import type { Prefix } from "./prefix.js";
 import { Mailbox } from "./waiting.js";
 import type { Failure, Granted, Reply } from "./wire.js";
 
@@ -27,8 +28,9 @@ export class LockRequest {
   readonly #waitUntil: number | undefined;
   readonly #body;
 
-  constructor(number: number, claim: Claim, waitUntil: number, under: string | undefined) {
+  constructor(number: number, claim: Claim, prefix: Prefix, waitUntil: number, under: string | undefined) {
     const { names, permits, weight, shared, note, atLeast, lockDelay = 0 } = claim;
+    const terms = permits ? { permits, weight } : { mode: shared ? "shared" : undefined };
     this.id = toRequestId(number);
     this.owner = claim.ownerPrefix + number;
     this.names = names;
@@ -37,7 +39,7 @@ export class LockRequest {
       request_id: this.id,
       owner: this.owner,
       // Names are sent in the body, because proxies change paths such as `a/../b`.
-      locks: names.map((name) => (permits ? { name, permits, weight } : { name, mode: shared ? "shared" : undefined })),
+      locks: names.map((name) => ({ name: prefix.add(name), ...terms })),
       at_least: atLeast / 1000 || undefined,
       lock_delay: lockDelay / 1000 || undefined,
       note,

@@ -186,17 +186,16 @@ export class Session implements Issuer {
     return reply?.kind === "rejected" && this.ending?.reason !== "closed" ? reply.rejection : undefined;
   }
 
-  async cancel(request_id: string, names: string[]): Promise<void> {
-    await this.#repeat(
-      "cancel",
-      calls.release({ session: this.opened.session, request_id, names }),
-      () => !this.ending,
-    );
+  async cancel(request_id: string, shortNames: string[]): Promise<void> {
+    const names = shortNames.map((name) => this.settings.prefix.add(name));
+    const call = calls.release({ session: this.opened.session, request_id, names });
+    await this.#repeat("cancel", call, () => !this.ending);
   }
 
   handOver({ name, lease }: Holding, ttlMs: number): Promise<Reply<Granted> | undefined> {
-    const call = calls.handOver(name, { lease, ttl: ttlMs / 1000, request_id: randomUUID() });
-    return this.#repeatFor(this.settings.connectTimeout, call);
+    const { prefix, connectTimeout } = this.settings;
+    const call = calls.handOver(prefix.add(name), { lease, ttl: ttlMs / 1000, request_id: randomUUID() });
+    return this.#repeatFor(connectTimeout, call);
   }
 
   /** Ends the session at the server. After the limit, that is left to the TTL. */

@@ -3,14 +3,18 @@ import type { Agent } from "node:http";
 import { homedir, hostname } from "node:os";
 import { basename } from "node:path";
 import type { ConnectionOptions } from "node:tls";
-import { demand, demandLockDelay, isAtLeast } from "./arguments.js";
+import { demand, demandLockDelay, isAtLeast, isText, NAME_BYTES_MAX } from "./arguments.js";
 import { readKey, readTls, type Secrets } from "./credentials.js";
 import { checkHeaders, type HeaderFunction, type HeaderValues, parseHeaders } from "./headers.js";
+import { Prefix } from "./prefix.js";
 import { chooseProxy } from "./proxy.js";
 
 /** Options override the variables of the environment. Durations are milliseconds. */
 export interface ClientOptions {
-  /** One or more servers, separated by commas. Default: `TENURE_URL`, or `http://127.0.0.1:7420`. */
+  /**
+   * One or more servers, separated by commas. `?prefix=staging/` at the end puts that before each name. Default:
+   * `TENURE_URL`, or `http://127.0.0.1:7420`.
+   */
   url?: string;
   /** Default: `TENURE_API_KEY`, `TENURE_API_KEY_FILE`, or the key of a server on this machine. */
   apiKey?: string;
@@ -58,6 +62,7 @@ export interface Access {
 
 export interface Settings {
   access: Access;
+  prefix: Prefix;
   connectTimeout: number;
   sessionTtl: number;
   grace: number;
@@ -92,7 +97,7 @@ export function readSettings(options: ClientOptions, environment: NodeJS.Process
     `agent must be an http.Agent that allows ${AGENT_SOCKETS_MIN} sockets`,
   );
 
-  const urls = `${options.url || (variable("URL") ?? "http://127.0.0.1:7420")}`.split(",").map(parseUrl);
+  const { urls, prefix } = parseUrls(`${options.url || (variable("URL") ?? "http://127.0.0.1:7420")}`);
   const proxy = options.proxy ?? variable("PROXY");
   const headers = options.headers ?? parseHeaders(variable("HEADERS") ?? "");
   const access = {
@@ -106,7 +111,17 @@ export function readSettings(options: ClientOptions, environment: NodeJS.Process
   const warn = (message: string) => void log(message).catch(() => {});
   const user = environment.USER ?? environment.LOGNAME ?? environment.USERNAME ?? process.getuid?.();
   const note = `${user}@${hostname()}:${process.pid} ${basename(process.argv[1] ?? "node")}`;
-  return { access, connectTimeout: connectTimeout || 1000, sessionTtl, grace, lockDelay, renewInThread, note, warn };
+  return {
+    access,
+    prefix,
+    connectTimeout: connectTimeout || 1000,
+    sessionTtl,
+    grace,
+    lockDelay,
+    renewInThread,
+    note,
+    warn,
+  };
 }
 
 /** Whether an option of TLS can be passed to another thread. */
@@ -114,11 +129,31 @@ export function isTransferable([name, value]: [string, unknown]): boolean {
   return name !== "secureContext" && typeof value !== "function";
 }
 
+function parseUrls(list: string): { urls: URL[]; prefix: Prefix } {
+  const parts = list.split(",").map((text) => text.trim().split(/\?(.*)/s));
+  const urls = parts.map(([address = ""]) => parseUrl(address));
+  const [prefix = "", other] = new Set(parts.map(([, query = ""]) => parsePrefix(query)).filter(Boolean));
+  demand(!other, "url (TENURE_URL): all servers must have the same prefix");
+  return { urls, prefix: new Prefix(prefix) };
+}
+
+/** Without `URLSearchParams`, which takes `+` for a space and accepts a wrong encoding. */
+function parsePrefix(query: string): string {
+  const [parameter = "prefix=", other] = query.split("&").filter(Boolean);
+  demand(parameter.startsWith("prefix=") && !other, "url (TENURE_URL): the only parameter is one prefix");
+  try {
+    const prefix = decodeURIComponent(parameter.slice("prefix=".length));
+    if (isText(prefix, NAME_BYTES_MAX)) return prefix;
+  } catch {
+    // It is wrongly encoded.
+  }
+  throw new TypeError("url (TENURE_URL): the prefix must be at most 512 bytes of percent-encoded text");
+}
+
 function parseUrl(text: string): URL {
   demand(URL.canParse(text), "url (TENURE_URL) must list addresses such as http://host:7420");
   const url = new URL(text);
   demand(/^https?:$/.test(url.protocol), `url (TENURE_URL): ${url.protocol} is not supported, only http: and https:`);
-  demand(!url.search, "url (TENURE_URL): parameters such as ?prefix= are not supported");
   demand(!url.username && !url.password, "url (TENURE_URL): a user or password is not supported, use an API key");
   return url;
 }

@@ -1,4 +1,4 @@
-/** Each case runs with the fake and with a real server, which must agree. */
+/** Each case runs with the fake and with a real server, also under a prefix. All must agree. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -14,6 +14,11 @@ function testBoth(title: string, check: (locks: Locks, operator: Operator) => Pr
   const recall = (name: string) => server.call(`locks/${name}/recall`, { within: 600, reason: "test" });
   test(`fake: ${title}`, () => check(fake, fake));
   test(`server: ${title}`, (t) => check(server.client(t), { lose: (name) => server.break(name), recall }));
+  test(`prefix: ${title}`, (t) =>
+    check(server.client(t, { url: `${server.url}?prefix=staging/` }), {
+      lose: (name) => server.break(`staging/${name}`),
+      recall: (name) => recall(`staging/${name}`),
+    }));
 }
 
 testBoth("several locks are taken together or not at all", async (locks) => {

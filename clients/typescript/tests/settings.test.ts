@@ -21,6 +21,15 @@ test("empty variables are unset, and URLs are normalised", () => {
   assert.equal(access.addresses.map(({ url }) => url).join(), "http://a.invalid:1/,http://[::1]:2/tenure");
 });
 
+test("prefix is decoded, and counts for all servers", () => {
+  const cases = {
+    "http://a.invalid?prefix=": "",
+    "http://a.invalid,http://b.invalid/?prefix=%C3%A4+%2F": "ä+/",
+    "http://a.invalid?prefix=x/ , http://b.invalid?prefix=x%2F": "x/",
+  };
+  for (const [url, prefix] of Object.entries(cases)) assert.equal(readSettings({ url }, {}).prefix.add(""), prefix);
+});
+
 test("timeout has units, and headers have lines", () => {
   const parse = (text: string) => readSettings({}, { TENURE_CONNECT_TIMEOUT: text }).connectTimeout;
   assert.deepEqual(["2", "0.5", "500ms", "30s", "1m"].map(parse), [2000, 500, 500, 30_000, 60_000]);
@@ -49,7 +58,11 @@ test("wrong setting is named, without its secret", () => {
   const cases: [NodeJS.ProcessEnv, RegExp][] = [
     [{ TENURE_URL: "postgres://user:hunter2@a.invalid/db" }, /postgres: is not supported/],
     [{ TENURE_URL: "unix:/tenure.sock" }, /unix: is not supported/],
-    [{ TENURE_URL: "http://a.invalid?prefix=a/" }, /prefix/],
+    [{ TENURE_URL: "http://a.invalid?key=hunter2" }, /only parameter/],
+    [{ TENURE_URL: "http://a.invalid?prefix=a&prefix=hunter2" }, /only parameter/],
+    [{ TENURE_URL: "http://a.invalid?prefix=a,http://b.invalid?prefix=b" }, /same prefix/],
+    [{ TENURE_URL: "http://a.invalid?prefix=%C3" }, /percent-encoded/],
+    [{ TENURE_URL: "http://a.invalid?prefix=%00" }, /percent-encoded/],
     [{ TENURE_URL: "http://user:hunter2@a.invalid" }, /password/],
     [{ TENURE_URL: "http://user:hunter2@" }, /TENURE_URL/],
     [{ TENURE_PROXY: "socks5://user:hunter2@a.invalid" }, /TENURE_PROXY/],
