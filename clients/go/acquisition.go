@@ -46,6 +46,10 @@ type acquisition struct {
 	failure    error    // of the last attempt
 	failures   int      // in a row
 
+	sessionEnds       int
+	wasSessionUnknown bool // to the server, which has not queued the request since
+	hasRestarted      bool
+
 	done      chan struct{}
 	withdrawn chan struct{} // closed when the last cancellation has ended; nil without one
 	holding   *holding
@@ -163,13 +167,17 @@ func (a *acquisition) await() {
 // diagnoseLocked tells why there is no grant yet.
 func (a *acquisition) diagnoseLocked(isSilent bool) error {
 	t := a.client.transport
-	if a.wasQueued && !isSilent && !isOutage(a.failure) && t.outage.Load() == nil {
+	if a.wasQueued && !a.wasSessionUnknown && !isSilent && !isOutage(a.failure) && t.outage.Load() == nil {
 		return newTimeout(a.holders)
 	}
-	if a.request != nil && a.request.mayHaveEffectLocked() {
-		return withCause(ErrUnknown, t.explain(a.failure))
+	cause := t.explain(a.failure)
+	if a.wasSessionUnknown && a.failure == nil {
+		cause = errSessionUnknown
 	}
-	return withCause(ErrUnavailable, t.explain(a.failure))
+	if a.request != nil && a.request.mayHaveEffectLocked() {
+		return withCause(ErrUnknown, cause)
+	}
+	return withCause(ErrUnavailable, cause)
 }
 
 // settleLocked acts on the result of an attempt, unless the request is over.
@@ -184,6 +192,7 @@ func (r *request) settleLocked(res result) {
 		r.admitLocked(res.grant)
 	case rejection.Code == "waiting":
 		r.isAccepted, a.wasQueued, a.holders = true, true, rejection.Holders
+		a.wasSessionUnknown = false
 		if r.session.hasOlderServer {
 			r.holdLocked()
 		}
@@ -205,7 +214,7 @@ func (r *request) admitLocked(grant *wire.Grant) {
 	isLost, recall := s.earlyNoticesLocked(grant)
 	switch {
 	case isLost:
-		a.restartLocked()
+		a.restartLocked(ErrLost)
 	case !s.checkValidityLocked():
 		a.wasQueued = false
 		s.unconfirmed[r] = struct{}{}
@@ -230,7 +239,7 @@ func (r *request) continueAfterLocked(end *Error) {
 		a.holders = end.Holders
 	}
 	if time.Now().Before(a.waitEnd) || a.wait == 0 && !isTimeout {
-		a.restartLocked()
+		a.restartLocked(end)
 		return
 	}
 	a.failLocked(newTimeout(a.holders))
@@ -259,10 +268,15 @@ func (a *acquisition) isMisconfiguredLocked() bool {
 		!t.hasSeenTenure() && isOtherService(a.failure) && time.Since(a.start) > a.client.connectTimeout
 }
 
-// restartLocked continues with a new ID.
-func (a *acquisition) restartLocked() {
+// restartLocked continues with a new ID; from the second time, after a pause.
+func (a *acquisition) restartLocked(cause error) {
 	a.request.cancelLocked()
-	a.submitLocked()
+	if a.hasRestarted {
+		a.submitAfterLocked(cause)
+	} else {
+		a.hasRestarted = true
+		a.submitLocked()
+	}
 }
 
 func (a *acquisition) failLocked(err error) {

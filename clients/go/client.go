@@ -41,6 +41,7 @@ type Client struct {
 	mu           sync.Mutex
 	session      *session // nil before the first lock, and after the end of a session
 	opening      *opening
+	reopenAt     time.Time // the earliest time for the next session
 	callCount    uint64
 	requestCount uint64
 	acquisitions set[*acquisition]

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"net/url"
 	"slices"
+	"time"
 
 	"tenure.invalid/tenure/internal/wire"
 )
@@ -21,11 +22,12 @@ const candidatePrefix = "candidate-"
 // key, and if no server has ever had a trusted certificate.
 func (c *Client) Lead(ctx context.Context, name string, job Job, options ...LockOption) error {
 	options = append(slices.Clip(options), withOwnerPrefix(candidatePrefix))
-	for {
+	for shortTerms := 0; ; shortTerms++ {
 		grant, err := c.campaign(ctx, name, options)
 		if err != nil {
 			return err
 		}
+		elected := time.Now()
 		err = job.run(ctx, grant)
 		if errors.Is(grant.Err(), ErrClosed) {
 			return withCause(err, ErrClosed)
@@ -33,7 +35,10 @@ func (c *Client) Lead(ctx context.Context, name string, job Job, options ...Lock
 		if !grant.holding.isLostOrRecalled() {
 			return err
 		}
-		backOff(ctx, 0, nil)
+		if time.Since(elected) > retryDelayMax {
+			shortTerms = 0
+		}
+		backOff(ctx, shortTerms, nil)
 	}
 }
 
@@ -103,15 +108,15 @@ func (c *Client) awaitChange(ctx context.Context, name, cursor string) error {
 	concernsHolders := func(change wire.Change) bool {
 		return change.Name == name && change.Action != "queued" && change.Action != "left"
 	}
-	for {
+	for start := time.Now(); ; {
 		query := url.Values{"kind": {"lock"}, "prefix": {name}, "after": {cursor}, "hold": {holdMax.String()}}
 		var page wire.Changes
 		err := c.read(ctx, call{kind: heldCall, path: "changes?" + query.Encode()}, &page)
-		if codeOf(err) == "bad_request" { // A server with other data does not know the cursor.
-			sleep(ctx, retryDelayMax)
+		if codeOf(err) == "bad_request" || page.Resync { // A server with other data does not know the cursor.
+			sleep(ctx, retryDelayMax-time.Since(start))
 			return nil
 		}
-		if err != nil || page.Resync || slices.ContainsFunc(page.Changes, concernsHolders) {
+		if err != nil || slices.ContainsFunc(page.Changes, concernsHolders) {
 			return err
 		}
 		cursor = page.Cursor

@@ -97,6 +97,10 @@ func isKeyUnknown(err error) bool {
 
 func isKeyRefused(err error) bool { return isKeyUnknown(err) || codeOf(err) == "forbidden" }
 
+func isSessionUnknown(err error) bool {
+	return codeOf(err) == "session_ended" && detailsOf(err).Reason == "unknown"
+}
+
 func isRouteUnknown(err error) bool {
 	return codeOf(err) == "not_found" || codeOf(err) == "method_not_allowed"
 }

@@ -97,6 +97,7 @@ func (r *run) awaitDecision(ctx context.Context) (*holding, error) {
 	}
 	r.applyPlan(plan)
 	for failures := 0; ; {
+		next := r.earliestNextStart()
 		h, err := r.startOnce(ctx, plan.TTL.Duration())
 		switch skip := detailsOf(err); {
 		case err == errStartOver:
@@ -108,7 +109,7 @@ func (r *run) awaitDecision(ctx context.Context) (*holding, error) {
 			r.warn("run skipped at the limit of WithStartWait: " + skip.Detail)
 			return nil, err
 		default:
-			sleep(ctx, min(skip.retryAfter, time.Until(r.waitEnd)))
+			sleep(ctx, min(max(skip.retryAfter, time.Until(next)), time.Until(r.waitEnd)))
 			if ctx.Err() != nil {
 				return nil, errors.New(r.obstacle)
 			}
@@ -116,6 +117,14 @@ func (r *run) awaitDecision(ctx context.Context) (*holding, error) {
 			r.deadline = time.Now().Add(r.client.connectTimeout + 2*r.body.Hold.Duration())
 		}
 	}
+}
+
+// earliestNextStart puts a pause between continuations to which the server responds at once.
+func (r *run) earliestNextStart() time.Time {
+	if r.body.Continuation == "" {
+		return time.Now()
+	}
+	return time.Now().Add(retryDelayMin)
 }
 
 // applyPlan adds to the starts what the server accepts.

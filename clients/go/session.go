@@ -3,6 +3,7 @@ package tenure
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"net/url"
 	"time"
 
@@ -14,6 +15,9 @@ const cancellationsMax = shortCallsMax / 2
 
 // errAbandoned ends a session in the client that still exists at the server.
 var errAbandoned = errors.New("the session is left to its TTL")
+
+var errSessionUnknown = errors.New("the server does not know the session: " +
+	"it has lost its data, or one address leads to servers that do not share their data")
 
 // A session keeps the grants of a client alive, and ends them when it can no longer be sure of them.
 type session struct {
@@ -52,7 +56,7 @@ func (c *Client) openSession(ctx context.Context) error {
 	c.mu.Lock()
 	if c.session == nil && c.opening == nil {
 		c.opening = &opening{done: make(chan struct{})}
-		go c.open(ctx, c.opening)
+		go c.open(ctx, c.opening, time.Until(c.reopenAt))
 	}
 	s, o := c.session, c.opening
 	c.mu.Unlock()
@@ -63,10 +67,11 @@ func (c *Client) openSession(ctx context.Context) error {
 	return o.err
 }
 
-func (c *Client) open(ctx context.Context, o *opening) {
+func (c *Client) open(ctx context.Context, o *opening, pause time.Duration) {
 	defer close(o.done)
 	ctx, cancel := endingWith(ctx, c.closing)
 	defer cancel()
+	sleep(ctx, pause)
 	var opened wire.SessionOpened
 	body, sent := wire.OpenSession{TTL: wire.SecondsOf(c.ttl), Note: c.note}, c.now()
 	o.err = c.transport.send(ctx, call{path: "sessions", body: body}, &opened)
@@ -118,9 +123,26 @@ func (s *session) endLocked(cause error) {
 	for _, h := range s.holdings {
 		h.loseLocked(cause)
 	}
+	if isSessionUnknown(cause) {
+		s.client.log.warn(context.Background(), "tenure: session ended", "error", errSessionUnknown)
+	}
+	s.resubmitLocked(cause)
+}
+
+// resubmitLocked passes the waiters to the next session. That opens after a pause if one of them has lost a session
+// before. The pause is the client's, because pauses of many names would end one after the other.
+func (s *session) resubmitLocked(cause error) {
+	earlierEnds := 0
 	for _, r := range s.requests {
+		a := r.acquisition
+		earlierEnds = max(earlierEnds, a.sessionEnds)
+		a.sessionEnds++
+		a.wasSessionUnknown = isSessionUnknown(cause)
 		r.forgetLocked()
-		r.acquisition.submitLocked()
+		a.submitLocked()
+	}
+	if earlierEnds > 0 {
+		s.client.reopenAt = time.Now().Add(retryDelay(earlierEnds-1, rand.Float64()))
 	}
 }
 
