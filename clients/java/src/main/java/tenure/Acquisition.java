@@ -25,6 +25,7 @@ final class Acquisition {
     private final List<Scheduler.Timer> timers = new ArrayList<>();
     private final Backoff backoff = new Backoff();
     private List<LockHeldException.Holder> holders = List.of();
+    private int endedSessions;
     /** Null until the request is sent, and between two requests. */
     private Ticket ticket;
     /** That of the last attempt, or null. */
@@ -141,10 +142,7 @@ final class Acquisition {
         switch (response.code()) {
             case "waiting" -> keepWaiting(response);
             case "timed_out", "request_finished", "lost" -> continueAfterEnd(response);
-            case "session_ended" -> {
-                client.waiters().pause(this, backoff.nextNanos());
-                ticket.session().end(response);
-            }
+            case "session_ended" -> ticket.session().end(response);
             default -> {
                 reject(response);
                 if (!result.isDone()) {
@@ -181,6 +179,7 @@ final class Acquisition {
         }
         var holding = new Holding(client, ticket.session(), claim, granted);
         if (client.holdings().isLostOnArrival(holding)) {
+            client.waiters().pause(this, backoff.nextNanos());
             restart();
             return;
         }
@@ -195,6 +194,13 @@ final class Acquisition {
         forgetTicket();
         result.complete(grant);
         finish();
+    }
+
+    /** Takes note that its session has ended, and returns the pause before the next one. */
+    long countEndedSession(Response response) {
+        failure = response.toFailure();
+        endedSessions++;
+        return endedSessions == 1 ? 0 : Backoff.nanos(endedSessions - 2, Math.random());
     }
 
     /** Goes on with a new request. */

@@ -1,5 +1,6 @@
 package tenure;
 
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
 
 /** The pauses between the attempts of a request. */
@@ -18,6 +19,11 @@ final class Backoff {
     /** Also observes the pause that the server asks for after too many requests. */
     long nanosAfter(Response response) {
         return Math.max(nextNanos(), response.isRateLimit() ? response.nanos("retry_after") : 0);
+    }
+
+    /** Blocks, outside the monitor. Keeps the interrupt status. */
+    void pause() {
+        Futures.awaitUninterruptibly(new CompletableFuture<>(), nextNanos());
     }
 
     void reset() {

@@ -2,6 +2,7 @@ package tenure;
 
 import static java.util.Objects.requireNonNull;
 
+import java.lang.System.Logger.Level;
 import java.util.Collection;
 import java.util.List;
 import java.util.Optional;
@@ -30,6 +31,7 @@ final class Client {
     private final Backoff openingBackoff = new Backoff();
     private Session session;
     private boolean isOpening;
+    private boolean hasWarnedOfUnknownSession;
 
     Client(Settings settings, Timing timing, Transport transport, Reporter reporter) {
         this.timing = timing;
@@ -102,6 +104,25 @@ final class Client {
         Moment sent = Moment.now();
         servers.send(Request.openSession(timing.ttlNanos(), note), response -> receiveSession(response, sent));
         isOpening = true;
+    }
+
+    /** No caller opens one sooner. */
+    void openSessionAfter(long nanos) {
+        scheduler.after(nanos, () -> {
+            isOpening = false;
+            openSession();
+        });
+        isOpening = true;
+    }
+
+    /** Only once, because each new session can end in the same way. */
+    void warnIfSessionIsUnknown(Response response) {
+        if (response.isSessionUnknown() && !hasWarnedOfUnknownSession) {
+            reporter.log(
+                    Level.WARNING,
+                    "A session has ended: " + response.toFailure().getMessage());
+            hasWarnedOfUnknownSession = true;
+        }
     }
 
     /** Whether a refused key has worked before, and comes from a file that can be replaced. */
@@ -182,10 +203,7 @@ final class Client {
     private void receiveSession(Response response, Moment sent) {
         if (!response.isSuccess()) {
             waiters.rejectAll(response);
-            scheduler.after(waiters.isEmpty() ? 0 : openingBackoff.nanosAfter(response), () -> {
-                isOpening = false;
-                openSession();
-            });
+            openSessionAfter(waiters.isEmpty() ? 0 : openingBackoff.nanosAfter(response));
             return;
         }
         if (shutdown.isClosing()) {

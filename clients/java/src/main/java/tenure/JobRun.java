@@ -15,7 +15,6 @@ import java.util.concurrent.TimeUnit;
 final class JobRun {
     private final Client client;
     private final Claim claim;
-    private final Backoff backoff = new Backoff();
     private final CountDownLatch stopRequest = new CountDownLatch(1);
     private final CompletableFuture<Void> ended = new CompletableFuture<>();
     private CompletableFuture<Void> awaited = new CompletableFuture<>();
@@ -82,6 +81,7 @@ final class JobRun {
             requireOpen();
             if (response.code().equals("session_ended")) {
                 session.markEnded();
+                client.warnIfSessionIsUnknown(response);
             }
             if (!isGrant(response) || !session.isRenewed() || !session.isValid()) {
                 return Optional.empty();
@@ -97,10 +97,6 @@ final class JobRun {
             session.news().start();
             return Optional.of(holding.open());
         }
-    }
-
-    void backOff() {
-        Futures.awaitUninterruptibly(new CompletableFuture<>(), backoff.nextNanos());
     }
 
     /** Returns false after an interruption, whose status it keeps, and after a request to stop. */

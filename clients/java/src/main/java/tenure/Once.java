@@ -81,6 +81,7 @@ final class Once {
 
     private Optional<Grant> start(Response plan) {
         Map<String, Object> fields = startFields(plan);
+        var backoff = new Backoff();
         while (true) {
             Optional<Response> rejection = run.openSession(options.ttlNanos().orElse(plan.nanos("ttl")));
             if (rejection.isPresent()) {
@@ -98,7 +99,7 @@ final class Once {
                 return grant;
             }
             if (!response.text("started").equals("false")) {
-                run.backOff();
+                backoff.pause();
             } else if (response.has("retry_after") && awaitRetry(plan, response)) {
                 fields.put("continuation", response.text("continuation"));
             } else {

@@ -13,6 +13,9 @@ import java.util.Optional;
  * Not a record, which would print the secrets among them.
  */
 final class Response {
+    private static final String UNKNOWN_SESSION = "the server does not know the session. It has lost its data, "
+            + "or one address leads to servers that do not share their data";
+
     private final int status;
     private final Map<String, String> fields;
     private final String prefix;
@@ -80,6 +83,10 @@ final class Response {
     /** Includes the 429 that replaces 401 after many wrong keys from one address. */
     boolean isKeyUnknown() {
         return status == 401 || (status == 429 && text("limit").equals("auth_failures"));
+    }
+
+    boolean isSessionUnknown() {
+        return code().equals("session_ended") && text("reason").equals("unknown");
     }
 
     boolean isUnknownRoute() {
@@ -150,7 +157,8 @@ final class Response {
 
     /** Describes anything but a success. */
     Failure toFailure() {
-        return failure != null ? failure : Failure.rejection(status, code(), text("detail"));
+        String detail = isSessionUnknown() ? UNKNOWN_SESSION : text("detail");
+        return failure != null ? failure : Failure.rejection(status, code(), detail);
     }
 
     TenureException toException() {

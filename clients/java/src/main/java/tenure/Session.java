@@ -128,7 +128,8 @@ final class Session {
             client.holdings().stopAllOf(this, Stop.loss("session_ended", response.text("by"), response.text("why")));
         }
         markEnded();
-        client.waiters().restart(this);
+        client.warnIfSessionIsUnknown(response);
+        client.waiters().restart(this, response);
     }
 
     private void tick() {

@@ -63,10 +63,13 @@ final class TimedAcquisition {
     }
 
     private Response acquire() {
+        var backoff = new Backoff();
         while (true) {
             long ttlNanos = ttlLimit.clamp(Math.min(atMostNanos, client.timing().ttlNanos()));
             Response response = acquireWith(ttlNanos);
-            if (!ttlLimit.learn(response, ttlNanos) && !CODES_OF_ENDED_REQUESTS.contains(response.code())) {
+            if (CODES_OF_ENDED_REQUESTS.contains(response.code())) {
+                backoff.pause();
+            } else if (!ttlLimit.learn(response, ttlNanos)) {
                 return response;
             }
         }

@@ -124,7 +124,16 @@ final class Waiters {
     }
 
     /** Continues the requests of a session that has ended in a new one. */
-    void restart(Session ended) {
+    void restart(Session ended, Response response) {
+        long pauseNanos = 0;
+        for (Acquisition acquisition : all) {
+            if (acquisition.ticket() != null && acquisition.ticket().session() == ended) {
+                pauseNanos = Math.max(pauseNanos, acquisition.countEndedSession(response));
+            }
+        }
+        if (pauseNanos > 0) {
+            client.openSessionAfter(pauseNanos);
+        }
         list().stream()
                 .filter(it -> it.ticket() == null || it.ticket().session() == ended)
                 .forEach(Acquisition::restart);
