@@ -76,7 +76,7 @@ type result struct {
 
 func (c *Client) acquire(ctx context.Context, names []string, options []LockOption) (*holding, error) {
 	a := &acquisition{
-		claim: claim{terms: newTerms(names, c.note, options), client: c, caller: ctx, outers: holdingsOf(ctx)},
+		claim: claim{terms: c.newTerms(names, options), client: c, caller: ctx, outers: holdingsOf(ctx)},
 		start: time.Now(),
 		done:  make(chan struct{}),
 	}
@@ -286,7 +286,7 @@ func (a *acquisition) failLocked(err error) {
 	if a.request != nil {
 		a.request.cancelLocked()
 	}
-	a.err = err
+	a.err = a.prefix.removeFromError(err, a.names...)
 	a.finishLocked()
 }
 
@@ -333,7 +333,7 @@ func (r *request) cancelLocked() {
 		a.withdrawn = withdrawn
 		go func() {
 			defer close(withdrawn)
-			r.session.cancelRequest(a.caller, r.id, a.names)
+			r.session.cancelRequest(a.caller, r.id, a.fullNames())
 		}()
 	}
 }

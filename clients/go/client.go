@@ -29,6 +29,7 @@ type Client struct {
 	ttl, grace     time.Duration
 	connectTimeout time.Duration
 	note           string
+	prefix         namePrefix
 	now            func() time.Time // the clock for the validity
 
 	closing    context.Context // ends when Close is called
@@ -66,6 +67,7 @@ func New(options ...Option) (*Client, error) {
 		grace:          *s.grace,
 		connectTimeout: min(max(*s.connectTimeout, time.Second), forever),
 		note:           defaultNote(),
+		prefix:         s.prefix,
 		now:            time.Now,
 		acquisitions:   set[*acquisition]{},
 		queues:         map[string]*queue{},

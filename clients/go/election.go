@@ -97,19 +97,19 @@ func (c *Client) followLeader(ctx context.Context, name string, yield func(*Hold
 			return nil
 		}
 		last = leader
-		if err := c.awaitChange(ctx, name, view.Cursor); err != nil {
+		if err := c.awaitChange(ctx, c.prefix.full(name), view.Cursor); err != nil {
 			return err
 		}
 	}
 }
 
 // awaitChange returns when the lock may have other holders than at the cursor.
-func (c *Client) awaitChange(ctx context.Context, name, cursor string) error {
+func (c *Client) awaitChange(ctx context.Context, fullName, cursor string) error {
 	concernsHolders := func(change wire.Change) bool {
-		return change.Name == name && change.Action != "queued" && change.Action != "left"
+		return change.Name == fullName && change.Action != "queued" && change.Action != "left"
 	}
 	for start := time.Now(); ; {
-		query := url.Values{"kind": {"lock"}, "prefix": {name}, "after": {cursor}, "hold": {holdMax.String()}}
+		query := url.Values{"kind": {"lock"}, "prefix": {fullName}, "after": {cursor}, "hold": {holdMax.String()}}
 		var page wire.Changes
 		err := c.read(ctx, call{kind: heldCall, path: "changes?" + query.Encode()}, &page)
 		if codeOf(err) == "bad_request" || page.Resync { // A server with other data does not know the cursor.
@@ -124,10 +124,10 @@ func (c *Client) awaitChange(ctx context.Context, name, cursor string) error {
 }
 
 func (c *Client) readLock(ctx context.Context, name string) (view wire.LockView, err error) {
-	if err := validateName(name); err != nil {
+	if err := c.prefix.validateName(name); err != nil {
 		return view, err
 	}
-	err = c.read(ctx, call{path: "locks/" + url.PathEscape(name)}, &view)
+	err = c.read(ctx, call{path: "locks/" + url.PathEscape(c.prefix.full(name))}, &view)
 	return view, err
 }
 

@@ -63,7 +63,7 @@ func newHoldingLocked(a *claim, s *session, grant *wire.Grant) *holding {
 	h.ctx = h.deriveContextLocked(context.WithoutCancel(a.caller))
 	c.holdings[h] = struct{}{}
 	for _, lock := range grant.AllLocks() {
-		h.tokens[lock.Name] = lock.Token
+		h.tokens[c.prefix.short(lock.Name)] = lock.Token
 		s.holdings[lock] = h
 	}
 	s.grantCount++
@@ -107,7 +107,7 @@ func (h *holding) onlyName() string {
 	if len(h.tokens) > 1 {
 		return ""
 	}
-	return h.name
+	return h.client.prefix.full(h.name)
 }
 
 func (h *holding) isUnlocked() bool { return hasHappened(h.unlocked) }
@@ -199,7 +199,7 @@ func (h *holding) recallLocked(recall *RecallError) {
 
 func (h *holding) leaveSessionLocked() {
 	for name, token := range h.tokens {
-		delete(h.session.holdings, wire.GrantedLock{Name: name, Token: token})
+		delete(h.session.holdings, wire.GrantedLock{Name: h.client.prefix.full(name), Token: token})
 	}
 }
 

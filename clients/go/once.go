@@ -105,7 +105,7 @@ func (c *Client) startRun(
 	ctx context.Context, name string, every time.Duration, options []LockOption,
 ) (*holding, error) {
 	options = append(slices.Clip(options), withOwnerPrefix(oncePrefix), WithWait(0), WithAtLeast(every-every/10))
-	t := newTerms([]string{name}, c.note, options)
+	t := c.newTerms([]string{name}, options)
 	if err := t.job.validate(every); err != nil {
 		return nil, err
 	}

@@ -86,7 +86,7 @@ func (r release) finishAlone(failure error) {
 func (r release) endLocked(err error) {
 	h := r.holding
 	if h.releaseErr == nil && err != nil {
-		h.releaseErr = h.session.explainReleaseLocked(err)
+		h.releaseErr = h.client.prefix.removeFromError(h.session.explainReleaseLocked(err), h.name)
 	}
 	delete(h.client.holdings, h)
 	close(h.released)

@@ -34,7 +34,7 @@ func newRun(ctx context.Context, c *Client, t terms, every time.Duration) *run {
 	host, _ := os.Hostname() // It is optional.
 	return &run{
 		claim: claim{terms: t, client: c, caller: ctx, outers: holdingsOf(ctx)},
-		path:  "jobs/" + url.PathEscape(t.names[0]),
+		path:  "jobs/" + url.PathEscape(t.prefix.full(t.names[0])),
 		body: wire.Start{
 			Timing:    wire.Timing{Every: wire.SecondsOf(min(every, forever)), Schedule: t.job.schedule, TimeZone: t.job.timeZone},
 			Host:      cleanText(host),
@@ -63,7 +63,7 @@ func (r *run) start() (*holding, error) {
 	if err == nil {
 		return h, nil
 	}
-	switch {
+	switch err = r.prefix.removeFromError(err, r.names...); {
 	case r.client.closing.Err() != nil:
 		err = ErrClosed
 	case errors.Is(r.caller.Err(), context.Canceled):
@@ -162,7 +162,7 @@ func utcOffsets(now time.Time) []int {
 
 func (r *run) warn(message string) {
 	if message != "" {
-		r.client.log.warnAndWait(r.caller, "tenure: "+message, "name", r.names[0])
+		r.client.log.warnAndWait(r.caller, "tenure: "+r.prefix.removeFromText(message, r.names), "name", r.names[0])
 	}
 }
 
@@ -193,7 +193,7 @@ func (r *run) startOnce(ctx context.Context, plannedTTL time.Duration) (*holding
 	if *response.Started {
 		return r.admit(response.Grant, response.ScheduledAt)
 	}
-	r.body.Continuation, r.obstacle = response.Continuation, response.Message
+	r.body.Continuation, r.obstacle = response.Continuation, r.prefix.removeFromText(response.Message, r.names)
 	return nil, &Error{
 		Code: "held", Detail: response.Message, Holders: holdersOf(response.Holders), retryAfter: response.RetryAfter.Duration(),
 	}

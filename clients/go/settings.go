@@ -29,7 +29,8 @@ const (
 // An Option configures a [Client], and overrides the environment.
 type Option func(*settings)
 
-// WithURLs sets the servers. The default is TENURE_URL, or http://127.0.0.1:7420.
+// WithURLs sets the servers. The default is TENURE_URL, or http://127.0.0.1:7420. If a URL ends with
+// "?prefix=staging/", the server sees that before the name of each lock, job and election.
 func WithURLs(urls ...string) Option { return WithURL(strings.Join(urls, ",")) }
 
 // WithURL is like [WithURLs] for the form of TENURE_URL, with commas between the servers.
@@ -96,6 +97,8 @@ type settings struct {
 	ttl                   time.Duration
 	grace, connectTimeout *time.Duration
 	logger                *slog.Logger
+	addresses             []*url.URL // from urls
+	prefix                namePrefix // from urls
 }
 
 var number, control = regexp.MustCompile(`^[\d.]+$`), regexp.MustCompile(`\p{Cc}`)
@@ -111,6 +114,10 @@ func readSettings(options []Option) (*settings, error) {
 	}
 	for _, option := range options {
 		option(s)
+	}
+	var err error
+	if s.addresses, s.prefix, err = parseURLs(s.urls); err != nil {
+		return nil, err
 	}
 	if s.grace == nil {
 		grace := min(s.ttl/4, defaultGraceMax)
@@ -135,20 +142,32 @@ func readSettings(options []Option) (*settings, error) {
 	return s, nil
 }
 
-func parseURLs(urls string) ([]*url.URL, error) {
-	var addresses []*url.URL
+func parseURLs(urls string) (addresses []*url.URL, prefix namePrefix, err error) {
 	for _, text := range strings.Split(cmp.Or(urls, defaultURL), ",") {
-		address, err := url.Parse(strings.TrimRight(strings.TrimSpace(text), "/"))
-		if err != nil || address.Scheme != "http" && address.Scheme != "https" || address.Hostname() == "" {
-			return nil, errors.New("a URL must be http://HOST or https://HOST; unix: and databases are not supported")
+		address, own, err := parseURL(strings.TrimSpace(text))
+		if err != nil {
+			return nil, "", err
 		}
-		if address.User != nil || address.RawQuery != "" {
-			return nil, errors.New("a URL with a user, or with a query such as ?prefix=, is not supported")
+		if prefix = cmp.Or(prefix, own); own != "" && own != prefix {
+			return nil, "", errors.New("all servers must have the same ?prefix=")
 		}
-		address.Fragment, address.ForceQuery = "", false
 		addresses = append(addresses, address)
 	}
-	return addresses, nil
+	return addresses, prefix, nil
+}
+
+func parseURL(text string) (*url.URL, namePrefix, error) {
+	base, query, _ := strings.Cut(text, "?")
+	address, err := url.Parse(strings.TrimRight(base, "/"))
+	if err != nil || address.Scheme != "http" && address.Scheme != "https" || address.Hostname() == "" {
+		return nil, "", errors.New("a URL must be http://HOST or https://HOST; unix: and databases are not supported")
+	}
+	if address.User != nil {
+		return nil, "", errors.New("a URL with a user is not supported")
+	}
+	address.Fragment = ""
+	prefix, err := parsePrefix(query)
+	return address, prefix, err
 }
 
 func parseProxy(text string) (func(*http.Request) (*url.URL, error), error) {

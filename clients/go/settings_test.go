@@ -45,7 +45,7 @@ func TestWrongSettingsAreNamedAndNotQuoted(t *testing.T) {
 		{"TENURE_URL", "postgres://user:secret@host/db", "databases"},
 		{"TENURE_URL", "unix:/run/secret", "unix:"},
 		{"TENURE_URL", "http://user:secret@host", "a user"},
-		{"TENURE_URL", "http://host/?prefix=secret/", "?prefix="},
+		{"TENURE_URL", "http://host/?key=secret", "?prefix="},
 		{"TENURE_URL", "http://user:secret%@host", "URL"},
 		{"TENURE_PROXY", "ftp://user:secret@host", "TENURE_PROXY"},
 		{"TENURE_API_KEY", "secret\r\nX: y", "API key"},

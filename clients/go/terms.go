@@ -57,6 +57,7 @@ func withOwnerPrefix(prefix string) LockOption { return func(t *terms) { t.owner
 // terms are what a caller asks for.
 type terms struct {
 	names                            []string
+	prefix                           namePrefix
 	note, ownerPrefix                string
 	wait, atLeast, atMost, lockDelay time.Duration
 	permits, weight                  int
@@ -64,8 +65,8 @@ type terms struct {
 	job                              jobTerms
 }
 
-func newTerms(names []string, note string, options []LockOption) terms {
-	t := terms{names: names, note: note, wait: forever, atMost: forever, permits: 1, weight: 1}
+func (c *Client) newTerms(names []string, options []LockOption) terms {
+	t := terms{names: names, prefix: c.prefix, note: c.note, wait: forever, atMost: forever, permits: 1, weight: 1}
 	for _, option := range options {
 		option(&t)
 	}
@@ -74,7 +75,7 @@ func newTerms(names []string, note string, options []LockOption) terms {
 
 func (t *terms) validate() error {
 	for _, name := range t.names {
-		if err := validateName(name); err != nil {
+		if err := t.prefix.validateName(name); err != nil {
 			return err
 		}
 	}
@@ -99,10 +100,17 @@ func (t *terms) validate() error {
 	return nil
 }
 
+func (t *terms) fullNames() (names []string) {
+	for _, name := range t.names {
+		names = append(names, t.prefix.full(name))
+	}
+	return names
+}
+
 func (t *terms) locks() []wire.Lock {
 	locks := make([]wire.Lock, len(t.names))
 	for i, name := range t.names {
-		locks[i].Name = name
+		locks[i].Name = t.prefix.full(name)
 		if t.isShared {
 			locks[i].Mode = "shared"
 		}
@@ -118,16 +126,9 @@ func (t *terms) estimatedBytes() int {
 	const requestBytes, lockBytes = 256, 64
 	size := requestBytes + len(t.note)
 	for _, name := range t.names {
-		size += lockBytes + len(name)
+		size += lockBytes + len(t.prefix) + len(name)
 	}
 	return size
-}
-
-func validateName(name string) error {
-	if name == "" || !isText(name, nameBytesMax) {
-		return errors.New("the name must be 1 to 512 bytes of UTF-8 without control characters")
-	}
-	return nil
 }
 
 func isText(text string, bytesMax int) bool {

@@ -66,14 +66,11 @@ type transport struct {
 }
 
 func newTransport(s *settings, log *logger, hasGrants func() bool) (*transport, error) {
-	addresses, err := parseURLs(s.urls)
-	if err != nil {
-		return nil, err
-	}
-	t := &transport{addresses: addresses, wrap: s.wrap, log: log, hasGrants: hasGrants}
+	var err error
+	t := &transport{addresses: s.addresses, wrap: s.wrap, log: log, hasGrants: hasGrants}
 	t.slots = make(semaphore, shortCallsMax)
 	t.newWorkSlots = nestedSemaphore{part: make(semaphore, newWorkCallsMax), whole: t.slots}
-	if t.credentials, err = readCredentials(s, addresses); err != nil {
+	if t.credentials, err = readCredentials(s, s.addresses); err != nil {
 		return nil, err
 	}
 	if t.headers, err = newHeaders(s, log); err != nil {
