@@ -161,7 +161,7 @@ final class Acquisition {
                 || (response.isRateLimit() && waitLeftNanos() > 0)
                 || (response.isKeyUnknown() && isCampaign && client.expectsNewKey());
         if (!isTemporary) {
-            fail(response.toException());
+            fail(response.toException(claim.names()));
         } else if (!isCampaign && isMisconfigured()) {
             fail(explainTimeout());
         }
@@ -280,7 +280,7 @@ final class Acquisition {
                             Math.min(backoff.nextNanos(), claim.waitNanos() == 0 ? Long.MAX_VALUE : waitLeftNanos()));
             restart();
         } else {
-            fail(hasTimedOut && !response.holders().isEmpty() ? response.toException() : stillHeld());
+            fail(hasTimedOut && !response.holders().isEmpty() ? response.toException(claim.names()) : stillHeld());
         }
     }
 
@@ -335,7 +335,7 @@ final class Acquisition {
 
     private void cancelTicket() {
         if (ticket != null && ticket.mayBeActive() && ticket.session().isRenewed()) {
-            cancellation = Call.release(client, ticket.session(), ticket.cancellation());
+            cancellation = Call.release(client, ticket.session(), ticket.cancellation(client.namespace()));
         }
         forgetTicket();
     }

@@ -19,7 +19,6 @@ record Address(boolean isTls, String host, int port, String authority, String pa
         require(
                 url.matches("(?is)https?://.*"),
                 "TENURE_URL must begin with http:// or https://; unix: and database URLs are not supported");
-        require(!url.contains("?"), "TENURE_URL: parameters such as ?prefix= are not supported");
         require(!url.contains("@"), "TENURE_URL: a user or password is not supported; use TENURE_API_KEY");
         Matcher parts = URL.matcher(url);
         require(parts.matches(), "TENURE_URL must have the form http://host:port/path");

@@ -50,12 +50,17 @@ record Claim(List<String> names, long waitNanos, LockOptions options, Use use, G
     }
 
     /** The fields of an acquire that follow from the caller's arguments. */
-    Map<String, Object> fields(String defaultNote) {
+    Map<String, Object> fields(Namespace namespace, String defaultNote) {
         Map<String, Object> fields = options.requestFields(defaultNote);
         if (names.size() == 1) {
-            fields.putAll(options.lockFields(name()));
+            fields.putAll(options.lockFields(namespace.qualify(name())));
         } else {
-            fields.put("locks", names.stream().map(options::lockFields).toList());
+            fields.put(
+                    "locks",
+                    names.stream()
+                            .map(namespace::qualify)
+                            .map(options::lockFields)
+                            .toList());
         }
         outerLease().ifPresent(lease -> fields.put("under", lease));
         return fields;

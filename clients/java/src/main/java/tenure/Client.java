@@ -14,6 +14,7 @@ import java.util.concurrent.Executor;
  */
 final class Client {
     private final Timing timing;
+    private final Namespace namespace;
     private final String note;
     private final String host;
     private final boolean hasFixedKey;
@@ -36,6 +37,7 @@ final class Client {
     Client(Settings settings, Timing timing, Transport transport, Reporter reporter) {
         this.timing = timing;
         this.reporter = reporter;
+        namespace = settings.namespace();
         note = settings.defaultNote();
         host = settings.host();
         hasFixedKey = settings.hasFixedKey();
@@ -83,9 +85,9 @@ final class Client {
             }
             startThreads();
         }
-        Response view = Call.await(this, Request.view(name), timing.connectNanos());
+        Response view = Call.await(this, Request.view(namespace.qualify(name)), timing.connectNanos());
         if (!view.isSuccess()) {
-            throw view.toException();
+            throw view.toException(List.of(name));
         }
         return view.holders();
     }
@@ -137,6 +139,10 @@ final class Client {
 
     Timing timing() {
         return timing;
+    }
+
+    Namespace namespace() {
+        return namespace;
     }
 
     String note() {

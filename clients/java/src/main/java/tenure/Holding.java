@@ -202,7 +202,9 @@ final class Holding extends GrantState {
      * one has forgotten the lease, the others would stay held.
      */
     private Map<String, String> target() {
-        return tokens().size() == 1 ? Map.of("lease", lease, "name", name()) : Map.of("lease", lease);
+        return tokens().size() == 1
+                ? Map.of("lease", lease, "name", client.namespace().qualify(name()))
+                : Map.of("lease", lease);
     }
 
     private void conclude(CompletableFuture<Void> result) {
@@ -224,7 +226,7 @@ final class Holding extends GrantState {
         } else if (response == null || isGone || response.isSuccess()) {
             result.complete(null);
         } else {
-            result.completeExceptionally(response.toException());
+            result.completeExceptionally(response.toException(claim.names()));
         }
     }
 }

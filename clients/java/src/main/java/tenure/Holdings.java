@@ -86,7 +86,7 @@ final class Holdings {
     }
 
     private void deliver(Session session, Response lock, Stop notice) {
-        var key = new Key(session, lock.text("name"), lock.number("token"));
+        var key = new Key(session, lock.lockName("name"), lock.number("token"));
         Holding holding = byToken.get(key);
         if (holding == null) {
             earlyNotices.merge(key, notice, (earlier, later) -> earlier.isLoss() ? earlier : later);

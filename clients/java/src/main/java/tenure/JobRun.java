@@ -298,6 +298,6 @@ final class JobRun {
     }
 
     private String path(String verb) {
-        return "/v1/jobs/" + Request.encode(claim.name()) + "/" + verb;
+        return "/v1/jobs/" + Request.encode(client.namespace().qualify(claim.name())) + "/" + verb;
     }
 }

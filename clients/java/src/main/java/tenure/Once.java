@@ -71,7 +71,7 @@ final class Once {
     private Optional<Grant> begin() {
         try {
             Response plan = run.plan(options.planFields());
-            warn(plan.text("warning"));
+            warn(message(plan, "warning"));
             return plan.isSuccess() ? start(plan) : allowFallback(plan);
         } catch (TenureException e) {
             client.reporter().report(listener -> listener.failed(claim.name(), e));
@@ -88,7 +88,7 @@ final class Once {
                 return allowSessionOfClient(rejection.get());
             }
             Response response = run.start(fields, fields.containsKey("continuation") ? holdNanos(plan) : 0);
-            warn(response.text("warning"));
+            warn(message(response, "warning"));
             if (!response.isSuccess() && !CODES_OF_ENDED_STARTS.contains(response.code())) {
                 return allowFallback(response);
             }
@@ -103,7 +103,7 @@ final class Once {
             } else if (response.has("retry_after") && awaitRetry(plan, response)) {
                 fields.put("continuation", response.text("continuation"));
             } else {
-                throw new LockHeldException("held", response.text("message"), response.holders());
+                throw new LockHeldException("held", message(response, "message"), response.holders());
             }
         }
     }
@@ -130,7 +130,7 @@ final class Once {
     private boolean awaitRetry(Response plan, Response skip) {
         long leftNanos = plan.has("hold") ? Long.MAX_VALUE : options.waitNanos() - (System.nanoTime() - startNanos);
         if (leftNanos <= 0) {
-            warn("Skipped " + claim.name() + " at the limit of its wait: " + skip.text("message"));
+            warn("Skipped " + claim.name() + " at the limit of its wait: " + message(skip, "message"));
             return false;
         }
         return run.awaitRetry(Math.min(skip.nanos("retry_after"), leftNanos));
@@ -141,6 +141,10 @@ final class Once {
             warn("overdueAfter of " + claim.name()
                     + " has no effect: upgrade the servers, and raise them to format version 9");
         }
+    }
+
+    private String message(Response response, String field) {
+        return client.namespace().shortenIn(response.text(field), claim.name());
     }
 
     /** Each response of a long wait can have the same warning. */
@@ -155,7 +159,7 @@ final class Once {
     /** Throws unless there are too many sessions, and the call needs none for itself. */
     private Optional<Grant> allowSessionOfClient(Response rejection) {
         if (!rejection.text("limit").equals("sessions") || options.needsOwnSession()) {
-            throw rejection.toException();
+            throw rejection.toException(claim.names());
         }
         return Optional.empty();
     }
@@ -164,7 +168,7 @@ final class Once {
     private Optional<Grant> allowFallback(Response rejection) {
         Arguments.require(rejection.status() != 400 || options.isOnlyInterval(), rejection.text("detail"));
         if (!rejection.isUnknownRoute() && rejection.status() != 501) {
-            throw rejection.toException();
+            throw rejection.toException(claim.names());
         }
         if (!options.isOnlyInterval()) {
             throw new RejectedException(

@@ -18,14 +18,16 @@ final class Response {
 
     private final int status;
     private final Map<String, String> fields;
-    private final String prefix;
+    private final String path;
     private final Failure failure;
+    private final Namespace namespace;
 
-    private Response(int status, Map<String, String> fields, String prefix, Failure failure) {
+    private Response(int status, Map<String, String> fields, String path, Failure failure, Namespace namespace) {
         this.status = status;
         this.fields = fields;
-        this.prefix = prefix;
+        this.path = path;
         this.failure = failure;
+        this.namespace = namespace;
     }
 
     /** A body that is cut within a line, or has lines of another form, has no fields. */
@@ -38,11 +40,15 @@ final class Response {
                 fields.put(line.substring(0, separator), line.substring(separator + 1));
             }
         }
-        return new Response(status, fields, "", null);
+        return new Response(status, fields, "", null, Namespace.NONE);
     }
 
     static Response of(Failure failure) {
-        return new Response(0, Map.of(), "", failure);
+        return new Response(0, Map.of(), "", failure, Namespace.NONE);
+    }
+
+    Response in(Namespace ofClient) {
+        return new Response(status, fields, path, failure, ofClient);
     }
 
     int status() {
@@ -94,12 +100,17 @@ final class Response {
     }
 
     boolean has(String name) {
-        return fields.containsKey(prefix + name);
+        return fields.containsKey(path + name);
     }
 
     /** Empty if the field is absent. */
     String text(String name) {
-        return fields.getOrDefault(prefix + name, "");
+        return fields.getOrDefault(path + name, "");
+    }
+
+    /** The name of a lock as the application knows it. */
+    String lockName(String field) {
+        return namespace.shorten(text(field));
     }
 
     /** 0 if the field is no number. */
@@ -144,7 +155,7 @@ final class Response {
     Map<String, Long> tokens() {
         Map<String, Long> tokens = new HashMap<>();
         for (Response lock : has("token") ? List.of(this) : list("locks", "token")) {
-            tokens.put(lock.text("name"), lock.number("token"));
+            tokens.put(lock.lockName("name"), lock.number("token"));
         }
         return tokens;
     }
@@ -161,11 +172,13 @@ final class Response {
         return failure != null ? failure : Failure.rejection(status, code(), detail);
     }
 
-    TenureException toException() {
+    /** Takes the names of the request, which the message may mention. */
+    TenureException toException(List<String> names) {
+        String detail = names.stream().reduce(text("detail"), namespace::shortenIn);
         return switch (code()) {
-            case "held", "timed_out" -> new LockHeldException(code(), text("detail"), holders());
+            case "held", "timed_out" -> new LockHeldException(code(), detail, holders());
             case "deadlock" -> toDeadlock(list("cycle", "name"));
-            default -> hasFailed() ? toFailure().toUnavailable() : new RejectedException(code(), text("detail"));
+            default -> hasFailed() ? toFailure().toUnavailable() : new RejectedException(code(), detail);
         };
     }
 
@@ -173,7 +186,8 @@ final class Response {
         List<DeadlockException.Member> members = new ArrayList<>();
         List<String> steps = new ArrayList<>();
         for (Response step : cycle) {
-            var member = new DeadlockException.Member(step.text("name"), step.text("waits_for"), step.text("note"));
+            var member =
+                    new DeadlockException.Member(step.lockName("name"), step.lockName("waits_for"), step.text("note"));
             String holder = member.note().isEmpty() ? step.text("owner") : member.note();
             members.add(member);
             steps.add(holder + " has " + member.holds() + " and waits for " + member.waitsFor());
@@ -182,7 +196,7 @@ final class Response {
     }
 
     private Response part(int statusOfPart, String name) {
-        return new Response(statusOfPart, fields, prefix + name + ".", null);
+        return new Response(statusOfPart, fields, path + name + ".", null, namespace);
     }
 
     private BigDecimal decimal(String name) {

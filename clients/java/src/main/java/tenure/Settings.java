@@ -27,10 +27,19 @@ final class Settings {
     }
 
     List<Address> addresses() {
-        String[] urls = get("TENURE_URL", "http://127.0.0.1:7420").split(",");
-        List<Address> addresses = nonBlank(Stream.of(urls)).map(Address::parse).toList();
+        List<Address> addresses =
+                urls().map(url -> Address.parse(url.split("\\?", 2)[0])).toList();
         require(!addresses.isEmpty(), "TENURE_URL has no address");
         return addresses;
+    }
+
+    Namespace namespace() {
+        List<Namespace> given = urls().map(Namespace::ofUrl)
+                .filter(it -> !it.equals(Namespace.NONE))
+                .distinct()
+                .toList();
+        require(given.size() <= 1, "TENURE_URL: all servers must have the same prefix");
+        return given.isEmpty() ? Namespace.NONE : given.get(0);
     }
 
     /** The extra headers. {@code Connection} is left to the JDK, which refuses it. */
@@ -95,6 +104,10 @@ final class Settings {
                 .replaceAll(".*[/\\\\]", "");
         String user = System.getProperty("user.name");
         return (user + "@" + host() + ":" + ProcessHandle.current().pid() + " " + program).replaceAll("\\p{Cc}", "");
+    }
+
+    private Stream<String> urls() {
+        return nonBlank(Stream.of(get("TENURE_URL", "http://127.0.0.1:7420").split(",")));
     }
 
     private String findApiKey() {

@@ -315,7 +315,7 @@ public final class Tenure implements AutoCloseable {
             variables = new HashMap<>(environment);
         }
 
-        /** Sets one or more servers, separated by commas: {@code TENURE_URL}. */
+        /** Sets one or more servers, separated by commas, and optionally {@code ?prefix=}: {@code TENURE_URL}. */
         public Builder url(String url) {
             return set("TENURE_URL", url, "url");
         }

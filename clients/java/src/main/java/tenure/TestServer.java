@@ -5,6 +5,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Comparator;
+import java.util.List;
 import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.TimeUnit;
@@ -109,7 +110,7 @@ public final class TestServer implements AutoCloseable {
             Response response = Call.await(
                     operator.client, request, operator.client.timing().connectNanos());
             if (!response.isSuccess()) {
-                throw response.toException();
+                throw response.toException(List.of());
             }
         }
     }

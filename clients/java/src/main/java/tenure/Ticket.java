@@ -1,6 +1,7 @@
 package tenure;
 
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
 
@@ -17,12 +18,12 @@ final class Ticket {
     private boolean mayHaveRun;
     private boolean isQueued;
 
-    Ticket(Session session, Claim claim, long number, String defaultNote) {
+    Ticket(Session session, Claim claim, long number, Namespace namespace, String defaultNote) {
         this.session = session;
         this.claim = claim;
         id = id(number);
         owner = claim.use().ownerPrefix + "java-" + number;
-        fields = claim.fields(defaultNote);
+        fields = claim.fields(namespace, defaultNote);
         fields.put("request_id", id);
         fields.put("owner", owner);
     }
@@ -73,10 +74,11 @@ final class Ticket {
     }
 
     /** The body of a release that ends this request in any state. */
-    Map<String, Object> cancellation() {
+    Map<String, Object> cancellation(Namespace namespace) {
+        List<String> names = claim.names().stream().map(namespace::qualify).toList();
         return session.body(
-                claim.names().size() == 1
-                        ? Map.of("request_id", id, "name", claim.name())
-                        : Map.of("request_id", id, "names", claim.names()));
+                names.size() == 1
+                        ? Map.of("request_id", id, "name", names.get(0))
+                        : Map.of("request_id", id, "names", names));
     }
 }

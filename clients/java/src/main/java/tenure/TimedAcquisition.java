@@ -2,6 +2,7 @@ package tenure;
 
 import java.time.Duration;
 import java.time.Instant;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
@@ -17,6 +18,7 @@ final class TimedAcquisition {
 
     private final Client client;
     private final String name;
+    private final String fullName;
     private final long atMostNanos;
     private final TtlLimit ttlLimit = new TtlLimit();
     private final long startNanos = System.nanoTime();
@@ -24,6 +26,7 @@ final class TimedAcquisition {
     TimedAcquisition(Client client, String name, long atMostNanos) {
         this.client = client;
         this.name = name;
+        fullName = client.namespace().qualify(name);
         this.atMostNanos = atMostNanos;
     }
 
@@ -35,7 +38,7 @@ final class TimedAcquisition {
                 response = acquire();
             }
             if (!response.isSuccess()) {
-                throw response.toException();
+                throw response.toException(List.of(name));
             }
             var lock = new TimedLock(client, name, response.text("lease"), ttlLimit);
             lock.begin(atMostNanos, response.nanos("ttl"), Math.max(leftNanos(), Timing.ALLOWANCE_NANOS));
@@ -77,7 +80,7 @@ final class TimedAcquisition {
 
     private Response acquireWith(long ttlNanos) {
         String id = UUID.randomUUID().toString();
-        var body = Map.of("name", name, "ttl", Json.seconds(ttlNanos), "note", client.note(), "request_id", id);
+        var body = Map.of("name", fullName, "ttl", Json.seconds(ttlNanos), "note", client.note(), "request_id", id);
         Call call = send(new Request("/v1/acquire", body, 0, it -> it.has("lease") && it.has("ttl")));
         synchronized (client.scheduler()) {
             Optional<Response> response = call.response();
@@ -88,7 +91,7 @@ final class TimedAcquisition {
                     || call.mayHaveRun()
                     || response.filter(it -> it.status() == 500).isPresent();
             if (mayHaveRun) {
-                Call.deliverWithin(client, Request.release(Map.of("name", name, "request_id", id)), ttlNanos);
+                Call.deliverWithin(client, Request.release(Map.of("name", fullName, "request_id", id)), ttlNanos);
             }
             requireOpen();
             Failure cause = call.lastFailure();
@@ -101,7 +104,7 @@ final class TimedAcquisition {
     /** Returns whether the lock may be free now. */
     private boolean releaseIfPastItsDate(Response held) {
         Optional<ReleaseDate> past = held.holders().stream()
-                .flatMap(holder -> ReleaseDate.ofNote(name, holder.note()).stream())
+                .flatMap(holder -> ReleaseDate.ofNote(fullName, holder.note()).stream())
                 .filter(it -> !it.date().isAfter(Instant.now()))
                 .findAny();
         past.ifPresent(it -> send(it.release()));

@@ -27,6 +27,7 @@ public final class TimedLock implements AutoCloseable {
 
     private final Client client;
     private final String name;
+    private final String fullName;
     private final TtlLimit ttlLimit;
     private final long grantedNanos = System.nanoTime();
     private Phase phase = Phase.IN_USE;
@@ -50,6 +51,7 @@ public final class TimedLock implements AutoCloseable {
     TimedLock(Client client, String name, String lease, TtlLimit ttlLimit) {
         this.client = client;
         this.name = name;
+        fullName = client.namespace().qualify(name);
         this.lease = lease;
         this.ttlLimit = ttlLimit;
     }
@@ -171,7 +173,7 @@ public final class TimedLock implements AutoCloseable {
     private void renew() {
         long leftNanos = endNanos - System.nanoTime();
         long ttlNanos = nextTtlNanos();
-        var body = new HashMap<String, Object>(Map.of("name", name, "lease", lease, "ttl", Json.seconds(ttlNanos)));
+        var body = new HashMap<String, Object>(Map.of("name", fullName, "lease", lease, "ttl", Json.seconds(ttlNanos)));
         if (releaseDate != null) {
             body.put("note", releaseDate.appendTo(client.note()));
         }
@@ -198,7 +200,7 @@ public final class TimedLock implements AutoCloseable {
 
     private void delayRelease(long nanos) {
         enter(Phase.AWAITING_DATE);
-        releaseDate = new ReleaseDate(name, Instant.now().plusNanos(nanos));
+        releaseDate = new ReleaseDate(fullName, Instant.now().plusNanos(nanos));
         endAfter(nanos);
         handOver();
     }
@@ -208,7 +210,7 @@ public final class TimedLock implements AutoCloseable {
         long ttlNanos = nextTtlNanos();
         var body = Map.of("lease", lease, "ttl", Json.seconds(ttlNanos), "request_id", releaseDate.requestId());
         mayHaveNewLease = true;
-        send(Request.post(Request.pathOfLock(name) + "/hand_over", body, "lease"), response -> {
+        send(Request.post(Request.pathOfLock(fullName) + "/hand_over", body, "lease"), response -> {
             if (ttlLimit.learn(response, ttlNanos)) {
                 handOver();
                 return;
@@ -225,7 +227,7 @@ public final class TimedLock implements AutoCloseable {
         boolean wasInUse = phase == Phase.IN_USE;
         enter(Phase.RELEASING);
         client.scheduler().cancel(endTimer);
-        send(Request.release(Map.of("name", name, "lease", lease)), response -> {
+        send(Request.release(Map.of("name", fullName, "lease", lease)), response -> {
             // The server may have forgotten a lease that an earlier attempt has released.
             if (wasInUse && response.status() == 410 && !response.text("reason").equals("unknown")) {
                 reportLoss(Stop.loss(response));

@@ -24,6 +24,7 @@ final class Transport {
     final Workers threads = new Workers("tenure-http", 4);
     private final List<Address> addresses;
     private final List<Map.Entry<String, String>> headers;
+    private final Namespace namespace;
     private final Credentials credentials;
     private final Hosts hosts = new Hosts();
     private final HttpClient.Builder builder;
@@ -37,6 +38,7 @@ final class Transport {
     /** The context and the builder can be null. */
     Transport(Settings settings, SSLContext tls, HttpClient.Builder custom) {
         addresses = settings.addresses();
+        namespace = settings.namespace();
         headers = settings.headers();
         credentials = new Credentials(settings, tls);
         choosesIps = custom == null && settings.proxy().isEmpty();
@@ -68,14 +70,14 @@ final class Transport {
         String key = credentials.key();
         SSLContext tls = credentials.tls();
         Connections.Reply http = exchange(moves, request);
-        Response response = Response.parse(http.statusCode(), http.body());
+        Response response = Response.parse(http.statusCode(), http.body()).in(namespace);
         if (response.isKeyUnknown() || response.status() == 403) {
             credentials.reloadKey();
             credentials.reloadCertificates();
             boolean hasChanged = !key.equals(credentials.key()) || tls != credentials.tls();
             if (hasChanged && response.isProblem()) {
                 http = exchange(moves, request);
-                response = Response.parse(http.statusCode(), http.body());
+                response = Response.parse(http.statusCode(), http.body()).in(namespace);
             }
         }
         if (response.isSuccess() ? request.isComplete().test(response) : response.isProblem()) {

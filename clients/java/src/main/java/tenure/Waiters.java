@@ -75,7 +75,7 @@ final class Waiters {
 
     /** Registers a request before it is sent, because its news can overtake its response. */
     Ticket newTicket(Acquisition acquisition, Session session) {
-        var ticket = new Ticket(session, acquisition.claim(), ++ticketCount, client.note());
+        var ticket = new Ticket(session, acquisition.claim(), ++ticketCount, client.namespace(), client.note());
         byOwner.put(ticket.owner(), acquisition);
         return ticket;
     }

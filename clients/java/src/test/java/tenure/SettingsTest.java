@@ -31,7 +31,12 @@ final class SettingsTest {
     void unsupportedSettingsAreRefusedWithoutTheirSecrets() throws Exception {
         assertRefused("TENURE_URL", "unix:/secret", "unix:");
         assertRefused("TENURE_URL", "postgres://me:secret@db/locks", "database");
-        assertRefused("TENURE_URL", "http://a?prefix=secret/", "?prefix=");
+        assertRefused("TENURE_URL", "http://a?key=secret", "only parameter");
+        assertRefused("TENURE_URL", "http://a?prefix=secret&prefix=b", "twice");
+        assertRefused("TENURE_URL", "http://a?prefix=secret,http://b?prefix=b", "same prefix");
+        assertRefused("TENURE_URL", "http://a?prefix=%secret", "percent");
+        assertRefused("TENURE_URL", "http://a?prefix=secret%C3", "percent");
+        assertRefused("TENURE_URL", "http://a?prefix=secret%00", "control");
         assertRefused("TENURE_URL", "http://me:secret@a", "password");
         assertRefused("TENURE_URL", "http://a:70000", "port");
         assertRefused("TENURE_URL", ",", "no address");
@@ -41,6 +46,19 @@ final class SettingsTest {
         assertRefused("TENURE_HEADERS", "secret", "TENURE_HEADERS");
         assertRefused("TENURE_HEADERS", "Content-Length: secret", "Content-Length");
         assertRefused("TENURE_CONNECT_TIMEOUT", "5 days", "TENURE_CONNECT_TIMEOUT");
+    }
+
+    @Test
+    void prefixIsDecodedAndAppliesToAllServers() {
+        Map.of(
+                        "http://a?prefix=",
+                        "",
+                        "http://a,http://b/?prefix=%C3%A4+%2F",
+                        "ä+/",
+                        "http://a?prefix=x,http://b?prefix=x",
+                        "x")
+                .forEach((url, prefix) -> assertEquals(
+                        prefix, settings("TENURE_URL", url).namespace().prefix()));
     }
 
     @Test
