@@ -2,6 +2,7 @@ package tenure;
 
 import static tenure.Arguments.require;
 
+import java.util.List;
 import java.util.Locale;
 import java.util.Objects;
 import java.util.regex.Matcher;
@@ -28,6 +29,10 @@ record Address(boolean isTls, String host, int port, String authority, String pa
         require(port > 0 && port <= 65_535, "TENURE_URL: the port must be 1 to 65535");
         String path = Objects.requireNonNullElse(parts.group(6), "").replaceAll("/+$", "");
         return new Address(isTls, host, port, parts.group(2), path);
+    }
+
+    static Address after(long moves, List<Address> addresses) {
+        return addresses.get(Math.floorMod(moves, addresses.size()));
     }
 
     boolean isLoopback() {

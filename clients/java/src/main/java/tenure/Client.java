@@ -34,7 +34,7 @@ final class Client {
     private boolean isOpening;
     private boolean hasWarnedOfUnknownSession;
 
-    Client(Settings settings, Timing timing, Transport transport, Reporter reporter) {
+    Client(Settings settings, Timing timing, Channel channel, Reporter reporter) {
         this.timing = timing;
         this.reporter = reporter;
         namespace = settings.namespace();
@@ -42,7 +42,7 @@ final class Client {
         host = settings.host();
         hasFixedKey = settings.hasFixedKey();
         scheduler = new Scheduler(reporter);
-        servers = new Servers(scheduler, transport, reporter, () -> !holdings.isEmpty());
+        servers = new Servers(scheduler, settings.addresses(), channel, reporter, () -> !holdings.isEmpty());
         pool = new Pool(scheduler, servers);
     }
 

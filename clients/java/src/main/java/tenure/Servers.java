@@ -82,9 +82,9 @@ final class Servers {
 
         private Response exchange() {
             try {
-                return transport.send(movesAtStart, request);
+                return channel.send(movesAtStart, request);
             } catch (IOException | InterruptedException | RuntimeException | Error e) {
-                return Response.of(Failure.of(transport.address(movesAtStart), e));
+                return Response.of(Failure.of(Address.after(movesAtStart, addresses), e));
             } finally {
                 setThread(null);
             }
@@ -116,12 +116,13 @@ final class Servers {
 
         private void timeOut() {
             var cause = new HttpTimeoutException("no response in time");
-            finish(Response.of(Failure.of(transport.address(movesAtStart), cause)));
+            finish(Response.of(Failure.of(Address.after(movesAtStart, addresses), cause)));
         }
     }
 
     private final Scheduler scheduler;
-    private final Transport transport;
+    private final List<Address> addresses;
+    private final Channel channel;
     private final Reporter reporter;
     private final BooleanSupplier hasGrants;
     private final Workers requestThreads = new Workers("tenure-request");
@@ -133,9 +134,15 @@ final class Servers {
     /** Null if a server has responded since. */
     private Failure lastFailure;
 
-    Servers(Scheduler scheduler, Transport transport, Reporter reporter, BooleanSupplier hasGrants) {
+    Servers(
+            Scheduler scheduler,
+            List<Address> addresses,
+            Channel channel,
+            Reporter reporter,
+            BooleanSupplier hasGrants) {
         this.scheduler = scheduler;
-        this.transport = transport;
+        this.addresses = addresses;
+        this.channel = channel;
         this.reporter = reporter;
         this.hasGrants = hasGrants;
     }
@@ -143,7 +150,7 @@ final class Servers {
     void startThreads() {
         requestThreads.keep(3);
         keepAliveThreads.keep(2);
-        transport.threads.keep(1);
+        channel.keepThreads(1);
     }
 
     Attempt send(Request request, Consumer<Response> handler) {
@@ -157,7 +164,7 @@ final class Servers {
 
     /** Fails the attempts of an HTTP client that has died, without waiting for their limits. */
     void inspect() {
-        if (transport.hasDied()) {
+        if (channel.hasDied()) {
             List.copyOf(attempts).forEach(Attempt::timeOut);
         }
     }
@@ -167,7 +174,7 @@ final class Servers {
     }
 
     boolean hasTriedAll() {
-        return moves >= transport.addressCount();
+        return moves >= addresses.size();
     }
 
     boolean hasRespondedSince(long nanos) {
@@ -182,8 +189,9 @@ final class Servers {
     /** Ends the requests that the server holds back. Others, such as late releases, go on. */
     void close() {
         List.copyOf(attempts).stream().filter(it -> it.request.holdNanos() > 0).forEach(Attempt::cancel);
-        requestThreads.execute(transport::close);
-        List.of(requestThreads, keepAliveThreads, transport.threads).forEach(threads -> threads.keep(0));
+        requestThreads.execute(channel::close);
+        List.of(requestThreads, keepAliveThreads).forEach(threads -> threads.keep(0));
+        channel.keepThreads(0);
     }
 
     private Attempt start(Attempt attempt, Workers threads) {

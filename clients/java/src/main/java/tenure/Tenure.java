@@ -15,6 +15,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReadWriteLock;
+import java.util.function.Function;
 import javax.net.ssl.SSLContext;
 
 /**
@@ -308,11 +309,17 @@ public final class Tenure implements AutoCloseable {
         private Long graceNanos;
         private SSLContext tls;
         private HttpClient.Builder http;
+        private Function<Settings, Channel> connect = settings -> new Transport(settings, tls, http);
         private LockListener listener;
         private Logger logger = System.getLogger("tenure");
 
         Builder(Map<String, String> environment) {
             variables = new HashMap<>(environment);
+        }
+
+        Builder(FakeRoutes routes) {
+            this(Map.of());
+            connect = routes::connect;
         }
 
         /** Sets one or more servers, separated by commas, and optionally {@code ?prefix=}: {@code TENURE_URL}. */
@@ -410,8 +417,7 @@ public final class Tenure implements AutoCloseable {
             var settings = new Settings(Map.copyOf(variables));
             long grace = graceNanos != null ? graceNanos : Timing.defaultGraceNanos(ttlNanos);
             var timing = new Timing(ttlNanos, grace, settings.retryNanos(), closeNanos);
-            return new Tenure(
-                    new Client(settings, timing, new Transport(settings, tls, http), new Reporter(logger, listener)));
+            return new Tenure(new Client(settings, timing, connect.apply(settings), new Reporter(logger, listener)));
         }
 
         private Builder set(String variable, Object value, String argument) {

@@ -16,12 +16,12 @@ import javax.net.ssl.SSLContext;
  * Makes single attempts with {@code java.net.http}, on the calling thread. Each move gets a new {@link HttpClient}: that
  * is the only way to new connections, and it also replaces a client whose thread has died of an error.
  */
-final class Transport {
+final class Transport implements Channel {
     private static final String USER_AGENT = "tenure-java/0.2.0";
     /** Below the limit of an attempt, so that a request without a connection is known as not executed. */
     static final Duration CONNECT_TIME_MAX = Duration.ofSeconds(4);
 
-    final Workers threads = new Workers("tenure-http", 4);
+    private final Workers threads = new Workers("tenure-http", 4);
     private final List<Address> addresses;
     private final List<Map.Entry<String, String>> headers;
     private final Namespace namespace;
@@ -53,20 +53,18 @@ final class Transport {
         replaceConnections();
     }
 
-    /** The number of moves so far determines the address. */
-    Address address(long moves) {
-        return addresses.get(Math.floorMod(moves, addresses.size()));
-    }
-
-    boolean hasDied() {
+    @Override
+    public boolean hasDied() {
         return current.hasDied();
     }
 
-    int addressCount() {
-        return addresses.size();
+    @Override
+    public void keepThreads(int count) {
+        threads.keep(count);
     }
 
-    Response send(long moves, Request request) throws IOException, InterruptedException {
+    @Override
+    public Response send(long moves, Request request) throws IOException, InterruptedException {
         String key = credentials.key();
         SSLContext tls = credentials.tls();
         Connections.Reply http = exchange(moves, request);
@@ -83,11 +81,11 @@ final class Transport {
         if (response.isSuccess() ? request.isComplete().test(response) : response.isProblem()) {
             return response;
         }
-        return Response.of(Failure.foreign(address(moves), http.statusCode(), http.location()));
+        return Response.of(Failure.foreign(Address.after(moves, addresses), http.statusCode(), http.location()));
     }
 
-    /** A later request still works, on a connection of its own. */
-    synchronized void close() {
+    @Override
+    public synchronized void close() {
         if (!isClosed) {
             isClosed = true;
             current.leave();
@@ -97,9 +95,9 @@ final class Transport {
     private Connections.Reply exchange(long moves, Request request) throws IOException, InterruptedException {
         Connections connections = enter(moves);
         try {
-            HttpRequest http = toHttp(address(moves), request);
-            Optional<InetAddress> ip =
-                    choosesIps && address(moves).isTls() ? hosts.otherIp(http.uri()) : Optional.empty();
+            Address address = Address.after(moves, addresses);
+            HttpRequest http = toHttp(address, request);
+            Optional<InetAddress> ip = choosesIps && address.isTls() ? hosts.otherIp(http.uri()) : Optional.empty();
             return ip.isEmpty()
                     ? connections.send(http)
                     : connections.pinnedTo(ip.get()).send(http, request);
