@@ -94,6 +94,13 @@ func (s *Server) grantNext() {
 	}
 }
 
+func (s *Server) hasOtherSize(wanted wire.Lock) bool {
+	return slices.ContainsFunc(s.tickets, func(t *ticket) bool {
+		lock := t.lock(wanted.Name)
+		return lock != nil && lock.Permits != wanted.Permits
+	})
+}
+
 func (s *Server) hasRoom(wanted wire.Lock) bool {
 	weight, isShared := max(wanted.Weight, 1), wanted.Mode == "shared"
 	for _, holder := range s.holders(wanted.Name) {

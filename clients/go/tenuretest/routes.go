@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -133,6 +134,9 @@ func (s *Server) respondInSession(request *http.Request, verb string, fields bod
 
 func (s *Server) acquire(session *session, request wire.Acquire) wire.Result {
 	if session.tickets[request.RequestID] == nil {
+		if slices.ContainsFunc(request.Locks, s.hasOtherSize) {
+			return wire.Result{Error: newProblem(http.StatusConflict, "capacity_mismatch")}
+		}
 		s.enqueue(&ticket{Acquire: request, session: session})
 	}
 	t, code := session.tickets[request.RequestID], "waiting"
