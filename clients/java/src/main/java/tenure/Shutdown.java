@@ -137,6 +137,7 @@ final class Shutdown {
             }
         }
         client.holdings().stopAll(Stop.closing());
+        client.timedLocks().requestStop();
         runs.forEach(JobRun::requestStop);
     }
 

@@ -22,6 +22,8 @@ final class TimedAcquisition {
     private final long atMostNanos;
     private final TtlLimit ttlLimit = new TtlLimit();
     private final long startNanos = System.nanoTime();
+    /** When the successful attempt began. */
+    private Moment sent;
 
     TimedAcquisition(Client client, String name, long atMostNanos) {
         this.client = client;
@@ -40,8 +42,8 @@ final class TimedAcquisition {
             if (!response.isSuccess()) {
                 throw response.toException(List.of(name));
             }
-            var lock = new TimedLock(client, name, response.text("lease"), ttlLimit);
-            lock.begin(atMostNanos, response.nanos("ttl"), Math.max(leftNanos(), Timing.ALLOWANCE_NANOS));
+            var lock = new TimedLock(client, name, response, ttlLimit);
+            lock.begin(atMostNanos, sent, response.nanos("ttl"), Math.max(leftNanos(), Timing.ALLOWANCE_NANOS));
             Duration waited = Duration.ofNanos(System.nanoTime() - startNanos);
             client.reporter().report(listener -> listener.acquired(name, waited));
             return Optional.of(lock);
@@ -85,6 +87,7 @@ final class TimedAcquisition {
         synchronized (client.scheduler()) {
             Optional<Response> response = call.response();
             if (response.filter(Response::isSuccess).isPresent()) {
+                sent = call.sent();
                 return response.get();
             }
             boolean mayHaveRun = call.isInFlight()

@@ -11,7 +11,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 
 /**
- * An exclusive lock for a fixed time, without a session or a stop notice. It stays held if its program is cut off, is
+ * An exclusive lock for a fixed time, without a session. It stays held if its program is cut off, is
  * paused, closes its client or dies, and it ends at its time even if the work goes on. If the API key's {@code max_ttl}
  * is shorter, the client renews the lock, and logs a warning. All methods are safe on any thread.
  */
@@ -29,6 +29,8 @@ public final class TimedLock implements AutoCloseable {
     private final String name;
     private final String fullName;
     private final TtlLimit ttlLimit;
+    private final TimedGrant state;
+    private final Grant grant;
     private final long grantedNanos = System.nanoTime();
     private Phase phase = Phase.IN_USE;
     private String lease;
@@ -42,23 +44,41 @@ public final class TimedLock implements AutoCloseable {
     /** Only the latest request is repeated, and only its response counts. */
     private long requestCount;
 
+    private Call latest;
     private Scheduler.Timer endTimer;
     private Scheduler.Timer renewalTimer;
+    private boolean hasWholeTime;
     private boolean hasCaller;
     /** Null unless the lock has ended under its work. */
     private Stop loss;
 
-    TimedLock(Client client, String name, String lease, TtlLimit ttlLimit) {
+    TimedLock(Client client, String name, Response granted, TtlLimit ttlLimit) {
         this.client = client;
         this.name = name;
         fullName = client.namespace().qualify(name);
-        this.lease = lease;
         this.ttlLimit = ttlLimit;
+        lease = granted.text("lease");
+        state = new TimedGrant(client, this, granted.tokens());
+        grant = new Grant(state);
     }
 
     /** Returns the name of the lock. */
     public String name() {
         return name;
+    }
+
+    /** Returns the fencing token. */
+    public long token() {
+        return grant.token();
+    }
+
+    /**
+     * Returns the grant for the work. It gets its stop notice at the end of the time, when a renewal is overdue, and when
+     * the client closes. It learns of a break only from a renewal or an extension, and never of a recall. Its
+     * {@code extend} and {@code close} call those of this lock.
+     */
+    public Grant grant() {
+        return grant;
     }
 
     /**
@@ -122,7 +142,7 @@ public final class TimedLock implements AutoCloseable {
     }
 
     /** Gives a new grant its whole time, or else releases it and throws. Blocks, outside the monitor. */
-    void begin(long atMostNanos, long ttlNanos, long limitNanos) {
+    void begin(long atMostNanos, Moment sent, long ttlNanos, long limitNanos) {
         CompletableFuture<Void> change = confirmed;
         synchronized (client.scheduler()) {
             client.timedLocks().add(this);
@@ -132,6 +152,8 @@ public final class TimedLock implements AutoCloseable {
                 throw new ClientClosedException();
             }
             if (ttlNanos >= atMostNanos) {
+                hasWholeTime = true;
+                state.confirmUntil(sent.plus(atMostNanos));
                 hasCaller = true;
                 return;
             }
@@ -150,6 +172,17 @@ public final class TimedLock implements AutoCloseable {
         }
     }
 
+    /** Whether the server has confirmed a TTL that lasts until the end. */
+    boolean hasWholeTime() {
+        return hasWholeTime;
+    }
+
+    void requestStop() {
+        if (phase == Phase.IN_USE) {
+            state.signal(Stop.closing());
+        }
+    }
+
     /** Whether the server knows that the work is over. */
     boolean isSettled() {
         return phase != Phase.IN_USE && confirmed.isDone();
@@ -160,6 +193,7 @@ public final class TimedLock implements AutoCloseable {
     }
 
     private void endAfter(long nanos) {
+        hasWholeTime = false;
         endNanos = System.nanoTime() + nanos;
         client.scheduler().cancel(endTimer);
         endTimer = client.scheduler().after(nanos, () -> {
@@ -189,7 +223,9 @@ public final class TimedLock implements AutoCloseable {
                         .log(Level.WARNING, "The renewal of " + name + " was refused: " + response.text("detail"));
                 renewalTimer = client.scheduler().after(ttlNanos / 3, this::renew);
             } else {
-                if (ttlLimit.clamp(leftNanos) < leftNanos) {
+                state.confirmUntil(latest.sent().plus(ttlNanos));
+                hasWholeTime = ttlLimit.clamp(leftNanos) >= leftNanos;
+                if (!hasWholeTime) {
                     client.timedLocks().warnOfTtlLimit(name, ttlNanos);
                     renewalTimer = client.scheduler().after(ttlNanos / 3, this::renew);
                 }
@@ -252,6 +288,7 @@ public final class TimedLock implements AutoCloseable {
         if (phase == Phase.IN_USE) {
             beginChange();
         }
+        state.endWork();
         phase = next;
     }
 
@@ -284,6 +321,7 @@ public final class TimedLock implements AutoCloseable {
                         && (phase != Phase.RELEASING
                                 || !client.shutdown().isClosed()
                                 || deadlineNanos - System.nanoTime() > 0));
+        latest = call;
         call.whenOver(() -> call.response().filter(it -> number == requestCount).ifPresent(handler));
     }
 
@@ -293,6 +331,7 @@ public final class TimedLock implements AutoCloseable {
 
     private void reportLoss(Stop notice) {
         if (loss == null) {
+            state.signal(notice);
             loss = notice;
             client.reporter().log(Level.WARNING, new LockLostException(name, notice).getMessage());
             client.reporter().report(listener -> listener.lost(name, notice.reason()));

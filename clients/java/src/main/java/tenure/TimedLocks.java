@@ -25,6 +25,10 @@ final class TimedLocks {
         all.remove(lock);
     }
 
+    void requestStop() {
+        all.forEach(TimedLock::requestStop);
+    }
+
     /** The locks that would stay held for too long if the program exited now. */
     List<String> unsettledNames() {
         return all.stream()

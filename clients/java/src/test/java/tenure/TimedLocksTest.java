@@ -26,6 +26,33 @@ final class TimedLocksTest extends Fixture {
     }
 
     @Test
+    void grantHasTheTokenAndTheNoticesOfShutdownAndTime() throws Exception {
+        TimedLock lock = client.tryAcquireTimed("a", HOUR).orElseThrow();
+        assertEquals(server.view("a").number("holders.0.token"), lock.token());
+        client.requestStop();
+        assertEquals("closed", lock.grant().stopRequested().get().reason());
+        assertTrue(lock.grant().isValid());
+        lock.grant().extend(Duration.ofMillis(1));
+        assertEquals("at_most", lock.grant().lost().get().reason());
+    }
+
+    @Test
+    void grantIsLostAtTheEndOfItsConfirmedTime() throws Exception {
+        TimedLock lock = client.tryAcquireTimed("a", SHORT_TTL).orElseThrow();
+        proxy.rule = request -> null;
+        new Job<>(() -> lock.extend(HOUR));
+        assertEquals("unreachable", lock.grant().lost().get().reason());
+    }
+
+    @Test
+    void closeOfTheGrantReleasesAndReportsALoss() {
+        client.tryAcquireTimed("a", HOUR).orElseThrow().grant().close();
+        Grant grant = client.tryAcquireTimed("a", HOUR).orElseThrow().grant();
+        server.breakLock("a");
+        assertThrows(LockLostException.class, grant::close);
+    }
+
+    @Test
     void lockOutlastsTheSessionOfAProgramThatIsCutOff() throws Exception {
         Tenure brief = withShortTtl(proxy.url);
         brief.tryAcquireTimed("a", HOUR).orElseThrow();

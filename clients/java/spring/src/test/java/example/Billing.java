@@ -7,6 +7,7 @@ import org.springframework.scheduling.annotation.Scheduled;
 import org.springframework.stereotype.Service;
 import tenure.JobOptions;
 import tenure.Tenure;
+import tenure.spring.TenureLockProvider;
 
 @Service
 class Billing {
@@ -34,6 +35,6 @@ class Billing {
     @Scheduled(fixedRateString = "PT1H")
     @SchedulerLock(name = "invoices", lockAtMostFor = "PT50M")
     public void sendInvoices() {
-        ledger.sendInvoices();
+        ledger.sendInvoices(TenureLockProvider.grant("invoices"));
     }
 }

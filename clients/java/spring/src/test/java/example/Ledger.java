@@ -34,8 +34,9 @@ class Ledger {
         System.out.println("closed " + day);
     }
 
-    void sendInvoices() {
+    void sendInvoices(Grant grant) {
         System.out.println("> working");
+        grant.stopRequested().join();
         stopped.join();
         awaitInput();
         locks.tryAcquire("mail").orElseThrow().close();

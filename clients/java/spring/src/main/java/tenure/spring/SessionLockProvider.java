@@ -33,7 +33,8 @@ final class SessionLockProvider implements ExtensibleLockProvider {
                 .atLeast(configuration.getLockAtLeastFor())
                 .atMost(configuration.getLockAtMostFor());
         try {
-            return locks.tryAcquire(configuration.getName(), options).map(grant -> hold(configuration, grant));
+            return locks.tryAcquire(configuration.getName(), options)
+                    .map(grant -> RunningJob.begin(grant, hold(configuration, grant)));
         } catch (ClientClosedException e) {
             // A job that becomes due during the shutdown is left to the other programs.
             return Optional.empty();

@@ -12,6 +12,7 @@ import net.javacrumbs.shedlock.core.LockProvider;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import org.springframework.beans.factory.annotation.Autowired;
 import tenure.ClientClosedException;
+import tenure.Grant;
 import tenure.Tenure;
 import tenure.TimedLock;
 
@@ -41,6 +42,16 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
         return new TenureLockProvider(new SessionLockProvider(locks));
     }
 
+    /**
+     * Returns the grant of a job that runs on this thread, for its token and its stop notice. Leave its release to ShedLock.
+     *
+     * @throws IllegalStateException if this thread has no lock of that name from ShedLock
+     */
+    public static Grant grant(String name) {
+        return RunningJob.findGrant(name)
+                .orElseThrow(() -> new IllegalStateException("this thread runs no job with the lock " + name));
+    }
+
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
         return provider.lock(configuration);
@@ -49,7 +60,7 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
     private static Optional<SimpleLock> lockTimed(Tenure locks, LockConfiguration configuration) {
         try {
             return locks.tryAcquireTimed(configuration.getName(), configuration.getLockAtMostFor())
-                    .map(lock -> new JobLock(configuration, lock));
+                    .map(lock -> RunningJob.begin(lock.grant(), new JobLock(configuration, lock)));
         } catch (ClientClosedException e) {
             // A job that becomes due during the shutdown is left to the other programs.
             return Optional.empty();

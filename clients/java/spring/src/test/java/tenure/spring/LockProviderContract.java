@@ -2,6 +2,7 @@ package tenure.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
@@ -9,6 +10,7 @@ import java.time.Instant;
 import java.util.Collections;
 import java.util.Optional;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
@@ -16,11 +18,26 @@ import java.util.concurrent.atomic.AtomicInteger;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import org.junit.jupiter.api.Test;
+import tenure.Grant;
 import tenure.Tenure;
 
 /** The behaviour that ShedLock tests in its own providers. */
 abstract class LockProviderContract extends Fixture {
     abstract TenureLockProvider provider(Tenure client);
+
+    @Test
+    void jobFindsItsGrantOnlyOnItsThreadAndUntilItsEnd() throws Exception {
+        SimpleLock lock =
+                lock("own").flatMap(it -> it.extend(LIMIT, Duration.ZERO)).orElseThrow();
+        Grant grant = TenureLockProvider.grant("own");
+        assertEquals(locks.holders("own").get(0).token(), grant.token());
+        Runnable findNone = () -> assertThrows(IllegalStateException.class, () -> TenureLockProvider.grant("own"));
+        CompletableFuture.runAsync(findNone, task -> new Thread(task).start()).join();
+        locks.requestStop();
+        assertEquals("closed", grant.stopRequested().get().reason());
+        lock.unlock();
+        findNone.run();
+    }
 
     @Test
     void lockExcludesItsOwnThreadAndIsFreeRightAfterUnlock() {
