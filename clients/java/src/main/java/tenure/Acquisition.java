@@ -189,7 +189,7 @@ final class Acquisition {
                 .orElse(holding);
         client.holdings().add(registered);
         Grant grant = registered.open();
-        Duration waited = Duration.ofNanos(System.nanoTime() - startNanos);
+        Duration waited = registered.endWait(startNanos);
         client.reporter().report(listener -> listener.acquired(claim.name(), waited));
         forgetTicket();
         result.complete(grant);

@@ -33,6 +33,11 @@ public final class Grant implements AutoCloseable {
         return state.tokens();
     }
 
+    /** Returns the time from the call to this grant, by the client's clock. For a leader, that of the latest campaign. */
+    public Duration waited() {
+        return state.waited();
+    }
+
     /**
      * Returns the time of the {@linkplain JobOptions#schedule schedule} that this run is for. A run can begin before or
      * after it. A job with an interval has none, nor has any other grant.

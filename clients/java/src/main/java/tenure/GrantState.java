@@ -27,6 +27,7 @@ abstract class GrantState {
     private GrantState outer;
     private volatile boolean isClosed;
     private volatile Instant scheduledAt;
+    private volatile Duration waited = Duration.ZERO;
 
     GrantState(Map<String, Long> tokens, Executor callbacks) {
         this.tokens = Collections.unmodifiableMap(tokens);
@@ -62,6 +63,16 @@ abstract class GrantState {
 
     final void setScheduledAt(Instant time) {
         scheduledAt = time;
+    }
+
+    final Duration waited() {
+        return waited;
+    }
+
+    /** Stores and returns the time since the start of the call. */
+    final Duration endWait(long startNanos) {
+        waited = Duration.ofNanos(System.nanoTime() - startNanos);
+        return waited;
     }
 
     final Notice<Stop> stop() {

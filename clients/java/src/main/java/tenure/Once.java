@@ -94,7 +94,7 @@ final class Once {
             }
             Optional<Grant> grant = run.admit(response);
             if (grant.isPresent()) {
-                Duration waited = Duration.ofNanos(System.nanoTime() - startNanos);
+                Duration waited = grant.get().state().endWait(startNanos);
                 client.reporter().report(listener -> listener.acquired(claim.name(), waited));
                 return grant;
             }

@@ -44,7 +44,7 @@ final class TimedAcquisition {
             }
             var lock = new TimedLock(client, name, response, ttlLimit);
             lock.begin(atMostNanos, sent, response.nanos("ttl"), Math.max(leftNanos(), Timing.ALLOWANCE_NANOS));
-            Duration waited = Duration.ofNanos(System.nanoTime() - startNanos);
+            Duration waited = lock.grant().state().endWait(startNanos);
             client.reporter().report(listener -> listener.acquired(name, waited));
             return Optional.of(lock);
         } catch (TenureException e) {

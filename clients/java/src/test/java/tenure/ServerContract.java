@@ -120,6 +120,23 @@ abstract class ServerContract {
     }
 
     @Test
+    void eachGrantTellsItsWait() throws Exception {
+        Grant blocker = rival.acquire("a");
+        long beforeCall = System.nanoTime();
+        var waiter = locks.acquireAsync("a", LIMIT);
+        long afterCall = System.nanoTime();
+        assertTrue(locks.tryAcquire("a").isEmpty());
+        long blockedNanos = System.nanoTime() - afterCall;
+        blocker.close();
+        long waitedNanos = waiter.get().waited().toNanos();
+        assertTrue(blockedNanos <= waitedNanos && waitedNanos <= System.nanoTime() - beforeCall);
+        assertTrue(locks.once("b", LIMIT, run -> assertFalse(run.waited().isZero())));
+        locks.lead("c", "me", term -> assertFalse(term.waited().isZero()));
+        assertFalse(
+                locks.tryAcquireTimed("d", LIMIT).orElseThrow().grant().waited().isZero());
+    }
+
+    @Test
     void leaderIsKnown() throws Exception {
         locks.lead(
                 "a/b c",
