@@ -95,11 +95,12 @@ func New(options ...Option) (*Client, error) {
 // outage, for as long as its caller waits. Only a client that has never reached Tenure gives up sooner: at once if no
 // certificate is trusted, and after the connect timeout if another service responds.
 func (c *Client) Lock(ctx context.Context, name string, options ...LockOption) (*Grant, error) {
+	start := time.Now()
 	h, err := c.acquire(ctx, []string{name}, options)
 	if err != nil {
 		return nil, fmt.Errorf("tenure: lock %q: %w", name, err)
 	}
-	return newGrant(h), nil
+	return newGrant(h, start), nil
 }
 
 // TryLock is like [Client.Lock], but returns [ErrHeld] instead of waiting.
@@ -110,11 +111,12 @@ func (c *Client) TryLock(ctx context.Context, name string, options ...LockOption
 // LockAll is like [Client.Lock] for up to 256 locks, of which it gets all or none. Their order cannot cause a
 // deadlock, and a repeated name counts once. The options apply to each lock. The grant is lost if one lock is.
 func (c *Client) LockAll(ctx context.Context, names []string, options ...LockOption) (*Grant, error) {
+	start := time.Now()
 	h, err := c.acquire(ctx, withoutRepeats(names), options)
 	if err != nil {
 		return nil, fmt.Errorf("tenure: lock %q: %w", names, err)
 	}
-	return newGrant(h), nil
+	return newGrant(h, start), nil
 }
 
 // Format prints only the servers, so that a log line or a mock does not read fields that are changing.

@@ -71,10 +71,15 @@ func (c *Client) Leaders(ctx context.Context, name string) iter.Seq2[*Holder, er
 
 // campaign logs why it fails, because the result of `go locks.Lead(…)` is not read.
 func (c *Client) campaign(ctx context.Context, name string, options []LockOption) (*Grant, error) {
+	start := time.Now()
 	for failures := 0; ; failures++ {
 		grant, err := c.Lock(ctx, name, options...)
-		if err == nil || ctx.Err() != nil || errors.Is(err, ErrClosed) || errors.Is(err, ErrHeld) {
-			return grant, err
+		if err == nil {
+			grant.waited = time.Since(start)
+			return grant, nil
+		}
+		if ctx.Err() != nil || errors.Is(err, ErrClosed) || errors.Is(err, ErrHeld) {
+			return nil, err
 		}
 		c.log.warn(ctx, "tenure: campaign failed", "name", name, "error", err)
 		isAway := errors.Is(err, ErrUnavailable) || errors.Is(err, ErrUnknown)

@@ -16,11 +16,12 @@ import (
 type Grant struct {
 	// The client refers only to the holding, so that the garbage collector finds a dropped grant.
 	holding    *holding
+	waited     time.Duration
 	isUnlocked atomic.Bool
 }
 
-func newGrant(h *holding) *Grant {
-	g := &Grant{holding: h}
+func newGrant(h *holding, calledAt time.Time) *Grant {
+	g := &Grant{holding: h, waited: time.Since(calledAt)}
 	runtime.SetFinalizer(g, (*Grant).warnIfLocked)
 	return g
 }
@@ -37,6 +38,10 @@ func (g *Grant) Tokens() map[string]uint64 { return maps.Clone(g.holding.tokens)
 // ScheduledAt returns the time of [WithSchedule] that a run of [Client.Once] is for, in UTC. The run can begin a little
 // earlier, or much later. For any other grant, it is the zero time.
 func (g *Grant) ScheduledAt() time.Time { return g.holding.scheduledAt }
+
+// Waited returns the time from the call to this grant, by the client's clock. For a leader, it is that of the campaign
+// for this term.
+func (g *Grant) Waited() time.Duration { return g.waited }
 
 // String returns the name and the token.
 func (g *Grant) String() string { return fmt.Sprintf("%s (token %d)", g.Name(), g.Token()) }

@@ -23,6 +23,7 @@ const oncePrefix = "once-"
 func (c *Client) Once(
 	ctx context.Context, name string, every time.Duration, job Job, options ...LockOption,
 ) (bool, error) {
+	start := time.Now()
 	h, err := c.startRun(ctx, name, every, options)
 	if errors.Is(err, ErrHeld) {
 		c.log.target.InfoContext(ctx, "tenure: run skipped", "name", name, "reason", err)
@@ -32,7 +33,7 @@ func (c *Client) Once(
 		return false, fmt.Errorf("tenure: job %q: %w", name, err)
 	}
 	defer h.concludeRun(ctx)
-	return true, job.recordingOutcome(ctx).run(ctx, newGrant(h))
+	return true, job.recordingOutcome(ctx).run(ctx, newGrant(h, start))
 }
 
 // WithSchedule gives [Client.Once] one run for each period of a cron expression: five fields, or six with seconds

@@ -107,7 +107,7 @@ func TestThreeSchedulersRunAJobOncePerInterval(t *testing.T) {
 
 func TestPageHasTheseRecipes(t *testing.T) {
 	page := string(must(os.ReadFile("../../../docs/program/go.md")))
-	for _, file := range []string{"http.go", "gocron.go"} {
+	for _, file := range []string{"http.go", "gocron.go", "fencing.go", "tracing.go"} {
 		_, function, _ := strings.Cut(string(must(os.ReadFile(file))), "\nfunc ")
 		if !strings.Contains(page, "```go\nfunc "+function+"```") {
 			t.Errorf("docs/program/go.md differs from %s", file)

@@ -3,6 +3,7 @@
 package tenuretest_test
 
 import (
+	"context"
 	"runtime"
 	"testing"
 	"testing/synctest"
@@ -36,6 +37,28 @@ func TestWaitLongerThanTheLimitOfARequestEndsOnTime(t *testing.T) {
 		expectError(t, c.Do(background, "a", doNothing, tenure.WithWait(25*time.Hour)), tenure.ErrHeld)
 		if took := time.Since(start); took != 25*time.Hour {
 			t.Errorf("the wait took %v", took)
+		}
+	})
+}
+
+func TestEachKindOfGrantTellsItsWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := tenuretest.NewServer(t).Client()
+		var waited time.Duration
+		job := func(_ context.Context, grant *tenure.Grant) error { waited = grant.Waited(); return nil }
+		for i, call := range []func(){
+			func() { c.Do(background, "a", job) },
+			func() { c.DoAll(background, []string{"b", "a"}, job) },
+			func() { c.Lead(background, "a", job) },
+			func() {
+				c.Once(background, "a", 0, job, tenure.WithSchedule("@daily"), tenure.WithStartWait(time.Hour))
+			},
+		} {
+			blocker, want := lock(t, c, "a"), time.Duration(i+1)*time.Second
+			time.AfterFunc(want, func() { blocker.Unlock() })
+			if call(); waited != want {
+				t.Errorf("got %v, want %v", waited, want)
+			}
 		}
 	})
 }
