@@ -10,6 +10,7 @@ import {
 } from "./arguments.js";
 import type { Backend } from "./backend.js";
 import { type Block, demandBlock, runBlock } from "./blocks.js";
+import { now } from "./clock.js";
 import { campaign, followLeaders } from "./election.js";
 import type { Holder } from "./errors.js";
 import { type Grant, parseHandle, toWatchedGrant } from "./grant.js";
@@ -99,9 +100,11 @@ export class Tenure implements AsyncDisposable {
   async resume(handle: string, options: Pick<LockOptions, "signal" | "atMost"> = {}): Promise<Grant> {
     const { names, lease } = parseHandle(handle);
     const claim = toClaim(names, options, "o-");
+    const calledAt = now();
     const holding = await this.#work.call([options.signal], (controller) =>
       this.#work.backend.resume(claim, lease, controller),
     );
+    holding.waitedMs = now() - calledAt;
     return toWatchedGrant(this.#work.track(holding));
   }
 

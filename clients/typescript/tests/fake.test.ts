@@ -114,3 +114,12 @@ testBoth("runs of a period have one scheduled time, and those of an interval hav
   assert.deepEqual(await once("dated", "0 0 29 2 *"), first);
   assert.deepEqual(await once("undated", 600_000), { ran: true, value: undefined });
 });
+
+testBoth("each kind of grant tells how long its call has waited", async (locks) => {
+  const calledAt = performance.now();
+  const grants = [await locks.resume(await (await locks.lock("timed/lock")).handOver())];
+  await locks.once("timed/job", 600_000, (grant) => grants.push(grant));
+  await locks.lead("timed/leader", (grant) => grants.push(grant));
+  const areInRange = grants.map(({ waited }) => waited > 0 && waited < performance.now() - calledAt);
+  assert.deepEqual(areInRange, [true, true, true]);
+});
