@@ -39,7 +39,7 @@ async function install(): Promise<void> {
   await execute("npm", ["pack", copy]);
   await execute("npm", ["install", "--offline", "--no-audit", `./tenure-${manifest.version}.tgz`]);
   assert.deepEqual(readdirSync(join(cwd, "node_modules")), [".package-lock.json", "tenure"]);
-  for (const name of ["@types", "@nestjs", "express"])
+  for (const name of ["@types", "@nestjs", "@opentelemetry", "express", "node-sqlite3-wasm"])
     symlinkSync(join(packages, name), join(cwd, "node_modules", name));
 }
 
@@ -66,6 +66,14 @@ test("examples of the page run", async (t) => {
   assert.equal(await readLine(), "scheduling");
   child.kill("SIGTERM");
   assert.deepEqual([(await exit).code, (await server.view("scheduler")).holders], [0, []]);
+});
+
+test("example rejects a late write", async () => {
+  assert.equal(await node("fencing.mjs"), "true\nfalse\n");
+});
+
+test("example ends the span of a wait at the grant, or with an error", async () => {
+  assert.equal(await node("spans.mjs"), "tenure.wait traced UNSET\ntenure.wait traced ERROR\n");
 });
 
 test("types are complete, resolve in node10, and allow stubs", async () => {
