@@ -7,7 +7,8 @@ import type { RemoteBackend } from "./remote.js";
 import { LockRequest } from "./request.js";
 import { retryDelayMs } from "./servers.js";
 import type { Session } from "./session.js";
-import { after, type Cancel, CLEANUP_MAX_MS, pause, within } from "./waiting.js";
+import type { Cancel, OwnSignal } from "./signals.js";
+import { after, CLEANUP_MAX_MS, pause, within } from "./waiting.js";
 import { calls, type Granted, HOLD_MS, type Rejection, type Reply, toError } from "./wire.js";
 
 /** After the end of a wait: for what is in flight. */
@@ -25,7 +26,7 @@ export class Acquisition {
   readonly #backend: RemoteBackend;
   readonly #claim: Claim;
   readonly #nesting: Nesting;
-  readonly #controller: AbortController;
+  readonly #signal: OwnSignal;
   readonly #waitUntil: number;
   #request: LockRequest | undefined;
   /** Set once it has been in the queue. */
@@ -33,17 +34,17 @@ export class Acquisition {
   #cycleSeenAt: number | undefined;
   #cancelTimer: Cancel | undefined;
 
-  constructor(backend: RemoteBackend, claim: Claim, nesting: Nesting, controller: AbortController) {
+  constructor(backend: RemoteBackend, claim: Claim, nesting: Nesting, signal: OwnSignal) {
     const { note = backend.settings.note, lockDelay = backend.settings.lockDelay } = claim;
     this.#backend = backend;
     this.#claim = { ...claim, note, lockDelay };
     this.#nesting = nesting;
-    this.#controller = controller;
+    this.#signal = signal;
     this.#waitUntil = now() + claim.wait;
   }
 
   async run(): Promise<Holding> {
-    const { signal } = this.#controller;
+    const signal = this.#signal;
     const { wait, ownerPrefix } = this.#claim;
     this.#limit(wait > 0 ? wait + ALLOWANCE_MS : this.#backend.settings.connectTimeout);
     try {
@@ -66,7 +67,7 @@ export class Acquisition {
     this.#cancelTimer = after(limitMs, () => {
       const isBehindOthers = this.#request?.isUnsent && this.#isServedSince(startedAt);
       if (this.#claim.wait === 0 && isBehindOthers) this.#limit(limitMs);
-      else this.#controller.abort(TIME_IS_OVER);
+      else this.#signal.abort(TIME_IS_OVER);
     });
   }
 
@@ -86,7 +87,7 @@ export class Acquisition {
     try {
       const reply = await this.#awaitResult(session, request);
       if (reply?.kind === "done") {
-        while (!session.check() && !session.ending) await request.news.take(Infinity, this.#controller.signal);
+        while (!session.check() && !session.ending) await request.news.take(Infinity, this.#signal);
         holding = session.admit(reply.body, this.#claim);
       } else if (reply) {
         session.noteRejection(reply.rejection);
@@ -101,14 +102,14 @@ export class Acquisition {
 
   /** Only a caller that gives up waits for it. Otherwise the server ends the wait by itself. */
   async #cancel(session: Session, { id, names }: LockRequest): Promise<void> {
-    const { aborted, reason } = this.#controller.signal;
+    const { aborted, reason } = this.#signal;
     const cancelled = session.cancel(id, names);
     if (aborted && reason !== TIME_IS_OVER) await within(CLEANUP_MAX_MS, cancelled);
   }
 
   /** Returns nothing if the session has ended, and `waiting` only after the end of the caller's wait. */
   async #awaitResult(session: Session, request: LockRequest): Promise<Reply<Granted> | undefined> {
-    const { signal } = this.#controller;
+    const signal = this.#signal;
     for (let isQueued = false; !session.ending; isQueued = true) {
       const isHeldBack = isQueued && !session.news.isSupported;
       if (!isHeldBack) session.dispatcher.submit(request);
@@ -126,7 +127,7 @@ export class Acquisition {
 
   /** Waits at an older server, with a request of its own. */
   async #hold(session: Session, request: LockRequest): Promise<Reply<Granted> | undefined> {
-    const { signal } = this.#controller;
+    const signal = this.#signal;
     for (let failures = 0; !session.ending; failures++) {
       const holdMs = Math.min(Math.max(Math.ceil(this.#leftMs), 1), HOLD_MS);
       const outcome = await session.servers.send(calls.acquire(session.opened, request.beginAttempt(), holdMs), signal);

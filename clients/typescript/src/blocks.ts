@@ -3,7 +3,8 @@ import { types } from "node:util";
 import { demand } from "./arguments.js";
 import { type Grant, PublicGrant, releaseAfterWork } from "./grant.js";
 import type { Holding } from "./holding.js";
-import { CLEANUP_MAX_MS, inForeground, onAbort } from "./waiting.js";
+import { onAbort } from "./signals.js";
+import { CLEANUP_MAX_MS, inForeground } from "./waiting.js";
 
 /** Work under a lock. It must stop when the signal of the grant is aborted. */
 export type Block<T> = (grant: Grant) => T | PromiseLike<T>;

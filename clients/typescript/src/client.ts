@@ -101,8 +101,8 @@ export class Tenure implements AsyncDisposable {
     const { names, lease } = parseHandle(handle);
     const claim = toClaim(names, options, "o-");
     const calledAt = now();
-    const holding = await this.#work.call([options.signal], (controller) =>
-      this.#work.backend.resume(claim, lease, controller),
+    const holding = await this.#work.call([options.signal], (signal) =>
+      this.#work.backend.resume(claim, lease, signal),
     );
     holding.waitedMs = now() - calledAt;
     return toWatchedGrant(this.#work.track(holding));
@@ -142,7 +142,7 @@ export class Tenure implements AsyncDisposable {
   async holders(name: string, { signal }: ReadOptions = {}): Promise<Holder[]> {
     demandName(name);
     demandSignal(signal, "signal");
-    return (await this.#work.call([signal], (controller) => this.#work.backend.view(name, controller))).holders;
+    return (await this.#work.call([signal], (signal) => this.#work.backend.view(name, signal))).holders;
   }
 
   /** The present leader, whose `note` is the value that it announces. */

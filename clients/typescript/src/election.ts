@@ -8,7 +8,7 @@ import type { Work } from "./work.js";
 export async function campaign(work: Work, name: string, block: Block<unknown>, options: LockOptions): Promise<void> {
   try {
     for (let terms = 0; await serveTerm(work, name, block, options); terms++) {
-      await work.call([options.signal], ({ signal }) => pause(backoffMs(terms), signal));
+      await work.call([options.signal], (signal) => pause(backoffMs(terms), signal));
     }
   } catch (error) {
     if (!options.signal?.aborted && !work.isClosed) throw error;
@@ -43,13 +43,13 @@ export async function* followLeaders(
   let failures = 0;
   for (;;) {
     try {
-      if (failures > 0) await work.call([signal], ({ signal }) => pause(backoffMs(failures - 1), signal));
-      const { holders, cursor } = await work.call([signal], (controller) => work.backend.view(name, controller));
+      if (failures > 0) await work.call([signal], (signal) => pause(backoffMs(failures - 1), signal));
+      const { holders, cursor } = await work.call([signal], (signal) => work.backend.view(name, signal));
       failures = 0;
       const leader = holders[0] ?? null;
       if (last === undefined || leader?.token !== last?.token || leader?.note !== last?.note) yield leader;
       last = leader;
-      await work.call([signal], (controller) => work.backend.waitForChange(name, cursor, controller));
+      await work.call([signal], (signal) => work.backend.waitForChange(name, cursor, signal));
     } catch (error) {
       if (signal?.aborted || work.isClosed) return;
       if (!(error instanceof UnavailableError)) throw error;

@@ -2,7 +2,8 @@ import type { Claim } from "./arguments.js";
 import { now } from "./clock.js";
 import { LockLostError, OutcomeUnknownError, type Problem, StopRequestedError, TenureError } from "./errors.js";
 import type { Settings } from "./settings.js";
-import { after, type Cancel, inForeground, within } from "./waiting.js";
+import type { Cancel } from "./signals.js";
+import { after, inForeground, within } from "./waiting.js";
 import {
   type Granted,
   type LockToken,

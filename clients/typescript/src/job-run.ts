@@ -9,7 +9,8 @@ import { toRequestId } from "./request.js";
 import { retryDelayMs } from "./servers.js";
 import type { Session } from "./session.js";
 import type { Settings } from "./settings.js";
-import { after, type Cancel, CLEANUP_MAX_MS, inForeground, pause, within } from "./waiting.js";
+import type { Cancel, OwnSignal } from "./signals.js";
+import { after, CLEANUP_MAX_MS, inForeground, pause, within } from "./waiting.js";
 import {
   type Call,
   calls,
@@ -34,7 +35,7 @@ export class JobRun implements Issuer {
   readonly #backend: RemoteBackend;
   readonly #claim: Claim;
   readonly #job: Job;
-  readonly #controller: AbortController;
+  readonly #signal: OwnSignal;
   #markEnded = () => {};
   #opener: SessionOpener | undefined;
   /** The start that has begun a run, or may have. It needs a finish. */
@@ -47,13 +48,13 @@ export class JobRun implements Issuer {
   /** The end of `startWait`, if the server does not enforce it. */
   #waitUntil = Infinity;
 
-  constructor(backend: RemoteBackend, claim: Claim, job: Job, controller: AbortController) {
+  constructor(backend: RemoteBackend, claim: Claim, job: Job, signal: OwnSignal) {
     this.settings = backend.settings;
     this.ended = new Promise((resolve) => (this.#markEnded = resolve));
     this.#backend = backend;
     this.#claim = claim;
     this.#job = job;
-    this.#controller = controller;
+    this.#signal = signal;
   }
 
   /** Throws `LockHeldError` for a skipped start. Returns nothing if a lock with a delay must replace the job. */
@@ -77,7 +78,7 @@ export class JobRun implements Issuer {
       this.#cancelLimit?.();
       if (!holding) {
         const ended = this.#end();
-        await within(Infinity, ended, this.#controller.signal).catch(() => within(CLEANUP_MAX_MS, ended));
+        await within(Infinity, ended, this.#signal).catch(() => within(CLEANUP_MAX_MS, ended));
       }
     }
   }
@@ -145,7 +146,7 @@ export class JobRun implements Issuer {
   }
 
   async #start(opener: SessionOpener, nesting: Nesting): Promise<Holding | undefined> {
-    const { signal } = this.#controller;
+    const signal = this.#signal;
     let continuation: string | undefined;
     for (let round = 0; ; round++) {
       const session = await opener
@@ -205,7 +206,7 @@ export class JobRun implements Issuer {
 
   /** Repeats a request until Tenure replies. A start stays pending if the outcome of any attempt is unknown. */
   async #send<T>(call: Call<T>, start?: RunId): Promise<Reply<T>> {
-    const { signal } = this.#controller;
+    const signal = this.#signal;
     const { servers } = this.#backend;
     for (let failures = 0; ; failures++) {
       signal.throwIfAborted();
@@ -250,9 +251,7 @@ export class JobRun implements Issuer {
 
   #limitAfter(pauseMs: number): void {
     this.#cancelLimit?.();
-    this.#cancelLimit = after(pauseMs + this.settings.connectTimeout, () =>
-      this.#controller.abort(this.#explainTimeout()),
-    );
+    this.#cancelLimit = after(pauseMs + this.settings.connectTimeout, () => this.#signal.abort(this.#explainTimeout()));
   }
 
   #explainTimeout(): Error {

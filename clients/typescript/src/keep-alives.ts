@@ -1,6 +1,7 @@
 import { now } from "./clock.js";
 import { retryDelayMs, type Servers } from "./servers.js";
-import { after, type Cancel } from "./waiting.js";
+import type { Cancel } from "./signals.js";
+import { after } from "./waiting.js";
 import { calls, type Opened, type Outcome, type Renewed } from "./wire.js";
 
 const LATE_MS = 1000;

@@ -3,6 +3,7 @@ import type { Backend } from "./backend.js";
 import { type Holder, LockLostError } from "./errors.js";
 import { Holding, type Issuer, type Nesting } from "./holding.js";
 import type { Settings } from "./settings.js";
+import type { OwnSignal, Signal } from "./signals.js";
 import { after, Mailbox } from "./waiting.js";
 import { type Granted, type Reply, toError, tokensOf, type View } from "./wire.js";
 
@@ -32,7 +33,7 @@ export class MemoryBackend implements Backend, Issuer {
     return this.#entriesOf(name).flatMap(({ holding }) => holding ?? []);
   }
 
-  acquire(claim: Claim, _: Nesting, { signal }: AbortController): Promise<Holding> {
+  acquire(claim: Claim, _: Nesting, signal: OwnSignal): Promise<Holding> {
     return claim.job ? this.#startJob(claim, claim.job, signal) : this.#enqueue(claim, signal);
   }
 
@@ -47,7 +48,7 @@ export class MemoryBackend implements Backend, Issuer {
     return { holders: this.#holdersOf(name), cursor: String(this.#revision) };
   }
 
-  async waitForChange(_: string, cursor: string, { signal }: AbortController): Promise<void> {
+  async waitForChange(_: string, cursor: string, signal: OwnSignal): Promise<void> {
     if (cursor !== String(this.#revision)) return;
     const mailbox = new Mailbox<true>();
     this.#watchers.add(mailbox);
@@ -71,7 +72,7 @@ export class MemoryBackend implements Backend, Issuer {
     return { kind: "done", body: this.#add((this.#entries.get(lease) as Entry).claim).granted };
   }
 
-  async #enqueue(claim: Claim, signal: AbortSignal): Promise<Holding> {
+  async #enqueue(claim: Claim, signal: Signal): Promise<Holding> {
     const mailbox = new Mailbox<Holding>();
     this.#waiters.set(claim, mailbox);
     this.#serve();
@@ -94,7 +95,7 @@ export class MemoryBackend implements Backend, Issuer {
   }
 
   /** There is no calendar, so the period of a cron expression begins with its first run, and never ends. */
-  async #startJob(claim: Claim, job: Job, signal: AbortSignal): Promise<Holding> {
+  async #startJob(claim: Claim, job: Job, signal: Signal): Promise<Holding> {
     const [name] = claim.names;
     const last = this.#periods.get(name);
     const outcome = last?.holding.runEnd?.outcome;
@@ -116,7 +117,7 @@ export class MemoryBackend implements Backend, Issuer {
   }
 
   /** After a grant, the job counts as waiting until the caller has recorded its period. */
-  async #enqueueJob(claim: Claim, { startWait = 0 }: Job, signal: AbortSignal): Promise<Holding> {
+  async #enqueueJob(claim: Claim, { startWait = 0 }: Job, signal: Signal): Promise<Holding> {
     const [name] = claim.names;
     this.#waitingJobs.add(name);
     try {

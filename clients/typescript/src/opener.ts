@@ -3,13 +3,14 @@ import { RequestError, UnavailableError } from "./errors.js";
 import { retryDelayMs, type Servers } from "./servers.js";
 import { Session } from "./session.js";
 import type { Settings } from "./settings.js";
+import type { Signal } from "./signals.js";
 import { detach, Mailbox, pause } from "./waiting.js";
 import { calls, type Failure, toError } from "./wire.js";
 
 /** How often each address is tried before a client that has never seen Tenure takes its settings for wrong. */
 const FIRST_ROUNDS_MAX = 3;
 
-type Caller = { signal: AbortSignal; isCampaign: boolean };
+type Caller = { signal: Signal; isCampaign: boolean };
 /** Each caller makes its own error, which then has the caller's stack. */
 type Opening = Session | (() => Error);
 

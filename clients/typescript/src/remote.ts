@@ -11,6 +11,7 @@ import { toRequestId } from "./request.js";
 import { retryDelayMs, Servers } from "./servers.js";
 import type { Session } from "./session.js";
 import type { Settings } from "./settings.js";
+import type { OwnSignal, Signal } from "./signals.js";
 import { after, CLEANUP_MAX_MS, pause, within } from "./waiting.js";
 import { type Call, calls, type Outcome, type Reply, toError, type View } from "./wire.js";
 
@@ -28,16 +29,16 @@ export class RemoteBackend implements Backend {
     this.opener = new SessionOpener(this.servers, settings);
   }
 
-  acquire(claim: Claim, nesting: Nesting, controller: AbortController): Promise<Holding> {
-    if (claim.job) return this.#startJob(claim, claim.job, nesting, controller);
-    return new Acquisition(this, claim, nesting, controller).run();
+  acquire(claim: Claim, nesting: Nesting, signal: OwnSignal): Promise<Holding> {
+    if (claim.job) return this.#startJob(claim, claim.job, nesting, signal);
+    return new Acquisition(this, claim, nesting, signal).run();
   }
 
-  resume(claim: Claim, lease: string, controller: AbortController): Promise<Holding> {
+  resume(claim: Claim, lease: string, signal: OwnSignal): Promise<Holding> {
     const [name] = claim.names;
     const giveUp = (cause: Error) =>
       new OutcomeUnknownError("unknown", `${name} may be lost: ${cause.message}`, { cause });
-    return this.#limit(controller, giveUp, async (signal) => {
+    return this.#limit(signal, giveUp, async () => {
       for (let round = 0; ; round++) {
         const session = await this.opener.open({ signal, isCampaign: false });
         const holding = await this.#resumeIn(session, claim, lease, signal);
@@ -47,16 +48,16 @@ export class RemoteBackend implements Backend {
     });
   }
 
-  async view(name: string, controller: AbortController): Promise<View> {
+  async view(name: string, signal: OwnSignal): Promise<View> {
     const giveUp = (cause: Error) =>
       new UnavailableError("unavailable", `no server is available: ${cause.message}`, { cause });
     const call = calls.view(this.settings.prefix.add(name));
-    const reply = await this.#limit(controller, giveUp, (signal) => this.#repeat(call, signal));
+    const reply = await this.#limit(signal, giveUp, () => this.#repeat(call, signal));
     if (reply.kind === "rejected") throw toError(reply.rejection);
     return reply.body;
   }
 
-  async waitForChange(name: string, cursor: string, { signal }: AbortController): Promise<void> {
+  async waitForChange(name: string, cursor: string, signal: OwnSignal): Promise<void> {
     const outcome = await this.servers.send(calls.changes(this.settings.prefix.add(name), cursor), signal);
     // The next view reports a lasting error. The short pause bounds the requests for a busy prefix.
     await pause(outcome.kind === "done" ? 20 : 1000, signal);
@@ -81,25 +82,25 @@ export class RemoteBackend implements Backend {
   }
 
   /** One attempt. Unless it is held back, it needs room in the pool. Rejects with the reason of the signal. */
-  async attempt<T>(call: Call<T>, signal: AbortSignal): Promise<Outcome<T>> {
+  async attempt<T>(call: Call<T>, signal: Signal): Promise<Outcome<T>> {
     const send = async () => (signal.aborted ? undefined : this.servers.send(call, signal));
     const outcome = await within(Infinity, call.holdMs ? send() : this.#pool.run("acquire", send), signal);
     if (!outcome) throw signal.reason;
     return outcome;
   }
 
-  async #startJob(claim: Claim, job: Job, nesting: Nesting, controller: AbortController): Promise<Holding> {
-    const run = new JobRun(this, claim, job, controller);
+  async #startJob(claim: Claim, job: Job, nesting: Nesting, signal: OwnSignal): Promise<Holding> {
+    const run = new JobRun(this, claim, job, signal);
     this.#runs.add(run);
     void run.ended.then(() => this.#runs.delete(run));
     const holding = await run.begin(nesting);
     if (holding) return holding;
-    controller.signal.throwIfAborted();
-    return await new Acquisition(this, { ...claim, atLeast: dueAfterMs(job) }, nesting, controller).run();
+    signal.throwIfAborted();
+    return await new Acquisition(this, { ...claim, atLeast: dueAfterMs(job) }, nesting, signal).run();
   }
 
   /** Returns nothing if the session had ended, which does not use up the handle. */
-  async #resumeIn(session: Session, claim: Claim, lease: string, signal: AbortSignal): Promise<Holding | undefined> {
+  async #resumeIn(session: Session, claim: Claim, lease: string, signal: Signal): Promise<Holding | undefined> {
     const [name] = claim.names;
     const request_id = toRequestId(session.nextNumber());
     try {
@@ -120,21 +121,17 @@ export class RemoteBackend implements Backend {
     }
   }
 
-  async #limit<T>(
-    controller: AbortController,
-    giveUp: (cause: Error) => Error,
-    work: (signal: AbortSignal) => Promise<T>,
-  ): Promise<T> {
-    const expire = () => controller.abort(giveUp(this.servers.causeOfTimeout));
+  async #limit<T>(signal: OwnSignal, giveUp: (cause: Error) => Error, work: () => Promise<T>): Promise<T> {
+    const expire = () => signal.abort(giveUp(this.servers.causeOfTimeout));
     const cancel = after(this.settings.connectTimeout, expire);
     try {
-      return await work(controller.signal);
+      return await work();
     } finally {
       cancel();
     }
   }
 
-  async #repeat<T>(call: Call<T>, signal: AbortSignal): Promise<Reply<T>> {
+  async #repeat<T>(call: Call<T>, signal: Signal): Promise<Reply<T>> {
     for (let failures = 0; ; failures++) {
       const outcome = await this.attempt(call, signal);
       if (outcome.kind !== "failed") return outcome;

@@ -5,7 +5,8 @@ import type { Socket } from "node:net";
 import type { ConnectionOptions, TLSSocket } from "node:tls";
 import { proxyHeaders, TunnelAgent } from "./proxy.js";
 import type { Address } from "./settings.js";
-import { after, type Cancel, onAbort } from "./waiting.js";
+import { type Cancel, onAbort, type Signal } from "./signals.js";
+import { after } from "./waiting.js";
 import type { Call, Failure, HttpResponse } from "./wire.js";
 
 const RESPONSE_MAX_MS = 5500;
@@ -30,7 +31,7 @@ export class Route {
   }
 
   /** Never rejects. */
-  async exchange(call: Call<unknown>, envelope: Envelope, signal?: AbortSignal): Promise<HttpResponse | Failure> {
+  async exchange(call: Call<unknown>, envelope: Envelope, signal?: Signal): Promise<HttpResponse | Failure> {
     const { holdMs = 0, body } = call;
     let request: http.ClientRequest | undefined;
     let cancels: Cancel[] = [];

@@ -3,6 +3,7 @@ import { Credentials } from "./credentials.js";
 import { ExtraHeaders } from "./headers.js";
 import { Route } from "./route.js";
 import { type Access, type Address, isTransferable, type Warn } from "./settings.js";
+import type { Signal } from "./signals.js";
 import {
   type Call,
   type Failure,
@@ -68,7 +69,7 @@ export class Servers {
   }
 
   /** One attempt. Never rejects. */
-  async send<T>(call: Call<T>, signal?: AbortSignal): Promise<Outcome<T>> {
+  async send<T>(call: Call<T>, signal?: Signal): Promise<Outcome<T>> {
     const extra = await this.#headers.read();
     if (!extra)
       return { kind: "failed", error: new Error("the function for headers has failed"), mayBeExecuted: false };

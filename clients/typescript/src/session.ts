@@ -12,8 +12,9 @@ import { Pool, type RequestKind } from "./pool.js";
 import type { LockRequest } from "./request.js";
 import { retryDelayMs, type Servers } from "./servers.js";
 import type { Settings } from "./settings.js";
+import type { Cancel, Signal } from "./signals.js";
 import { receiveReports, ThreadTask } from "./thread.js";
-import { after, type Cancel, detach, hasForegroundWork, inForeground, pause, within } from "./waiting.js";
+import { after, detach, hasForegroundWork, inForeground, pause, within } from "./waiting.js";
 import {
   type Call,
   calls,
@@ -106,7 +107,7 @@ export class Session implements Issuer {
   }
 
   /** Also resolves if the session has ended. After an outage, a grant can arrive before the first renewal. */
-  async awaitValidity(signal: AbortSignal): Promise<void> {
+  async awaitValidity(signal: Signal): Promise<void> {
     for (let round = 0; !this.check() && !this.ending; round++) await pause(backoffMs(round), signal);
   }
 

@@ -5,8 +5,9 @@ import { type MessagePort, workerData } from "node:worker_threads";
 import { backoffMs, now } from "./clock.js";
 import { KeepAlives } from "./keep-alives.js";
 import { Servers } from "./servers.js";
+import type { Cancel } from "./signals.js";
 import type { Order, Release, Report } from "./thread.js";
-import { after, type Cancel, inForeground } from "./waiting.js";
+import { after, inForeground } from "./waiting.js";
 import { calls, type Opened } from "./wire.js";
 
 const BLOCKED_WARNING_MS = 60_000;

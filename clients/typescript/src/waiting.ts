@@ -1,8 +1,9 @@
-/** Timers and signals. They come from `node:timers`, so that the fake timers of a caller's tests do not stop them. */
+/** Timers. They come from `node:timers`, so that the fake timers of a caller's tests do not stop them. */
 
 import { AsyncResource } from "node:async_hooks";
 import timers from "node:timers";
 import { scheduler } from "node:timers/promises";
+import { type Cancel, onAbort, type Signal } from "./signals.js";
 
 const { setTimeout, clearTimeout, setInterval, clearInterval, setImmediate } = timers;
 
@@ -11,8 +12,6 @@ const TIMER_MAX_MS = 2 ** 31 - 1;
 
 /** A call that its caller has stopped still waits so long for the server: the process may exit or be frozen next. */
 export const CLEANUP_MAX_MS = 250;
-
-export type Cancel = () => void;
 
 /**
  * A timer that does not keep the process alive. It lets the event loop read its sockets first: after a blocked loop,
@@ -40,12 +39,12 @@ export function endOfTurn(): Promise<void> {
 }
 
 /** Rejects with the reason of the signal. */
-export async function pause(delayMs: number, signal?: AbortSignal): Promise<void> {
+export async function pause(delayMs: number, signal?: Signal): Promise<void> {
   await within(delayMs, new Promise(() => {}), signal);
 }
 
 /** The result of the work, or nothing after the limit. Rejects with the reason of the signal. The work goes on. */
-export async function within<T>(limitMs: number, work: Promise<T>, signal?: AbortSignal): Promise<T | undefined> {
+export async function within<T>(limitMs: number, work: Promise<T>, signal?: Signal): Promise<T | undefined> {
   let cancels: Cancel[] = [];
   try {
     return await new Promise<T | undefined>((resolve, reject) => {
@@ -68,7 +67,7 @@ export class Mailbox<T> {
   }
 
   /** Returns nothing after the limit. */
-  async take(limitMs: number, signal?: AbortSignal): Promise<T | undefined> {
+  async take(limitMs: number, signal?: Signal): Promise<T | undefined> {
     if (this.#message === undefined) await within(limitMs, new Promise<void>((wake) => (this.#wake = wake)), signal);
     const message = this.#message;
     this.#message = undefined;
@@ -105,37 +104,4 @@ const rootContext = new RootContext("tenure");
 /** Starts lasting work outside the caller's asynchronous context, whose trace it would otherwise extend for ever. */
 export function detach<T>(start: () => T): T {
   return rootContext.runInAsyncScope(start);
-}
-
-const subscribers = new WeakMap<AbortSignal, Set<(reason: unknown) => void>>();
-
-/** Calls a function when a signal is aborted. All subscribers share one listener, because Node warns of more than ten. */
-export function onAbort(signal: AbortSignal | undefined, subscriber: (reason: unknown) => void): Cancel {
-  if (signal?.aborted) subscriber(signal.reason);
-  if (!signal || signal.aborted) return () => {};
-  const all = subscribers.get(signal) ?? new Set();
-  if (all.size === 0) signal.addEventListener("abort", notifySubscribers);
-  subscribers.set(signal, all.add(subscriber));
-  return () => {
-    if (all.delete(subscriber) && all.size === 0) signal.removeEventListener("abort", notifySubscribers);
-  };
-}
-
-function notifySubscribers(this: AbortSignal): void {
-  for (const subscriber of subscribers.get(this) ?? []) subscriber(this.reason);
-}
-
-/** Runs work with a controller that follows all signals. `AbortSignal.any` leaks memory on lasting signals in Node 20. */
-export async function following<T>(
-  signals: (AbortSignal | undefined)[],
-  work: (controller: AbortController) => Promise<T>,
-): Promise<T> {
-  const controller = new AbortController();
-  const cancels = signals.map((signal) => onAbort(signal, (reason) => controller.abort(reason)));
-  try {
-    controller.signal.throwIfAborted();
-    return await work(controller);
-  } finally {
-    for (const cancel of cancels) cancel();
-  }
 }

@@ -5,7 +5,8 @@ import { now } from "./clock.js";
 import { ClientClosedError, DeadlockError, LockHeldError, StopRequestedError, TenureError } from "./errors.js";
 import { PublicGrant } from "./grant.js";
 import type { Holding, Nesting } from "./holding.js";
-import { after, type Cancel, following, inForeground, pause, within } from "./waiting.js";
+import { type Cancel, following, OwnSignal } from "./signals.js";
+import { after, inForeground, pause, within } from "./waiting.js";
 
 const OWN_LOCK_WARNING_MS = 5000;
 const END_MAX_MS = 5000;
@@ -16,7 +17,7 @@ export class Work {
   readonly #holdings = new Set<Holding>();
   /** The latest grant of each name, until a caller has been warned of waiting for it. */
   readonly #byName = new Map<string, Holding>();
-  readonly #closed = new AbortController();
+  readonly #closed = new OwnSignal();
   /** Resolves when all grants are released and the session has ended. */
   #ended: Promise<unknown> | undefined;
   readonly #abandoned = new AbortController();
@@ -26,13 +27,13 @@ export class Work {
   }
 
   get isClosed(): boolean {
-    return this.#closed.signal.aborted;
+    return this.#closed.aborted;
   }
 
   /** Runs a call that keeps the process alive, and that these signals and `close` abort. */
-  async call<T>(signals: (AbortSignal | undefined)[], run: (controller: AbortController) => Promise<T>): Promise<T> {
+  async call<T>(signals: (AbortSignal | undefined)[], run: (signal: OwnSignal) => Promise<T>): Promise<T> {
     try {
-      return await inForeground(following([this.#closed.signal, ...signals], run));
+      return await inForeground(following([this.#closed, ...signals], run));
     } catch (error) {
       if (signals.some((signal) => signal?.reason === error)) throw error;
       if (error instanceof ClientClosedError) throw new ClientClosedError(error.code, error.message);
@@ -47,17 +48,17 @@ export class Work {
     if (job) claim.job = job;
     const { outers, isExplicit } = findNesting(options);
     const calledAt = now();
-    return await this.call([options.signal, options.waitSignal], async (controller) => {
+    return await this.call([options.signal, options.waitSignal], async (signal) => {
       const own = outers.filter((outer) => this.#holdings.has(outer));
       const blocker = own.find((outer) => outer.isValid && sharedName(outer, claim));
       if (blocker) {
         // Until then, the callers have not begun to await this call.
-        await pause(0, controller.signal);
+        await pause(0, signal);
         if (isExplicit || isAwaitedBy(blocker)) throw this.#deadlockWith(blocker, claim);
       }
       const cancelWarning = this.#warnOfOwnLock(claim, blocker);
       try {
-        const holding = await this.backend.acquire(claim, { outers: blocker ? [] : own, isExplicit }, controller);
+        const holding = await this.backend.acquire(claim, { outers: blocker ? [] : own, isExplicit }, signal);
         holding.waitedMs = now() - calledAt;
         holding.nestIn(outers.filter((outer) => !sharedName(outer, claim)));
         return this.track(holding);
@@ -81,7 +82,7 @@ export class Work {
   track(holding: Holding): Holding {
     if (this.isClosed) {
       holding.release().catch(() => {});
-      throw this.#closed.signal.reason;
+      throw this.#closed.reason;
     }
     this.#holdings.add(holding);
     for (const { name } of holding.locks) this.#byName.set(name, holding);
@@ -99,7 +100,7 @@ export class Work {
     this.#ended ??= this.#endAfterReleases();
     for (const holding of this.#holdings) holding.notify(new StopRequestedError(holding.name, { reason: "closed" }));
     const done = (own.length > 0 ? allFinished(others) : this.#ended).then(() => true);
-    const waiting = following([signal, this.#abandoned.signal], ({ signal }) => within(limitMs, done, signal));
+    const waiting = following([signal, this.#abandoned.signal], (signal) => within(limitMs, done, signal));
     if (!(await inForeground(waiting).catch(() => false))) this.#abandon();
   }
 
