@@ -44,6 +44,7 @@ mod row;
 mod seconds;
 mod service;
 mod session;
+mod session_release;
 mod session_wait;
 mod timeline;
 mod versions;
@@ -98,6 +99,7 @@ pub use session::{
     EndSessionRequest, HeldGrant, KeepAliveRequest, KeptAlive, OpenSessionRequest, SessionEndName,
     SessionEnded, SessionOpened, SessionView, Sessions, SessionsQuery,
 };
+pub use session_release::{ReleaseResult, ReleaseResults, SessionReleaseRequest};
 pub use session_wait::{
     AcquireResult, AcquireResults, ChangedWait, RawSessionAcquireRequest, SessionAcquireRequest,
     SessionStart, SessionUpdates, SessionWaitRequest,

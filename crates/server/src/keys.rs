@@ -200,7 +200,6 @@ impl Keys {
     }
 
     /// Whether the key has a `requests_per_second`.
-    #[cfg(feature = "redis-port")]
     pub(crate) fn has_rate(&self, key: &KeyName) -> bool {
         self.0.table.load().rates.contains_key(key)
     }

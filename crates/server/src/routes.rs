@@ -92,6 +92,7 @@ routes! {
     "/v1/incidents" { GET inspection::incidents as Inspection }
 
     "/v1/sessions/{id}/acquire" { POST sessions::acquire_in_session }
+    "/v1/sessions/{id}/release" { POST sessions::release_in_session as Essential }
     "/v1/sessions/{id}/wait" { POST sessions::wait_in_session as SessionWait }
     "/v1/sessions/{id}/keepalive" { POST sessions::keep_alive as Essential }
     "/v1/sessions/{id}/events" { GET sessions::events as SessionWait }

@@ -72,7 +72,7 @@ pub use messages::{INTERNAL_TOPIC_PREFIX, Listener, Messages};
 pub use reply::{Outcome, Reply};
 pub use requests::{
     AcquireOutcome, HOLD_MAX, NamedGrant, NamedValue, NewTtl, ReleaseOnDrop, SessionEvent,
-    duration_within, visible_prefixes,
+    SlowEntries, duration_within, visible_prefixes,
 };
 pub use resources::{Actor, ResourceView, ResourcesPage, ResourcesView, resource_changed};
 pub use service::Service;

@@ -6,6 +6,7 @@
 mod acquire;
 mod by_name;
 mod consumers;
+mod entries;
 mod fields;
 mod folders;
 mod grants;
@@ -15,6 +16,7 @@ mod operator;
 mod queue;
 mod resources;
 mod session_acquire;
+mod session_release;
 mod session_wait;
 mod sessions;
 mod tables;
@@ -23,6 +25,7 @@ mod tests;
 mod wait_chain;
 
 pub use by_name::{NamedGrant, NamedValue};
+pub use entries::SlowEntries;
 pub(crate) use fields::page_limit;
 pub use fields::{HOLD_MAX, duration_within, visible_prefixes};
 pub(crate) use folders::folder_of;

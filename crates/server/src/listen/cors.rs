@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header
 const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE, OPTIONS");
 const HEADERS: HeaderValue = HeaderValue::from_static(
     "authorization, content-type, idempotency-key, if-match, if-none-match, last-event-id, \
-     tenure-session, tenure-token, tenure-topic",
+     tenure-independent, tenure-session, tenure-token, tenure-topic",
 );
 const EXPOSED: HeaderValue = HeaderValue::from_static("etag, location, retry-after");
 const SECONDS_KEPT: HeaderValue = HeaderValue::from_static("600");

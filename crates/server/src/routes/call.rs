@@ -23,6 +23,7 @@ use crate::logging;
 use crate::request_kind::RequestKind;
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
+const TENURE_INDEPENDENT: &str = "tenure-independent";
 const TENURE_SESSION: &str = "tenure-session";
 const TENURE_TOKEN: &str = "tenure-token";
 
@@ -135,6 +136,14 @@ impl Call {
         let invalid = |_| Error::field(TENURE_TOKEN, BadReason::Syntax, "this is not a token");
         let text = header(&self.parts.headers, TENURE_TOKEN)?;
         text.map(|text| text.parse().map(Token::new).map_err(invalid)).transpose()
+    }
+
+    /// Whether the entries for each lock count as a request of their own. It is in a header, which earlier servers ignore.
+    pub(super) fn has_independent_entries(&self) -> Result<bool, Error> {
+        let invalid =
+            |_| Error::field(TENURE_INDEPENDENT, BadReason::Syntax, "it is `true` or `false`");
+        let text = header(&self.parts.headers, TENURE_INDEPENDENT)?;
+        text.map_or(Ok(false), |text| text.parse().map_err(invalid))
     }
 
     /// The request's id: in a field of its body or in the header `Idempotency-Key`, quoted or bare.

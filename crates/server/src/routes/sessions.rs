@@ -1,22 +1,24 @@
 //! Sessions: the liveness of clients, their waiters, and the notices of losses.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use axum::response::Response;
 use http::{HeaderValue, header};
 use tenure_api::{
-    AcquireResults, BadReason, EndSessionRequest, KeepAliveRequest, KeptAlive, LostEvent,
-    OpenSessionRequest, Problem, RawSessionAcquireRequest, SessionAcquireRequest, SessionEnded,
-    SessionEventsQuery, SessionStart, SessionUpdates, SessionView, SessionWaitRequest, Sessions,
-    SessionsQuery,
+    AcquireRequest, AcquireResults, BadReason, EndSessionRequest, KeepAliveRequest, KeptAlive,
+    LostEvent, OpenSessionRequest, Problem, RawSessionAcquireRequest, ReleaseResults,
+    SessionAcquireRequest, SessionEnded, SessionEventsQuery, SessionReleaseRequest, SessionStart,
+    SessionUpdates, SessionView, SessionWaitRequest, Sessions, SessionsQuery,
 };
-use tenure_core::{Change, Refusal, Role, SessionHandle, SessionId};
-use tenure_service::{Backend, Cursor, SessionEvent};
+use tenure_core::{Change, LockName, Refusal, Role, SessionHandle, SessionId};
+use tenure_service::{Backend, Cursor, SessionEvent, SlowEntries};
 
 use super::call::Call;
 use super::changes::start_cursor;
 use crate::body;
 use crate::error::Error;
+use crate::identity::{Identity, NotIdentified};
 use crate::stream::{self, EventSource, Events};
 
 /// Opens a session.
@@ -54,7 +56,10 @@ pub(super) async fn keep_alive(mut call: Call) -> Result<Response, Error> {
 /// Acquires locks for several callers of a session. Requests that must wait join their queues, in order.
 #[utoipa::path(
     post, path = "/v1/sessions/{id}/acquire", tag = "sessions",
-    params(("id" = String, Path, description = "The session")), request_body = SessionAcquireRequest,
+    params(("id" = String, Path, description = "The session"),
+        ("Tenure-Independent" = Option<bool>, Header,
+            description = "A slow lock does not delay the other results, and each lock counts in the key's rate")),
+    request_body = SessionAcquireRequest,
     responses((status = 200, body = AcquireResults), (status = "default", body = Problem))
 )]
 pub(super) async fn acquire_in_session(mut call: Call) -> Result<Response, Error> {
@@ -63,7 +68,54 @@ pub(super) async fn acquire_in_session(mut call: Call) -> Result<Response, Error
     let request: RawSessionAcquireRequest = call.read().await?;
     let session = own_session(&call, id, request.session)?;
     let requests = request.requests.into_iter().map(|entry| body::json(entry.get().as_bytes()));
-    call.ok(&call.app.service.acquire_each(&caller, session, requests).await?)
+    let is_independent = call.has_independent_entries()?;
+    let mut rate = (is_independent && call.app.keys.has_rate(&caller.name))
+        .then(|| RateOfEntries { call: &call, caller: &caller, charged: HashMap::new() });
+    let requests = requests.map(|request| match &mut rate {
+        Some(rate) => rate.admit(request?),
+        None => request,
+    });
+    let slow = if is_independent { SlowEntries::Report } else { SlowEntries::Await };
+    call.ok(&call.app.service.acquire_each(&caller, session, requests, slow).await?)
+}
+
+/// Counts the entries for each lock as one request against the rate of a key.
+struct RateOfEntries<'a> {
+    call: &'a Call,
+    caller: &'a Identity,
+    /// By the first lock. Its entries are admitted or refused together, which keeps their order.
+    charged: HashMap<Option<LockName>, Result<(), Error>>,
+}
+
+impl RateOfEntries<'_> {
+    fn admit(&mut self, request: AcquireRequest) -> Result<AcquireRequest, Error> {
+        let listed = request.locks.iter().flatten().map(|lock| &lock.name);
+        let name = request.name.iter().chain(listed).next().cloned();
+        // The request itself was charged for its first lock.
+        let is_first = self.charged.is_empty();
+        let verdict = self.charged.entry(name).or_insert_with(|| {
+            if !is_first {
+                self.call.app.keys.charge(&self.caller.name, 1).map_err(NotIdentified::from)?;
+            }
+            Ok(())
+        });
+        verdict.clone().map(|()| request)
+    }
+}
+
+/// Releases grants and cancels requests for several callers of a session.
+#[utoipa::path(
+    post, path = "/v1/sessions/{id}/release", tag = "sessions",
+    params(("id" = String, Path, description = "The session")), request_body = SessionReleaseRequest,
+    responses((status = 200, body = ReleaseResults), (status = "default", body = Problem))
+)]
+pub(super) async fn release_in_session(mut call: Call) -> Result<Response, Error> {
+    let caller = call.caller(Role::Lock)?;
+    let id = session_id(&call)?;
+    let request: SessionReleaseRequest = call.read().await?;
+    let session = own_session(&call, id, request.session)?;
+    let requests = request.requests.into_iter().map(|entry| body::json(entry.get().as_bytes()));
+    call.ok(&call.app.service.release_each(&caller, session, requests).await?)
 }
 
 /// Waits until requests of a session are granted or have ended, or its grants are lost or recalled.

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use tenure_api::{
-    AcquireRequest, AcquireResults, BadReason, Code, Grant, Holder, Seconds, SessionAcquireRequest,
+    AcquireRequest, AcquireResults, Code, Grant, Holder, Seconds, SessionAcquireRequest,
 };
-use tenure_core::{LockName, SessionHandle, SubmitError, limits};
+use tenure_core::{LockName, SessionHandle, SubmitError};
 use tokio::sync::oneshot;
 
+use super::entries::{self, SlowEntries};
 use crate::{Error, Identity, Service};
 
 /// Most holders in the result of a queued request.
@@ -23,7 +24,8 @@ impl Service {
     ) -> BoxFuture<'a, Result<AcquireResults, Error>> {
         Box::pin(async move {
             let session = request.session.ok_or_else(|| Error::missing("session"))?;
-            self.acquire_each(identity, session, request.requests.into_iter().map(Ok)).await
+            let requests = request.requests.into_iter().map(Ok);
+            self.acquire_each(identity, session, requests, SlowEntries::Await).await
         })
     }
 
@@ -33,14 +35,12 @@ impl Service {
         identity: &Identity,
         session: SessionHandle,
         requests: impl ExactSizeIterator<Item = Result<AcquireRequest, Error>>,
+        slow: SlowEntries,
     ) -> Result<AcquireResults, Error> {
-        if !(1..=limits::ACQUIRES_IN_REQUEST_MAX).contains(&requests.len()) {
-            let detail = format!("`requests` has 1 to {} entries", limits::ACQUIRES_IN_REQUEST_MAX);
-            return Err(Error::field("requests", BadReason::Range, detail));
-        }
+        entries::check_count(requests.len())?;
         self.refuse_while_draining()?;
         let requests = requests.map(|request| in_session(session, request?)).collect();
-        let results = self.spawn_acquires(identity.clone(), requests).await;
+        let results = self.spawn_acquires(identity.clone(), requests, slow).await;
         results.map_err(|_| SubmitError::Unknown.into())
     }
 
@@ -50,6 +50,7 @@ impl Service {
         &self,
         identity: Identity,
         requests: Vec<Result<AcquireRequest, Error>>,
+        slow: SlowEntries,
     ) -> oneshot::Receiver<AcquireResults> {
         let (service, (sender, receiver)) = (self.clone(), oneshot::channel());
         self.runtime.spawn(Box::pin(async move {
@@ -57,14 +58,14 @@ impl Service {
                 .iter()
                 .map(|request| request.as_ref().map(names_of).unwrap_or_default())
                 .collect();
-            // Each is submitted when it is first polled, which keeps their order.
-            let acquires = requests
-                .into_iter()
-                .map(|request| async { service.acquire(&identity, request?).await });
-            let mut results = join_all(acquires).await;
-            service.add_holders(&mut results, &names);
-            let results = results.into_iter().map(|result| result.map_err(Error::of_acquire));
-            drop(sender.send(results.collect()));
+            let acquires =
+                requests.into_iter().map(|it| Ok(service.acquire(&identity, it?))).collect();
+            let respond = |mut results: Vec<Result<Grant, Error>>| {
+                service.add_holders(&mut results, &names);
+                let results = results.into_iter().map(|result| result.map_err(Error::of_acquire));
+                drop(sender.send(results.collect()));
+            };
+            entries::execute(&*service.runtime, acquires, slow, respond).await;
         }));
         receiver
     }

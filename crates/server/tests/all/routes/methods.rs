@@ -39,6 +39,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("/v1/sessions/{id}", "/v1/sessions/s-1", "GET, HEAD, OPTIONS"),
     ("/v1/sessions/{id}/keepalive", "/v1/sessions/s-1/keepalive", "POST, OPTIONS"),
     ("/v1/sessions/{id}/events", "/v1/sessions/s-1/events", "GET, HEAD, OPTIONS"),
+    ("/v1/sessions/{id}/release", "/v1/sessions/s-1/release", "POST, OPTIONS"),
     ("/v1/sessions/{id}/acquire", "/v1/sessions/s-1/acquire", "POST, OPTIONS"),
     ("/v1/sessions/{id}/wait", "/v1/sessions/s-1/wait", "POST, OPTIONS"),
     ("/v1/sessions/{id}/end", "/v1/sessions/s-1/end", "POST, OPTIONS"),

@@ -10,6 +10,7 @@ use crate::service::eventually;
 everywhere! {
     waiters_are_served_in_the_order_of_the_list
     an_invalid_request_does_not_fail_the_others
+    each_release_of_a_list_has_its_own_result
     a_wait_with_the_same_cursor_reports_the_same
     a_grant_without_a_wait_is_no_update
     the_end_of_a_time_limit_is_reported
@@ -117,6 +118,28 @@ async fn an_invalid_request_does_not_fail_the_others(api: Api) {
         let reply = client.post("acquire", json!({"requests": vec![request("b", 3); count]})).await;
         assert_eq!((reply.status, &reply.json["field"]), (400, &json!("requests")));
     }
+}
+
+async fn each_release_of_a_list_has_its_own_result(api: Api) {
+    let client = Client::open(&api).await;
+    let requests = [request("a", 1), request("broken", 2), request("kept", 3), request("kept", 4)];
+    let grants = client.acquire(&requests).await;
+    api.post("/v1/locks/broken/break", json!({"any": true, "reason": "test"})).await;
+    let requests = json!([
+        {"name": "a", "lease": grants[0]["grant"]["lease"]},
+        {"name": "broken", "lease": grants[1]["grant"]["lease"]},
+        {"name": "kept", "request_id": requests[3]["request_id"]},
+        {},
+        {"session": client.session["session"]},
+        {"nmae": "a"},
+    ]);
+    let results = &client.post("release", json!({"requests": requests})).await.json["results"];
+    assert_eq!(results[0]["release"]["released"], true);
+    assert_eq!(results[1]["error"]["reason"], "broken");
+    assert_eq!(results[2]["release"]["cancelled"], true);
+    let fields = [3, 4, 5].map(|index| results[index]["error"]["field"].clone());
+    assert_eq!(fields, ["lease", "session", "nmae"]);
+    assert_eq!(api.get("/v1/locks/kept").await.json["holders"][0]["owner"], "task-3");
 }
 
 async fn a_wait_with_the_same_cursor_reports_the_same(api: Api) {
@@ -236,4 +259,25 @@ async fn more_grants_at_once_than_a_subscription_buffers_all_arrive() {
             .map(|grant| &grant["owner"])
             .eq(readers.iter().map(|reader| &reader["owner"]))
     );
+}
+
+#[tokio::test]
+async fn each_lock_of_independent_entries_counts_in_the_rate() {
+    let api = Api::start().await;
+    for (is_independent, expected) in
+        [("false", Value::Null), ("true", json!("requests_per_second"))]
+    {
+        let key = json!({"name": is_independent, "roles": ["lock"], "requests_per_second": 2});
+        let key = api.post("/v1/keys", key).await.json["key"].as_str().unwrap().to_owned();
+        let session = api.post_as(&key, "/v1/sessions", json!({})).await.json;
+        let requests: Vec<_> =
+            (0..=50).map(|it| request(&format!("{is_independent}{}", it % 50), it)).collect();
+        let path = format!("/v1/sessions/{}/acquire", session["id"].as_str().unwrap());
+        let body = json!({"session": session["session"], "requests": requests});
+        let mut post = super::posting(&key, &path, &body);
+        post.headers_mut().insert("tenure-independent", is_independent.parse().unwrap());
+        let results = &api.send(post).await.json["results"];
+        assert_eq!(results[49]["error"]["limit"], expected);
+        assert_eq!(results[50]["error"]["code"], "waiting", "it has the name of the first");
+    }
 }

@@ -1,0 +1,51 @@
+//! Releases and cancellations of one session that share a request.
+
+use futures::future::BoxFuture;
+use tenure_api::{ReleaseRequest, ReleaseResults};
+use tenure_core::{SessionHandle, SubmitError};
+use tokio::sync::oneshot;
+
+use super::entries::{self, SlowEntries};
+use crate::{Error, Identity, Service};
+
+impl Service {
+    /// Does what [`Self::release`] does for each request. An error stands for one that could not be read.
+    pub fn release_each<'a>(
+        &'a self,
+        identity: &'a Identity,
+        session: SessionHandle,
+        requests: impl ExactSizeIterator<Item = Result<ReleaseRequest, Error>> + Send + 'a,
+    ) -> BoxFuture<'a, Result<ReleaseResults, Error>> {
+        Box::pin(async move {
+            entries::check_count(requests.len())?;
+            let requests = requests.map(|request| in_session(session, request?)).collect();
+            let results = self.spawn_releases(identity.clone(), requests).await;
+            results.map_err(|_| SubmitError::Unknown.into())
+        })
+    }
+
+    fn spawn_releases(
+        &self,
+        identity: Identity,
+        requests: Vec<Result<ReleaseRequest, Error>>,
+    ) -> oneshot::Receiver<ReleaseResults> {
+        let (service, (sender, receiver)) = (self.clone(), oneshot::channel());
+        self.runtime.spawn(Box::pin(async move {
+            let releases =
+                requests.into_iter().map(|it| Ok(service.release(&identity, it?))).collect();
+            let respond = |results| drop(sender.send(ReleaseResults::from_iter(results)));
+            entries::execute(&*service.runtime, releases, SlowEntries::Report, respond).await;
+        }));
+        receiver
+    }
+}
+
+fn in_session(session: SessionHandle, request: ReleaseRequest) -> Result<ReleaseRequest, Error> {
+    let excluded = [("session", request.session.is_some()), ("leases", !request.leases.is_empty())];
+    if let Some((field, _)) = excluded.iter().find(|(_, is_given)| *is_given) {
+        return Err(Error::exclusive(field, "requests"));
+    }
+    // With nothing but a session, a request would release all its grants.
+    let is_cancellation = request.lease.is_none() && request.request_id.is_some();
+    Ok(ReleaseRequest { session: is_cancellation.then_some(session), ..request })
+}
