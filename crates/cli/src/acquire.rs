@@ -23,6 +23,8 @@ use position::report_position;
 
 /// Longest default note.
 const NOTE_CHARS_MAX: usize = 200;
+/// Pause before a request that the server has lost is sent in a new session.
+const NEW_SESSION_DELAY: Duration = Duration::from_secs(1);
 
 /// How to acquire a lock.
 pub(crate) struct AcquireOptions {
@@ -127,23 +129,27 @@ async fn wait_for(
     options: &AcquireOptions,
     out: &Output,
 ) -> Result<Grant, Failure> {
-    let began = Instant::now();
+    let (began, mut reported) = (Instant::now(), None);
+    let wait_left = || match options.wait {
+        WaitLimit::AtMost(wait) => Some(wait.saturating_sub(began.elapsed())),
+        _ => None,
+    };
     loop {
-        let mut request = request(tenure, names, options);
-        if let WaitLimit::AtMost(wait) = options.wait {
-            request = request.wait(wait.saturating_sub(began.elapsed()));
+        let (mut request, wait) = (request(tenure, names, options), wait_left());
+        if let Some(wait) = wait {
+            request = request.wait(wait);
         }
         match request.acquire().await {
             // Only this request uses the session, so nothing else is lost with it.
             Err(AcquireError::Other(Error::SessionEnded(
-                SessionEnd::Expired | SessionEnd::Unknown,
-            ))) => {
-                if !out.quiet {
-                    let all = messages::join_names(names);
-                    output::print_message(&format!(
-                        "{all}: the server was unavailable for too long and has lost the request; waiting at the end of the queue"
-                    ));
+                end @ (SessionEnd::Expired | SessionEnd::Unknown),
+            ))) if wait != Some(Duration::ZERO) => {
+                if !out.quiet && reported.as_ref() != Some(&end) {
+                    output::print_message(&describe_lost_request(names, &end));
                 }
+                reported = Some(end);
+                tokio::time::sleep(NEW_SESSION_DELAY.min(wait_left().unwrap_or(Duration::MAX)))
+                    .await;
             }
             Err(error @ AcquireError::TimedOut(_)) => {
                 let failure = not_acquired(names, error, options.conflict);
@@ -154,6 +160,17 @@ async fn wait_for(
             }
         }
     }
+}
+
+fn describe_lost_request(names: &[LockName], end: &SessionEnd) -> String {
+    let cause = match end {
+        SessionEnd::Unknown => {
+            "the server does not know this session (it has lost its data, or the address leads to servers that do not \
+             share their data)"
+        }
+        _ => "the server was unavailable for too long and has lost the request",
+    };
+    format!("{}: {cause}; waiting at the end of the queue", messages::join_names(names))
 }
 
 /// Acquires the locks, all or none, for `ttl`; the user keeps them alive.

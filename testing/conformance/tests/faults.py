@@ -29,6 +29,7 @@ def page(status: int, **headers: str) -> Response:
 NOT_EXECUTED = problem(503, "unavailable", reason="no_quorum")
 OVERLOADED = problem(503, "unavailable", reason="overloaded", limit="waiters", max=1)
 OUTCOME_UNKNOWN = problem(504, "unknown")
+SESSION_UNKNOWN = problem(410, "session_ended", reason="unknown")
 
 
 class Gate:
@@ -79,7 +80,7 @@ def respond(response: Response) -> Fault:
 
 
 def fail_entries(error: Response) -> Fault:
-    """Gives each request of an acquire this error: on the session's route, inside a response with status 200."""
+    """Gives each entry this error: on the session's routes, inside a response with status 200."""
 
     async def inject(exchange: Exchange) -> None:
         if exchange.is_session_route:

@@ -6,6 +6,7 @@ from collections.abc import Callable
 import pytest
 
 from driver import Program
+from faults import SESSION_UNKNOWN, fail_entries
 from fixture import Fixture, run
 from harness.cluster import Node
 from harness.servers import PROGRAM
@@ -86,6 +87,17 @@ def test_command_runs_behind_a_proxy_that_passes_on_101_and_then_nothing() -> No
         await expect_success(await start_holders(fixture, await fixture.one_address()), after=0)
 
     run(test, [PROGRAM])
+
+
+def test_lock_pauses_and_names_the_cause_if_the_server_knows_no_session(capfd: pytest.CaptureFixture[str]) -> None:
+    async def test(fixture: Fixture) -> None:
+        fixture.proxy.request_faults["acquire"] = fail_entries(SESSION_UNKNOWN)
+        waiter = await start(fixture, await fixture.one_address(), "lock", "a", "--wait", "3s")
+        assert await asyncio.wait_for(waiter.process.wait(), LIMIT) != 0
+        assert len(fixture.proxy.received("sessions")) <= 20
+
+    run(test, [PROGRAM], nodes=1)
+    assert capfd.readouterr().err.count("do not share their data") == 1
 
 
 async def start(fixture: Fixture, url: str, *arguments: str) -> Program:

@@ -125,6 +125,9 @@ impl Acquisition {
                 _ if self.body.request_id.is_some() => return Err(failure),
                 // The request or its session has ended. A new request also learns the present holders.
                 Some(Denied::Finished(..) | Denied::SessionEnded(_)) if new_ids < NEW_IDS_MAX => {
+                    if new_ids > 0 {
+                        self.client.back_off(&mut backoff, Duration::ZERO).await;
+                    }
                     new_ids += 1;
                 }
                 // For example, the longest wait that a server allows is over.

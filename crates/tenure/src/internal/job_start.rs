@@ -14,6 +14,7 @@ use super::calls::{PlanJob, StartJob};
 use super::cleanup::PendingRequests;
 use super::cleanup::run::{Report, RunId, RunSession};
 use super::lease::Validity;
+use super::retry::Backoff;
 use super::retry::rule::RetryRule;
 use super::retry::waiting::RetryState;
 use super::timeouts::HOLD_MAX;
@@ -58,7 +59,7 @@ type Started = Result<(Granted, RunSession), Failure>;
 
 impl Start {
     pub(crate) async fn run(mut self) -> Started {
-        let mut new_sessions = 0;
+        let mut backoff = Backoff::default();
         loop {
             let started = match self.start_job().await {
                 Err(failure) if lacks_jobs(&failure) => self.acquire_with_delay().await,
@@ -66,9 +67,9 @@ impl Start {
             };
             match started.as_ref().err().and_then(Failure::denial) {
                 Some(Denied::SessionEnded(_) | Denied::Finished(..))
-                    if new_sessions < NEW_IDS_MAX =>
+                    if backoff.failures() < NEW_IDS_MAX =>
                 {
-                    new_sessions += 1
+                    self.client.back_off(&mut backoff, Duration::ZERO).await;
                 }
                 _ => return started,
             }

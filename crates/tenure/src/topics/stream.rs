@@ -140,6 +140,8 @@ impl Reader {
                 Err(failure) => return self.send_last(failure).await,
             }
         }
+        // A proxy that accepts streams and ends them must not cause a busy loop.
+        self.client.back_off(&mut Backoff::default(), Duration::ZERO).await;
         match self.open(u32::MAX, |failure| !failure.is_final()).await {
             Ok(next) => {
                 let gap = TopicEvent::Recovered { topics: self.topics.clone() };
