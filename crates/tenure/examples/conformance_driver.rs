@@ -76,7 +76,8 @@ async fn main() -> Fallible<()> {
             },
             ["release", id] => {
                 let grant = driver.grants.lock().remove(id).ok_or("no such grant")?;
-                release(id, grant).await;
+                let id = id.to_owned();
+                tokio::spawn(async move { release(&id, grant).await });
             }
             ["forget", id] => {
                 driver.grants.lock().remove(id);

@@ -56,8 +56,12 @@ class Exchange:
 
     @property
     def entries(self) -> list[Fields]:
-        """The requests of an acquire, on any route."""
+        """The requests of an acquire or a release, on any route."""
         return list(self.body.get("requests", [self.body]))
+
+    @property
+    def is_shared(self) -> bool:
+        return len(self.entries) > 1
 
     @property
     def queued_ids(self) -> set[str]:

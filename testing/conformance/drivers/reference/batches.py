@@ -5,12 +5,12 @@ import math
 from dataclasses import dataclass, field
 
 from reference.bugs import has_bug
-from reference.responses import Fields, RequestError, TransientError, classify
+from reference.outbox import ENTRIES_MAX, Outbox
+from reference.responses import Fields, Outcome, RequestError, TransientError, outcome_of
 from reference.runtime import back_off, now, spawn
 from reference.session import Session
 
 WAIT_MAX = 86400.0
-ENTRIES_MAX = 256
 
 
 @dataclass
@@ -40,6 +40,7 @@ class Batches:
 
     def __init__(self, session: Session) -> None:
         self._session = session
+        self._outbox = Outbox(session.servers.acquires, self._send_request)
         self._pending: dict[str, list[Entry]] = {}
 
     async def send(self, waiter: Waiter) -> Fields:
@@ -59,28 +60,20 @@ class Batches:
         while pending := [(waiter, result) for waiter, result in self._pending[group] if not result.done()]:
             self._pending[group] = pending
             batch = pending[: 1 if has_bug("one_caller_at_a_time") else ENTRIES_MAX]
-            await self._send_batch(batch)
+            await self._send_batch(batch, is_alone=failures > 0)
             failed = [waiter for waiter, result in batch if not result.done()]
             if failures > 2 and has_bug("acquires_give_up"):
                 break
             if failed and has_bug("new_id_after_failure"):
                 failed[0].request_id += "0"
-            if failed:
+            if failed and not has_bug("shares_after_failure"):
                 await back_off(failures)
             failures = failures + 1 if failed else 0
         del self._pending[group]
 
-    async def _send_batch(self, batch: list[Entry]) -> None:
-        session = self._session
-        try:
-            async with session.servers.acquires, session.servers.pool:
-                requests = [{"name": waiter.name, **waiter.body()} for waiter, _ in batch]
-                body = {"session": session.secret, "requests": requests}
-                send = session.servers.send_until_move if has_bug("move_ends_acquires") else session.servers.send
-                response = await send(f"{session.path}/acquire", body)
-            outcomes = [_outcome(result) for result in response["results"]]
-        except (RequestError, TransientError) as error:
-            outcomes = [error] * len(batch)
+    async def _send_batch(self, batch: list[Entry], *, is_alone: bool) -> None:
+        requests = [{"name": waiter.name, **waiter.body()} for waiter, _ in batch]
+        outcomes = await self._outbox.send(requests, is_alone=is_alone)
         for (_, result), outcome in zip(batch, outcomes, strict=True):
             if result.done() or isinstance(outcome, TransientError):
                 continue
@@ -89,8 +82,12 @@ class Batches:
             else:
                 result.set_result(outcome)
 
-
-def _outcome(result: Fields) -> Fields | RequestError | TransientError:
-    if error := result.get("error"):
-        return RequestError(error["code"]) if has_bug("errors_of_entries_are_final") else classify(error)
-    return dict(result["grant"])
+    async def _send_request(self, requests: list[Fields]) -> list[Outcome]:
+        session = self._session
+        send = session.servers.send_until_move if has_bug("move_ends_acquires") else session.servers.send
+        try:
+            async with session.servers.pool:
+                response = await send(f"{session.path}/acquire", {"session": session.secret, "requests": requests})
+        except (RequestError, TransientError) as error:
+            return [error] * len(requests)
+        return [outcome_of(result, "grant") for result in response["results"]]

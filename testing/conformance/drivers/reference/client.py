@@ -13,7 +13,7 @@ from reference.credentials import Credentials
 from reference.grant import Grant
 from reference.jobs import Job, Run
 from reference.responses import RequestError
-from reference.runtime import TIMER_INTERVAL, now, run_until, spawn
+from reference.runtime import TIMER_INTERVAL, back_off, now, run_until, spawn
 from reference.servers import Servers
 from reference.session import LOGGER, Session
 from reference.waiters import Waiters
@@ -104,6 +104,7 @@ class Client:
             spawn(session.end())
 
     async def _acquire(self, waiter: Waiter) -> tuple[Session, int]:
+        ended = 0
         while True:
             waiters = await self._open_session()
             try:
@@ -114,6 +115,9 @@ class Client:
                 if error.code != "session_ended" or has_bug("keeps_ended_session"):
                     raise
                 waiters.session.check_end(error)
+            if ended and not has_bug("new_session_at_once"):
+                await back_off(ended)
+            ended += 1
 
     async def _open_session(self) -> Waiters:
         async with self._opening:

@@ -13,12 +13,13 @@ MARKS = {
     "keepalive": {"valid_for"},
     "wait": {"cursor"},
     "acquire": {"results", "token"},
-    "release": {"released"},
+    "release": {"results", "released"},
     "end": {"released"},
     "plan": {"ttl"},
     "start": {"started"},
     "finish": {"recorded"},
 }
+NO_SUCH_ROUTE = ("not_found", "method_not_allowed")
 
 
 class RequestError(Exception):
@@ -49,6 +50,9 @@ class ForeignError(TransientError):
     """Rule 26: the response is not Tenure's."""
 
 
+Outcome = Fields | RequestError | TransientError
+
+
 def parse(path: str, status: int, location: str, content: bytes) -> Fields:
     """The fields of a success. Raises one of the errors above for any other response."""
     try:
@@ -77,3 +81,10 @@ def classify(problem: Fields) -> RequestError | TransientError:
     if status == 503 or (status == 504 and not has_bug("504_is_final")) or (status == 401 and has_bug("repeats_401")):
         return TransientError(f"status {status}")
     return RequestError(problem["code"])
+
+
+def outcome_of(result: Fields, success: str) -> Outcome:
+    """That of one entry, whose result has the field `success` or an error."""
+    if error := result.get("error"):
+        return RequestError(error["code"]) if has_bug("errors_of_entries_are_final") else classify(error)
+    return dict(result[success])

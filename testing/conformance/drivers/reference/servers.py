@@ -116,6 +116,8 @@ class Servers:
         connection = self._idle.pop() if self._idle else await self._connect()
         content = json.dumps(body)
         headers = f"Content-Type: application/json\r\nContent-Length: {len(content)}\r\n"
+        if "requests" in body and not has_bug("no_independent_header"):
+            headers += "Tenure-Independent: true\r\n"
         try:
             response = await self._request(connection, f"POST {path}", headers, content)
         except BaseException:

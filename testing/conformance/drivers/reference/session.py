@@ -6,9 +6,10 @@ import itertools
 import logging
 
 from reference.bugs import has_bug
-from reference.responses import Fields, RequestError, TransientError
+from reference.outbox import Outbox
+from reference.responses import NO_SUCH_ROUTE, Fields, Outcome, RequestError, TransientError, outcome_of
 from reference.runtime import TIMER_INTERVAL, back_off, now, spawn
-from reference.servers import Servers, lock_path
+from reference.servers import Servers
 from reference.work import Work
 
 LATE = 1.0
@@ -37,6 +38,8 @@ class Session:
         self.grace = 0 if has_bug("no_grace") else min(self._ttl / 4, GRACE_MAX)
         self._losses: dict[tuple[str, int], str] = {}
         self._recalls: set[tuple[str, int]] = set()
+        self._releases = Outbox(servers.pool, self._send_releases)
+        self._can_share_releases = True
         self._last_failure = ""
         self._valid_until: float = sent + opened["valid_for"]
         self._counted_time = sent
@@ -76,21 +79,27 @@ class Session:
 
     async def release(self, name: str, request_id: str) -> None:
         """Rule 13: ends a request in any state."""
-        body = {"request_id": request_id}
-        if not has_bug("cancels_without_session"):
-            body["session"] = self.secret
+        entry = {"name": name, "request_id": request_id}
         for failures in itertools.count():
             if self.has_ended.is_set() or (failures and has_bug("releases_once")):
                 return
-            try:
-                await self.servers.send_in_pool(lock_path(name, "release"), body)
+            [outcome] = await self._releases.send([entry], is_alone=failures > 0 or not self._can_share_releases)
+            code = outcome.code if isinstance(outcome, RequestError) else None
+            if code in NO_SUCH_ROUTE and not has_bug("needs_shared_release"):
+                self._can_share_releases = False
+            elif not isinstance(outcome, TransientError) and code not in ("unauthenticated", "limit"):
                 return
-            except TransientError:
-                pass
-            except RequestError as error:
-                if error.code not in ("unauthenticated", "limit"):
-                    return
             await back_off(failures)
+
+    async def _send_releases(self, entries: list[Fields]) -> list[Outcome]:
+        session = {} if has_bug("cancels_without_session") else {"session": self.secret}
+        try:
+            if len(entries) == 1:
+                return [await self.servers.send("/v1/release", session | entries[0])]
+            response = await self.servers.send(f"{self.path}/release", {**session, "requests": entries})
+        except (RequestError, TransientError) as error:
+            return [error] * len(entries)
+        return [outcome_of(result, "release") for result in response["results"]]
 
     def _notify(self, work: Work) -> None:
         if reason := self._losses.get((work.name, work.token)):

@@ -6,12 +6,10 @@ import itertools
 
 from reference.batches import Batches, Waiter
 from reference.bugs import has_bug
-from reference.responses import Fields, OverloadError, RequestError, TransientError
+from reference.responses import NO_SUCH_ROUTE, Fields, OverloadError, RequestError, TransientError
 from reference.runtime import TIMER_INTERVAL, back_off, now, run_until, spawn
 from reference.servers import HOLD, lock_path
 from reference.session import Session, log
-
-NO_SUCH_ROUTE = ("not_found", "method_not_allowed")
 
 
 class Waiters:

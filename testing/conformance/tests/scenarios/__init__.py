@@ -13,6 +13,7 @@ from scenarios import (  # noqa: F401
     overload,
     requests,
     session,
+    sharing,
     waiters,
 )
 from scenarios.registry import SCENARIOS, Scenario

@@ -1,10 +1,25 @@
 """Requests that fail, are repeated, or are cancelled."""
 
-from faults import NOT_EXECUTED, OUTCOME_UNKNOWN, Gate, delay, disconnect, fail_entries, once, problem, respond
+from faults import (
+    NOT_EXECUTED,
+    OUTCOME_UNKNOWN,
+    OVERLOADED,
+    Gate,
+    delay,
+    disconnect,
+    fail_entries,
+    once,
+    problem,
+    respond,
+    when,
+)
 from fixture import Fixture
 from harness.waiting import wait_until
 from scenarios.registry import LOST, NO_REPLY, NOT_FREE, rule
 from scenarios.steps import CONNECTIONS_MAX, LONG_TTL, NOTICE_MAX, TTL, expect_held, expect_one_grant_and_release, queue
+
+# Each name then needs a request of its own, so that many callers fill the pool.
+REFUSE_SHARED = when(lambda exchange: exchange.is_shared, fail_entries(OVERLOADED))
 
 
 @rule(10, finds={"one_owner": "got `error already_held`", "one_request_id": "got `error request_id_reused`"})
@@ -95,6 +110,7 @@ async def request_that_arrives_after_its_refused_repetition_has_no_effect(fixtur
 async def slow_acquires_share_a_pool_and_do_not_delay_keep_alives(fixture: Fixture) -> None:
     proxy, driver = fixture.proxy, await fixture.start_driver(TTL)
     token = await driver.acquire("a")
+    proxy.request_faults["acquire"] = REFUSE_SHARED
     proxy.response_faults["acquire"] = delay(2)
     names = [f"other{number}" for number in range(200)]
     for name in names:
@@ -112,10 +128,13 @@ async def release_passes_a_backlog_of_acquires(fixture: Fixture) -> None:
     proxy.removes_upgrade = True
     driver = await fixture.start_driver(LONG_TTL)
     await driver.acquire("a")
+    proxy.request_faults["acquire"] = REFUSE_SHARED
     proxy.response_faults["acquire"] = delay(3)
     for number in range(400):
         driver.send(f"acquire other{number} other{number} forever")
-    await wait_until("the first acquires have ended", lambda: len(proxy.answered("acquire")) > 1)
+    await wait_until(
+        "the first acquires have ended", lambda: any(each.status for each in proxy.answered("acquire")[1:])
+    )
     driver.send("release a")
     await driver.expect("a", "released", NOTICE_MAX)
     assert not await fixture.cluster.tokens("a")

@@ -4,7 +4,7 @@ import asyncio
 import time
 
 from driver import Driver
-from faults import Gate
+from faults import SESSION_UNKNOWN, Gate, fail_entries
 from fixture import Fixture
 from scenarios.registry import FREED, LOST, NO_NOTICE, NOT_FREE, STILL_VALID, rule
 from scenarios.steps import LONG_TTL, NOTICE_MAX, SHORT_TTL, TTL, assert_not_freed, expect_held, overtake_grant
@@ -35,6 +35,15 @@ async def keep_alive_reports_a_break(fixture: Fixture) -> None:
     assert await driver.expect_loss("a") == "broken"
     await driver.ask("check", "a", "invalid")
     await driver.ask("check", "b", "valid")
+
+
+@rule(3, finds={"new_session_at_once": "too many sessions"})
+async def sessions_that_the_server_does_not_know_are_opened_with_pauses(fixture: Fixture) -> None:
+    fixture.proxy.request_faults["acquire"] = fail_entries(SESSION_UNKNOWN)
+    driver = await fixture.start_driver(LONG_TTL)
+    driver.send("acquire a a 5")
+    assert (await driver.reply("a")).startswith("error ")
+    assert len(fixture.proxy.received("sessions")) <= 20, "too many sessions"
 
 
 @rule(3, finds={"ignores_end_of_session": "ignored the end", "keeps_ended_session": "got `error session_ended`"})
