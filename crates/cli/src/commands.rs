@@ -10,6 +10,7 @@ mod completions;
 pub(crate) mod doubledutch;
 mod drain;
 mod elect;
+mod env;
 mod guard;
 mod hand_over;
 pub(crate) mod health;
@@ -100,6 +101,7 @@ enum Command {
     #[command(subcommand)]
     Keys(keys::KeysCommand),
     Login(login::LoginArgs),
+    Env(env::EnvArgs),
     SelfSign(self_sign::SelfSignArgs),
     Serve(Box<serve::ServeArgs>),
     Doubledutch(doubledutch::DoubledutchArgs),
@@ -180,6 +182,7 @@ fn run_command(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Rowlock(arguments) => rowlock::run(arguments, global),
         Command::Keys(arguments) => keys::run(arguments, global),
         Command::Login(arguments) => login::run(&arguments, global),
+        Command::Env(_) => env::run(global),
         Command::SelfSign(arguments) => self_sign::run(&arguments, global),
         Command::Serve(arguments) => serve::run(*arguments, global),
         Command::Doubledutch(arguments) => doubledutch::explain(&arguments),

@@ -26,6 +26,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "sessions",
             "keys",
             "login",
+            "env",
             "self-sign",
             "serve",
             "drain",

@@ -35,6 +35,18 @@ fn invitation_works_as_an_editor_has_saved_it() {
 }
 
 #[test]
+fn variables_of_env_replace_the_settings_of_a_login() {
+    let (server, home) = (Server::start(), TempDir::with_prefix("ann's home").unwrap());
+    assert_eq!(run_with_input(&mut tenure(&home, "login -"), &invite(&server)).code, 0);
+    let exports = run(&mut tenure(&home, "env")).stdout;
+    assert!(!exports.contains("TENURE_API_KEY="), "the secret is printed");
+    fs::remove_file(home.path().join("tenure/client.toml")).unwrap();
+    let script = format!("{exports}\n\"$0\" acquire deploy");
+    assert_eq!(run(clean("sh", home.path()).args(["-c", &script, TENURE])).code, 0);
+    assert_eq!(server.json(&["who", "deploy"])[0]["key"], "web");
+}
+
+#[test]
 fn invitation_works_as_a_mail_or_a_chat_has_wrapped_it() {
     let server = Server::start_with_certificate("127.0.0.1");
     let script = "tenure keys add web --role lock --invite --ca server.crt > invitation";
