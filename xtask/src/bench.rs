@@ -6,7 +6,7 @@ use std::process::Command;
 use tenure_test_databases::{Database, Running};
 
 use crate::step::{cargo, program_path, run_command};
-use crate::tools::{GO, JDK, LIBSECCOMP, MAVEN, NODE, NPM, Tool};
+use crate::tools::{GO, JDK, LIBSECCOMP, MAVEN, NODE, NPM, PYTHON, Tool};
 use crate::{Outcome, rust_tests, scratch, servers, tools};
 
 /// The figures are those of the program that users install.
@@ -17,14 +17,17 @@ const BENCHMARK: &str = "tenure-versus";
 const PEERS: [&str; 2] = ["etcd", "redis"];
 /// Databases of the manual's figures, and of `--costs`.
 const DATABASES: &[&str] = &["etcd", "postgres", "redis", "mysql"];
-const CLIENT_TOOLS: &[Tool] = &[GO, JDK, MAVEN, NODE, NPM];
+const CLIENT_TOOLS: &[Tool] = &[GO, JDK, MAVEN, NODE, NPM, PYTHON, Tool::PythonVenv];
 
 /// Installs what is missing, builds the release, starts the databases, and runs the benchmark with the arguments.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let mode = arguments.iter().copied().find(|argument| *argument != "--quick");
     let (databases, tools): (&[&str], &[Tool]) = match mode {
         None | Some("--write") => (DATABASES, &[]),
-        Some("--clients") => (&[], CLIENT_TOOLS),
+        Some("--clients") => {
+            servers::install_named(&["postgres"])?;
+            (&[], CLIENT_TOOLS)
+        }
         Some("--cycles") => (&[], &[]),
         Some("--costs") => return measure_costs(root, arguments),
         Some("--counts") => {

@@ -102,3 +102,8 @@ impl NotAccepted {
         NotAccepted::Stale { lock: lock.clone(), token }
     }
 }
+
+/// Runs the examples of the Rust library's page. They are here because one of them needs a SQL database.
+#[cfg(all(doctest, feature = "sqlite"))]
+#[doc = include_str!("../../../docs/program/library.md")]
+struct Guide;

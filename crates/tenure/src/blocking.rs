@@ -78,6 +78,11 @@ impl Tenure {
         Self::connect_to(crate::Tenure::at(url))
     }
 
+    /// Connects to what the command `tenure` would use; see [`crate::Tenure::from_env`].
+    pub fn from_env() -> Result<Self, ConnectError> {
+        Ok(Tenure { inner: wait_for(crate::Tenure::from_env())? })
+    }
+
     /// Connects with more settings, made by [`crate::Tenure::at`].
     pub fn connect_to(settings: Connect) -> Result<Self, ConnectError> {
         Ok(Tenure { inner: wait_for(settings.connect())? })
@@ -299,6 +304,11 @@ impl Grant {
     /// The tokens of all its locks.
     pub fn tokens(&self) -> &BTreeMap<LockName, Token> {
         self.inner.tokens()
+    }
+
+    /// The time from the call to its grant.
+    pub fn waited(&self) -> Duration {
+        self.inner.waited()
     }
 
     /// Whether it is valid now, and for how long at least.

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use tenure_api::{Mode, ReleaseRequest, RenewRequest, Seconds};
 use tenure_core::{Lease, LockName, Note, Owner as OwnerText, RequestId, SessionHandle, Token};
+use tenure_runtime::Moment;
 
 use crate::error::{Error, GrantError, Loss, LossReason, Refusal, ReleaseError};
 use crate::internal::acquire::Granted;
@@ -61,6 +62,7 @@ pub struct Grant {
     tokens: BTreeMap<LockName, Token>,
     owner: OwnerText,
     request: RequestId,
+    waited: Duration,
     pub(crate) held: Arc<HeldGrant>,
     client: Arc<ClientHandle>,
     /// Whether the server may still have it.
@@ -81,6 +83,8 @@ struct Guards {
 /// The settings of a request that concern only the library.
 #[derive(Default)]
 pub(crate) struct GrantOptions {
+    /// When the call began; `None`: it does not wait for a lock.
+    pub(crate) began: Option<Moment>,
     pub(crate) is_reentrant: bool,
     pub(crate) at_most: Option<Duration>,
     pub(crate) session: Option<Session>,
@@ -158,6 +162,7 @@ impl Grant {
             tokens,
             owner,
             request,
+            waited: options.began.map_or(Duration::ZERO, |began| client.now().since(began)),
             held,
             client,
             needs_release: run.is_none(),
@@ -179,6 +184,11 @@ impl Grant {
     /// The tokens of all its locks.
     pub fn tokens(&self) -> &BTreeMap<LockName, Token> {
         &self.tokens
+    }
+
+    /// The time from the call to its grant, by this program's clock. Zero after [`resume`](crate::Tenure::resume).
+    pub fn waited(&self) -> Duration {
+        self.waited
     }
 
     /// The secret that proves ownership. A program that has it can release the lock.

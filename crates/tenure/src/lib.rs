@@ -136,8 +136,3 @@ pub use tenure_core::{
     BadText, KeyName, Lease, LockName, Note, Permits, RequestId, Revision, RowKey, SessionHandle,
     SessionId, TableName, Token, Topic, Weight,
 };
-
-/// Compiles the examples of the guide.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/program/library.md")]
-struct Guide;

@@ -239,9 +239,10 @@ impl<'a> Once<'a> {
             notices,
         };
         Ok(Box::pin(client.work.clone().run_request(async move {
+            let began = Some(client.now());
             let (granted, run) = start.run().await?;
             let options =
-                GrantOptions { outer, run: Some(Box::new(run)), ..GrantOptions::default() };
+                GrantOptions { began, outer, run: Some(Box::new(run)), ..GrantOptions::default() };
             Grant::keep(client, granted, name, options)
         })))
     }

@@ -284,7 +284,8 @@ impl<'a> Request<'a> {
         let outer = nesting::outer_grants(body.under.and_then(|lease| client.work.find(lease)));
         #[cfg(feature = "simulation")]
         crate::internal::injected_bug::change_acquire(client.options.injected_bug, &mut body);
-        let options = GrantOptions { is_reentrant, at_most, session, outer, run: None };
+        let began = Some(client.now());
+        let options = GrantOptions { began, is_reentrant, at_most, session, outer, run: None };
         Ok(self.client.start_inline(|inner| {
             let mut granted = acquire(inner, body, lifetime, wait);
             if let Some(session) = &options.session {

@@ -11,6 +11,7 @@ use tenure_core::{LockName, Permits, RequestId};
 
 use crate::admin::Admin;
 use crate::changes::Changes;
+use crate::config;
 use crate::connect::Connect;
 use crate::election::Election;
 use crate::error::{ConnectError, Error, GrantError, Loss, Refusal};
@@ -59,6 +60,13 @@ impl Tenure {
     /// file (see [`config`](crate::config)); use [`Tenure::at`] to set it here.
     pub async fn connect(url: &str) -> Result<Self, ConnectError> {
         Self::at(url).connect().await
+    }
+
+    /// Connects to what the command `tenure` would use: `TENURE_URL`, the server of `tenure login`, or the
+    /// [default](crate::config::DEFAULT_URL).
+    pub async fn from_env() -> Result<Self, ConnectError> {
+        let url = config::of_process(config::Settings::default())?.url;
+        Self::connect(url.as_deref().unwrap_or(config::DEFAULT_URL)).await
     }
 
     /// Prepares a connection with more settings than a URL.

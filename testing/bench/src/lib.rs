@@ -2,11 +2,12 @@
 //!
 //! The loads are those of `tenure_bench`. They run against Tenure over HTTP, against `library`, and against the servers in
 //! `peers`, so all get the same load, in alternation. The clients are those that users have: hyper for HTTP, and the crate
-//! `redis`. `page` and `costs` make the figures of the manual; the other comparisons only print theirs.
+//! `redis`. `page`, `clients` and `costs` make the figures of the manual; the other comparisons only print theirs.
 
 #[cfg(test)]
 mod allocations;
 mod batch;
+pub mod clients;
 mod cluster;
 pub mod costs;
 pub mod cycles;

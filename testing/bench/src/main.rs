@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use tenure_versus::versus::{self, Match};
-use tenure_versus::{costs, cycles, idle, page};
+use tenure_versus::{clients, costs, cycles, idle, page};
 
 const USAGE: &str = "usage: tenure-versus PROGRAM [URL...] [--write | BENCHMARK] [--quick]";
 /// Servers that are compared write below this folder; it is on the disk of the working tree.
@@ -30,6 +30,14 @@ fn main() -> ExitCode {
             let options =
                 cycles::CycleOptions::parse_from(rest.iter().filter(|it| *it != "--cycles"));
             keep_data_on_disk().and_then(|()| Ok(cycles::run(program.as_ref(), &options)?))
+        }
+        [program, rest @ ..] if rest.iter().any(|word| word == "--clients") => {
+            let options =
+                clients::ClientOptions::parse_from(rest.iter().filter(|it| *it != "--clients"));
+            keep_data_on_disk().and_then(|()| Ok(clients::run(program.as_ref(), &options)?))
+        }
+        [mode] if mode == clients::rust_program::FLAG => {
+            clients::rust_program::run().map_err(|error| error as Box<dyn Error>)
         }
         [program, rest @ ..] if !program.starts_with('-') => {
             parse(rest).and_then(|arguments| measure(program, arguments))
@@ -72,7 +80,6 @@ fn measure(program: &str, arguments: Arguments) -> Result<(), Box<dyn Error>> {
             println!("{section}\n");
             if mode.is_some() { page::fill(section) } else { Ok(()) }
         })?,
-        Some("--clients") => println!("{}", versus::clients::run(&plan)?),
         Some("--counts") => println!("{}", versus::system_calls::run(&plan)?),
         Some("--idle") => {
             let holders = if arguments.is_quick { 200 } else { 5_000 };

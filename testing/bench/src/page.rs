@@ -1,4 +1,4 @@
-//! Measures all figures of the manual in one run, and writes them into its pages.
+//! Measures the manual's figures of the server in one run, and writes them into its pages.
 
 use std::fmt;
 
@@ -25,7 +25,8 @@ const LEADER_KILLS_PER_ROUND: usize = 2;
 /// A page, and the name in the two marks between which figures stand.
 type Place = (&'static str, &'static str);
 
-const HEADLINE: Place = (README, "figures");
+pub(crate) const HEADLINE: Place = (README, "figures");
+pub(crate) const CLIENTS: Place = (PERFORMANCE, "clients");
 const SETTING: Place = (PERFORMANCE, "setting");
 const ONE_NODE: Place = (PERFORMANCE, "one-node");
 const THREE_NODES: Place = (PERFORMANCE, "three-nodes");
@@ -67,7 +68,6 @@ pub fn run(
     report(ONE_NODE, format!("{}\n\n{hand_over}", tables.one_node))?;
     report(THREE_NODES, format!("{}\n\n{fail_over}", tables.three_nodes))?;
     report(MEMORY, memory)?;
-    report(HEADLINE, tables.headline)?;
     let period = plan.period / SHORTER;
     report(DATABASES, on_own_thread(async || databases::rates(urls, plan.rounds, period).await)?)
 }
@@ -147,9 +147,17 @@ mod tests {
 
     #[test]
     fn the_manual_has_the_marks_of_each_section() {
-        for (path, name) in
-            [HEADLINE, SETTING, ONE_NODE, THREE_NODES, MEMORY, DATABASES, COSTS, COSTS_UNDER_LOAD]
-        {
+        for (path, name) in [
+            HEADLINE,
+            CLIENTS,
+            SETTING,
+            ONE_NODE,
+            THREE_NODES,
+            MEMORY,
+            DATABASES,
+            COSTS,
+            COSTS_UNDER_LOAD,
+        ] {
             let page =
                 std::fs::read_to_string(format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR")));
             assert!(filled(&page.unwrap(), name, "").is_some(), "{path} lacks the marks of {name}");

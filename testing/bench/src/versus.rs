@@ -1,6 +1,5 @@
-//! The plan of a comparison, and the comparisons with Redis that only print their figures.
+//! The plan of a comparison, and the comparison of system calls with those of Redis.
 
-pub mod clients;
 pub mod system_calls;
 
 use std::path::PathBuf;

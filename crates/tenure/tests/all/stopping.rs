@@ -103,3 +103,16 @@ async fn a_wait_bounds_the_call_if_the_backend_is_silent() {
         tenure.lock("a").run(async |_| ()).await.unwrap();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_grant_tells_how_long_it_waited() {
+    let (tenure, _) = paused::connect(|it| it).await;
+    let first = tenure.lock("a").acquire().await.unwrap();
+    let release = async {
+        sleep(SECOND * 7).await;
+        assert!(first.waited() < SECOND);
+        first.release().await.unwrap();
+    };
+    let (second, ()) = tokio::join!(tenure.lock("a").acquire(), release);
+    assert_eq!(second.unwrap().waited().as_secs(), 7);
+}

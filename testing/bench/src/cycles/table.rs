@@ -15,7 +15,7 @@ pub(super) fn three_nodes(loads: &[Compared]) -> String {
     table(&[&["sync delay", "round trip"][..], &heading("× etcd")].concat(), 4, rows)
 }
 
-pub(super) fn delay_cell(delay: Duration) -> String {
+fn delay_cell(delay: Duration) -> String {
     if delay.is_zero() {
         "–".to_owned()
     } else {

@@ -1,0 +1,116 @@
+//! Compares each client library with a Redis lock library of its language, and that of Go also with etcd's.
+
+mod load;
+mod program;
+pub mod rust_program;
+mod setup;
+mod table;
+
+use std::path::{Path, PathBuf};
+
+use clap::{Parser, ValueEnum};
+use tenure_bench::BenchError;
+
+use crate::cycles::manual::ZONES;
+use crate::delays::disk::with_sync_delay;
+use crate::page::{self, Section};
+use crate::setting;
+use load::{Figures, Load};
+use program::{Language, Program};
+use setup::{Endpoint, Setup};
+use table::Comparison;
+
+const COMMAND: &str = "cargo xtask bench --clients";
+const TURN_SECONDS: f64 = 1.5;
+
+/// Compares the client libraries with those of Redis and etcd. A LIST has commas between its values.
+#[derive(Debug, Parser)]
+#[command(bin_name = COMMAND, no_binary_name = true)]
+pub struct ClientOptions {
+    /// Where Tenure stores its locks [default: all]
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    setups: Option<Vec<Setup>>,
+    /// Client libraries [default: all on one node, otherwise Go]
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    languages: Option<Vec<Language>>,
+    /// What their workers do [default: all]
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    loads: Option<Vec<Load>>,
+    /// Only one round in place of three
+    #[arg(long)]
+    quick: bool,
+    /// Another checkout, whose libraries take the place of Redis and etcd
+    #[arg(long, value_name = "DIRECTORY")]
+    beside: Option<PathBuf>,
+    /// Replace the figures in the manual and the README
+    #[arg(long, exclusive = true)]
+    write: bool,
+}
+
+/// Starts the servers, measures in turns, and prints Markdown tables. Blocks until it is done.
+///
+/// # Errors
+/// If a server does not start, a program fails, or the kernel cannot delay syncs.
+pub fn run(server: &Path, options: &ClientOptions) -> Result<(), BenchError> {
+    let peers = [setting::ETCD, setting::POSTGRES, setting::REDIS];
+    let setting = setting::describe(COMMAND, &peers, options.rounds());
+    let mut all = Vec::new();
+    for &setup in options.setups.as_deref().unwrap_or(Setup::value_variants()) {
+        for &language in options.languages.as_deref().unwrap_or(setup.languages()) {
+            let compare = async || options.compare(server, setup, language).await;
+            all.extend(with_sync_delay(ZONES.sync, compare)?);
+        }
+    }
+    let text = format!("{}\n\n{setting}", table::all(&all));
+    println!("{text}");
+    if options.write {
+        page::fill(&Section { place: page::CLIENTS, text })?;
+        page::fill(&Section { place: page::HEADLINE, text: table::headline(&all) })?;
+    }
+    Ok(())
+}
+
+impl ClientOptions {
+    fn rounds(&self) -> usize {
+        if self.quick { 1 } else { 3 }
+    }
+
+    /// Each language has new servers, so that none meets the names that another has left.
+    async fn compare(
+        &self,
+        server: &Path,
+        setup: Setup,
+        language: Language,
+    ) -> Result<Vec<Comparison>, BenchError> {
+        let servers = setup.start(server, language).await?;
+        let start = |checkout: &Path, at: &Endpoint| Program::start(checkout, language, at.clone());
+        let mut programs = vec![start(".".as_ref(), &servers.own)?];
+        if let Some(checkout) = &self.beside {
+            programs.push(start(checkout, &servers.own)?);
+        } else {
+            for peer in &servers.peers {
+                programs.push(start(".".as_ref(), peer)?);
+            }
+        }
+        let mut comparisons = Vec::new();
+        for &load in self.loads.as_deref().unwrap_or(Load::value_variants()) {
+            eprintln!("{}: {language:?}, {}", setup.name(), load.name());
+            let figures = self.take_turns(&mut programs, load)?;
+            let peers =
+                programs.iter().map(Program::library).zip(figures.clone()).skip(1).collect();
+            comparisons.push(Comparison { setup, language, load, own: figures[0], peers });
+        }
+        Ok(comparisons)
+    }
+
+    fn take_turns(&self, programs: &mut [Program], load: Load) -> Result<Vec<Figures>, BenchError> {
+        let mut turns = vec![Vec::new(); programs.len()];
+        // The first round opens the connections, and does not count.
+        for _ in 0..=self.rounds() {
+            for (program, turns) in programs.iter_mut().zip(&mut turns) {
+                turns.push(program.run(load, TURN_SECONDS)?);
+            }
+        }
+        Ok(turns.iter().map(|turns| Figures::median(&turns[1..])).collect())
+    }
+}
