@@ -1,4 +1,8 @@
-//! Tests of the early build that use only public names, and that the present version does not pass.
+//! Tests of earlier versions that use only public names, and that the present version does not pass.
+
+/// A script for `sed`. It removes one case from the tests of Go, Java and TypeScript, which expects that a client refuses
+/// `?prefix=`.
+pub(super) const REFUSED_PREFIX: &str = r#"/TENURE_URL.*?prefix=.*, \("?prefix="\|\/prefix\/\)/d"#;
 
 /// Python tests of the early build that do not apply, each with the reason.
 pub(super) const EARLY_PYTHON_TESTS: &[(&str, &str)] = &[

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::baseline::{Baseline, EARLY_BUILD};
-use super::deselected::EARLY_PYTHON_TESTS;
+use super::deselected::{EARLY_PYTHON_TESTS, REFUSED_PREFIX};
 use super::{Extent, install_suite};
 use crate::step::{at, program_path, read_output, remove_directory, run_command};
 use crate::{Outcome, python};
@@ -113,6 +113,7 @@ fn with_present_library(baseline: &Baseline, library: &Library) -> Result<PathBu
     let (old, present) =
         (copy.join(library.directory), baseline.repository.join(library.directory));
     find(&old, &["!", "-path", library.tests, "-delete"])?;
+    find(&old, &["-iname", "settings*", "-exec", "sed", "-i", REFUSED_PREFIX, "{}", "+"])?;
     let tests = find(&present, &["-path", library.tests])?;
     for file in baseline.present_files(library.directory)? {
         if !tests.lines().any(|test| test.strip_prefix("./") == Some(&file)) {
