@@ -138,9 +138,11 @@ func (c *claim) checkLocked() error {
 // await returns when the acquisition has finished, which it enforces at the caller's limits.
 func (a *acquisition) await() {
 	c := a.client
-	limit := c.connectTimeout
-	if a.wait > 0 {
-		limit = a.wait + inFlightAllowance
+	var limit <-chan time.Time
+	if a.wait == 0 {
+		limit = time.After(c.connectTimeout)
+	} else if a.wait < forever {
+		limit = time.After(a.wait + inFlightAllowance)
 		inquiry := time.AfterFunc(a.wait+timeoutNewsDelayMax, a.submit)
 		defer inquiry.Stop()
 	}
@@ -149,7 +151,7 @@ func (a *acquisition) await() {
 	select {
 	case <-a.done:
 		return
-	case <-time.After(limit):
+	case <-limit:
 		isSilent = !c.transport.hasRespondedSince(a.waitEnd)
 	case <-a.caller.Done():
 		if errors.Is(a.caller.Err(), context.Canceled) {

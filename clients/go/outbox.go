@@ -2,6 +2,7 @@ package tenure
 
 import (
 	"context"
+	"runtime"
 	"sync"
 	"time"
 )
@@ -23,6 +24,7 @@ type outbox[T any] struct {
 	ready      []T
 	isStarting bool // the next batch waits for its slot
 	inFlight   int
+	lastCount  int
 	lastSent   time.Time
 	timer      *time.Timer // not nil while the next batch waits for its time
 }
@@ -70,10 +72,13 @@ func (o *outbox[T]) scheduleLocked() {
 		return
 	}
 	o.isStarting, o.timer = true, nil
-	go o.sendReady()
+	go o.sendReady(o.inFlight > 0 || o.lastCount > 1)
 }
 
-func (o *outbox[T]) sendReady() {
+func (o *outbox[T]) sendReady(hasSeveralCallers bool) {
+	if hasSeveralCallers { // Those that one response has woken would run only after this goroutine, and miss the batch.
+		runtime.Gosched()
+	}
 	o.slots.take(context.Background()) // Each attempt that has a slot has a time limit.
 	send := o.takeBatch()
 	send()
@@ -92,7 +97,7 @@ func (o *outbox[T]) takeBatch() (send func()) {
 	if o.ready = o.ready[count:]; len(o.ready) == 0 {
 		o.ready = nil // Otherwise its array would keep the items in memory.
 	}
-	o.isStarting, o.lastSent = false, time.Now()
+	o.isStarting, o.lastCount, o.lastSent = false, count, time.Now()
 	o.inFlight++
 	o.scheduleLocked()
 	return send
