@@ -34,9 +34,14 @@ final class SharingTest extends Fixture {
     }
 
     @Test
-    void tenThousandNamesTakeFewRequests() {
+    void tenThousandNamesShareRequests() {
         together(acquireAll(10_000).stream().map(Grant::closeAsync)).forEach(CompletableFuture::join);
-        assertTrue(proxy.count("/acquire ") < 100 && proxy.count("/release ") < 100);
+        for (String route : List.of("/acquire ", "/release ")) {
+            // Not the number of requests: after a stall, entries are repeated alone.
+            var requests = proxy.requests.stream().filter(it -> it.contains(route));
+            var sizes = requests.mapToInt(it -> it.split(ENTRY).length - 1);
+            assertTrue(sizes.filter(size -> size > 1).sum() >= 10_000 - Outbox.LOCKS_MAX, route);
+        }
         assertTrue(proxy.count("Tenure-Independent: true") > 0);
         assertTrue(server.isFree("lock9999"));
     }
