@@ -128,6 +128,8 @@ def name(value: object, argument: str) -> str:
 
 def prefix(value: object, argument: str) -> str:
     """The beginning of a name, which can be empty."""
+    if type(value) is str:
+        return line(value, argument, NAME_BYTES_MAX)
     if isinstance(value, os.PathLike):
         value = os.fsdecode(value)
     elif isinstance(value, UUID):

@@ -97,7 +97,8 @@ class Submission:
     def leave(self) -> None:
         """Can be repeated."""
         outbox, line = self._outbox, self._line
-        self._end_request()
+        if self._batch or self in outbox.in_flight:
+            self._end_request()
         line.pop(self, None)
         if self._sender:
             self.is_uncertain = True
@@ -124,7 +125,7 @@ class Submission:
         return math.inf if self._sender or self.failure or self.result is not None else self.paused_until
 
     async def send(self) -> None:
-        """Makes one attempt, and wakes each caller in it."""
+        """Makes one attempt, and wakes the other callers in it."""
         sent, is_shared = now(), self._collect() > 1
         if not self._batch:
             return self._end_request()
@@ -202,7 +203,8 @@ class Submission:
             if member._sender is self:
                 member.is_uncertain = True
                 member._sender = None
-            member._mailbox.wake()
+            if member is not self:
+                member._mailbox.wake()
         self._batch, self._mailbox.request = {}, None
 
     def _step_out_of(self, place: "dict[Submission, Any]") -> None:
