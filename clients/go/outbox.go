@@ -9,7 +9,7 @@ import (
 
 const (
 	// promptBatchesMax is the number of batches in flight from which the next one waits.
-	promptBatchesMax = 2
+	promptBatchesMax = 4
 	// batchDelayMax keeps slow batches from delaying the next one for long.
 	batchDelayMax = 5 * time.Millisecond
 )

@@ -69,8 +69,8 @@ func isSharedRelease(r *http.Request) bool {
 	return isVerb(r, "release") && strings.Contains(r.URL.Path, "sessions")
 }
 
-func TestOnlyAThirdBatchWaits(t *testing.T) {
-	delays := fmt.Sprint(batchDelay(1, 0), batchDelay(2, time.Millisecond), batchDelay(9, time.Second))
+func TestOnlyAFifthBatchWaits(t *testing.T) {
+	delays := fmt.Sprint(batchDelay(3, 0), batchDelay(4, time.Millisecond), batchDelay(9, time.Second))
 	expect(t, delays, "0s 4ms 0s")
 }
 

@@ -56,6 +56,7 @@ def requests(monkeypatch: pytest.MonkeyPatch) -> Requests:
 
     monkeypatch.setattr(Transport, "send", send_and_record)
     monkeypatch.setattr("tenure._outbox.SEND_DELAY_MAX", 2 * SOON)
+    monkeypatch.setattr("tenure._outbox.UNDELAYED_MAX", 2)
     return recorded
 
 
@@ -79,8 +80,8 @@ async def refuse_as_too_large(*_: object) -> None:
     raise tenure.RequestError("", code="too_large")
 
 
-@pytest.mark.parametrize(("in_flight", "due"), [([], 0), ([7], 0), ([7, 8], 8.005), ([7] * 12, math.inf)])
-def test_third_request_is_delayed(in_flight: list[float], due: float) -> None:
+@pytest.mark.parametrize(("in_flight", "due"), [([], 0), ([7] * 3, 0), ([7, 7, 7, 8], 8.005), ([7] * 12, math.inf)])
+def test_fifth_request_is_delayed(in_flight: list[float], due: float) -> None:
     assert next_send(in_flight) == due
 
 

@@ -4,7 +4,7 @@ import { endOfTurn, Mailbox } from "./waiting.js";
 
 /** Counts locks and not entries, which keeps a body below the server's limit of 2 MiB. */
 export const BATCH_LOCKS_MAX = 256;
-const UNDELAYED_REQUESTS_MAX = 2;
+const UNDELAYED_REQUESTS_MAX = 4;
 const SEND_DELAY_MAX_MS = 5;
 
 export interface Sender<Item, Result> {

@@ -29,7 +29,7 @@ ENTRIES_MAX = 256
 # A request ends after so many bytes, well below the default limit of nginx.
 REQUEST_BYTES_MAX = 256 * 1024
 # With so many requests in flight, the next one waits for a response, or until the latest has this age.
-UNDELAYED_MAX = 2
+UNDELAYED_MAX = 4
 SEND_DELAY_MAX = 0.005
 
 Result = Mapping[str, Any] | TenureError

@@ -9,7 +9,7 @@ from reference.responses import Fields, Outcome
 from reference.runtime import now, spawn
 
 ENTRIES_MAX = 256
-IN_FLIGHT = 2
+IN_FLIGHT = 4
 DELAY_MAX = 0.005
 
 # Entries that stay together, and their outcomes.

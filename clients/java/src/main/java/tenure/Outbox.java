@@ -18,7 +18,7 @@ final class Outbox<P> {
     /** For one request. Counting locks in place of entries keeps a body below the 1 MiB that proxies often allow. */
     static final int LOCKS_MAX = 256;
 
-    private static final int IMMEDIATE_REQUESTS_MAX = 2;
+    private static final int IMMEDIATE_REQUESTS_MAX = 4;
     private static final long DELAY_NANOS_MAX = TimeUnit.MILLISECONDS.toNanos(5);
 
     private final Client client;

@@ -27,9 +27,9 @@ final class SharingTest extends Fixture {
     }
 
     @Test
-    void onlyAThirdRequestWaits() {
-        assertEquals(0, Outbox.delayNanos(1, 0));
-        assertEquals(4_000_000, Outbox.delayNanos(2, 1_000_000));
+    void onlyAFifthRequestWaits() {
+        assertEquals(0, Outbox.delayNanos(3, 0));
+        assertEquals(4_000_000, Outbox.delayNanos(4, 1_000_000));
         assertEquals(0, Outbox.delayNanos(9, 6_000_000));
     }
 
