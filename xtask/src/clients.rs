@@ -7,7 +7,10 @@ use crate::step::{program_path, run_command};
 use crate::tools::{self, GO, JDK, MAVEN, MICROMAMBA, NODE, NPM, OPENSSL, SHELLCHECK, Tool};
 use crate::{Outcome, rust_tests};
 
-pub(crate) const TOOLS: &[Tool] = &[GO, JDK, MAVEN, MICROMAMBA, NODE, NPM, OPENSSL, SHELLCHECK];
+pub(crate) const TOOLS: &[Tool] =
+    &[GO, JDK, MAVEN, MICROMAMBA, NODE, NPM, OPENSSL, SHELLCHECK, SQLITE];
+/// Saves the test of a Go recipe from compiling SQLite.
+const SQLITE: Tool = Tool::Library("libsqlite3-dev");
 const LANGUAGES: [&str; 3] = ["go", "typescript", "java"];
 
 /// The command that builds each client's driver for the conformance suite, in its directory.
