@@ -44,7 +44,9 @@ impl Program {
         let process = language.command(checkout).and_then(spawn);
         let process = process.map_err(BenchError::io(format!("starting {language:?}")))?;
         let mut program = Program { process, language, library: at.library, turns: 0 };
-        program.run(Load::Free, language.warm_up_seconds())?;
+        for load in [Load::Free, Load::Contended] {
+            program.run(load, language.warm_up_seconds())?;
+        }
         Ok(program)
     }
 
@@ -93,8 +95,8 @@ impl Language {
     /// Until a just-in-time compiler has done most of its work.
     fn warm_up_seconds(self) -> f64 {
         match self {
-            Language::Java => 20.0,
-            Language::TypeScript => 4.0,
+            Language::Java => 15.0,
+            Language::TypeScript => 6.0,
             Language::Go | Language::Python | Language::Rust => 0.5,
         }
     }
