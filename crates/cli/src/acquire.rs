@@ -168,7 +168,11 @@ fn describe_lost_request(names: &[LockName], end: &SessionEnd) -> String {
             "the server does not know this session (it has lost its data, or the address leads to servers that do not \
              share their data)"
         }
-        _ => "the server was unavailable for too long and has lost the request",
+        // A server with other data can report the end of its own session with the same number.
+        _ => {
+            "the session has expired (the server was unavailable for too long, or the address leads to servers that do \
+             not share their data)"
+        }
     };
     format!("{}: {cause}; waiting at the end of the queue", messages::join_names(names))
 }
