@@ -4,6 +4,8 @@ import { endOfTurn, Mailbox } from "./waiting.js";
 
 /** Counts locks and not entries, which keeps a body below the server's limit of 2 MiB. */
 export const BATCH_LOCKS_MAX = 256;
+/** With fewer locks, a further request costs more than it gains. */
+const SPLIT_LOCKS_MIN = 24;
 const UNDELAYED_REQUESTS_MAX = 4;
 const SEND_DELAY_MAX_MS = 5;
 
@@ -38,7 +40,8 @@ export class Outbox<Item, Result> {
   async #sendNext(): Promise<void> {
     await this.#waitUntilDue();
     await this.#pool.run(this.#kind, async () => {
-      const batch = chooseBatch(this.#ready, ({ item }) => this.#sender.countLocks(item), BATCH_LOCKS_MAX);
+      const locksMax = batchLocksMax(this.#inFlight, this.#ready.size);
+      const batch = chooseBatch(this.#ready, ({ item }) => this.#sender.countLocks(item), locksMax);
       for (const entry of batch) this.#ready.delete(entry);
       if (this.#ready.size > 0) void this.#sendNext();
       this.#inFlight++;
@@ -63,6 +66,12 @@ export class Outbox<Item, Result> {
 /** How long the next request waits for more callers, unless a response arrives. */
 export function sendDelayMs(inFlight: number, latestAgeMs: number): number {
   return inFlight < UNDELAYED_REQUESTS_MAX ? 0 : Math.max(SEND_DELAY_MAX_MS - latestAgeMs, 0);
+}
+
+/** Half of the callers if the others can follow at once. The server then works while this thread reads a response. */
+export function batchLocksMax(inFlight: number, ready: number): number {
+  if (inFlight + 1 >= UNDELAYED_REQUESTS_MAX) return BATCH_LOCKS_MAX;
+  return Math.min(Math.max(ready / 2, SPLIT_LOCKS_MIN), BATCH_LOCKS_MAX);
 }
 
 /** The first items, and at least one. */
