@@ -62,7 +62,6 @@ pub struct Grant {
     tokens: BTreeMap<LockName, Token>,
     owner: OwnerText,
     request: RequestId,
-    waited: Duration,
     pub(crate) held: Arc<HeldGrant>,
     client: Arc<ClientHandle>,
     /// Whether the server may still have it.
@@ -150,7 +149,9 @@ impl Grant {
         let release_id = options.is_reentrant.then(|| random::request_id(&*client.runtime));
         let outer = options.outer.into();
         let only_name = (tokens.len() == 1).then(|| name.clone());
-        let held = Arc::new(HeldGrant { entry, secret, only_name, release_id, session, outer });
+        let waited = options.began.map_or(Duration::ZERO, |began| client.now().since(began));
+        let held =
+            Arc::new(HeldGrant { waited, entry, secret, only_name, release_id, session, outer });
         let _guards = Box::new(Guards::new(&client, &held, options.session, options.at_most)?);
         pending.settle();
         if held.session.is_none() {
@@ -162,7 +163,6 @@ impl Grant {
             tokens,
             owner,
             request,
-            waited: options.began.map_or(Duration::ZERO, |began| client.now().since(began)),
             held,
             client,
             needs_release: run.is_none(),
@@ -188,7 +188,7 @@ impl Grant {
 
     /// The time from the call to its grant, by this program's clock. Zero after [`resume`](crate::Tenure::resume).
     pub fn waited(&self) -> Duration {
-        self.waited
+        self.held.waited
     }
 
     /// The secret that proves ownership. A program that has it can release the lock.

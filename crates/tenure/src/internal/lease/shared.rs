@@ -190,6 +190,8 @@ impl Drop for LeaseEntry {
 
 /// What the user's [`Grant`](crate::Grant) shares with its futures and with the task that renews it.
 pub(crate) struct HeldGrant {
+    /// From the call to its grant.
+    pub(crate) waited: Duration,
     pub(crate) entry: LeaseEntry,
     pub(crate) secret: Lease,
     /// Saves the server a search for the lease. `None` for several locks: if the named one has forgotten the lease, the
