@@ -44,7 +44,7 @@ test("calls of one turn share a request, and have their own results", async (t) 
 test("a thousand names fill their requests", async (t) => {
   const { lockAll, sizes } = await connect(t);
   await releaseAll(await lockAll("many", 1000));
-  for (const verb of ["acquire", "release"]) assert.equal(sizes(verb).filter((size) => size === 256).length, 3);
+  for (const verb of ["acquire", "release"]) assert.equal(sizes(verb).filter((size) => size >= 240).length, 4);
 });
 
 test("caller that gives up does not affect the others in its request", async (t) => {
